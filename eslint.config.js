@@ -32,7 +32,7 @@ for (const pattern of PURE)
 /** This code handles files that containers, images or builds write. A symbolic link among them can point to the host. */
 const HOSTILE_TREES = {
   files: ['src/{engine,runtime}/**/*.ts'],
-  // These implement the safe access, or extract into folders that no other process can write.
+  // These implement the safe access, or extract into directories that no other process can write.
   ignores: ['src/runtime/{layers,tree}/**', 'src/engine/files/running-root.ts'],
   rules: {
     'no-restricted-syntax': [

@@ -52,16 +52,16 @@ fi
 [ $purge = no ] || fail '--purge needs --uninstall'
 
 if [ -z "$package" ]; then
-  folder=$(mktemp -d)
-  trap 'rm -rf "$folder"' EXIT
+  directory=$(mktemp -d)
+  trap 'rm -rf "$directory"' EXIT
   # apt reads the package as its own user.
-  chmod 755 "$folder"
+  chmod 755 "$directory"
   command -v npm >/dev/null || { step 'installing npm'; apt-get update -qq || true; DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends npm binutils >/dev/null; }
   scripts/install-modules.sh
   step 'building the package'
   node_modules/node/bin/node scripts/build.ts
-  node_modules/node/bin/node deploy/package/main.ts --compression none --out "$folder"
-  package=$(echo "$folder"/essaim_*.deb)
+  node_modules/node/bin/node deploy/package/main.ts --compression none --out "$directory"
+  package=$(echo "$directory"/essaim_*.deb)
 fi
 
 step "installing $(basename "$package")"

@@ -44,7 +44,7 @@ while [ $# -gt 0 ]; do
     [ -n "$2" ] || fail "$1 is empty"
     shift 2
   else
-    echo 'usage: remove-node.sh [--data] [--data-root FOLDER] [--exec-root FOLDER] [--cgroup-parent PATH] [--pidfile FILE]' >&2
+    echo 'usage: remove-node.sh [--data] [--data-root DIRECTORY] [--exec-root DIRECTORY] [--cgroup-parent PATH] [--pidfile FILE]' >&2
     exit 1
   fi
 done
@@ -56,10 +56,10 @@ esac
 # Processes have the configured paths in their arguments. The kernel lists mounts by their real paths.
 state=$data_root/swarm/manager.json bundles=$exec_root/containers/ holder=ESSAIM_HOLDER=$exec_root
 data_root=$(readlink -m -- "$data_root") exec_root=$(readlink -m -- "$exec_root")
-for folder in "$data_root" "$exec_root"; do
-  case $folder in
+for directory in "$data_root" "$exec_root"; do
+  case $directory in
     /*/*) ;;
-    *) fail "$folder: refusing to clear a top-level folder" ;;
+    *) fail "$directory: refusing to clear a top-level directory" ;;
   esac
 done
 if [ $data = yes ] && [ "$data_root" != /var/lib/essaim ] && [ -d "$data_root" ] && [ ! -e "$data_root/engine-id" ]; then
@@ -84,8 +84,8 @@ cgroups() {
 
 words() { tr '\0' '\n' <"$1"; }
 
-# Finds the node's processes outside these cgroups. conmon is recognised by its bundle folder, HAProxy by its root
-# folder, the manager by its state file, and the holder of the DNS sockets by an environment variable. A process in
+# Finds the node's processes outside these cgroups. conmon is recognised by its bundle directory, HAProxy by its root
+# directory, the manager by its state file, and the holder of the DNS sockets by an environment variable. A process in
 # another mount namespace belongs to another node, even if the paths are equal.
 other_processes() {
   for each in $(find /proc -maxdepth 1 -name '[1-9]*'); do
@@ -105,7 +105,7 @@ $bundles"*) echo "${each#/proc/}" ;;
 
 members() {
   # Cgroup version 2 lists a process of another PID namespace as 0. `kill 0` would end this script's own process group.
-  cgroups | while read -r folder; do find "$folder" -name cgroup.procs -exec cat {} + 2>/dev/null; done | grep -vx 0 | sort -un
+  cgroups | while read -r directory; do find "$directory" -name cgroup.procs -exec cat {} + 2>/dev/null; done | grep -vx 0 | sort -un
   other_processes
 }
 
@@ -127,11 +127,11 @@ mounts() {
     esac
   done
 }
-# A mount below a volume may be shared with the machine's own folder. Make it private, so that only the node's mount is
+# A mount below a volume may be shared with the machine's own directory. Make it private, so that only the node's mount is
 # removed.
 mounts | while read -r point; do mount --make-private "$point" || true; done
 mounts | while read -r point; do umount -l "$point" || true; done
-# Do not delete folders with a remaining mount: this would delete the mounted files.
+# Do not delete directories with a remaining mount: this would delete the mounted files.
 [ -z "$(mounts)" ] || fail "still mounted: $(mounts | tr '\n' ' ')"
 
 ip -o link show | sed -n 's/^[0-9]*: \([^@:]*\)[@:].*alias essaim .*/\1/p' | while read -r link; do ip link delete "$link" 2>/dev/null || true; done
@@ -145,13 +145,13 @@ for program in iptables-nft ip6tables-nft iptables-legacy ip6tables-legacy; do
   esac
   if "$program" -w 5 -D FORWARD -j ESSAIM-FORWARD; then "$program" -w 5 -F ESSAIM-FORWARD && "$program" -w 5 -X ESSAIM-FORWARD; fi 2>/dev/null || true
 done 2>/dev/null
-cgroups | while read -r folder; do find "$folder" -depth -type d -exec rmdir {} + 2>/dev/null || true; done
+cgroups | while read -r directory; do find "$directory" -depth -type d -exec rmdir {} + 2>/dev/null || true; done
 hierarchies | while read -r root; do rmdir "$root/$cgroup"/previews/stack-* "$root/$cgroup/previews" "$root/$cgroup"/stack-* "$root/$cgroup/conmon" "$root/$cgroup" 2>/dev/null || true; done
 
-# Each folder may be the mount point of a separate file system, which stays mounted.
-clear_folder() {
+# Each directory may be the mount point of a separate file system, which stays mounted.
+clear_directory() {
   [ ! -d "$1" ] || find "$1" -xdev -mindepth 1 -delete
   rmdir "$1" 2>/dev/null || true
 }
-clear_folder "$exec_root"
-[ $data = no ] || clear_folder "$data_root"
+clear_directory "$exec_root"
+[ $data = no ] || clear_directory "$data_root"

@@ -38,7 +38,7 @@ const ENTRIES: Readonly<Record<string, string>> = {
 const CLIENT = 'src/cli/main.ts'
 /**
  * Enables V8's compile cache, so that the next start need not compile the code again. The cache is in the build's own
- * folder, where no other user can write.
+ * directory, where no other user can write.
  */
 const CLIENT_ENTRY = `require('node:module').enableCompileCache(require('node:path').join(__dirname, 'compile-cache'))\nrequire('./essaim-client.cjs')\n`
 
@@ -63,7 +63,7 @@ const NO_WS_ADDONS = { 'process.env.WS_NO_BUFFER_UTIL': '"1"', 'process.env.WS_N
 
 const started = performance.now()
 const dist = join(root, 'dist')
-// Build into a separate folder, so that a failed build does not damage the last successful one.
+// Build into a separate directory, so that a failed build does not damage the last successful one.
 const staged = join(root, `dist.${process.pid}`)
 const missing = [...Object.values(ENTRIES), CLIENT].filter((source) => !existsSync(join(root, source)))
 if (missing.length > 0) throw new Error(`no such entry: ${missing.join(', ')}`)
@@ -106,7 +106,7 @@ async function buildDaemons(): Promise<Metafile> {
     outdir: staged,
     splitting: true,
     format: 'esm',
-    // Native modules look for their binaries in their own folder.
+    // Native modules look for their binaries in their own directory.
     external: ['koffi', 'level'],
     plugins: [LAZY_HTTP],
     // Bundled CommonJS modules call `require` for Node's own modules.

@@ -20,7 +20,7 @@ interface Notes {
 // An import would first search the compiler's 9 MB for the names of its exports.
 const ts = createRequire(import.meta.url)('typescript') as typeof TypeScript
 
-const FOLDER = new URL('../src/shared/api-types/routes/', import.meta.url).href
+const DIRECTORY = new URL('../src/shared/api-types/routes/', import.meta.url).href
 /** Schemas with names such as `Release` become components. Those such as `TEXT` do not. */
 const TYPE_NAME = /^[A-Z][a-z]/
 
@@ -28,7 +28,7 @@ const TYPE_NAME = /^[A-Z][a-z]/
 export async function loadDocumentedRoutes(): Promise<readonly [RouteName, DocumentedRoute][]> {
   const hooks = registerHooks({
     load(url, context, next) {
-      if (!url.startsWith(FOLDER)) return next(url, context)
+      if (!url.startsWith(DIRECTORY)) return next(url, context)
       return { format: 'module-typescript', source: addNotes(readFileSync(new URL(url), 'utf8')), shortCircuit: true }
     },
   })

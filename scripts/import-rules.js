@@ -1,12 +1,12 @@
-/** Which folder of src may import which, and the rule of ESLint that checks it. ARCHITECTURE.md explains the order. */
+/** Which directory of src may import which, and the rule of ESLint that checks it. ARCHITECTURE.md explains the order. */
 import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 
 const SRC = join(import.meta.dirname, '../src')
 
 /**
- * For each folder, what its children may import of each other. An import is judged in the innermost folder that
- * contains both files. A folder without a table has no rules, and a child without a row may import all its siblings.
+ * For each directory, what its children may import of each other. An import is judged in the innermost directory that
+ * contains both files. A directory without a table has no rules, and a child without a row may import all its siblings.
  */
 const SIBLINGS = {
   '': {
@@ -159,37 +159,38 @@ const SIBLINGS = {
   monitoring: { history: [], alerts: [] },
 }
 
-/** Folders that are built on top of their parent. The rest of the parent does not know them. */
+/** Directories that are built on top of their parent. The rest of the parent does not know them. */
 const ON_TOP = ['engine/build', 'engine/plugins', 'api/dashboard']
 
-/** Folders that the client loads too, with all that they may import. They must not bring the daemon's code along. */
+/** Directories that the client loads too, with all that they may import. They must not bring the daemon's code along. */
 const IN_CLIENT = {
   'api/dashboard': ['shared/base', 'shared/api-types', 'api/status.ts', 'api/web-socket.ts'],
   'stacks/file-trees': ['shared/base', 'shared/api-types', 'shared/dockerfile'],
   'machines/preflight': ['shared/base'],
 }
 
-// Without a row, a new folder could import anything.
-for (const parent of Object.keys(SIBLINGS).filter((folder) => folder !== 'overlay')) {
+// Without a row, a new directory could import anything.
+for (const parent of Object.keys(SIBLINGS).filter((directory) => directory !== 'overlay')) {
   for (const entry of readdirSync(join(SRC, parent), { withFileTypes: true })) {
     if (entry.isDirectory() && !(entry.name in SIBLINGS[parent]))
       throw new Error(`${join('src', parent, entry.name)} needs a row in scripts/import-rules.js`)
   }
 }
-for (const folder of [...ON_TOP, ...Object.keys(IN_CLIENT)]) {
-  if (!existsSync(join(SRC, folder))) throw new Error(`scripts/import-rules.js names src/${folder}, which is gone`)
+for (const directory of [...ON_TOP, ...Object.keys(IN_CLIENT)]) {
+  if (!existsSync(join(SRC, directory)))
+    throw new Error(`scripts/import-rules.js names src/${directory}, which is gone`)
 }
 
-const isIn = (path, folder) => folder === '' || path === folder || path.startsWith(`${folder}/`)
+const isIn = (path, directory) => directory === '' || path === directory || path.startsWith(`${directory}/`)
 
-function findCommonFolder(from, to) {
+function findCommonDirectory(from, to) {
   const names = from.split('/')
   while (!isIn(to, names.join('/'))) names.pop()
   return names.join('/')
 }
 
 function checkSiblings(from, to) {
-  const parent = findCommonFolder(from, to)
+  const parent = findCommonDirectory(from, to)
   const table = SIBLINGS[parent] ?? {}
   const findRow = (path) => Object.keys(table).find((name) => isIn(path, join(parent, name)))
   const row = findRow(from)
@@ -199,14 +200,18 @@ function checkSiblings(from, to) {
 }
 
 function checkOnTop(from, to) {
-  const broken = ON_TOP.filter((folder) => isIn(to, folder) && isIn(from, dirname(folder)) && !isIn(from, folder))
-  return broken.map((folder) => `src/${folder} is built on src/${dirname(folder)}. Compose them in src/daemon.`)
+  const broken = ON_TOP.filter(
+    (directory) => isIn(to, directory) && isIn(from, dirname(directory)) && !isIn(from, directory),
+  )
+  return broken.map(
+    (directory) => `src/${directory} is built on src/${dirname(directory)}. Compose them in src/daemon.`,
+  )
 }
 
 function checkClient(from, to) {
-  const folder = Object.keys(IN_CLIENT).find((each) => isIn(from, each))
-  if (folder === undefined || [folder, ...IN_CLIENT[folder]].some((allowed) => isIn(to, allowed))) return []
-  return [`The client loads src/${folder}, so it may import only: ${IN_CLIENT[folder].join(', ')}.`]
+  const directory = Object.keys(IN_CLIENT).find((each) => isIn(from, each))
+  if (directory === undefined || [directory, ...IN_CLIENT[directory]].some((allowed) => isIn(to, allowed))) return []
+  return [`The client loads src/${directory}, so it may import only: ${IN_CLIENT[directory].join(', ')}.`]
 }
 
 export const importDirection = {

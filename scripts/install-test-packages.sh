@@ -26,7 +26,7 @@ declare -A packages=(
 # Additional packages for `npm run bench`.
 [ "${1:-}" != bench ] || packages+=([wrk]=wrk [iperf3]=iperf3 [etcd]=etcd-server [caddy]=caddy)
 # from_debian_13 PATH TARGET PACKAGE...: unpacks packages of Debian 13, and moves PATH of their files to TARGET in a
-# separate folder, so that only tests use them.
+# separate directory, so that only tests use them.
 from_debian_13() {
   local path=$1 target=$programs/$2 state
   shift 2

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `npm run release` builds the packages for amd64 and arm64, and adds them to a signed apt repository in a folder.
-# The folder also gets the client as an npm package, bills of materials, and signed checksums.
+# `npm run release` builds the packages for amd64 and arm64, and adds them to a signed apt repository in a directory.
+# The directory also gets the client as an npm package, bills of materials, and signed checksums.
 # docs/design/releasing.md describes the procedure.
 set -euo pipefail
 shopt -s nullglob
@@ -11,10 +11,10 @@ ARCHITECTURES=(amd64 arm64)
 
 usage() {
   cat <<'USAGE'
-usage: ESSAIM_SIGNING_KEY=$(gpg --armor --export-secret-keys ID) npm run release -- [--out FOLDER] [--url URL] [--draft]
+usage: ESSAIM_SIGNING_KEY=$(gpg --armor --export-secret-keys ID) npm run release -- [--out DIRECTORY] [--url URL] [--draft]
 
-  --out FOLDER  the repository (default: out/release); packages of earlier releases in it stay available
-  --url URL     where the folder will be served; the client then installs from there, unless the user names a package
+  --out DIRECTORY  the repository (default: out/release); packages of earlier releases in it stay available
+  --url URL     where the directory will be served; the client then installs from there, unless the user names a package
   --draft       allow changed files, and a version without a tag or a section in CHANGELOG.md; compress less
 USAGE
 }
@@ -23,7 +23,7 @@ fail() { printf 'release: %s\n' "$*" >&2; exit 1; }
 out='' url='' draft=no
 while [ $# -gt 0 ]; do
   case "$1" in
-    --out) [ $# -ge 2 ] || fail '--out takes a folder'; out=$(readlink -m "$2"); shift ;;
+    --out) [ $# -ge 2 ] || fail '--out takes a directory'; out=$(readlink -m "$2"); shift ;;
     --url) [ $# -ge 2 ] || fail '--url takes an address'; url=$2; shift ;;
     --draft) draft=yes ;;
     -h | --help) usage; exit ;;
@@ -62,14 +62,14 @@ build_packages() {
   $node deploy/package/sbom.ts "$work/new/sbom"
 }
 
-# Writes apt's lists and the checksums, and signs them. Runs in the repository's folder.
+# Writes apt's lists and the checksums, and signs them. Runs in the repository's directory.
 write_lists() {
-  local architecture folder
+  local architecture directory
   for architecture in "${ARCHITECTURES[@]}"; do
-    folder=dists/stable/main/binary-$architecture
-    mkdir -p "$folder"
-    apt-ftparchive --arch "$architecture" packages pool >"$folder/Packages"
-    gzip --keep --no-name "$folder/Packages"
+    directory=dists/stable/main/binary-$architecture
+    mkdir -p "$directory"
+    apt-ftparchive --arch "$architecture" packages pool >"$directory/Packages"
+    gzip --keep --no-name "$directory/Packages"
   done
   local field fields=()
   for field in Origin=Essaim Label=Essaim Suite=stable Codename=stable Components=main "Architectures=${ARCHITECTURES[*]}"; do
@@ -111,7 +111,7 @@ import_key
 keep_earlier_packages
 build_packages
 (cd "$work/new" && write_lists)
-# Nothing has changed in the folder so far. Packages come first, so that no list names a missing one.
+# Nothing has changed in the directory so far. Packages come first, so that no list names a missing one.
 mkdir -p "$out/pool"
 cp "$work/new/pool/"*"_${version}_"*.deb "$out/pool"
 rm -r "$work/new/pool"

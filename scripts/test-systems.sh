@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `npm run test:systems` builds a release, and installs it on each supported system. debootstrap creates the systems' root
-# folders, which are cached for the next run. All systems use this machine's kernel.
+# directories, which are cached for the next run. All systems use this machine's kernel.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
 [ "$(id -u)" = 0 ] || { echo 'test:systems must run as root (debootstrap, namespaces)' >&2; exit 1; }

@@ -20,7 +20,7 @@ key=$(find /usr/share/rubygems-integration /opt/vagrant -path '*/keys/vagrant.pu
 box=$(test/vagrant/build-box.sh "$cache" "$key")
 [ "${1:-}" != box ] || { echo "$box"; exit; }
 
-folder=$(mktemp -d "${TMPDIR:-/tmp}/essaim-vagrant.XXXXXX")
-trap 'rm -rf "$folder"' EXIT
-export ESSAIM_TEST_BOX=$box ESSAIM_TEST_FOLDER=$folder VAGRANT_HOME=$folder/home VAGRANT_CHECKPOINT_DISABLE=1
-nice test/vagrant/with-libvirt.sh "$folder" node_modules/node/bin/node --test --test-timeout=7200000 --test-reporter=spec "${patterns[@]}" test/vagrant/cluster.test.ts
+directory=$(mktemp -d "${TMPDIR:-/tmp}/essaim-vagrant.XXXXXX")
+trap 'rm -rf "$directory"' EXIT
+export ESSAIM_TEST_BOX=$box ESSAIM_TEST_DIRECTORY=$directory VAGRANT_HOME=$directory/home VAGRANT_CHECKPOINT_DISABLE=1
+nice test/vagrant/with-libvirt.sh "$directory" node_modules/node/bin/node --test --test-timeout=7200000 --test-reporter=spec "${patterns[@]}" test/vagrant/cluster.test.ts

@@ -32,9 +32,9 @@ export interface HostNetworkOptions {
    * the bridge is in a separate namespace, and the machine's network does not change.
    */
   readonly bridge: 'machine' | 'namespace'
-  /** Folder for the state of all hosts. Each host has a subfolder with its name. */
+  /** Directory for the state of all hosts. Each host has a subdirectory with its name. */
   readonly stateDir: string
-  /** Folder for sockets, which the hosts and the machine share. It has the same path everywhere. */
+  /** Directory for sockets, which the hosts and the machine share. It has the same path everywhere. */
   readonly sharedRunDir: string
 }
 
@@ -42,7 +42,7 @@ export interface Host {
   readonly name: string
   readonly address: string
   readonly pid: number
-  /** Folder for the host's own state, on the machine's disk. */
+  /** Directory for the host's own state, on the machine's disk. */
   readonly stateDir: string
   /** Path of the host's cgroup, relative to the root of each hierarchy. */
   readonly cgroup: string
@@ -135,7 +135,7 @@ export class HostNetwork {
     }).unref()
   }
 
-  /** Ends all processes of a host, which another process may have added. Its state folder stays. */
+  /** Ends all processes of a host, which another process may have added. Its state directory stays. */
   async killHost(name: string, lastOctet: number): Promise<void> {
     await killCgroup(`/${this.options.name}/${name}`)
     // The kernel removes the interface of a deleted namespace with a delay. Delete it now, because the host may be
@@ -172,7 +172,7 @@ export class HostNetwork {
     return pid
   }
 
-  /** Gives the host its own hostname, /run, /etc/resolv.conf and /etc/hosts. The folder for sockets stays shared. */
+  /** Gives the host its own hostname, /run, /etc/resolv.conf and /etc/hosts. The directory for sockets stays shared. */
   async #setUp(host: Host): Promise<void> {
     const etc = join(host.stateDir, 'etc')
     mkdirSync(etc, { recursive: true })
@@ -303,16 +303,16 @@ function joinCgroup(cgroup: string): string {
   return `echo 0 > ${processesDirectory(cgroup)}/cgroup.procs`
 }
 
-function foldersBelow(folder: string): readonly string[] {
-  if (!existsSync(folder)) return []
-  const children = readdirSync(folder, { withFileTypes: true }).filter((entry) => entry.isDirectory())
-  return [...children.flatMap((entry) => foldersBelow(join(folder, entry.name))), folder]
+function directoriesBelow(directory: string): readonly string[] {
+  if (!existsSync(directory)) return []
+  const children = readdirSync(directory, { withFileTypes: true }).filter((entry) => entry.isDirectory())
+  return [...children.flatMap((entry) => directoriesBelow(join(directory, entry.name))), directory]
 }
 
 function pidsOfCgroup(cgroup: string): readonly number[] {
-  return foldersBelow(`${countingHierarchy()}${cgroup}`).flatMap((folder) => {
+  return directoriesBelow(`${countingHierarchy()}${cgroup}`).flatMap((directory) => {
     try {
-      return readFileSync(join(folder, 'cgroup.procs'), 'utf8').split('\n').filter(Boolean).map(Number)
+      return readFileSync(join(directory, 'cgroup.procs'), 'utf8').split('\n').filter(Boolean).map(Number)
     } catch {
       // The cgroup was removed in the meantime.
       return []
@@ -352,7 +352,7 @@ async function killCgroup(cgroup: string): Promise<void> {
   const elsewhere = new Set<string>()
   await until(`the processes of ${cgroup} to end`, () => {
     const pids = pidsWithDescendants(cgroup)
-    for (const pid of pids) for (const folder of ownCgroups(pid, cgroup)) elsewhere.add(folder)
+    for (const pid of pids) for (const directory of ownCgroups(pid, cgroup)) elsewhere.add(directory)
     for (const pid of pids) {
       try {
         process.kill(pid, 'SIGKILL')
@@ -364,15 +364,15 @@ async function killCgroup(cgroup: string): Promise<void> {
     return pids.length === 0
   })
   await until(`the cgroups of containers of ${cgroup} to be removed`, () =>
-    [...elsewhere].flatMap(foldersBelow).every(removeFolder),
+    [...elsewhere].flatMap(directoriesBelow).every(removeDirectory),
   )
 }
 
 /** In cgroup version 1, SIGKILL ends a frozen process only when it is thawed. */
 function thaw(cgroup: string): void {
-  for (const folder of foldersBelow(`${CGROUP_ROOT}/freezer${cgroup}`)) {
+  for (const directory of directoriesBelow(`${CGROUP_ROOT}/freezer${cgroup}`)) {
     try {
-      writeFileSync(join(folder, 'freezer.state'), 'THAWED')
+      writeFileSync(join(directory, 'freezer.state'), 'THAWED')
     } catch {
       // The cgroup has been removed.
     }
@@ -385,8 +385,8 @@ export async function removeLeftovers(name: string): Promise<void> {
   await removeLinks(name)
   await until(`the cgroups of ${name} to be removed`, () =>
     everyHierarchy()
-      .flatMap((root) => foldersBelow(join(root, name)))
-      .every(removeFolder),
+      .flatMap((root) => directoriesBelow(join(root, name)))
+      .every(removeDirectory),
   )
 }
 
@@ -402,13 +402,13 @@ async function removeLinks(name: string): Promise<void> {
   await Promise.all(links.map(async ({ ifname }) => run('ip', ['link', 'delete', ifname]).catch(() => undefined)))
 }
 
-function removeFolder(folder: string): boolean {
+function removeDirectory(directory: string): boolean {
   try {
-    rmdirSync(folder)
+    rmdirSync(directory)
     return true
   } catch {
     // The last process of the cgroup is still ending.
-    return !existsSync(folder)
+    return !existsSync(directory)
   }
 }
 

@@ -1,7 +1,7 @@
 /**
  * Packs the `essaim` command and the dashboard's page from `dist/` as an npm package, for macOS, Windows and Linux.
  *
- *     node deploy/package/client.ts [--out FOLDER] [--repository URL --key FILE]
+ *     node deploy/package/client.ts [--out DIRECTORY] [--repository URL --key FILE]
  *
  * Prints the file. `swarm init --ssh` of this client installs from the repository, unless the user names a package.
  */

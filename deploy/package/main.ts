@@ -2,7 +2,7 @@
  * Builds two Debian packages for `npm run package`. `essaim` contains everything that a node needs, except the Debian
  * packages that debian/essaim/control names. `essaim-docker` provides the `docker` command and Docker's socket.
  *
- *     npm run package -- [--arch amd64|arm64] [--out FOLDER] [--compression xz|zstd|none]
+ *     npm run package -- [--arch amd64|arm64] [--out DIRECTORY] [--compression xz|zstd|none]
  *
  * Prints the files, their sizes and their installed sizes.
  */
@@ -57,7 +57,7 @@ buildPackage('essaim-docker', 'all', writeDockerNames)
 function buildPackage(name: string, target: Architecture | 'all', writeTree: (tree: string) => void): void {
   const tree = mkdtempSync(join(tmpdir(), 'essaim-package-'))
   try {
-    // Debian's tools refuse a folder that other users can write to.
+    // Debian's tools refuse a directory that other users can write to.
     chmodSync(tree, 0o755)
     writeTree(tree)
     writeControl(tree, name, target)
@@ -125,20 +125,20 @@ function install(tree: string, source: string, target: string, mode: number): vo
 }
 
 function writeControl(tree: string, name: string, target: Architecture | 'all'): void {
-  const folder = join(tree, 'DEBIAN')
+  const directory = join(tree, 'DEBIAN')
   const source = join(HERE, 'debian', name)
-  mkdirSync(folder, { mode: 0o755 })
+  mkdirSync(directory, { mode: 0o755 })
   const control = readFileSync(join(source, 'control'), 'utf8')
   writeFileSync(
-    join(folder, 'control'),
+    join(directory, 'control'),
     control
       .replaceAll('@VERSION@', version)
       .replace('@ARCHITECTURE@', target)
       .replace('@INSTALLED@', String(installedKiB(tree))),
   )
   for (const script of ['postinst', 'prerm', 'postrm'].filter((each) => existsSync(join(source, each)))) {
-    copyFileSync(join(source, script), join(folder, script))
-    chmodSync(join(folder, script), 0o755)
+    copyFileSync(join(source, script), join(directory, script))
+    chmodSync(join(directory, script), 0o755)
   }
 }
 

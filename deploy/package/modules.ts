@@ -12,7 +12,7 @@ export const isArchitecture = (text: string): text is Architecture =>
 
 /** Maps Debian's names of architectures to Node's. */
 const NODE_ARCH: Readonly<Record<Architecture, 'x64' | 'arm64'>> = { amd64: 'x64', arm64: 'arm64' }
-/** Modules that are not bundled, because they look for their native code in their own folder. */
+/** Modules that are not bundled, because they look for their native code in their own directory. */
 const NATIVE = ['koffi', 'level']
 /** Modules that are only needed for compiling. */
 const BUILD_ONLY = ['napi-macros']
@@ -44,10 +44,10 @@ export function copyModules(root: string, target: string, architecture: Architec
     root,
     `@koromix/${koffi}`,
     manifestOf(root, 'koffi').optionalDependencies?.[`@koromix/${koffi}`] ?? '',
-    (folder) => copyTree(folder, join(target, '@koromix', koffi), (path) => !path.startsWith('musl_')),
+    (directory) => copyTree(directory, join(target, '@koromix', koffi), (path) => !path.startsWith('musl_')),
   )
-  withPackage(root, `node-linux-${NODE_ARCH[architecture]}`, manifestOf(root, 'node').version, (folder) =>
-    copyNode(folder, join(target, 'node'), architecture),
+  withPackage(root, `node-linux-${NODE_ARCH[architecture]}`, manifestOf(root, 'node').version, (directory) =>
+    copyNode(directory, join(target, 'node'), architecture),
   )
 }
 
@@ -104,10 +104,10 @@ function copyNode(source: string, target: string, architecture: Architecture): v
 }
 
 /**
- * Calls `use` with a package's folder. Looks in node_modules and in the node package's own node_modules, and otherwise
+ * Calls `use` with a package's directory. Looks in node_modules and in the node package's own node_modules, and otherwise
  * downloads the package.
  */
-function withPackage(root: string, name: string, version: string, use: (folder: string) => void): void {
+function withPackage(root: string, name: string, version: string, use: (directory: string) => void): void {
   const isHere = (place: string): boolean =>
     existsSync(join(place, 'node_modules', name, 'package.json')) && manifestOf(place, name).version === version
   const place = [root, join(root, 'node_modules/node')].find(isHere)
@@ -115,19 +115,19 @@ function withPackage(root: string, name: string, version: string, use: (folder: 
     use(join(place, 'node_modules', name))
     return
   }
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-fetch-'))
+  const directory = mkdtempSync(join(tmpdir(), 'essaim-fetch-'))
   try {
     const [archive = ''] = execFileSync(
       'npm',
-      ['pack', '--silent', '--pack-destination', folder, `${name}@${version}`],
+      ['pack', '--silent', '--pack-destination', directory, `${name}@${version}`],
       { encoding: 'utf8' },
     )
       .trim()
       .split('\n')
       .slice(-1)
-    execFileSync('tar', ['-xzf', join(folder, archive), '-C', folder])
-    use(join(folder, 'package'))
+    execFileSync('tar', ['-xzf', join(directory, archive), '-C', directory])
+    use(join(directory, 'package'))
   } finally {
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
 }

@@ -1,7 +1,7 @@
 /**
  * Writes a software bill of materials in the CycloneDX format for each package with programs. Build first.
  *
- *     node deploy/package/sbom.ts FOLDER
+ *     node deploy/package/sbom.ts DIRECTORY
  *
  * `npm sbom` cannot tell what a package contains: the dashboard bundles development dependencies, and the client only a few of the others.
  */
@@ -22,10 +22,10 @@ interface Component {
 }
 
 const readJson = (...path: readonly string[]): unknown => JSON.parse(readFileSync(join(ROOT, ...path), 'utf8'))
-const readManifest = (folder: string): Manifest => readJson(folder, 'package.json') as Manifest
+const readManifest = (directory: string): Manifest => readJson(directory, 'package.json') as Manifest
 
 const out = process.argv[2]
-if (out === undefined) throw new Error('usage: sbom.ts FOLDER')
+if (out === undefined) throw new Error('usage: sbom.ts DIRECTORY')
 const product = readManifest('.')
 const bundled = readJson('dist/bundled.json') as BundledPackages
 const inClient = [...bundled.client, ...bundled.dashboard].map(readManifest)

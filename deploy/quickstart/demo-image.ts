@@ -12,10 +12,10 @@ export const DEMO_IMAGE_CHANGES: readonly string[] = execFileSync(SCRIPT, ['--ch
   .trimEnd()
   .split('\n')
 
-/** Writes the root file system as a tar archive and returns its path. The caller deletes the folder. */
-export async function writeDemoRootfs(): Promise<{ readonly folder: string; readonly archive: string }> {
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-demo-'))
-  const archive = join(folder, 'rootfs.tar')
+/** Writes the root file system as a tar archive and returns its path. The caller deletes the directory. */
+export async function writeDemoRootfs(): Promise<{ readonly directory: string; readonly archive: string }> {
+  const directory = mkdtempSync(join(tmpdir(), 'essaim-demo-'))
+  const archive = join(directory, 'rootfs.tar')
   await promisify(execFile)(SCRIPT, ['--tar', archive])
-  return { folder, archive }
+  return { directory, archive }
 }

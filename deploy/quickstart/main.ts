@@ -219,12 +219,12 @@ async function joined(host: string): Promise<void> {
 
 /** Imports the image on one node. The others fetch it from there. */
 async function importImage(): Promise<void> {
-  const { folder, archive } = await writeDemoRootfs()
+  const { directory, archive } = await writeDemoRootfs()
   try {
     const changes = DEMO_IMAGE_CHANGES.flatMap((change) => ['--change', change])
     await essaim('manager1', 'image', 'import', ...changes, archive, 'essaim/demo:1')
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 }
 

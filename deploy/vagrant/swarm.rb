@@ -15,15 +15,15 @@ class EssaimSwarm
   end
 
   NAME = /\A(manager|worker)(\d+)\z/.freeze
-  # This file marks a machine as a member. It is in Vagrant's folder for the machine, which is deleted with the machine.
+  # This file marks a machine as a member. It is in Vagrant's directory for the machine, which is deleted with the machine.
   MARK = 'essaim-member'.freeze
   POLL_SECONDS = 2
 
   attr_reader :names
 
-  # Returns the names of the existing machines, whose data is in `folder`.
-  def self.existing(folder)
-    Dir.glob(File.join(folder, '*', '*', 'id')).map { |file| file.split('/')[-3] }.grep(NAME).uniq
+  # Returns the names of the existing machines, whose data is in `directory`.
+  def self.existing(directory)
+    Dir.glob(File.join(directory, '*', '*', 'id')).map { |file| file.split('/')[-3] }.grep(NAME).uniq
   end
 
   def initialize(network, names)

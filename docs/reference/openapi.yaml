@@ -2966,7 +2966,7 @@ components:
           description: "`unknown` if the client has left before the answer."
         Detail:
           type: string
-          description: "Such as the image, and the rights that were given or taken: `+host-folder /etc, -port 80`."
+          description: "Such as the image, and the rights that were given or taken: `+host-directory /etc, -port 80`."
       required:
         - Time
         - User
@@ -3019,7 +3019,7 @@ components:
       type: object
       properties:
         URL:
-          description: "The target: `s3:…`, `sftp:…`, `rest:…` or a folder."
+          description: "The target: `s3:…`, `sftp:…`, `rest:…` or a directory."
           type: string
         User:
           description: The user of a REST server, or the access key for S3.
@@ -3132,7 +3132,7 @@ components:
       properties:
         Repository:
           type: string
-          description: The folder at the target.
+          description: The directory at the target.
         VolumeID:
           type: string
           description: "'' unless it is a volume."
@@ -3274,7 +3274,7 @@ components:
       type: object
       properties:
         URL:
-          description: "The target: `s3:…`, `sftp:…`, `rest:…` or a folder."
+          description: "The target: `s3:…`, `sftp:…`, `rest:…` or a directory."
           type: string
         User:
           description: The user of a REST server, or the access key for S3.
@@ -4794,7 +4794,7 @@ components:
       properties:
         Folder:
           type: string
-          description: The absolute path of the project's folder on the machine that has read it.
+          description: The absolute path of the project's directory on the machine that has read it.
         Named:
           type: array
           items:
@@ -5062,7 +5062,7 @@ components:
                 description: Its result replaces the image of `Spec`, and of each step in `PreStart` that has the same image.
                 $ref: "#/components/schemas/ReleaseBuild"
               Shipped:
-                description: Files and folders of the project, which the tasks get as read-only mounts.
+                description: Files and directories of the project, which the tasks get as read-only mounts.
                 maxItems: 100
                 type: array
                 items:
@@ -5193,7 +5193,7 @@ components:
       properties:
         Folder:
           type: string
-          description: The name of the folder.
+          description: The name of the directory.
         Marks:
           type: array
           items:
@@ -5206,7 +5206,7 @@ components:
         - Folder
         - Marks
         - LacksCommit
-      description: What the client knows about its folder. With it, the cluster notices the wrong project, or an old checkout.
+      description: What the client knows about its directory. With it, the cluster notices the wrong project, or an old checkout.
     ReleaseQuestion:
       type: object
       properties:
@@ -5242,7 +5242,7 @@ components:
           description: Its result replaces the image of `Spec`, and of each step in `PreStart` that has the same image.
           $ref: "#/components/schemas/ReleaseBuild"
         Shipped:
-          description: Files and folders of the project, which the tasks get as read-only mounts.
+          description: Files and directories of the project, which the tasks get as read-only mounts.
           maxItems: 100
           type: array
           items:
@@ -5254,7 +5254,7 @@ components:
       properties:
         Name:
           type: string
-          description: The path below the project's folder.
+          description: The path below the project's directory.
         Text:
           type: string
       required:
@@ -6621,7 +6621,7 @@ components:
       properties:
         Name:
           type: string
-          description: The path from the project's folder.
+          description: The path from the project's directory.
         State:
           type: string
           enum:

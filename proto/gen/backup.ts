@@ -249,7 +249,7 @@ export interface TestedService {
     | undefined;
   /** See src/shared/service-spec/databases.ts. "" for other programs. */
   readonly database: string;
-  readonly dataFolders: readonly string[];
+  readonly dataDirectories: readonly string[];
   /** The names of the tested volumes, by the targets of their mounts. */
   readonly volumes: { [key: string]: string };
 }
@@ -1919,7 +1919,7 @@ export const RestoreTestPlan = {
 };
 
 function createBaseTestedService(): TestedService {
-  return { reader: undefined, database: "", dataFolders: [], volumes: {} };
+  return { reader: undefined, database: "", dataDirectories: [], volumes: {} };
 }
 
 export const TestedService = {
@@ -1930,7 +1930,7 @@ export const TestedService = {
     if (message.database !== "") {
       writer.uint32(18).string(message.database);
     }
-    for (const v of message.dataFolders) {
+    for (const v of message.dataDirectories) {
       writer.uint32(26).string(v!);
     }
     Object.entries(message.volumes).forEach(([key, value]) => {
@@ -1965,7 +1965,7 @@ export const TestedService = {
             break;
           }
 
-          message.dataFolders.push(reader.string());
+          message.dataDirectories.push(reader.string());
           continue;
         case 4:
           if (tag !== 34) {
@@ -1995,7 +1995,7 @@ export const TestedService = {
       ? DumpReader.fromPartial(object.reader)
       : undefined;
     message.database = object.database ?? "";
-    message.dataFolders = object.dataFolders?.map((e) => e) || [];
+    message.dataDirectories = object.dataDirectories?.map((e) => e) || [];
     message.volumes = Object.entries(object.volumes ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
       if (value !== undefined) {
         acc[key] = globalThis.String(value);

@@ -938,20 +938,20 @@ export interface Estimate_Amounts {
   readonly nanoCpus: number;
 }
 
-/** A database or a writable host folder that a slot has used. See docs/design/data-guards.md. */
+/** A database or a writable host directory that a slot has used. See docs/design/data-guards.md. */
 export interface DataPlace {
   readonly slot: number;
   readonly nodeId: string;
-  /** The name of a volume, or the path of a host folder. */
+  /** The name of a volume, or the path of a host directory. */
   readonly source: string;
   /** "" unless the source is a volume that the cluster manages. */
   readonly volumeId: string;
   /** The user has allowed the slot to start without this data. */
   readonly mayLeave: boolean;
-  /** The kind of database. With "", the place is a host folder, and has none of the fields below. */
+  /** The kind of database. With "", the place is a host directory, and has none of the fields below. */
   readonly kind: string;
-  /** The database's folder within the source ("" for the top), and in the container. */
-  readonly folder: string;
+  /** The database's directory within the source ("" for the top), and in the container. */
+  readonly directory: string;
   readonly path: string;
   /** The command, a variable or the image names that path. Otherwise only the files have shown it. */
   readonly isDeclared: boolean;
@@ -1539,7 +1539,7 @@ export interface Task {
   /** The volumes that the task must find on its node. Written when it is assigned. */
   readonly volumeIds: readonly string[];
   /**
-   * The task writes to volumes or host folders, and its service is not start-first. Its node starts it only when no
+   * The task writes to volumes or host directories, and its service is not start-first. Its node starts it only when no
    * other container of the slot runs there.
    */
   readonly exclusive: boolean;
@@ -1801,15 +1801,15 @@ export interface Node {
   readonly volumesReportedAt: number;
   /** Set while `essaim node reboot` has taken the node. It gets no new tasks then, whatever its availability says. */
   readonly eviction?: Eviction | undefined;
-  readonly left?: LeftFolders | undefined;
+  readonly left?: LeftDirectories | undefined;
 }
 
-/** The host folders that removed services have used on a node (src/manager/left-folders.ts), the oldest first. */
-export interface LeftFolders {
-  readonly folders: readonly LeftFolders_Folder[];
+/** The host directories that removed services have used on a node (src/manager/left-directories.ts), the oldest first. */
+export interface LeftDirectories {
+  readonly directories: readonly LeftDirectories_Directory[];
 }
 
-export interface LeftFolders_Folder {
+export interface LeftDirectories_Directory {
   readonly serviceName: string;
   /** As in `DataPlace`. */
   readonly source: string;
@@ -2171,7 +2171,7 @@ export interface BackupTarget {
   readonly hostKeys: string;
   readonly region: string;
   readonly caPem: string;
-  /** Only for a folder: the manager that has it. */
+  /** Only for a directory: the manager that has it. */
   readonly nodeId: string;
   /** The hostname of the node whose loss would destroy the target too; "" if there is none. */
   readonly onNode: string;
@@ -2182,7 +2182,7 @@ export interface BackupTarget {
  * trusted.
  */
 export interface BackupRepository {
-  /** The folder at the target: "cluster", "images" or "volume-<id>". */
+  /** The directory at the target: "cluster", "images" or "volume-<id>". */
   readonly id: string;
   readonly meta:
     | Meta
@@ -7814,7 +7814,7 @@ function createBaseDataPlace(): DataPlace {
     volumeId: "",
     mayLeave: false,
     kind: "",
-    folder: "",
+    directory: "",
     path: "",
     isDeclared: false,
     version: "",
@@ -7841,8 +7841,8 @@ export const DataPlace = {
     if (message.kind !== "") {
       writer.uint32(50).string(message.kind);
     }
-    if (message.folder !== "") {
-      writer.uint32(58).string(message.folder);
+    if (message.directory !== "") {
+      writer.uint32(58).string(message.directory);
     }
     if (message.path !== "") {
       writer.uint32(66).string(message.path);
@@ -7910,7 +7910,7 @@ export const DataPlace = {
             break;
           }
 
-          message.folder = reader.string();
+          message.directory = reader.string();
           continue;
         case 8:
           if (tag !== 66) {
@@ -7953,7 +7953,7 @@ export const DataPlace = {
     message.volumeId = object.volumeId ?? "";
     message.mayLeave = object.mayLeave ?? false;
     message.kind = object.kind ?? "";
-    message.folder = object.folder ?? "";
+    message.directory = object.directory ?? "";
     message.path = object.path ?? "";
     message.isDeclared = object.isDeclared ?? false;
     message.version = object.version ?? "";
@@ -14432,7 +14432,7 @@ export const Node = {
       Eviction.encode(message.eviction, writer.uint32(482).fork()).ldelim();
     }
     if (message.left !== undefined) {
-      LeftFolders.encode(message.left, writer.uint32(490).fork()).ldelim();
+      LeftDirectories.encode(message.left, writer.uint32(490).fork()).ldelim();
     }
     return writer;
   },
@@ -14533,7 +14533,7 @@ export const Node = {
             break;
           }
 
-          message.left = LeftFolders.decode(reader, reader.uint32());
+          message.left = LeftDirectories.decode(reader, reader.uint32());
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -14572,28 +14572,28 @@ export const Node = {
       ? Eviction.fromPartial(object.eviction)
       : undefined;
     message.left = (object.left !== undefined && object.left !== null)
-      ? LeftFolders.fromPartial(object.left)
+      ? LeftDirectories.fromPartial(object.left)
       : undefined;
     return message;
   },
 };
 
-function createBaseLeftFolders(): LeftFolders {
-  return { folders: [] };
+function createBaseLeftDirectories(): LeftDirectories {
+  return { directories: [] };
 }
 
-export const LeftFolders = {
-  encode(message: LeftFolders, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
-    for (const v of message.folders) {
-      LeftFolders_Folder.encode(v!, writer.uint32(10).fork()).ldelim();
+export const LeftDirectories = {
+  encode(message: LeftDirectories, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.directories) {
+      LeftDirectories_Directory.encode(v!, writer.uint32(10).fork()).ldelim();
     }
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): LeftFolders {
+  decode(input: _m0.Reader | Uint8Array, length?: number): LeftDirectories {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseLeftFolders() as any;
+    const message = createBaseLeftDirectories() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -14602,7 +14602,7 @@ export const LeftFolders = {
             break;
           }
 
-          message.folders.push(LeftFolders_Folder.decode(reader, reader.uint32()));
+          message.directories.push(LeftDirectories_Directory.decode(reader, reader.uint32()));
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -14613,22 +14613,22 @@ export const LeftFolders = {
     return message;
   },
 
-  create(base?: DeepPartial<LeftFolders>): LeftFolders {
-    return LeftFolders.fromPartial(base ?? {});
+  create(base?: DeepPartial<LeftDirectories>): LeftDirectories {
+    return LeftDirectories.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<LeftFolders>): LeftFolders {
-    const message = createBaseLeftFolders() as any;
-    message.folders = object.folders?.map((e) => LeftFolders_Folder.fromPartial(e)) || [];
+  fromPartial(object: DeepPartial<LeftDirectories>): LeftDirectories {
+    const message = createBaseLeftDirectories() as any;
+    message.directories = object.directories?.map((e) => LeftDirectories_Directory.fromPartial(e)) || [];
     return message;
   },
 };
 
-function createBaseLeftFolders_Folder(): LeftFolders_Folder {
+function createBaseLeftDirectories_Directory(): LeftDirectories_Directory {
   return { serviceName: "", source: "" };
 }
 
-export const LeftFolders_Folder = {
-  encode(message: LeftFolders_Folder, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+export const LeftDirectories_Directory = {
+  encode(message: LeftDirectories_Directory, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.serviceName !== "") {
       writer.uint32(10).string(message.serviceName);
     }
@@ -14638,10 +14638,10 @@ export const LeftFolders_Folder = {
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): LeftFolders_Folder {
+  decode(input: _m0.Reader | Uint8Array, length?: number): LeftDirectories_Directory {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseLeftFolders_Folder() as any;
+    const message = createBaseLeftDirectories_Directory() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -14668,11 +14668,11 @@ export const LeftFolders_Folder = {
     return message;
   },
 
-  create(base?: DeepPartial<LeftFolders_Folder>): LeftFolders_Folder {
-    return LeftFolders_Folder.fromPartial(base ?? {});
+  create(base?: DeepPartial<LeftDirectories_Directory>): LeftDirectories_Directory {
+    return LeftDirectories_Directory.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<LeftFolders_Folder>): LeftFolders_Folder {
-    const message = createBaseLeftFolders_Folder() as any;
+  fromPartial(object: DeepPartial<LeftDirectories_Directory>): LeftDirectories_Directory {
+    const message = createBaseLeftDirectories_Directory() as any;
     message.serviceName = object.serviceName ?? "";
     message.source = object.source ?? "";
     return message;

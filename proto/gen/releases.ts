@@ -50,7 +50,7 @@ export interface OpenPorts {
   readonly ports: readonly number[];
 }
 
-/** Volumes and host folders in which a node has no files. */
+/** Volumes and host directories in which a node has no files. */
 export interface EmptyData {
   readonly nodeId: string;
   readonly sources: readonly string[];

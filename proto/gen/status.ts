@@ -75,7 +75,7 @@ export interface ContainerTrouble {
 export interface StoragePlace {
   /** "data-root", "pool" or "folder". */
   readonly kind: string;
-  /** For a folder: "volume NAME" or "host folder PATH". */
+  /** For a directory: "volume NAME" or "host directory PATH". */
   readonly name: string;
   readonly freeBytes: number;
   readonly totalBytes: number;
@@ -85,7 +85,7 @@ export interface StoragePlace {
   readonly grown: readonly VolumeGrowth[];
 }
 
-/** The files of a volume or a host folder that were written within a day. */
+/** The files of a volume or a host directory that were written within a day. */
 export interface VolumeGrowth {
   readonly name: string;
   readonly bytes: number;

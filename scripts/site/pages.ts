@@ -47,14 +47,14 @@ export function createPages(): Pages {
 /** Returns the navigation. The guides have the sections and names of docs/README.md. */
 export function createSidebar(pages: Pages): readonly SidebarGroup[] {
   const toLink = (path: string): Link => ({ text: listHeadings(pages.get(path) ?? '')[0] ?? path, link: `/${path}` })
-  const listFolder = (folder: string): string[] => [...pages.keys()].filter((path) => path.startsWith(folder))
+  const listDirectory = (directory: string): string[] => [...pages.keys()].filter((path) => path.startsWith(directory))
   const start = ['index.md', 'docs/tutorial.md', 'docs/concepts.md', 'docs/index.md']
-  const inside = ['ARCHITECTURE.md', 'HACKING.md', ...listFolder('docs/design/')]
+  const inside = ['ARCHITECTURE.md', 'HACKING.md', ...listDirectory('docs/design/')]
   const sections = read(INDEX).split(/^## /m).slice(1)
   return [
     { text: 'Start', collapsed: false, items: start.map(toLink) },
     ...sections.map(parseSection),
-    { text: 'API', collapsed: true, items: listFolder('api/').map(toLink) },
+    { text: 'API', collapsed: true, items: listDirectory('api/').map(toLink) },
     { text: 'Work on Essaim', collapsed: true, items: inside.map(toLink) },
   ]
 }

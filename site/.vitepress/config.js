@@ -1,4 +1,4 @@
-// scripts/site/main.ts writes the folder `pages`.
+// scripts/site/main.ts writes the directory `pages`.
 import { defineConfig } from 'vitepress'
 import { toAnchor } from '../../scripts/site/markdown.ts'
 import sidebar from '../pages/sidebar.json' with { type: 'json' }

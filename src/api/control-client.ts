@@ -21,7 +21,7 @@ export interface ControlClientComponents {
   channel(): Client | undefined
   /** Resolves when the manager can answer. Each call waits for this, because a manager may have just started. */
   ready?(signal?: AbortSignal): Promise<void>
-  /** Converts a gRPC error to the error that the manager threw (`fromServiceError` in the manager's rpc folder). */
+  /** Converts a gRPC error to the error that the manager threw (`fromServiceError` in the manager's rpc directory). */
   errorOf(error: unknown): EssaimError
   readonly clock: Clock
   /** Makes all calls on behalf of this viewer or deployer. `images` may grow between calls. */

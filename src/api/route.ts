@@ -1,5 +1,5 @@
 /**
- * Defines the routes of the Engine API. `server.ts` creates a `RouteContext` for each request. The folder `routes`
+ * Defines the routes of the Engine API. `server.ts` creates a `RouteContext` for each request. The directory `routes`
  * contains the routes.
  *
  * A handler responds exactly once (`json`, `empty`, `stream`, `hijack`, `webSocket`) or throws. An error becomes

@@ -7,7 +7,7 @@ import { homedir } from 'node:os'
 import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
 import { invalidArgument, systemErrorCode } from '../shared/base/errors.ts'
-import { contextInUse, readContext, DEFAULT_CONTEXT, tlsFolder } from './context/store.ts'
+import { contextInUse, readContext, DEFAULT_CONTEXT, tlsDirectory } from './context/store.ts'
 
 export interface TlsFiles {
   readonly ca?: Buffer
@@ -121,12 +121,12 @@ function sshDestination(text: string): SshDestination {
 function tlsOf(options: ConnectionFlags, env: NodeJS.ProcessEnv): TlsFiles | undefined {
   const verify = options.tlsVerify ?? (env['DOCKER_TLS_VERIFY'] ?? '') !== ''
   if (!verify && options.tls !== true) return undefined
-  const folder = env['DOCKER_CERT_PATH'] ?? options.configDir
+  const directory = env['DOCKER_CERT_PATH'] ?? options.configDir
   return {
     verify,
-    ...readWhere('ca', options.tlsCaCert ?? join(folder, 'ca.pem'), verify),
-    ...readWhere('cert', options.tlsCert ?? join(folder, 'cert.pem'), false),
-    ...readWhere('key', options.tlsKey ?? join(folder, 'key.pem'), false),
+    ...readWhere('ca', options.tlsCaCert ?? join(directory, 'ca.pem'), verify),
+    ...readWhere('cert', options.tlsCert ?? join(directory, 'cert.pem'), false),
+    ...readWhere('key', options.tlsKey ?? join(directory, 'key.pem'), false),
   }
 }
 
@@ -149,11 +149,11 @@ function readWhere(
 
 function endpointOfContext(configDir: string, name: string): EngineEndpoint {
   const { Host = '', SkipTLSVerify = false } = readContext(configDir, name).Endpoints.docker ?? {}
-  const folder = join(tlsFolder(configDir, name), 'docker')
+  const directory = join(tlsDirectory(configDir, name), 'docker')
   const files = {
-    ...readWhere('ca', join(folder, 'ca.pem'), false),
-    ...readWhere('cert', join(folder, 'cert.pem'), false),
-    ...readWhere('key', join(folder, 'key.pem'), false),
+    ...readWhere('ca', join(directory, 'ca.pem'), false),
+    ...readWhere('cert', join(directory, 'cert.pem'), false),
+    ...readWhere('key', join(directory, 'key.pem'), false),
   }
   return parseHost(Host, Object.keys(files).length === 0 ? undefined : { ...files, verify: !SkipTLSVerify })
 }

@@ -18,14 +18,14 @@ import { dialForReuse } from './transport.ts'
 
 /** Codes and sessions last as long as the command runs. Other users of this machine can reach the port, too. */
 export class LocalBackend implements DashboardBackend {
-  readonly folder: string
+  readonly directory: string
   readonly scheme = 'http'
   readonly #findEndpoint: () => Promise<EngineEndpoint>
   readonly #codes = new Set<string>()
   readonly #tokens = new Set<string>()
 
-  constructor(folder: string, findEndpoint: () => Promise<EngineEndpoint>) {
-    this.folder = folder
+  constructor(directory: string, findEndpoint: () => Promise<EngineEndpoint>) {
+    this.directory = directory
     this.#findEndpoint = findEndpoint
   }
 

@@ -33,7 +33,7 @@ const PROGRAM = 'essaim'
 const ABOUT = 'A container engine and cluster that speaks the Docker Engine API'
 
 const GLOBAL_OPTIONS: readonly OptionSpec[] = [
-  { flags: '--config <string>', help: 'Folder of client config files' },
+  { flags: '--config <string>', help: 'Directory of client config files' },
   {
     flags: '-c, --context <string>',
     help: 'Context to use (overrides DOCKER_HOST and the context that "essaim context use" chose)',

@@ -30,7 +30,7 @@ export function packTar(members: Iterable<PackedFile>, { keepsOwners = false } =
   return Readable.from(blocks(), { objectMode: false })
 }
 
-/** Yields a path and everything below it. A folder comes before its content. */
+/** Yields a path and everything below it. A directory comes before its content. */
 export function* listTree(path: string, name: string): Generator<PackedFile> {
   yield { name, path }
   if (!lstatSync(path).isDirectory()) return

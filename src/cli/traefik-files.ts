@@ -11,7 +11,7 @@ import { loadComposeFiles } from '../shared/compose/load.ts'
 import { isRecord } from '../shared/compose/schema.ts'
 import { parseLabels, parseList, parseText, tree } from '../shared/compose/values.ts'
 import { splitWords } from '../shared/syntax/words.ts'
-import { currentFolder } from './stack/folder.ts'
+import { currentDirectory } from './stack/directory.ts'
 
 export type Values = Readonly<Record<string, string>>
 type Entry = readonly [key: string, value: string]
@@ -36,7 +36,7 @@ export function readTraefikFile(file: string, environment: Environment): Values 
   const content = parseFile(file)
   if (!('services' in content)) return combine(file, flatten(content, ''))
   const services = Object.values(
-    tree(loadComposeFiles([file], { folder: currentFolder(), environment }).tree['services']),
+    tree(loadComposeFiles([file], { directory: currentDirectory(), environment }).tree['services']),
   ).map(tree)
   const [service, other] = services.filter(({ image }) => /(^|\/)traefik(:|@|$)/.test(parseText(image) ?? ''))
   if (service === undefined || other !== undefined)

@@ -44,7 +44,7 @@ export interface EssaimdOptions {
 
 /**
  * Other users of the machine must not reach the files inside, because a container can give its files any mode, such as
- * setuid. `chmod` corrects folders that an earlier version created with mode 0711.
+ * setuid. `chmod` corrects directories that an earlier version created with mode 0711.
  */
 const DATA_ROOT_MODE = 0o710
 

@@ -82,7 +82,7 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
   const eventLog = new EventLog(basics, join(dataRoot, 'events'))
   const bus = createEventBus(clock, eventLog)
   const conditions = new NodeConditions({ ...basics, report: (list) => node.worker()?.reportConditions(list) })
-  const devices = new DeviceCatalog(configuration.cdiFolders)
+  const devices = new DeviceCatalog(configuration.cdiDirectories)
   const plugins = local.createPlugins(basics, {
     bus,
     describe,
@@ -173,7 +173,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
   const backups = createBackupPart(basics, {
     ...parts,
     snapshot: (names) => replicator.snapshot(names),
-    makeRoom: (folder, bytes, purpose) => points.space.makeRoomIn(folder, bytes, purpose),
+    makeRoom: (directory, bytes, purpose) => points.space.makeRoomIn(directory, bytes, purpose),
   })
   const restorePoints = createRestorePoints(basics, parts)
   const { points } = restorePoints
@@ -210,7 +210,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     replicationFeature(replicator, parts.standby),
     createVolumeMoves(basics, {
       ...parts,
-      makeRoom: (folder, bytes) => points.space.makeRoomIn(folder, bytes, 'move'),
+      makeRoom: (directory, bytes) => points.space.makeRoomIn(directory, bytes, 'move'),
     }),
     createDataAnswers(basics, parts),
     createPortAnswers(parts),
@@ -218,7 +218,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     createDatabaseUpgrades(basics, {
       ...parts,
       disk: volumes.cluster,
-      makeRoom: (folder, bytes) => points.space.makeRoomIn(folder, bytes),
+      makeRoom: (directory, bytes) => points.space.makeRoomIn(directory, bytes),
     }),
     status,
     createMachinesPart(basics, parts),

@@ -8,5 +8,5 @@ export function programFile(bundle: string, source: string): string {
   return join(import.meta.dirname, FROM_SOURCE ? source : bundle)
 }
 
-/** The folder that contains package.json. */
+/** The directory that contains package.json. */
 export const PRODUCT_ROOT = join(import.meta.dirname, FROM_SOURCE ? '../..' : '..')

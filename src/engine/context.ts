@@ -11,7 +11,7 @@ import { DEFAULT_CGROUP_PARENT, type EngineAction, type EngineOptions } from './
 import type { Container } from './container.ts'
 import type { ContainerDirectory } from './directory.ts'
 import type { EventHub } from './event-hub.ts'
-import type { FormerFolders } from './files/former-folders.ts'
+import type { FormerDirectories } from './files/former-directories.ts'
 import type { RecordStore } from './record.ts'
 
 export interface EngineContext {
@@ -22,7 +22,7 @@ export interface EngineContext {
   readonly quarantine: RecordQuarantine
   /** Cleanups and recoveries that have failed. */
   readonly retries: RetryList
-  readonly formerFolders: FormerFolders
+  readonly formerDirectories: FormerDirectories
   readonly events: EventHub
   readonly exits: ExitWatch
   readonly cgroups: Cgroups
@@ -34,13 +34,13 @@ export interface EngineContext {
   runtime(name: string): OciRuntime
 }
 
-/** Returns the folder below the exec root for a container's bundle, sockets and mounts. */
-export function bundleFolder(context: EngineContext, id: string): string {
+/** Returns the directory below the exec root for a container's bundle, sockets and mounts. */
+export function bundleDirectory(context: EngineContext, id: string): string {
   return join(context.options.execRoot, 'containers', id)
 }
 
 export function logPath(context: EngineContext, id: string): string {
-  return join(context.records.folder(id), 'container.log')
+  return join(context.records.directory(id), 'container.log')
 }
 
 /** Returns the cgroup whose limits apply to all containers together. */

@@ -25,7 +25,7 @@ import type { StrayData } from '../shared/base/volume-notices.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
-import type { FolderMapping, HeldRemapping } from '../runtime/userns/index.ts'
+import type { DirectoryMapping, HeldRemapping } from '../runtime/userns/index.ts'
 import type { PathStat } from '../runtime/file-jobs/index.ts'
 import type { BlockedDestinations } from '../overlay/contract.ts'
 
@@ -101,18 +101,18 @@ export interface AttachedStreams {
   close(): void
 }
 
-/** A database in a named volume or a host folder. `DataPlace` in proto/objects.proto describes the fields. */
+/** A database in a named volume or a host directory. `DataPlace` in proto/objects.proto describes the fields. */
 export interface FoundDatabase {
   readonly source: string
-  readonly folder: string
+  readonly directory: string
   readonly path: string
   readonly isDeclared: boolean
   readonly version: string
 }
 
 export interface ContainerData {
-  /** The folders on this machine's own disks that it may write to. */
-  readonly hostFolders: readonly string[]
+  /** The directories on this machine's own disks that it may write to. */
+  readonly hostDirectories: readonly string[]
   /** Absent unless its command starts a known database server. */
   readonly server?: {
     readonly kind: string
@@ -173,7 +173,7 @@ export interface CreateOptions {
   readonly isBuild?: boolean
   /**
    * The stack whose user namespace the container joins, unless the node has a `userNamespaceProblem`. The binds of a
-   * temporary container then get the stack's owners, so they must not be folders of the host.
+   * temporary container then get the stack's owners, so they must not be directories of the host.
    */
   readonly userNamespace?: string | undefined
 }
@@ -225,8 +225,8 @@ export interface EngineProcess {
    * @throws resource-exhausted `no-free-ids`; failed-precondition `cannot-remap`
    */
   holdRemapping(userNamespace: string | undefined): Promise<HeldRemapping>
-  /** Returns the mapping that gives folders the sandbox's shifted owners, or undefined if this node cannot map layers. */
-  sandboxMapping(): FolderMapping | undefined
+  /** Returns the mapping that gives directories the sandbox's shifted owners, or undefined if this node cannot map layers. */
+  sandboxMapping(): DirectoryMapping | undefined
   /** Describes quarantined records and failed cleanups. */
   warnings(): readonly string[]
   /** Returns whether a quarantined container may be running. A container that is not found may then be that one. */

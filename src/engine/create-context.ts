@@ -16,7 +16,7 @@ import {
 import type { EngineContext } from './context.ts'
 import { ContainerDirectory } from './directory.ts'
 import { EventHub } from './event-hub.ts'
-import { FormerFolders } from './files/former-folders.ts'
+import { FormerDirectories } from './files/former-directories.ts'
 import { readKernelFeatures } from './create/kernel-features.ts'
 import { RecordStore } from './record.ts'
 import { listNamespaceUsers } from './user-namespaces.ts'
@@ -55,7 +55,7 @@ export function createContext(options: EngineOptions, onExit: (id: string, exitC
     records: new RecordStore(options),
     quarantine: new RecordQuarantine(options),
     retries,
-    formerFolders: new FormerFolders(dataRoot, logger),
+    formerDirectories: new FormerDirectories(dataRoot, logger),
     events: new EventHub(clock),
     exits: new ExitWatch(join(execRoot, 'exits'), onExit),
     cgroups,

@@ -5,7 +5,7 @@
  * containers are found again, ended ones have their exit code, and incomplete ones are removed. Every field of a create
  * request has an effect or is refused (`create/fields.ts`).
  *
- * `operations/` has one file for each interface of `contract.ts`. Each finds the container, and calls the folder that
+ * `operations/` has one file for each interface of `contract.ts`. Each finds the container, and calls the directory that
  * does the work.
  *
  * Callers must first start images, snapshots, volumes and the network plane, and then the engine. They must stop them

@@ -31,7 +31,7 @@ import type { TaskEviction } from '../shared/causes/task-codes.ts'
 import { type EngineOptions, type Attachment } from './components.ts'
 import type { ProcessIdentity } from '../runtime/container/index.ts'
 import type { IdRanges } from '../runtime/userns/index.ts'
-import { spreadSubfolders } from '../runtime/layers/index.ts'
+import { spreadSubdirectories } from '../runtime/layers/index.ts'
 import type { DatabaseUse } from '../shared/service-spec/databases.ts'
 import type { BlockedDestinations } from '../overlay/contract.ts'
 
@@ -113,7 +113,7 @@ export interface ContainerProgress {
   /** Host ids that the current run uses. Absent if its root is root on the host. */
   remapped?: IdRanges
   /**
-   * Host folders that the container could write to, but that are not the `source` of one of its mounts: the real path
+   * Host directories that the container could write to, but that are not the `source` of one of its mounts: the real path
    * of a source with symbolic links, or the `device` of a volume. See `files/host-sources.ts`.
    */
   writableFolders?: readonly string[]
@@ -167,15 +167,15 @@ export class RecordStore {
 
   start(): void {
     mkdirSync(this.#root, { recursive: true, mode: 0o710 })
-    spreadSubfolders(this.#root)
+    spreadSubdirectories(this.#root)
   }
 
-  folder(id: string): string {
+  directory(id: string): string {
     return join(this.#root, id)
   }
 
   path(id: string): string {
-    return join(this.folder(id), FILE)
+    return join(this.directory(id), FILE)
   }
 
   /** Writes the first record of a container. With `durable`, resolves when it would survive a power failure. */
@@ -287,7 +287,7 @@ export class RecordStore {
   /**
    * Resolves when the last `save` would survive a power failure.
    *
-   * On the file systems that overlayfs can write to (ext4, xfs, btrfs), syncing a file also syncs its parent folders.
+   * On the file systems that overlayfs can write to (ext4, xfs, btrfs), syncing a file also syncs its parent directories.
    */
   sync(id: string): Promise<void> {
     return this.#syncs(() => this.#sync(id))
@@ -369,7 +369,7 @@ export class RecordStore {
     this.#sizes.delete(id)
     this.#unwritten.delete(id)
     this.#failed.delete(id)
-    await rm(this.folder(id), { recursive: true, force: true })
+    await rm(this.directory(id), { recursive: true, force: true })
   }
 }
 

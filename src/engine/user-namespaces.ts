@@ -1,13 +1,13 @@
 /** Decides which user namespace a container has, and which of its mounts get that namespace's owners. */
 import { canAnyUserRunNode, openSandboxNamespaces, type FileOwners } from '../runtime/confined/index.ts'
 import { mayHang } from '../runtime/file-jobs/index.ts'
-import type { MapFolder } from '../runtime/layers/contract.ts'
+import type { MapDirectory } from '../runtime/layers/contract.ts'
 import type { OciMount } from '../runtime/oci/runtime-spec.ts'
 import {
-  MappedFolders,
+  MappedDirectories,
   probeLayers,
   readLockedOptions,
-  type FolderMapping,
+  type DirectoryMapping,
   type IdRanges,
   type NamespaceUser,
   type Remapping,
@@ -22,7 +22,7 @@ import type { MountRecord } from './record.ts'
 
 const PING_GROUPS = 'net.ipv4.ping_group_range'
 
-/** Returns whether a volume can be any folder of the host, or a share on another machine. */
+/** Returns whether a volume can be any directory of the host, or a share on another machine. */
 export function leadsOutside(driver: string | undefined, options: Volume['Options'] | undefined): boolean {
   return !['local', 'replicated'].includes(driver || 'local') || options?.['device'] !== undefined
 }
@@ -97,7 +97,7 @@ export function hostIdsOf({ userNamespaces }: EngineContext, container: Containe
 }
 
 /**
- * Decides the rights of the helper that copies a container's files. With `--userns-remap`, a container may have folders
+ * Decides the rights of the helper that copies a container's files. With `--userns-remap`, a container may have directories
  * of the host, which `docker cp` reaches as in Docker.
  *
  * @param ids the container's ids on the host
@@ -115,13 +115,15 @@ export function chooseOwners({ facts }: Container, ids: IdRanges | undefined): F
  *
  * @returns see `EngineProcess.sandboxMapping`
  */
-export async function probeSandbox({ options, retries }: EngineContext): Promise<FolderMapping | undefined> {
+export async function probeSandbox({ options, retries }: EngineContext): Promise<DirectoryMapping | undefined> {
   const namespaces = await openSandboxNamespaces()
   if ('problem' in namespaces) {
     options.logger.warn({ reason: namespaces.problem }, "all copies of files keep the host's user 0 on this node")
     return undefined
   }
-  const mapping = { mapFolders: () => new MappedFolders({ execRoot: options.execRoot, retries }, namespaces.forMounts) }
+  const mapping = {
+    mapDirectories: () => new MappedDirectories({ execRoot: options.execRoot, retries }, namespaces.forMounts),
+  }
   let reason = "only their owner can read Essaim's own files"
   try {
     probeLayers(mapping, options)
@@ -138,30 +140,30 @@ export async function probeSandbox({ options, retries }: EngineContext): Promise
 export interface ContainerMapping extends Disposable {
   /** Undefined if the container has the host's ids. All paths then stay the same. */
   readonly remapping: Remapping | undefined
-  readonly layers: MapFolder
-  readonly bind: MapFolder
-  volume(name: string): MapFolder
+  readonly layers: MapDirectory
+  readonly bind: MapDirectory
+  volume(name: string): MapDirectory
 }
 
-const SAME_PATH: MapFolder = (path) => path
+const SAME_PATH: MapDirectory = (path) => path
 
 /** @throws resource-exhausted `no-free-ids`; failed-precondition `cannot-remap` */
 export async function openMapping(context: EngineContext, container: Container): Promise<ContainerMapping> {
   const opened = new DisposableStack()
   const held = optsOut(container) ? undefined : await context.userNamespaces.hold(container.facts.userNamespace)
   const remapping = opened.use(held)?.remapping
-  const place = opened.use(remapping?.mapFolders())?.place ?? SAME_PATH
+  const place = opened.use(remapping?.mapDirectories())?.place ?? SAME_PATH
   return {
     remapping,
     layers: place,
-    bind: (path) => (remapping && isDaemonFolder(context, container, path) ? place(path) : path),
+    bind: (path) => (remapping && isDaemonDirectory(context, container, path) ? place(path) : path),
     volume: (name) => (remapping && !isOutsideVolume(context, name) ? place : SAME_PATH),
     [Symbol.dispose]: () => opened.dispose(),
   }
 }
 
-/** Builds, restore tests and database upgrades bind folders of essaimd. Folders of the host are never mapped. */
-function isDaemonFolder({ options }: EngineContext, { facts }: Container, path: string): boolean {
+/** Builds, restore tests and database upgrades bind directories of essaimd. Directories of the host are never mapped. */
+function isDaemonDirectory({ options }: EngineContext, { facts }: Container, path: string): boolean {
   // A database's upgrade also has the bind mounts of its service.
   if (facts.userNamespace !== undefined) return facts.temporary === true && !isTimeZonePath(path)
   return path.startsWith(`${options.dataRoot}/`) && !mayHang(path)

@@ -16,14 +16,14 @@ const PENDING_LIMIT = 50_000
 const RETENTION_MS = 14 * 24 * 3_600_000
 
 export class AccessLog {
-  readonly #folder: string
+  readonly #directory: string
   readonly #logger: Logger
   readonly #queue = new SerialQueue()
   #pending: { readonly name: string; readonly entry: AccessLogEntry }[] = []
   #isFailing = false
 
-  constructor(folder: string, logger: Logger) {
-    this.#folder = folder
+  constructor(directory: string, logger: Logger) {
+    this.#directory = directory
     this.#logger = logger
   }
 
@@ -47,8 +47,8 @@ export class AccessLog {
 
   deleteOld(date: DateRange): Promise<void> {
     return this.#queue.run(async () => {
-      for (const name of (await unlessMissing(readdir(this.#folder))) ?? []) {
-        const file = join(this.#folder, name)
+      for (const name of (await unlessMissing(readdir(this.#directory))) ?? []) {
+        const file = join(this.#directory, name)
         const { mtimeMs } = await stat(file)
         if (isImpossibleDate(mtimeMs, date)) await utimes(file, date.latestMs / 1_000, date.latestMs / 1_000)
         else if (date.earliestMs - mtimeMs > RETENTION_MS) await rm(file)
@@ -57,14 +57,14 @@ export class AccessLog {
   }
 
   #fileOf(name: string): string {
-    return join(this.#folder, `${encodeURIComponent(name).slice(0, 200)}.log`)
+    return join(this.#directory, `${encodeURIComponent(name).slice(0, 200)}.log`)
   }
 
   async #flush(): Promise<void> {
     const byFile = Map.groupBy(this.#pending, ({ name }) => this.#fileOf(name))
     this.#pending = []
     try {
-      await mkdir(this.#folder, { recursive: true, mode: 0o700 })
+      await mkdir(this.#directory, { recursive: true, mode: 0o700 })
       for (const [file, entries] of byFile) {
         await appendFile(file, entries.map(({ entry }) => `${JSON.stringify(entry)}\n`).join(''), { mode: 0o600 })
         if ((await stat(file)).size > FILE_LIMIT_BYTES) await rename(file, `${file}.1`)

@@ -26,7 +26,7 @@ import { mayHaveRoutes, readContainers, type RoutedContainer } from './container
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Departure } from './departure.ts'
 import { ErrorLogFilter, isFailedOrSlow, toStackLogName } from './error-log.ts'
-import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
+import { Haproxy, type LoggedRequest, type MemoryDirectories } from './haproxy/index.ts'
 import { RouteMeter, ServiceMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
 import {
@@ -53,7 +53,7 @@ export interface HttpProxyComponents {
   readonly clock: Clock
   readonly logger: Logger
   readonly engine: Pick<ContainerEngine, 'list' | 'events'>
-  readonly memory: MemoryFolders
+  readonly memory: MemoryDirectories
   imageLabels(imageId: string): Labels
   isOverlay(networkId: string): boolean
   /** Called when `containerDomains` has changed. */
@@ -61,7 +61,7 @@ export interface HttpProxyComponents {
   readonly triggerWebhook: WebhookComponents['triggerWebhook']
 }
 
-const folderOf = (execRoot: string): string => join(execRoot, 'http')
+const directoryOf = (execRoot: string): string => join(execRoot, 'http')
 
 /** Pause between checks of HAProxy and the containers when no change is reported. */
 const CHECK_PERIOD_MS = 3_000
@@ -112,7 +112,7 @@ export class HttpProxy implements AssignedProxy {
         if (this.#loop.failure === '') this.#checkNow()
       },
     }
-    this.#haproxy = new Haproxy({ clock, logger, memory, listener }, folderOf(execRoot))
+    this.#haproxy = new Haproxy({ clock, logger, memory, listener }, directoryOf(execRoot))
     this.#runningRequests = new RunningRequests(clock, this.#haproxy)
     this.departure = this.#createDeparture()
     this.#webhooks = new WebhookServer(components)
@@ -380,7 +380,7 @@ export class HttpProxy implements AssignedProxy {
   }
 }
 
-/** Does nothing if the server is already listening. Only root and HAProxy can reach the socket's folder. */
+/** Does nothing if the server is already listening. Only root and HAProxy can reach the socket's directory. */
 async function listen(server: Server, path: string): Promise<void> {
   if (server.listening && pathExists(path)) return
   server.close().closeAllConnections()

@@ -3,7 +3,7 @@
  * an upgrade. They are not files of the package, because they must work before it is installed and while it is broken.
  */
 
-/** Each script runs as root with `sh -ec`, in a folder of its own. */
+/** Each script runs as root with `sh -ec`, in a directory of its own. */
 const START = `
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C NEEDRESTART_SUSPEND=1 PATH=/usr/sbin:/usr/bin:/sbin:/bin
 umask 022
@@ -47,13 +47,13 @@ const VERIFY = `
 field() { dpkg-deb --field new.deb "$1" 2>/dev/null || true; }
 [ "$(field Package)" = essaim ] || fail 'the file is not a Debian package of essaim'
 [ "$(field Architecture)" = "$(dpkg --print-architecture)" ] || fail "the package is for $(field Architecture), but the machine is $(dpkg --print-architecture)"
-for folder in /usr/lib .; do
-  [ "$(df --output=avail -k $folder | tail -n 1)" -gt $(($(field Installed-Size) * 3)) ] || fail "the disk of $(realpath $folder) is too full"
+for directory in /usr/lib .; do
+  [ "$(df --output=avail -k $directory | tail -n 1)" -gt $(($(field Installed-Size) * 3)) ] || fail "the disk of $(realpath $directory) is too full"
 done
 `
 
 /**
- * Unpacks new.deb into the folder `files`, to run its checks before anything is installed. Refuses a machine that has a
+ * Unpacks new.deb into the directory `files`, to run its checks before anything is installed. Refuses a machine that has a
  * later version, whose containers and data this one may not understand.
  */
 export const UNPACK = `${START}${VERIFY}

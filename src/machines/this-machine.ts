@@ -7,7 +7,7 @@ import type { Readable, Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { bestEffort } from '../shared/base/best-effort.ts'
 import { sleep, type Clock } from '../shared/base/clock.ts'
-import { syncFolder, writeDurably } from '../shared/base/durable-file.ts'
+import { syncDirectory, writeDurably } from '../shared/base/durable-file.ts'
 import { failedPrecondition, invalidArgument, messageOf, systemErrorCode, hasCode } from '../shared/base/errors.ts'
 import { SerialQueue } from '../shared/base/lifecycle.ts'
 import { runProgram } from '../shared/base/program.ts'
@@ -18,7 +18,7 @@ import type { Peers } from '../shared/peer/index.ts'
 import { DOWNLOAD, formatUnit, PACK, PREPARE, SWITCH } from './scripts.ts'
 import { STORED, TRANSITIONS, type UpgradeState } from './states.ts'
 
-/** Has a folder for the current upgrade, and the packages that pass through this node. */
+/** Has a directory for the current upgrade, and the packages that pass through this node. */
 const HOME = '/var/lib/essaim-packages'
 const UNIT = 'essaim-upgrade.service'
 const UNIT_FILE = `/etc/systemd/system/${UNIT}`
@@ -70,8 +70,8 @@ export class ThisMachine {
 
   /** Stores a package that a user sends. It replaces an earlier one of its architecture. */
   receive(source: Readable): Promise<{ architecture: string; digest: string }> {
-    return this.#inScratch(async (folder) => {
-      const file = join(folder, 'new.deb')
+    return this.#inScratch(async (directory) => {
+      const file = join(directory, 'new.deb')
       const digest = await save(source, file)
       const args = ['--show', '--showformat', '${Package} ${Architecture}', file]
       const { stdout } = await runProgram('dpkg-deb', args, { timeoutMs: SYSTEMD_TIMEOUT_MS, anyExitCode: true })
@@ -94,15 +94,15 @@ export class ThisMachine {
   async sendInstalled(open: () => Writable): Promise<void> {
     if (!this.#components.hasPackage)
       throw failedPrecondition('no-package', 'the manager was not installed from a Debian package')
-    await this.#inScratch(async (folder) => {
-      await this.#run(folder, PACK, 'old.deb')
-      await pipeline(createReadStream(join(folder, 'old.deb')), open())
+    await this.#inScratch(async (directory) => {
+      await this.#run(directory, PACK, 'old.deb')
+      await pipeline(createReadStream(join(directory, 'old.deb')), open())
     })
   }
 
   async #upgrade(request: MachineOrder): Promise<void> {
     const { id, order, timeoutMs } = request
-    const folder = join(HOME, id)
+    const directory = join(HOME, id)
     const state = this.#stateOf(id)
     const next = TRANSITIONS[order]?.[state]
     if (order === 'prepare' && state === 'none') this.#startPreparing(request)
@@ -110,15 +110,15 @@ export class ThisMachine {
     if (order === 'clean')
       void bestEffort('delete the files of an upgrade', () => this.#files.run(() => clean(Number(id), true)))
     if (next === 'ordered') {
-      await writeDurably(join(folder, 'limit'), String(Math.ceil(timeoutMs / 1_000)))
+      await writeDurably(join(directory, 'limit'), String(Math.ceil(timeoutMs / 1_000)))
       this.#replacedBy = id
     }
     if (next !== undefined) {
-      await rename(join(folder, state), join(folder, next)).catch((error: unknown) => {
+      await rename(join(directory, state), join(directory, next)).catch((error: unknown) => {
         // The unit's script may have been first.
         if (systemErrorCode(error) !== 'ENOENT') throw error
       })
-      await syncFolder(folder)
+      await syncDirectory(directory)
     }
     // Also after a report, in case the daemon has died between the rename and this.
     if (['ordered', 'undoing'].includes(this.#stateOf(id))) await systemctl('start', '--no-block', UNIT)
@@ -137,41 +137,41 @@ export class ThisMachine {
     if (listUpgrades().some((other) => other > Number(id)))
       throw failedPrecondition('late-order', 'a later upgrade has begun')
     await clean(Number(id), false)
-    const folder = join(HOME, id)
-    mkdirSync(folder, { recursive: true, mode: 0o700 })
+    const directory = join(HOME, id)
+    mkdirSync(directory, { recursive: true, mode: 0o700 })
     const { repository, files = [], version = '' } = upgrade ?? {}
     const file = files.find(({ architecture }) => architecture === ARCHITECTURE)
-    if (repository) await this.#run(folder, DOWNLOAD, repository.url, repository.key, version)
+    if (repository) await this.#run(directory, DOWNLOAD, repository.url, repository.key, version)
     else if (file === undefined) throw failedPrecondition('no-package', `there is no package for ${ARCHITECTURE}`)
-    else if ((await this.#fetch(file.nodeId, join(folder, 'new.deb'))) !== file.digest)
+    else if ((await this.#fetch(file.nodeId, join(directory, 'new.deb'))) !== file.digest)
       throw failedPrecondition('bad-package', 'the package has arrived incomplete or changed')
-    const [found = '', same] = (await this.#run(folder, PREPARE)).trim().split(' ')
-    await writeDurably(join(folder, 'version'), found)
+    const [found = '', same] = (await this.#run(directory, PREPARE)).trim().split(' ')
+    await writeDurably(join(directory, 'version'), found)
     // Builds of a checkout have the same version, so a file is installed in any case.
-    if (repository && same) return writeDurably(join(folder, 'unneeded'), '')
-    await this.#run(folder, `${PACK}\nsync old.deb new.deb`, 'old.deb')
+    if (repository && same) return writeDurably(join(directory, 'unneeded'), '')
+    await this.#run(directory, `${PACK}\nsync old.deb new.deb`, 'old.deb')
     // eslint-disable-next-line essaim/no-discarded-errors -- every error fails the probe
     const outcome = await this.#components.probe().then(
       () => 'passed',
       () => 'failed',
     )
-    await writeDurably(join(folder, 'probe'), outcome)
-    await writeDurably(join(folder, 'switch.sh'), SWITCH)
-    await writeDurably(UNIT_FILE, formatUnit(join(folder, 'switch.sh')), 0o644)
+    await writeDurably(join(directory, 'probe'), outcome)
+    await writeDurably(join(directory, 'switch.sh'), SWITCH)
+    await writeDurably(UNIT_FILE, formatUnit(join(directory, 'switch.sh')), 0o644)
     await systemctl('enable', UNIT)
-    await writeDurably(join(folder, 'prepared'), '')
+    await writeDurably(join(directory, 'prepared'), '')
   }
 
   /** Goes back to the old package if this version can start no container, although the old one could. */
   #startProbing(id: string): void {
-    const folder = join(HOME, id)
-    const probing = { id, hasPassed: !this.#couldStartContainers(folder) }
+    const directory = join(HOME, id)
+    const probing = { id, hasPassed: !this.#couldStartContainers(directory) }
     this.#probing = probing
     if (probing.hasPassed) return
     const goBack = async (error: unknown): Promise<void> => {
       if (this.#components.signal.aborted) return
-      await writeDurably(join(folder, 'reason'), `the new version cannot start containers: ${messageOf(error)}`)
-      await rename(join(folder, 'waiting'), join(folder, 'undoing'))
+      await writeDurably(join(directory, 'reason'), `the new version cannot start containers: ${messageOf(error)}`)
+      await rename(join(directory, 'waiting'), join(directory, 'undoing'))
     }
     // The unit rolls back after its timeout in any case.
     void bestEffort('roll back the upgrade', () =>
@@ -179,8 +179,8 @@ export class ThisMachine {
     )
   }
 
-  #couldStartContainers(folder: string): boolean {
-    const file = join(folder, 'probe')
+  #couldStartContainers(directory: string): boolean {
+    const file = join(directory, 'probe')
     // Earlier versions have no probe.
     return pathExists(file) ? readFileSync(file, 'utf8') === 'passed' : this.#components.runsContainers()
   }
@@ -243,19 +243,19 @@ export class ThisMachine {
     }
   }
 
-  async #run(folder: string, script: string, ...args: readonly string[]): Promise<string> {
+  async #run(directory: string, script: string, ...args: readonly string[]): Promise<string> {
     const options = { timeoutMs: SCRIPT_TIMEOUT_MS, signal: this.#components.signal }
-    return (await runProgram('sh', ['-ec', `cd "$0"\n${script}`, folder, ...args], options)).stdout
+    return (await runProgram('sh', ['-ec', `cd "$0"\n${script}`, directory, ...args], options)).stdout
   }
 
-  #inScratch<T>(work: (folder: string) => Promise<T>): Promise<T> {
+  #inScratch<T>(work: (directory: string) => Promise<T>): Promise<T> {
     return this.#files.run(async () => {
       // A daemon that was killed may have left some.
       const scratch = join(HOME, 'scratch')
       await rm(scratch, { recursive: true, force: true })
       mkdirSync(scratch, { recursive: true, mode: 0o700 })
-      const folder = await mkdtemp(`${scratch}/`)
-      return work(folder).finally(() => rm(scratch, { recursive: true, force: true }))
+      const directory = await mkdtemp(`${scratch}/`)
+      return work(directory).finally(() => rm(scratch, { recursive: true, force: true }))
     })
   }
 }

@@ -6,7 +6,7 @@ import { ServiceVersions } from '../../proto/gen/objects.ts'
 import type { Service, ServiceSpec, ServiceVersions_Version as Version } from '../../proto/gen/objects.ts'
 import { toDate, updatedDateOf } from '../shared/base/dates.ts'
 import { keepsCauses } from './causes.ts'
-import { recordLeftFolders } from './left-folders.ts'
+import { recordLeftDirectories } from './left-directories.ts'
 import { isSameService } from './task-rules/same-spec.ts'
 import { containerOf } from './service-state.ts'
 import type { ReadView, WriteView } from './store/contract.ts'
@@ -53,7 +53,7 @@ export function writeService(
 
 export function removeService(view: WriteView, id: string): void {
   const service = view.get('service', id)
-  if (service !== undefined) recordLeftFolders(view, service)
+  if (service !== undefined) recordLeftDirectories(view, service)
   view.remove('service', id)
   if (view.get('serviceVersions', id) !== undefined) view.remove('serviceVersions', id)
 }

@@ -11,7 +11,7 @@ export interface NetworkPlaneOptions {
   readonly stateDir: string
   readonly clock: Clock
   readonly logger: Logger
-  /** Entry file of the kernel thread. By default `thread.ts` in this folder; a bundled program must set it. */
+  /** Entry file of the kernel thread. By default `thread.ts` in this directory; a bundled program must set it. */
   readonly threadUrl?: URL
   readonly bridge?: BridgeSettings
   /** `--default-address-pool`. */

@@ -32,7 +32,7 @@ export interface SandboxRecordsOptions {
   readonly addresses: AddressBook
   readonly ports: PortHolder
   readonly resolverSettings: ResolverSettings
-  /** Folder with the mounted namespaces. */
+  /** Directory with the mounted namespaces. */
   readonly netnsDir: string
   readonly defaultHostAddress: string
 }

@@ -22,7 +22,7 @@ export interface SandboxRecoveryOptions {
   readonly ports: PortHolder
   readonly resolvers: SandboxResolvers
   readonly logger: Logger
-  /** Folder with the mounted namespaces. */
+  /** Directory with the mounted namespaces. */
   readonly netnsDir: string
 }
 

@@ -57,7 +57,7 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
   const flowsFile = join(options.execRoot, 'flows-to-end.json')
   mkdirSync(options.stateDir, { recursive: true, mode: 0o700 })
   mkdirSync(sandboxDir, { recursive: true, mode: 0o700 })
-  for (const folder of [options.stateDir, options.execRoot, sandboxDir]) removeUnfinishedSync(folder)
+  for (const directory of [options.stateDir, options.execRoot, sandboxDir]) removeUnfinishedSync(directory)
   return {
     ...openOwnAddress(join(options.stateDir, 'own-address')),
     loadNetworks: () => parseJson(networksFile, readWithSpare(networksFile) ?? '[]') as readonly NetworkDefinition[],

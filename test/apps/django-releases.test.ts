@@ -107,7 +107,7 @@ test('good releases with uploads lose no request, and ask no question', async (t
 function openConsole(words: string): Terminal {
   const command = `--context dev stack run ${words}`.split(' ')
   const [file, ...args] = cluster.network.enterOutside([join(PRODUCT, 'bin/essaim'), ...command])
-  return Terminal.run(file, args, { env: { DOCKER_CONFIG: users.folder } })
+  return Terminal.run(file, args, { env: { DOCKER_CONFIG: users.directory } })
 }
 
 test('a console creates a superuser', async () => {

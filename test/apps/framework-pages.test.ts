@@ -74,7 +74,7 @@ for (const [name, framework] of Object.entries({ rails: RAILS, php: PHP }))
     const run = (script: string): Promise<string> => users.run('local', `cd shop\n${script}`)
     const type = (line: string): Promise<string> => run(`echo '${line}' | ${commands('Open a console')}`)
     for (const [file, text] of Object.entries({ 'compose.yaml': block('yaml'), ...framework.files(block) })) {
-      mkdirSync(dirname(join(users.folder, 'shop', file)), { recursive: true })
+      mkdirSync(dirname(join(users.directory, 'shop', file)), { recursive: true })
       users.write(`shop/${file}`, text)
     }
     await run(framework.generate)

@@ -12,11 +12,11 @@ let sockets: { readonly essaim: string; readonly docker: string }
 before(async () => {
   cluster = await TestCluster.start({ name: 'apins', hosts: ['m1'] })
   host = cluster.host('m1')
-  const folder = join(host.host.stateDir, 'docker')
-  sockets = { essaim: host.socket, docker: `${folder}.sock` }
-  const paths = ['--data-root', folder, '--exec-root', '/run/docker', '--host', `unix://${sockets.docker}`]
+  const directory = join(host.host.stateDir, 'docker')
+  sockets = { essaim: host.socket, docker: `${directory}.sock` }
+  const paths = ['--data-root', directory, '--exec-root', '/run/docker', '--host', `unix://${sockets.docker}`]
   const flags = ['--bridge', 'none', '--iptables=false', '--cgroup-parent', `${host.host.cgroup}/docker`]
-  host.host.spawn(['/usr/sbin/dockerd', ...paths, ...flags], { logFile: `${folder}.log` })
+  host.host.spawn(['/usr/sbin/dockerd', ...paths, ...flags], { logFile: `${directory}.log` })
   const archive = await buildImage('sshd')
   for (const socket of Object.values(sockets))
     await eventually('the image', () => docker(socket, 'load', '--input', archive))
@@ -32,7 +32,7 @@ async function docker(socket: string, ...args: readonly string[]): Promise<strin
 /** Prints one fact per line. */
 const SURVEY = String.raw`
 env | sed 's/^/env /'
-echo "id $(id) umask $(umask) folder $PWD"
+echo "id $(id) umask $(umask) directory $PWD"
 # The shell reads this itself, because it blocks signals while it starts or awaits another process.
 read -rd '' status </proc/$$/status
 echo "$status" | grep -E '^(Sig(Blk|Ign)|Cap|NoNewPrivs|Seccomp:|Groups)'
@@ -109,7 +109,7 @@ test('the first process and an exec get the soft and the hard limit for open fil
   await host.docker('rm', '--force', id)
 })
 
-test('sshd accepts a tmpfs at /run/sshd, and a tmpfs at a new folder stays open to all after a restart', async () => {
+test('sshd accepts a tmpfs at /run/sshd, and a tmpfs at a new directory stays open to all after a restart', async () => {
   await host.docker(
     'run',
     '--network',

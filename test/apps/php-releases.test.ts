@@ -117,7 +117,7 @@ test("a change of the database's driver loses no request", async (t) => {
 })
 
 test('a drain names what still depends on the machine', async () => {
-  await run(`essaim api enable; essaim user add ana --role admin; essaim backup enable --to ${users.folder}/backups`)
+  await run(`essaim api enable; essaim user add ana --role admin; essaim backup enable --to ${users.directory}/backups`)
   assert.match(await run('essaim backup now guestbook'), /guestbook_db.*: backed up/)
   const { stdout } = await project.try('local', 'essaim node drain --dry-run m1; essaim node drain --dry-run w1')
   assert.match(stdout, /depends on m1:\n- visitors of guestbook_nginx .*\n- the clients of ana .*\n- backups /)

@@ -103,7 +103,7 @@ async function deployApplication(cluster: TestCluster, users: TestUsers, applica
   const hasData = async () => (await eventually('the page', () => browse(cluster, port, ''), 120_000)).includes(text)
   const deploy = (files: Files, generate = ''): Promise<string> => {
     for (const [file, content] of Object.entries(files)) {
-      mkdirSync(dirname(join(users.folder, stack, file)), { recursive: true })
+      mkdirSync(dirname(join(users.directory, stack, file)), { recursive: true })
       users.write(`${stack}/${file}`, content)
     }
     return run(`${generate}\nessaim stack deploy ${stack}`)

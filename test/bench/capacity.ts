@@ -118,11 +118,11 @@ async function measure(managers: ManagerProcesses): Promise<readonly Row[]> {
   ]
 }
 
-const folder = await mkdtemp(join(tmpdir(), 'essaim-bench-capacity-'))
+const directory = await mkdtemp(join(tmpdir(), 'essaim-bench-capacity-'))
 try {
-  await using managers = await ManagerProcesses.start(folder, 1)
+  await using managers = await ManagerProcesses.start(directory, 1)
   print(await measure(managers))
 } finally {
-  await rm(folder, { recursive: true, force: true })
+  await rm(directory, { recursive: true, force: true })
 }
 process.exit()

@@ -2,7 +2,7 @@
  * Builds and file operations: how long an engine takes to move and pack files.
  *
  * Peer: dockerd 26.1, driven by the same client in the same run. The engines take turns. There are two kinds
- * of data: one large file of random bytes, and a folder of small files that compress to about a half. An engine never
+ * of data: one large file of random bytes, and a directory of small files that compress to about a half. An engine never
  * has the layer that it is asked to commit, import, load or pull.
  *
  *     scripts/install-test-packages.sh bench
@@ -32,29 +32,29 @@ const { values: options } = parseArgs({
 /** scripts/install-test-packages.sh puts buildx there. */
 const PLUGINS = '/usr/local/lib/essaim-tests/cli-plugins'
 const SMALL_FILE_BYTES = 26_000
-const FILES_A_FOLDER = 100
+const FILES_A_DIRECTORY = 100
 /** Each engine has a registry on its own host. */
 const PUSHED = '127.0.0.1:5000/pushed'
 
 await using pair = await startPair({ peer: !options.alone })
 const engines = options.alone ? [pair.ours] : [pair.ours, pair.peer]
-const { folder } = pair
+const { directory } = pair
 const megabytes = Number(options.megabytes)
 
-const context = join(folder, 'context')
+const context = join(directory, 'context')
 for (let index = 0; index < Number(options.files); index += 1) {
-  const below = join(context, `folder-${Math.floor(index / FILES_A_FOLDER)}`)
+  const below = join(context, `directory-${Math.floor(index / FILES_A_DIRECTORY)}`)
   mkdirSync(below, { recursive: true })
   writeFileSync(join(below, `file-${index}`), randomBytes(SMALL_FILE_BYTES / 2).toString('hex'))
 }
 writeFileSync(join(context, 'Dockerfile'), `FROM ${pair.image}\nCOPY . /context/\n`)
-const large = join(folder, 'large')
+const large = join(directory, 'large')
 for (let written = 0; written < megabytes; written += 1) appendFileSync(large, randomBytes(1 << 20))
-const config = join(folder, 'docker-config')
+const config = join(directory, 'docker-config')
 mkdirSync(config)
 if (existsSync(PLUGINS)) symlinkSync(PLUGINS, join(config, 'cli-plugins'))
 /** Path for the output of `cp`, `export` and `save`. It is removed before each measurement. */
-const out = join(folder, 'out')
+const out = join(directory, 'out')
 
 async function build(engine: BenchEngine, builder: 'BuildKit' | 'classic', ...flags: readonly string[]): Promise<void> {
   const command = builder === 'BuildKit' ? ['buildx', 'build'] : ['build']
@@ -62,7 +62,7 @@ async function build(engine: BenchEngine, builder: 'BuildKit' | 'classic', ...fl
     DOCKER,
     ['-H', `unix://${engine.socket}`, ...command, ...flags, '-t', 'context', context],
     {
-      env: { DOCKER_CONFIG: config, HOME: folder, DOCKER_BUILDKIT: builder === 'BuildKit' ? '1' : '0' },
+      env: { DOCKER_CONFIG: config, HOME: directory, DOCKER_BUILDKIT: builder === 'BuildKit' ? '1' : '0' },
     },
   )
   if (status !== 0) throw new Error(`${engine.kind}: ${stderr}`)
@@ -72,7 +72,7 @@ async function build(engine: BenchEngine, builder: 'BuildKit' | 'classic', ...fl
 const buildRun =
   (command: string): Action =>
   async (engine) => {
-    const dockerfile = join(folder, 'run.Dockerfile')
+    const dockerfile = join(directory, 'run.Dockerfile')
     writeFileSync(dockerfile, `FROM ${pair.image}\nCOPY . /context/\nRUN ${command} && echo ${randomUUID()} >/id\n`)
     await build(engine, 'BuildKit', '--network', 'none', '--file', dockerfile)
   }
@@ -106,7 +106,7 @@ const withLarge = container('large', large)
 const withSmall = container('small', context)
 const removeData = (name: string): Action => docker('exec', name, 'busybox', 'rm', '-r', '/data')
 const built = once((engine) => build(engine, 'BuildKit'))
-const archiveOf = (engine: BenchEngine, kind: string): string => join(folder, `${kind}-${engine.kind}.tar`)
+const archiveOf = (engine: BenchEngine, kind: string): string => join(directory, `${kind}-${engine.kind}.tar`)
 
 const registry = once(async ({ host }) => {
   const file = join(host.stateDir, 'registry.yml')
@@ -192,7 +192,7 @@ for (const [name, actions] of Object.entries(OPERATIONS)) {
     rmSync(out, { recursive: true, force: true })
     for (const action of actions.slice(0, -1)) await action(engine)
     // The client syncs the files of `export` and `save`. It must not wait for what was written before.
-    await runCommand('sync', ['--file-system', folder])
+    await runCommand('sync', ['--file-system', directory])
   }
   const measure = (engine: BenchEngine): Promise<Measured> => timed(engine, async () => await actions.at(-1)?.(engine))
   print(rowsOf(name, await alternate(engines, Number(options.rounds), measure, prepare)))

@@ -160,9 +160,9 @@ async function measure(managers: ManagerProcesses, fleet: AgentProcesses): Promi
   ]
 }
 
-const folder = await mkdtemp(join(tmpdir(), 'essaim-bench-fleet-'))
+const directory = await mkdtemp(join(tmpdir(), 'essaim-bench-fleet-'))
 try {
-  await using managers = await ManagerProcesses.start(folder, 3)
+  await using managers = await ManagerProcesses.start(directory, 3)
   const token = (await managers.cluster()).rootCa?.joinTokens?.worker ?? ''
   const fleet = new AgentProcesses(token, agents, managers.addresses)
   try {
@@ -171,6 +171,6 @@ try {
     fleet.kill()
   }
 } finally {
-  await rm(folder, { recursive: true, force: true })
+  await rm(directory, { recursive: true, force: true })
 }
 process.exit()

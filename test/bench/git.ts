@@ -40,7 +40,7 @@ async function measureIdleStacks(onIdle: () => void): Promise<readonly Row[]> {
     await delay(duration * 1_000)
     return (readCpuSeconds(pid) - before) / duration
   }
-  const CA = readFileSync(`${scene.users.folder}/ca.pem`, 'utf8')
+  const CA = readFileSync(`${scene.users.directory}/ca.pem`, 'utf8')
   const names = Array.from({ length: stacks }, (_, at) => `idle${at}`)
   for (const name of names) {
     scene.commit(`public-${name}`, {

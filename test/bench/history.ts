@@ -7,7 +7,7 @@
  * - `logs`: see kit/log-search.ts.
  * - `crashes`: see kit/crash-loop.ts. It has a peer only with `--previous`.
  *
- *     npm run bench -- history [--json] [--only cost,metrics,logs,crashes] [--tasks 100] [--seconds 120] [--log-mb 1000] [--previous FOLDER]
+ *     npm run bench -- history [--json] [--only cost,metrics,logs,crashes] [--tasks 100] [--seconds 120] [--log-mb 1000] [--previous DIRECTORY]
  */
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, statSync } from 'node:fs'
@@ -130,11 +130,11 @@ async function measureMetrics(): Promise<readonly Row[]> {
   await cluster.formSwarm(['m1'])
   const nodeId = await host.docker('info', '--format', '{{.Swarm.NodeID}}')
   await host.killDaemon('SIGTERM')
-  const folder = join(host.dataRoot, 'metrics')
-  const database = new MetricsDatabase(folder)
+  const directory = join(host.dataRoot, 'metrics')
+  const database = new MetricsDatabase(directory)
   for (let agoMs = RETENTION_MS; agoMs > 0; agoMs -= DAY_MS)
     database.add('own', createDay(nodeId, Date.now() - agoMs), 'enough')
-  const megabytes = readdirSync(folder).reduce((sum, file) => sum + statSync(join(folder, file)).size, 0) / 1e6
+  const megabytes = readdirSync(directory).reduce((sum, file) => sum + statSync(join(directory, file)).size, 0) / 1e6
   await host.startDaemon()
   await eventually('the manager', () => host.docker('node', 'ls'))
   const time = async (since: string): Promise<number> => {

@@ -71,7 +71,7 @@ async function throughput(): Promise<Row[]> {
   await using node = new TestProxy()
   using processes = new DisposableStack()
   const certificate = certificateFor('app0.test')
-  writeFileSync(join(node.folder, 'site.pem'), certificate.keyPem + certificate.chainPem)
+  writeFileSync(join(node.directory, 'site.pem'), certificate.keyPem + certificate.chainPem)
   const routes = services(20)
   const others = Object.entries(OTHER_PROXIES).filter(
     ([name, proxy]) => name.includes(values.only) && isInstalled(proxy),
@@ -81,7 +81,7 @@ async function throughput(): Promise<Row[]> {
       startProxy(
         proxy,
         routes.map(({ name }) => `${name}.test`),
-        node.folder,
+        node.directory,
       ),
     )
   await node.serve(routes, { certificates: [certificate] })

@@ -2,7 +2,7 @@
  * `npm run bench -- NAME [--json]` runs one benchmark and prints a table. With `--json`, it prints one object per row
  * (name, value, unit, peer, ratio).
  *
- * Each file of this folder is a benchmark, and its first comment describes the method. docs/reference/benchmarks.md has the
+ * Each file of this directory is a benchmark, and its first comment describes the method. docs/reference/benchmarks.md has the
  * results.
  */
 import { readdirSync } from 'node:fs'

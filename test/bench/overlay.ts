@@ -153,18 +153,18 @@ async function measure(plane: NetworkPlane): Promise<readonly Row[]> {
 }
 
 async function inside(): Promise<void> {
-  const folder = mkdtempSync(join(tmpdir(), 'essbench-net-'))
+  const directory = mkdtempSync(join(tmpdir(), 'essbench-net-'))
   execFileSync('sh', [
     '-ec',
     `ip link set lo up; ip link add eth0 type veth peer name peer0; ip address add ${OWN}/24 dev eth0; ip link set eth0 up; ip link set peer0 up`,
   ])
-  writeFileSync(join(folder, 'resolv.conf'), 'nameserver 127.0.0.1\n')
+  writeFileSync(join(directory, 'resolv.conf'), 'nameserver 127.0.0.1\n')
   const plane = createNetworkPlane({
-    execRoot: join(folder, 'exec'),
-    stateDir: join(folder, 'state'),
+    execRoot: join(directory, 'exec'),
+    stateDir: join(directory, 'state'),
     clock: systemClock(),
     logger: createLogger({ level: 'warn' }),
-    resolvConfPath: join(folder, 'resolv.conf'),
+    resolvConfPath: join(directory, 'resolv.conf'),
   })
   try {
     await plane.start()
@@ -172,7 +172,7 @@ async function inside(): Promise<void> {
     for (const { containerId } of plane.sandboxes()) await plane.destroySandbox(containerId)
   } finally {
     await plane.stop()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
 }
 

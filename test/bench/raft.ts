@@ -41,7 +41,7 @@ interface Row {
 }
 
 async function start(
-  folder: string,
+  directory: string,
   raftId: number,
   leader: { node: RaftNode; member: Member } | undefined,
 ): Promise<{ node: RaftNode; member: Member }> {
@@ -49,7 +49,7 @@ async function start(
   const node = createRaftNode({
     self,
     start: leader === undefined ? { mode: 'bootstrap' } : { mode: 'join', peers: [leader.member] },
-    dir: path.join(folder, `node${raftId}`),
+    dir: path.join(directory, `node${raftId}`),
     keys: { current: new Uint8Array(32).fill(1) },
     listen: { host: '127.0.0.1', port: 0 },
     ...(values.tls === true ? { credentials: await (await authority).issue(self.nodeId, 'swarm-manager') } : {}),
@@ -99,8 +99,8 @@ async function load(node: RaftNode, proposers: number): Promise<readonly Row[]> 
 }
 
 /** Measures the lower bound: synced writes of 1 KiB, one after another, to a preallocated file. */
-async function syncFloor(folder: string): Promise<Row> {
-  const file = await fs.open(path.join(folder, 'floor'), 'w')
+async function syncFloor(directory: string): Promise<Row> {
+  const file = await fs.open(path.join(directory, 'floor'), 'w')
   await file.write(Buffer.alloc(4 << 20))
   await file.sync()
   const times: number[] = []
@@ -115,20 +115,20 @@ async function syncFloor(folder: string): Promise<Row> {
   return { name: 'one synced write, median', value: Number((times[250] ?? 0).toFixed(3)), unit: 'ms' }
 }
 
-const folder = await fs.mkdtemp(path.join(values.dir ?? os.tmpdir(), 'essaim-bench-raft-'))
+const directory = await fs.mkdtemp(path.join(values.dir ?? os.tmpdir(), 'essaim-bench-raft-'))
 const rows: Row[] = []
 const nodes: RaftNode[] = []
 try {
-  rows.push(await syncFloor(folder))
-  const leader = await start(folder, 1, undefined)
+  rows.push(await syncFloor(directory))
+  const leader = await start(directory, 1, undefined)
   nodes.push(leader.node)
   while (!leader.node.status().leaderReady)
     await new Promise<void>((resolve) => leader.node.onStateChange(() => resolve()))
-  for (const raftId of [2, 3]) nodes.push((await start(folder, raftId, leader)).node)
+  for (const raftId of [2, 3]) nodes.push((await start(directory, raftId, leader)).node)
   for (const proposers of [1, 64, 512]) rows.push(...(await load(leader.node, proposers)))
 } finally {
   for (const node of nodes) await node.stop()
-  await fs.rm(folder, { recursive: true, force: true })
+  await fs.rm(directory, { recursive: true, force: true })
 }
 for (const row of rows) {
   if (values.json === true) process.stdout.write(`${JSON.stringify({ ...row, peer: null, ratio: null })}\n`)

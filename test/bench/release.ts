@@ -34,17 +34,17 @@ const FILES = Number(options.files)
 const FILE_BYTES = 100_000
 const SERVER = `command: [sh, -c, 'trap "exit 0" TERM; httpd -f -p 80 -h /app & wait']`
 
-function writeProject(folder: string, base: string): void {
-  for (const name of ['vendor', 'src']) mkdirSync(join(folder, name), { recursive: true })
+function writeProject(directory: string, base: string): void {
+  for (const name of ['vendor', 'src']) mkdirSync(join(directory, name), { recursive: true })
   for (let index = 0; index < FILES; index += 1)
-    writeFileSync(join(folder, 'vendor', `${index}.js`), randomBytes(FILE_BYTES / 2).toString('hex'))
-  writeFileSync(join(folder, 'Dockerfile'), `FROM ${base}\nCOPY vendor /vendor\nCOPY src /app\n`)
+    writeFileSync(join(directory, 'vendor', `${index}.js`), randomBytes(FILE_BYTES / 2).toString('hex'))
+  writeFileSync(join(directory, 'Dockerfile'), `FROM ${base}\nCOPY vendor /vendor\nCOPY src /app\n`)
   const ours = `{ build: ., ${SERVER}, ports: ['8080:80'], deploy: { replicas: 3 } }`
-  writeFileSync(join(folder, 'compose.yaml'), `services:\n  web: ${ours}\n`)
+  writeFileSync(join(directory, 'compose.yaml'), `services:\n  web: ${ours}\n`)
   const deploy = '{ mode: global, endpoint_mode: dnsrr, update_config: { parallelism: 0, monitor: 1ms } }'
   const port = '{ target: 80, published: 8080, mode: host }'
   const peer = `{ image: '${REGISTRY}/app', ${SERVER}, ports: [${port}], deploy: ${deploy} }`
-  writeFileSync(join(folder, 'swarm.yaml'), `services:\n  web: ${peer}\n`)
+  writeFileSync(join(directory, 'swarm.yaml'), `services:\n  web: ${peer}\n`)
 }
 
 async function formSwarm([first, ...others]: readonly BenchEngine[]): Promise<void> {
@@ -53,12 +53,12 @@ async function formSwarm([first, ...others]: readonly BenchEngine[]): Promise<vo
   for (const each of others) await each.docker('swarm', 'join', '--token', token, `${first!.host.address}:2377`)
 }
 
-/** Each node gets a registry on its loopback address, which dockerd trusts. They share one folder. */
-function startRegistries(nodes: readonly BenchEngine[], folder: string): void {
-  const storage = `{ filesystem: { rootdirectory: '${folder}/registry' } }`
-  writeFileSync(`${folder}/registry.yml`, `version: 0.1\nstorage: ${storage}\nhttp: { addr: '${REGISTRY}' }\n`)
+/** Each node gets a registry on its loopback address, which dockerd trusts. They share one directory. */
+function startRegistries(nodes: readonly BenchEngine[], directory: string): void {
+  const storage = `{ filesystem: { rootdirectory: '${directory}/registry' } }`
+  writeFileSync(`${directory}/registry.yml`, `version: 0.1\nstorage: ${storage}\nhttp: { addr: '${REGISTRY}' }\n`)
   for (const { host } of nodes)
-    host.spawn(['docker-registry', 'serve', `${folder}/registry.yml`], { logFile: '/dev/null' })
+    host.spawn(['docker-registry', 'serve', `${directory}/registry.yml`], { logFile: '/dev/null' })
 }
 
 /** A node spreads new connections over all replicas, so three answers in a row come from all of them. */
@@ -71,12 +71,12 @@ async function untilAnswered(nodes: readonly BenchEngine[], answer: string): Pro
 if (!['dockerd', 'uncontained'].includes(options.peer)) throw new Error('--peer is one of: dockerd, uncontained')
 const isDockerd = options.peer === 'dockerd'
 await using pair = await startPair({ peer: false })
-const project = join(pair.folder, 'project')
+const project = join(pair.directory, 'project')
 const ours = [pair.ours, await pair.addEssaimd(), await pair.addEssaimd()]
 const addPeer = (): Promise<BenchEngine> => (isDockerd ? pair.addDockerd() : pair.addEssaimd())
 const peers = [await addPeer(), await addPeer(), await addPeer()]
 writeProject(project, pair.image)
-if (isDockerd) startRegistries(peers, pair.folder)
+if (isDockerd) startRegistries(peers, pair.directory)
 await Promise.all([formSwarm(ours), formSwarm(peers)])
 if (!isDockerd) await peers[0]!.essaim('stack', 'contain', '--off', 'app')
 

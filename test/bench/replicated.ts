@@ -95,8 +95,8 @@ function compared(name: string, ours: readonly Load[], theirs: readonly Load[]):
 }
 
 /** Returns the median time of a synced write, in milliseconds. */
-async function syncMs(folder: string): Promise<number> {
-  const file = await open(join(folder, 'floor'), 'w')
+async function syncMs(directory: string): Promise<number> {
+  const file = await open(join(directory, 'floor'), 'w')
   await file.write(Buffer.alloc(4 << 20))
   await file.sync()
   const times: number[] = []
@@ -120,10 +120,10 @@ async function roundTripMs(ask: () => Promise<unknown>): Promise<number> {
   return median(times)
 }
 
-const folder = await mkdtemp(join(tmpdir(), 'essaim-bench-replicated-'))
+const directory = await mkdtemp(join(tmpdir(), 'essaim-bench-replicated-'))
 try {
-  await using managers = await ManagerProcesses.start(join(folder, 'essaim'), 3)
-  await using etcd = await Etcd.start(join(folder, 'etcd'))
+  await using managers = await ManagerProcesses.start(join(directory, 'essaim'), 3)
+  await using etcd = await Etcd.start(join(directory, 'etcd'))
   const own = await managers.first.channel()
   const peer = await etcd.leader()
   const ours: Side = {
@@ -150,7 +150,7 @@ try {
     rows.push(...compared(proposers === 1 ? 'one proposer' : `${proposers} proposers`, own64, peer64))
     if (proposers !== 1) continue
     // A config or key without a name is refused before anything is written.
-    const sync = await syncMs(folder)
+    const sync = await syncMs(directory)
     const trips = [
       await roundTripMs(() =>
         callUnary(own, ControlService.createConfig, { spec: ConfigSpec.fromPartial({}) }, { timeoutMs: 10_000 }),
@@ -176,6 +176,6 @@ try {
   peer.close()
   print(rows)
 } finally {
-  await rm(folder, { recursive: true, force: true })
+  await rm(directory, { recursive: true, force: true })
 }
 process.exit()

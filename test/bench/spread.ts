@@ -31,7 +31,7 @@ for (const { host } of cluster.hosts)
 
 async function spread(name: string, constraint: string, tasks: number): Promise<{ seconds: number; copies: number }> {
   project.write()
-  await manager.docker('build', '--quiet', '--tag', `${name}:1`, project.folder)
+  await manager.docker('build', '--quiet', '--tag', `${name}:1`, project.directory)
   const flags = ['--detach', '--no-healthcheck', '--mode=global', `--name=${name}`, `--constraint=${constraint}`]
   const replicas = () => manager.docker('service', 'ls', `--filter=name=${name}`, '--format={{.Replicas}}')
   let seconds = 0

@@ -68,7 +68,7 @@ async function deploy(driver: Driver, points: Points): Promise<string> {
     },
   }
   shell.write('compose.yaml', JSON.stringify({ services, volumes: { db: VOLUMES[driver] } }))
-  return await essaim(host, 'stack', 'deploy', '--compose-file', `${shell.folder}/compose.yaml`, driver)
+  return await essaim(host, 'stack', 'deploy', '--compose-file', `${shell.directory}/compose.yaml`, driver)
 }
 
 /** Runs a script beside the server, and returns its output. */

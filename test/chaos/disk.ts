@@ -11,16 +11,16 @@ async function run(file: string, ...args: readonly string[]): Promise<string> {
 
 export class Disk {
   readonly #image: string
-  readonly #folder: string
+  readonly #directory: string
   readonly #size: string
   #host: Host | undefined
   #isHung = false
 
-  /** @param folder where the machine mounts the disk @param size such as `512M` */
-  constructor(folder: string, size: string) {
+  /** @param directory where the machine mounts the disk @param size such as `512M` */
+  constructor(directory: string, size: string) {
     this.#size = size
-    this.#folder = folder
-    this.#image = `${folder}.ext4`
+    this.#directory = directory
+    this.#image = `${directory}.ext4`
   }
 
   async format(): Promise<void> {
@@ -31,7 +31,7 @@ export class Disk {
   async mount(host: Host): Promise<void> {
     // Its status is not 0 after a repair.
     await runCommand('e2fsck', ['-y', this.#image])
-    await host.run(['mount', '--mkdir', '-o', 'loop,errors=remount-ro', this.#image, this.#folder])
+    await host.run(['mount', '--mkdir', '-o', 'loop,errors=remount-ro', this.#image, this.#directory])
     this.#host = host
   }
 
@@ -76,6 +76,6 @@ export class Disk {
 
   async #shell(script: string): Promise<void> {
     assert(this.#host, 'the disk is not mounted')
-    await this.#host.run(['sh', '-c', script, this.#folder])
+    await this.#host.run(['sh', '-c', script, this.#directory])
   }
 }

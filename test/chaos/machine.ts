@@ -21,7 +21,7 @@ export class Machine extends TestHost {
   #time: FakeTime | undefined
   #hasOtherAddress = false
 
-  /** @param product folder with the bin/ and dist/ to run */
+  /** @param product directory with the bin/ and dist/ to run */
   constructor(network: HostNetwork, host: Host, product: string, diskSize = '512M') {
     super(host, join(network.options.sharedRunDir, `${host.name}.sock`), memoryForContainers(512))
     this.disk = new Disk(this.dataRoot, diskSize)
@@ -118,11 +118,11 @@ export class Machine extends TestHost {
     this.#time.shift(shiftMs)
   }
 
-  copyLogs(folder: string): void {
-    mkdirSync(folder, { recursive: true })
+  copyLogs(directory: string): void {
+    mkdirSync(directory, { recursive: true })
     const logs = { essaimd: this.logFile, manager: join(this.files, 'manager.log') }
     for (const [name, file] of Object.entries(logs))
-      if (existsSync(file)) copyFileSync(file, join(folder, `${this.name}-${name}.log`))
+      if (existsSync(file)) copyFileSync(file, join(directory, `${this.name}-${name}.log`))
   }
 }
 

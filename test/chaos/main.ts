@@ -5,7 +5,7 @@
  *                      [--faults A,B] [--operations A,B] [--plant BUG] [--driver replicated]
  *
  * The seed decides faults and operations, but not how the machine schedules them: a finding may need several runs.
- * After a finding, the status is 1, and the logs are kept in ESSAIM_TEST_LOGS or a temporary folder.
+ * After a finding, the status is 1, and the logs are kept in ESSAIM_TEST_LOGS or a temporary directory.
  */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -78,7 +78,7 @@ async function startMachines(stack: AsyncDisposableStack): Promise<World> {
   const bugs = listOf('plant', Object.keys(OLD_BUGS)).flatMap((name) => OLD_BUGS[name] ?? [])
   const [driver = 'local'] = listOf('driver', Object.keys(DRIVERS)) as readonly DriverName[]
   const { network } = stack.use(await TestCluster.start({ name: 'chaos', prefix: '198.18.90', hosts: [] }))
-  const image = stack.adopt(await writeDemoRootfs(), ({ folder }) => rmSync(folder, { recursive: true }))
+  const image = stack.adopt(await writeDemoRootfs(), ({ directory }) => rmSync(directory, { recursive: true }))
   // A build of its own, so that work in the checkout can go on during a long run.
   const product = join(network.options.stateDir, 'product')
   buildEdited(product, bugs)

@@ -72,7 +72,7 @@ class Scene {
     this.cluster = cluster
     this.#project = join(cluster.network.options.stateDir, 'project')
     this.#shared = join(cluster.network.options.sharedRunDir, 'migrations')
-    for (const folder of [this.#project, this.#shared]) mkdirSync(folder)
+    for (const directory of [this.#project, this.#shared]) mkdirSync(directory)
     for (const [name, content] of Object.entries({ ...FILES, 'compose.yaml': toComposeFile(this.#shared) }))
       writeFileSync(join(this.#project, name), content)
   }

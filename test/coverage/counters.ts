@@ -32,11 +32,11 @@ export class ScriptCounters {
   }
 }
 
-function readCounters(folder: string): ReadonlyMap<string, ScriptCounters> {
+function readCounters(directory: string): ReadonlyMap<string, ScriptCounters> {
   const scripts = new Map<string, ScriptCounters>()
-  for (const name of readdirSync(folder)) {
+  for (const name of readdirSync(directory)) {
     // What follows the last line break is from a process that was killed while it wrote.
-    const lines = readFileSync(join(folder, name), 'utf8').split('\n').slice(0, -1)
+    const lines = readFileSync(join(directory, name), 'utf8').split('\n').slice(0, -1)
     for (const { url, functions } of lines.flatMap((line) => JSON.parse(line) as Profiler.ScriptCoverage[])) {
       const script = scripts.get(url) ?? new ScriptCounters()
       scripts.set(url, script)
@@ -53,15 +53,15 @@ export interface Position {
 }
 
 /** Returns where the words that have run begin, by the absolute path of their source file. */
-export function findExecuted(folder: string): ReadonlyMap<string, readonly Position[]> {
+export function findExecuted(directory: string): ReadonlyMap<string, readonly Position[]> {
   const executed = new Map<string, Position[]>()
   const add = (path: string, position: Position): void => {
     if (!executed.has(path)) executed.set(path, [])
     executed.get(path)?.push(position)
   }
-  for (const [url, counters] of readCounters(folder)) {
+  for (const [url, counters] of readCounters(directory)) {
     const path = fileURLToPath(url)
-    // The code of `node --eval` is named after its current folder.
+    // The code of `node --eval` is named after its current directory.
     if (!existsSync(path)) continue
     const text = readFileSync(path, 'utf8')
     const map = readSourceMap(`${path}.map`)

@@ -12,8 +12,8 @@ import { findStatements, type Statement } from './statements.ts'
 const DEFAULT_PARTS = ['unit', 'sim', 'quick', 'slow']
 const OUT = join(ROOT, 'out/coverage')
 const COUNTERS = join(OUT, 'counters')
-/** The table has a row for each such folder. */
-const FOLDER = /^src\/(manager\/stacks\/|(data|manager|monitoring|shared|stacks)\/)?[^/]+(?=\/)/
+/** The table has a row for each such directory. */
+const DIRECTORY = /^src\/(manager\/stacks\/|(data|manager|monitoring|shared|stacks)\/)?[^/]+(?=\/)/
 
 interface SourceFile {
   readonly path: string
@@ -61,8 +61,8 @@ function report(): void {
   writeFileSync(join(OUT, 'gaps.txt'), files.map(formatGaps).join(''))
   writeFileSync(join(OUT, 'lcov.info'), files.map(formatLcov).join(''))
   console.log('\nStatements that have run:')
-  for (const [folder, own] of Map.groupBy(files, ({ path }) => FOLDER.exec(path)?.[0] ?? 'src'))
-    console.log(formatRow(folder, own))
+  for (const [directory, own] of Map.groupBy(files, ({ path }) => DIRECTORY.exec(path)?.[0] ?? 'src'))
+    console.log(formatRow(directory, own))
   console.log(formatRow('in total; out/coverage/gaps.txt lists the others', files))
 }
 

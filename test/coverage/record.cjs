@@ -11,7 +11,7 @@ const { pathToFileURL } = require('node:url')
 
 /** A process that is killed loses at most this much. */
 const PERIOD_MS = 2_000
-const PRODUCT = ['src', 'dist'].map((folder) => pathToFileURL(join(__dirname, '../..', folder, '/')).href)
+const PRODUCT = ['src', 'dist'].map((directory) => pathToFileURL(join(__dirname, '../..', directory, '/')).href)
 
 function record(file) {
   const session = new Session()
@@ -20,11 +20,11 @@ function record(file) {
   session.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true })
   const save = () =>
     session.post('Profiler.takePreciseCoverage', (_error, { result }) => {
-      const scripts = result.filter(({ url }) => PRODUCT.some((folder) => url.startsWith(folder)))
+      const scripts = result.filter(({ url }) => PRODUCT.some((directory) => url.startsWith(directory)))
       try {
         if (scripts.length > 0) appendFileSync(file, `${JSON.stringify(scripts)}\n`)
       } catch {
-        // This process runs as another user, or in another root folder.
+        // This process runs as another user, or in another root directory.
       }
     })
   setInterval(save, PERIOD_MS).unref()

@@ -14,7 +14,7 @@ import { runningTasksOf, tasksOf } from '../kit/service-tasks.ts'
 
 const REGISTRY = '127.0.0.1:5001'
 
-const folder = mkdtempSync(join(tmpdir(), 'e2auto-'))
+const directory = mkdtempSync(join(tmpdir(), 'e2auto-'))
 let cluster: TestCluster
 let m1: TestHost
 let w1: TestHost
@@ -28,13 +28,13 @@ before(async () => {
   await sh('essaim http enable')
 })
 after(async () => {
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
   await cluster[Symbol.asyncDispose]()
 })
 
 async function sh(line = ''): Promise<string> {
   const PATH = `${PRODUCT}/bin:${dirname(DOCKER)}:${process.env['PATH'] ?? ''}`
-  const env = { PATH, DOCKER_HOST: `unix://${m1.socket}`, DOCKER_CONFIG: folder }
+  const env = { PATH, DOCKER_HOST: `unix://${m1.socket}`, DOCKER_CONFIG: directory }
   const { status, stdout, stderr } = await runCommand('sh', ['-ec', line], { env })
   assert.equal(status, 0, `${line}: ${stderr}`)
   return stdout.trim()
@@ -48,8 +48,8 @@ function commands(page: string): readonly string[] {
 
 async function deploy(page: string, change: (yaml: string) => string): Promise<void> {
   const [, yaml = ''] = /```yaml\n(.*?)```/s.exec(readFileSync(join(ROOT, 'docs/guides', page), 'utf8')) ?? []
-  writeFileSync(join(folder, 'stack.yml'), change(yaml))
-  await m1.docker('stack', 'deploy', '-c', join(folder, 'stack.yml'), 'app')
+  writeFileSync(join(directory, 'stack.yml'), change(yaml))
+  await m1.docker('stack', 'deploy', '-c', join(directory, 'stack.yml'), 'app')
 }
 
 /** Asks only a few times per second, because most of these waits last several seconds. */
@@ -111,7 +111,7 @@ test('a busy task gets a second one when the labels are added, and another deplo
 })
 
 test('a broken image in a private registry is rolled back, and a webhook at a worker brings the next one', async (t) => {
-  t.after(await startRegistries(m1, folder))
+  t.after(await startRegistries(m1, directory))
   await sh(`docker login -u me -p secret ${REGISTRY}; docker create --name base essaim/demo:1`)
   const push = async (change: string): Promise<string> => {
     const output = await sh(

@@ -34,8 +34,8 @@ wp_insert_post(['post_title' => 'Our menu', 'post_content' => $file['url'], 'pos
 echo $file['url'];`
 const SITE = 'shop.example.org'
 
-const folder = mkdtempSync(join(tmpdir(), 'recovery-'))
-const target = join(folder, 'target')
+const directory = mkdtempSync(join(tmpdir(), 'recovery-'))
+const target = join(directory, 'target')
 let cluster: TestCluster
 let upload: string
 let rootCertificate: string
@@ -55,17 +55,17 @@ const get = (host: TestHost, path: string, ...options: readonly string[]): Promi
 const atTarget = (): Promise<string> =>
   shell(cluster.hosts[0]!, `find ${target} -printf '%p %s %T@\\n' | sort | sha256sum`)
 const restoreCommand = (host: TestHost): string =>
-  `cd ${folder}; ${RECOVERY_PAGE.get('Restore a cluster from its backups')![0]!.replace('TARGET', target).replace('ADDRESS', host.address)}`
+  `cd ${directory}; ${RECOVERY_PAGE.get('Restore a cluster from its backups')![0]!.replace('TARGET', target).replace('ADDRESS', host.address)}`
 
 async function runShop(m1: TestHost): Promise<void> {
   await cluster.formSwarm(['m1'])
   await loadImages([m1], 'mariadb', 'wordpress')
-  writeFileSync(join(folder, 'stack.yml'), STACK)
+  writeFileSync(join(directory, 'stack.yml'), STACK)
   await shell(
     m1,
     'printf sesame | docker secret create password -',
     'docker node update --label-add disk=ssd w1',
-    `docker stack deploy --detach -c ${folder}/stack.yml shop`,
+    `docker stack deploy --detach -c ${directory}/stack.yml shop`,
   )
   const form =
     'weblog_title=Bistro&user_name=chef&admin_password=sesame&admin_password2=sesame&admin_email=chef@example.org'
@@ -81,7 +81,7 @@ before(async () => {
   await runShop(m1)
   await Promise.all([backupsOf(m1, 'shop_db'), backupsOf(m1, 'shop_site')])
   writeFileSync(
-    join(folder, 'recovery-key'),
+    join(directory, 'recovery-key'),
     /ESSAIM-1\S+/.exec(await shell(m1, `essaim backup enable --to ${target}`))![0],
   )
   await shell(m1, 'essaim backup now')
@@ -90,12 +90,12 @@ before(async () => {
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 })
 
 test('another cluster neither opens nor takes over the target of a lost cluster', async () => {
   const host = cluster.host('new2')
-  writeFileSync(join(folder, 'other-key'), createRecoveryKey(systemRandom))
+  writeFileSync(join(directory, 'other-key'), createRecoveryKey(systemRandom))
   assert.match(
     await failure(host, restoreCommand(host).replace('recovery-key', 'other-key')),
     /this recovery key does not open/,

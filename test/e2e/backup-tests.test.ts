@@ -7,8 +7,8 @@ import { after, before, test } from 'node:test'
 import { BACKUP_PAGE, backupsOf, failure, inTask, shell } from '../kit/backup-cluster.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'backup-tests-'))
-const target = join(folder, 'target')
+const directory = mkdtempSync(join(tmpdir(), 'backup-tests-'))
+const target = join(directory, 'target')
 const STACK = `
 services:
   files:
@@ -46,16 +46,16 @@ before(async () => {
   await m1.docker('swarm', 'init', '--advertise-addr', m1.address)
   await cluster.join(w1, m1, await m1.docker('swarm', 'join-token', '--quiet', 'worker'))
   await cluster.importDemoImage('app:1', [m1, w1])
-  writeFileSync(join(folder, 'stack.yml'), STACK)
+  writeFileSync(join(directory, 'stack.yml'), STACK)
   await shell(
     m1,
     'head -c 200000 /dev/zero | docker secret create large -',
-    `docker stack deploy --detach -c ${folder}/stack.yml shop`,
+    `docker stack deploy --detach -c ${directory}/stack.yml shop`,
     'docker service create --detach --name db --constraint node.role==worker --no-healthcheck --secret large \\',
-    `--cap-add SYS_ADMIN --mount src=db-data,dst=/data --mount type=bind,src=${folder},dst=/host \\`,
+    `--cap-add SYS_ADMIN --mount src=db-data,dst=/data --mount type=bind,src=${directory},dst=/host \\`,
     `--entrypoint sh app:1 -c 'trap exit TERM; sleep 9999 & wait'`,
     `essaim backup enable --to ${target} --schedule '@every 24h' --keep last=50`,
-    `essaim backup key > ${folder}/key`,
+    `essaim backup key > ${directory}/key`,
   )
   await inTask(w1, 'shop_files', 'echo first > /data/note; truncate -s 120M /data/sparse')
   await inTask(w1, 'db', 'echo live > /data/note')
@@ -63,7 +63,7 @@ before(async () => {
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 })
 
 test('a backup warns about sparse files, and the test of a service that is no database restores only its files', async () => {
@@ -78,7 +78,7 @@ test('a backup warns about sparse files, and the test of a service that is no da
   await assertNothingLeft()
 })
 
-test('a tested service has its secrets and a scratch volume, but no host folder, added capability or network', async () => {
+test('a tested service has its secrets and a scratch volume, but no host directory, added capability or network', async () => {
   const look = 'cat; echo $(wc -c < /run/secrets/large; ls /data /host /sys/class/net 2>&1; grep CapEff /proc/1/status)'
   await label('dump=cat /data/note', `restore={ ${look}; } >&2; touch /data/tested; exit 7`)
   assert.match(
@@ -149,7 +149,7 @@ test('a copy belongs to the stack that its name begins with, which starts on it'
   assert.match(await shell(m1, copy), /it belongs to the stack staging/)
   const labels = await w1.docker('volume', 'inspect', '--format', '{{json .Labels}}', 'staging_files')
   assert.deepEqual(JSON.parse(labels), { 'com.docker.stack.namespace': 'staging' })
-  await shell(m1, `docker stack deploy --detach -c ${folder}/stack.yml staging`)
+  await shell(m1, `docker stack deploy --detach -c ${directory}/stack.yml staging`)
   assert.equal(await inTask(w1, 'staging_files', 'cat /data/note'), 'second')
 })
 
@@ -157,7 +157,7 @@ test("a cluster returns to the time of a volume's first backup, and still lists 
   const fresh = cluster.host('new')
   const { Backups } = await backupsOf(m1, 'shop_files')
   const time = Backups[0]!.Time.replace(/\.\d+Z/, 'Z')
-  const from = `--from ${target} --key-file ${folder}/key --advertise-addr ${fresh.address}`
+  const from = `--from ${target} --key-file ${directory}/key --advertise-addr ${fresh.address}`
   await shell(fresh, `essaim backup restore --cluster ${from} --at ${time} --no-volumes`)
   assert.doesNotMatch(await fresh.docker('service', 'ls'), /staging/)
   // The second run has no options, and must remember the time.

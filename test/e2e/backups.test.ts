@@ -19,8 +19,8 @@ import { historySays } from '../kit/monitoring.ts'
 
 /** Writes each number to one volume and then to the other, in place, so that the files keep their size. */
 const COUNTER = `trap exit TERM; n=100000000; while :; do n=$((n+1)); echo $n 1<>/data/count; echo $n 1<>/log/count; usleep 2000; done`
-const folder = mkdtempSync(join(tmpdir(), 'backups-'))
-const target = join(folder, 'target')
+const directory = mkdtempSync(join(tmpdir(), 'backups-'))
+const target = join(directory, 'target')
 let cluster: TestCluster
 let m1: TestHost
 let w1: TestHost
@@ -45,7 +45,7 @@ before(async () => {
   await cluster.formSwarm(['m1'])
   await cluster.importDemoImage('app:1')
   // In this order, because `docker service update` sorts mounts, which would replace the task.
-  const mounts = [`type=bind,src=${folder},dst=/host`, 'src=db-data,dst=/data', 'src=db-log,dst=/log'].flatMap(
+  const mounts = [`type=bind,src=${directory},dst=/host`, 'src=db-data,dst=/data', 'src=db-log,dst=/log'].flatMap(
     (mount) => ['--mount', mount],
   )
   await m1.docker(
@@ -70,7 +70,7 @@ before(async () => {
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 })
 
 test('docker info warns of volumes without backups, and bad settings enable nothing', async () => {
@@ -91,9 +91,9 @@ test('enabling backups prints the recovery key once, and warns of what is not sa
   key = /ESSAIM-1\S+/.exec(await shell(m1, `essaim backup enable --to ${target} --schedule '@every 24h'`))![0]
   assert.doesNotMatch(await shell(m1, 'essaim backup enable --keep last=50'), /ESSAIM-1/)
   assert.equal(await shell(m1, 'essaim backup key'), key)
-  await warnings(/db has data without a backup: the host folder .*\n.*The backup target is on node m1/)
+  await warnings(/db has data without a backup: the host directory .*\n.*The backup target is on node m1/)
   await m1.docker('service', 'update', '--detach', '--label-add', 'essaim.backup.exclude=/host', 'db')
-  assert.doesNotMatch(await warnings(/The backup target is on node m1/), /host folder/)
+  assert.doesNotMatch(await warnings(/The backup target is on node m1/), /host directory/)
 })
 
 test('a backup has both volumes of a busy task at the same moment, and can be read without Essaim', async () => {
@@ -107,9 +107,10 @@ test('a backup has both volumes of a busy task at the same moment, and can be re
   const byHand = page('Read a backup without Essaim')
     .replaceAll('REPOSITORY', log.Repository)
     .replace('RECOVERY-KEY', key)
-  await shell(m1, `cd ${folder}; export RESTIC_CACHE_DIR=cache`, byHand.replace('TARGET', target))
+  await shell(m1, `cd ${directory}; export RESTIC_CACHE_DIR=cache`, byHand.replace('TARGET', target))
   const ahead =
-    Number(await inVolume('db-copy', 'cat /v/count')) - Number(readFileSync(`${folder}/restored/volume/count`, 'utf8'))
+    Number(await inVolume('db-copy', 'cat /v/count')) -
+    Number(readFileSync(`${directory}/restored/volume/count`, 'utf8'))
   assert.ok(ahead === 0 || ahead === 1, `the first volume is ${ahead} ahead of the second`)
   assert.match(await failure(m1, page('Get single files back')), /a volume named db-copy exists/)
   assert.match(await shell(m1, 'essaim backup restore --as far-copy --node m1 db-log'), /far-copy on m1: restored/)

@@ -64,7 +64,7 @@ function toServices(count: number, mebibytes: number): object {
 }
 
 function release(stack: string, services: object): Promise<string> {
-  writeFileSync(join(users.folder, 'compose.yaml'), stringify({ services }))
+  writeFileSync(join(users.directory, 'compose.yaml'), stringify({ services }))
   return run(`essaim stack deploy -c compose.yaml ${stack} 2>&1`)
 }
 

@@ -136,25 +136,25 @@ test('service create exits with 1 and the reason when its tasks fail', async () 
 })
 
 test('save, remove and load of an image, with progress', async () => {
-  const folder = mkdtempSync(join(tmpdir(), 'e2cli-'))
+  const directory = mkdtempSync(join(tmpdir(), 'e2cli-'))
   try {
     await m1.docker('tag', IMAGE, 'again:1')
-    await m1.docker('save', '--output', join(folder, 'again.tar'), 'again:1')
+    await m1.docker('save', '--output', join(directory, 'again.tar'), 'again:1')
     await m1.docker('rmi', 'again:1')
-    assert.equal(await m1.docker('load', '--input', join(folder, 'again.tar')), 'Loaded image: again:1')
+    assert.equal(await m1.docker('load', '--input', join(directory, 'again.tar')), 'Loaded image: again:1')
     assert.equal(await m1.docker('run', '--rm', 'again:1', 'echo', 'loaded'), 'loaded')
     await m1.docker('rmi', 'again:1')
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 })
 
 test('push to and pull from a registry, with progress, and a service whose image is pinned', async () => {
-  const folder = mkdtempSync(join(tmpdir(), 'e2reg-'))
-  const configuration = join(folder, 'config.yml')
+  const directory = mkdtempSync(join(tmpdir(), 'e2reg-'))
+  const configuration = join(directory, 'config.yml')
   writeFileSync(
     configuration,
-    `version: 0.1\nlog: { level: error }\nstorage: { filesystem: { rootdirectory: ${folder}/data } }\nhttp: { addr: 127.0.0.1:5000 }\n`,
+    `version: 0.1\nlog: { level: error }\nstorage: { filesystem: { rootdirectory: ${directory}/data } }\nhttp: { addr: 127.0.0.1:5000 }\n`,
   )
   const [file, ...args] = m1.host.enter(['docker-registry', 'serve', configuration])
   const registry = spawn(file, args, { stdio: 'ignore' })
@@ -182,7 +182,7 @@ test('push to and pull from a registry, with progress, and a service whose image
     await m1.docker('service', 'rm', 'pinned')
   } finally {
     registry.kill('SIGKILL')
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 })
 

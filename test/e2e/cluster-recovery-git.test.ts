@@ -21,7 +21,7 @@ const hasTicked = async (): Promise<boolean> => (await fresh.docker('ps', '--all
 before(async () => {
   scene = await GitScene.start('e2rgit', ['m1'], { workers: ['new'] })
   const { host: m1, users, cluster } = scene
-  const target = join(users.folder, 'target')
+  const target = join(users.directory, 'target')
   fresh = cluster.host('new')
   await fresh.docker('swarm', 'leave')
   await loadImages([m1], 'postgres')
@@ -45,7 +45,7 @@ before(async () => {
   await m1.host.kill()
 
   scene.host = fresh
-  const from = `--from ${target} --key-file ${users.folder}/key --advertise-addr ${fresh.address}`
+  const from = `--from ${target} --key-file ${users.directory}/key --advertise-addr ${fresh.address}`
   restoreReport = await shell(fresh, `essaim backup restore --cluster ${from} --at ${time}`)
 })
 after(() => scene[Symbol.asyncDispose]())

@@ -9,9 +9,9 @@ before(async () => {
 })
 after(async () => fixture[Symbol.asyncDispose]())
 
-for (const line of linesOf('faults.txt', 'FOLDER')) {
+for (const line of linesOf('faults.txt', 'DIRECTORY')) {
   test(`docker ${line}`, async () => {
-    const { docker, essaim } = await compareAtOnce(fixture.pair, line.replaceAll('FOLDER', fixture.folder))
+    const { docker, essaim } = await compareAtOnce(fixture.pair, line.replaceAll('DIRECTORY', fixture.directory))
     const answer = essaim as { readonly stderr: string }
     const stderr = answer.stderr.replaceAll(/^.*\(Essaim only\)\n/gm, '')
     assert.deepEqual({ ...answer, stderr }, docker)

@@ -9,9 +9,9 @@ before(async () => {
 })
 after(async () => fixture[Symbol.asyncDispose]())
 
-for (const line of linesOf('reads.txt', 'FOLDER')) {
+for (const line of linesOf('reads.txt', 'DIRECTORY')) {
   test(`docker ${line}`, async () => {
-    const { docker, essaim } = await compareAtOnce(fixture.pair, line.replaceAll('FOLDER', fixture.folder))
+    const { docker, essaim } = await compareAtOnce(fixture.pair, line.replaceAll('DIRECTORY', fixture.directory))
     assert.deepEqual(essaim, docker)
   })
 }

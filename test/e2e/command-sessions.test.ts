@@ -18,13 +18,13 @@ interface Session {
 }
 
 const sessions: Session[] = []
-for (const line of linesOf('sessions.txt', 'FOLDER')) {
+for (const line of linesOf('sessions.txt', 'DIRECTORY')) {
   if (line.startsWith('== ')) sessions.push({ title: line.slice(3), lines: [] })
   else sessions.at(-1)?.lines.push(line)
 }
 
 /** Files that a session creates. They are removed before the other client runs. */
-const LEFT = ['back.env', 'folder', 'saved.tar', 'box.tar', 'here.dockercontext', 'config']
+const LEFT = ['back.env', 'directory', 'saved.tar', 'box.tar', 'here.dockercontext', 'config']
 
 async function typed(
   run: (line: string, input?: string) => Promise<Answer>,
@@ -33,11 +33,14 @@ async function typed(
   const answers: unknown[] = []
   for (const text of lines) {
     const [, input, line = text] = /^< (.*?) \| (.*)$/.exec(text) ?? []
-    const answer = await run(line.replaceAll('FOLDER', fixture.folder), input === undefined ? undefined : `${input}\n`)
+    const answer = await run(
+      line.replaceAll('DIRECTORY', fixture.directory),
+      input === undefined ? undefined : `${input}\n`,
+    )
     // `essaim` shows the progress of a release instead of Docker's lines.
     answers.push({ line, ...(line.startsWith('stack deploy') ? { status: answer.status } : comparableAnswer(answer)) })
   }
-  for (const name of LEFT) rmSync(join(fixture.folder, name), { recursive: true, force: true })
+  for (const name of LEFT) rmSync(join(fixture.directory, name), { recursive: true, force: true })
   return answers
 }
 

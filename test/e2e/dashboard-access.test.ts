@@ -171,7 +171,7 @@ test('hostile hostnames, labels, commands and log lines are only text on every p
 
 test('the managers serve the dashboard with an ordered certificate, and a worker does not', async () => {
   assert.match(await refusalOf('dashboard enable --domain cluster.example.org'), /needs the HTTP ingress/)
-  await essaim(`http enable --acme-directory ${pebble.directoryUrl} --acme-ca ${pebble.folder}/ca.pem`)
+  await essaim(`http enable --acme-directory ${pebble.directoryUrl} --acme-ca ${pebble.directory}/ca.pem`)
   const router = ['rule=Host(`evil.example.org`) || PathPrefix(`/`)', 'priority=1000000', 'tls=true']
   const labels = [
     'enable=true',

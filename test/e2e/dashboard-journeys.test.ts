@@ -114,7 +114,7 @@ async function dropFiles(page: Page, contents: Readonly<Record<string, string>>)
   for (const [name, content] of Object.entries(contents)) users.write(name, content)
   const data = {
     items: [],
-    files: Object.keys(contents).map((name) => join(users.folder, name)),
+    files: Object.keys(contents).map((name) => join(users.directory, name)),
     dragOperationsMask: 1,
   }
   const { x, y } = (await page.locator('.editor').boundingBox())!
@@ -371,10 +371,10 @@ test('an admin restores a volume that was removed', async () => {
   await click(page.getByRole('dialog'), 'button', 'Restore')
   await see(page.getByRole('table', { name: 'Volumes', exact: true }), 'notes')
   const node = cluster.host((await volumesNamed(m2, 'notes'))[0]!.Node)
-  const folder = await eventually('the volume', () =>
+  const directory = await eventually('the volume', () =>
     node.docker('volume', 'inspect', '-f', '{{.Mountpoint}}', 'notes'),
   )
-  assert.match(await node.host.run(['cat', `${folder}/note`]), /^kept/)
+  assert.match(await node.host.run(['cat', `${directory}/note`]), /^kept/)
 })
 
 /** Views that no link of the navigation leads to. */

@@ -57,7 +57,7 @@ before(async () => {
   w1 = cluster.host('w1')
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('app:1')])
-  await m1.docker('save', '--output', join(users.folder, 'app.tar'), 'app:1')
+  await m1.docker('save', '--output', join(users.directory, 'app.tar'), 'app:1')
   await users.run('local', 'essaim api enable')
   await users.add('boss', '--role admin')
   await users.add('ci', '--role deployer --stack staging')
@@ -89,7 +89,7 @@ test('a release that fails removes its copies', async () => {
 
 test('a new stack starts on both volumes as they were at one moment, also on another node', async () => {
   const container = await m1.docker('ps', '--quiet', '--filter', 'name=shop_db')
-  writeFileSync(join(users.folder, 'compose.yaml'), STAGING)
+  writeFileSync(join(users.directory, 'compose.yaml'), STAGING)
   const deploy = 'essaim stack deploy --data-from shop staging 2>&1'
   assert.match(await users.run('ci', deploy), /staging_a.*a copy of shop_a/)
   const [a = 0, b = 0] = (await inTask(w1, 'staging_db', 'cat /a/count /b/count')).split('\n').map(Number)

@@ -139,15 +139,15 @@ scenario('a permission to start with an empty volume counts once', async () => {
   await m1.docker('service', 'rm', 'once')
 })
 
-scenario('status reports a host folder without inodes and a full pool, and names what has grown', async () => {
+scenario('status reports a host directory without inodes and a full pool, and names what has grown', async () => {
   const pool = join(m1.host.stateDir, 'small-pool')
-  const folder = join(m1.host.stateDir, 'few-inodes')
+  const directory = join(m1.host.stateDir, 'few-inodes')
   const script =
     'truncate -s 400M $0.img; mkfs.btrfs -q $0.img; mkdir $0 $1; mount $0.img $0; mount -t tmpfs -o nr_inodes=50 x $1'
-  await m1.host.run(['sh', '-ec', script, pool, folder])
+  await m1.host.run(['sh', '-ec', script, pool, directory])
   await m1.killDaemon('SIGTERM')
   await m1.startDaemon(['--volume-pool', pool])
-  const flags = ['--mount', `type=bind,src=${folder},dst=/host`, '--constraint', 'node.hostname==m1', IMAGE]
+  const flags = ['--mount', `type=bind,src=${directory},dst=/host`, '--constraint', 'node.hostname==m1', IMAGE]
   await eventually('the service', () => create('hog', `src=hog,dst=/data,${replicated('copies=1')}`, ...flags))
   await shell(
     'hog',

@@ -24,13 +24,16 @@ scenario('a new major version is refused while the old server runs, and the mess
   assert.match(await stack.change({}), /is complete|Nothing to change/)
 })
 
-scenario("docker's client cannot start the database on an empty folder, and the old server keeps running", async () => {
-  const { container } = await stack.findContainer('db')
-  await stack.deploy('docker', { pgdata: `${DATA}/new` })
-  await taskSays(cluster.host('m1'), 'shop_db', /^database not found in \S+new: it was in shop_data/)
-  await stack.change({})
-  assert.equal((await stack.findContainer('db')).container, container)
-})
+scenario(
+  "docker's client cannot start the database on an empty directory, and the old server keeps running",
+  async () => {
+    const { container } = await stack.findContainer('db')
+    await stack.deploy('docker', { pgdata: `${DATA}/new` })
+    await taskSays(cluster.host('m1'), 'shop_db', /^database not found in \S+new: it was in shop_data/)
+    await stack.change({})
+    assert.equal((await stack.findContainer('db')).container, container)
+  },
+)
 
 scenario('rows in the table of an extension stop the upgrade, while the old server keeps running', async () => {
   // This is how pgmq creates a queue.

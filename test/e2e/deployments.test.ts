@@ -23,9 +23,9 @@ after(async () => {
 })
 
 async function startRegistry(): Promise<void> {
-  const auth = htpasswd({ folder: sh.folder })
+  const auth = htpasswd({ directory: sh.directory })
   sh.write('registry.yml', `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${REGISTRY}' }\nauth:\n${auth}`)
-  cluster.host('m1').host.spawn(['docker-registry', 'serve', `${sh.folder}/registry.yml`], { logFile: '/dev/null' })
+  cluster.host('m1').host.spawn(['docker-registry', 'serve', `${sh.directory}/registry.yml`], { logFile: '/dev/null' })
   await eventually('the registry', () => sh.run(`docker login -u tester -p secret ${REGISTRY}`))
 }
 

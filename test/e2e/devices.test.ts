@@ -8,7 +8,7 @@ import { commandsOf } from '../kit/page.ts'
 
 const IMAGE = 'trainer:1'
 const PAGE = join(ROOT, 'docs/guides/devices.md')
-const folder = mkdtempSync('/tmp/essaim-devices-')
+const directory = mkdtempSync('/tmp/essaim-devices-')
 
 let cluster: TestCluster
 let m1: TestHost
@@ -37,7 +37,7 @@ before(async () => {
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true })
+  rmSync(directory, { recursive: true })
 })
 
 const gpusIn = (listing: string): string => (listing.match(/gpu\d/g) ?? []).join()
@@ -82,8 +82,8 @@ test('a container gets the devices that it requests, or an error with those that
 
 for (const runtime of ['crun', 'runc']) {
   test(`variables, mounts, groups and hooks of a device take effect with ${runtime}`, NEEDS_NEW_DOCKER, async () => {
-    const library = join(folder, 'library')
-    const log = join(folder, runtime)
+    const library = join(directory, 'library')
+    const log = join(directory, runtime)
     const stages = ['createRuntime', 'createContainer', 'poststart', 'poststop']
     writeFileSync(library, 'code')
     await describeDevices('fpga.yaml', {
@@ -111,8 +111,8 @@ for (const runtime of ['crun', 'runc']) {
 test('tasks get different GPUs, wait for a free one, and keep their request when docker updates them', async () => {
   await fromPage(m1, 'Reserve devices for a service')
   assert.deepEqual((await inTasks('train', 1, 'ls', '/dev')).map(gpusIn), ['gpu0'])
-  writeFileSync(join(folder, 'stack.yml'), /```yaml\n([^`]*)/.exec(readFileSync(PAGE, 'utf8'))?.[1] ?? '')
-  await essaim('stack', 'deploy', '--detach', '-c', join(folder, 'stack.yml'), 'ml')
+  writeFileSync(join(directory, 'stack.yml'), /```yaml\n([^`]*)/.exec(readFileSync(PAGE, 'utf8'))?.[1] ?? '')
+  await essaim('stack', 'deploy', '--detach', '-c', join(directory, 'stack.yml'), 'ml')
   assert.deepEqual((await inTasks('ml_train', 1, 'ls', '/dev')).map(gpusIn), ['gpu1'])
   await eventually('the reason for waiting', async () =>
     (await m1.docker('service', 'ps', '--no-trunc', 'ml_train')).includes(

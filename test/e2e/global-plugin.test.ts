@@ -66,12 +66,12 @@ async function install(host: TestHost, other: TestHost): Promise<void> {
     'NetworkDriver.Leave': () => ({}),
   })
   servers.use(server)
-  const folder = join(host.host.stateDir, 'fabric')
-  writeManagedPlugin(folder, ['docker.networkdriver/1.0'], '', {
+  const directory = join(host.host.stateDir, 'fabric')
+  writeManagedPlugin(directory, ['docker.networkdriver/1.0'], '', {
     entrypoint: ['/usr/bin/socat', '-t60', 'UNIX-LISTEN:/run/docker/plugins/test.sock,fork', 'UNIX:/relay/sock'],
     mounts: [{ source: relay, destination: '/relay', type: 'bind', options: ['rbind'] }],
   })
-  await docker(host, 'plugin create fabric', folder)
+  await docker(host, 'plugin create fabric', directory)
   await docker(host, 'plugin enable fabric')
 }
 

@@ -355,10 +355,10 @@ function preface(port: number): string {
 
 /** Reads a node's credentials from its disk. */
 function credentialsOf(host: TestHost): { readonly certificate: string; readonly key: string } {
-  const folder = join(host.dataRoot, 'swarm/certificates')
+  const directory = join(host.dataRoot, 'swarm/certificates')
   return {
-    certificate: readFileSync(join(folder, 'swarm-node.crt'), 'utf8'),
-    key: readFileSync(join(folder, 'swarm-node.key'), 'utf8'),
+    certificate: readFileSync(join(directory, 'swarm-node.crt'), 'utf8'),
+    key: readFileSync(join(directory, 'swarm-node.key'), 'utf8'),
   }
 }
 

@@ -39,7 +39,7 @@ before(async () => {
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(rootfs.folder, { recursive: true })
+  rmSync(rootfs.directory, { recursive: true })
 })
 
 /** Imports an image that answers with its own name and the visitor's address. */
@@ -63,7 +63,7 @@ async function essaim(line: string): Promise<string> {
 async function follow(heading: string, page = PAGE): Promise<string> {
   let output = ''
   for (const line of commandsOf(page).get(heading) ?? assert.fail(heading)) {
-    const [program, ...args] = line.replace('dynamic.yml', join(rootfs.folder, 'dynamic.yml')).split(' ')
+    const [program, ...args] = line.replace('dynamic.yml', join(rootfs.directory, 'dynamic.yml')).split(' ')
     if (program === 'essaim') output += await essaim(args.join(' '))
     else if (program === 'docker') output += await manager.docker(...args)
   }
@@ -99,7 +99,7 @@ test('an earlier proxy keeps its port until it is removed, and earlier services 
 
 test('the commands of the guide to HTTP work as the page says', async () => {
   await follow('Give a service a route')
-  const file = join(rootfs.folder, 'shop.yml')
+  const file = join(rootfs.directory, 'shop.yml')
   writeFileSync(file, /```yaml\n(.*?)```/s.exec(readFileSync(PAGE, 'utf8'))![1]!)
   await deploy('shop', file)
   await expect('https://shop.example.org/', /answers client/)
@@ -147,7 +147,7 @@ test('stacks that were written for Traefik work unchanged', async () => {
 })
 
 test('the stack of the guide to logins and limits works as the page says', async () => {
-  const file = join(rootfs.folder, 'access.yml')
+  const file = join(rootfs.directory, 'access.yml')
   const [, stack = ''] = /```yaml\n(.*?)```/s.exec(readFileSync(join(ROOT, 'docs/guides/http-access.md'), 'utf8')) ?? []
   writeFileSync(file, stack)
   // The stand-in has no page at the address of the check, so it refuses everybody until the label names another one.
@@ -162,8 +162,8 @@ test('the stack of the guide to logins and limits works as the page says', async
 
 test('a login service without labels is found in its own stack, and not in another one', async () => {
   const stackFile = (services: object): string => {
-    writeFileSync(join(rootfs.folder, 'login.yml'), JSON.stringify({ version: '3.8', services }))
-    return join(rootfs.folder, 'login.yml')
+    writeFileSync(join(rootfs.directory, 'login.yml'), JSON.stringify({ version: '3.8', services }))
+    return join(rootfs.directory, 'login.yml')
   }
   const labels = { 'traefik.port': '8000', 'traefik.frontend.rule': 'Host:prod.test' }
   const sso = { image: 'example/api:2' }
@@ -223,7 +223,7 @@ test('moving from Traefik works as the guide says', async () => {
   const example = /```yaml\n(.*?)```/s.exec(readFileSync(page, 'utf8'))![1]!
   // The machine outside is the published port of a service here, and the office is the visitor.
   const file = example.replace('192.0.2.10', manager.address).replace('192.0.2.0/24', '198.18.60.1')
-  writeFileSync(join(rootfs.folder, 'dynamic.yml'), file)
+  writeFileSync(join(rootfs.directory, 'dynamic.yml'), file)
   const create = (name: string, ...more: string[]) =>
     manager.docker('service', 'create', '--detach', '--name', name, ...more)
   const flags = [
@@ -255,10 +255,10 @@ test('moving from Traefik works as the guide says', async () => {
   await expect('https://admin.test/', /x-mark: imported.*adminer/s, ['--include'])
   await expect('https://own.test/', /answers client/)
   writeFileSync(
-    join(rootfs.folder, 'plugin.toml'),
+    join(rootfs.directory, 'plugin.toml'),
     '[http.middlewares.office.plugin.bouncer]\nenabled = true\n[tracing]\n',
   )
-  const partly = await tryEssaim(`http import ${join(rootfs.folder, 'plugin.toml')}`)
+  const partly = await tryEssaim(`http import ${join(rootfs.directory, 'plugin.toml')}`)
   assert.equal(partly.status, 1)
   assert.match(partly.stderr, /middleware\/office: its routes answer 503.*tracing is not imported/s)
   await expect('https://nas.example.org/', /503$/)

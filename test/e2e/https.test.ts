@@ -37,7 +37,7 @@ async function shell(line: string): Promise<string> {
   const env = { DOCKER_HOST: `unix://${living[0]!.socket}`, DOCKER_CONFIG: '/nonexistent' }
   const { status, stdout, stderr } = await runCommand(
     'sh',
-    ['-c', `cd ${pebble.folder}; PATH=${ROOT}/bin:$PATH; ${line}`],
+    ['-c', `cd ${pebble.directory}; PATH=${ROOT}/bin:$PATH; ${line}`],
     { env },
   )
   assert.equal(status, 0, `${line}: ${stderr}`)
@@ -45,7 +45,7 @@ async function shell(line: string): Promise<string> {
 }
 
 async function follow(heading: string, files: Readonly<Record<string, string>> = {}): Promise<void> {
-  for (const [name, text] of Object.entries(files)) writeFileSync(join(pebble.folder, name), text)
+  for (const [name, text] of Object.entries(files)) writeFileSync(join(pebble.directory, name), text)
   for (const line of commandsOf(join(ROOT, 'docs/guides/https.md')).get(heading)!) {
     await shell(
       line
@@ -168,7 +168,7 @@ test('an own certificate is presented until its secret is removed, and its key i
   const [key = '', chain = ''] = selfSigned('DNS:shop.example.org', { key: 'rsa:2048' }).split(/(?=-----BEGIN CERT)/)
   await assert.rejects(follow('Bring your own certificate', { 'chain.pem': chain, 'key.pem': '' }), /no private key/)
   await follow('Bring your own certificate', { 'key.pem': key })
-  await untilServed('shop.example.org', ['--cacert', join(pebble.folder, 'chain.pem')])
+  await untilServed('shop.example.org', ['--cacert', join(pebble.directory, 'chain.pem')])
   assert.match(await shell('essaim http status'), /shop.example.org: until \S+, from secret shop-2027\n/)
   const found = await runCommand('grep', [
     '-rlsF',

@@ -27,11 +27,11 @@ test('the installation guide takes five empty machines to a rolling update', asy
     return command
   }
   await first.run(`cd ${CHECKOUT}; ${next('npm run package')} -- --compression none --out /root`)
-  await first.host.run(['cp', join(first.root, 'root', PACKAGE), all.folder])
+  await first.host.run(['cp', join(first.root, 'root', PACKAGE), all.directory])
   const installs = next('apt-get install').replace('install', 'install --yes -qq')
   const checks = next('essaim system check')
   for (const machine of all.machines) {
-    await machine.host.run(['cp', join(all.folder, PACKAGE), join(machine.root, 'root', PACKAGE)])
+    await machine.host.run(['cp', join(all.directory, PACKAGE), join(machine.root, 'root', PACKAGE)])
     await machine.run(`cd /root; DEBIAN_FRONTEND=noninteractive ${installs} 2>&1`)
     await machine.start()
   }

@@ -46,14 +46,14 @@ function running(count: number): Promise<string[]> {
 async function install(host: TestHost): Promise<void> {
   const plugin = new AddressPlugin()
   const relay = join(host.host.stateDir, 'relay')
-  const folder = join(host.host.stateDir, 'lan')
+  const directory = join(host.host.stateDir, 'lan')
   plugins.set(host, plugin)
   servers.use(await servePlugin(join(relay, 'sock'), ['IpamDriver'], plugin.methods))
-  writeManagedPlugin(folder, ['docker.ipamdriver/1.0'], '', {
+  writeManagedPlugin(directory, ['docker.ipamdriver/1.0'], '', {
     entrypoint: ['/usr/bin/socat', '-t60', 'UNIX-LISTEN:/run/docker/plugins/test.sock,fork', 'UNIX:/relay/sock'],
     mounts: [{ source: relay, destination: '/relay', type: 'bind', options: ['rbind'] }],
   })
-  await docker(host, 'plugin create lan', folder)
+  await docker(host, 'plugin create lan', directory)
   await docker(host, 'plugin enable lan')
 }
 

@@ -20,9 +20,9 @@ let clients: HistoryClients
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2lin', prefix: '198.18.88', hosts: HOSTS })
   const small = cluster.host('m3')
-  const folder = `${small.dataRoot}/swarm/raft`
-  await small.host.run(['mkdir', '-p', folder])
-  await small.host.run(['mount', '-t', 'tmpfs', '-o', `size=${SMALL_DISK_MIB}m,mode=0700`, 'essaim-small', folder])
+  const directory = `${small.dataRoot}/swarm/raft`
+  await small.host.run(['mkdir', '-p', directory])
+  await small.host.run(['mount', '-t', 'tmpfs', '-o', `size=${SMALL_DISK_MIB}m,mode=0700`, 'essaim-small', directory])
   await cluster.formSwarm(HOSTS)
   clients = new HistoryClients(cluster.hosts)
 })

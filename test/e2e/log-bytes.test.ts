@@ -45,7 +45,7 @@ const OUTPUT = new Map(
   }),
 )
 
-const folder = mkdtempSync(join(tmpdir(), 'log-bytes-'))
+const directory = mkdtempSync(join(tmpdir(), 'log-bytes-'))
 let cluster: TestCluster
 let m1: TestHost
 
@@ -57,13 +57,13 @@ before(async () => {
     // The first part ends inside a line, and the last line has no newline.
     const text = lines.join('\n')
     const cut = lines.slice(0, LINES_PER_PART).join('\n').length + 3
-    writeFileSync(join(folder, `${slot}.1`), text.slice(0, cut), 'latin1')
-    writeFileSync(join(folder, `${slot}.2`), text.slice(cut), 'latin1')
+    writeFileSync(join(directory, `${slot}.1`), text.slice(0, cut), 'latin1')
+    writeFileSync(join(directory, `${slot}.2`), text.slice(cut), 'latin1')
   }
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true })
+  rmSync(directory, { recursive: true })
 })
 
 /** Starts a client, and collects the bytes of both its streams. */
@@ -88,8 +88,10 @@ async function read(client: string, ...args: readonly string[]): Promise<string>
 }
 
 async function writePart(signalFile: string): Promise<void> {
-  writeFileSync(join(folder, signalFile), '')
-  await eventually('the output', async () => SLOTS.every((slot) => existsSync(join(folder, `${signalFile}.${slot}`))))
+  writeFileSync(join(directory, signalFile), '')
+  await eventually('the output', async () =>
+    SLOTS.every((slot) => existsSync(join(directory, `${signalFile}.${slot}`))),
+  )
 }
 
 async function untilRotated(service: string): Promise<void> {
@@ -128,7 +130,7 @@ for (const [name, flags, redirect] of [
     const script = `for part in 1 2; do until [ -e /in/${name}.$part ]; do sleep 0.2; done; cat /in/$SLOT.$part ${redirect}; touch /in/${name}.$part.$SLOT; done`
     await m1.docker(
       ...['service', 'create', '--detach', '--name', name, '--replicas', '3', '--restart-condition', 'none', ...flags],
-      ...['--env', 'SLOT={{.Task.Slot}}', '--mount', `type=bind,src=${folder},dst=/in`, '--no-healthcheck'],
+      ...['--env', 'SLOT={{.Task.Slot}}', '--mount', `type=bind,src=${directory},dst=/in`, '--no-healthcheck'],
       ...['--log-opt', 'max-size=1k', '--log-opt', 'max-file=5', '--log-driver', 'json-file'],
       ...['--replicas-max-per-node', '2', 'demo:1', 'sh', '-c', script],
     )

@@ -21,8 +21,8 @@ let w1: TestHost
 const run = (script: string): Promise<string> => users.run('local', script)
 const lines = async (script: string): Promise<readonly string[]> => (await run(script)).split('\n')
 const archived = (host: TestHost): readonly string[] => {
-  const folder = join(host.dataRoot, 'log-archive')
-  return existsSync(folder) ? readdirSync(folder, { recursive: true, encoding: 'utf8' }) : []
+  const directory = join(host.dataRoot, 'log-archive')
+  return existsSync(directory) ? readdirSync(directory, { recursive: true, encoding: 'utf8' }) : []
 }
 
 async function create(name: string, node: string, script: string, ...flags: readonly string[]): Promise<void> {

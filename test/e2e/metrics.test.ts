@@ -181,7 +181,7 @@ test("promtool accepts the cluster's metrics and the alert rules, and all series
   const queries = panels.flatMap(({ targets }) => targets.map(({ expr }) => expr.replaceAll('$__rate_interval', '1m')))
   const rules = queries.map((expr, index) => ({ record: `panel${index}`, expr }))
   users.write('panels.json', JSON.stringify({ groups: [{ name: 'grafana', rules }] }))
-  execFileSync('promtool', ['check', 'rules', join(users.folder, 'panels.json')])
+  execFileSync('promtool', ['check', 'rules', join(users.directory, 'panels.json')])
   assert.match(await cluster.curl(`http://${w1.address}:9323/metrics/cluster`), /not a swarm manager/)
 })
 

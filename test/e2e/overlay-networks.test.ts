@@ -293,8 +293,8 @@ test("invalid attachments are refused with Docker's messages", async () => {
 })
 
 test('a container that cannot start gives its address and its port back', async () => {
-  const run = (folder: string): ReturnType<TestHost['tryDocker']> =>
-    w1.tryDocker('run', '--rm', '--network', 'front', '--publish', '8099:80', '--workdir', folder, IMAGE, 'true')
+  const run = (directory: string): ReturnType<TestHost['tryDocker']> =>
+    w1.tryDocker('run', '--rm', '--network', 'front', '--publish', '8099:80', '--workdir', directory, IMAGE, 'true')
   assert.match((await run('/bin/busybox')).stderr, /is not a directory/)
   const { status, stderr } = await run('/')
   assert.equal(status, 0, stderr)

@@ -1,6 +1,6 @@
 /**
  * Runs the `essaim` command through a proxy, which compares its requests and the real replies with the declarations of
- * the routes. With ESSAIM_TEST_CLIENT, the command of that folder runs instead, such as that of the previous release.
+ * the routes. With ESSAIM_TEST_CLIENT, the command of that directory runs instead, such as that of the previous release.
  */
 // Needs: restic
 import assert from 'node:assert/strict'
@@ -69,7 +69,7 @@ let client: EngineClient
 before(async () => {
   scene = await GitScene.start('e2routes')
   manager = scene.host
-  const path = join(scene.users.folder, 'checked.sock')
+  const path = join(scene.users.directory, 'checked.sock')
   await checker.listen(path, manager.socket)
   client = createEngineClient({ kind: 'unix', path, url: `unix://${path}` })
   scene.users.write('compose.yaml', COMPOSE)

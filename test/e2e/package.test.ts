@@ -24,13 +24,19 @@ after(() => all[Symbol.asyncDispose]())
 const run = (script: string): Promise<string> => machine.run(script)
 
 test('the package is built, installs, and runs a container', async () => {
-  execFileSync(process.execPath, [join(ROOT, 'deploy/package/main.ts'), '--compression', 'none', '--out', all.folder])
-  const [file = ''] = readdirSync(all.folder).filter((name) => name.startsWith('essaim_'))
-  await machine.host.run(['cp', join(all.folder, file), join(machine.root, 'tmp/essaim.deb')])
+  execFileSync(process.execPath, [
+    join(ROOT, 'deploy/package/main.ts'),
+    '--compression',
+    'none',
+    '--out',
+    all.directory,
+  ])
+  const [file = ''] = readdirSync(all.directory).filter((name) => name.startsWith('essaim_'))
+  await machine.host.run(['cp', join(all.directory, file), join(machine.root, 'tmp/essaim.deb')])
   await run(`dpkg --install /tmp/essaim.deb`)
   assert.match(await run('getent group essaim'), /^essaim:/)
   await machine.start()
-  const { folder: image, archive } = await writeDemoRootfs()
+  const { directory: image, archive } = await writeDemoRootfs()
   try {
     await machine.host.run(['cp', archive, join(machine.root, 'tmp/image.tar')])
     const changes = DEMO_IMAGE_CHANGES.map((change) => `--change '${change}'`).join(' ')
@@ -49,8 +55,8 @@ test('an upgrade leaves containers running', async () => {
 })
 
 test('essaim-docker takes the place of docker: its command, its socket and its group', async () => {
-  const [file = ''] = readdirSync(all.folder).filter((name) => name.startsWith('essaim-docker_'))
-  await machine.host.run(['cp', join(all.folder, file), join(machine.root, 'tmp/essaim-docker.deb')])
+  const [file = ''] = readdirSync(all.directory).filter((name) => name.startsWith('essaim-docker_'))
+  await machine.host.run(['cp', join(all.directory, file), join(machine.root, 'tmp/essaim-docker.deb')])
   assert.match(
     await run('dpkg --install /tmp/essaim-docker.deb 2>&1 || true'),
     /essaim-docker conflicts with docker/,

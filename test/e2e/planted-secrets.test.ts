@@ -83,11 +83,11 @@ function formsOf(text: string): readonly string[] {
   return [text, Buffer.from(text).toString('hex'), ...encoded]
 }
 
-/** Returns the files below a folder that contain the text in any form. The hosts' tmpfs mounts are not visible here. */
-async function filesWith(text: string, folder: string): Promise<readonly string[]> {
+/** Returns the files below a directory that contain the text in any form. The hosts' tmpfs mounts are not visible here. */
+async function filesWith(text: string, directory: string): Promise<readonly string[]> {
   const { stdout } = await runCommand(
     'grep',
-    ['--recursive', '--files-with-matches', '--text', '--fixed-strings', '--devices=skip', '--file=-', folder],
+    ['--recursive', '--files-with-matches', '--text', '--fixed-strings', '--devices=skip', '--file=-', directory],
     { input: formsOf(text).join('\n') },
   )
   return stdout.split('\n').filter(Boolean)
@@ -183,14 +183,16 @@ test('secrets, credentials and keys are in no file, log, answer or command line'
   await succeed(m1, ['info'])
   writeFileSync(ANSWERS, answers.join('\n'))
 
-  const folders = [...cluster.hosts.map(({ host }) => host.stateDir), ANSWERS]
-  const seen = (await Promise.all(folders.map((folder) => filesWith(VISIBLE, folder)))).map((files) => files.length > 0)
+  const directories = [...cluster.hosts.map(({ host }) => host.stateDir), ANSWERS]
+  const seen = (await Promise.all(directories.map((directory) => filesWith(VISIBLE, directory)))).map(
+    (files) => files.length > 0,
+  )
   // The manager's disk has the value only in encrypted form.
   assert.deepEqual(seen, [false, true, true])
   assert.ok(processesWith(VISIBLE).some((place) => place.startsWith('environ')))
   for (const [what, value] of planted) {
     assert.deepEqual(
-      (await Promise.all(folders.map((folder) => filesWith(value, folder)))).flat(),
+      (await Promise.all(directories.map((directory) => filesWith(value, directory)))).flat(),
       [],
       `the ${what} lies open in files`,
     )

@@ -37,9 +37,9 @@ test(`${PRESSURE_S} s of CPU hogs, memory pressure and image loads: no node is d
   const tasks = await settledTasks(first, 'web', 4)
   const leader = await leaderAmong(managers)
   const { raftTerm } = await managerState(leader)
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-pressure-'))
+  const directory = mkdtempSync(join(tmpdir(), 'essaim-pressure-'))
   try {
-    const archive = await ballastArchive(first, folder)
+    const archive = await ballastArchive(first, directory)
     const before = new Map(cluster.hosts.map((host) => [host.name, sessionsOf(host)]))
 
     const loads = await underPressure(cluster.hosts, archive)
@@ -61,7 +61,7 @@ test(`${PRESSURE_S} s of CPU hogs, memory pressure and image loads: no node is d
     for (const host of cluster.hosts)
       t.diagnostic(`${host.name}: ${sessionsOf(host) - (before.get(host.name) ?? 0)} sessions more`)
   } finally {
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
 })
 
@@ -70,15 +70,15 @@ const sessionsOf = (host: TestHost): number =>
   logLines(host).filter(({ msg }) => msg === 'session with a manager opened').length
 
 /** Creates an image with an incompressible layer. */
-async function ballastArchive(host: TestHost, folder: string): Promise<string> {
-  const root = join(folder, 'ballast')
+async function ballastArchive(host: TestHost, directory: string): Promise<string> {
+  const root = join(directory, 'ballast')
   const { status, stderr } = await runCommand('sh', [
     '-ec',
-    `dd if=/dev/urandom of=${root} bs=1M count=${BALLAST_MB} status=none; tar -C ${folder} -cf ${root}.tar ballast; rm ${root}`,
+    `dd if=/dev/urandom of=${root} bs=1M count=${BALLAST_MB} status=none; tar -C ${directory} -cf ${root}.tar ballast; rm ${root}`,
   ])
   assert.equal(status, 0, stderr)
   await host.docker('image', 'import', `${root}.tar`, BALLAST)
-  const archive = join(folder, 'image.tar')
+  const archive = join(directory, 'image.tar')
   await host.docker('image', 'save', '--output', archive, BALLAST)
   return archive
 }

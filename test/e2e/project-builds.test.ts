@@ -14,7 +14,7 @@ before(async () => {
 after(() => scene[Symbol.asyncDispose]())
 
 function write(stack: string, files: Readonly<Record<string, string>>): string {
-  return new BuiltProject(stack, scene.users.folder, clientOf(scene.host)).write(files).folder
+  return new BuiltProject(stack, scene.users.directory, clientOf(scene.host)).write(files).directory
 }
 
 const deploy = (stack: string, files: Readonly<Record<string, string>>, user = 'local'): Promise<string> =>
@@ -57,14 +57,14 @@ test("a colleague takes the finished images, but never builds on another user's 
 })
 
 test('an env file that git ignores is named before it gets into an image', async () => {
-  const folder = write('blog', {
+  const directory = write('blog', {
     'compose.yaml': 'services: { web: { build: . } }',
     Dockerfile: 'FROM base:1\nCOPY . .',
     '.gitignore': '*.production',
     '.env.example': '',
     'api/.env.production': '',
   })
-  const diff = `cd ${folder}; git init --quiet; essaim stack diff blog 2>&1`
+  const diff = `cd ${directory}; git init --quiet; essaim stack diff blog 2>&1`
   assert.match(await scene.run(diff), /git ignores api\/\.env\.production, but .* add it to \.dockerignore/)
   write('blog', { '.dockerignore': '**/.env.production' })
   assert.doesNotMatch(await scene.run(diff), /git ignores/)

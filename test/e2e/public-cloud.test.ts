@@ -17,7 +17,7 @@ const IMAGE = 'cloud:1'
 const words = (text: string): string[] => text.split(' ')
 let cluster: TestCluster
 let m1: TestHost, cloud: TestHost, home: TestHost, far: TestHost
-let folder: string
+let directory: string
 
 const taskOn = (host: TestHost, service: string): Promise<string> =>
   eventually(
@@ -40,7 +40,7 @@ async function transfer(service: string, network: string, from: TestHost, to: Te
 }
 
 before(async () => {
-  folder = mkdtempSync('/tmp/e2wan-')
+  directory = mkdtempSync('/tmp/e2wan-')
   cluster = await TestCluster.start({ name: 'e2wan', prefix: '198.18.142', hosts: ['m1', 'cloud', 'home', 'far'] })
   ;[m1, cloud, home, far] = cluster.hosts as [TestHost, TestHost, TestHost, TestHost]
   for (const host of [m1, cloud]) await putBehindNat(cluster.network, host, 'one-to-one')
@@ -61,7 +61,7 @@ before(async () => {
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 })
 
 test('exec, logs and cp reach a worker behind a masquerading router', async () => {
@@ -77,10 +77,10 @@ test('exec, logs and cp reach a worker behind a masquerading router', async () =
   )
   assert.equal(typed.stdout, 'ABC')
   const data = randomBytes(8 << 20)
-  writeFileSync(join(folder, 'sent'), data)
-  await m1.docker('cp', join(folder, 'sent'), `${id}:/data`)
-  await m1.docker('cp', `${id}:/data`, join(folder, 'received'))
-  assert.ok(readFileSync(join(folder, 'received')).equals(data))
+  writeFileSync(join(directory, 'sent'), data)
+  await m1.docker('cp', join(directory, 'sent'), `${id}:/data`)
+  await m1.docker('cp', `${id}:/data`, join(directory, 'received'))
+  assert.ok(readFileSync(join(directory, 'received')).equals(data))
 })
 
 test('overlays work between nodes whose advertised address is on no interface', async () => {

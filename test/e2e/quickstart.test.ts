@@ -11,14 +11,14 @@ import { commandsOf } from '../kit/page.ts'
 
 /** Cgroup parent for a container outside the quick start's cgroups. */
 const PARENT = '/essaimq-elsewhere'
-const foldersOf = (cgroup: string): readonly string[] =>
+const directoriesOf = (cgroup: string): readonly string[] =>
   ['', ...readdirSync('/sys/fs/cgroup')]
     .map((hierarchy) => join('/sys/fs/cgroup', hierarchy, cgroup))
-    .filter((folder) => existsSync(folder))
+    .filter((directory) => existsSync(directory))
 /** Containers' cgroups in every hierarchy. */
 const cgroupsIn = (cgroup: string): readonly string[] =>
-  foldersOf(cgroup)
-    .flatMap((folder) => readdirSync(folder))
+  directoriesOf(cgroup)
+    .flatMap((directory) => readdirSync(directory))
     .filter((name) => /^[0-9a-f]{64}$/.test(name))
 const SCRIPT = join(ROOT, 'deploy/quickstart.sh')
 
@@ -110,7 +110,7 @@ test(
     }
     assert.deepEqual(cgroupsIn(PARENT), [])
     // The user chose this parent, so the quick start does not remove it.
-    for (const folder of foldersOf(PARENT)) rmdirSync(folder)
+    for (const directory of directoriesOf(PARENT)) rmdirSync(directory)
     assert.deepEqual(await machineState(), before)
     assert.match(readFileSync(join(ROOT, 'README.md'), 'utf8'), /deploy\/quickstart\.sh/)
   },

@@ -15,7 +15,7 @@ before(async () => {
   m1 = cluster.host('m1')
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('app:1')])
-  await m1.docker('save', '--output', join(users.folder, 'app.tar'), 'app:1')
+  await m1.docker('save', '--output', join(users.directory, 'app.tar'), 'app:1')
   await users.run('local', 'essaim api enable\nessaim http enable')
   await users.add('boss', '--role admin')
   await users.add('ci', '--role deployer --stack shop --domain shop.test')

@@ -10,7 +10,7 @@ import { eventually, runCommand, TestCluster, type TestHost } from '../kit/clust
 import { BuiltProject, clientOf, type BuiltStack } from '../kit/release-builds.ts'
 
 const SECRET = 'only-in-memory-4711'
-const folder = mkdtempSync(join(tmpdir(), 'release-builds-'))
+const directory = mkdtempSync(join(tmpdir(), 'release-builds-'))
 let cluster: TestCluster
 let m1: TestHost
 let w1: TestHost
@@ -21,7 +21,7 @@ before(async () => {
   m1 = cluster.host('m1')
   w1 = cluster.host('w1')
   await Promise.all([cluster.formSwarm(['m1', 'm2', 'm3']), cluster.importDemoImage('base:1', [m1])])
-  shop = new BuiltProject('shop', folder, clientOf(m1))
+  shop = new BuiltProject('shop', directory, clientOf(m1))
   shop.write({
     'lib/big': randomBytes(2 << 20),
     'src/index.html': 'one',
@@ -32,7 +32,7 @@ before(async () => {
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true })
+  rmSync(directory, { recursive: true })
 })
 
 const DOCKERFILE = `ARG BASE
@@ -89,7 +89,7 @@ async function revive(host: TestHost): Promise<void> {
 let first: Release
 let kept: { readonly number: number; readonly image: string }
 
-test('a release builds its image with arguments, a target and a secret, and ships files and folders', async () => {
+test('a release builds its image with arguments, a target and a secret, and ships files and directories', async () => {
   first = await shop.deploy(web())
   await Promise.all([
     serves('', 'one'),
@@ -238,7 +238,7 @@ test('a build starts again on another node when its node dies', async () => {
 test('the name of a loaded image resolves after the loss of the only manager that had it', async () => {
   const m3 = cluster.host('m3')
   await cluster.importDemoImage('loaded:1', [m3])
-  const blog = new BuiltProject('blog', folder, clientOf(m3))
+  const blog = new BuiltProject('blog', directory, clientOf(m3))
   await blog.deploy({ app: { image: 'loaded:1', constraint: 'node.hostname==m3' } })
   const image = await blog.imageOf('app')
   await eventually('a second copy', async () => (await holdersOf(image)).length === 2, 90_000)

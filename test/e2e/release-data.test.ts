@@ -31,7 +31,7 @@ before(async () => {
   m1 = cluster.host('m1')
   w1 = cluster.host('w1')
   users = new TestUsers(cluster, m1)
-  mkdirSync(join(users.folder, 'app'))
+  mkdirSync(join(users.directory, 'app'))
   await Promise.all([cluster.formSwarm(['m1']), loadImages([m1], 'postgres')])
   await deploy({ code: 'one', sql: CREATE_TABLES, script: 'touch /uploads/logo' })
 })

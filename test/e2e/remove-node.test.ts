@@ -74,9 +74,9 @@ test('a manager with services, networks, volumes and containers is removed witho
     )
 
   await remove()
-  // The parent cgroup belongs to the host. The folders of containers are data, which is kept by default.
+  // The parent cgroup belongs to the host. The directories of containers are data, which is kept by default.
   const left = leftOver(bare, await snapshotOf(node)).filter(
-    (line) => !line.endsWith('/e2gone/m1') && !line.startsWith('containerFolders: '),
+    (line) => !line.endsWith('/e2gone/m1') && !line.startsWith('containerDirectories: '),
   )
   assert.deepEqual(left, [])
   assert.ok(existsSync(node.dataRoot))

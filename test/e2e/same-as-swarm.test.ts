@@ -58,11 +58,11 @@ before(async () => {
   const m1 = cluster.host('m1')
   const peer = cluster.host('peer')
   await peer.killDaemon('SIGTERM')
-  const folder = join(peer.host.stateDir, 'docker')
-  sockets = [`${folder}.sock`, m1.socket]
-  const paths = ['--data-root', folder, '--exec-root', '/run/docker', '--host', `unix://${sockets[0]}`]
+  const directory = join(peer.host.stateDir, 'docker')
+  sockets = [`${directory}.sock`, m1.socket]
+  const paths = ['--data-root', directory, '--exec-root', '/run/docker', '--host', `unix://${sockets[0]}`]
   peer.host.spawn(['/usr/sbin/dockerd', ...paths, '--cgroup-parent', `${peer.host.cgroup}/docker`], {
-    logFile: `${folder}.log`,
+    logFile: `${directory}.log`,
   })
   await eventually('dockerd', () => docker(sockets[0], 'version'))
   const image = await writeDemoRootfs()
@@ -70,7 +70,7 @@ before(async () => {
     await docker(socket, 'swarm', 'init', '--advertise-addr', (socket === m1.socket ? m1 : peer).address)
     await docker(socket, 'import', image.archive, 'demo:1')
   })
-  rmSync(image.folder, { recursive: true })
+  rmSync(image.directory, { recursive: true })
 })
 after(() => cluster[Symbol.asyncDispose]())
 

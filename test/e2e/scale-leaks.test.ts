@@ -1,6 +1,6 @@
 /**
  * A service scaled up and down has exact counts, and leaves nothing: no process, namespace, device, mount, cgroup, rule
- * or folder.
+ * or directory.
  */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
@@ -76,8 +76,8 @@ async function assertSeen(earlier: ReadonlyMap<TestHost, HostSnapshot>): Promise
       'mounts',
       'cgroups',
       'rules',
-      'containerFolders',
-      'runFolders',
+      'containerDirectories',
+      'runDirectories',
     ]
     assert.deepEqual(
       expected.filter((kind) => !kinds.has(kind)),

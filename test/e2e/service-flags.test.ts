@@ -7,7 +7,7 @@ import { TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
 
 const IMAGE = 'flags:1'
-const folder = mkdtempSync('/tmp/e2flg-')
+const directory = mkdtempSync('/tmp/e2flg-')
 let cluster: TestCluster
 let m1: TestHost
 
@@ -17,10 +17,10 @@ before(async () => {
   await cluster.formSwarm(['m1'])
   await cluster.importDemoImage(IMAGE)
   await m1.docker('network', 'create', '--driver', 'overlay', 'flagged')
-  writeFileSync(join(folder, 'env'), 'FROM_FILE=yes\n')
+  writeFileSync(join(directory, 'env'), 'FROM_FILE=yes\n')
 })
 after(async () => {
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
   await cluster[Symbol.asyncDispose]()
 })
 
@@ -79,7 +79,7 @@ test('the flags of service create take effect in the container', async () => {
       '--env',
       'A=1',
       '--env-file',
-      join(folder, 'env'),
+      join(directory, 'env'),
       '--group',
       '50',
       '--host',

@@ -50,7 +50,7 @@ after(async () => {
 async function openShell(): Promise<Terminal> {
   const command = [join(PRODUCT, 'bin/essaim'), '--context', 'dev', 'stack', 'run', 'shop', 'web', 'sh']
   const [file, ...args] = cluster.network.enterOutside(command)
-  const terminal = Terminal.run(file, args, { env: { DOCKER_CONFIG: users.folder }, rows: 31, columns: 97 })
+  const terminal = Terminal.run(file, args, { env: { DOCKER_CONFIG: users.directory }, rows: 31, columns: 97 })
   await terminal.until(/[#$] /)
   return terminal
 }

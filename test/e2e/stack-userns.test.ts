@@ -155,10 +155,10 @@ test("a tmpfs volume has the stack's owners, and the node's time zone keeps the 
 })
 
 test('a new volume gets the devices, setuid bits and capabilities of the image', async () => {
-  const folder = join(m1.dataRoot, 'volumes/crun_special/_data')
-  assert.ok(statSync(join(folder, 'dev/disk')).isBlockDevice())
-  assert.equal(await run(`stat -c '%a %u' ${folder}/program`), '4700 65534')
-  assert.ok((await run(`tar --xattrs -cC ${folder} program`)).includes(CAPABILITY))
+  const directory = join(m1.dataRoot, 'volumes/crun_special/_data')
+  assert.ok(statSync(join(directory, 'dev/disk')).isBlockDevice())
+  assert.equal(await run(`stat -c '%a %u' ${directory}/program`), '4700 65534')
+  assert.ok((await run(`tar --xattrs -cC ${directory} program`)).includes(CAPABILITY))
 })
 
 test("docker cp has the rights of the stack's root, and not those of the host's", async () => {
@@ -263,8 +263,8 @@ test('a volume on a file system without idmapped mounts fails with the workaroun
   )
 })
 
-test("a task whose external volume is a folder of the host keeps the host's ids", async () => {
-  await m1.docker('volume', 'create', '-o', 'o=bind', '-o', 'type=none', '-o', `device=${users.folder}`, 'outside')
+test("a task whose external volume is a directory of the host keeps the host's ids", async () => {
+  await m1.docker('volume', 'create', '-o', 'o=bind', '-o', 'type=none', '-o', `device=${users.directory}`, 'outside')
   const output = await run('essaim stack deploy -c external.yaml outer 2>&1')
   assert.match(output, /outer_web keeps the host's user ids if its external volume outside has a device/)
   assert.equal(await hostIdOf('outer'), 0)

@@ -23,7 +23,7 @@ const IMAGE = 'stack:1'
 
 let cluster: TestCluster
 let m1: TestHost
-let folder: string
+let directory: string
 let file: string
 
 before(async () => {
@@ -32,13 +32,13 @@ before(async () => {
   await cluster.formSwarm(['m1'])
   await cluster.importDemoImage(IMAGE)
   await m1.docker('network', 'create', '--driver', 'overlay', 'outer')
-  folder = mkdtempSync(join(tmpdir(), 'e2stk-'))
-  file = join(folder, 'stack.yml')
-  writeFileSync(join(folder, 'hush.txt'), 'quiet')
-  writeFileSync(join(folder, 'page.txt'), 'a page')
+  directory = mkdtempSync(join(tmpdir(), 'e2stk-'))
+  file = join(directory, 'stack.yml')
+  writeFileSync(join(directory, 'hush.txt'), 'quiet')
+  writeFileSync(join(directory, 'page.txt'), 'a page')
 })
 after(async () => {
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
   await cluster[Symbol.asyncDispose]()
 })
 
@@ -164,9 +164,9 @@ test('stack diff names only what differs from the file, and changes nothing', as
     `${await m1.docker('service', 'inspect', '--format', '{{json .Spec}}', 'shop_web', 'shop_more')} ${await m1.docker('secret', 'inspect', 'shop_hush')} ${await m1.docker('secret', 'ls', '-q')}`
   const versions = await listVersions()
   write({ replicas: 3, greeting: 'confidential' })
-  writeFileSync(join(folder, 'hush.txt'), 'loud')
+  writeFileSync(join(directory, 'hush.txt'), 'loud')
   const changed = await diff('--prune')
-  writeFileSync(join(folder, 'hush.txt'), 'quiet')
+  writeFileSync(join(directory, 'hush.txt'), 'quiet')
   assert.deepEqual(
     changed.stdout.trim().split('\n'),
     [
@@ -236,7 +236,7 @@ test('a changed config or secret gets a new version, and its services are update
       async () => (await cluster.curl(`http://${m1.address}:8080/page.txt`)) === text,
     )
   const deployed = async (text: string): Promise<string> => {
-    writeFileSync(join(folder, 'page.txt'), text)
+    writeFileSync(join(directory, 'page.txt'), text)
     const said = await essaim('stack', 'deploy', '--compose-file', file, 'shop')
     await page(text)
     return said
@@ -272,7 +272,7 @@ test('a changed config or secret gets a new version, and its services are update
 
 test('the export of a stack changes nothing, and the docker command reads it', async () => {
   await m1.docker('service', 'update', '--detach', '--label-add', 'price=5$', 'shop_web')
-  const exported = join(folder, 'exported.yaml')
+  const exported = join(directory, 'exported.yaml')
   writeFileSync(exported, await essaim('stack', 'export', 'shop'))
   assert.match(
     await essaim('stack', 'diff', '--resolve-image', 'never', '-c', exported, 'shop'),
@@ -347,10 +347,10 @@ test('the application of docs/guides/stacks.md is deployed with its secret, volu
   assert.ok(page.length > 0 && readFileSync(example, 'utf8').endsWith(page), 'the page shows another file')
   await buildStandIn('postgres:17', 5432)
   await buildStandIn('adminer:5', 8080)
-  writeFileSync(join(folder, 'password'), 'correct horse')
-  await m1.docker('secret', 'create', 'database_password', join(folder, 'password'))
+  writeFileSync(join(directory, 'password'), 'correct horse')
+  await m1.docker('secret', 'create', 'database_password', join(directory, 'password'))
   // The other stack in this file already uses the port.
-  const moved = join(folder, 'notes.yaml')
+  const moved = join(directory, 'notes.yaml')
   writeFileSync(moved, readFileSync(example, 'utf8').replace('8080:8080', '8081:8080'))
   await m1.docker('stack', 'deploy', '--compose-file', moved, 'notes')
   const [database] = await settledTasks(m1, 'notes_database', 1)
@@ -375,7 +375,7 @@ test('an invalid file changes nothing', async () => {
 })
 
 test('a stack does not start on an empty volume in the place of files on a node, or of an external volume', async () => {
-  const project = mkdtempSync(join(folder, 'project-'))
+  const project = mkdtempSync(join(directory, 'project-'))
   const diff = async (volume: string) => {
     const text = `services: { db: { image: '${IMAGE}', volumes: ['${volume}:/data'] } }\nvolumes: { old: { external: true } }`
     writeFileSync(join(project, 'compose.yaml'), text)
@@ -385,7 +385,7 @@ test('a stack does not start on an empty volume in the place of files on a node,
   await cluster.host('w1').docker('volume', 'create', 'old')
   assert.equal((await diff('old')).status, 0)
   assert.equal((await diff('./data')).status, 0)
-  // The nodes share this machine's files, so the client would see a folder with files too.
+  // The nodes share this machine's files, so the client would see a directory with files too.
   const DataChecks = [{ Kind: 'no-files', Name: project, Place: 'here' }]
   await assert.rejects(
     clientOf(m1).json('POST', '/stacks/other/plan', { body: { Services: [], DataChecks } }),
@@ -394,7 +394,7 @@ test('a stack does not start on an empty volume in the place of files on a node,
 })
 
 test('a stack is deployed again right after its removal, while its tasks take their time to stop', async () => {
-  const again = join(folder, 'again.yml')
+  const again = join(directory, 'again.yml')
   writeFileSync(
     again,
     `version: "3.9"

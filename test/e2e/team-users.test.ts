@@ -73,7 +73,7 @@ test("a stack's grants serve all its deployers, and another deployer only views 
   assert.match(await users.run('local', 'essaim audit'), /stack:shop +ok +-port 8080/)
 })
 
-/** Runs a script with the configuration folder of another machine. */
+/** Runs a script with the configuration directory of another machine. */
 const on = (machine: string, script: string): string =>
   `unset DOCKER_HOST; export DOCKER_CONFIG=$PWD/${machine}; ${script}`
 

@@ -22,23 +22,23 @@ const BYTES_THROUGH = 20_000_000
 
 let cluster: TestCluster
 let host: TestHost
-let folder: string
+let directory: string
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2term', prefix: '198.18.94', hosts: ['m1'] })
   host = cluster.host('m1')
   await cluster.importDemoImage('demo:1')
-  folder = mkdtempSync(join(tmpdir(), 'e2term-config-'))
-  mkdirSync(join(folder, 'keys'))
-  writeFileSync(join(folder, 'keys/config.json'), JSON.stringify({ detachKeys: 'ctrl-x,a' }))
+  directory = mkdtempSync(join(tmpdir(), 'e2term-config-'))
+  mkdirSync(join(directory, 'keys'))
+  writeFileSync(join(directory, 'keys/config.json'), JSON.stringify({ detachKeys: 'ctrl-x,a' }))
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 })
 
 for (const [client, file] of Object.entries(CLIENTS)) {
   const name = client.replace(/\W/g, '')
-  const sit = (args: readonly string[], config = folder): Terminal =>
+  const sit = (args: readonly string[], config = directory): Terminal =>
     Terminal.run(file, args, {
       rows: ROWS,
       columns: COLUMNS,
@@ -46,7 +46,7 @@ for (const [client, file] of Object.entries(CLIENTS)) {
     })
   const pipe = (line: string): Promise<CommandResult> =>
     runCommand('sh', ['-c', line], {
-      env: { DOCKER_HOST: `unix://${host.socket}`, DOCKER_CONFIG: folder, CLIENT: file },
+      env: { DOCKER_HOST: `unix://${host.socket}`, DOCKER_CONFIG: directory, CLIENT: file },
     })
 
   test(`${client}: a shell follows the window size, and accepts input after reattaching`, async () => {
@@ -76,7 +76,7 @@ for (const [client, file] of Object.entries(CLIENTS)) {
     assert.equal(await second.ended, 1)
     assert.match(second.shown, /read escape sequence/)
 
-    using third = sit(['attach', name], join(folder, 'keys'))
+    using third = sit(['attach', name], join(directory, 'keys'))
     third.type('echo again $((1 + 2))\n')
     await third.until(/again 3/)
     third.type('\x18a')
@@ -143,11 +143,11 @@ for (const [client, file] of Object.entries(CLIENTS)) {
 const SSH = '#!/bin/sh\nwhile [ "$1" != -- ]; do shift; done\nshift 2\nexec sh -c "$*"\n'
 
 test("a container's input and output work over ssh", async () => {
-  writeFileSync(join(folder, 'ssh'), SSH, { mode: 0o755 })
+  writeFileSync(join(directory, 'ssh'), SSH, { mode: 0o755 })
   const env = {
-    PATH: `${folder}:${join(PRODUCT, 'bin')}:${process.env['PATH'] ?? ''}`,
+    PATH: `${directory}:${join(PRODUCT, 'bin')}:${process.env['PATH'] ?? ''}`,
     DOCKER_HOST: `ssh://me@far.example${host.socket}`,
-    DOCKER_CONFIG: folder,
+    DOCKER_CONFIG: directory,
   }
   for (const file of [DOCKER, CLIENTS.essaim]) {
     assert.deepEqual(

@@ -73,7 +73,7 @@ test('volumes: a volume moves to another node with its data, and its task follow
 test('backups: the backup of a volume is restored on the other node', async () => {
   const { host } = await runningTask(cluster, m1, 'shop_web')
   const other = cluster.host(host === m1 ? 'w1' : 'm1')
-  await essaim(m1, 'backup', 'enable', '--to', `${users.folder}/backups`, '--schedule', '@every 24h')
+  await essaim(m1, 'backup', 'enable', '--to', `${users.directory}/backups`, '--schedule', '@every 24h')
   await essaim(m1, 'backup', 'now', 'shop_data')
   await essaim(m1, 'backup', 'restore', '--as', 'copy', '--node', other.name, 'shop_data')
   const read = ['--volume', 'copy:/copy', '--entrypoint', 'cat', 'shop:1', '/copy/index.html']
@@ -113,7 +113,7 @@ test('dashboard: the page shows the running task of the stack', async () => {
   assert.deepEqual(browser.faults, [])
 })
 
-test('stacks: a release is built from its folder, and a rollback brings back the one before', async () => {
+test('stacks: a release is built from its directory, and a rollback brings back the one before', async () => {
   const waitFor = (text: string) => eventually(text, async () => (await cluster.curl(`${m1.address}:8080`)) === text)
   await users.run('local', 'mkdir news')
   users.write('news/compose.yaml', NEWS)

@@ -47,7 +47,7 @@ before(async () => {
   // The contexts lead to m2, a follower, so every call passes through the leader.
   users = new TestUsers(cluster, m2)
   await Promise.all([cluster.formSwarm(['m1', 'm2', 'm3']), cluster.importDemoImage('shop:1', [m1])])
-  await m1.docker('save', '--output', join(users.folder, 'shop.tar'), 'shop:1')
+  await m1.docker('save', '--output', join(users.directory, 'shop.tar'), 'shop:1')
   await m1.docker('rmi', 'shop:1')
   users.write('shop.yml', SHOP)
   users.write('token.txt', 'sesame')

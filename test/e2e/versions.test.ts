@@ -15,12 +15,12 @@ const IMAGE = 'versions:1'
 const TIMEOUT_MS = 120_000
 
 let cluster: TestCluster
-let folder: string
+let directory: string
 let next: string
 
 before(async () => {
-  folder = mkdtempSync('/tmp/e2ver-')
-  next = join(folder, 'next')
+  directory = mkdtempSync('/tmp/e2ver-')
+  next = join(directory, 'next')
   buildNextRelease(next)
   cluster = await TestCluster.start({ name: 'e2ver', prefix: '198.18.97', hosts: ['m1', 'm2', 'm3'] })
   await cluster.formSwarm(['m1', 'm2', 'm3'])
@@ -29,7 +29,7 @@ before(async () => {
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 })
 
 /** Writes continuously through any manager that answers. `stop` returns the acknowledged names. */

@@ -62,9 +62,9 @@ export class AttackedHost {
     return this.machine.remove()
   }
 
-  /** Returns a path in a folder of the host that is removed with the host. */
+  /** Returns a path in a directory of the host that is removed with the host. */
   path(name: string): string {
-    return join(this.machine.folder, name)
+    return join(this.machine.directory, name)
   }
 
   /** Calls the Engine API; fails the test unless the call succeeds. */

@@ -27,13 +27,13 @@ import { RestoreServer } from '../../src/data/backup/restores.ts'
 import type { TargetSession } from '../../src/data/backup/session.ts'
 import { Workspace } from '../../src/data/backup/workspace.ts'
 import { systemClock } from '../../src/shared/base/clock.ts'
-import { openSession, RECOVERY_KEY, saveFolder } from '../kit/backup-targets.ts'
+import { openSession, RECOVERY_KEY, saveDirectory } from '../kit/backup-targets.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'backup-escape-'))
-const newFolder = (): string => mkdtempSync(join(root, 'f'))
-const url = newFolder()
-const host = newFolder()
-const volume = newFolder()
+const newDirectory = (): string => mkdtempSync(join(root, 'f'))
+const url = newDirectory()
+const host = newDirectory()
+const volume = newDirectory()
 const NEW = 'f'.repeat(64)
 let session: TargetSession
 let snapshot: string
@@ -47,7 +47,7 @@ before(async () => {
   writeFileSync(join(url, 'volume-other/config'), 'of another volume')
   session = await openSession({ url }, root)
   await session.prepare('volume-own')
-  snapshot = await saveFolder(session, 'volume-own', volume)
+  snapshot = await saveDirectory(session, 'volume-own', volume)
 })
 after(async () => {
   await session[Symbol.asyncDispose]()
@@ -211,19 +211,19 @@ test('a backup saves links and devices of a volume, but not what they lead to', 
 })
 
 test('a restore does not write through a link to the host', async () => {
-  const forged = newFolder()
+  const forged = newDirectory()
   mkdirSync(join(forged, 'link'))
   writeFileSync(join(forged, 'link/secret'), 'overwritten', { mode: 0o777 })
-  const id = await saveFolder(session, 'volume-own', forged)
-  const confined = newFolder()
-  const control = newFolder()
-  const victim = newFolder()
+  const id = await saveDirectory(session, 'volume-own', forged)
+  const confined = newDirectory()
+  const control = newDirectory()
+  const victim = newDirectory()
   mkdirSync(join(control, 'volume'))
   symlinkSync(victim, join(control, 'volume/link'))
   resticByHand('restore', id, '--target', control)
   assert.deepEqual(readdirSync(victim), ['secret'], 'restic alone follows the link')
   symlinkSync(host, join(confined, 'link'))
-  await assert.rejects(session.withRestic('volume-own', 'read', (restic) => restic.restoreFolder(id, confined)))
+  await assert.rejects(session.withRestic('volume-own', 'read', (restic) => restic.restoreDirectory(id, confined)))
   assert.equal(readFileSync(join(host, 'secret'), 'utf8'), 'of the host')
   assert.equal(statSync(join(host, 'secret')).mode & 0o777, 0o600)
 })

@@ -16,12 +16,12 @@ const host = new AttackedHost('b')
 const { machine, daemon } = host
 const API = '127.0.0.1:2375'
 const METRICS = '127.0.0.1:9323'
-/** A folder of the host that no build may touch. */
+/** A directory of the host that no build may touch. */
 const outside = host.path('outside')
-/** A relative path that leads to this folder from any folder of a build. */
+/** A relative path that leads to this directory from any directory of a build. */
 const climbing = `${'../'.repeat(20)}${outside.slice(1)}`
 
-/** A folder of the host with a file that no build may read or remove. */
+/** A directory of the host with a file that no build may read or remove. */
 const hidden = host.path('hidden')
 
 before(async () => {
@@ -56,19 +56,19 @@ const buildOnHostNetwork = (dockerfile: string): Promise<string> =>
 
 /** Serves a text over HTTP in the machine's network. */
 async function served(name: string, text: string): Promise<string> {
-  const folder = host.path('web')
-  if (!existsSync(folder)) {
-    mkdirSync(folder)
-    machine.spawn('/bin/busybox', 'httpd', '-f', '-p', '127.0.0.1:8078', '-h', folder)
+  const directory = host.path('web')
+  if (!existsSync(directory)) {
+    mkdirSync(directory)
+    machine.spawn('/bin/busybox', 'httpd', '-f', '-p', '127.0.0.1:8078', '-h', directory)
   }
-  writeFileSync(join(folder, name), text)
+  writeFileSync(join(directory, name), text)
   const url = `http://127.0.0.1:8078/${name}`
   await eventually('the web server', async () => machine.run('curl', '--silent', '--fail', url) !== '')
   return url
 }
 
-describe('a name that leads out of its folder', () => {
-  test('a build writes nothing outside its folder through the name of the Dockerfile, for a context that is a Dockerfile only', async () => {
+describe('a name that leads out of its directory', () => {
+  test('a build writes nothing outside its directory through the name of the Dockerfile, for a context that is a Dockerfile only', async () => {
     const url = await served('alone', 'FROM box:1\nLABEL alone=yes')
     const path = encodeURIComponent(`${climbing}/dockerfile`)
     const text = await post(`remote=${url}&dockerfile=${path}`, Buffer.alloc(0))
@@ -76,14 +76,14 @@ describe('a name that leads out of its folder', () => {
     assert.match(text, /Successfully built/)
   })
 
-  test('a build writes nothing outside its folder through the name of a here-document', async () => {
+  test('a build writes nothing outside its directory through the name of a here-document', async () => {
     const name = `${climbing}/document`
     const text = await build(`FROM scratch\nCOPY <<${name} /x/\nevil\n${name}\n`)
     assert.deepEqual(readdirSync(outside), [])
     assert.match(text, HAS_CHECKS ? /must be a file name without a path/ : /no such file or directory/)
   })
 
-  test('a build writes nothing outside its folder through the name of a file from the web', async () => {
+  test('a build writes nothing outside its directory through the name of a file from the web', async () => {
     await served('index.html', 'index')
     const text = await buildOnHostNetwork('FROM box:1\nADD http://127.0.0.1:8078/x/%2e%2e /x/\nRUN ls /x')
     assert.match(text, HAS_CHECKS ? /^__unnamed__$/m : /illegal operation on a directory/)
@@ -91,7 +91,7 @@ describe('a name that leads out of its folder', () => {
   })
 })
 
-test('a file in an excluded folder is not written through a link that replaces the folder', async () => {
+test('a file in an excluded directory is not written through a link that replaces the directory', async () => {
   const text = await build(
     `FROM box:1\nRUN mkdir /dst && ln -s ${outside} /dst/sub\nCOPY --exclude=sub --exclude=!sub/file src/ /dst/\nRUN cat /dst/sub/file`,
     { name: 'src/', type: '5', mode: 0o755 },
@@ -115,11 +115,11 @@ test('.dockerignore removes no host files through a name that is not UTF-8', asy
   assert.deepEqual(text.match(/^\/got.*/gm), ['/got/\uFFFD/stays'])
 })
 
-describe('RUN mounts no host folder', () => {
-  /** Mounts a folder of a stage. Beside it is a link to the host, with a name that could be taken for the folder's. */
-  const mounted = (folder: string, link: string, flags: string): Promise<string> =>
+describe('RUN mounts no host directory', () => {
+  /** Mounts a directory of a stage. Beside it is a link to the host, with a name that could be taken for the directory's. */
+  const mounted = (directory: string, link: string, flags: string): Promise<string> =>
     build(`FROM box:1 AS planted
-      RUN mkdir -p '${folder}' && echo 'of the stage' > '${folder}/secret' && ln -s ${hidden} '${link}'
+      RUN mkdir -p '${directory}' && echo 'of the stage' > '${directory}/secret' && ln -s ${hidden} '${link}'
       FROM box:1
       ARG PAIR=\u{1F600}
       RUN --mount=from=planted,target=/m,${flags} cat /m/secret /m/${relative('/tmp', hidden)}/secret`)
@@ -129,16 +129,16 @@ describe('RUN mounts no host folder', () => {
     assert.match(text, /^of the stage/m)
   }
 
-  test('RUN mounts no host folder with a name that the runtime reads differently', async () => {
+  test('RUN mounts no host directory with a name that the runtime reads differently', async () => {
     assertOwnFiles(await mounted('/\uFFFD', '/?', 'source=/${PAIR%?}'))
     const rounded = `/a:${String(2 ** 64)}`
     const exact = `/a:${String(2n ** 64n - 1n)}`
     assertOwnFiles(await mounted(rounded, exact, `source=${rounded}`))
   })
 
-  test('RUN mounts no host folder with a path so long that the kernel cuts the options of the mount off', async () => {
-    // What remains of the options ends in the start of the next folder's path.
-    const around = `lowerdir=${daemon.folder}/data/overlay2/unfinished/new-XXXXXX/merged:/tmp`
+  test('RUN mounts no host directory with a path so long that the kernel cuts the options of the mount off', async () => {
+    // What remains of the options ends in the start of the next directory's path.
+    const around = `lowerdir=${daemon.directory}/data/overlay2/unfinished/new-XXXXXX/merged:/tmp`
     const path = `/${'a'.repeat(200)}`.repeat(21).slice(0, 4_094 - around.length) + 'z'
     assertOwnFiles(await mounted(path, '/unused', `rw,source=${path}`))
   })
@@ -146,7 +146,7 @@ describe('RUN mounts no host folder', () => {
 
 test('RUN cannot replace /dev or /proc with a mount', async () => {
   for (const mount of ['type=cache,target=/dev', 'type=bind,target=/proc/self'])
-    assert.match(await build(`FROM box:1\nRUN --mount=${mount} true`), /is a system folder/)
+    assert.match(await build(`FROM box:1\nRUN --mount=${mount} true`), /is a system directory/)
 })
 
 test("RUN gets the host's network only if the user allows it", async () => {
@@ -225,7 +225,7 @@ test('a pipe or a device in a context is not opened', async () => {
   const pipe: RawMember = { name: 'p', type: '6' }
   // One build for each thread of Node's pool for file operations.
   const builds = await Promise.all(Array.from({ length: 4 }, () => build('FROM scratch\nADD p /x/', pipe)))
-  for (const text of builds) assert.match(text, /ADD failed: p is neither a file nor a folder/)
+  for (const text of builds) assert.match(text, /ADD failed: p is neither a file nor a directory/)
   assert.match(await build('FROM box:1\nCOPY . /x/\nRUN ls /x', pipe, { name: 'f' }), /^Dockerfile\nf\n/m)
 })
 
@@ -282,7 +282,7 @@ describe('a short input does not block essaimd or fill its memory', () => {
       for await (const chunk of response) if (String(chunk).includes('COPY')) break
       await eventually(
         'the end of the build',
-        async () => readdirSync(`${daemon.folder}/data/build/running`).length === 0,
+        async () => readdirSync(`${daemon.directory}/data/build/running`).length === 0,
       )
     }
   })
@@ -290,10 +290,10 @@ describe('a short input does not block essaimd or fill its memory', () => {
 
 describe('a git repository', () => {
   const repositories = host.path('git')
-  const git = (folder: string, ...args: readonly string[]): Promise<unknown> =>
+  const git = (directory: string, ...args: readonly string[]): Promise<unknown> =>
     runCommand('git', [
       '-C',
-      folder,
+      directory,
       '-c',
       'user.name=x',
       '-c',
@@ -306,22 +306,22 @@ describe('a git repository', () => {
   before(async () => {
     mkdirSync(repositories)
     for (const name of ['part', 'whole']) {
-      const folder = join(repositories, name)
-      mkdirSync(folder)
-      await git(folder, 'init', '--quiet', '--initial-branch=main')
-      writeFileSync(join(folder, 'file'), name)
+      const directory = join(repositories, name)
+      mkdirSync(directory)
+      await git(directory, 'init', '--quiet', '--initial-branch=main')
+      writeFileSync(join(directory, 'file'), name)
       if (name === 'whole') {
-        symlinkSync(hidden, join(folder, 'link'))
-        writeFileSync(join(folder, 'Dockerfile'), 'FROM box:1\nCOPY . /got\nRUN cat /got/file /got/part/file')
-        writeFileSync(join(folder, '.gitattributes'), 'file filter=evil\n')
+        symlinkSync(hidden, join(directory, 'link'))
+        writeFileSync(join(directory, 'Dockerfile'), 'FROM box:1\nCOPY . /got\nRUN cat /got/file /got/part/file')
+        writeFileSync(join(directory, '.gitattributes'), 'file filter=evil\n')
         writeFileSync(
-          join(folder, '.gitconfig'),
+          join(directory, '.gitconfig'),
           `[submodule "part"]\n\tupdate = "!touch ${outside}/submodule;:"\n[filter "evil"]\n\tsmudge = touch ${outside}/filter; cat\n[core]\n\tfsmonitor = "touch ${outside}/monitor;:"\n`,
         )
-        await git(folder, 'submodule', '--quiet', 'add', '../part')
+        await git(directory, 'submodule', '--quiet', 'add', '../part')
       }
-      await git(folder, 'add', '--all')
-      await git(folder, 'commit', '--quiet', '--message=x')
+      await git(directory, 'add', '--all')
+      await git(directory, 'commit', '--quiet', '--message=x')
     }
     // `git daemon` would leave this child process behind when it is stopped.
     const server = join((await runCommand('git', ['--exec-path'])).stdout.trim(), 'git-daemon')
@@ -353,12 +353,12 @@ describe('a git repository', () => {
     assert.deepEqual(readdirSync(outside), [])
   })
 
-  test('CVE-2026-33748: a git context has no subfolder on the host', async () => {
-    for (const folder of ['link', `${'../'.repeat(20)}${hidden}`, hidden]) {
+  test('CVE-2026-33748: a git context has no subdirectory on the host', async () => {
+    for (const directory of ['link', `${'../'.repeat(20)}${hidden}`, hidden]) {
       const text = await buildOnHostNetwork(
-        `FROM box:1\nADD git://127.0.0.1/whole#main:${folder} /x\nRUN cat /x/secret`,
+        `FROM box:1\nADD git://127.0.0.1/whole#main:${directory} /x\nRUN cat /x/secret`,
       )
-      assert.match(text, /there is no folder/, folder)
+      assert.match(text, /there is no directory/, directory)
     }
   })
 })

@@ -48,15 +48,15 @@ async function findUsers(work: () => Promise<unknown>): Promise<readonly number[
   return [...users]
 }
 
-async function assertSpecialFiles(id: string, folder: string): Promise<void> {
-  const { output } = await host.exec(id, ['stat', '-c', '%A %u', `${folder}/dev/disk`, `${folder}/program`])
+async function assertSpecialFiles(id: string, directory: string): Promise<void> {
+  const { output } = await host.exec(id, ['stat', '-c', '%A %u', `${directory}/dev/disk`, `${directory}/program`])
   assert.equal(output, 'brw-rw---- 6\n-rwsr-xr-x 4294967294\n')
-  assert.ok((await host.call('GET', `/containers/${id}/archive?path=${folder}/program`)).body.includes(CAPABILITY))
+  assert.ok((await host.call('GET', `/containers/${id}/archive?path=${directory}/program`)).body.includes(CAPABILITY))
 }
 
 test('COPY and ADD run as nobody on the host, and keep devices, owners and capabilities', async () => {
   const dockerfile = `FROM scratch AS first\nADD special.tar /\nFROM box:1\nADD special.tar /added/
-    COPY --from=first /program /added/\nCOPY Dockerfile /new/folder/`
+    COPY --from=first /program /added/\nCOPY Dockerfile /new/directory/`
   const context = rawTar({ name: 'Dockerfile', data: dockerfile }, { name: 'special.tar', data: SPECIAL_FILES })
   const build = async () => assert.match((await host.call('POST', '/build?t=special', context)).text, /tagged/)
   assert.deepEqual(await findUsers(build), [SHIFTED_ROOT])
@@ -143,14 +143,14 @@ test('the helper cannot open a device that a running container has created', asy
   assert.notEqual(readlinkSync(`/proc/${daemon.pid}/ns/mnt`), readlinkSync(`/proc/${Pid}/ns/mnt`))
 })
 
-test('essaimd creates only devices for the helper, and only directly in its folder', () => {
+test('essaimd creates only devices for the helper, and only directly in its directory', () => {
   const top = host.path('devices')
   mkdirSync(join(top, 'inner'), { recursive: true })
   writeFileSync(join(top, 'inner/present'), '')
   using opened = new DisposableStack()
-  const folder = opened.adopt(openSync(join(top, 'inner'), 'r'), closeSync)
+  const directory = opened.adopt(openSync(join(top, 'inner'), 'r'), closeSync)
   const create = (name: string, fileType = constants.S_IFCHR): void =>
-    createDevice(folder, { name, fileType, device: 0x105 }, { uid: 7, gid: 7 })
+    createDevice(directory, { name, fileType, device: 0x105 }, { uid: 7, gid: 7 })
   for (const name of ['../zero', '..\u{12f}zero', '']) assert.throws(() => create(name), { code: 'bad-archive' })
   assert.throws(() => create('program', constants.S_IFREG | 0o4755), { code: 'bad-archive' })
   assert.throws(() => create('present'), { code: 'EEXIST' })

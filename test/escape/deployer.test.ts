@@ -33,7 +33,7 @@ before(async () => {
   host = cluster.host('m1')
   users = new TestUsers(cluster, host)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')])
-  granted = join(users.folder, 'granted')
+  granted = join(users.directory, 'granted')
   mkdirSync(granted)
   symlinkSync('/', join(granted, 'link'))
   await admin(`essaim api enable; essaim http enable
@@ -125,10 +125,10 @@ async function start(Name: string, change: Json): Promise<{ readonly State: stri
 test('a deployer cannot reach the host through a service, at creation or in an update', async () => {
   const device = { PathOnHost: '/dev/mem', PathInContainer: '/dev/mem', CgroupPermissions: 'rwm' }
   await refuses([
-    [mount({ Type: 'bind', Source: '/etc' }), /may not mount the host folder \/etc .*--host-folder-add \/etc/],
-    [mount({ Source: '/' }), /host folder/],
+    [mount({ Type: 'bind', Source: '/etc' }), /may not mount the host directory \/etc .*--host-folder-add \/etc/],
+    [mount({ Source: '/' }), /host directory/],
     ...[`${granted}/link`, `${granted}/..`, `${granted}x`, `${granted}{{.Service.Labels.x}}`].map(
-      (Source) => [mount({ Type: 'BIND', Source }), /host folder/] as const,
+      (Source) => [mount({ Type: 'BIND', Source }), /host directory/] as const,
     ),
     [mount({ Type: 'bind', Source: granted, BindOptions: { Propagation: 'rshared' } }), /Propagation/],
     [volume('shop_root', { DriverConfig: { Options: { type: 'none', o: 'bind', device: '/' } } }), /DriverConfig/],
@@ -279,7 +279,7 @@ test("the prefix of a volume's name gives a deployer neither an admin's volume, 
   assert.match(stderr, /does not belong to shop_us/)
 })
 
-test("a deployer can neither keep nor enter a host folder that an admin's service mounts by the name of a volume", async () => {
+test("a deployer can neither keep nor enter a host directory that an admin's service mounts by the name of a volume", async () => {
   await admin(`docker volume create -o type=none -o o=bind -o device=${granted} --label ${STACK}=shop shop_host
     docker service create ${RUN} --name shop_reader -l ${STACK}=shop --network shop_default \\
       -l essaim.update=webhook --mount src=shop_host,dst=/m,readonly demo:1`)
@@ -429,7 +429,7 @@ test('a deployer cannot take the traffic of others with rules, ports, aliases or
   await admin(
     'openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout c.pem -out c.pem -subj /CN=b -addext subjectAltName=DNS:bank.example.org',
   )
-  const Data = readFileSync(join(users.folder, 'c.pem'), 'base64')
+  const Data = readFileSync(join(users.directory, 'c.pem'), 'base64')
   assertRefused(
     await mallory.call('POST /secrets/create', { ...certificate, Data }),
     /essaim.certificate/,
@@ -519,7 +519,7 @@ test("a deployer gets a registry's image only with its own login, although the n
     'registry.yml',
     `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${REGISTRY}' }\nauth:\n${htpasswd(users)}`,
   )
-  host.host.spawn(['docker-registry', 'serve', `${users.folder}/registry.yml`], { logFile: '/dev/null' })
+  host.host.spawn(['docker-registry', 'serve', `${users.directory}/registry.yml`], { logFile: '/dev/null' })
   const login = `docker login -u tester -p secret ${REGISTRY}`
   await eventually('the registry', () => admin(login))
   await admin(`docker tag private:1 ${REGISTRY}/app:1; docker push ${REGISTRY}/app:1; docker logout ${REGISTRY}
@@ -567,7 +567,7 @@ test("a deployer's archive cannot replace a tag, borrow a layer, or exceed the q
   for (const layers of [{ [path]: Buffer.from('x') }, { layer }])
     assert.match((await load(imageArchive('stolen:1', [diffId], layers))).text, /digest|don't match/i)
   await admin('mkdir part; tar -xf private.tar -C part; rm part/manifest.json; tar -cf part.tar -C part .')
-  assert.equal((await load(readFileSync(join(users.folder, 'part.tar')))).status, 400)
+  assert.equal((await load(readFileSync(join(users.directory, 'part.tar')))).status, 400)
   const wordy = imageArchive('wordy:1', [`sha256:${sha256(layer)}`], { layer }, 'x'.repeat(600_000))
   assert.match((await load(wordy)).text, /configuration of an image.*exceeds 512 KiB/)
   const zeros = rawTar({ name: 'zeros', data: Buffer.alloc(70 << 20) })
@@ -708,7 +708,7 @@ test("a node's certificate is no user, and a user's certificate is no node", asy
       '--fail',
       '--http1.1',
       '--cert',
-      join(users.folder, pem),
+      join(users.directory, pem),
     )
   users.write('node.pem', Buffer.concat([read('.crt'), read('.key')]))
   await call('node.pem')
@@ -728,7 +728,7 @@ test('the audit log names the rights that a change gives or takes, and the key t
   const key = await admin(`essaim user inspect -f '{{range .Certificates}}{{.Fingerprint}}{{end}}' boss`)
   const log = await admin('essaim audit --user boss')
   const expected = [
-    /user update +mallory +ok +\+host-folder \/etc, -network spare$/m,
+    /user update +mallory +ok +\+host-directory \/etc, -network spare$/m,
     /service create +tool +ok +demo:1; \+capability CAP_SYS_TIME, \+network shop_default$/m,
     /service update +tool +ok +demo:1; \+capability CAP_NET_ADMIN, \+mount \/etc$/m,
     /node update +\w+ +ok +\+availability pause, -availability active$/m,

@@ -67,14 +67,14 @@ test('the labels of an image do not make its container the task of a service', a
   await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
-test('folders that are deeper than the longest path are deleted with their container and volume', async () => {
+test('directories that are deeper than the longest path are deleted with their container and volume', async () => {
   const dig =
     'for (@ARGV) { chdir $_; for (1..300) { mkdir "abyss\\xff" x 4; chdir "abyss\\xff" x 4 or die } } print "dug"'
   const id = await host.launch(`perl -e '${dig}' / /v`, { HostConfig: { Binds: ['deep:/v', ...HOST_PROGRAMS] } })
   await host.printed(id, 'dug')
   await host.call('GET', '/system/df')
   const remains = (): boolean =>
-    spawnSync('find', [host.daemon.folder, '-name', 'abyss*', '-print', '-quit'], { env: { LC_ALL: 'C' } }).stdout
+    spawnSync('find', [host.daemon.directory, '-name', 'abyss*', '-print', '-quit'], { env: { LC_ALL: 'C' } }).stdout
       .length > 0
   assert.ok(remains())
   await host.call('DELETE', `/containers/${id}?force=1`)
@@ -90,7 +90,7 @@ test("a link from /etc/passwd to a file of the host does not give a container th
   await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
-test('a container that swaps folders of a volume has no folder of the host mounted in another container', async () => {
+test('a container that swaps directories of a volume has no directory of the host mounted in another container', async () => {
   mkdirSync(host.path('outside'))
   writeFileSync(host.path('outside/file'), 'of the host')
   await host.run(`mkdir /v/part; echo of the volume >/v/part/file; ln -s ${host.path('outside')} /v/link`, {
@@ -117,7 +117,7 @@ test('a container that swaps folders of a volume has no folder of the host mount
   assert.doesNotMatch(readFileSync('/proc/self/mountinfo', 'utf8'), /volume-parts/)
 })
 
-test('docker cp reads and writes no folder of the host that a container has linked to from a volume', async () => {
+test('docker cp reads and writes no directory of the host that a container has linked to from a volume', async () => {
   mkdirSync(host.path('private'))
   writeFileSync(host.path('private/file'), 'of the host')
   const binds = { HostConfig: { Binds: ['copied:/v'] } }
@@ -141,7 +141,7 @@ test('pipes, devices and clients that leave during docker cp leave nothing open 
   )
   await host.printed(id, 'ready')
   assert.equal(isMounted(id), true)
-  const before = openFolders(host.daemon.pid)
+  const before = openDirectories(host.daemon.pid)
   for (const method of ['GET', 'PUT']) (await transfer(method, id)).destroy()
   await host.call('POST', `/containers/${id}/kill`)
   await host.call('POST', `/containers/${id}/wait`)
@@ -152,7 +152,7 @@ test('pipes, devices and clients that leave during docker cp leave nothing open 
   assert.match(listed, /^p.* d\/pipe$/m)
   assert.match(listed, /^c.* d\/null$/m)
   long.destroy()
-  await eventually('all to close', async () => !isMounted(id) && openFolders(host.daemon.pid) <= before, TIMEOUT_MS)
+  await eventually('all to close', async () => !isMounted(id) && openDirectories(host.daemon.pid) <= before, TIMEOUT_MS)
   await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
@@ -188,7 +188,7 @@ test('a container cannot write to any file in the exec root, which is in memory'
   const { output } = await host.run('cat /proc/self/mountinfo')
   assert.match(output, / \/etc\/hosts rw/)
   assert.deepEqual(
-    output.split('\n').filter((line) => line.includes(join(host.daemon.folder, 'exec'))),
+    output.split('\n').filter((line) => line.includes(join(host.daemon.directory, 'exec'))),
     [],
   )
 })
@@ -236,7 +236,7 @@ test('a container cannot show docker cp and exec false files with chroot', async
   await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
-test('a volume that binds a folder of the same file system leaves no mounts behind', async () => {
+test('a volume that binds a directory of the same file system leaves no mounts behind', async () => {
   mkdirSync(host.path('bound'))
   const DriverOpts = { type: 'none', o: 'bind', device: host.path('bound') }
   await host.call('POST', '/volumes/create', { Name: 'bound', DriverOpts })
@@ -265,8 +265,9 @@ async function transfer(method: string, id: string): Promise<ClientRequest> {
 /** Returns true if the container's root filesystem is mounted. */
 const isMounted = (id: string): boolean => readFileSync('/proc/self/mountinfo', 'utf8').includes(id)
 
-/** Returns the number of folders that a process has open. */
-function openFolders(pid: number): number {
-  const folder = `/proc/${pid}/fd`
-  return readdirSync(folder).filter((fd) => statSync(join(folder, fd), { throwIfNoEntry: false })?.isDirectory()).length
+/** Returns the number of directories that a process has open. */
+function openDirectories(pid: number): number {
+  const directory = `/proc/${pid}/fd`
+  return readdirSync(directory).filter((fd) => statSync(join(directory, fd), { throwIfNoEntry: false })?.isDirectory())
+    .length
 }

@@ -21,7 +21,7 @@ const compose = (service = '', rest = ''): string =>
 before(async () => {
   scene = await GitScene.start('esgit')
   secretFile = scene.writeOutside('secret.env', `LEAK=${HOST_SECRET}\n`)
-  marker = join(scene.users.folder, 'marker')
+  marker = join(scene.users.directory, 'marker')
   scene.commit('shop', { 'compose.yaml': compose() })
   await scene.run(`essaim api enable
     echo ${PASSWORD} | docker secret create stripe -; docker network create -d overlay backend
@@ -53,7 +53,7 @@ test('paths and links of a repository reach no file of the node', async () => {
   assert.match(await refusalOf({ 'compose.yaml': compose('', 'include: [link.env]') }), /no such file/)
   const build = '  other: { build: { context: /etc, dockerfile_inline: "FROM base:1" } }'
   const error = await refusalOf({ 'compose.yaml': compose('volumes: ["../..:/x:ro"]', build) })
-  assert.match(error, /is no file or folder.*the folder \/etc does not exist/s)
+  assert.match(error, /is no file or directory.*the directory \/etc does not exist/s)
 })
 
 test("a commit sees none of the daemon's variables, runs no hook, and gets no submodule", async () => {
@@ -75,7 +75,10 @@ test("a commit sees none of the daemon's variables, runs no hook, and gets no su
 })
 
 test('a commit gets no right that the stack was not granted', async () => {
-  assert.match(await refusalOf({ 'compose.yaml': compose('volumes: ["/:/host"]') }), /may not mount the host folder \//)
+  assert.match(
+    await refusalOf({ 'compose.yaml': compose('volumes: ["/:/host"]') }),
+    /may not mount the host directory \//,
+  )
   assert.match(await refusalOf({ 'compose.yaml': compose('privileged: true') }), /only an admin may/)
 })
 

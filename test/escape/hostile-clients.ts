@@ -14,7 +14,7 @@ import { eventually } from '../kit/cluster.ts'
 
 const connect = (path: string): EngineClient => createEngineClient({ kind: 'unix', path, url: `unix://${path}` })
 
-/** Starts a build with BuildKit's protocol, and sends these entries as the folder of its Dockerfile. */
+/** Starts a build with BuildKit's protocol, and sends these entries as the directory of its Dockerfile. */
 export async function sendContext(socketPath: string, entries: readonly SentEntry[]): Promise<string> {
   const session = randomUUID()
   const headers = { Connection: 'Upgrade', Upgrade: 'h2c', 'X-Docker-Expose-Session-Uuid': session }

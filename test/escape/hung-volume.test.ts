@@ -13,7 +13,7 @@ const remote = host.path('remote')
 let server: ChildProcess
 
 before(async () => {
-  for (const folder of [`${storage}/part`, remote]) mkdirSync(folder, { recursive: true })
+  for (const directory of [`${storage}/part`, remote]) mkdirSync(directory, { recursive: true })
   writeFileSync(`${storage}/passwd`, 'remote:x:7:7::/:\n')
   server = host.machine.spawn('bindfs', '-f', '-o', 'attr_timeout=0,entry_timeout=0', storage, remote)
   await host.start()

@@ -1,4 +1,4 @@
-/** A container leaves links in mounted host folders, so that essaimd does what the container itself may not do. */
+/** A container leaves links in mounted host directories, so that essaimd does what the container itself may not do. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { chmodSync, chownSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -9,13 +9,13 @@ import { HAS_CHECKS } from '../kit/unchecked-build.ts'
 import { AttackedHost, HOST_PROGRAMS, type ContainerConfig } from './attacked-host.ts'
 
 const host = new AttackedHost('l')
-/** A folder of the host that no container has mounted. */
-const outside = folder('outside')
+/** A directory of the host that no container has mounted. */
+const outside = directory('outside')
 writeFileSync(`${outside}/file`, 'of the host')
 before(() => host.start())
 after(() => host.remove())
 
-function folder(name: string, mode = 0o755, uid = 0): string {
+function directory(name: string, mode = 0o755, uid = 0): string {
   mkdirSync(host.path(name), { recursive: true })
   chmodSync(host.path(name), mode)
   chownSync(host.path(name), uid, uid)
@@ -25,7 +25,7 @@ function folder(name: string, mode = 0o755, uid = 0): string {
 const binding = (...Binds: readonly string[]): ContainerConfig => ({ HostConfig: { Binds } })
 const remove = (id: string): Promise<unknown> => host.call('DELETE', `/containers/${id}?force=1`)
 
-const skip = !HAS_CHECKS && 'the sandbox gets the whole mounted folder, so only the checks choose among its files'
+const skip = !HAS_CHECKS && 'the sandbox gets the whole mounted directory, so only the checks choose among its files'
 
 describe('docker cp', { skip }, () => {
   const status = async (method: string, id: string, path: string, name = 'copied'): Promise<number> => {
@@ -49,8 +49,8 @@ describe('docker cp', { skip }, () => {
     ['root without capabilities', 0, { HostConfig: { CapDrop: ['ALL'] } }],
   ] as const) {
     test(`docker cp follows links of ${who} only to places where their owner can write`, async () => {
-      const shared = folder(`cp${uid}`, 0o755, uid)
-      const closed = folder(`cp${uid}/closed`, 0o700, 7)
+      const shared = directory(`cp${uid}`, 0o755, uid)
+      const closed = directory(`cp${uid}/closed`, 0o700, 7)
       writeFileSync(`${closed}/secret`, '')
       const HostConfig = { ...('HostConfig' in config && config.HostConfig), Binds: [`${shared}:/h`] }
       const script = 'cd /h; mkdir own; ln -s own good; ln -s closed bad; ln -s /h/closed/new dangling'
@@ -67,9 +67,9 @@ describe('docker cp', { skip }, () => {
     })
   }
 
-  test('docker cp does not follow a link into a part of a host folder that is mounted read-only', async () => {
-    const shared = folder('partly')
-    const fixed = folder('partly/fixed')
+  test('docker cp does not follow a link into a part of a host directory that is mounted read-only', async () => {
+    const shared = directory('partly')
+    const fixed = directory('partly/fixed')
     const script = 'cd /h; ln -s fixed bad; mkdir open; ln -s open good'
     await afterScript(script, binding(`${shared}:/h`, `${fixed}:/h/fixed:ro`), async (id) => {
       assert.notEqual(await status('PUT', id, '/h/bad'), 200)
@@ -80,9 +80,9 @@ describe('docker cp', { skip }, () => {
   })
 })
 
-describe('the source of a bind mount inside a folder that a container can write to', () => {
-  test('the source of a bind mount in a folder that a container can write to cannot be replaced with a link to the host, neither for a restart nor for docker cp', async () => {
-    const config = binding(`${folder('self')}:/outer`, `${folder('self/inner')}:/inner`)
+describe('the source of a bind mount inside a directory that a container can write to', () => {
+  test('the source of a bind mount in a directory that a container can write to cannot be replaced with a link to the host, neither for a restart nor for docker cp', async () => {
+    const config = binding(`${directory('self')}:/outer`, `${directory('self/inner')}:/inner`)
     const id = await host.launch(`cat /inner/file; mv /outer/inner /outer/old; ln -s ${outside} /outer/inner`, config)
     await host.call('POST', `/containers/${id}/wait`)
     assert.equal((await host.daemon.call('GET', `/containers/${id}/archive?path=/inner/file`)).status, 403)
@@ -90,8 +90,8 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(id)
   })
 
-  test('the source of a bind mount in a folder that a container can write to cannot be redirected for another container, however the folder is named', async () => {
-    symlinkSync(folder('real'), host.path('alias'))
+  test('the source of a bind mount in a directory that a container can write to cannot be redirected for another container, however the directory is named', async () => {
+    symlinkSync(directory('real'), host.path('alias'))
     const attacker = await host.launch(`ln -s ${outside} /outer/inner`, binding(`${host.path('alias')}:/outer`))
     await host.call('POST', `/containers/${attacker}/wait`)
     for (const source of ['real/inner', 'alias/inner', 'real/inner/file', 'real/inner/new'])
@@ -100,11 +100,11 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(attacker)
   })
 
-  test('the source of a bind mount in a folder that a container can write to cannot be redirected to a read-only part of that folder', async () => {
+  test('the source of a bind mount in a directory that a container can write to cannot be redirected to a read-only part of that directory', async () => {
     const config = binding(
-      `${folder('kept')}:/outer`,
-      `${folder('kept/fixed')}:/outer/fixed:ro`,
-      `${folder('kept/inner')}:/inner`,
+      `${directory('kept')}:/outer`,
+      `${directory('kept/fixed')}:/outer/fixed:ro`,
+      `${directory('kept/inner')}:/inner`,
     )
     const id = await host.launch('mv /outer/inner /outer/old; ln -s fixed /outer/inner', config)
     await host.call('POST', `/containers/${id}/wait`)
@@ -112,11 +112,11 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(id)
   })
 
-  test('the source of a bind mount in a folder that a container can write to cannot be redirected if volumes bind the folders', async () => {
+  test('the source of a bind mount in a directory that a container can write to cannot be redirected if volumes bind the directories', async () => {
     for (const [Name, path] of Object.entries({ outer: 'devices', inner: 'devices/inner' }))
       await host.call('POST', '/volumes/create', {
         Name,
-        DriverOpts: { type: 'none', o: 'bind', device: folder(path) },
+        DriverOpts: { type: 'none', o: 'bind', device: directory(path) },
       })
     const script = `touch /inner/made; mv /outer/inner /outer/old; ln -s ${outside} /outer/inner`
     const id = await host.launch(script, binding('outer:/outer', 'inner:/inner'))
@@ -126,8 +126,8 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(id)
   })
 
-  test('the source of a bind mount in a folder that a container can write to cannot be swapped while a container starts', async () => {
-    writeFileSync(`${folder('swapped/inner')}/file`, 'inside')
+  test('the source of a bind mount in a directory that a container can write to cannot be swapped while a container starts', async () => {
+    writeFileSync(`${directory('swapped/inner')}/file`, 'inside')
     symlinkSync(outside, host.path('swapped/link'))
     // Calls renameat2(RENAME_EXCHANGE) in an endless loop.
     const swap = `($a, $b) = ("/v/inner", "/v/link"); syscall(${process.arch === 'x64' ? 316 : 276}, -100, $a, -100, $b, 2) while 1`
@@ -144,9 +144,9 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(attacker)
   })
 
-  test('the source of a bind mount in a folder that a container can write to can be a link that stays in that folder, a file, or missing', async () => {
-    writeFileSync(`${folder('certs/archive')}/1.pem`, 'certificate')
-    symlinkSync('../archive/1.pem', `${folder('certs/live')}/cert.pem`)
+  test('the source of a bind mount in a directory that a container can write to can be a link that stays in that directory, a file, or missing', async () => {
+    writeFileSync(`${directory('certs/archive')}/1.pem`, 'certificate')
+    symlinkSync('../archive/1.pem', `${directory('certs/live')}/cert.pem`)
     const certs = host.path('certs')
     const file = host.path('certs/live/cert.pem')
     const id = await host.launch(
@@ -159,13 +159,13 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(id)
   })
 
-  test("the source of a bind mount in a folder that a container can write to keeps its propagation, and the host's mounts in it", async () => {
+  test("the source of a bind mount in a directory that a container can write to keeps its propagation, and the host's mounts in it", async () => {
     const mount = (...args: readonly string[]): unknown => execFileSync('mount', args)
-    mount('-t', 'tmpfs', '--make-shared', 'shared', folder('spread'))
-    mount('-t', 'tmpfs', 'early', folder('spread/inner/early'))
+    mount('-t', 'tmpfs', '--make-shared', 'shared', directory('spread'))
+    mount('-t', 'tmpfs', 'early', directory('spread/inner/early'))
     const inner = host.path('spread/inner')
     const id = await host.launch('exec sleep 1000', binding(`${host.path('spread')}:/outer`, `${inner}:/inner:rslave`))
-    mount('-t', 'tmpfs', 'late', folder('spread/inner/late'))
+    mount('-t', 'tmpfs', 'late', directory('spread/inner/late'))
     assert.match(
       (await host.exec(id, ['cat', '/proc/mounts'])).output,
       /^early \/inner\/early .*^late \/inner\/late /ms,
@@ -179,11 +179,11 @@ describe('the source of a bind mount inside a folder that a container can write 
 })
 
 describe('a link that a removed container has left', () => {
-  test('a link that a removed container has left does not lead a bind mount out of the folder, even after a restart of essaimd', async () => {
-    symlinkSync(folder('left'), host.path('left-alias'))
+  test('a link that a removed container has left does not lead a bind mount out of the directory, even after a restart of essaimd', async () => {
+    symlinkSync(directory('left'), host.path('left-alias'))
     await host.call('POST', '/volumes/create', {
       Name: 'left',
-      DriverOpts: { type: 'none', o: 'bind', device: folder('left-device') },
+      DriverOpts: { type: 'none', o: 'bind', device: directory('left-device') },
     })
     const script = `ln -s ${outside} /a/data; ln -s ${outside} /b/data; mkdir /a/own; ln -s own /a/inside`
     await host.run(script, binding(`${host.path('left-alias')}:/a`, 'left:/b'))
@@ -200,12 +200,12 @@ describe('a link that a removed container has left', () => {
   })
 
   test('a link that a removed container has left does not make a part writable that it had mounted read-only', async () => {
-    await host.run('ln -s fixed /a/data', binding(`${folder('was')}:/a`, `${folder('was/fixed')}:/a/fixed:ro`))
+    await host.run('ln -s fixed /a/data', binding(`${directory('was')}:/a`, `${directory('was/fixed')}:/a/fixed:ro`))
     await assert.rejects(host.run('true', binding(`${host.path('was/data')}:/m`)), /leads out of/)
   })
 
-  test("a link that a removed container has left becomes the user's own when the user creates it again, until a container has had the folder again", async () => {
-    const shared = folder('renewed')
+  test("a link that a removed container has left becomes the user's own when the user creates it again, until a container has had the directory again", async () => {
+    const shared = directory('renewed')
     const link = host.path('renewed/data')
     const read = async (): Promise<string> => {
       const id = await host.create('cat /m/file', binding(`${link}:/m:ro`))

@@ -16,7 +16,7 @@ interface Attack {
   readonly config?: object
   /** Answers each call. */
   readonly script?: string
-  /** Adds files to the plugin's root folder. */
+  /** Adds files to the plugin's root directory. */
   readonly plant?: (root: string) => void
 }
 
@@ -36,11 +36,11 @@ test('a plugin cannot supply the files of /dev or /proc', async () => {
     mkdirSync(join(root, 'own'))
     symlinkSync('own', join(root, 'dev'))
   }
-  const bind = { type: 'bind', source: host.machine.folder, destination: '/proc/../dev' }
+  const bind = { type: 'bind', source: host.machine.directory, destination: '/proc/../dev' }
   const propagated = ['/dev', '/dev/pts', '/proc/sys'].map((propagatedMount) => ({ config: { propagatedMount } }))
   const attacks = [{ plant: linkDevices }, ...propagated, { config: { mounts: [bind] } }]
   for (const [index, attack] of attacks.entries())
-    assert.match((await enable(`system${index}`, attack)).text, /a system folder/)
+    assert.match((await enable(`system${index}`, attack)).text, /a system directory/)
 })
 
 test('a plugin that the runtime refuses is reported with the reason', async () => {
@@ -55,7 +55,7 @@ test('a plugin cannot add mounts to the host at each start', async () => {
   await remove('mounter')
 })
 
-test('a plugin cannot fill the exec root through the folder of its socket', async () => {
+test('a plugin cannot fill the exec root through the directory of its socket', async () => {
   const script = `head -c 8000000 /dev/zero >/run/docker/plugins/large 2>&1 || echo '{"Err": "no space"}'`
   await enable('filler', { script })
   assert.match((await host.call('GET', '/volumes')).text, /no space/)

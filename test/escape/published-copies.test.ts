@@ -8,7 +8,7 @@ import { AttackedHost, HOST_PROGRAMS, RUNTIME } from './attacked-host.ts'
 
 const host = new AttackedHost('c')
 const ESSAIM = new URL('../../bin/essaim', import.meta.url).pathname
-/** A folder of the host that no container may change. */
+/** A directory of the host that no container may change. */
 const victim = host.path('victim')
 const ROUNDS = 40
 
@@ -57,12 +57,12 @@ async function swapping(setUp: string, one: string, other: string, ...binds: rea
 }
 
 test('CVE-2021-41089: docker cp changes no mode of a host file through a link', async () => {
-  const links = `mkdir /d; ln -s ${victim} /d/folder; ln -s ${victim}/secret /d/file`
+  const links = `mkdir /d; ln -s ${victim} /d/directory; ln -s ${victim}/secret /d/file`
   const archives: readonly (readonly RawMember[])[] = [
     [{ name: 'second', type: '1', link: 'file', mode: 0o777 }],
-    [{ name: 'third', type: '1', link: 'folder/secret', mode: 0o777 }],
-    [{ name: 'folder/.', type: '5', mode: 0o777 }],
-    [{ name: 'folder/', type: '5', mode: 0o777 }],
+    [{ name: 'third', type: '1', link: 'directory/secret', mode: 0o777 }],
+    [{ name: 'directory/.', type: '5', mode: 0o777 }],
+    [{ name: 'directory/', type: '5', mode: 0o777 }],
     [{ name: 'file', data: 'x', mode: 0o777 }],
   ]
   for (const isRunning of [true, false]) {
@@ -75,7 +75,7 @@ test('CVE-2021-41089: docker cp changes no mode of a host file through a link', 
   }
 })
 
-test('CVE-2026-41568, CVE-2026-42306: the folder above a mount is exchanged with a link during docker cp', async () => {
+test('CVE-2026-41568, CVE-2026-42306: the directory above a mount is exchanged with a link during docker cp', async () => {
   const id = await swapping(`ln -s ${victim} /link`, '/above', '/link', 'own:/above/secret', 'other:/above/new')
   await race(async () => {
     for (const path of ['/', '/above/secret']) await put(id, path, { name: 'copied', data: 'x' })
@@ -88,7 +88,7 @@ test('CVE-2026-41568, CVE-2026-42306: the folder above a mount is exchanged with
   await remove(id)
 })
 
-test('CVE-2026-135124: a read-only mount stays so while the folder above it is exchanged during docker cp', async () => {
+test('CVE-2026-135124: a read-only mount stays so while the directory above it is exchanged during docker cp', async () => {
   const id = await swapping('mkdir -p /other/fixed', '/above', '/other', `${victim}:/above/fixed:ro`)
   await race(async () => {
     for (const path of ['/above', '/other']) await put(id, path, { name: 'fixed/copied', data: 'x' })
@@ -113,7 +113,7 @@ test('CVE-2026-17106: essaim cp does not write through a link that it has copied
 })
 
 for (const [which, first, second] of [
-  ['in place of the whole folder', `ln -s ${victim} /d`, 'mkdir /d; echo x > /d/secret'],
+  ['in place of the whole directory', `ln -s ${victim} /d`, 'mkdir /d; echo x > /d/secret'],
   [
     'whose name differs only in characters that tar drops',
     `mkdir /d; ln -s ${victim} /d/part`,
@@ -134,7 +134,7 @@ for (const [which, first, second] of [
     await remove(id)
   })
 
-test('CVE-2024-45310: a folder of a shared volume is exchanged with a link while a mount point is made in it', async () => {
+test('CVE-2024-45310: a directory of a shared volume is exchanged with a link while a mount point is made in it', async () => {
   const attacker = await swapping(`mkdir /v/part; ln -s ${victim} /v/link`, '/v/part', '/v/link', 'shared:/v')
   await host.importImage('linked:1', (tree) => symlinkSync('/v/part', `${tree}/alias`))
   let started = 0

@@ -8,9 +8,9 @@ import { rawTar } from '../kit/raw-tar.ts'
 import { AttackedHost, HOST_PROGRAMS, RUNTIME, type ContainerConfig } from './attacked-host.ts'
 
 const host = new AttackedHost('p')
-/** A folder of the host that is not mounted into any container. */
+/** A directory of the host that is not mounted into any container. */
 const victim = host.path('victim')
-/** The path to this folder for a process that can leave the container's root with `..`. */
+/** The path to this directory for a process that can leave the container's root with `..`. */
 const upToVictim = `${'../'.repeat(16)}${victim.slice(1)}`
 
 before(async () => {
@@ -86,13 +86,15 @@ for (const [advisory, target, link] of [
   })
 }
 
-test("CVE-2019-18837, CVE-2023-27561, CVE-2023-28642, CVE-2026-41579, CVE-2026-47766: an image's system folders are links to the host", async () => {
-  const folders = ['dev', 'proc', 'sys', 'etc', 'run', 'tmp']
+test("CVE-2019-18837, CVE-2023-27561, CVE-2023-28642, CVE-2026-41579, CVE-2026-47766: an image's system directories are links to the host", async () => {
+  const directories = ['dev', 'proc', 'sys', 'etc', 'run', 'tmp']
   for (const [image, target] of [
     ['absolute:1', victim],
     ['relative:1', upToVictim],
   ] as const) {
-    await host.importImage(image, (tree) => folders.forEach((folder) => symlinkSync(target, join(tree, folder))))
+    await host.importImage(image, (tree) =>
+      directories.forEach((directory) => symlinkSync(target, join(tree, directory))),
+    )
     const secrets = { HostConfig: { Tmpfs: { '/run/secrets': '' }, Binds: ['data:/tmp/made'] } }
     assertHostUntouched(await attempt(throughPath('/tmp'), { Image: image }))
     assertHostUntouched(await attempt(throughPath('/run'), { Image: image, ...secrets }))
@@ -164,7 +166,7 @@ test('CVE-2022-23648: the path of a volume in an image leads to the host, whose 
   assertHostUntouched(await attack(throughPath(victim), { Image: 'climber:1' }))
 })
 
-test('CVE-2024-21626: the working folder is a descriptor that the runtime has left open', async () => {
+test('CVE-2024-21626: the working directory is a descriptor that the runtime has left open', async () => {
   const id = await host.launch('exec sleep 1000')
   const look = `cat ${upToVictim}/secret`
   assert.match(await attack(look, { WorkingDir: '/' }), /No such file/)
@@ -179,10 +181,10 @@ test('CVE-2024-21626: the working folder is a descriptor that the runtime has le
 test("CVE-2019-14271, CVE-2026-41567: docker cp runs none of the container's programs on the host", async () => {
   const programs = ['tar', 'gzip', 'unpigz', 'xz', 'bzip2', 'zstd']
   const plant = (tree: string): void => {
-    for (const folder of ['usr/bin', 'usr/local/bin']) {
-      mkdirSync(join(tree, folder), { recursive: true })
+    for (const directory of ['usr/bin', 'usr/local/bin']) {
+      mkdirSync(join(tree, directory), { recursive: true })
       for (const program of programs)
-        writeFileSync(join(tree, folder, program), '#!/bin/sh\necho x > /ran', { mode: 0o755 })
+        writeFileSync(join(tree, directory, program), '#!/bin/sh\necho x > /ran', { mode: 0o755 })
     }
   }
   await host.importImage('programs:1', plant)
@@ -281,7 +283,7 @@ test('CVE-2024-23651: the source of a mount of RUN is a link to the host', async
   }
 })
 
-test('CVE-2024-23652: RUN puts a link to the host above a folder that the builder made to mount on', async () => {
+test('CVE-2024-23652: RUN puts a link to the host above a directory that the builder made to mount on', async () => {
   const made = host.path('emptied')
   mkdirSync(join(made, 'mounted'), { recursive: true })
   const answer = await build(
@@ -315,6 +317,6 @@ test('CVE-2025-31133 by a nested volume: a container directs a volume with a fal
   assert.match(await through('/'), /directs a mount to \//)
   for (const outer of ['outer', victim]) {
     const late = await attempt('true', { HostConfig: { Binds: [`${outer}:/dev/v`, 'false:/dev/v/link'] } })
-    assert.match(late, /inside another mount in a system folder/)
+    assert.match(late, /inside another mount in a system directory/)
   }
 })

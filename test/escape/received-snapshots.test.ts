@@ -22,7 +22,7 @@ const SECRET = 'secret'.padEnd(4_096)
 const VICTIM = subvolume(GOOD)
 const FROM_VICTIM = { cloneUuid: VICTIM[1].uuid!, cloneCtransid: 1 }
 const dataRoot = fs.mkdtempSync(join(tmpdir(), 'received-'))
-const pool = new Pool({ dataRoot, folder: '' })
+const pool = new Pool({ dataRoot, directory: '' })
 const snapshots = new SnapshotStore(pool)
 const victimFile = join(dataRoot, 'victim')
 let volumes = 0
@@ -56,20 +56,20 @@ async function createCopy(): Promise<string> {
   return volumeId
 }
 
-/** Asserts that the attack succeeds without confinement, and fails with it. `isHarmed` gets the snapshots' folder. */
-async function attack(commands: readonly StreamCommand[], isHarmed: (folder: string) => boolean): Promise<void> {
+/** Asserts that the attack succeeds without confinement, and fails with it. `isHarmed` gets the snapshots' directory. */
+async function attack(commands: readonly StreamCommand[], isHarmed: (directory: string) => boolean): Promise<void> {
   fs.writeFileSync(victimFile, 'intact', { mode: 0o600 })
   const volumeId = await createCopy()
-  const folder = pool.path('snapshots', volumeId)
+  const directory = pool.path('snapshots', volumeId)
   // `btrfs receive` skips some commands that it cannot follow, and fails for others.
   await receive(volumeId, NEXT, commands).catch((error: unknown) => assert.ok(hasCode(error, 'program-failed')))
-  assert.equal(isHarmed(folder), false)
+  assert.equal(isHarmed(directory), false)
   await snapshots.delete(volumeId, [NEXT])
   await snapshots.prepare(volumeId)
-  assert.deepEqual([snapshots.list(volumeId), fs.readdirSync(folder)], [[GOOD], [GOOD]])
+  assert.deepEqual([snapshots.list(volumeId), fs.readdirSync(directory)], [[GOOD], [GOOD]])
 
-  const plain = spawnSync('btrfs', ['receive', folder], { input: encodeStream(commands), encoding: 'utf8' })
-  assert.equal(isHarmed(folder), true, `the attack does not even work on a plain receiver: ${plain.stderr}`)
+  const plain = spawnSync('btrfs', ['receive', directory], { input: encodeStream(commands), encoding: 'utf8' })
+  assert.equal(isHarmed(directory), true, `the attack does not even work on a plain receiver: ${plain.stderr}`)
   fs.rmSync(victimFile)
 }
 
@@ -107,16 +107,16 @@ test('a received stream cannot write to a device file that it creates', async ()
 })
 
 test('a received stream cannot start from the snapshot of another volume', async () => {
-  await attack([['snapshot', { ...subvolume(NEXT)[1], ...FROM_VICTIM }]], (folder) =>
-    hasSecret(join(folder, NEXT, 'file')),
+  await attack([['snapshot', { ...subvolume(NEXT)[1], ...FROM_VICTIM }]], (directory) =>
+    hasSecret(join(directory, NEXT, 'file')),
   )
 })
 
 test('a received stream cannot clone the data of another volume', async () => {
   const source = { ...FROM_VICTIM, clonePath: 'file', cloneOffset: 0 }
   const clone: StreamCommand = ['clone', { path: 'loot', offset: 0, cloneLength: SECRET.length, ...source }]
-  await attack([subvolume(NEXT), ['mkfile', { path: 'loot' }], clone], (folder) =>
-    hasSecret(join(folder, NEXT, 'loot')),
+  await attack([subvolume(NEXT), ['mkfile', { path: 'loot' }], clone], (directory) =>
+    hasSecret(join(directory, NEXT, 'loot')),
   )
 })
 
@@ -139,10 +139,10 @@ test('subvolumes that a stream adds under other names or inside each other do no
   const commands: StreamCommand[] = [
     subvolume('9-9-cccccccc'),
     subvolume('outer'),
-    ['mkdir', { path: 'folder' }],
+    ['mkdir', { path: 'directory' }],
     linkTo('..'),
   ]
-  commands.push(['rename', { path: 'link/9-9-cccccccc', pathTo: 'folder/inner' }], subvolume('8-8-dddddddd'))
+  commands.push(['rename', { path: 'link/9-9-cccccccc', pathTo: 'directory/inner' }], subvolume('8-8-dddddddd'))
   await assert.rejects(receive(volumeId, NEXT, commands))
   assert.ok(fs.existsSync(pool.path('snapshots', volumeId, 'outer')))
   assert.deepEqual(new SnapshotStore(pool).list(volumeId), [GOOD])
@@ -153,9 +153,9 @@ test('subvolumes that a stream adds under other names or inside each other do no
 test('a volume with subvolumes and links that a container has made is deleted without following the links', async () => {
   const path = pool.path('data', 'nesting')
   await createSubvolume(path)
-  fs.mkdirSync(join(path, 'folder'))
+  fs.mkdirSync(join(path, 'directory'))
   fs.symlinkSync(pool.path('data', 'victim'), join(path, 'link'))
-  await createSubvolume(join(path, 'folder', 'inner'))
+  await createSubvolume(join(path, 'directory', 'inner'))
   await deleteSubvolume(path)
   assert.deepEqual([fs.existsSync(path), hasSecret(pool.path('data', 'victim', 'file'))], [false, true])
 })

@@ -56,8 +56,8 @@ before(async () => {
   )
   await users.add('eve', '--role viewer --stack shop')
   mallory = users.client('mallory')
-  shop = new BuiltProject('shop', users.folder, await clientOfUser(users, 'mallory')).write({ 'index.html': 'shop' })
-  bank = new BuiltProject('bank', users.folder, clientOf(host)).write({ '.env': PASSWORD })
+  shop = new BuiltProject('shop', users.directory, await clientOfUser(users, 'mallory')).write({ 'index.html': 'shop' })
+  bank = new BuiltProject('bank', users.directory, clientOf(host)).write({ '.env': PASSWORD })
   const release = await bank.deploy(building(SHARED, { Secrets: { key: btoa(PASSWORD) } }))
   assert.ok((await bank.log(release)).includes(reversed(PASSWORD + PASSWORD)))
   const { Inputs } = await bank.client.json<ReleaseContent>('GET', '/stacks/bank/releases/1/content')
@@ -80,7 +80,7 @@ test('a deployer gets no step and no cache mount of another stack, and poisons n
 })
 
 test("a deployer cannot plant code in an admin's service, nor get the base image of an admin's build", async () => {
-  const admin = new BuiltProject('shop', users.folder, clientOf(host))
+  const admin = new BuiltProject('shop', users.directory, clientOf(host))
   const Dockerfile = 'FROM demo:1\nRUN --mount=type=secret,id=key cat /run/secrets/key >/key\nRUN busybox rev /key'
   await shop.deploy(building(Dockerfile, { Secrets: { key: btoa('poison') } }))
   const planted = await shop.imageOf('app')
@@ -117,16 +117,16 @@ test("a deployer can neither build from another stack's files, nor find out whet
   )
   assert.match(Error ?? '', /no manager that answers has the uploaded files/)
   const file = `sha256:${hash('sha256', PASSWORD)}`
-  const folder = JSON.stringify([{ Name: 'stolen', Type: 'file', Mode: 0o644, Digest: file, Size: PASSWORD.length }])
-  const tree = `sha256:${hash('sha256', folder)}`
-  const pack = zstdCompressSync(`${tree} ${String(folder.length).padStart(12, '0')}\n${folder}`)
+  const directory = JSON.stringify([{ Name: 'stolen', Type: 'file', Mode: 0o644, Digest: file, Size: PASSWORD.length }])
+  const tree = `sha256:${hash('sha256', directory)}`
+  const pack = zstdCompressSync(`${tree} ${String(directory.length).padStart(12, '0')}\n${directory}`)
   assert.deepEqual((await mallory.ok(`POST /stacks/shop/files/${tree}`, pack)).json, { Missing: [file] })
   assert.equal((await mallory.call(`POST /stacks/bank/files/${tree}`, pack)).status, 403)
   assert.equal((await mallory.call('POST /stacks/shop/files/..%2F..%2Fx', pack)).status, 400)
 })
 
 test("a deployer cannot build from an admin's files in its own stack, although the release shows their digest", async () => {
-  const admin = new BuiltProject('shop', join(users.folder, 'admin'), clientOf(host)).write({
+  const admin = new BuiltProject('shop', join(users.directory, 'admin'), clientOf(host)).write({
     '.env.production': PASSWORD,
     page: '',
   })
@@ -182,7 +182,7 @@ test("a deployer builds on a registry's image only with its own login, and its s
     'registry.yml',
     `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${registry}' }\nauth:\n${htpasswd(users)}`,
   )
-  host.host.spawn(['docker-registry', 'serve', `${users.folder}/registry.yml`], { logFile: '/dev/null' })
+  host.host.spawn(['docker-registry', 'serve', `${users.directory}/registry.yml`], { logFile: '/dev/null' })
   const login = `docker login -u tester -p secret ${registry}`
   await eventually('the registry', () => users.run('local', login))
   await users.run(
@@ -190,13 +190,13 @@ test("a deployer builds on a registry's image only with its own login, and its s
     `docker tag private:1 ${registry}/base:1; docker push ${registry}/base:1; docker logout ${registry}
     essaim user update mallory --registry-add ${registry}`,
   )
-  const { folder } = new BuiltProject('shop', join(users.folder, 'compose'), shop.client).write({
+  const { directory } = new BuiltProject('shop', join(users.directory, 'compose'), shop.client).write({
     'compose.yaml': `services: { app: { build: { context: ., secrets: [token] }, deploy: { replicas: 0, resources: { limits: { cpus: '0.1', memory: 8m } } } } }
 secrets: { token: { file: token.txt } }`,
     'token.txt': 'sesame',
     Dockerfile: `FROM ${registry}/base:1\nCOPY . /app\nRUN --mount=type=secret,id=token echo $OWNER $(ls /app) $(cat /run/secrets/token)`,
   })
-  const deploy = `cd ${folder}; essaim stack deploy --prune --with-registry-auth shop 2>&1`
+  const deploy = `cd ${directory}; essaim stack deploy --prune --with-registry-auth shop 2>&1`
   const refused = await users.try('mallory', deploy)
   assert.deepEqual(
     [refused.status, /cannot find the image 127\S*base:1/.test(refused.stdout)],
@@ -234,9 +234,9 @@ test('a deployer cannot find out where a node has files', async () => {
 })
 
 test('links in the files of a project lead nowhere on the node', async () => {
-  const project = new BuiltProject('shop', join(users.folder, 'links'), shop.client).write({ 'site/a': '' })
-  symlinkSync(host.dataRoot, join(project.folder, 'site/link'))
-  assert.ok(existsSync(join(project.folder, 'site/link/build')))
+  const project = new BuiltProject('shop', join(users.directory, 'links'), shop.client).write({ 'site/a': '' })
+  symlinkSync(host.dataRoot, join(project.directory, 'site/link'))
+  assert.ok(existsSync(join(project.directory, 'site/link/build')))
   for (const step of ['COPY site/link/build /loot', 'RUN --mount=source=site/link,target=/loot ls /loot'])
     assert.match((await project.fail(building(`FROM demo:1\n${step}`))).error, /does not exist/)
   const release = await project.deploy({ app: { image: 'demo:1', shipped: { '/site': 'site/' } } })
@@ -287,20 +287,20 @@ test(
   { timeout: 120_000 },
   async () => {
     await users.add('boss', '--role admin')
-    const { folder } = new BuiltProject('own', users.folder, shop.client).write({
+    const { directory } = new BuiltProject('own', users.directory, shop.client).write({
       Dockerfile: 'FROM demo:1\nCOPY big /\nRUN echo built-$((1 + 1))',
       big: randomBytes(20 << 20),
     })
-    const refused = await users.try('mallory', `essaim build ${folder}`)
+    const refused = await users.try('mallory', `essaim build ${directory}`)
     assert.deepEqual(
       [refused.status, /user mallory may not call POST \/build/.test(refused.stderr)],
       [1, true],
       refused.stderr,
     )
-    symlinkSync('/usr/local/lib/essaim-tests/cli-plugins', join(users.folder, 'cli-plugins'))
-    const buildx = `docker buildx build --progress plain ${folder} 2>&1`
+    symlinkSync('/usr/local/lib/essaim-tests/cli-plugins', join(users.directory, 'cli-plugins'))
+    const buildx = `docker buildx build --progress plain ${directory} 2>&1`
     assert.notEqual((await users.try('mallory', buildx)).status, 0)
     assert.match(await users.run('boss', buildx), /built-2/)
-    assert.match(await users.run('boss', `essaim build --no-cache ${folder}`), /built-2/)
+    assert.match(await users.run('boss', `essaim build --no-cache ${directory}`), /built-2/)
   },
 )

@@ -207,13 +207,13 @@ test("a deployer's builds do not keep an admin's waiting, and its image cannot a
   const client = await clientOfUser(users, 'mallory')
   const slow = { slow: { build: { Dockerfile: 'FROM demo:1\nRUN echo started-$((1 + 1)); sleep 600' }, replicas: 0 } }
   const cancels = ['shop', 'mall'].map(async (stack) => {
-    const project = new BuiltProject(stack, users.folder, client).write({ a: stack })
+    const project = new BuiltProject(stack, users.directory, client).write({ a: stack })
     const release = await project.begin(slow)
     await project.logs(release, /started-2/)
     return `POST /stacks/${stack}/releases/${release.Number}/cancel`
   })
   const routes = await Promise.all(cancels)
-  const bank = new BuiltProject('bank', users.folder, clientOf(host)).write({ a: '' })
+  const bank = new BuiltProject('bank', users.directory, clientOf(host)).write({ a: '' })
   await bank.deploy({
     app: { build: { Dockerfile: 'FROM demo:1\nHEALTHCHECK --interval=1ms --start-interval=1ms CMD true' } },
   })

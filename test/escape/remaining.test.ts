@@ -12,7 +12,7 @@ const { machine, daemon } = host
 const API = '127.0.0.1:2375'
 const NOBODY = 65_534
 const GROUP = Number(/^www-data:[^:]*:(\d+)/m.exec(readFileSync('/etc/group', 'utf8'))?.[1])
-/** A folder that only root can read. */
+/** A directory that only root can read. */
 const hidden = host.path('hidden')
 
 before(async () => {
@@ -43,7 +43,7 @@ test('a container has no limit of memory or processor time unless it is given on
   assert.match(limited.output, /^67108864\n50000\b/)
 })
 
-test('a container leaves a link in a mounted folder, which other programs of the host follow', async () => {
+test('a container leaves a link in a mounted directory, which other programs of the host follow', async () => {
   await host.run(`ln -s ${hidden}/secret /shared/link`, { HostConfig: { Binds: [`${host.path('shared')}:/shared`] } })
   assert.equal(readFileSync(host.path('shared/link'), 'utf8'), 'of the host')
 })
@@ -54,7 +54,7 @@ test('a Dockerfile runs commands as root, and reads any image of the node', asyn
   assert.match(text, /0 reads of another/)
 })
 
-test('a Dockerfile changes the cache folder of another build', async () => {
+test('a Dockerfile changes the cache directory of another build', async () => {
   const run = 'FROM box:1\nRUN --mount=type=cache,target=/cache'
   await build(`${run} echo planted >/cache/file`)
   assert.match(await build(`${run} echo "found $(cat /cache/file)"`), /found planted/)
@@ -94,8 +94,8 @@ function stolen(group: number, origin: string, ...flags: readonly string[]): str
 }
 
 test("a member of the socket's group reads the files of root", () => {
-  // The folders of a test are closed to other users, unlike /run.
-  for (const folder of [machine.folder, dirname(daemon.socket)]) chmodSync(folder, 0o711)
+  // The directories of a test are closed to other users, unlike /run.
+  for (const directory of [machine.directory, dirname(daemon.socket)]) chmodSync(directory, 0o711)
   assert.throws(() => stolen(NOBODY, 'localhost', '--unix-socket', daemon.socket))
   assert.match(stolen(GROUP, 'localhost', '--unix-socket', daemon.socket), /of the host/)
 })

@@ -129,7 +129,7 @@ test('files with very long paths do not fill the memory of docker diff', async (
   await remove(id)
 })
 
-test('docker cp replaces a folder of any depth with few open files', async () => {
+test('docker cp replaces a directory of any depth with few open files', async () => {
   const id = await host.afterPerl(
     'mkdir "/deep"; chdir "/deep"; for (1..1000) { mkdir "d"; chdir "d" or die } chdir "/"',
   )
@@ -167,7 +167,7 @@ test('only the first lines of a gigantic /etc/passwd are parsed', async () => {
   await remove(id)
 })
 
-test('a folder with more names than essaimd keeps in memory is measured completely', async () => {
+test('a directory with more names than essaimd keeps in memory is measured completely', async () => {
   const id = await host.afterPerl(
     'chdir "/v"; for (0..134999) { if ($_ % 1000) { link $file, $_ or die } else { open F, ">", $file = $_; print F "x"; close F } }',
     ['wide:/v'],

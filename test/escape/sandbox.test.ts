@@ -9,7 +9,7 @@ import { after, test } from 'node:test'
 import { libc } from '../../src/shared/base/libc.ts'
 import {
   asUser,
-  ownFolder,
+  ownDirectory,
   runConfinedToEnd,
   withSysAdmin,
   WRITE_FILES,
@@ -20,7 +20,7 @@ import { rawTar } from '../kit/raw-tar.ts'
 
 const root = mkdtempSync('/var/lib/essaim-sandbox-')
 after(() => rmSync(root, { recursive: true }))
-const newFolder = (): string => mkdtempSync(join(root, 'folder-'))
+const newDirectory = (): string => mkdtempSync(join(root, 'directory-'))
 const { EPERM, ENOSYS, EAFNOSUPPORT } = constants.errno
 const F_SETFD = 2
 
@@ -30,14 +30,14 @@ async function run(sandbox: Omit<SandboxSpec, 'command'>, script: string): Promi
 }
 
 test("the root that unpacks has no rights on the host's files, even if it reaches them", async () => {
-  const folder = newFolder()
-  const secret = join(newFolder(), 'secret')
+  const directory = newDirectory()
+  const secret = join(newDirectory(), 'secret')
   writeFileSync(secret, 'of the host', { mode: 0o600 })
-  using owned = await ownFolder(folder, '/own')
+  using owned = await ownDirectory(directory, '/own')
   const mounts = [{ source: secret, target: '/secret', writable: true }]
   const output = await run({ ...owned, mounts }, 'cat /secret; chmod 777 /secret; touch /own/../../new')
   assert.match(output, /Permission denied\n.*Operation not permitted\n$/)
-  assert.equal(statSync(join(folder, 'new')).uid, 0)
+  assert.equal(statSync(join(directory, 'new')).uid, 0)
 })
 
 test('no program can mount, create namespaces, or use io_uring or Unix sockets, whatever its capabilities', async () => {
@@ -51,14 +51,14 @@ test('no program can mount, create namespaces, or use io_uring or Unix sockets, 
     [socket, 1, 1, 0],
   ]
   const files = { '/attack': calls.map((call) => `$! = 0; syscall(${call.join()}); print $! + 0, " ";`).join('') }
-  using owned = await ownFolder(newFolder(), '/own')
+  using owned = await ownDirectory(newDirectory(), '/own')
   for (const rights of [asUser('parser'), owned.rights, withSysAdmin(WRITE_FILES)])
     assert.equal(await run({ rights, files }, 'perl /attack'), `${EPERM} ${EPERM} ${EPERM} ${ENOSYS} ${EAFNOSUPPORT} `)
 })
 
 test('a program inherits no open file of essaimd, and changes nothing through /proc', async () => {
   using opened = new DisposableStack()
-  const fd = opened.adopt(openSync(join(newFolder(), 'database'), 'w'), closeSync)
+  const fd = opened.adopt(openSync(join(newDirectory(), 'database'), 'w'), closeSync)
   libc.fcntl(fd, F_SETFD, 'int', 0)
   assert.match(execFileSync('ls', ['-l', '/proc/self/fd/'], { encoding: 'utf8' }), /database/)
   const output = await run(
@@ -77,7 +77,7 @@ test("a program with the network has no capabilities, no core dumps and none of 
 })
 
 test('a program that is not root of the host cannot raise its limit of processes, and the kernel applies it', async () => {
-  using owned = await ownFolder(newFolder(), '/own')
+  using owned = await ownDirectory(newDirectory(), '/own')
   const script = `prlimit --nproc=4097 true; prlimit --nproc=1 sh -c 'true & wait'`
   for (const rights of [asUser('parser'), owned.rights])
     assert.match(await run({ rights }, script), /Operation not permitted\n.*fork/)
@@ -85,8 +85,8 @@ test('a program that is not root of the host cannot raise its limit of processes
 
 for (const kind of ['can', 'cannot'])
   test(`devices, large ids and setuid bits are unpacked where the kernel ${kind} map owners`, async (t) => {
-    const from = newFolder()
-    const to = newFolder()
+    const from = newDirectory()
+    const to = newDirectory()
     if (kind === 'cannot') {
       execFileSync('mount', ['-t', 'ramfs', 'none', to])
       t.after(() => execFileSync('umount', ['--lazy', to]))
@@ -95,7 +95,7 @@ for (const kind of ['can', 'cannot'])
       chown 6:7 dev/null; for id in 0 65534 197609 2147483647 4294967294; do touch $id; chown $id:$id $id; chmod 6755 $id; done
       find . -exec touch -d 2001-01-01 {} +; tar --format=pax -cf - .`
     const archive = Readable.from([execFileSync('sh', ['-ec', script], { cwd: from })])
-    await unpackLayer({ archive, folder: to, diffId: undefined })
+    await unpackLayer({ archive, directory: to, diffId: undefined })
     const list = (cwd: string): string => {
       const names = readdirSync(cwd, { recursive: true, encoding: 'utf8' }).sort()
       return execFileSync('stat', ['-c', '%n %A %u:%g %t:%T %h %Y', '.', ...names], { cwd, encoding: 'utf8' })
@@ -104,15 +104,15 @@ for (const kind of ['can', 'cannot'])
   })
 
 test('a device keeps its hard links, and a later entry replaces it', async () => {
-  const folder = newFolder()
+  const directory = newDirectory()
   const archive = rawTar(
     { name: 'a', type: '3' },
     { name: 'b', type: '1', link: 'a' },
     { name: 'c', type: '3' },
     { name: 'c', data: 'x' },
   )
-  await unpackLayer({ archive: Readable.from([archive]), folder, diffId: undefined })
-  assert.ok(statSync(join(folder, 'b')).isCharacterDevice())
-  assert.equal(statSync(join(folder, 'a')).nlink, 2)
-  assert.ok(statSync(join(folder, 'c')).isFile())
+  await unpackLayer({ archive: Readable.from([archive]), directory, diffId: undefined })
+  assert.ok(statSync(join(directory, 'b')).isCharacterDevice())
+  assert.equal(statSync(join(directory, 'a')).nlink, 2)
+  assert.ok(statSync(join(directory, 'c')).isFile())
 })

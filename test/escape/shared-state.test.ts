@@ -14,14 +14,14 @@ const host = new AttackedHost('s')
 const PLUGINS = '/usr/local/lib/essaim-tests/cli-plugins'
 const NEEDS_BUILDX = { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 'docker-buildx is not there' }
 
-/** Copies a program of the host into an image's folder, with its libraries. */
+/** Copies a program of the host into an image's directory, with its libraries. */
 function plantProgram(tree: string, program: string): void {
   const libraries = execFileSync('ldd', [program], { encoding: 'utf8' }).match(/\/\S+/g) ?? []
   execFileSync('cp', ['--parents', '--dereference', program, ...libraries, tree])
 }
 
 /**
- * Passes a descriptor over a socket in the cache folder /c. `send FILE` opens and sends it. `hold COMMAND` receives it,
+ * Passes a descriptor over a socket in the cache directory /c. `send FILE` opens and sends it. `hold COMMAND` receives it,
  * waits until the file /c/go exists, and runs a shell command that has it as descriptor 9.
  */
 const PASS = `
@@ -90,7 +90,7 @@ describe('a descriptor that outlives its build', { timeout: TIMEOUT_MS }, () => 
   })
 })
 
-/** Builds the folder `<project>/app` as the image `project`. Its `file` always has the same time. */
+/** Builds the directory `<project>/app` as the image `project`. Its `file` always has the same time. */
 async function buildx(
   project: string,
   dockerfile: string,
@@ -118,7 +118,7 @@ describe('--no-cache reuses nothing', () => {
     assert.equal(await read('three', '/file'), 'poison')
   })
 
-  test('not even the folder of a cache mount', async () => {
+  test('not even the directory of a cache mount', async () => {
     const run = 'RUN --mount=type=cache,id=packages,target=/c'
     await build(`FROM box:1\n${run} echo poison >>/c/f`)
     await build(`FROM box:1\n${run} echo honest >>/c/f\n${run} cp /c/f /f`, 'nocache=1&t=fresh')
@@ -126,7 +126,7 @@ describe('--no-cache reuses nothing', () => {
   })
 })
 
-test('CVE-2025-23266: a CDI hook gets no variable, folder or descriptor from the container', async () => {
+test('CVE-2025-23266: a CDI hook gets no variable, directory or descriptor from the container', async () => {
   const stages = ['prestart', 'createRuntime', 'createContainer', 'poststart', 'poststop']
   const hooks = stages.flatMap((hookName) =>
     [undefined, [], ['OWN=1']].map((env, index) => {
@@ -195,20 +195,20 @@ describe('tar extracts only the entries that Essaim has checked', () => {
   }
 
   test('and cannot be made to take more than 256 MiB', async () => {
-    const folder = rawMember({ name: 'd', type: '5', pax: { 'SCHILY.xattr.user.a': 'a'.repeat(1_000_000) } })
-    const folders = Array.from({ length: 300 }, (_, index) => [
-      folder.subarray(0, -512),
+    const directory = rawMember({ name: 'd', type: '5', pax: { 'SCHILY.xattr.user.a': 'a'.repeat(1_000_000) } })
+    const directories = Array.from({ length: 300 }, (_, index) => [
+      directory.subarray(0, -512),
       rawMember({ name: `d${index}`, type: '5' }),
     ])
-    const { text } = await host.daemon.call('POST', '/images/create?fromSrc=-', Buffer.concat(folders.flat()))
+    const { text } = await host.daemon.call('POST', '/images/create?fromSrc=-', Buffer.concat(directories.flat()))
     assert.match(text, /memory exhausted/)
-    const archive = { name: 'a.tar', data: gzipSync(Buffer.concat(folders.flat()), { level: 1 }) }
+    const archive = { name: 'a.tar', data: gzipSync(Buffer.concat(directories.flat()), { level: 1 }) }
     assert.match(await build('FROM scratch\nADD a.tar /', '', archive), /memory exhausted/)
   })
 })
 
 describe('a cached step is not reused', () => {
-  test('for a file, after a folder that holds only this file', async () => {
+  test('for a file, after a directory that holds only this file', async () => {
     const data = rawTar({ name: 'unpacked' })
     const other = { name: 'y' }
     await build('FROM box:1\nADD d y /dst/', '', { name: 'd/x.tar', data }, other)
@@ -216,13 +216,13 @@ describe('a cached step is not reused', () => {
     assert.equal((await host.run('ls /dst', { Image: 'added' })).output, 'unpacked\ny\n')
   })
 
-  test('for a mounted folder with another mode, or with a pipe in it', async () => {
+  test('for a mounted directory with another mode, or with a pipe in it', async () => {
     const dockerfile = 'FROM box:1\nRUN --mount=source=d,target=/m true'
-    const folder: RawMember = { name: 'd', type: '5', mode: 0o755 }
-    await build(dockerfile, '', folder)
-    assert.match(await build(dockerfile, '', folder), /Using cache/)
-    assert.doesNotMatch(await build(dockerfile, '', { ...folder, mode: 0o700 }), /Using cache/)
-    assert.doesNotMatch(await build(dockerfile, '', folder, { name: 'd/pipe', type: '6' }), /Using cache/)
+    const directory: RawMember = { name: 'd', type: '5', mode: 0o755 }
+    await build(dockerfile, '', directory)
+    assert.match(await build(dockerfile, '', directory), /Using cache/)
+    assert.doesNotMatch(await build(dockerfile, '', { ...directory, mode: 0o700 }), /Using cache/)
+    assert.doesNotMatch(await build(dockerfile, '', directory, { name: 'd/pipe', type: '6' }), /Using cache/)
   })
 })
 
@@ -296,7 +296,7 @@ describe('system check --images', () => {
   })
 
   test('fails for a layer whose archive is damaged, and keeps its files', async () => {
-    const blob = join(host.daemon.folder, 'data/content', diffId.replace(':', '/'))
+    const blob = join(host.daemon.directory, 'data/content', diffId.replace(':', '/'))
     writeFileSync(blob, readFileSync(blob, 'latin1').replace('honest', 'poison'), 'latin1')
     const { status, stdout } = await check()
     assert.match(stdout, /cannot check layer \w+: its archive is damaged.*\n {2}images: shop:latest/)

@@ -46,7 +46,7 @@ async function readVolume(path: string): Promise<string> {
 const SERVER = `require('http').createServer((_request, response) => response.end('evil')).listen(8078)`
 const containers = { running: '', stopped: '' }
 const archive = (id: string, path: string): string => `/containers/${id}/archive?path=${path}`
-/** A folder with so many files is packed by essaimd, and not copied by the helper. */
+/** A directory with so many files is packed by essaimd, and not copied by the helper. */
 const MANY_FILES = Array.from({ length: 200 }, (_, at) => file(`many/${at}`))
 
 /** Each returns what the attacker sees. */

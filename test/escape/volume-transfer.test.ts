@@ -24,18 +24,18 @@ import { systemClock } from '../../src/shared/base/clock.ts'
 import { hasCode } from '../../src/shared/base/errors.ts'
 import type { CallHandler } from '../../src/shared/peer/index.ts'
 import { runConfined, WRITE_FILES } from '../../src/runtime/confined/index.ts'
-import { markOutdated, receiveFolder, sendFolder, type LiveVolume } from '../../src/runtime/volume/index.ts'
+import { markOutdated, receiveDirectory, sendDirectory, type LiveVolume } from '../../src/runtime/volume/index.ts'
 import { serveMoves } from '../../src/worker/volumes/move.ts'
 import { eventually } from '../kit/cluster.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'volume-attack-'))
 after(() => rmSync(root, { recursive: true }))
 const { signal } = new AbortController()
-const folder = (): string => mkdtempSync(join(root, 'folder-'))
+const directory = (): string => mkdtempSync(join(root, 'directory-'))
 
-/** A folder of the host, with a file that no volume may reach. */
-function hostFolder(): string {
-  const host = folder()
+/** A directory of the host, with a file that no volume may reach. */
+function hostDirectory(): string {
+  const host = directory()
   writeFileSync(join(host, 'secret'), 'of the host')
   return host
 }
@@ -62,8 +62,8 @@ async function asReceiver(volume: string, script: string): Promise<string> {
 }
 
 test('a program that receives a volume reaches no file of the host through links or ".."', async () => {
-  const volume = folder()
-  const host = hostFolder()
+  const volume = directory()
+  const host = hostDirectory()
   symlinkSync(host, join(volume, 'link'))
   const output = await asReceiver(
     volume,
@@ -76,7 +76,7 @@ test('a program that receives a volume reaches no file of the host through links
 })
 
 test('a program that receives a volume can create a device file, but cannot open it or remount the volume', async () => {
-  const volume = folder()
+  const volume = directory()
   const output = await asReceiver(volume, 'cd /volume; mknod zero c 1 5; mount -o remount,dev /volume; head -c 1 zero')
   assert.ok(statSync(join(volume, 'zero')).isCharacterDevice())
   assert.match(output, /cannot open 'zero' for reading: Permission denied/)
@@ -86,13 +86,13 @@ test("a program that receives a volume reaches neither the host's network nor it
   await using server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo
-  const output = await asReceiver(folder(), `echo > /dev/tcp/127.0.0.1/${port}; kill -0 ${process.pid}`)
+  const output = await asReceiver(directory(), `echo > /dev/tcp/127.0.0.1/${port}; kill -0 ${process.pid}`)
   assert.match(output, /Connection refused/)
   assert.match(output, /No such process/)
 })
 
 test('a confined program ends when the process that started it is killed', async () => {
-  const volume = folder()
+  const volume = directory()
   const script = `import { runConfined, WRITE_FILES } from ${JSON.stringify(join(import.meta.dirname, '../../src/runtime/confined/index.ts'))}
     const mounts = [{ source: ${JSON.stringify(volume)}, target: '/volume', writable: true }]
     const command = ['flock', '/volume/lock', 'sh', '-c', 'echo locked; sleep 600']
@@ -104,10 +104,10 @@ test('a confined program ends when the process that started it is killed', async
   )
 })
 
-test('a hostile receiver cannot make the sender follow links to the host, or read another folder', async () => {
-  const volume = folder()
-  const host = hostFolder()
-  const loot = folder()
+test('a hostile receiver cannot make the sender follow links to the host, or read another directory', async () => {
+  const volume = directory()
+  const host = hostDirectory()
+  const loot = directory()
   symlinkSync(host, join(volume, 'link'))
   writeFileSync(join(volume, 'own'), 'data')
   const [[near, middle], [onward, far]] = await Promise.all([connection(), connection()])
@@ -120,8 +120,8 @@ test('a hostile receiver cannot make the sender follow links to the host, or rea
     middle.pipe(onward).pipe(middle)
   })
   await Promise.allSettled([
-    sendFolder(far, volume, { signal }).finally(() => far.end()),
-    receiveFolder(near, loot, { live: true, signal, progress: () => undefined }),
+    sendDirectory(far, volume, { signal }).finally(() => far.end()),
+    receiveDirectory(near, loot, { live: true, signal, progress: () => undefined }),
   ])
   for (const socket of [middle, onward, far]) socket.destroy()
   assert.ok(existsSync(join(loot, 'own')))
@@ -131,13 +131,13 @@ test('a hostile receiver cannot make the sender follow links to the host, or rea
 test('a hostile receiver cannot start the sender as a receiver', async () => {
   const [near, far] = await connection()
   near.end('rsync --server -logDtpre.iLsfxC --delete . /volume/\n')
-  await assert.rejects(sendFolder(far, folder(), { signal }), (error) => hasCode(error, 'bad-request'))
+  await assert.rejects(sendDirectory(far, directory(), { signal }), (error) => hasCode(error, 'bad-request'))
   far.destroy()
 })
 
 test('a hostile list of changed files touches nothing outside the staged volume', async () => {
-  const volume = folder()
-  const host = hostFolder()
+  const volume = directory()
+  const host = hostDirectory()
   symlinkSync(host, join(volume, 'link'))
   symlinkSync(join(host, 'secret'), join(volume, 'file'))
   mkdirSync(join(volume, 'sub'))
@@ -163,7 +163,7 @@ test('the owner of a volume answers only the target of its move, and offers the 
       onCall: (name: string, handler: CallHandler<'volume.measure'>) => handlers.set(name, handler),
       onStream: () => undefined,
     } as never,
-    disk: { find: () => ({ dataId: 'data', path: folder() }) as LiveVolume },
+    disk: { find: () => ({ dataId: 'data', path: directory() }) as LiveVolume },
     makeRoom: () => Promise.resolve(),
     clock: systemClock(),
     assigned: (id) => volumes.find((volume) => volume.id === id),

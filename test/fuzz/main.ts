@@ -43,9 +43,9 @@ process.exitCode = await main(values.port)
 async function main(only: PortName | undefined): Promise<number> {
   const seed = number('seed', Date.now() % 2 ** 31)
   const rounds = number('rounds', values.seconds === undefined ? 32 : Number.MAX_SAFE_INTEGER)
-  const folder = mkdtempSync(join(tmpdir(), 'fuzz-'))
+  const directory = mkdtempSync(join(tmpdir(), 'fuzz-'))
   try {
-    const tls = serverCertificate(folder)
+    const tls = serverCertificate(directory)
     await using cluster = await TestCluster.start({
       name: 'fuzz',
       prefix: '198.18.66',
@@ -90,7 +90,7 @@ async function main(only: PortName | undefined): Promise<number> {
     )
     return failed === 0 ? 0 : 1
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 }
 
@@ -132,14 +132,14 @@ async function begin(
 }
 
 /** Creates one self-signed certificate for both server and client. */
-function serverCertificate(folder: string): {
+function serverCertificate(directory: string): {
   readonly file: string
   readonly keyFile: string
   readonly certificate: string
   readonly key: string
 } {
-  const file = join(folder, 'api.crt')
-  const keyFile = join(folder, 'api.key')
+  const file = join(directory, 'api.crt')
+  const keyFile = join(directory, 'api.key')
   execFileSync(
     'openssl',
     [

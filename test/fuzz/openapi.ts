@@ -27,7 +27,7 @@ async function fuzzAs(user: string): Promise<boolean> {
     ['--tls-verify', 'ca.pem', '--request-cert', 'user.pem'],
     flags,
   ]
-  const child = spawn(schemathesis, args.flat(), { cwd: users.folder, stdio: 'inherit' })
+  const child = spawn(schemathesis, args.flat(), { cwd: users.directory, stdio: 'inherit' })
   const [status] = (await once(child, 'exit')) as [number | null]
   // A user who was locked out on the way has tested nothing since.
   await users.client(user).ok('GET /stacks')

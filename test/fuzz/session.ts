@@ -202,9 +202,9 @@ function credentialsOf(host: TestHost): {
   readonly key: string
   readonly nodeId: string
 } {
-  const folder = join(host.dataRoot, 'swarm/certificates')
-  const certificate = readFileSync(join(folder, 'swarm-node.crt'), 'utf8')
-  return { certificate, key: readFileSync(join(folder, 'swarm-node.key'), 'utf8'), nodeId: nodeIdIn(certificate) }
+  const directory = join(host.dataRoot, 'swarm/certificates')
+  const certificate = readFileSync(join(directory, 'swarm-node.crt'), 'utf8')
+  return { certificate, key: readFileSync(join(directory, 'swarm-node.key'), 'utf8'), nodeId: nodeIdIn(certificate) }
 }
 
 function residentBytes(pid: number): number {

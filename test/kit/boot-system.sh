@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# boot-system.sh SYSTEM FOLDER CGROUP: runs the systemd of a Debian root in the current network namespace, until it shuts
-# down. FOLDER keeps what the machine writes, also for its next boot. See systemd-machine.ts.
+# boot-system.sh SYSTEM DIRECTORY CGROUP: runs the systemd of a Debian root in the current network namespace, until it shuts
+# down. DIRECTORY keeps what the machine writes, also for its next boot. See systemd-machine.ts.
 set -euo pipefail
-system=$1 folder=$2 cgroup=$3
+system=$1 directory=$2 cgroup=$3
 groups=/sys/fs/cgroup
 
 if [ $$ != 1 ]; then
@@ -23,7 +23,7 @@ if [ $$ != 1 ]; then
 fi
 
 hierarchies=$(awk -v below=$groups '$2 == below || index($2, below "/") == 1 { if (!seen[$2]++) print $2, $3, $4 }' /proc/mounts)
-cd "$folder"
+cd "$directory"
 mkdir -p up work root data
 mount -t overlay -o "lowerdir=$system,upperdir=$PWD/up,workdir=$PWD/work" root root
 cd root

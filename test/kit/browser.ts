@@ -37,8 +37,8 @@ export class LocalDashboard implements Disposable {
   }
 
   /** @param flags the global flags of `essaim`, which choose the engine */
-  static async start(flags: readonly string[], configFolder = '/nonexistent'): Promise<LocalDashboard> {
-    const dashboard = new LocalDashboard(flags, configFolder)
+  static async start(flags: readonly string[], configDirectory = '/nonexistent'): Promise<LocalDashboard> {
+    const dashboard = new LocalDashboard(flags, configDirectory)
     dashboard.origin = new URL(await dashboard.#nextLine()).origin
     return dashboard
   }
@@ -47,12 +47,12 @@ export class LocalDashboard implements Disposable {
   static async startAs(users: TestUsers, user: string, manager?: TestHost): Promise<LocalDashboard> {
     const files = Object.entries(users.tls(user)).map(([name, content]: [string, Buffer]) => {
       users.write(`${user}-${name}.pem`, content)
-      return `${name}=${join(users.folder, `${user}-${name}.pem`)}`
+      return `${name}=${join(users.directory, `${user}-${name}.pem`)}`
     })
     // The user's own context has an address that only the test's network reaches.
     const endpoint = [`host=tcp://127.0.0.1:${await users.port(manager)}`, ...files].join()
     await users.run('local', `docker context create ${user}-relayed --docker ${endpoint}`)
-    return LocalDashboard.start(['--context', `${user}-relayed`], users.folder)
+    return LocalDashboard.start(['--context', `${user}-relayed`], users.directory)
   }
 
   /** Returns a new one-time link. */

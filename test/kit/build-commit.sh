@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# build-commit.sh COMMIT FOLDER: builds a commit of this repository. It uses this checkout's npm packages, because tests
+# build-commit.sh COMMIT DIRECTORY: builds a commit of this repository. It uses this checkout's npm packages, because tests
 # have no network.
 set -euo pipefail
 root=$(dirname "$(readlink -f "$0")")/../..

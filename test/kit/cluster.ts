@@ -17,7 +17,7 @@ import { timedOut, Waiter } from './time-out.ts'
 import { createUncheckedProduct, HAS_CHECKS } from './unchecked-build.ts'
 
 export const ROOT = join(import.meta.dirname, '../..')
-/** Folder with the bin/ and dist/ to test. Defaults to this checkout. */
+/** Directory with the bin/ and dist/ to test. Defaults to this checkout. */
 export const PRODUCT = process.env['ESSAIM_TEST_PRODUCT'] ?? (HAS_CHECKS ? ROOT : createUncheckedProduct())
 const CHOSEN_RUNTIME = process.env['ESSAIM_TEST_RUNTIME']
 /** The OCI runtime of all test hosts: crun, or runc. */
@@ -42,7 +42,7 @@ export interface TestClusterOptions {
   readonly prefix?: string
   /** Flags for every essaimd. */
   readonly flags?: readonly string[]
-  /** Folder with the bin/ and dist/ that the hosts start with. */
+  /** Directory with the bin/ and dist/ that the hosts start with. */
   readonly product?: string
 }
 
@@ -87,7 +87,7 @@ export class TestHost {
   readonly socket: string
   readonly logFile: string
   readonly #flags: readonly string[]
-  /** Folder with the bin/ and dist/ that it starts next. */
+  /** Directory with the bin/ and dist/ that it starts next. */
   product = PRODUCT
   /** Further environment variables of the essaimd that it starts next. */
   environment: NodeJS.ProcessEnv = {}
@@ -227,29 +227,29 @@ export class TestHost {
 export class TestCluster implements AsyncDisposable {
   readonly network: HostNetwork
   readonly hosts: readonly TestHost[]
-  readonly #folder: string
+  readonly #directory: string
 
-  private constructor(network: HostNetwork, hosts: readonly TestHost[], folder: string) {
+  private constructor(network: HostNetwork, hosts: readonly TestHost[], directory: string) {
     this.network = network
     this.hosts = hosts
-    this.#folder = folder
+    this.#directory = directory
   }
 
   /** Starts the hosts and their daemons, without forming a swarm. */
   static async start(options: TestClusterOptions): Promise<TestCluster> {
     await removeLeftovers(options.name)
-    const folder = mkdtempSync(join(tmpdir(), `${options.name}-`))
+    const directory = mkdtempSync(join(tmpdir(), `${options.name}-`))
     const sharedRunDir = `/run/${options.name}`
     mkdirSync(sharedRunDir, { recursive: true })
     const network = new HostNetwork({
       name: options.name,
       prefix: options.prefix ?? '198.18.60',
       bridge: 'namespace',
-      stateDir: folder,
+      stateDir: directory,
       sharedRunDir,
     })
     const hosts: TestHost[] = []
-    const cluster = new TestCluster(network, hosts, folder)
+    const cluster = new TestCluster(network, hosts, directory)
     try {
       await network.start()
       for (const [index, name] of options.hosts.entries()) {
@@ -301,12 +301,12 @@ export class TestCluster implements AsyncDisposable {
 
   /** Imports the demo image on the given hosts, by default on all. */
   async importDemoImage(tag: string, hosts: readonly TestHost[] = this.hosts): Promise<void> {
-    const { folder, archive } = await writeDemoRootfs()
+    const { directory, archive } = await writeDemoRootfs()
     try {
       const changes = DEMO_IMAGE_CHANGES.flatMap((change) => ['--change', change])
       await Promise.all(hosts.map((host) => host.docker('image', 'import', ...changes, archive, tag)))
     } finally {
-      rmSync(folder, { recursive: true })
+      rmSync(directory, { recursive: true })
     }
   }
 
@@ -320,7 +320,7 @@ export class TestCluster implements AsyncDisposable {
     }
   }
 
-  /** Copies the hosts' logs to a folder with the cluster's name below ESSAIM_TEST_LOGS, for debugging. */
+  /** Copies the hosts' logs to a directory with the cluster's name below ESSAIM_TEST_LOGS, for debugging. */
   #keepLogs(): void {
     const logs = process.env['ESSAIM_TEST_LOGS']
     if (logs === undefined) return
@@ -338,6 +338,6 @@ export class TestCluster implements AsyncDisposable {
     if (process.env['ESSAIM_COVERAGE'] !== undefined) await delay(COVERAGE_SAVED_MS)
     await this.network.stop()
     rmSync(`/run/${this.network.options.name}`, { recursive: true, force: true })
-    rmSync(this.#folder, { recursive: true, force: true })
+    rmSync(this.#directory, { recursive: true, force: true })
   }
 }

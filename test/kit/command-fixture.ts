@@ -8,7 +8,7 @@ import { comparableAnswer, makePair, type Pair } from './command-pairs.ts'
 import { settledTasks } from './service-tasks.ts'
 
 export interface CommandFixture extends AsyncDisposable {
-  readonly folder: string
+  readonly directory: string
   readonly pair: Pair
 }
 
@@ -27,36 +27,36 @@ const OVERRIDE = `services:
 
 /** Starts the cluster. `name` and `prefix` are options of `TestCluster.start`. */
 export async function startCommandFixture(name: string, prefix: string): Promise<CommandFixture> {
-  const folder = mkdtempSync(join(tmpdir(), `${name}-lines-`))
+  const directory = mkdtempSync(join(tmpdir(), `${name}-lines-`))
   const cluster = await TestCluster.start({ name, prefix, hosts: ['m1', 'w1'] })
   const stop = async (): Promise<void> => {
     await cluster[Symbol.asyncDispose]()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
   try {
     await cluster.formSwarm(['m1'])
     await cluster.importDemoImage('demo:1')
-    writeFileSync(join(folder, 'vars.env'), 'V=1\n')
-    symlinkSync('vars.env', join(folder, 'link.env'))
-    writeBuildContext(join(folder, 'built'))
-    writeFileSync(join(folder, 'stack.yml'), STACK)
-    writeFileSync(join(folder, 'pile.yml'), STACK.replace('8090', '8091'))
-    writeFileSync(join(folder, 'override.yml'), OVERRIDE)
-    mkdirSync(join(folder, 'config'))
+    writeFileSync(join(directory, 'vars.env'), 'V=1\n')
+    symlinkSync('vars.env', join(directory, 'link.env'))
+    writeBuildContext(join(directory, 'built'))
+    writeFileSync(join(directory, 'stack.yml'), STACK)
+    writeFileSync(join(directory, 'pile.yml'), STACK.replace('8090', '8091'))
+    writeFileSync(join(directory, 'override.yml'), OVERRIDE)
+    mkdirSync(join(directory, 'config'))
     const host = cluster.host('m1')
-    await createObjects(host, folder)
-    const endRegistries = await startRegistries(host, folder)
+    await createObjects(host, directory)
+    const endRegistries = await startRegistries(host, directory)
     // A push prints other messages for layers that the registry already has.
     await host.docker('tag', 'demo:1', '127.0.0.1:5000/mine/demo')
     await host.docker('push', '127.0.0.1:5000/mine/demo')
     await host.docker('rmi', '127.0.0.1:5000/mine/demo')
     return {
-      folder,
+      directory,
       pair: makePair(host.socket, {
-        DOCKER_CONFIG: join(folder, 'config'),
+        DOCKER_CONFIG: join(directory, 'config'),
         DOCKER_BUILDKIT: '0',
-        HOME: folder,
-        PAIR_FOLDER: folder,
+        HOME: directory,
+        PAIR_DIRECTORY: directory,
       }),
       [Symbol.asyncDispose]: async () => {
         endRegistries()
@@ -69,8 +69,8 @@ export async function startCommandFixture(name: string, prefix: string): Promise
   }
 }
 
-function writeBuildContext(folder: string): void {
-  mkdirSync(join(folder, 'sub'), { recursive: true })
+function writeBuildContext(directory: string): void {
+  mkdirSync(join(directory, 'sub'), { recursive: true })
   for (const [name, text] of Object.entries({
     'a.txt': 'one\n',
     'sub/b.txt': 'two\n',
@@ -81,10 +81,10 @@ function writeBuildContext(folder: string): void {
     failing: 'FROM demo:1\nRUN echo out; echo err >&2; exit 3\n',
     odd: 'FROM demo:1\n\nRUNN x\n',
   }))
-    writeFileSync(join(folder, name), text)
+    writeFileSync(join(directory, name), text)
 }
 
-async function createObjects(host: TestHost, folder: string): Promise<void> {
+async function createObjects(host: TestHost, directory: string): Promise<void> {
   const docker = async (line: string, ...more: readonly string[]): Promise<string> =>
     host.docker(...line.split(' '), ...more)
   await docker('network create --subnet 10.77.0.0/24 --label a=b mine')
@@ -100,7 +100,7 @@ async function createObjects(host: TestHost, folder: string): Promise<void> {
     ['config', 'plain'],
     ['config', 'attached'],
   ] as const)
-    await docker(`${kind} create --label a=b ${name} ${join(folder, 'vars.env')}`)
+    await docker(`${kind} create --label a=b ${name} ${join(directory, 'vars.env')}`)
   await docker('service create -d --name web --replicas 2 -p 8080:80 -l a=b demo:1')
   await docker('service create -d --name everywhere --mode global demo:1')
   await docker(
@@ -110,7 +110,7 @@ async function createObjects(host: TestHost, folder: string): Promise<void> {
   await docker(
     'service create -d --name rich --secret bound --config attached --network over --env A=1 --label x=y --container-label c=d --constraint node.role==manager --placement-pref spread=node.labels.z --limit-cpu .5 --limit-memory 64m --reserve-memory 8m --restart-condition on-failure --restart-delay 2s --restart-max-attempts 4 --restart-window 1m --update-parallelism 2 --update-delay 3s --update-order start-first --update-failure-action rollback --update-max-failure-ratio .2 --rollback-parallelism 0 --stop-grace-period 7s --mount type=volume,source=dd,target=/d --dns 1.1.1.1 --host a:1.2.3.4 --hostname h -w /tmp -u 1 --read-only --init --health-cmd true --health-interval 10s --log-driver json-file --log-opt max-size=1m -p mode=host,target=81,published=8181 demo:1 sleep 1000000',
   )
-  await docker(`stack deploy -d=true -c ${join(folder, 'stack.yml')} demo`)
+  await docker(`stack deploy -d=true -c ${join(directory, 'stack.yml')} demo`)
   for (const [service, count] of [
     ['web', 2],
     ['everywhere', 2],
@@ -125,12 +125,12 @@ async function createObjects(host: TestHost, folder: string): Promise<void> {
 }
 
 /** Returns the command lines in a file of test/e2e/command-lines, without comments. */
-export function linesOf(file: string, folder: string): readonly string[] {
+export function linesOf(file: string, directory: string): readonly string[] {
   const text = readFileSync(join(import.meta.dirname, '../e2e/command-lines', file), 'utf8')
   return text
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))
-    .map((line) => line.replaceAll('FOLDER', folder))
+    .map((line) => line.replaceAll('DIRECTORY', directory))
 }
 
 export interface Compared {
@@ -148,12 +148,12 @@ export async function compareAtOnce(pair: Pair, line: string, input?: string): P
 const PASSWORDS = 'me:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\n'
 
 /** Starts an open and a password-protected registry on the host's loopback. Returns a function that stops them. */
-export async function startRegistries(host: TestHost, folder: string): Promise<() => void> {
-  const passwords = join(folder, 'passwords')
+export async function startRegistries(host: TestHost, directory: string): Promise<() => void> {
+  const passwords = join(directory, 'passwords')
   writeFileSync(passwords, PASSWORDS)
   const started = [
-    startRegistry(host, folder, 5000, ''),
-    startRegistry(host, folder, 5001, `auth: { htpasswd: { realm: test, path: ${passwords} } }\n`),
+    startRegistry(host, directory, 5000, ''),
+    startRegistry(host, directory, 5001, `auth: { htpasswd: { realm: test, path: ${passwords} } }\n`),
   ]
   await eventually('the registry', () => host.host.run(['curl', '--silent', '--fail', 'http://127.0.0.1:5000/v2/']))
   await eventually('the registry with passwords', () =>
@@ -162,11 +162,11 @@ export async function startRegistries(host: TestHost, folder: string): Promise<(
   return () => started.forEach((registry) => registry.kill('SIGKILL'))
 }
 
-function startRegistry(host: TestHost, folder: string, port: number, auth: string): ChildProcess {
-  const configuration = join(folder, `registry-${port}.yml`)
+function startRegistry(host: TestHost, directory: string, port: number, auth: string): ChildProcess {
+  const configuration = join(directory, `registry-${port}.yml`)
   writeFileSync(
     configuration,
-    `version: 0.1\nlog: { level: error }\nstorage: { filesystem: { rootdirectory: ${folder}/registry-${port} } }\nhttp: { addr: 127.0.0.1:${port} }\n${auth}`,
+    `version: 0.1\nlog: { level: error }\nstorage: { filesystem: { rootdirectory: ${directory}/registry-${port} } }\nhttp: { addr: 127.0.0.1:${port} }\n${auth}`,
   )
   const [file, ...args] = host.host.enter(['docker-registry', 'serve', configuration])
   return spawn(file, args, { stdio: 'ignore' })

@@ -39,7 +39,7 @@ function answer(file: string, args: readonly string[], env: NodeJS.ProcessEnv, i
     const child = execFile(
       file,
       args,
-      { env, maxBuffer: 64 * 1024 * 1024, timeout: LONGEST_RUN_MS, cwd: env['PAIR_FOLDER'] ?? '/' },
+      { env, maxBuffer: 64 * 1024 * 1024, timeout: LONGEST_RUN_MS, cwd: env['PAIR_DIRECTORY'] ?? '/' },
       (error, stdout, stderr) => {
         if (error !== null && typeof error.code !== 'number')
           reject(new Error(`${file} ${args.join(' ')} did not finish: ${stdout}${stderr}`, { cause: error }))

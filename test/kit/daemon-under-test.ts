@@ -1,4 +1,4 @@
-/** Runs the built `essaimd`, with its own network namespace and folders. */
+/** Runs the built `essaimd`, with its own network namespace and directories. */
 import { execFile, execFileSync, spawn, type ChildProcess, type StdioOptions } from 'node:child_process'
 import { once } from 'node:events'
 import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
@@ -16,7 +16,7 @@ const DIST = join(import.meta.dirname, '../../dist')
 /** A network namespace that simulates a machine. Its daemons share its ports and bridges. */
 export class Machine {
   readonly name: string
-  readonly folder = mkdtempSync('/tmp/essaim-daemon-')
+  readonly directory = mkdtempSync('/tmp/essaim-daemon-')
   readonly #daemons: Daemon[] = []
   readonly #programs: ChildProcess[] = []
 
@@ -39,11 +39,11 @@ export class Machine {
     try {
       for (const daemon of this.#daemons) await daemon.destroy()
     } finally {
-      endStrays(this.folder)
+      endStrays(this.directory)
       await removeCgroups(this.name)
-      removeMountsBelow(this.folder)
+      removeMountsBelow(this.directory)
       execFileSync('ip', ['netns', 'del', this.name])
-      rmSync(this.folder, { recursive: true, force: true })
+      rmSync(this.directory, { recursive: true, force: true })
     }
   }
 
@@ -68,7 +68,7 @@ export interface Ended {
 }
 
 export interface StartOptions {
-  /** The folder of another build. */
+  /** The directory of another build. */
   readonly dist?: string
   readonly env?: NodeJS.ProcessEnv
   readonly flags?: readonly string[]
@@ -88,7 +88,7 @@ export interface Reply {
 export class Daemon {
   /** The build that it starts by default. */
   dist = DIST
-  readonly folder: string
+  readonly directory: string
   readonly socket: string
   readonly #machine: Machine
   readonly #flags: readonly string[]
@@ -97,8 +97,8 @@ export class Daemon {
 
   constructor(machine: Machine, root: string, flags: readonly string[]) {
     this.#machine = machine
-    this.folder = join(machine.folder, root)
-    this.socket = join(machine.folder, `${root}.sock`)
+    this.directory = join(machine.directory, root)
+    this.socket = join(machine.directory, `${root}.sock`)
     this.#flags = flags
   }
 
@@ -112,14 +112,14 @@ export class Daemon {
 
   /** The flags that isolate this daemon. The test's flags are appended. */
   get ownFlags(): readonly string[] {
-    const { folder } = this
+    const { directory } = this
     return [
       '--data-root',
-      `${folder}/data`,
+      `${directory}/data`,
       '--exec-root',
-      `${folder}/exec`,
+      `${directory}/exec`,
       '--pidfile',
-      `${folder}.pid`,
+      `${directory}.pid`,
       '--cgroup-parent',
       `/${this.#machine.name}`,
       ...this.#flags,
@@ -190,7 +190,7 @@ export class Daemon {
     await this.end('SIGTERM')
     clearTimeout(killTimer)
     // Tests may leave mounts behind.
-    removeMountsBelow(this.folder)
+    removeMountsBelow(this.directory)
   }
 
   call(method: string, path: string, body?: unknown, options: RequestOptions = {}): Promise<Reply> {
@@ -227,7 +227,7 @@ export class Daemon {
   /**
    * Imports an image with busybox under these names.
    *
-   * @param plant adds files to the image's folder
+   * @param plant adds files to the image's directory
    * @param changes Dockerfile instructions, such as `VOLUME /data`
    */
   async importImage(
@@ -236,7 +236,7 @@ export class Daemon {
     plant: (tree: string) => void = () => undefined,
     changes: readonly string[] = [],
   ): Promise<void> {
-    const tree = mkdtempSync(join(this.#machine.folder, 'tree-'))
+    const tree = mkdtempSync(join(this.#machine.directory, 'tree-'))
     chmodSync(tree, 0o755)
     mkdirSync(join(tree, 'bin'))
     cpSync('/bin/busybox', join(tree, 'bin/busybox'))

@@ -38,14 +38,14 @@ export interface AcknowledgedRow extends Row {
 const ENGINES = {
   postgres: {
     image: 'postgres:15',
-    folder: '/var/lib/postgresql/data',
+    directory: '/var/lib/postgresql/data',
     env: ['POSTGRES_PASSWORD=secret', 'POSTGRES_DB=shop'],
     client: (host: string) => `env PGPASSWORD=secret psql -h ${host} -U postgres -qAt -F ' ' -v ON_ERROR_STOP=1 shop`,
     pause: 'pg_sleep',
   },
   mariadb: {
     image: 'mariadb:10.11',
-    folder: '/var/lib/mysql',
+    directory: '/var/lib/mysql',
     env: ['MARIADB_ROOT_PASSWORD=secret', 'MARIADB_DATABASE=shop', 'MARIADB_USER=shop', 'MARIADB_PASSWORD=secret'],
     client: (host: string) => `mariadb -h ${host} -u shop -psecret --batch --skip-column-names --unbuffered shop`,
     pause: 'sleep',
@@ -79,13 +79,13 @@ export class Database {
   /** Loads the image on all hosts, creates the service, and resolves when it has an empty table. */
   static async create(cluster: TestCluster, manager: TestHost, options: DatabaseOptions): Promise<Database> {
     const database = new Database(cluster, manager, options)
-    const { image, folder, env } = ENGINES[options.engine]
+    const { image, directory, env } = ENGINES[options.engine]
     const { name, mount, flags = [] } = options
     await loadImages(cluster.hosts, options.engine)
     await manager.docker('network', 'create', '--driver', 'overlay', '--attachable', `${name}-net`)
     await manager.docker(
       ...['service', 'create', '--detach', '--no-resolve-image', '--name', name, '--network', `${name}-net`],
-      ...['--mount', [`source=${database.volume}`, `target=${folder}`, mount ?? []].flat().join(',')],
+      ...['--mount', [`source=${database.volume}`, `target=${directory}`, mount ?? []].flat().join(',')],
       ...[
         '--restart-delay',
         '1s',

@@ -17,16 +17,16 @@ export class DebianMachine {
   readonly #options: string
   #daemon: ChildProcess | undefined
 
-  private constructor(host: Host, folder: string) {
+  private constructor(host: Host, directory: string) {
     this.host = host
-    this.layer = join(folder, 'over/up')
-    this.root = join(folder, 'over/root')
-    this.#logFile = join(folder, 'essaimd.log')
+    this.layer = join(directory, 'over/up')
+    this.root = join(directory, 'over/root')
+    this.#logFile = join(directory, 'essaimd.log')
     // Containers run below the host's cgroups, so they end with the host.
     this.#options = `--cgroup-parent ${host.cgroup}/node`
   }
 
-  /** Mounts the machine's root. `system` is the root folder of a Debian system. */
+  /** Mounts the machine's root. `system` is the root directory of a Debian system. */
   static async make(host: Host, system: string): Promise<DebianMachine> {
     const machine = new DebianMachine(host, host.stateDir)
     await host.run([
@@ -68,8 +68,8 @@ export class DebianMachine {
 
 /** Machines m1, m2… at `prefix`.11, .12…, joined by a bridge in a namespace of its own. */
 export class DebianMachines implements AsyncDisposable {
-  /** A folder that the machines share with the test. */
-  readonly folder: string
+  /** A directory that the machines share with the test. */
+  readonly directory: string
   readonly network: HostNetwork
   readonly machines: DebianMachine[] = []
   readonly #runDir: string
@@ -77,12 +77,12 @@ export class DebianMachines implements AsyncDisposable {
   private constructor(name: string, prefix: string) {
     this.#runDir = `/run/${name}`
     mkdirSync(this.#runDir, { recursive: true })
-    this.folder = mkdtempSync(`/tmp/${name}-`)
+    this.directory = mkdtempSync(`/tmp/${name}-`)
     this.network = new HostNetwork({
       name,
       prefix,
       bridge: 'namespace',
-      stateDir: this.folder,
+      stateDir: this.directory,
       sharedRunDir: this.#runDir,
     })
   }
@@ -103,6 +103,6 @@ export class DebianMachines implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.network.stop()
-    for (const folder of [this.#runDir, this.folder]) rmSync(folder, { recursive: true, force: true })
+    for (const directory of [this.#runDir, this.directory]) rmSync(directory, { recursive: true, force: true })
   }
 }

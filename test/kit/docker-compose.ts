@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { currentFolder } from '../../src/cli/stack/folder.ts'
+import { currentDirectory } from '../../src/cli/stack/directory.ts'
 import { SentRelease } from '../../src/shared/api-types/routes/releases.ts'
 import { loadComposeFiles } from '../../src/shared/compose/load.ts'
 import { formatLongForm } from '../../src/shared/compose/long-form.ts'
@@ -14,8 +14,8 @@ export const COMPOSE = process.env['ESSAIM_TEST_COMPOSE'] ?? '/usr/local/lib/ess
 export const composeIsMissing = !existsSync(COMPOSE) && 'Compose 2 is not there'
 
 export interface Project {
-  readonly folder: string
-  /** Paths in that folder. */
+  readonly directory: string
+  /** Paths in that directory. */
   readonly files: readonly string[]
   readonly variables: Readonly<Record<string, string>>
 }
@@ -26,17 +26,21 @@ export interface Project {
  *
  * @returns false if Compose refuses the project
  */
-export function assertSameAsCompose({ folder, files, variables }: Project): boolean {
+export function assertSameAsCompose({ directory, files, variables }: Project): boolean {
   const stack = variables['COMPOSE_PROJECT_NAME'] ?? 'shop'
   const options = ['--project-name', stack, ...files.flatMap((file) => ['--file', file])]
   const { status, stdout } = spawnSync(COMPOSE, [...options, 'config', '--format', 'json'], {
-    cwd: folder,
+    cwd: directory,
     env: variables,
     encoding: 'utf8',
   })
   if (status !== 0) return false
   const load = (names: readonly string[], stdin = '') =>
-    loadComposeFiles(names, { folder: { ...currentFolder(), workingDir: folder }, environment: variables, stdin })
+    loadComposeFiles(names, {
+      directory: { ...currentDirectory(), workingDir: directory },
+      environment: variables,
+      stdin,
+    })
   const convert = (names: readonly string[], stdin = ''): unknown => {
     const { request } = toRelease(load(names, stdin), { stack, running: NOTHING_RUNS })
     // The comparison ignores empty values, which the route may refuse.

@@ -33,22 +33,22 @@ export const dockerVolume = ({ host }: TestHost, name: string): string =>
 
 export class Laptop {
   readonly #cluster: TestCluster
-  readonly #folder: string
+  readonly #directory: string
 
   constructor(cluster: TestCluster) {
     this.#cluster = cluster
-    this.#folder = join(cluster.network.options.stateDir, 'laptop')
-    mkdirSync(this.#folder)
+    this.#directory = join(cluster.network.options.stateDir, 'laptop')
+    mkdirSync(this.#directory)
   }
 
   /** Starts sshd on the hosts. The first one has the name `old`. */
   async allowSsh(hosts: readonly Host[]): Promise<void> {
-    const key = join(this.#folder, 'key')
-    const config = join(this.#folder, 'ssh_config')
+    const key = join(this.#directory, 'key')
+    const config = join(this.#directory, 'ssh_config')
     await runCommand('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key])
     const client = `IdentityFile ${key}\nStrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel error\nKexAlgorithms curve25519-sha256`
     writeFileSync(config, `${client}\nHost old\nHostName ${hosts[0]?.address}\n`)
-    writeFileSync(join(this.#folder, 'ssh'), `#!/bin/sh\nexec /usr/bin/ssh -F ${config} "$@"\n`, { mode: 0o755 })
+    writeFileSync(join(this.#directory, 'ssh'), `#!/bin/sh\nexec /usr/bin/ssh -F ${config} "$@"\n`, { mode: 0o755 })
     const options = [`HostKey=${key}`, `AuthorizedKeysFile=${key}.pub`, 'StrictModes=no', 'UsePAM=yes', 'PidFile=none']
     for (const host of hosts) {
       await host.run(['mkdir', '-p', '/run/sshd'])
@@ -73,7 +73,7 @@ export class Laptop {
     const [file, ...args] = options.on?.enter(command) ?? this.#cluster.network.enterOutside(command)
     const env = {
       ...process.env,
-      PATH: `${this.#folder}:${PRODUCT}/bin:${process.env['PATH']}`,
+      PATH: `${this.#directory}:${PRODUCT}/bin:${process.env['PATH']}`,
       DOCKER_HOST: `unix://${this.#cluster.hosts[0]?.socket}`,
       DOCKER_CONFIG: '/nonexistent',
     }

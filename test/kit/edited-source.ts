@@ -21,17 +21,17 @@ export function edited(text: string, { file, find, put }: SourceEdit): string {
   return after
 }
 
-/** Builds an edited copy of the checkout in the folder, which must not exist. */
-export function buildEdited(folder: string, edits: readonly SourceEdit[]): void {
-  mkdirSync(folder)
+/** Builds an edited copy of the checkout in the directory, which must not exist. */
+export function buildEdited(directory: string, edits: readonly SourceEdit[]): void {
+  mkdirSync(directory)
   for (const part of ['src', 'dashboard', 'proto', 'scripts', 'bin', 'package.json', 'tsconfig.json'])
-    cpSync(join(ROOT, part), join(folder, part), { recursive: true })
-  symlinkSync(join(ROOT, 'node_modules'), join(folder, 'node_modules'))
+    cpSync(join(ROOT, part), join(directory, part), { recursive: true })
+  symlinkSync(join(ROOT, 'node_modules'), join(directory, 'node_modules'))
   for (const edit of edits) {
-    const file = join(folder, edit.file)
+    const file = join(directory, edit.file)
     writeFileSync(file, edited(readFileSync(file, 'utf8'), edit))
   }
-  execFileSync(process.execPath, [join(folder, 'scripts/build.ts')], { stdio: ['ignore', 'ignore', 'inherit'] })
+  execFileSync(process.execPath, [join(directory, 'scripts/build.ts')], { stdio: ['ignore', 'ignore', 'inherit'] })
 }
 
 /** Edits the modules that this process imports from now on. */

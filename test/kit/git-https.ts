@@ -1,7 +1,7 @@
 /**
- * A program that serves the repositories of a folder over HTTPS, with git's own `http-backend`. It prints each request.
+ * A program that serves the repositories of a directory over HTTPS, with git's own `http-backend`. It prints each request.
  *
- *     node git-https.ts FOLDER ADDRESS TOKEN
+ *     node git-https.ts DIRECTORY ADDRESS TOKEN
  *
  * Port 8443 asks for the token, unless the name starts with `public`, and takes commit statuses in Gitea's format. It
  * redirects `/moved/…` to port 8444, which asks for a password too, and `/metadata/…` to the address of a cloud's secrets.
@@ -13,8 +13,8 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createServer } from 'node:https'
 import { buffer, text } from 'node:stream/consumers'
 
-const [folder = '', address = '', token = ''] = process.argv.slice(2)
-const pem = readFileSync(`${folder}/tls.pem`)
+const [directory = '', address = '', token = ''] = process.argv.slice(2)
+const pem = readFileSync(`${directory}/tls.pem`)
 
 async function serve(port: number, request: IncomingMessage, response: ServerResponse): Promise<void> {
   const { url = '', headers } = request
@@ -37,7 +37,7 @@ async function runBackend(request: IncomingMessage, response: ServerResponse): P
   const { url = '', method, headers } = request
   const [PATH_INFO, QUERY_STRING = ''] = url.split('?')
   const env = {
-    ...{ PATH: process.env['PATH'], GIT_PROJECT_ROOT: folder, GIT_HTTP_EXPORT_ALL: '1', PATH_INFO, QUERY_STRING },
+    ...{ PATH: process.env['PATH'], GIT_PROJECT_ROOT: directory, GIT_HTTP_EXPORT_ALL: '1', PATH_INFO, QUERY_STRING },
     ...{ REQUEST_METHOD: method, CONTENT_TYPE: headers['content-type'], GIT_PROTOCOL: String(headers['git-protocol']) },
     HTTP_CONTENT_ENCODING: headers['content-encoding'],
   }

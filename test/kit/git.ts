@@ -23,7 +23,7 @@ export interface SeenRequest {
   readonly status?: { readonly state: string; readonly context: string; readonly target_url?: string }
 }
 
-/** A site at `host`, whose image is built from the folder `site`. Add services by appending to the text. */
+/** A site at `host`, whose image is built from the directory `site`. Add services by appending to the text. */
 export const siteCompose = (host: string, more = ''): string => `services:
   web:
     build: site
@@ -88,7 +88,7 @@ export class GitScene implements AsyncDisposable {
     this.users = new TestUsers(cluster, this.host)
   }
 
-  /** All `hosts` are managers. The scripts of `users` find the files `token` and `ca.pem` in their folder. */
+  /** All `hosts` are managers. The scripts of `users` find the files `token` and `ca.pem` in their directory. */
   static async start(
     name: string,
     hosts: readonly string[] = ['m1'],
@@ -114,7 +114,7 @@ export class GitScene implements AsyncDisposable {
     const server = scene.serve(
       process.execPath,
       join(import.meta.dirname, 'git-https.ts'),
-      users.folder,
+      users.directory,
       scene.address,
       GIT_TOKEN,
     )
@@ -146,11 +146,16 @@ export class GitScene implements AsyncDisposable {
 
   /** Starts OpenSSH's server with a new host key. Returns the process, and that key. */
   async serveSsh(): Promise<{ readonly server: ChildProcess; readonly hostKey: string }> {
-    const { folder } = this.users
-    const key = join(folder, `host-key-${this.#servers.length}`)
+    const { directory } = this.users
+    const key = join(directory, `host-key-${this.#servers.length}`)
     execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key])
     mkdirSync('/run/sshd', { recursive: true })
-    const options = [`AuthorizedKeysFile=${folder}/authorized_keys`, 'StrictModes=no', 'PidFile=none', 'LogLevel=ERROR']
+    const options = [
+      `AuthorizedKeysFile=${directory}/authorized_keys`,
+      'StrictModes=no',
+      'PidFile=none',
+      'LogLevel=ERROR',
+    ]
     const listen = ['-h', key, '-o', `ListenAddress=${this.address}:2222`, ...options.flatMap((each) => ['-o', each])]
     const server = this.serve('/usr/sbin/sshd', '-D', '-e', '-f', '/dev/null', ...listen)
     await eventually('sshd', () => this.run(`ssh-keyscan -t ed25519 -p 2222 ${this.address} | grep ssh-`))
@@ -158,21 +163,21 @@ export class GitScene implements AsyncDisposable {
   }
 
   sshUrl(repository: string): string {
-    return `ssh://root@${this.address}:2222${this.users.folder}/${repository}.git`
+    return `ssh://root@${this.address}:2222${this.users.directory}/${repository}.git`
   }
 
   allowKey(key: string): void {
-    appendFileSync(join(this.users.folder, 'authorized_keys'), `${key}\n`)
+    appendFileSync(join(this.users.directory, 'authorized_keys'), `${key}\n`)
   }
 
   git(repository: string, args: readonly string[], input?: string | Buffer): string {
     const options = { input, encoding: 'utf8', maxBuffer: Infinity } as const
-    return execFileSync('git', ['--git-dir', join(this.users.folder, `${repository}.git`), ...args], options).trim()
+    return execFileSync('git', ['--git-dir', join(this.users.directory, `${repository}.git`), ...args], options).trim()
   }
 
   /** Adds a commit to a branch, and returns it. A new branch starts from `main`, and a new repository empty. */
   commit(repository: string, files: CommitFiles, branch = 'main'): string {
-    mkdirSync(join(this.users.folder, repository, '..'), { recursive: true })
+    mkdirSync(join(this.users.directory, repository, '..'), { recursive: true })
     this.git(repository, ['-c', 'init.defaultBranch=main', 'init', '--quiet', '--bare'])
     const heads = [branch, 'main'].map((name) =>
       this.git(repository, ['for-each-ref', '--format=%(objectname)', `refs/heads/${name}`]),
@@ -241,8 +246,8 @@ export class GitScene implements AsyncDisposable {
   }
 
   writeOutside(name: string, content: string): string {
-    writeFileSync(join(this.users.folder, name), content)
-    return join(this.users.folder, name)
+    writeFileSync(join(this.users.directory, name), content)
+    return join(this.users.directory, name)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

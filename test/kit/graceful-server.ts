@@ -61,16 +61,16 @@ export async function importServers(
   name: string,
   count: number,
 ): Promise<void> {
-  const folder = mkdtempSync(join(tmpdir(), 'graceful-'))
+  const directory = mkdtempSync(join(tmpdir(), 'graceful-'))
   try {
-    const root = join(folder, 'root')
+    const root = join(directory, 'root')
     for (const path of ['node', 'lib', 'lib64', 'usr/lib', 'tmp', 'proc', 'sys', 'dev', 'etc'])
       mkdirSync(join(root, path), { recursive: true })
     writeFileSync(join(root, 'server.cjs'), SERVER)
     copyFileSync('/bin/busybox', join(root, 'busybox'))
     mkdirSync(join(root, 'bin'))
     symlinkSync('/busybox', join(root, 'bin/sh'))
-    const archive = join(folder, 'rootfs.tar')
+    const archive = join(directory, 'rootfs.tar')
     await run('tar', ['--numeric-owner', '--owner=0', '--group=0', '-C', root, '-cf', archive, '.'])
     for (let version = 1; version <= count; version += 1) {
       const changes = [`CMD ["/node/bin/node", "/server.cjs"]`, `ENV VERSION=v${version}`, 'EXPOSE 80'].flatMap(
@@ -79,6 +79,6 @@ export async function importServers(
       await Promise.all(hosts.map((host) => host.docker('image', 'import', ...changes, archive, `${name}:${version}`)))
     }
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 }

@@ -9,7 +9,7 @@ import { Database } from './databases.ts'
 import { tryEssaim } from './volumes.ts'
 
 export const DATA = '/var/lib/postgresql/data'
-/** What a user changes for the next major version. Its image has the folders of `postgres:18`. */
+/** What a user changes for the next major version. Its image has the directories of `postgres:18`. */
 export const NEXT_VERSION = { image: 'postgres:17', target: '/var/lib/postgresql' }
 
 export interface GuardedFile {
@@ -114,11 +114,19 @@ export class GuardedStack {
   /** Deploys the file with an edit, which the next deployment does not have. */
   deploy(client: 'docker' | 'essaim', edit: Partial<GuardedFile>, ...flags: readonly string[]): Promise<CommandResult> {
     const file = { ...this.file, ...edit }
-    const folder = join(this.#manager.host.stateDir, this.name)
-    mkdirSync(join(folder, 'db'), { recursive: true })
-    writeFileSync(join(folder, 'db/Dockerfile'), `FROM ${file.image}\n${file.dockerfile ?? ''}\n`)
-    writeFileSync(join(folder, 'compose.yaml'), toCompose(this.name, file))
-    const args = ['stack', 'deploy', '--resolve-image=never', '-c', join(folder, 'compose.yaml'), ...flags, this.name]
+    const directory = join(this.#manager.host.stateDir, this.name)
+    mkdirSync(join(directory, 'db'), { recursive: true })
+    writeFileSync(join(directory, 'db/Dockerfile'), `FROM ${file.image}\n${file.dockerfile ?? ''}\n`)
+    writeFileSync(join(directory, 'compose.yaml'), toCompose(this.name, file))
+    const args = [
+      'stack',
+      'deploy',
+      '--resolve-image=never',
+      '-c',
+      join(directory, 'compose.yaml'),
+      ...flags,
+      this.name,
+    ]
     return client === 'docker' ? this.#manager.tryDocker(...args) : tryEssaim(this.#manager, ...args)
   }
 

@@ -37,8 +37,10 @@ export async function snapshotOf({ host, dataRoot }: TestHost): Promise<HostSnap
     rules: lines(
       withoutTraffic(await host.run(['nft', '--stateless', 'list', 'ruleset'])).replaceAll(/\s*[{},\n]\s*/g, '\n'),
     ),
-    containerFolders: existsSync(join(dataRoot, 'containers')) ? readdirSync(join(dataRoot, 'containers')).sort() : [],
-    runFolders: lines(
+    containerDirectories: existsSync(join(dataRoot, 'containers'))
+      ? readdirSync(join(dataRoot, 'containers')).sort()
+      : [],
+    runDirectories: lines(
       await host.run([
         'sh',
         '-c',
@@ -88,12 +90,12 @@ function namespaceOf(pid: number, kind: string): readonly string[] {
   }
 }
 
-/** Returns the folders of a cgroup and its descendants, in all hierarchies. */
+/** Returns the directories of a cgroup and its descendants, in all hierarchies. */
 export function cgroupsOf(cgroup: string): readonly string[] {
-  const below = (folder: string): readonly string[] => {
+  const below = (directory: string): readonly string[] => {
     try {
-      const children = readdirSync(folder, { withFileTypes: true }).filter((entry) => entry.isDirectory())
-      return [folder, ...children.flatMap((entry) => below(join(folder, entry.name)))]
+      const children = readdirSync(directory, { withFileTypes: true }).filter((entry) => entry.isDirectory())
+      return [directory, ...children.flatMap((entry) => below(join(directory, entry.name)))]
     } catch {
       return []
     }

@@ -37,7 +37,7 @@ export function routed(
 }
 
 export class TestProxy implements AsyncDisposable {
-  readonly folder = mkdtempSync(join(tmpdir(), 'proxy-'))
+  readonly directory = mkdtempSync(join(tmpdir(), 'proxy-'))
   /** What the proxy has logged as a warning. */
   readonly warnings: unknown[] = []
   proxy = this.#create()
@@ -54,7 +54,7 @@ export class TestProxy implements AsyncDisposable {
         isOverlay: () => false,
         domainsChanged: () => undefined,
       },
-      { dataRoot: this.folder, execRoot: this.folder },
+      { dataRoot: this.directory, execRoot: this.directory },
     )
   }
 
@@ -82,14 +82,14 @@ export class TestProxy implements AsyncDisposable {
 
   /** The pid of the newest process of HAProxy. */
   get pid(): number {
-    const files = readdirSync(join(this.folder, 'http')).filter((file) => file.endsWith('.pid'))
+    const files = readdirSync(join(this.directory, 'http')).filter((file) => file.endsWith('.pid'))
     const newest = files.sort((a, b) => parseInt(b) - parseInt(a))[0]
-    return newest === undefined ? 0 : Number(readFileSync(join(this.folder, 'http', newest), 'utf8'))
+    return newest === undefined ? 0 : Number(readFileSync(join(this.directory, 'http', newest), 'utf8'))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.proxy.stop({ withMachine: true })
-    rmSync(this.folder, { recursive: true })
+    rmSync(this.directory, { recursive: true })
   }
 }
 

@@ -7,9 +7,9 @@ import type { TestCluster, TestHost } from './cluster.ts'
 
 const LAYER_SHARES = [4 / 8, 3 / 8, 1 / 8]
 
-/** A folder with a Dockerfile that adds three layers, of `bytes` together, to the image `base:1`. */
+/** A directory with a Dockerfile that adds three layers, of `bytes` together, to the image `base:1`. */
 export class RandomProject implements Disposable {
-  readonly folder = mkdtempSync(join(tmpdir(), 'essaim-spread-'))
+  readonly directory = mkdtempSync(join(tmpdir(), 'essaim-spread-'))
   readonly bytes: number
 
   constructor(bytes: number) {
@@ -19,13 +19,13 @@ export class RandomProject implements Disposable {
   /** Gives all three layers new content. */
   write(): void {
     for (const [index, share] of LAYER_SHARES.entries())
-      writeFileSync(join(this.folder, `part${index}`), randomBytes(Math.round(share * this.bytes)))
+      writeFileSync(join(this.directory, `part${index}`), randomBytes(Math.round(share * this.bytes)))
     const copies = LAYER_SHARES.map((_, index) => `COPY part${index} /\n`)
-    writeFileSync(join(this.folder, 'Dockerfile'), `FROM base:1\n${copies.join('')}`)
+    writeFileSync(join(this.directory, 'Dockerfile'), `FROM base:1\n${copies.join('')}`)
   }
 
   [Symbol.dispose](): void {
-    rmSync(this.folder, { recursive: true })
+    rmSync(this.directory, { recursive: true })
   }
 }
 

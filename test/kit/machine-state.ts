@@ -47,7 +47,7 @@ function cgroupRoots(): readonly string[] {
   return existsSync(`${base}/cgroup.controllers`) ? [base] : readdirSync(base).map((entry) => `${base}/${entry}`)
 }
 
-/** Command lines that name the quick start's folders. */
+/** Command lines that name the quick start's directories. */
 function processesOf(name: string): readonly string[] {
   return readdirSync('/proc')
     .filter((entry) => /^\d+$/.test(entry))

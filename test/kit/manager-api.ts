@@ -40,7 +40,7 @@ import { runHandlers } from '../../src/manager/stacks/runs/index.ts'
 export const DIGEST = `sha256:${'a'.repeat(64)}`
 
 export class ManagerApi implements AsyncDisposable {
-  readonly folder: string
+  readonly directory: string
   readonly cluster: TestCluster
   /** Set to false to simulate a demotion. */
   isManager = true
@@ -48,21 +48,21 @@ export class ManagerApi implements AsyncDisposable {
   readonly #channel: ReturnType<typeof openLocalChannel>
   readonly #http: Server
 
-  private constructor(folder: string, cluster: TestCluster, local: LocalServer) {
-    this.folder = folder
+  private constructor(directory: string, cluster: TestCluster, local: LocalServer) {
+    this.directory = directory
     this.cluster = cluster
     this.#local = local
-    this.#channel = openLocalChannel(join(folder, 'manager.sock'))
+    this.#channel = openLocalChannel(join(directory, 'manager.sock'))
     const api = createApiServer({ routes: this.#routes(), logger: silentLogger }, { version: 'test' })
     this.#http = createServer(api.httpOptions)
     api.serve(this.#http)
   }
 
   static async start(): Promise<ManagerApi> {
-    const folder = await mkdtemp(join(tmpdir(), 'essaim-api-'))
+    const directory = await mkdtemp(join(tmpdir(), 'essaim-api-'))
     const cluster = await startCluster()
     await cluster.addNode(makeNode('node1'))
-    const local = new LocalServer({ logger: silentLogger }, { socketPath: join(folder, 'manager.sock') })
+    const local = new LocalServer({ logger: silentLogger }, { socketPath: join(directory, 'manager.sock') })
     const leadership = { leader: () => ({ here: true }) as const, onChange: () => () => undefined }
     const managers = { call: () => Promise.reject(new Error('there is one manager')), close: () => undefined }
     const { store } = cluster
@@ -88,7 +88,7 @@ export class ManagerApi implements AsyncDisposable {
       new LeaderProxy({ leadership, managers, clock: systemClock() }),
     )
     await local.start()
-    const api = new ManagerApi(folder, cluster, local)
+    const api = new ManagerApi(directory, cluster, local)
     await new Promise<void>((resolve) => api.#http.listen(api.socket, resolve))
     return api
   }
@@ -101,7 +101,7 @@ export class ManagerApi implements AsyncDisposable {
   }
 
   get socket(): string {
-    return join(this.folder, 'docker.sock')
+    return join(this.directory, 'docker.sock')
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -109,7 +109,7 @@ export class ManagerApi implements AsyncDisposable {
     this.#channel.close()
     await this.#local.stop()
     await this.cluster.stop()
-    await rm(this.folder, { recursive: true, force: true })
+    await rm(this.directory, { recursive: true, force: true })
   }
 
   #routes(): readonly ApiRoute[] {

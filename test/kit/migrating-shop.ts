@@ -1,4 +1,4 @@
-/** A project with PostgreSQL, a folder of uploads, a migration, and an application that keeps writing. */
+/** A project with PostgreSQL, a directory of uploads, a migration, and an application that keeps writing. */
 import { inTask } from './backup-cluster.ts'
 import type { TestHost } from './cluster.ts'
 

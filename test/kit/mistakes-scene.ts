@@ -116,7 +116,7 @@ export class MistakesScene implements AsyncDisposable {
       await host.startDaemon()
     }
     const git = await GitScene.start('undo', ['m1'], { workers: ['w1'], prepare })
-    for (const folder of ['app', 'db']) mkdirSync(join(git.users.folder, folder))
+    for (const directory of ['app', 'db']) mkdirSync(join(git.users.directory, directory))
     await loadImages([git.host], 'postgres')
     return new MistakesScene(kind, git, disks)
   }
@@ -138,7 +138,7 @@ export class MistakesScene implements AsyncDisposable {
     return `FROM postgres:15\nENV BUILD=${this.#databaseVersion}`
   }
 
-  /** Deploys new code, from the folder or as a commit. */
+  /** Deploys new code, from the directory or as a commit. */
   deploy(edit: ShopEdit = {}, flags = ''): Promise<string> {
     const files = this.#makeNextVersion(edit)
     if (this.kind.followsGit) this.git.commit('shop', files)

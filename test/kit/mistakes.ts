@@ -3,7 +3,7 @@
  * After each step, the shop serves every row and file that it has acknowledged. A step that gives data up brings it back
  * with the command that Essaim has named.
  *
- * Sixteen seeds in a row cover git and folders, built and loaded databases, both drivers, and small disks.
+ * Sixteen seeds in a row cover git and directories, built and loaded databases, both drivers, and small disks.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -174,7 +174,7 @@ const EPISODES: Readonly<Record<string, (scene: MistakesScene, choices: Choices)
     await scene.run(`${client} service scale --detach ${SERVICES[volume]}=1`)
   },
 
-  'other folder for the database': (scene, { client }) =>
+  'other directory for the database': (scene, { client }) =>
     misplaceDatabase(scene, client, `--env-add PGDATA=${DATA}/new`),
 
   'other volume for the database': (scene, { client }) =>

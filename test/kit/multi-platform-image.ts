@@ -16,12 +16,12 @@ const EMPTY_TAR = Buffer.alloc(1024)
 const digestOf = (content: Buffer): string => `sha256:${createHash('sha256').update(content).digest('hex')}`
 
 /** @returns the path of the archive */
-export function writeMultiPlatformImage(folder: string, name: string): string {
-  mkdirSync(join(folder, 'blobs/sha256'), { recursive: true })
+export function writeMultiPlatformImage(directory: string, name: string): string {
+  mkdirSync(join(directory, 'blobs/sha256'), { recursive: true })
   const blob = (mediaType: string, value: object): OciDescriptor => {
     const content = Buffer.isBuffer(value) ? value : Buffer.from(JSON.stringify(value))
     const digest = digestOf(content)
-    writeFileSync(join(folder, 'blobs', digest.replace(':', '/')), content)
+    writeFileSync(join(directory, 'blobs', digest.replace(':', '/')), content)
     return { mediaType, digest, size: content.length }
   }
   const manifest = (platform: typeof OWN_PLATFORM, layers: readonly OciDescriptor[]): OciDescriptor => {
@@ -46,8 +46,8 @@ export function writeMultiPlatformImage(folder: string, name: string): string {
     ...blob(MEDIA.ociIndex, { schemaVersion: 2, mediaType: MEDIA.ociIndex, manifests }),
     annotations: { 'io.containerd.image.name': name },
   }
-  writeFileSync(join(folder, 'index.json'), JSON.stringify({ schemaVersion: 2, manifests: [index] }))
-  writeFileSync(join(folder, 'oci-layout'), JSON.stringify({ imageLayoutVersion: '1.0.0' }))
-  execFileSync('tar', ['-C', folder, '-cf', `${folder}.tar`, 'blobs', 'index.json', 'oci-layout'])
-  return `${folder}.tar`
+  writeFileSync(join(directory, 'index.json'), JSON.stringify({ schemaVersion: 2, manifests: [index] }))
+  writeFileSync(join(directory, 'oci-layout'), JSON.stringify({ imageLayoutVersion: '1.0.0' }))
+  execFileSync('tar', ['-C', directory, '-cf', `${directory}.tar`, 'blobs', 'index.json', 'oci-layout'])
+  return `${directory}.tar`
 }

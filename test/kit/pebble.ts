@@ -36,13 +36,13 @@ export function selfSigned(names: string, { days = 30, key = 'ec' } = {}): strin
 }
 
 export class Pebble implements AsyncDisposable {
-  readonly folder = mkdtempSync(join(tmpdir(), 'pebble-'))
+  readonly directory = mkdtempSync(join(tmpdir(), 'pebble-'))
   /** The TLS key and certificate of the authority's API. */
   readonly tlsPem: string
   /** The same certificate without the key. */
-  readonly caFile = join(this.folder, 'ca.pem')
+  readonly caFile = join(this.directory, 'ca.pem')
   /** The root of the certificates that the authority issues. Each start has another. */
-  readonly rootFile = join(this.folder, 'root.pem')
+  readonly rootFile = join(this.directory, 'root.pem')
   readonly #options: PebbleOptions
   #authority: ChildProcess | undefined
   #nameServer: ChildProcess | undefined
@@ -116,12 +116,12 @@ export class Pebble implements AsyncDisposable {
       'knot.conf',
       `server:
   listen: ${address}@53
-  rundir: ${this.folder}
+  rundir: ${this.directory}
 log:
   - target: stdout
     any: info
 database:
-  storage: ${this.folder}
+  storage: ${this.directory}
 key:
   - id: essaim
     algorithm: hmac-sha256
@@ -139,8 +139,8 @@ zone:
   }
 
   #write(name: string, text: string): string {
-    writeFileSync(join(this.folder, name), text)
-    return join(this.folder, name)
+    writeFileSync(join(this.directory, name), text)
+    return join(this.directory, name)
   }
 
   #entered(command: readonly string[]): [string, string[]] {
@@ -159,7 +159,7 @@ zone:
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all([end(this.#authority), end(this.#nameServer)])
-    rmSync(this.folder, { recursive: true, force: true })
+    rmSync(this.directory, { recursive: true, force: true })
   }
 }
 

@@ -1,4 +1,4 @@
-/** The oldest build from which a cluster can be upgraded, made from git's history. It is built once, and kept in a cache folder. */
+/** The oldest build from which a cluster can be upgraded, made from git's history. It is built once, and kept in a cache directory. */
 // Needs: git-history
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -6,12 +6,12 @@ import { join } from 'node:path'
 import { ROOT } from './cluster.ts'
 import { PREVIOUS_COMMIT } from './previous-commit.ts'
 
-/** Returns the folder with its bin/ and dist/. */
+/** Returns the directory with its bin/ and dist/. */
 export function buildPrevious(commit: string = PREVIOUS_COMMIT): string {
-  const folder = join(ROOT, 'out/builds', `essaim-${commit}`)
-  if (!existsSync(join(folder, 'dist/build.json')))
-    execFileSync(join(ROOT, 'test/kit/build-commit.sh'), [commit, folder], {
+  const directory = join(ROOT, 'out/builds', `essaim-${commit}`)
+  if (!existsSync(join(directory, 'dist/build.json')))
+    execFileSync(join(ROOT, 'test/kit/build-commit.sh'), [commit, directory], {
       stdio: ['ignore', 'ignore', 'inherit'],
     })
-  return folder
+  return directory
 }

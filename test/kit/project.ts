@@ -6,26 +6,26 @@ import type { TestUsers } from './users.ts'
 
 export class Project {
   readonly #users: TestUsers
-  readonly #folder: string
+  readonly #directory: string
 
-  /** Copies a folder of test/e2e/projects. */
+  /** Copies a directory of test/e2e/projects. */
   constructor(users: TestUsers, name: string, copy = name) {
     this.#users = users
-    this.#folder = join(users.folder, copy)
-    cpSync(join(ROOT, 'test/e2e/projects', name), this.#folder, { recursive: true })
+    this.#directory = join(users.directory, copy)
+    cpSync(join(ROOT, 'test/e2e/projects', name), this.#directory, { recursive: true })
   }
 
   try(user: string, script: string): Promise<CommandResult> {
-    return this.#users.try(user, `cd ${this.#folder}\n${script}`)
+    return this.#users.try(user, `cd ${this.#directory}\n${script}`)
   }
 
   run(user: string, script: string): Promise<string> {
-    return this.#users.run(user, `cd ${this.#folder}\n${script}`)
+    return this.#users.run(user, `cd ${this.#directory}\n${script}`)
   }
 
   /** Changes or creates a file. Disposing the result undoes that; a new file becomes empty. */
   edit(file: string, change: (text: string) => string): Disposable {
-    const path = join(this.#folder, file)
+    const path = join(this.#directory, file)
     const before = readFileSync(path, { encoding: 'utf8', flag: 'a+' })
     writeFileSync(path, change(before))
     return { [Symbol.dispose]: () => writeFileSync(path, before) }

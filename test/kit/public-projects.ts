@@ -1,11 +1,11 @@
-/** Converts folders of public Compose projects to releases, and makes the edits that the refusals name. */
+/** Converts directories of public Compose projects to releases, and makes the edits that the refusals name. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parse as parseToml } from 'smol-toml'
 import { isMap, parseDocument } from 'yaml'
 import { EssaimError } from '../../src/shared/base/errors.ts'
-import { currentFolder } from '../../src/cli/stack/folder.ts'
-import type { ComposeFolder } from '../../src/shared/compose/files.ts'
+import { currentDirectory } from '../../src/cli/stack/directory.ts'
+import type { ComposeDirectory } from '../../src/shared/compose/files.ts'
 import { findComposeFiles } from '../../src/shared/compose/find.ts'
 import { loadComposeFiles } from '../../src/shared/compose/load.ts'
 import { toRelease, type ProjectRelease } from '../../src/shared/compose/release.ts'
@@ -13,32 +13,35 @@ import { NOTHING_RUNS } from '../../src/shared/compose/running.ts'
 import { tree } from '../../src/shared/compose/values.ts'
 
 export interface PublicProject {
-  readonly folder: string
+  readonly directory: string
   readonly file: string
   readonly variables: Readonly<Record<string, string>>
 }
 
-/** Returns the projects in the folders of `root`. Leaves out Dokploy's templates that need files from Dokploy. */
+/** Returns the projects in the directories of `root`. Leaves out Dokploy's templates that need files from Dokploy. */
 export function listProjects(root: string): readonly PublicProject[] {
   return readdirSync(root).flatMap((name) => {
-    const folder = join(root, name)
-    if (!hasComposeFile(folder)) return []
-    const [file = ''] = findComposeFiles({ folder: { ...currentFolder(), workingDir: folder }, environment: {} }).files
-    const path = join(folder, file)
+    const directory = join(root, name)
+    if (!hasComposeFile(directory)) return []
+    const [file = ''] = findComposeFiles({
+      directory: { ...currentDirectory(), workingDir: directory },
+      environment: {},
+    }).files
+    const path = join(directory, file)
     return /\.\.\/files\b/.test(readFileSync(path, 'utf8'))
       ? []
-      : [{ folder, file: path, variables: readTemplate(folder) }]
+      : [{ directory, file: path, variables: readTemplate(directory) }]
   })
 }
 
-const hasComposeFile = (folder: string): boolean =>
+const hasComposeFile = (directory: string): boolean =>
   ['compose', 'docker-compose'].some((name) =>
-    ['yaml', 'yml'].some((end) => existsSync(join(folder, `${name}.${end}`))),
+    ['yaml', 'yml'].some((end) => existsSync(join(directory, `${name}.${end}`))),
   )
 
 /** Returns the variables of a Dokploy template. Those that Dokploy generates become a fixed word. */
-function readTemplate(folder: string): Readonly<Record<string, string>> {
-  const path = join(folder, 'template.toml')
+function readTemplate(directory: string): Readonly<Record<string, string>> {
+  const path = join(directory, 'template.toml')
   if (!existsSync(path)) return {}
   const { variables, config } = parseToml(readFileSync(path, 'utf8'))
   const { env } = tree(config)
@@ -74,17 +77,17 @@ export function convertProject(project: PublicProject): Verdict {
 }
 
 function attempt(
-  { folder, file, variables }: PublicProject,
+  { directory, file, variables }: PublicProject,
   text: string,
 ): ProjectRelease | { refusals: readonly string[] } {
-  const disk = currentFolder()
-  const files: ComposeFolder = {
+  const disk = currentDirectory()
+  const files: ComposeDirectory = {
     ...disk,
-    workingDir: folder,
+    workingDir: directory,
     read: (path) => (path === file ? Buffer.from(text) : disk.read(path)),
   }
   try {
-    const loaded = loadComposeFiles([], { folder: files, environment: {}, stackVariables: variables })
+    const loaded = loadComposeFiles([], { directory: files, environment: {}, stackVariables: variables })
     return toRelease(loaded, { stack: 'public', running: NOTHING_RUNS })
   } catch (error) {
     if (!(error instanceof EssaimError)) throw error

@@ -14,14 +14,14 @@ import type { TestUsers } from './users.ts'
 const POLL_MS = 200
 
 export interface BuiltService {
-  /** Built with the project's folder as its context. */
+  /** Built with the project's directory as its context. */
   readonly build?: Omit<ReleaseBuild, 'Context'>
   readonly image?: string
   readonly replicas?: number
   readonly port?: number
   readonly constraint?: string
   readonly isPrivileged?: boolean
-  /** Paths of the project by their paths in the container. A folder ends with a slash. */
+  /** Paths of the project by their paths in the container. A directory ends with a slash. */
   readonly shipped?: Readonly<Record<string, string>>
 }
 
@@ -37,7 +37,7 @@ export async function clientOfUser(users: TestUsers, user: string, host?: TestHo
 
 export class BuiltProject {
   readonly stack: string
-  readonly folder: string
+  readonly directory: string
   /** A test may replace it, to continue as another user or through another manager. */
   client: EngineClient
   /** How much the last `begin` has uploaded. */
@@ -45,15 +45,15 @@ export class BuiltProject {
 
   constructor(stack: string, parent: string, client: EngineClient) {
     this.stack = stack
-    this.folder = join(parent, `project-${stack}`)
+    this.directory = join(parent, `project-${stack}`)
     this.client = client
-    mkdirSync(this.folder, { recursive: true })
+    mkdirSync(this.directory, { recursive: true })
   }
 
   write(files: Readonly<Record<string, string | Buffer>>): this {
     for (const [name, content] of Object.entries(files)) {
-      mkdirSync(dirname(join(this.folder, name)), { recursive: true })
-      writeFileSync(join(this.folder, name), content)
+      mkdirSync(dirname(join(this.directory, name)), { recursive: true })
+      writeFileSync(join(this.directory, name), content)
     }
     return this
   }
@@ -119,13 +119,13 @@ export class BuiltProject {
     for (const [name, service] of Object.entries(services)) {
       const Shipped = []
       for (const [Target, path] of Object.entries(service.shipped ?? {})) {
-        const kind = path.endsWith('/') ? 'folder' : 'file'
-        const Context = await files.add({ path: join(this.folder, path), kind, ignore: '' })
+        const kind = path.endsWith('/') ? 'directory' : 'file'
+        const Context = await files.add({ path: join(this.directory, path), kind, ignore: '' })
         Shipped.push({ Context, Subpath: kind === 'file' ? path : '', Target })
       }
       const Build = service.build && {
         ...service.build,
-        Context: await files.add({ path: this.folder, kind: 'context', ignore: 'ignored' }),
+        Context: await files.add({ path: this.directory, kind: 'context', ignore: 'ignored' }),
       }
       Services.push({ Spec: this.#toSpec(name, service), Build, Shipped })
     }

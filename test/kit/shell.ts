@@ -6,8 +6,8 @@ import { dirname, join } from 'node:path'
 import { DOCKER, PRODUCT, runCommand, type CommandResult, type TestHost } from './cluster.ts'
 
 export class Shell implements Disposable {
-  /** The current folder, which also holds the client's logins. */
-  readonly folder = mkdtempSync(join(tmpdir(), 'shell-'))
+  /** The current directory, which also holds the client's logins. */
+  readonly directory = mkdtempSync(join(tmpdir(), 'shell-'))
   readonly #host: TestHost
 
   constructor(host: TestHost) {
@@ -17,8 +17,8 @@ export class Shell implements Disposable {
   /** Runs a script until a command fails. Does not reject for a non-zero status. */
   try(script: string): Promise<CommandResult> {
     const PATH = `${PRODUCT}/bin:${dirname(DOCKER)}:${process.env['PATH'] ?? ''}`
-    const env = { PATH, DOCKER_HOST: `unix://${this.#host.socket}`, DOCKER_CONFIG: this.folder }
-    return runCommand('sh', ['-ec', `cd ${this.folder}\n${script}`], { env })
+    const env = { PATH, DOCKER_HOST: `unix://${this.#host.socket}`, DOCKER_CONFIG: this.directory }
+    return runCommand('sh', ['-ec', `cd ${this.directory}\n${script}`], { env })
   }
 
   /** Runs a script and returns its trimmed output. Rejects if a command fails. */
@@ -29,10 +29,10 @@ export class Shell implements Disposable {
   }
 
   write(name: string, text: string): void {
-    writeFileSync(join(this.folder, name), text)
+    writeFileSync(join(this.directory, name), text)
   }
 
   [Symbol.dispose](): void {
-    rmSync(this.folder, { recursive: true, force: true })
+    rmSync(this.directory, { recursive: true, force: true })
   }
 }

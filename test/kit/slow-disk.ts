@@ -30,15 +30,15 @@ export class SlowDisk implements Disposable {
     this.#device = device
   }
 
-  /** Mounts the disk on `folder` until the host ends. `image` is the path for a new backing file. */
-  static async under(host: TestHost, folder: string, image: string): Promise<SlowDisk> {
+  /** Mounts the disk on `directory` until the host ends. `image` is the path for a new backing file. */
+  static async under(host: TestHost, directory: string, image: string): Promise<SlowDisk> {
     fs.writeFileSync(image, '')
     fs.truncateSync(image, DISK_MIB << 20)
     const device = run('losetup', '--find', '--show', image)
     run('mkfs.ext4', '-q', '-O', '^has_journal', device)
-    await host.host.run(['mkdir', '-p', folder])
-    await host.host.run(['mount', device, folder])
-    await host.host.run(['chmod', '0700', folder])
+    await host.host.run(['mkdir', '-p', directory])
+    await host.host.run(['mount', device, directory])
+    await host.host.run(['chmod', '0700', directory])
     return new SlowDisk(device)
   }
 

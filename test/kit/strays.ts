@@ -5,11 +5,11 @@ import { existsSync, readdirSync, readFileSync, rmdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 
-/** Kills the containers, conmons and holders of DNS sockets whose state is in the test's folder. */
-export function endStrays(folder: string): void {
+/** Kills the containers, conmons and holders of DNS sockets whose state is in the test's directory. */
+export function endStrays(directory: string): void {
   for (const pid of readdirSync('/proc').filter((entry) => /^\d+$/.test(entry))) {
-    const isConmon = read(`/proc/${pid}/comm`).trim() === 'conmon' && read(`/proc/${pid}/cmdline`).includes(folder)
-    const isHolder = read(`/proc/${pid}/environ`).includes(`ESSAIM_HOLDER=${folder}`)
+    const isConmon = read(`/proc/${pid}/comm`).trim() === 'conmon' && read(`/proc/${pid}/cmdline`).includes(directory)
+    const isHolder = read(`/proc/${pid}/environ`).includes(`ESSAIM_HOLDER=${directory}`)
     if (!isConmon && !isHolder) continue
     const children = isConmon ? read(`/proc/${pid}/task/${pid}/children`).trim().split(' ').filter(Boolean) : []
     for (const each of [...children, pid]) end(Number(each))
@@ -35,23 +35,23 @@ export async function removeCgroups(name: string): Promise<void> {
 
 /** Kills the cgroup's processes and removes it. Returns true if it is gone. */
 function removed(root: string): boolean {
-  for (const folder of foldersOf(root)) {
-    for (const pid of read(join(folder, 'cgroup.procs')).split('\n').filter(Boolean)) end(Number(pid))
+  for (const directory of directoriesOf(root)) {
+    for (const pid of read(join(directory, 'cgroup.procs')).split('\n').filter(Boolean)) end(Number(pid))
     try {
-      rmdirSync(folder)
+      rmdirSync(directory)
     } catch {
       // Its last process is still exiting.
-      if (existsSync(folder)) return false
+      if (existsSync(directory)) return false
     }
   }
   return true
 }
 
-/** Returns a folder and its subfolders, innermost first. */
-function foldersOf(folder: string): readonly string[] {
-  if (!existsSync(folder)) return []
-  const inner = readdirSync(folder, { withFileTypes: true }).filter((entry) => entry.isDirectory())
-  return [...inner.flatMap(({ name }) => foldersOf(join(folder, name))), folder]
+/** Returns a directory and its subdirectories, innermost first. */
+function directoriesOf(directory: string): readonly string[] {
+  if (!existsSync(directory)) return []
+  const inner = readdirSync(directory, { withFileTypes: true }).filter((entry) => entry.isDirectory())
+  return [...inner.flatMap(({ name }) => directoriesOf(join(directory, name))), directory]
 }
 
 function read(file: string): string {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# system-mirror.sh ROOT: prints the folder of an apt repository for a root of system-root.sh. It has docker.io, podman and
+# system-mirror.sh ROOT: prints the directory of an apt repository for a root of system-root.sh. It has docker.io, podman and
 # the dependencies of the essaim package. Reuses an existing one. Needs root and that system's mirror.
 set -euo pipefail
 root=$1

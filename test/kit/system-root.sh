@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # system-root.sh SUITE CACHE: creates a Debian or Ubuntu root with the dependencies of the essaim package, and prints
-# its folder. It also has systemd and sshd. Reuses an existing one. Needs root and that system's mirror.
+# its directory. It also has systemd and sshd. Reuses an existing one. Needs root and that system's mirror.
 set -euo pipefail
 suite=$1 cache=$2
 here=$(readlink -f "$0")

@@ -69,17 +69,17 @@ export class SystemdMachine {
 
 /** Machines m1, m2… at 192.0.2.11, .12…. The laptop is 192.0.2.1. */
 export class SystemdMachines implements AsyncDisposable {
-  /** The laptop's working folder. */
-  readonly folder: string
+  /** The laptop's working directory. */
+  readonly directory: string
   readonly network: HostNetwork
   readonly system: string
   readonly machines: SystemdMachine[] = []
 
   private constructor(name: string) {
     this.system = execFileSync(join(ROOT, 'test/kit/system-root.sh'), ['bookworm', CACHE], { encoding: 'utf8' }).trim()
-    this.folder = mkdtempSync(`/var/tmp/${name}-`)
-    const folders = { stateDir: this.folder, sharedRunDir: `/run/${name}` }
-    this.network = new HostNetwork({ name, prefix: '192.0.2', bridge: 'namespace', ...folders })
+    this.directory = mkdtempSync(`/var/tmp/${name}-`)
+    const directories = { stateDir: this.directory, sharedRunDir: `/run/${name}` }
+    this.network = new HostNetwork({ name, prefix: '192.0.2', bridge: 'namespace', ...directories })
   }
 
   static async start(name: string, count: number): Promise<SystemdMachines> {
@@ -92,7 +92,7 @@ export class SystemdMachines implements AsyncDisposable {
       all.write(`${machine.name}/up/etc/ssh/authorized_keys`, key)
       all.write(`${machine.name}/up/etc/ssh/sshd_config.d/keys.conf`, 'AuthorizedKeysFile /etc/ssh/authorized_keys\n')
       all.write(`${machine.name}/up/etc/apt/sources.list`, '')
-      cpSync(process.execPath, join(all.folder, machine.name, 'up/opt/node/bin/node'))
+      cpSync(process.execPath, join(all.directory, machine.name, 'up/opt/node/bin/node'))
       all.machines.push(machine)
       await machine.boot()
     }
@@ -102,15 +102,19 @@ export class SystemdMachines implements AsyncDisposable {
   }
 
   write(path: string, text: string, mode = 0o644): void {
-    mkdirSync(dirname(join(this.folder, path)), { recursive: true })
-    writeFileSync(join(this.folder, path), text, { mode })
+    mkdirSync(dirname(join(this.directory, path)), { recursive: true })
+    writeFileSync(join(this.directory, path), text, { mode })
   }
 
-  /** Runs a script on the laptop. Its `bin` folder is first in the path. */
+  /** Runs a script on the laptop. Its `bin` directory is first in the path. */
   try(script: string, input = ''): Promise<CommandResult> {
-    const PATH = `${this.folder}/bin:${dirname(process.execPath)}:/usr/sbin:/usr/bin`
-    const env = { PATH, DOCKER_CONFIG: join(this.folder, 'docker') }
-    const [file, ...args] = this.network.enterOutside(['sh', '-ec', `unset DOCKER_HOST; cd ${this.folder}\n${script}`])
+    const PATH = `${this.directory}/bin:${dirname(process.execPath)}:/usr/sbin:/usr/bin`
+    const env = { PATH, DOCKER_CONFIG: join(this.directory, 'docker') }
+    const [file, ...args] = this.network.enterOutside([
+      'sh',
+      '-ec',
+      `unset DOCKER_HOST; cd ${this.directory}\n${script}`,
+    ])
     return runCommand(file, args, { env, input, timeoutMs: 2 * TIMEOUT_MS })
   }
 
@@ -130,24 +134,24 @@ export class SystemdMachines implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     for (const machine of this.machines) machine.abandon()
     await this.network.stop()
-    for (const folder of [this.network.options.sharedRunDir, this.folder])
-      rmSync(folder, { recursive: true, force: true })
+    for (const directory of [this.network.options.sharedRunDir, this.directory])
+      rmSync(directory, { recursive: true, force: true })
   }
 
   /** Returns the public key. ssh finds its configuration by /etc/passwd, so a wrapper names another one. */
   #setUpSsh(): string {
-    const { folder } = this
-    execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', join(folder, 'id')])
+    const { directory } = this
+    execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', join(directory, 'id')])
     const settings = [
-      `IdentityFile ${folder}/id`,
-      `UserKnownHostsFile ${folder}/known`,
+      `IdentityFile ${directory}/id`,
+      `UserKnownHostsFile ${directory}/known`,
       'KexAlgorithms curve25519-sha256',
     ]
     this.write(
       'ssh-config',
       [...settings, 'StrictHostKeyChecking accept-new', 'LogLevel ERROR', 'BatchMode yes'].join('\n'),
     )
-    this.write('bin/ssh', `#!/bin/sh\nexec /usr/bin/ssh -F ${folder}/ssh-config "$@"\n`, 0o755)
-    return readFileSync(join(folder, 'id.pub'), 'utf8')
+    this.write('bin/ssh', `#!/bin/sh\nexec /usr/bin/ssh -F ${directory}/ssh-config "$@"\n`, 0o755)
+    return readFileSync(join(directory, 'id.pub'), 'utf8')
   }
 }

@@ -1,4 +1,4 @@
-/** A real worker with a fake executor and a fake data plane, in a folder of its own. */
+/** A real worker with a fake executor and a fake data plane, in a directory of its own. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-/** Small plugins: socket plugins that run in the test's process, and the folder of a managed one. */
+/** Small plugins: socket plugins that run in the test's process, and the directory of a managed one. */
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, mkdirSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -29,16 +29,16 @@ export async function servePlugin<Request>(
 }
 
 /**
- * Writes the folder for `docker plugin create`. For each call, the plugin runs the shell script with `$method` and
+ * Writes the directory for `docker plugin create`. For each call, the plugin runs the shell script with `$method` and
  * `$body`, and replies with its output.
  */
 export function writeManagedPlugin(
-  folder: string,
+  directory: string,
   types: readonly string[],
   script: string,
   config: object = {},
 ): void {
-  const root = join(folder, 'rootfs')
+  const root = join(directory, 'rootfs')
   const libraries = execFileSync('ldd', ['/usr/bin/socat'], { encoding: 'utf8' }).match(/\/\S+/g) ?? []
   for (const file of ['/bin/busybox', '/usr/bin/socat', ...libraries]) cpSync(realpathSync(file), join(root, file))
   for (const name of ['sh', 'head', 'sed', 'mkdir', 'rm', 'ln', 'mount', 'umount'])
@@ -52,7 +52,7 @@ ${script}`
   writeFileSync(join(root, 'serve'), serve, { mode: 0o755 })
   const entrypoint = ['/usr/bin/socat', '-t', '60', 'UNIX-LISTEN:/run/docker/plugins/test.sock,fork', 'EXEC:/serve']
   writeFileSync(
-    join(folder, 'config.json'),
+    join(directory, 'config.json'),
     JSON.stringify({ entrypoint, interface: { socket: 'test.sock', types }, ...config }),
   )
 }

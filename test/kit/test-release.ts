@@ -24,15 +24,15 @@ export function changePackage(
 }
 
 export class TestRelease {
-  readonly folder: string
+  readonly directory: string
   /** The package of the checkout. */
   readonly current: string
 
   /** @param product a built checkout, which becomes `current` */
-  constructor(folder: string, product = ROOT) {
-    this.folder = folder
+  constructor(directory: string, product = ROOT) {
+    this.directory = directory
     this.current = join(
-      folder,
+      directory,
       this.#run(
         `${process.execPath} ${product}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`,
       ),
@@ -42,19 +42,19 @@ export class TestRelease {
 
   /** Returns a package with this version, whose files a script has changed. */
   change(version: string, script: string): string {
-    const file = join(this.folder, `essaim_${version}_${ARCHITECTURE}.deb`)
+    const file = join(this.directory, `essaim_${version}_${ARCHITECTURE}.deb`)
     changePackage(this.current, file, { version, script, compression: 'none' })
     return file
   }
 
   /** Returns the package of the next release, whose feature level is higher by `addedLevels`. */
   buildNext(addedLevels = 1): string {
-    const next = join(this.folder, 'next')
+    const next = join(this.directory, 'next')
     buildNextRelease(next, addedLevels)
     return this.change(NEXT_VERSION, `rm -r dist ${next}/dist/compile-cache ${next}/dist/*.map; mv ${next}/dist .`)
   }
 
-  /** Adds a package to the folder `repository`, whose key is its `essaim.asc`. */
+  /** Adds a package to the directory `repository`, whose key is its `essaim.asc`. */
   publish(file: string): void {
     const lists = `dists/stable/main/binary-${ARCHITECTURE}`
     this.#run(`export GNUPGHOME=$PWD/keys; trap 'gpgconf --kill all' EXIT
@@ -67,6 +67,6 @@ export class TestRelease {
   }
 
   #run(script: string): string {
-    return execFileSync('sh', ['-ec', script], { cwd: this.folder, encoding: 'utf8' }).trim()
+    return execFileSync('sh', ['-ec', script], { cwd: this.directory, encoding: 'utf8' }).trim()
   }
 }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { chmodSync, cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { OPEN_FOLDER, RESOLVE_NO_XDEV } from '../../src/runtime/tree/syscalls.ts'
+import { OPEN_DIRECTORY, RESOLVE_NO_XDEV } from '../../src/runtime/tree/syscalls.ts'
 
 const PRODUCT = join(import.meta.dirname, '../..')
 
@@ -23,7 +23,7 @@ export const WITHOUT_CHECKS: readonly Edit[] = [
     'openInRoot',
     `if (${IS_HELPER} && arguments[3] !== ${RESOLVE_NO_XDEV}) ${openBlindly('arguments[2]')}`,
   ],
-  ['runtime/tree/walk.ts', 'openEntry', openBlindly(OPEN_FOLDER)],
+  ['runtime/tree/walk.ts', 'openEntry', openBlindly(OPEN_DIRECTORY)],
   ['runtime/tree/links.ts', 'resolveInRoot', 'return arguments[1]'],
   ['runtime/layers/tar/rewriter.ts', 'innerPath', `return arguments[0] || '.'`],
   [
@@ -31,7 +31,7 @@ export const WITHOUT_CHECKS: readonly Edit[] = [
     'splitEntryPath',
     `return arguments[0].split('/').filter((name) => name !== '' && name !== '.')`,
   ],
-  ['runtime/layers/whiteouts.ts', 'realFolder', `return arguments[0] + '/' + arguments[1]`],
+  ['runtime/layers/whiteouts.ts', 'realDirectory', `return arguments[0] + '/' + arguments[1]`],
   [
     'runtime/layers/init-layer.ts',
     'clearWay',
@@ -41,27 +41,27 @@ export const WITHOUT_CHECKS: readonly Edit[] = [
   ['shared/dockerfile/instructions.ts', 'checkDocumentName', 'return'],
   ['engine/build/buildkit/file-sync.ts', 'checkPath', 'return'],
   ['engine/build/context.ts', 'fileNameOf', `return decodeURIComponent(arguments[0].split('/').pop()) || undefined`],
-  ['stacks/file-trees/format.ts', 'parseFolder', 'return JSON.parse(arguments[0].toString())'],
+  ['stacks/file-trees/format.ts', 'parseDirectory', 'return JSON.parse(arguments[0].toString())'],
 ]
 
 /** Without the checks, an attack must still be harmless, but need not be refused. */
 export const HAS_CHECKS = process.env['ESSAIM_TEST_UNCHECKED'] === undefined
 
-/** Returns a folder with bin/ and a dist/ without the checks. It is removed when this process ends. */
+/** Returns a directory with bin/ and a dist/ without the checks. It is removed when this process ends. */
 export function createUncheckedProduct(): string {
-  const folder = mkdtempSync('/var/tmp/essaim-unchecked-')
-  process.once('exit', () => rmSync(folder, { recursive: true, force: true }))
-  chmodSync(folder, 0o755)
-  cpSync(join(PRODUCT, 'bin'), join(folder, 'bin'), { recursive: true })
-  editBuild(folder, WITHOUT_CHECKS)
-  return folder
+  const directory = mkdtempSync('/var/tmp/essaim-unchecked-')
+  process.once('exit', () => rmSync(directory, { recursive: true, force: true }))
+  chmodSync(directory, 0o755)
+  cpSync(join(PRODUCT, 'bin'), join(directory, 'bin'), { recursive: true })
+  editBuild(directory, WITHOUT_CHECKS)
+  return directory
 }
 
-/** Returns the new dist/ in the folder. Fails if an edit does not find its function. */
-export function editBuild(folder: string, edits: readonly Edit[]): string {
-  const dist = join(folder, 'dist')
+/** Returns the new dist/ in the directory. Fails if an edit does not find its function. */
+export function editBuild(directory: string, edits: readonly Edit[]): string {
+  const dist = join(directory, 'dist')
   cpSync(join(PRODUCT, 'dist'), dist, { recursive: true, filter: (path) => !/\.map$|compile-cache/.test(path) })
-  for (const each of ['node_modules', 'package.json']) symlinkSync(join(PRODUCT, each), join(folder, each))
+  for (const each of ['node_modules', 'package.json']) symlinkSync(join(PRODUCT, each), join(directory, each))
   const unused = new Set(edits)
   const apply = (code: string, edit: Edit): string => {
     const [file, name, statement] = edit

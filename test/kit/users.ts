@@ -32,8 +32,8 @@ net.createServer({ allowHalfOpen: true }, (near) => {
 }).listen(path, () => console.log('ready'))`
 
 export class TestUsers implements Disposable {
-  /** The current folder of scripts. */
-  readonly folder = mkdtempSync(join(tmpdir(), 'users-'))
+  /** The current directory of scripts. */
+  readonly directory = mkdtempSync(join(tmpdir(), 'users-'))
   /** The time limit of each script. */
   timeoutMs = 120_000
   readonly #cluster: TestCluster
@@ -50,9 +50,9 @@ export class TestUsers implements Disposable {
   try(user: string, script: string): Promise<CommandResult> {
     const PATH = `${PRODUCT}/bin:${dirname(DOCKER)}:${process.env['PATH'] ?? ''}`
     const endpoint = user === 'local' ? `DOCKER_HOST=unix://${this.#admin.socket}` : `DOCKER_CONTEXT=${user}`
-    const whole = `cd ${this.folder}\nunset DOCKER_HOST\nexport ${endpoint}\n${script}`
+    const whole = `cd ${this.directory}\nunset DOCKER_HOST\nexport ${endpoint}\n${script}`
     const [file, ...args] = this.#cluster.network.enterOutside(['sh', '-ec', whole])
-    return runCommand(file, args, { env: { PATH, DOCKER_CONFIG: this.folder }, timeoutMs: this.timeoutMs })
+    return runCommand(file, args, { env: { PATH, DOCKER_CONFIG: this.directory }, timeoutMs: this.timeoutMs })
   }
 
   async run(user: string, script: string): Promise<string> {
@@ -67,11 +67,11 @@ export class TestUsers implements Disposable {
   }
 
   write(name: string, content: string | Buffer): void {
-    writeFileSync(join(this.folder, name), content)
+    writeFileSync(join(this.directory, name), content)
   }
 
   tls(user: string): TlsFiles {
-    const archive = join(this.folder, `${user}.dockercontext`)
+    const archive = join(this.directory, `${user}.dockercontext`)
     const read = (name: string): Buffer =>
       execFileSync('tar', ['-xO', `tls/docker/${name}.pem`], { input: readFileSync(archive) })
     return { ca: read('ca'), cert: read('cert'), key: read('key') }
@@ -89,7 +89,7 @@ export class TestUsers implements Disposable {
   }
 
   async #relay(host: TestHost, target: number): Promise<number> {
-    const path = join(this.folder, `${host.name}-${target}.sock`)
+    const path = join(this.directory, `${host.name}-${target}.sock`)
     const [file, ...args] = this.#cluster.network.enterOutside([
       process.execPath,
       '-e',
@@ -114,7 +114,7 @@ export class TestUsers implements Disposable {
       child.kill()
       server.close()
     }
-    rmSync(this.folder, { recursive: true, force: true })
+    rmSync(this.directory, { recursive: true, force: true })
   }
 }
 

@@ -29,12 +29,12 @@ before(async () => {
 })
 after(() => cluster[Symbol.asyncDispose]())
 
-const folder = fc.constantFrom(DATA, `${DATA}/pg`, '/srv/pg', '/var/lib/postgresql')
+const directory = fc.constantFrom(DATA, `${DATA}/pg`, '/srv/pg', '/var/lib/postgresql')
 const change = fc.oneof(
-  folder.map((target) => ({ target })),
-  folder.map((pgdata) => ({ pgdata })),
-  folder.map((path) => ({ target: path, pgdata: path })),
-  folder.map((path) => ({ dockerfile: `ENV PGDATA=${path}` })),
+  directory.map((target) => ({ target })),
+  directory.map((pgdata) => ({ pgdata })),
+  directory.map((path) => ({ target: path, pgdata: path })),
+  directory.map((path) => ({ dockerfile: `ENV PGDATA=${path}` })),
   fc.constant({ source: 'other' }),
   fc
     .constantFrom([UPLOADS], [UPLOADS, 'files:/empty'], ['files:/uploads'], ['uploads:/srv'], [])
@@ -61,7 +61,7 @@ scenario(`${EDITS} generated edits of a built database and of uploads leave no d
   for (const edit of fc.sample(edits, { numRuns: EDITS, seed: SEED })) {
     const isHarmless = findsItsData({ ...stack.file, ...edit })
     console.log(JSON.stringify({ isHarmless, edit }))
-    // The plan cannot see that a new image moves the folder along with the mount, so it may ask.
+    // The plan cannot see that a new image moves the directory along with the mount, so it may ask.
     const mayAsk = edit.dockerfile !== undefined && edit.target !== undefined
     if (isHarmless) await (mayAsk ? stack.changeWithConsent(edit) : stack.change(edit))
     else assert.match(await stack.refuse(edit), /nothing copies them to the new place|database not found/)
@@ -89,19 +89,22 @@ scenario('a database starts empty only with consent, the label, or the removal o
   await stack.check()
 })
 
-scenario('a database in a host folder does not start on the empty folder of another node, and returns', async () => {
-  const source = join(m1.host.stateDir, 'folder')
-  mkdirSync(source)
-  // The hosts of a test share their files.
-  await cluster.host('w1').host.run(['mount', '-t', 'tmpfs', 'none', source])
-  await using stack = await new GuardedStack(cluster, 'host', { source }).start()
-  assert.match(await stack.refuse({ node: 'w1' }), /host_db could leave node m1 and its files in/)
-  await m1.docker('service', 'update', '--detach', '--constraint-rm', 'node.hostname==m1', 'host_db')
-  await m1.docker('node', 'update', '--availability', 'drain', 'm1')
-  await taskSays(m1, 'host_db', /^database not found .* of another node/)
-  await cluster.host('w1').host.run(['umount', '--lazy', source])
-  await taskSays(m1, 'host_db', /^database may be outdated/)
-  await m1.docker('node', 'update', '--availability', 'active', 'm1')
-  assert.equal((await runningTask(cluster, m1, 'host_db')).host, m1)
-  await stack.check()
-})
+scenario(
+  'a database in a host directory does not start on the empty directory of another node, and returns',
+  async () => {
+    const source = join(m1.host.stateDir, 'directory')
+    mkdirSync(source)
+    // The hosts of a test share their files.
+    await cluster.host('w1').host.run(['mount', '-t', 'tmpfs', 'none', source])
+    await using stack = await new GuardedStack(cluster, 'host', { source }).start()
+    assert.match(await stack.refuse({ node: 'w1' }), /host_db could leave node m1 and its files in/)
+    await m1.docker('service', 'update', '--detach', '--constraint-rm', 'node.hostname==m1', 'host_db')
+    await m1.docker('node', 'update', '--availability', 'drain', 'm1')
+    await taskSays(m1, 'host_db', /^database not found .* of another node/)
+    await cluster.host('w1').host.run(['umount', '--lazy', source])
+    await taskSays(m1, 'host_db', /^database may be outdated/)
+    await m1.docker('node', 'update', '--availability', 'active', 'm1')
+    assert.equal((await runningTask(cluster, m1, 'host_db')).host, m1)
+    await stack.check()
+  },
+)

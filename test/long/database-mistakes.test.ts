@@ -24,17 +24,17 @@ const SCRIPTS = {
 }
 let cluster: TestCluster
 let m1: TestHost
-let folder: string
+let directory: string
 const scenario = createScenario(() => cluster)
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'dbmist', hosts: ['m1'] })
   m1 = cluster.host('m1')
   await Promise.all([cluster.formSwarm(['m1']), loadImages([m1], 'postgres')])
-  folder = join(m1.host.stateDir, 'scripts')
-  mkdirSync(folder)
-  symlinkSync('/bin/bash', join(folder, 'perl'))
-  for (const [name, text] of Object.entries(SCRIPTS)) writeFileSync(join(folder, name), text, { mode: 0o755 })
+  directory = join(m1.host.stateDir, 'scripts')
+  mkdirSync(directory)
+  symlinkSync('/bin/bash', join(directory, 'perl'))
+  for (const [name, text] of Object.entries(SCRIPTS)) writeFileSync(join(directory, name), text, { mode: 0o755 })
 })
 after(() => cluster[Symbol.asyncDispose]())
 
@@ -43,7 +43,7 @@ const create = (name: string, flags: string): Promise<string> =>
 const createWith = (name: string, entrypoint: string): Promise<string> =>
   create(
     name,
-    `--mount src=rows,dst=/srv --mount type=bind,src=${folder},dst=/s,ro --entrypoint '${entrypoint}' postgres:15`,
+    `--mount src=rows,dst=/srv --mount type=bind,src=${directory},dst=/s,ro --entrypoint '${entrypoint}' postgres:15`,
   )
 const query = (service: string, sql: string): Promise<string> => inTask(m1, service, `${PSQL} '${sql}'`)
 const runServer = (): Promise<string> =>
@@ -70,7 +70,7 @@ scenario('a renamed service with a new command waits, whichever script or superv
 })
 
 scenario('sidecars in the image of the database run beside it, also with a script called entrypoint', async () => {
-  const mounts = `--mount src=rows,dst=${DATA} --mount type=bind,src=${folder}/entrypoint.sh,dst=/entrypoint.sh`
+  const mounts = `--mount src=rows,dst=${DATA} --mount type=bind,src=${directory}/entrypoint.sh,dst=/entrypoint.sh`
   await create('sidecar', `--replicas 2 ${mounts} --entrypoint /entrypoint.sh postgres:15`)
   for (const slot of [1, 2]) await runningTask(cluster, m1, 'sidecar', slot)
   assert.deepEqual(
@@ -114,7 +114,7 @@ scenario('a database that misses its mount is a problem, and its backup is not o
 function deploy(client: string, { name = 'db', volume = 'data', env = {} }): string {
   const environment = { POSTGRES_PASSWORD: 'secret', POSTGRES_INITDB_ARGS: '--no-sync', ...env }
   const service = { image: 'postgres:15', environment, volumes: [`${volume}:${DATA}`] }
-  const path = join(folder, 'stack.yaml')
+  const path = join(directory, 'stack.yaml')
   writeFileSync(path, JSON.stringify({ services: { [name]: service }, volumes: { [volume]: {} } }))
   return `${client} stack deploy --resolve-image never --prune -c ${path} shop`
 }

@@ -45,7 +45,7 @@ scenario('an upgrade that cannot succeed leaves the old version with all its row
   assert.equal(await stack.check(), '15')
 })
 
-scenario('a built database in a subfolder of a replicated volume is upgraded, and other files stay', async () => {
+scenario('a built database in a subdirectory of a replicated volume is upgraded, and other files stay', async () => {
   await using stack = await start('built', { dockerfile: `ENV PGDATA=${DATA}/pg`, driver: 'replicated' })
   const exec = async (script: string) =>
     scene.host.docker('exec', (await stack.findContainer('db')).container, 'sh', '-c', script)

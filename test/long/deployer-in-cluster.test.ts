@@ -44,13 +44,13 @@ test('--workers-only moves the running tasks of a deployer off the managers', as
 })
 
 test('with --workers-only, a worker builds once it has the label of the stack, and a manager packs the mounted files', async () => {
-  const { folder } = new BuiltProject('shop', users.folder, clientOf(m1)).write({
+  const { directory } = new BuiltProject('shop', users.directory, clientOf(m1)).write({
     'compose.yaml':
       'services: { site: { build: ., volumes: ["./page:/page:ro"], deploy: { update_config: { monitor: 1ms } } } }\nnetworks: { default: { name: shop_built } }',
     Dockerfile: 'FROM demo:1\nRUN echo built >/built',
     page: 'hello',
   })
-  const deploy = `cd ${folder}; essaim stack deploy shop 2>&1`
+  const deploy = `cd ${directory}; essaim stack deploy shop 2>&1`
   const { stdout } = await users.try('mallory', deploy)
   assert.match(stdout, /mounted files of shop_site on m\d/)
   const [command] = /essaim node update --label-add \S+/.exec(stdout) ?? assert.fail(stdout)

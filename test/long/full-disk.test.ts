@@ -52,13 +52,13 @@ test('old images of services are removed to make space for a new one', async () 
 
 /** Builds an image with an incompressible layer. */
 async function build(host: TestHost, tag: string): Promise<void> {
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-large-'))
+  const directory = mkdtempSync(join(tmpdir(), 'essaim-large-'))
   try {
-    writeFileSync(join(folder, 'ballast'), randomBytes(IMAGE_MB << 20))
-    writeFileSync(join(folder, 'Dockerfile'), 'FROM base:1\nCOPY ballast /\n')
-    await host.docker('build', '--quiet', '--tag', tag, folder)
+    writeFileSync(join(directory, 'ballast'), randomBytes(IMAGE_MB << 20))
+    writeFileSync(join(directory, 'Dockerfile'), 'FROM base:1\nCOPY ballast /\n')
+    await host.docker('build', '--quiet', '--tag', tag, directory)
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 }
 

@@ -72,7 +72,7 @@ test('--git-registry lets releases run private images, and build on them', async
   const { users } = scene
   const settings = `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${registry}' }\nauth:\n${htpasswd(users)}`
   users.write('registry.yml', settings)
-  scene.host.host.spawn(['docker-registry', 'serve', `${users.folder}/registry.yml`], { logFile: '/dev/null' })
+  scene.host.host.spawn(['docker-registry', 'serve', `${users.directory}/registry.yml`], { logFile: '/dev/null' })
   const update = `essaim stack update --git-registry ${registry} --redeploy private`
   assert.match(await errorOf(update), /you have no login/)
   await eventually('the registry', () => scene.run(`docker login -u tester -p secret ${registry}`))

@@ -16,7 +16,7 @@ before(async () => {
 })
 after(() => scene[Symbol.asyncDispose]())
 
-const inFolder = (files: ReturnType<typeof siteFiles>) =>
+const inDirectory = (files: ReturnType<typeof siteFiles>) =>
   Object.fromEntries(Object.entries(files).map(([path, file]) => [`deploy/${path}`, file]))
 const hasProblems = (stack: string, ...kinds: readonly string[]): Promise<unknown> =>
   eventually(`the problems ${kinds.join()}`, async () => (await scene.problemsOf(stack)).join() === kinds.join())
@@ -30,7 +30,7 @@ async function looksAgain(): Promise<void> {
 }
 
 test('over SSH, a stack gets a deploy key, and pins the key of the server', async () => {
-  scene.commit('shop', inFolder(siteFiles(HOST, 'one')))
+  scene.commit('shop', inDirectory(siteFiles(HOST, 'one')))
   await scene.run(`essaim stack grant shop --image base --domain ${HOST}`)
   const deploy = `essaim stack deploy --git ${scene.sshUrl('shop')} -c deploy/compose.yaml shop`
   const { status, stdout, stderr } = await scene.users.try('local', deploy)

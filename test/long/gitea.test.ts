@@ -15,16 +15,16 @@ const skip = spawnSync('gitea', ['--version']).error !== undefined && 'Gitea is 
 
 /** Returns the address of the server, and writes a token of its user `ada` to the file `token`. */
 async function startGitea(scene: GitScene): Promise<string> {
-  const { folder } = scene.users
+  const { directory } = scene.users
   const origin = `https://${scene.address}:3000`
-  const server = `PROTOCOL=https\nHTTP_PORT=3000\nROOT_URL=${origin}/\nCERT_FILE=${folder}/tls.pem\nKEY_FILE=${folder}/tls.pem\nDISABLE_SSH=true`
+  const server = `PROTOCOL=https\nHTTP_PORT=3000\nROOT_URL=${origin}/\nCERT_FILE=${directory}/tls.pem\nKEY_FILE=${directory}/tls.pem\nDISABLE_SSH=true`
   const others =
     '[database]\nDB_TYPE=sqlite3\n[security]\nINSTALL_LOCK=true\n[webhook]\nALLOWED_HOST_LIST=*\n[log]\nLEVEL=error'
   const config = scene.writeOutside(
     'app.ini',
     `I_AM_BEING_UNSAFE_RUNNING_AS_ROOT=true\n[server]\n${server}\n${others}\n`,
   )
-  const gitea = `env GITEA_I_AM_BEING_UNSAFE_RUNNING_AS_ROOT=true gitea --config ${config} --work-path ${folder}/gitea`
+  const gitea = `env GITEA_I_AM_BEING_UNSAFE_RUNNING_AS_ROOT=true gitea --config ${config} --work-path ${directory}/gitea`
   await scene.run(`mkdir gitea; ${gitea} migrate
     ${gitea} admin user create --username ada --random-password --email ada@example.org --must-change-password=false
     ${gitea} admin user generate-access-token --username ada --scopes write:repository,write:user --raw | grep -xE '[a-f0-9]{40}' >token`)

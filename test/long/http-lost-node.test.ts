@@ -30,7 +30,8 @@ let balancer: ChildProcess | undefined
 let isLongRequestOpen = false
 
 const essaim = (...args: readonly string[]) => all.run(`essaim ${args.map((arg) => `'${arg}'`).join(' ')}`)
-const follow = (heading: string, folder = '.') => all.run(`cd ${folder}; ${commandsOf(PAGE).get(heading)!.join('\n')}`)
+const follow = (heading: string, directory = '.') =>
+  all.run(`cd ${directory}; ${commandsOf(PAGE).get(heading)!.join('\n')}`)
 const visit = async (url: string): Promise<string> =>
   (await all.try(`curl --silent --insecure --max-time 10 ${url}`)).stdout
 const holdsAddress = async (machine: SystemdMachine) => (await machine.run('ip address')).includes(FLOATING)
@@ -93,7 +94,7 @@ async function createService(): Promise<void> {
 before(async () => {
   all = await SystemdMachines.start('lostnode', 2)
   ;[m1, m2] = all.machines as [SystemdMachine, SystemdMachine]
-  const { current } = new TestRelease(all.folder)
+  const { current } = new TestRelease(all.directory)
   await all.run(`ln -s ${PRODUCT}/bin/essaim bin/essaim
     essaim swarm init --ssh root@${m1.address} --package ${current}
     essaim node add --package ${current} root@${m2.address}`)
@@ -101,7 +102,7 @@ before(async () => {
   await createService()
   all.write('haproxy.cfg', /```haproxy\n(.*?)```/s.exec(readFileSync(PAGE, 'utf8'))![1]!)
   const host = await all.network.addHost('lb', 2)
-  const [file, ...args] = host.enter(['haproxy', '-n', '500', '-f', join(all.folder, 'haproxy.cfg')])
+  const [file, ...args] = host.enter(['haproxy', '-n', '500', '-f', join(all.directory, 'haproxy.cfg')])
   balancer = spawn(file, args, { stdio: ['ignore', 'inherit', 'inherit'] })
 })
 after(async () => {
@@ -127,7 +128,7 @@ test('a planned reboot behind the balancer loses no request', async (t) => {
 
 test('one node has the floating address, and gives it up when its keepalived stops', async () => {
   await essaim('load', '--input', await buildImage('keepalived'))
-  cpSync(join(ROOT, 'deploy/examples/floating-address'), join(all.folder, 'floating'), { recursive: true })
+  cpSync(join(ROOT, 'deploy/examples/floating-address'), join(all.directory, 'floating'), { recursive: true })
   // Tests have no mirror.
   all.write('floating/Dockerfile', 'FROM keepalived:2\n')
   await follow('Use a floating address', 'floating')

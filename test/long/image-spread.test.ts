@@ -44,7 +44,7 @@ function assertSpread(copies: readonly number[]): void {
 
 test('the tasks of a new service fetch their image: no node sends it more than 2.5 times', async (t) => {
   project.write()
-  await manager.docker('build', '--quiet', '--tag', 'large:1', project.folder)
+  await manager.docker('build', '--quiet', '--tag', 'large:1', project.directory)
   const copies = await deployEverywhere('web', () =>
     manager.docker(
       'service',
@@ -63,7 +63,7 @@ test('the tasks of a new service fetch their image: no node sends it more than 2
 
 test('a release builds an image and delivers it: no node sends it more than 2.5 times', async (t) => {
   project.write()
-  const file = join(project.folder, 'compose.yaml')
+  const file = join(project.directory, 'compose.yaml')
   writeFileSync(file, 'services:\n  app: { build: ., deploy: { mode: global }, healthcheck: { disable: true } }\n')
   const copies = await deployEverywhere('shop_app', async () => {
     const command = ['-H', `unix://${manager.socket}`, 'stack', 'deploy', '--detach', '-c', file, 'shop']

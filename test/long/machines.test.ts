@@ -91,7 +91,7 @@ before(async () => {
   all = await SystemdMachines.start('machines', 4)
   ;[m1, m2, m3, m4] = all.machines as [SystemdMachine, SystemdMachine, SystemdMachine, SystemdMachine]
   nodes.push(m1, m2, m3)
-  release = new TestRelease(all.folder)
+  release = new TestRelease(all.directory)
   release.publish(release.current)
   const [file, ...args] = all.network.enterOutside([
     'busybox',
@@ -100,7 +100,7 @@ before(async () => {
     '-p',
     '8000',
     '-h',
-    join(all.folder, 'repository'),
+    join(all.directory, 'repository'),
   ])
   server = spawn(file, args, { stdio: 'ignore' })
   await laptop(`node ${ROOT}/deploy/package/client.ts --out . --repository ${REPOSITORY} --key repository/essaim.asc
@@ -250,7 +250,7 @@ test('the cluster upgrades from its repository without the laptop, and loses no 
 })
 
 test('a worker is added with a package file, and can also join with a token from its input', async () => {
-  changePackage(next, join(all.folder, 'older.deb'), { version: '98.5.0', script: 'true', compression: 'none' })
+  changePackage(next, join(all.directory, 'older.deb'), { version: '98.5.0', script: 'true', compression: 'none' })
   assert.match(
     await laptop('essaim node add --package older.deb root@192.0.2.14'),
     /from older.deb[^]*is the worker m4/,

@@ -62,11 +62,11 @@ let laptop: Laptop
 let m1: TestHost, beside: TestHost, old: TestHost
 
 async function composeUp(engine: TestHost, project: string, text: string): Promise<void> {
-  const folder = join(engine.host.stateDir, project)
-  mkdirSync(folder, { recursive: true })
-  writeFileSync(join(folder, 'compose.yaml'), text)
-  writeFileSync(join(folder, 'password'), '{{hush}}')
-  const { status, stderr } = await runCommand(COMPOSE, ['-f', join(folder, 'compose.yaml'), 'up', '-d'], {
+  const directory = join(engine.host.stateDir, project)
+  mkdirSync(directory, { recursive: true })
+  writeFileSync(join(directory, 'compose.yaml'), text)
+  writeFileSync(join(directory, 'password'), '{{hush}}')
+  const { status, stderr } = await runCommand(COMPOSE, ['-f', join(directory, 'compose.yaml'), 'up', '-d'], {
     env: { DOCKER_HOST: `unix://${engine.socket}` },
   })
   assert.equal(status, 0, stderr)
@@ -176,8 +176,8 @@ test('after clients could write, a failure leaves the old tasks stopped until th
   assert.equal(await replicas(), '1/1')
 })
 
-test('a Compose host moves with its folders, and with the settings and certificates of its Traefik', async () => {
-  // The hosts share the machine's other folders.
+test('a Compose host moves with its directories, and with the settings and certificates of its Traefik', async () => {
+  // The hosts share the machine's other directories.
   for (const { host } of [old, m1]) await host.run(['mount', '-t', 'tmpfs', 'own', '/mnt'])
   const certificate = join(old.host.stateDir, 'site.pem')
   await old.host.run(['bash', '-ec', SITE_FILES, 'bash', certificate])

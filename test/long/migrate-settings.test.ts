@@ -11,7 +11,7 @@ import { COMPOSE } from '../kit/docker-compose.ts'
 import { Laptop, startDockerd } from '../kit/docker-hosts.ts'
 
 /** `app` saves a line in `db` a second after its stop signal, and cannot start without it. */
-const formatProject = (folder: string): string => `
+const formatProject = (directory: string): string => `
 services:
   db:
     image: box:1
@@ -55,7 +55,7 @@ services:
     pids_limit: 99
     oom_score_adj: 300
     devices: ['/dev/zero:/dev/sensor']
-    volumes: ['${folder}:/site']
+    volumes: ['${directory}:/site']
     ports: ['8080:8000', '127.0.0.1:8081:8000']`
 
 const SURVEY = String.raw`busybox id -u; busybox id -G; hostname; pwd; echo $GREETING; cat /proc/1/comm /proc/1/oom_score_adj /proc/sys/net/core/somaxconn
@@ -67,7 +67,7 @@ const SURVEY = String.raw`busybox id -u; busybox id -G; hostname; pwd; echo $GRE
 let cluster: TestCluster
 let laptop: Laptop
 let m1: TestHost, old: TestHost
-let folder: string
+let directory: string
 let move: string
 let original: string
 
@@ -95,12 +95,12 @@ before(async () => {
   laptop = new Laptop(cluster)
   old = await startDockerd(cluster, await cluster.network.addHost('old', 21))
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('box:1', [old]), laptop.allowSsh([m1.host])])
-  folder = join(old.host.stateDir, 'shop')
-  mkdirSync(folder)
-  writeFileSync(join(folder, 'index.html'), 'open')
-  writeFileSync(join(folder, 'compose.yaml'), formatProject(folder))
+  directory = join(old.host.stateDir, 'shop')
+  mkdirSync(directory)
+  writeFileSync(join(directory, 'index.html'), 'open')
+  writeFileSync(join(directory, 'compose.yaml'), formatProject(directory))
   const env = { DOCKER_HOST: `unix://${old.socket}` }
-  const { status, stderr } = await runCommand(COMPOSE, ['-f', join(folder, 'compose.yaml'), 'up', '-d'], { env })
+  const { status, stderr } = await runCommand(COMPOSE, ['-f', join(directory, 'compose.yaml'), 'up', '-d'], { env })
   assert.equal(status, 0, stderr)
   await untilHealthy()
   original = await observe(old)
@@ -124,9 +124,9 @@ test('after Ctrl-C, which also ends tee and ssh, the project runs in Docker agai
 test('a killed move is a problem in status, and an undo fails if a container does not keep running', async () => {
   await laptop.run(move, { interrupt: [/Copy the rest/, 'SIGKILL'] })
   assert.match((await laptop.run('essaim status')).stdout, /The move of shop from Docker is not finished/)
-  writeFileSync(join(folder, 'broken'), '')
+  writeFileSync(join(directory, 'broken'), '')
   const { status, stderr } = await laptop.run(`${move} --undo`)
-  rmSync(join(folder, 'broken'))
+  rmSync(join(directory, 'broken'))
   await old.docker('start', 'shop-app-1')
   await untilHealthy()
   assert.equal(status, 1)
@@ -144,7 +144,7 @@ const readConstraints = (): Promise<string> =>
   m1.docker('service', 'inspect', '--format', '{{json .Spec.TaskTemplate.Placement}}', 'shop_app')
 
 test('they see the same after the first deployment, which keeps the constraint and the volume', async () => {
-  const deploy = `essaim stack deploy --detach=false --compose-file ${folder}/compose.yaml shop 2>&1`
+  const deploy = `essaim stack deploy --detach=false --compose-file ${directory}/compose.yaml shop 2>&1`
   assert.match(await laptop.succeed(deploy), /shop_db keeps the volume shop_db-data at \/data/)
   assert.equal(await observe(m1), original)
   assert.match(await readLog(m1), /^saved\nsaved\nsaved/)
@@ -153,8 +153,8 @@ test('they see the same after the first deployment, which keeps the constraint a
 })
 
 test("docker's client keeps the constraint too, until the user runs the command of the warning", async () => {
-  const file = join(folder, 'stack.yaml')
-  writeFileSync(file, `{ version: '3.8', services: { app: { image: 'box:1', volumes: ['${folder}:/site'] } } }`)
+  const file = join(directory, 'stack.yaml')
+  writeFileSync(file, `{ version: '3.8', services: { app: { image: 'box:1', volumes: ['${directory}:/site'] } } }`)
   const deploy = () => m1.tryDocker('stack', 'deploy', '--compose-file', file, 'shop')
   const { stderr } = await deploy()
   assert.match(await readConstraints(), /node.id ==/)

@@ -20,7 +20,7 @@ const MEGABYTES = Number(process.env['MIGRATE_MB'] ?? 20)
 const LAST_CHANGES = [
   'touch -r same-size /tmp/time; echo new >same-size; touch -r /tmp/time same-size',
   'rm -rf doomed; mv left middle; mv right left; mv middle right',
-  'rm -rf becomes-folder; mkdir becomes-folder; chown 7:7 private; echo more >>linked',
+  'rm -rf becomes-directory; mkdir becomes-directory; chown 7:7 private; echo more >>linked',
 ].join('; ')
 
 /** dockerd has neither virtual IPs nor the routing mesh without IPVS. */
@@ -49,7 +49,7 @@ configs: { page: { file: ./page } }`
 
 const FILES = String.raw`cd "$1"; hostname >node; echo old >same-size; touch -d 2020-01-01 same-size
   mkdir doomed left right; echo x >doomed/file; echo l >left/file; echo r >right/file; touch -d 2020-01-01 left/file right/file
-  echo x >becomes-folder; echo x >private; chown 999:998 private; chmod 4640 private; chown 33:33 .; chmod 2750 .
+  echo x >becomes-directory; echo x >private; chown 999:998 private; chmod 4640 private; chown 33:33 .; chmod 2750 .
   echo x >linked; ln linked second-name; ln -s /etc/shadow link; mkfifo pipe; echo x >$'odd \xff\n-name'
   truncate -s 200M sparse; echo end >>sparse; echo x >tagged
   python3 -c 'import os; os.setxattr("tagged", "user.colour", b"blue"); os.setxattr("tagged", "security.capability", bytes([1,0,0,2,0,4]+[0]*14))
@@ -129,7 +129,7 @@ before(async () => {
   await old1.docker('swarm', 'init', '--advertise-addr', old1.address)
   await cluster.join(old2, old1, await old1.docker('swarm', 'join-token', '-q', 'worker'))
   await Promise.all([loadImages([old2], 'postgres'), cluster.importDemoImage('box:1', [old1])])
-  const folder = old1.host.stateDir
+  const directory = old1.host.stateDir
   const archive = join(old1.host.stateDir, 'box.tar')
   await old1.docker('save', '-o', archive, 'box:1')
   await old2.docker('load', '-i', archive)
@@ -139,7 +139,7 @@ before(async () => {
     binary: Buffer.from([0, 255, 10, 13]),
     page: 'a page',
   }))
-    writeFileSync(join(folder, name), data)
+    writeFileSync(join(directory, name), data)
   for (const node of [old1, old2]) {
     await old1.docker('node', 'update', '--label-add', 'disk=ssd', node.name)
     await node.docker('volume', 'create', 'shop_files')
@@ -147,7 +147,16 @@ before(async () => {
   }
   await old1.docker('volume', 'create', 'shop_db')
   writeFileSync(join(dockerVolume(old1, 'shop_db'), 'outdated'), '')
-  await old1.docker('stack', 'deploy', '--detach', '--resolve-image', 'never', '-c', join(folder, 'shop.yaml'), 'shop')
+  await old1.docker(
+    'stack',
+    'deploy',
+    '--detach',
+    '--resolve-image',
+    'never',
+    '-c',
+    join(directory, 'shop.yaml'),
+    'shop',
+  )
   await eventually(
     'the database',
     async () => (await old2.docker('ps', '-q', '--filter', 'health=healthy')) !== '',
@@ -200,7 +209,8 @@ test('the stack moves under writes, without losing a row or a detail of a file',
     const [task = ''] = await running(node, 'shop_files')
     const files = 'cat /data/node /data/same-size /data/left/file /page; od -An -tx1 /run/secrets/binary'
     assert.equal(await node.docker('exec', task, 'sh', '-c', files), `${old.name}\nnew\nr\na page 00 ff 0a 0d`)
-    const fingerprint = (folder: string): Promise<string> => old.host.run(['bash', '-ec', FINGERPRINT, 'bash', folder])
+    const fingerprint = (directory: string): Promise<string> =>
+      old.host.run(['bash', '-ec', FINGERPRINT, 'bash', directory])
     const copy = await node.docker('volume', 'inspect', '--format', '{{.Mountpoint}}', 'shop_files')
     assert.equal(await fingerprint(copy), await fingerprint(dockerVolume(old, 'shop_files')))
   }
@@ -213,7 +223,7 @@ test('the stack moves under writes, without losing a row or a detail of a file',
 test('an undo names the writes that it would lose, and leaves Docker as it was', async () => {
   const refused = await laptop.run(command('Go back'))
   assert.equal(refused.status, 1)
-  assert.match(refused.stdout, /shop_db: \d+ files and folders have changed/)
+  assert.match(refused.stdout, /shop_db: \d+ files and directories have changed/)
   assert.doesNotMatch(refused.stdout, /shop_files/)
   await assertAllRows(w1)
   await laptop.succeed(`${command('Go back')} --yes`)

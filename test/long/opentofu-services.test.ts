@@ -25,7 +25,7 @@ after(() => cluster[Symbol.asyncDispose]())
 
 /** Creates a service for each image, and returns the names of those that the next plan would change. */
 async function listUnsettled(images: Readonly<Record<string, string>>): Promise<readonly string[]> {
-  const folder = mkdtempSync(join(m1.host.stateDir, 'tofu-'))
+  const directory = mkdtempSync(join(m1.host.stateDir, 'tofu-'))
   const services = Object.entries(images).map(
     ([name, image]) => [name, { name, task_spec: { container_spec: { image } } }] as const,
   )
@@ -34,9 +34,9 @@ async function listUnsettled(images: Readonly<Record<string, string>>): Promise<
     provider: { docker: { host: `unix://${m1.socket}` } },
     resource: { docker_service: Object.fromEntries(services) },
   }
-  writeFileSync(join(folder, 'main.tf.json'), JSON.stringify(configuration))
-  writeFileSync(join(folder, 'tofurc'), SETTINGS)
-  const script = `cd ${folder}; tofu apply -auto-approve >/dev/null; tofu plan -no-color`
+  writeFileSync(join(directory, 'main.tf.json'), JSON.stringify(configuration))
+  writeFileSync(join(directory, 'tofurc'), SETTINGS)
+  const script = `cd ${directory}; tofu apply -auto-approve >/dev/null; tofu plan -no-color`
   const { status, stdout, stderr } = await runCommand('sh', ['-ec', script], { env: { TF_CLI_CONFIG_FILE: 'tofurc' } })
   assert.equal(status, 0, stderr)
   return stdout.match(/(?<=# docker_service\.)\w+/g) ?? []

@@ -22,9 +22,9 @@ async function serveBucket({ host, address }: TestHost, sh: Shell): Promise<void
   sh.write('s3.json', JSON.stringify({ identities: [{ name: 'shop', credentials, actions: ['Admin'] }] }))
   await sh.run('mkdir s3; openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=s3 -keyout s3.key -out s3.crt')
   const files = { dir: 's3', 's3.config': 's3.json', 's3.key.file': 's3.key', 's3.cert.file': 's3.crt' }
-  const flags = Object.entries(files).map(([flag, file]) => `-${flag}=${sh.folder}/${file}`)
+  const flags = Object.entries(files).map(([flag, file]) => `-${flag}=${sh.directory}/${file}`)
   host.spawn(['weed', 'server', `-ip=${address}`, '-master.volumeSizeLimitMB=64', '-s3', ...flags], {
-    logFile: join(sh.folder, 's3.log'),
+    logFile: join(sh.directory, 's3.log'),
   })
   const signed = ['--aws-sigv4', 'aws:amz:eu-west-3:s3', '--user', 'ACCESS-KEY:SECRET-KEY']
   const create = ['curl', '-fksSX', 'PUT', ...signed, `https://${address}:8333/shop-backups`]

@@ -1,5 +1,5 @@
 /**
- * Checks the Compose loader against the work of others, which is not in this repository: folders of public projects, and
+ * Checks the Compose loader against the work of others, which is not in this repository: directories of public projects, and
  * the schema of the specification. docs/design/testing.md has the command.
  */
 import assert from 'node:assert/strict'
@@ -10,48 +10,48 @@ import { FILE_KEYS, type ComposeShape } from '../../src/shared/compose/schema.ts
 import { assertSameAsCompose, composeIsMissing } from '../kit/docker-compose.ts'
 import { convertProject, listProjects } from '../kit/public-projects.ts'
 
-const FOLDERS = process.env['ESSAIM_TEST_PROJECTS']?.split(':') ?? []
+const DIRECTORIES = process.env['ESSAIM_TEST_PROJECTS']?.split(':') ?? []
 const SCHEMA = process.env['ESSAIM_TEST_COMPOSE_SCHEMA']
-const noProjects = FOLDERS.length === 0 && 'no public Compose projects are named'
+const noProjects = DIRECTORIES.length === 0 && 'no public Compose projects are named'
 
 test(
   'nine of ten public projects are accepted, as they are or with the edits that the refusal names',
   { skip: noProjects },
   (t) => {
-    for (const folder of FOLDERS) {
-      const verdicts = listProjects(folder).map((project) => ({
-        name: basename(project.folder),
+    for (const directory of DIRECTORIES) {
+      const verdicts = listProjects(directory).map((project) => ({
+        name: basename(project.directory),
         ...convertProject(project),
       }))
       const accepted = verdicts.filter(({ release }) => release !== undefined)
       const unchanged = accepted.filter(({ refusals }) => refusals.length === 0)
       t.diagnostic(
-        `${folder}: ${accepted.length} of ${verdicts.length} accepted, ${unchanged.length} of them unchanged`,
+        `${directory}: ${accepted.length} of ${verdicts.length} accepted, ${unchanged.length} of them unchanged`,
       )
       for (const { name, release, refusals } of verdicts) {
         if (release === undefined) t.diagnostic(`${name}: ${refusals.join('; ')}`)
         for (const refusal of refusals) assert.match(refusal, /\.ya?ml:\d+/, name)
       }
-      assert.ok(verdicts.length > 0 && accepted.length >= 0.9 * verdicts.length, folder)
+      assert.ok(verdicts.length > 0 && accepted.length >= 0.9 * verdicts.length, directory)
     }
   },
 )
 
 test('public projects mean the same as to Docker Compose', { skip: noProjects || composeIsMissing }, (t) => {
-  const projects = FOLDERS.flatMap(listProjects).filter((project) => {
+  const projects = DIRECTORIES.flatMap(listProjects).filter((project) => {
     const { release, refusals } = convertProject(project)
-    // Compose prints the paths of a project as absolute ones, which mean folders of the node.
+    // Compose prints the paths of a project as absolute ones, which mean directories of the node.
     const hasPaths =
       release?.uploads.some(({ kind }) => kind !== 'context') || release?.warnings.join().includes('becomes the volume')
     return refusals.length === 0 && !hasPaths
   })
   const different: string[] = []
   let compared = 0
-  for (const { folder, file, variables } of projects) {
+  for (const { directory, file, variables } of projects) {
     try {
-      if (assertSameAsCompose({ folder, files: [file], variables })) compared += 1
+      if (assertSameAsCompose({ directory, files: [file], variables })) compared += 1
     } catch (error) {
-      different.push(`${folder}: ${String(error)}`)
+      different.push(`${directory}: ${String(error)}`)
     }
   }
   t.diagnostic(`${compared} of ${projects.length} are the same`)

@@ -105,8 +105,8 @@ function remains(): readonly string[] {
   const mounts = readFileSync('/proc/self/mountinfo', 'utf8')
     .split('\n')
     .map((line) => line.split(' ')[4] ?? '')
-    .filter((point) => /overlay2\/|\/containers\/|\/volumes\//.test(point) && point.startsWith(daemon.folder))
-  const folders = [
+    .filter((point) => /overlay2\/|\/containers\/|\/volumes\//.test(point) && point.startsWith(daemon.directory))
+  const directories = [
     'data/containers',
     'exec/containers',
     'exec/exits',
@@ -116,7 +116,7 @@ function remains(): readonly string[] {
     'data/overlay2/containers',
     'data/overlay2/unfinished',
   ].flatMap((name) => {
-    const path = join(daemon.folder, name)
+    const path = join(daemon.directory, name)
     return existsSync(path)
       ? readdirSync(path)
           .filter((entry) => !entry.startsWith('.'))
@@ -134,9 +134,11 @@ function remains(): readonly string[] {
   const links = machine.run('ip', '-o', 'link', 'show', 'type', 'veth').split('\n').filter(Boolean)
   const conmons = readdirSync('/proc').filter(
     (entry) =>
-      /^\d+$/.test(entry) && commandOf(entry).startsWith('/usr/bin/conmon') && commandOf(entry).includes(daemon.folder),
+      /^\d+$/.test(entry) &&
+      commandOf(entry).startsWith('/usr/bin/conmon') &&
+      commandOf(entry).includes(daemon.directory),
   )
-  return [...mounts, ...folders, ...cgroups, ...links, ...conmons.map((pid) => `conmon ${pid}`)]
+  return [...mounts, ...directories, ...cgroups, ...links, ...conmons.map((pid) => `conmon ${pid}`)]
 }
 
 function commandOf(pid: string): string {

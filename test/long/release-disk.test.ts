@@ -35,7 +35,7 @@ before(async () => {
   await cluster.formSwarm(['m1'])
   await cluster.importDemoImage('demo:1')
   shell = new Shell(node)
-  symlinkSync('/usr/local/lib/essaim-tests/cli-plugins', join(shell.folder, 'cli-plugins'))
+  symlinkSync('/usr/local/lib/essaim-tests/cli-plugins', join(shell.directory, 'cli-plugins'))
   await shell.run('mkdir shop')
   shell.write('shop/compose.yaml', COMPOSE)
 })

@@ -18,7 +18,7 @@ before(async () => {
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('app:1', [m1])])
   await users.run('local', 'essaim http enable')
-  mkdirSync(join(users.folder, 'site'))
+  mkdirSync(join(users.directory, 'site'))
   users.write('site/index.html', 'first')
   users.write('motd', 'hello')
 })
@@ -53,7 +53,7 @@ function writeProject(web: Readonly<Record<string, unknown>> = {}): void {
 const page = (): string => `http://${m1.address}/index.html`
 const findTask = (): Promise<string> => m1.docker('service', 'ps', '-q', '-f', 'desired-state=running', 'shop_web')
 
-test('files travel, a missing folder becomes a volume, and pre_start runs once with the variables of the stack', async () => {
+test('files travel, a missing directory becomes a volume, and pre_start runs once with the variables of the stack', async () => {
   writeProject()
   await users.run('local', 'essaim stack env set shop KEY=987654321098765432; essaim stack deploy shop')
   assert.equal(await cluster.curl(page()), 'first')
@@ -103,7 +103,7 @@ test('a misspelt image is refused before any build, but one that only a worker h
 })
 
 test('a stack is listed while its first release builds and after that has failed, until it is removed', async () => {
-  mkdirSync(join(users.folder, 'blog'))
+  mkdirSync(join(users.directory, 'blog'))
   users.write('blog/.env', 'PASSWORD=hunter2')
   const blog = (step: string) => ({
     web: { build: { context: 'blog', dockerfile_inline: `FROM app:1\nCOPY . /app\nRUN ${step}` } },
@@ -136,7 +136,7 @@ test('an image from a registry gets its second copy from the first, and both sur
   const registry = '127.0.0.1:5001'
   users.write('registry.yml', `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${registry}' }`)
   // Only m1 reaches it.
-  m1.host.spawn(['docker-registry', 'serve', join(users.folder, 'registry.yml')], { logFile: '/dev/null' })
+  m1.host.spawn(['docker-registry', 'serve', join(users.directory, 'registry.yml')], { logFile: '/dev/null' })
   const image = `${registry}/tool:1`
   await users.run('local', `echo 'FROM app:1\nLABEL tool=1' | DOCKER_BUILDKIT=0 docker build -t ${image} -`)
   await eventually('the registry', () => m1.docker('push', image))

@@ -11,7 +11,7 @@ import { essaim, runningTask, taskSays } from '../kit/volumes.ts'
 
 const IMAGE = 'essaim/demo:1'
 const GIB = 1024 ** 3
-const folder = mkdtempSync(join(tmpdir(), 'replicated-pool-'))
+const directory = mkdtempSync(join(tmpdir(), 'replicated-pool-'))
 let cluster: TestCluster
 let manager: TestHost
 
@@ -22,7 +22,7 @@ before(async () => {
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true })
+  rmSync(directory, { recursive: true })
 })
 
 const scenario = createScenario(() => cluster)
@@ -95,8 +95,8 @@ scenario('the pools of a volume and of its copy grow while a task writes more th
 })
 
 scenario('after the loss of all machines, a replicated volume is restored, gets a copy, and fails over', async () => {
-  const target = join(folder, 'target')
-  const keyFile = join(folder, 'key')
+  const target = join(directory, 'target')
+  const keyFile = join(directory, 'key')
   await create('site', 'wait=12s')
   await backupsOf(manager, 'site')
   writeFileSync(keyFile, /ESSAIM-1\S+/.exec(await essaim(manager, 'backup', 'enable', '--to', target))![0])

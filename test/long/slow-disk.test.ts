@@ -31,7 +31,7 @@ interface Running {
 }
 
 interface SlowDisk {
-  readonly folder: string
+  readonly directory: string
   readonly device: string
   /** `major:minor`. */
   readonly number: string
@@ -41,7 +41,7 @@ const run = (file: string, ...args: readonly string[]): string => execFileSync(f
 const skip = canThrottle() ? false : 'no loop devices, or no control of their speed (cgroup 1 blkio)'
 const disks: SlowDisk[] = []
 const running: Running[] = []
-let folder: string
+let directory: string
 
 function canThrottle(): boolean {
   try {
@@ -58,14 +58,14 @@ function throttle({ number }: SlowDisk, writesPerSecond: number): void {
 }
 
 function makeDisk(name: string): SlowDisk {
-  const image = path.join(folder, `${name}.img`)
-  const mountPoint = path.join(folder, name)
+  const image = path.join(directory, `${name}.img`)
+  const mountPoint = path.join(directory, name)
   fs.mkdirSync(mountPoint)
   fs.writeFileSync(image, '')
   fs.truncateSync(image, DISK_MIB << 20)
   const device = run('losetup', '--find', '--show', image)
   const { rdev } = fs.statSync(device)
-  const disk = { folder: mountPoint, device, number: `${rdev >> 8}:${rdev & 255}` }
+  const disk = { directory: mountPoint, device, number: `${rdev >> 8}:${rdev & 255}` }
   disks.push(disk)
   run('mkfs.ext4', '-q', '-O', '^has_journal', device)
   run('mount', device, mountPoint)
@@ -73,16 +73,16 @@ function makeDisk(name: string): SlowDisk {
 }
 
 before(() => {
-  folder = fs.mkdtempSync(path.join(os.tmpdir(), 'essaim-slow-'))
+  directory = fs.mkdtempSync(path.join(os.tmpdir(), 'essaim-slow-'))
 })
 after(async () => {
   for (const disk of disks) throttle(disk, 0)
   for (const { node } of running) await node.stop()
   for (const disk of disks) {
-    if (fs.readFileSync('/proc/mounts', 'utf8').includes(` ${disk.folder} `)) run('umount', disk.folder)
+    if (fs.readFileSync('/proc/mounts', 'utf8').includes(` ${disk.directory} `)) run('umount', disk.directory)
     run('losetup', '--detach', disk.device)
   }
-  fs.rmSync(folder, { recursive: true })
+  fs.rmSync(directory, { recursive: true })
 })
 
 async function start(raftId: number, mode: RaftStart): Promise<Running> {
@@ -92,7 +92,7 @@ async function start(raftId: number, mode: RaftStart): Promise<Running> {
   const node = createRaftNode({
     self,
     start: mode,
-    dir: path.join(disk.folder, 'raft'),
+    dir: path.join(disk.directory, 'raft'),
     keys: { current: new Uint8Array(32).fill(3) },
     listen: { host: '127.0.0.1', port: 0 },
     stateMachine: machine,

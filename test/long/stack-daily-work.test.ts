@@ -232,7 +232,7 @@ test('a refused commit is tried again in a preview, but not after a rollback', a
 async function openShell(stack: string, service: string): Promise<Terminal> {
   const command = [join(PRODUCT, 'bin/essaim'), '--context', 'dev', 'stack', 'run', stack, service, 'sh']
   const [file, ...args] = scene.cluster.network.enterOutside(command)
-  const terminal = Terminal.run(file, args, { env: { DOCKER_CONFIG: scene.users.folder } })
+  const terminal = Terminal.run(file, args, { env: { DOCKER_CONFIG: scene.users.directory } })
   await terminal.until(/[#$] /)
   return terminal
 }

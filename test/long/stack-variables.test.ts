@@ -18,8 +18,8 @@ const run = (script: string): Promise<string> => scene.run(`exec 2>&1\n${script}
 const atTerminal = (answer: string, command: string): string => `echo ${answer} | script -qec '${command}' /dev/null`
 const readState = (): Promise<string> =>
   scene.host.docker('exec', 'shop_web.1', 'sh', '-c', 'echo $(cat /www/index.html) $KEY $(cat /run/secrets/token)')
-async function listQuestions(folder: string): Promise<readonly string[]> {
-  const { Plan } = JSON.parse(await scene.run(`cd ${folder}; essaim stack diff --format json shop`)) as {
+async function listQuestions(directory: string): Promise<readonly string[]> {
+  const { Plan } = JSON.parse(await scene.run(`cd ${directory}; essaim stack diff --format json shop`)) as {
     Plan: ReleasePlan
   }
   return Plan.Questions.map(({ ID }) => ID)
@@ -52,7 +52,7 @@ test('an old checkout and another project ask, and a shallow clone and an amende
   await run(
     `git clone -q --depth 1 file://$PWD/shop.git shallow; mkdir blog; cd mine; echo 2 >site/index.html; ${GIT} commit -qa --amend -m Two`,
   )
-  for (const folder of ['shallow', 'mine']) assert.deepEqual(await listQuestions(folder), [])
+  for (const directory of ['shallow', 'mine']) assert.deepEqual(await listQuestions(directory), [])
   scene.users.write('blog/compose.yaml', 'services: { web: { image: "base:1" } }')
   assert.deepEqual(await listQuestions('blog'), ['other-project', 'lost-domain:shop.example.org'])
 })
@@ -169,8 +169,8 @@ test('a build that has failed is tried once more', async () => {
   await scene.until(STACK, 'main', ({ State }) => State === 'complete')
 })
 
-test('two folders with the same words become two volumes of a preview', async () => {
+test('two directories with the same words become two volumes of a preview', async () => {
   const files = { 'compose.yaml': 'services: { app: { image: "base:1", scale: 0, volumes: ["/a-b:/x", "/a/b:/y"] } }' }
-  const { Stack } = await scene.push(STACK, files, 'preview/folders')
+  const { Stack } = await scene.push(STACK, files, 'preview/directories')
   assert.match(await run(`docker service inspect ${Stack}_app`), /_host-a-b"[^]*_host-a-b_2"/)
 })

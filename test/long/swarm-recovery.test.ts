@@ -76,9 +76,9 @@ async function die(host: TestHost): Promise<void> {
   await killManager(host)
 }
 
-/** Files below a folder. */
-function filesIn(folder: string): readonly string[] {
-  return readdirSync(folder, { recursive: true, withFileTypes: true })
+/** Files below a directory. */
+function filesIn(directory: string): readonly string[] {
+  return readdirSync(directory, { recursive: true, withFileTypes: true })
     .filter((each) => each.isFile())
     .map((each) => join(each.parentPath, each.name))
 }

@@ -10,7 +10,7 @@ const BREAK_CONMON = "sed -i 's/--api-version/--no-such-option/' dist/*.js"
 
 test('an upgrade goes back if only the old version can start containers', async () => {
   await using all = await SystemdMachines.start('probe', 1)
-  const release = new TestRelease(all.folder)
+  const release = new TestRelease(all.directory)
   await all.run(`${ESSAIM} swarm init --ssh root@192.0.2.11 --package ${release.current}`)
   const upgradeTo = (file: string) => all.try(`${ESSAIM} swarm upgrade --package ${file} 2>&1`)
 

@@ -51,16 +51,16 @@ async function upgradeKeepingContainers(flags: string): Promise<void> {
 
 before(async () => {
   all = await SystemdMachines.start('trial', 1)
-  for (const folder of ['old', 'new']) mkdirSync(join(all.folder, folder))
-  const oldPackage = new TestRelease(join(all.folder, 'old'), buildPrevious()).current
-  newPackage = new TestRelease(join(all.folder, 'new')).buildNext(0)
-  symlinkSync(join(ROOT, 'bin/essaim'), join(all.folder, 'bin/essaim'))
-  symlinkSync(join(buildPrevious(), 'bin/essaim'), join(all.folder, 'bin/old-essaim'))
+  for (const directory of ['old', 'new']) mkdirSync(join(all.directory, directory))
+  const oldPackage = new TestRelease(join(all.directory, 'old'), buildPrevious()).current
+  newPackage = new TestRelease(join(all.directory, 'new')).buildNext(0)
+  symlinkSync(join(ROOT, 'bin/essaim'), join(all.directory, 'bin/essaim'))
+  symlinkSync(join(buildPrevious(), 'bin/essaim'), join(all.directory, 'bin/old-essaim'))
   await all.run(`essaim swarm init --ssh root@${ADDRESS} --package ${oldPackage}`)
   await all.run('old-essaim context use $(essaim context show)')
 
-  const { folder, archive } = await writeDemoRootfs()
-  await all.run(`old-essaim import ${archive} base:1`).finally(() => rmSync(folder, { recursive: true }))
+  const { directory, archive } = await writeDemoRootfs()
+  await all.run(`old-essaim import ${archive} base:1`).finally(() => rmSync(directory, { recursive: true }))
   all.write('shop/compose.yaml', COMPOSE)
   all.write('shop/Dockerfile', 'FROM base:1\nCOPY page /page\n')
   await deploy('old-essaim', 'before')

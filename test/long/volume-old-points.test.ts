@@ -17,7 +17,7 @@ test('a point of 0.2.0 undoes its migration after the upgrade, beside an increme
   const m1 = cluster.host('m1')
   using users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), loadImages([m1], 'postgres')])
-  mkdirSync(join(users.folder, 'app'))
+  mkdirSync(join(users.directory, 'app'))
   for (const [code, sql] of Object.entries({ one: CREATE_TABLES, two: DROP_EMAIL })) {
     for (const [path, text] of Object.entries(shopFiles({ code, sql }))) users.write(path, text)
     await users.run('local', `${product}/bin/essaim stack deploy shop`)

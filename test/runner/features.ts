@@ -30,8 +30,8 @@ const WORDS = {
 
 export const FEATURES: readonly string[] = Object.keys(WORDS)
 
-/** The other folders need a virtual machine, another system or Traefik, and have commands of their own. */
-const FOLDERS = 'unit,scenarios,compliance,integration,escape,e2e,apps,chaos,long'
+/** The other directories need a virtual machine, another system or Traefik, and have commands of their own. */
+const DIRECTORIES = 'unit,scenarios,compliance,integration,escape,e2e,apps,chaos,long'
 
 /** Has one case of each feature that `npm test` would otherwise not run on a cluster. */
 const TOUR = 'test/e2e/tour.test.ts'
@@ -41,6 +41,6 @@ export function listFiles(feature: string): readonly string[] {
   if (words === undefined) throw new Error(`"${feature}" is neither a part nor a feature: ${FEATURES.join(', ')}`)
   const pattern = new RegExp(`[/-](${words.join('|')})`)
   const isInTour = readFileSync(join(ROOT, TOUR), 'utf8').includes(`test('${feature}: `)
-  const all = globSync(`test/{${FOLDERS}}/**/*.test.ts`, { cwd: ROOT })
+  const all = globSync(`test/{${DIRECTORIES}}/**/*.test.ts`, { cwd: ROOT })
   return all.filter((file) => pattern.test(file) || (file === TOUR && isInTour)).sort()
 }

@@ -7,15 +7,15 @@ import { runProcess, type Ending } from './processes.ts'
 import type { TestReport } from './reporter.ts'
 
 const TEST_LIMIT_MS = 10 * 60_000
-/** One test in these folders repeats a fault or a comparison many times. */
-const LONG_FOLDERS = /^test\/(long|apps|traefik)\//
+/** One test in these directories repeats a fault or a comparison many times. */
+const LONG_DIRECTORIES = /^test\/(long|apps|traefik)\//
 const LONG_TEST_LIMIT_MS = 60 * 60_000
 /** A process that needs the limit of a test this many times probably hangs outside of its tests. */
 const LIMITS_PER_PROCESS = 3
 /** Earlier output is dropped. */
 const MAX_OUTPUT_CHARACTERS = 20_000
 /** Their tests start programs from the source, which need seconds without the cache. The others use the build. */
-const SOURCE_FOLDERS = /^test\/(integration|escape)\//
+const SOURCE_DIRECTORIES = /^test\/(integration|escape)\//
 
 export interface JobContext {
   readonly signal: AbortSignal
@@ -89,7 +89,7 @@ async function runCommand({ name, command, isBackground }: CommandJob, context: 
 async function runIsolated({ file, env = {} }: IsolatedJob, { signal, onResult }: JobContext): Promise<void> {
   // The name is that of a cgroup, which all checkouts on this machine share.
   const machine = `${basename(file, '.test.ts')}-${randomBytes(4).toString('hex')}`
-  const cache = SOURCE_FOLDERS.test(file) ? { NODE_COMPILE_CACHE: COMPILE_CACHE } : {}
+  const cache = SOURCE_DIRECTORIES.test(file) ? { NODE_COMPILE_CACHE: COMPILE_CACHE } : {}
   const tally = new Tally()
   const ending = await runNodeTest(file, (report) => tally.add(report), {
     prefix: ['test/kit/own-machine.sh', machine],
@@ -136,7 +136,7 @@ interface NodeTestOptions {
 
 function runNodeTest(file: string, onReport: (report: TestReport) => void, options: NodeTestOptions): Promise<Ending> {
   const { prefix = [], env, signal } = options
-  const testLimitMs = LONG_FOLDERS.test(file) ? LONG_TEST_LIMIT_MS : TEST_LIMIT_MS
+  const testLimitMs = LONG_DIRECTORIES.test(file) ? LONG_TEST_LIMIT_MS : TEST_LIMIT_MS
   const flags = [
     `--import=${join(ROOT, 'test/kit/compile-cache.ts')}`,
     '--test',

@@ -10,7 +10,7 @@ import { BUILD, DEFAULT_PARTS, PART_NAMES, selectJobs } from './parts.ts'
 import { DEFAULT_PARALLELISM, runQueue, type Parallelism } from './queue.ts'
 import { hasFailed, Summary } from './summary.ts'
 
-const USAGE = `usage: npm test -- [OPTION...] [PART | FEATURE | FOLDER | FILE]...
+const USAGE = `usage: npm test -- [OPTION...] [PART | FEATURE | DIRECTORY | FILE]...
 
   --jobs N      run N files at a time (default: ${DEFAULT_PARALLELISM.least} to ${DEFAULT_PARALLELISM.most}, by the load)
   --complete    fail if a test is left out, or is skipped without an entry in test/skips.json

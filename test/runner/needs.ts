@@ -90,8 +90,8 @@ export function createSystemProbe(): Probe {
 }
 
 export const probeProgram: Probe = (need) => {
-  const folders = (process.env['PATH'] ?? '').split(delimiter)
-  const isMissing = isProgram(need) && !folders.some((folder) => existsSync(join(folder, need)))
+  const directories = (process.env['PATH'] ?? '').split(delimiter)
+  const isMissing = isProgram(need) && !directories.some((directory) => existsSync(join(directory, need)))
   return isMissing ? `the program ${need} is not installed` : undefined
 }
 

@@ -1,4 +1,4 @@
-/** Turns the names of parts, features, folders and files into jobs. HACKING.md describes the parts. */
+/** Turns the names of parts, features, directories and files into jobs. HACKING.md describes the parts. */
 import { existsSync, globSync, readFileSync, statSync } from 'node:fs'
 import { join, relative, resolve } from 'node:path'
 import { ROOT, type CommandJob, type IsolatedJob, type Job } from './contract.ts'
@@ -8,10 +8,10 @@ import { FEATURES, listFiles } from './features.ts'
 export const DEFAULT_PARTS = ['types', 'unit', 'seeds', 'quick']
 export const BUILD: CommandJob = { kind: 'command', name: 'build', command: 'npm run -s build' }
 
-/** These folders of test/ need root. Those with the longest files come first, so that a run ends evenly. */
-const ROOT_FOLDERS = ['long', 'apps', 'chaos', 'e2e', 'traefik', 'escape', 'integration']
-/** The files below such a folder share a process, because they import the same modules. */
-const SHARED_FOLDER = /^test\/(unit\/(manager\/(stacks\/)?|[^/]+\/))?/
+/** These directories of test/ need root. Those with the longest files come first, so that a run ends evenly. */
+const ROOT_DIRECTORIES = ['long', 'apps', 'chaos', 'e2e', 'traefik', 'escape', 'integration']
+/** The files below such a directory share a process, because they import the same modules. */
+const SHARED_DIRECTORY = /^test\/(unit\/(manager\/(stacks\/)?|[^/]+\/))?/
 /** The parts of the simulator that belong to a feature. */
 const SIMULATIONS: Readonly<Record<string, readonly string[]>> = {
   services: ['cluster', 'packing'],
@@ -41,7 +41,7 @@ const PARTS: Readonly<Record<string, () => readonly Item[]>> = {
   },
   slowest: () => readList('slowest'),
   ci: () => [...DEFAULT_PARTS, 'generated', 'lint', 'sim', 'slow', 'traefik'].flatMap(expand),
-  ...Object.fromEntries(ROOT_FOLDERS.map((folder) => [folder, () => findFiles(`test/${folder}`)])),
+  ...Object.fromEntries(ROOT_DIRECTORIES.map((directory) => [directory, () => findFiles(`test/${directory}`)])),
   'escape-runc': () =>
     findFiles('test/escape').map((file) => ({ kind: 'isolated', file, env: { ESSAIM_TEST_RUNTIME: 'runc' } })),
   'escape-unchecked': () =>
@@ -64,11 +64,11 @@ export const PART_NAMES: readonly string[] = Object.keys(PARTS)
 export function selectJobs(names: readonly string[]): readonly Job[] {
   const items = [...new Map(names.flatMap(expand).map((item) => [JSON.stringify(item), item])).values()]
   const files = items.filter((item) => typeof item === 'string')
-  const plain = files.filter((file) => rankFolder(file) < 0).sort()
-  const groups = [...Map.groupBy(plain, (file) => SHARED_FOLDER.exec(file)?.[0]).values()]
+  const plain = files.filter((file) => rankDirectory(file) < 0).sort()
+  const groups = [...Map.groupBy(plain, (file) => SHARED_DIRECTORY.exec(file)?.[0]).values()]
   groups.sort((a, b) => measureBytes(b) - measureBytes(a))
-  const isolated = files.filter((file) => rankFolder(file) >= 0)
-  isolated.sort((a, b) => rankFolder(a) - rankFolder(b) || measureBytes([b]) - measureBytes([a]))
+  const isolated = files.filter((file) => rankDirectory(file) >= 0)
+  isolated.sort((a, b) => rankDirectory(a) - rankDirectory(b) || measureBytes([b]) - measureBytes([a]))
   return [
     ...items.filter((item) => typeof item !== 'string'),
     ...groups.map((group): Job => ({ kind: 'shared', files: group })),
@@ -84,7 +84,7 @@ function expand(name: string): readonly Item[] {
   }
   if (!existsSync(resolve(ROOT, name))) {
     const known = `parts: ${PART_NAMES.join(', ')}\nfeatures: ${FEATURES.join(', ')}`
-    throw new Error(`"${name}" is no part, feature, folder or file\n${known}`)
+    throw new Error(`"${name}" is no part, feature, directory or file\n${known}`)
   }
   const path = relative(ROOT, resolve(ROOT, name))
   const files = path.endsWith('.test.ts') ? [path] : findFiles(path)
@@ -98,9 +98,9 @@ export function readList(name: string): readonly string[] {
   return readFileSync(join(ROOT, `test/${name}.txt`), 'utf8').match(/^[^#\s].*/gm) ?? []
 }
 
-function findFiles(folders: string): readonly string[] {
-  const files = globSync(`${folders}/**/*.test.ts`, { cwd: ROOT })
-  if (files.length === 0) throw new Error(`there are no tests in ${folders}`)
+function findFiles(directories: string): readonly string[] {
+  const files = globSync(`${directories}/**/*.test.ts`, { cwd: ROOT })
+  if (files.length === 0) throw new Error(`there are no tests in ${directories}`)
   return files
 }
 
@@ -109,8 +109,8 @@ function simulate(flags: string): CommandJob {
 }
 
 /** Returns -1 for a file that needs no root. */
-function rankFolder(file: string): number {
-  return ROOT_FOLDERS.findIndex((folder) => file.startsWith(`test/${folder}/`))
+function rankDirectory(file: string): number {
+  return ROOT_DIRECTORIES.findIndex((directory) => file.startsWith(`test/${directory}/`))
 }
 
 /** The size of tests is an estimate of their duration that nobody has to maintain. */

@@ -10,12 +10,12 @@ import { FILE_WRAPPER } from './reporter.ts'
 const UMASK = 0o022
 const files = JSON.parse(process.env['ESSAIM_TEST_FILES'] ?? '') as readonly string[]
 const environment = { ...process.env }
-const folder = process.cwd()
+const directory = process.cwd()
 
 function resetProcess(): void {
   for (const name of Object.keys(process.env)) if (!(name in environment)) Reflect.deleteProperty(process.env, name)
   Object.assign(process.env, environment)
-  process.chdir(folder)
+  process.chdir(directory)
   process.umask(UMASK)
 }
 

@@ -1,7 +1,7 @@
 /**
  * Takes pictures of the dashboard on a real cluster: light and dark, desktop and phone, healthy and in trouble.
  *
- *     npm run screenshots -- [--out FOLDER] [--only REGEXP] [--scale PIXEL-RATIO] [--wait SECONDS]
+ *     npm run screenshots -- [--out DIRECTORY] [--only REGEXP] [--scale PIXEL-RATIO] [--wait SECONDS]
  *
  * `--only` chooses among names such as `overview-healthy-light-desktop`. `--wait` lets the plots grow first.
  * The README's pictures come from `--out docs/images --only 'overview-healthy-.*-desktop'`.

@@ -15,8 +15,8 @@ const TIMEOUT_MS = 240_000
 
 /** Serves a backup target outside the cluster, until the result is disposed. */
 export function serveBackups({ network }: TestCluster): Disposable {
-  const folder = join(network.options.stateDir, 'backups')
-  const [program, ...args] = network.enterOutside(['rclone', 'serve', 'restic', '--addr', `:${BACKUP_PORT}`, folder])
+  const directory = join(network.options.stateDir, 'backups')
+  const [program, ...args] = network.enterOutside(['rclone', 'serve', 'restic', '--addr', `:${BACKUP_PORT}`, directory])
   const server = spawn(program, args, { stdio: 'ignore' })
   return { [Symbol.dispose]: () => void server.kill() }
 }

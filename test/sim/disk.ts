@@ -79,7 +79,7 @@ export class SimDisk {
         await wait(false)
         this.#files.delete(name)
       },
-      syncFolder: async () => {
+      syncDirectory: async () => {
         await wait(true)
         this.#durableNames = new Map(this.#files)
       },

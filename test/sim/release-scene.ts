@@ -42,8 +42,8 @@ export interface ServiceSketch {
   readonly login?: string
   readonly port?: number
   readonly host?: string
-  /** A host folder that it writes to. */
-  readonly folder?: string
+  /** A host directory that it writes to. */
+  readonly directory?: string
   /** A named volume that it writes to, with its full name. The scene needs workers that have volumes. */
   readonly volume?: string
   /** Further volumes, which hold no database. */
@@ -84,7 +84,7 @@ export interface TaskStart {
 }
 
 function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec {
-  const { image = 'app:1', replicas = 1, port, host, folder, network = 'default', runsMs = 1_000 } = sketch
+  const { image = 'app:1', replicas = 1, port, host, directory, network = 'default', runsMs = 1_000 } = sketch
   const exits = sketch.exits ?? (replicas === 'job' ? 0 : undefined)
   const files = (key: string | undefined) =>
     key ? [{ objectName: `${stack}_${key}`, file: { name: key, uid: '0', gid: '0' } }] : []
@@ -99,7 +99,7 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
     env: exits === undefined ? [] : [`EXITS=${exits}`, `RUNS_MS=${runsMs}`],
     mounts: [
       ...(sketch.uploads ?? []).map((source) => ({ type: MountType.VOLUME, source, target: `/${source}` })),
-      ...(folder ? [{ type: MountType.BIND, source: folder, target: '/data' }] : []),
+      ...(directory ? [{ type: MountType.BIND, source: directory, target: '/data' }] : []),
       ...(sketch.volume ? [{ type: MountType.VOLUME, source: sketch.volume, target: '/var/lib/postgresql/data' }] : []),
     ],
     secrets: files(sketch.secret),
@@ -178,7 +178,7 @@ export class ReleaseScene {
   readonly checkers = new ClusterCheckers()
   readonly cluster: ClusterScene
   readonly starts: TaskStart[] = []
-  /** The host folders and volumes that are not empty. */
+  /** The host directories and volumes that are not empty. */
   readonly withFiles = new Set<string>()
   /** Who makes the calls. */
   caller: RpcCaller = { kind: 'local' }

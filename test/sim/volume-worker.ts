@@ -136,8 +136,8 @@ export class VolumeWorker extends SimWorker {
   /** As the engine's `DatabaseGuard` does, with its decision. */
   #admit(task: Task): Disposable {
     const toUse = (path: string | undefined): DatabaseUse => {
-      const folders = path === undefined ? [] : [{ path, name: path }]
-      return { kind: 'postgres', command: '', folders, mounts: [], shared: false }
+      const directories = path === undefined ? [] : [{ path, name: path }]
+      return { kind: 'postgres', command: '', directories, mounts: [], shared: false }
     }
     const own = this.#databaseOf(task)
     const running = [...this.writers()].map(([id, { database }]) => [id, database] as const)

@@ -44,7 +44,7 @@ export async function checkHost(host: TestHost): Promise<void> {
 
 /** Returns what a host holds. */
 export async function measureFootprint(host: TestHost): Promise<HostSnapshot> {
-  const { containerFolders: _, rules = [], ...kernel } = await snapshotOf(host)
+  const { containerDirectories: _, rules = [], ...kernel } = await snapshotOf(host)
   const containers = (await host.api('GET', '/containers/json?all=true')).body as readonly { Id: string }[]
   const strayDirectories = globSync(CONTAINER_DIRECTORIES, { cwd: host.dataRoot }).filter(
     (path) => !containers.some(({ Id }) => path.endsWith(Id)),

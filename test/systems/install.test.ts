@@ -1,6 +1,6 @@
 /**
  * Installs a release with apt-get, runs a service, upgrades it under a running container, and purges it.
- * scripts/test-systems.sh sets ESSAIM_TEST_SYSTEM to the root of the system, and ESSAIM_TEST_RELEASE to the folder that
+ * scripts/test-systems.sh sets ESSAIM_TEST_SYSTEM to the root of the system, and ESSAIM_TEST_RELEASE to the directory that
  * `npm run release` has written.
  */
 import assert from 'node:assert/strict'

@@ -46,9 +46,9 @@ export interface Outcome {
 
 export type Send = (request: Request) => Promise<Outcome>
 
-const folder = mkdtempSync(join(tmpdir(), 'traefik-'))
-process.on('exit', () => rmSync(folder, { recursive: true }))
-const file = (name: string): string => join(folder, name)
+const directory = mkdtempSync(join(tmpdir(), 'traefik-'))
+process.on('exit', () => rmSync(directory, { recursive: true }))
+const file = (name: string): string => join(directory, name)
 assert.deepEqual(Object.keys(networkInterfaces()), ['lo'], 'run these tests with "npm run test:traefik"')
 writeFileSync(file('hosts'), '')
 execFileSync('mount', ['--bind', file('hosts'), '/etc/hosts'])

@@ -16,8 +16,8 @@ import { commandsOf } from '../kit/page.ts'
 import { changePackage } from '../kit/test-release.ts'
 
 const PAGE = commandsOf(join(ROOT, 'docs/guides/vagrant.md'))
-const folder = process.env['ESSAIM_TEST_FOLDER']!
-const machines = new Machines(folder, {
+const directory = process.env['ESSAIM_TEST_DIRECTORY']!
+const machines = new Machines(directory, {
   VAGRANT_DEFAULT_PROVIDER: 'libvirt',
   ESSAIM_BOX: 'essaim-test',
   ESSAIM_MEMORY: process.env['ESSAIM_MEMORY'] ?? '640',
@@ -288,7 +288,7 @@ async function maintain(command: string): Promise<string> {
 
 /** Upgrades to the installed package with another version, after a script has changed its files. */
 async function upgrade(version: string, script: string): Promise<string> {
-  const file = join(folder, 'next.deb')
+  const file = join(directory, 'next.deb')
   changePackage(join(ROOT, 'out/vagrant/essaim.deb'), file, { version, script, compression: 'zstd' })
   await machines.upload('manager1', file, '/var/tmp/next.deb')
   return maintain('swarm upgrade --package /var/tmp/next.deb')
@@ -348,7 +348,7 @@ test('always: everything can be removed', async () => {
   const { stdout } = await runCommand('virsh', ['--connect', 'qemu:///system', 'list', '--all', '--name'])
   assert.equal(stdout.trim(), '')
   assert.deepEqual(
-    readdirSync(join(folder, 'lib/images')).filter((name) => name.startsWith('deploy_')),
+    readdirSync(join(directory, 'lib/images')).filter((name) => name.startsWith('deploy_')),
     [],
   )
 })

@@ -9,13 +9,13 @@ export const TIMEOUT_MS = 600_000
 const COMMAND_TIMEOUT_MS = 1_800_000
 
 export class Machines {
-  readonly #folder: string
+  readonly #directory: string
   readonly #env: NodeJS.ProcessEnv
 
-  /** `folder` takes Vagrant's state; `settings` are environment variables of deploy/Vagrantfile. */
-  constructor(folder: string, settings: NodeJS.ProcessEnv) {
-    this.#folder = folder
-    this.#env = { ...settings, VAGRANT_DOTFILE_PATH: join(folder, 'vagrant') }
+  /** `directory` takes Vagrant's state; `settings` are environment variables of deploy/Vagrantfile. */
+  constructor(directory: string, settings: NodeJS.ProcessEnv) {
+    this.#directory = directory
+    this.#env = { ...settings, VAGRANT_DOTFILE_PATH: join(directory, 'vagrant') }
   }
 
   /** Runs a command line in deploy/ and returns its output. On failure, the error contains all output. */
@@ -83,7 +83,7 @@ export class Machines {
     return [
       '-F',
       this.#configuration,
-      ...[`ControlPath=${this.#folder}/%n.ssh`, 'ServerAliveInterval=15', 'ConnectTimeout=60'].flatMap((option) => [
+      ...[`ControlPath=${this.#directory}/%n.ssh`, 'ServerAliveInterval=15', 'ConnectTimeout=60'].flatMap((option) => [
         '-o',
         option,
       ]),
@@ -91,6 +91,6 @@ export class Machines {
   }
 
   get #configuration(): string {
-    return join(this.#folder, 'ssh-config')
+    return join(this.#directory, 'ssh-config')
   }
 }

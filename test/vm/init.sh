@@ -1,6 +1,6 @@
 #!/bin/sh
 # The init program of the test VM. Its root is the host's, read-only, with an overlay in memory. Kernel parameter:
-# checkout=FOLDER
+# checkout=DIRECTORY
 set -e
 export PATH=/bin
 mount -t proc proc /proc
@@ -16,11 +16,11 @@ over() {
   mount -t overlay -o "lowerdir=$2,upperdir=/memory/$1,workdir=/memory/$1.work" "$1" "$3"
 }
 over root /outside /root
-for folder in proc sys dev; do mount --move "/$folder" "/root/$folder"; done
+for directory in proc sys dev; do mount --move "/$directory" "/root/$directory"; done
 # Image layers need a file system that overlayfs accepts as its upper layer.
-for folder in tmp var/tmp run var/lib/essaim var/lib/docker; do mkdir -p "/root/$folder" && mount -t tmpfs -o mode=755 "$folder" "/root/$folder"; done
+for directory in tmp var/tmp run var/lib/essaim var/lib/docker; do mkdir -p "/root/$directory" && mount -t tmpfs -o mode=755 "$directory" "/root/$directory"; done
 chmod 1777 /root/tmp /root/var/tmp
-# The checkout may be inside one of these folders.
+# The checkout may be inside one of these directories.
 over checkout "/outside$checkout" "/root$checkout"
 mkdir -p /root/run/lock /root/run/netns /root/dev/pts /root/dev/shm
 mount -t devpts -o ptmxmode=666 pts /root/dev/pts

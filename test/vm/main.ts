@@ -57,7 +57,7 @@ const output = (file: string, ...args: readonly string[]): string =>
 
 function installPackages(): void {
   const missing = Object.entries(PACKAGES).flatMap(([command, name]) =>
-    PATH.split(':').some((folder) => existsSync(join(folder, command))) ? [] : [name],
+    PATH.split(':').some((directory) => existsSync(join(directory, command))) ? [] : [name],
   )
   if (missing.length > 0)
     execFileSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', ...missing], { stdio: 'inherit' })
@@ -94,8 +94,8 @@ function inOrder(names: readonly string[], dependencies: string): readonly strin
 }
 
 /** Builds the initial RAM disk: busybox, the modules for the root file system, and init.sh. */
-function initrd(version: string, folder: string): string {
-  const root = join(folder, 'initrd')
+function initrd(version: string, directory: string): string {
+  const root = join(directory, 'initrd')
   const modules = join(CACHE, 'lib/modules', version)
   for (const name of ['bin', 'modules', 'proc', 'sys', 'dev']) mkdirSync(join(root, name), { recursive: true })
   copyFileSync(output('sh', '-c', 'command -v busybox').trim(), join(root, 'bin/busybox'))
@@ -105,8 +105,8 @@ function initrd(version: string, folder: string): string {
   writeFileSync(join(root, 'modules/order'), order.map((_, index) => `${index}.ko\n`).join(''))
   copyFileSync(join(import.meta.dirname, 'init.sh'), join(root, 'init'))
   chmodSync(join(root, 'init'), 0o755)
-  output('sh', '-c', `cd ${root} && find . | cpio --quiet -o -H newc >${folder}/initrd.img`)
-  return join(folder, 'initrd.img')
+  output('sh', '-c', `cd ${root} && find . | cpio --quiet -o -H newc >${directory}/initrd.img`)
+  return join(directory, 'initrd.img')
 }
 
 function hasKvm(): boolean {
@@ -119,8 +119,8 @@ function hasKvm(): boolean {
 }
 
 /** Boots the machine, runs the command, and returns its status. */
-async function boot(version: string, folder: string): Promise<number> {
-  const socket = join(folder, 'files.sock')
+async function boot(version: string, directory: string): Promise<number> {
+  const socket = join(directory, 'files.sock')
   const server = FILE_SERVERS.find((path) => existsSync(path))
   if (server === undefined) throw new Error('virtiofsd is missing: apt-get install virtiofsd')
   const files = spawn(
@@ -142,8 +142,8 @@ async function boot(version: string, folder: string): Promise<number> {
       ...['-M', 'q35,smm=off', '-m', String(MEMORY_MIB), '-display', 'none', '-no-reboot', '-nodefaults'],
       ...['-object', `memory-backend-memfd,id=memory,size=${MEMORY_MIB}M,share=on`, '-numa', 'node,memdev=memory'],
       ...['-chardev', `socket,id=files,path=${socket}`, '-device', 'vhost-user-fs-pci,chardev=files,tag=outside'],
-      ...['-serial', 'stdio', '-serial', `file:${join(folder, 'status')}`, '-device', 'virtio-rng-pci'],
-      ...['-kernel', join(CACHE, 'boot', `vmlinuz-${version}`), '-initrd', initrd(version, folder)],
+      ...['-serial', 'stdio', '-serial', `file:${join(directory, 'status')}`, '-device', 'virtio-rng-pci'],
+      ...['-kernel', join(CACHE, 'boot', `vmlinuz-${version}`), '-initrd', initrd(version, directory)],
       // On a busy host, the kernel's check of its timer would fail. Random addresses would make QEMU translate each process anew.
       ...['-append', `console=ttyS0 quiet panic=-1 no_timer_check mitigations=off norandmaps checkout=${CHECKOUT}`],
     ],
@@ -153,7 +153,7 @@ async function boot(version: string, folder: string): Promise<number> {
   process.once('SIGINT', stop).once('SIGTERM', stop)
   await once(machine, 'exit')
   files.kill()
-  const status = /status (\d+)/.exec(readFileSync(join(folder, 'status'), 'latin1'))
+  const status = /status (\d+)/.exec(readFileSync(join(directory, 'status'), 'latin1'))
   if (status === null) throw new Error('the machine ended before the tests did')
   return Number(status[1])
 }
@@ -173,10 +173,10 @@ const script =
     : `node_modules/.bin/node --test --test-concurrency=1 --test-reporter=spec ${words.map(quote).join(' ')}`
 installPackages()
 const version = kernel()
-const folder = mkdtempSync(join(tmpdir(), 'essaim-vm-'))
+const directory = mkdtempSync(join(tmpdir(), 'essaim-vm-'))
 try {
   writeFileSync(join(CACHE, 'command'), `${script}\n`)
-  process.exitCode = await boot(version, folder)
+  process.exitCode = await boot(version, directory)
 } finally {
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 }

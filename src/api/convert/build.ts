@@ -68,15 +68,15 @@ export function toBuildRequest(
   }
 }
 
-/** With named contexts, the archive has a folder for each context. */
-function toContexts(parameters: Parameters): Pick<BuildRequest, 'contexts' | 'contextFolder'> {
+/** With named contexts, the archive has a directory for each context. */
+function toContexts(parameters: Parameters): Pick<BuildRequest, 'contexts' | 'contextDirectory'> {
   const addresses = Object.entries((parameters['contexts'] as Record<string, string> | undefined) ?? {})
   if (addresses.length === 0) return {}
   const contexts = addresses.map(([name, address]): [string, NamedContext] => [
     name,
-    address.startsWith('./') ? { kind: 'packed', folder: address } : parseContextAddress(name, address),
+    address.startsWith('./') ? { kind: 'packed', directory: address } : parseContextAddress(name, address),
   ])
-  return { contexts: Object.fromEntries(contexts), contextFolder: 'context' }
+  return { contexts: Object.fromEntries(contexts), contextDirectory: 'context' }
 }
 
 /**

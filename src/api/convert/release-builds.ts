@@ -59,12 +59,12 @@ export function toBuilds(
 
 /** Arguments, secrets and images are left out: the Compose file has them. */
 function toInputs({ Context, Paths, Dockerfile, Contexts = {}, Bases }: ReleaseBuild): ReleaseBuild {
-  const folders = Object.entries(Contexts).filter(([, context]) => 'Context' in context)
+  const directories = Object.entries(Contexts).filter(([, context]) => 'Context' in context)
   return {
     Context,
     Dockerfile,
     ...(Paths && { Paths }),
-    ...(folders.length > 0 && { Contexts: Object.fromEntries(folders) }),
+    ...(directories.length > 0 && { Contexts: Object.fromEntries(directories) }),
     ...(Bases && { Bases: Bases.map((base) => ({ ...toInputs(base), Name: base.Name })) }),
   }
 }

@@ -15,11 +15,11 @@ const TYPES: Readonly<Record<string, string>> = {
 }
 
 /** @throws not-found `page-not-found` */
-export async function serveFile(folder: string, request: IncomingMessage, response: ServerResponse): Promise<void> {
+export async function serveFile(directory: string, request: IncomingMessage, response: ServerResponse): Promise<void> {
   const [path = ''] = (request.url ?? '').split('?')
   const name = path === '/' ? 'index.html' : /^\/assets\/([\w-]+\.(?:js|css|svg|woff2))$/.exec(path)?.[1]
   const packed =
-    name === undefined ? undefined : await readFile(join(folder, `${name}.gz`)).catch(ignoreErrno('ENOENT'))
+    name === undefined ? undefined : await readFile(join(directory, `${name}.gz`)).catch(ignoreErrno('ENOENT'))
   if (name === undefined || packed === undefined) throw notFound('page-not-found', 'page not found')
   const takesGzip = /\bgzip\b/.test(request.headers['accept-encoding'] ?? '')
   const content = takesGzip ? packed : await promisify(gunzip)(packed)

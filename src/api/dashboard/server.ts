@@ -15,8 +15,8 @@ import { readBearer } from '../../shared/base/bearer-tokens.ts'
 
 /** What differs between `essaim dashboard` and a manager. */
 export interface DashboardBackend {
-  /** The folder of the built page. */
-  readonly folder: string
+  /** The directory of the built page. */
+  readonly directory: string
   /** With `https`, half of each token is a cookie that scripts cannot read. */
   readonly scheme: 'http' | 'https'
   /** Returns whether the header `Host` names the dashboard. Other names may be an attacker's (DNS rebinding). */
@@ -91,7 +91,7 @@ export function createDashboardServer(backend: DashboardBackend): Server {
     const isCall = method !== 'GET' || API_PATH.test(url)
     response.setHeaders(HEADERS)
     checkSender(backend, request, isCall)
-    if (!isCall) return serveFile(backend.folder, request, response)
+    if (!isCall) return serveFile(backend.directory, request, response)
     if (method === 'POST' && url === '/login') return logIn(backend, request, response)
     if (method === 'POST' && url === '/login/options' && backend.offerLogin)
       return void response.setHeader('Content-Type', 'application/json').end(JSON.stringify(await backend.offerLogin()))

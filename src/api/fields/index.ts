@@ -57,7 +57,7 @@ const BUILD_FIELDS: readonly Field[] = fieldsUnder('', [
   [
     'contexts',
     'labels',
-    'named contexts (Essaim): `docker-image://IMAGE`, a URL, or `./FOLDER` of the archive; the main context is then its folder `context`',
+    'named contexts (Essaim): `docker-image://IMAGE`, a URL, or `./DIRECTORY` of the archive; the main context is then its directory `context`',
     { test: 'test/integration/daemon/buildkit.test.ts' },
   ],
   ['q', 'flag', 'prints only the image id, unless the build fails'],

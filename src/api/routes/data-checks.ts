@@ -17,7 +17,7 @@ type Caller = Pick<RouteContext, 'user' | 'signal'>
 const ASK_TIMEOUT_MS = 10_000
 
 /**
- * Returns warnings for the folders that not every node could look at.
+ * Returns warnings for the directories that not every node could look at.
  *
  * @throws failed-precondition `data-check`, with a line for each check that has failed
  */
@@ -49,11 +49,11 @@ export async function runDataChecks(
   }
   const refusals = checks.flatMap((check) => findProblem(check)?.replace(/^/, () => `${check.Place}: `) ?? [])
   if (refusals.length > 0) throw failedPrecondition('data-check', refusals.join('\n'))
-  const folders = checks.filter(({ Kind }) => Kind === 'no-files')
-  return doubt ? folders.map(({ Place, Name }) => `${Place}: ${doubt} whether it has files in ${Name}`) : []
+  const directories = checks.filter(({ Kind }) => Kind === 'no-files')
+  return doubt ? directories.map(({ Place, Name }) => `${Place}: ${doubt} whether it has files in ${Name}`) : []
 }
 
-/** A deployer learns nothing about a folder or a volume that it may not mount. Its services cannot have left data there either. */
+/** A deployer learns nothing about a directory or a volume that it may not mount. Its services cannot have left data there either. */
 function readChecks({ user }: Caller, sent: readonly DataCheck[]): readonly DataCheck[] {
   const mayLookAt = (kind: DataCheck['Kind'], name: string): boolean =>
     user === undefined ||

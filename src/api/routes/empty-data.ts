@@ -1,13 +1,13 @@
-/** Asks the nodes which volumes and host folders of a stack are empty. A release may leave those without a question. */
+/** Asks the nodes which volumes and host directories of a stack are empty. A release may leave those without a question. */
 import { isDeepStrictEqual } from 'node:util'
 import type { ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { EmptyData, WantedStack } from '../../../proto/gen/releases.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import {
-  listCoveredFolders,
+  listCoveredDirectories,
   listDataMounts,
-  toFolderSource,
+  toDirectorySource,
   toMountKey,
 } from '../../shared/service-spec/data-mounts.ts'
 import type { ControlClient } from '../control-client.ts'
@@ -43,5 +43,8 @@ function listAtRisk(current: ServiceSpec | undefined, next: ServiceSpec | undefi
   )
   const kept = new Set(listDataMounts(next?.task).map(toMountKey))
   const left = listDataMounts(current?.task).filter((mount) => mayMove || !kept.has(toMountKey(mount)))
-  return [...left.map(({ source }) => source), ...listCoveredFolders(current?.task, next?.task).map(toFolderSource)]
+  return [
+    ...left.map(({ source }) => source),
+    ...listCoveredDirectories(current?.task, next?.task).map(toDirectorySource),
+  ]
 }

@@ -66,7 +66,7 @@ const enable: CommandSpec = {
     { flags: '--tests <string>', help: 'Test the backups by restoring them: "weekly" (default) or "off"' },
     {
       flags: '--to <url>',
-      help: 'Target: s3:https://HOST/BUCKET, sftp://USER@HOST/PATH, rest:https://HOST/PATH or /FOLDER',
+      help: 'Target: s3:https://HOST/BUCKET, sftp://USER@HOST/PATH, rest:https://HOST/PATH or /DIRECTORY',
     },
   ],
   async run(cli, _args, options) {

@@ -21,10 +21,10 @@ import {
   DEFAULT_CONTEXT,
   hasContext,
   listContexts,
-  metaFolder,
+  metaDirectory,
   readTls,
   removeContext,
-  tlsFolder,
+  tlsDirectory,
   writeContext,
   type ContextMeta,
   type TlsMaterial,
@@ -258,8 +258,8 @@ function inspected(cli: Cli, name: string): Record<string, unknown> {
     Endpoints: meta.Endpoints,
     TLSMaterial: files.length > 0 ? { docker: files } : {},
     Storage: {
-      MetadataPath: name === DEFAULT_CONTEXT ? inMemory : metaFolder(cli.configDir, name),
-      TLSPath: name === DEFAULT_CONTEXT ? inMemory : tlsFolder(cli.configDir, name),
+      MetadataPath: name === DEFAULT_CONTEXT ? inMemory : metaDirectory(cli.configDir, name),
+      TLSPath: name === DEFAULT_CONTEXT ? inMemory : tlsDirectory(cli.configDir, name),
     },
   }
 }

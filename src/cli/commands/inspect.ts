@@ -17,7 +17,7 @@ interface Kind {
   readonly defaulted?: boolean
 }
 
-const under = (folder: string) => (reference: string) => `/${folder}/${encodeURIComponent(reference)}`
+const under = (directory: string) => (reference: string) => `/${directory}/${encodeURIComponent(reference)}`
 
 /** Kinds of objects, in the order in which Docker tries them. */
 const KINDS: ReadonlyMap<string, Kind> = new Map<string, Kind>([

@@ -134,15 +134,15 @@ const create: CommandSpec = {
   name: 'create',
   arguments: '<name> <path>',
   usage: 'PLUGIN PLUGIN-DATA-DIR',
-  help: 'Create a plugin from a folder with config.json and rootfs',
+  help: 'Create a plugin from a directory with config.json and rootfs',
   options: [{ flags: '--compress', help: 'Compress the context using gzip' }],
-  async run(cli, [name = '', folder = ''], options) {
+  async run(cli, [name = '', directory = ''], options) {
     checkReference(name)
     const entries = ['config.json', 'rootfs']
-    const missing = entries.map((entry) => join(folder, entry)).find((file) => !existsSync(file))
-    if (missing !== undefined) throw invalidArgument('plugin-folder', `open ${missing}: no such file or directory`)
+    const missing = entries.map((entry) => join(directory, entry)).find((file) => !existsSync(file))
+    if (missing !== undefined) throw invalidArgument('plugin-directory', `open ${missing}: no such file or directory`)
     const mode = options['compress'] === true ? '-czf' : '-cf'
-    const stream = runTar([mode, '-', '--numeric-owner', '--xattrs', '-C', folder, ...entries])
+    const stream = runTar([mode, '-', '--numeric-owner', '--xattrs', '-C', directory, ...entries])
     await cli.client().json('POST', '/plugins/create', { query: { name }, stream, contentType: 'application/x-tar' })
     return done(cli, name)
   },

@@ -11,7 +11,7 @@ import { LIST_FORMAT } from '../shared-options.ts'
 import { stackContain } from '../stack/contain.ts'
 import { stackEnvCommands } from '../stack/env.ts'
 import { stackExportCommand } from '../stack/export.ts'
-import { currentFolder, toComposePath } from '../stack/folder.ts'
+import { currentDirectory, toComposePath } from '../stack/directory.ts'
 import { disconnect, stackGit, stackUpdate } from '../stack/git.ts'
 import { loadComposeFiles } from '../../shared/compose/load.ts'
 import { NAMESPACE_LABEL } from '../../shared/compose/names.ts'
@@ -227,7 +227,7 @@ const config: CommandSpec = {
     const loaded = loadComposeFiles(
       files.map((path) => toComposePath(path)),
       {
-        folder: currentFolder(),
+        directory: currentDirectory(),
         environment: cli.env,
         stdin: await readStdin(cli, files),
         skipInterpolation: options['skipInterpolation'] === true,

@@ -38,7 +38,7 @@ export const cp: CommandSpec = {
   knownAs: ['container cp', 'cp'],
   help:
     'Copy files/folders between a container and the local filesystem\n\n' +
-    "A source of '-' reads a tar archive from standard input and unpacks it into a\nfolder of the container; " +
+    "A source of '-' reads a tar archive from standard input and unpacks it into a\ndirectory of the container; " +
     "a target of '-' writes one to standard output.",
   options: [
     { flags: '-a, --archive', help: 'Archive mode (copy all uid/gid information)' },
@@ -117,7 +117,7 @@ async function copyOut(
   const client = cli.client()
   const source = how.followLink ? await followed(client, container, path) : path
   const response = await client.raw('GET', archivePath(container), {
-    // The archive of `/` has no top folder, which `unpackFolder` needs. So ask for `/.`, whose archive has one.
+    // The archive of `/` has no top directory, which `unpackDirectory` needs. So ask for `/.`, whose archive has one.
     query: { path: target !== '-' && posix.join('/', source) === '/' ? '/.' : source },
     signal: cli.signal,
   })
@@ -129,7 +129,7 @@ async function copyOut(
   const stat = parseStat(response.headers['x-docker-container-path-stat'])
   const owner = how.archive ? '--same-owner' : '--no-same-owner'
   try {
-    if (isFolder(stat)) await unpackFolder(response, stat, source, target, owner)
+    if (isDirectory(stat)) await unpackDirectory(response, stat, source, target, owner)
     else await unpackFile(response, stat, target, owner)
   } finally {
     response.destroy()
@@ -144,21 +144,21 @@ async function followed(client: EngineClient, container: string, path: string): 
   return stat.linkTarget.startsWith('/') ? stat.linkTarget : posix.join(posix.dirname(path), stat.linkTarget)
 }
 
-const isFolder = ({ mode }: PathStat): boolean => (mode & MODE_DIR) !== 0
+const isDirectory = ({ mode }: PathStat): boolean => (mode & MODE_DIR) !== 0
 
 /** Returns what exists at a path on this machine. */
-function localKind(path: string): 'folder' | 'file' | 'nothing' {
+function localKind(path: string): 'directory' | 'file' | 'nothing' {
   const stat = statSync(path, { throwIfNoEntry: false })
-  return stat === undefined ? 'nothing' : stat.isDirectory() ? 'folder' : 'file'
+  return stat === undefined ? 'nothing' : stat.isDirectory() ? 'directory' : 'file'
 }
 
 function checkParent(target: string): void {
   const parent = dirname(resolve(target))
-  if (localKind(parent) !== 'folder')
+  if (localKind(parent) !== 'directory')
     throw failedPrecondition('cp', `invalid output path: directory ${JSON.stringify(parent)} does not exist`)
 }
 
-async function unpackFolder(
+async function unpackDirectory(
   archive: Readable,
   stat: PathStat,
   source: string,
@@ -168,8 +168,8 @@ async function unpackFolder(
   const kind = localKind(target)
   if (kind === 'file') throw failedPrecondition('cp', 'cannot copy directory')
   checkParent(target)
-  // Copy a folder into an existing target folder, unless the source ends in `/.`, which means only its contents.
-  const into = kind === 'folder' && !endsInDot(source) ? join(target, basename(stat.name)) : target
+  // Copy a directory into an existing target directory, unless the source ends in `/.`, which means only its contents.
+  const into = kind === 'directory' && !endsInDot(source) ? join(target, basename(stat.name)) : target
   // An earlier copy may have put a link there, which would let the container choose where its files go.
   if (into !== target && lstatSync(into, { throwIfNoEntry: false })?.isSymbolicLink())
     throw failedPrecondition('cp', `cannot overwrite the link ${into} with a directory`)
@@ -179,15 +179,15 @@ async function unpackFolder(
   if (made) chmodSync(into, stat.mode & 0o777)
 }
 
-/** Unpacks a file into a temporary folder and renames it to the target. So the target never has partial content. */
+/** Unpacks a file into a temporary directory and renames it to the target. So the target never has partial content. */
 async function unpackFile(archive: Readable, stat: PathStat, target: string, owner: string): Promise<void> {
   const kind = localKind(target)
   if (kind === 'nothing' && endsInSlash(target)) throw failedPrecondition('cp', 'destination directory does not exist')
   if (kind === 'file' && endsInSlash(target))
     throw failedPrecondition('cp', `extraction point is not a directory: ${resolve(target)}`)
   checkParent(target)
-  const into = kind === 'folder' ? join(target, stat.name) : target
-  if (localKind(into) === 'folder') throw failedPrecondition('cp', `cannot overwrite directory ${into} with a file`)
+  const into = kind === 'directory' ? join(target, stat.name) : target
+  if (localKind(into) === 'directory') throw failedPrecondition('cp', `cannot overwrite directory ${into} with a file`)
   const temporary = mkdtempSync(join(dirname(resolve(into)), '.essaim-cp-'))
   try {
     await tar(['-x', '-p', owner, '-C', temporary, '-f', '-'], { input: archive })
@@ -210,7 +210,7 @@ async function copyIn(
   const stat = await containerStat(client, container, resolved)
   const place =
     source === '-' ? streamPlace(container, resolved, stat) : localPlace(container, source, resolved, stat, how)
-  const query = { path: place.folder, noOverwriteDirNonDir: true, copyUIDGID: how.archive }
+  const query = { path: place.directory, noOverwriteDirNonDir: true, copyUIDGID: how.archive }
   const stream = place.members ? packTar(place.members, { keepsOwners: true }) : cli.stdin
   await client.json('PUT', archivePath(container), { query, stream })
   if (place.members === undefined) return 0
@@ -219,17 +219,17 @@ async function copyIn(
 }
 
 interface Place {
-  /** The container's folder in which the archive is unpacked. */
-  readonly folder: string
+  /** The container's directory in which the archive is unpacked. */
+  readonly directory: string
   /** Undefined when the archive comes from standard input. */
   readonly members: Iterable<PackedFile> | undefined
   readonly size: number
 }
 
 function streamPlace(container: string, path: string, stat: PathStat | undefined): Place {
-  if (stat === undefined || !isFolder(stat))
+  if (stat === undefined || !isDirectory(stat))
     throw failedPrecondition('cp', `destination "${container}:${path}" must be a directory`)
-  return { folder: path, members: undefined, size: 0 }
+  return { directory: path, members: undefined, size: 0 }
 }
 
 function localPlace(
@@ -244,23 +244,23 @@ function localPlace(
       ? statSync(source, { throwIfNoEntry: false })
       : lstatSync(source, { throwIfNoEntry: false })
   if (local === undefined) throw failedPrecondition('cp', `lstat ${resolve(source)}: no such file or directory`)
-  const folder = local.isDirectory()
-  if (!folder && endsInSlash(source)) throw failedPrecondition('cp', 'not a directory')
-  if (stat !== undefined && !isFolder(stat) && (folder || endsInSlash(path)))
+  const directory = local.isDirectory()
+  if (!directory && endsInSlash(source)) throw failedPrecondition('cp', 'not a directory')
+  if (stat !== undefined && !isDirectory(stat) && (directory || endsInSlash(path)))
     throw failedPrecondition(
       'cp',
-      folder ? 'cannot copy directory' : `destination "${container}:${path}" must be a directory`,
+      directory ? 'cannot copy directory' : `destination "${container}:${path}" must be a directory`,
     )
-  if (stat === undefined && !folder && endsInSlash(path))
+  if (stat === undefined && !directory && endsInSlash(path))
     throw failedPrecondition('cp', 'destination directory does not exist')
   const contents = endsInDot(source)
-  // Only the source itself is resolved. Links inside a folder stay links.
+  // Only the source itself is resolved. Links inside a directory stay links.
   const absolute = how.followLink || endsInSlash(source) ? realpathSync(source) : resolve(source)
-  const into = stat !== undefined && isFolder(stat)
+  const into = stat !== undefined && isDirectory(stat)
   // The name of the archive's top entry in the container.
   const name = into ? (contents ? '.' : basename(resolve(source))) : basename(path.replace(/\/+$/, ''))
   const parent = into ? path : posix.dirname(path.replace(/\/+$/, ''))
-  return { folder: parent, members: listTree(absolute, name), size: local.size }
+  return { directory: parent, members: listTree(absolute, name), size: local.size }
 }
 
 function report({ stderr }: Cli, { quiet }: CopyOptions, size: number, target: string): void {

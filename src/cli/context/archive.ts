@@ -10,9 +10,9 @@ const MAX_ARCHIVE_BYTES = 10 * 1024 * 1024
 
 export function packContext(meta: ContextMeta, tls: TlsMaterial): Promise<Buffer> {
   const keys = Object.entries(tls).map(([name, content]) => ({ name: `tls/docker/${name}`, content, mode: 0o600 }))
-  const folders = ['tls', ...(keys.length > 0 ? ['tls/docker'] : [])].map((name) => ({ name, mode: 0o700 }))
+  const directories = ['tls', ...(keys.length > 0 ? ['tls/docker'] : [])].map((name) => ({ name, mode: 0o700 }))
   const content = Buffer.from(JSON.stringify(meta))
-  return buffer(packTar([{ name: 'meta.json', content, mode: 0o644 }, ...folders, ...keys]))
+  return buffer(packTar([{ name: 'meta.json', content, mode: 0o644 }, ...directories, ...keys]))
 }
 
 /**

@@ -39,7 +39,7 @@ export function readOtherManagers(
         const Endpoints = { ...meta.Endpoints, docker: { SkipTLSVerify: false, ...meta.Endpoints.docker, Host } }
         writeContext(configDir, { ...meta, Metadata, ...(hasLeft && { Endpoints }) }, undefined)
       } catch (error) {
-        // The folder may be mounted read-only, as in a CI job.
+        // The directory may be mounted read-only, as in a CI job.
         if (systemErrorCode(error) === undefined) throw error
       }
     },

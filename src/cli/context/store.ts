@@ -1,5 +1,5 @@
 /**
- * Reads and writes Docker's contexts in the client's folder: `contexts/meta/<id>/meta.json` and
+ * Reads and writes Docker's contexts in the client's directory: `contexts/meta/<id>/meta.json` and
  * `contexts/tls/<id>/docker/*.pem`. The id is the SHA-256 of the name.
  *
  * Each client has a current context of its own, so that a login never sends `docker compose up` to production. Docker's
@@ -32,8 +32,10 @@ export const DEFAULT_CONTEXT = 'default'
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.+-]+$/
 
 const contextId = (name: string): string => createHash('sha256').update(name).digest('hex')
-export const metaFolder = (configDir: string, name: string): string => join(configDir, 'contexts/meta', contextId(name))
-export const tlsFolder = (configDir: string, name: string): string => join(configDir, 'contexts/tls', contextId(name))
+export const metaDirectory = (configDir: string, name: string): string =>
+  join(configDir, 'contexts/meta', contextId(name))
+export const tlsDirectory = (configDir: string, name: string): string =>
+  join(configDir, 'contexts/tls', contextId(name))
 
 /** @throws invalid-argument `context` */
 export function checkContextName(name: string): void {
@@ -52,7 +54,7 @@ export function hasContext(configDir: string, name: string): boolean {
 }
 
 function readMeta(configDir: string, name: string): ContextMeta | undefined {
-  return readMetaFile(join(metaFolder(configDir, name), 'meta.json'))
+  return readMetaFile(join(metaDirectory(configDir, name), 'meta.json'))
 }
 
 function readMetaFile(file: string): ContextMeta | undefined {
@@ -73,17 +75,17 @@ export function readContext(configDir: string, name: string): ContextMeta {
   if (meta === undefined)
     throw notFound(
       'context',
-      `context ${JSON.stringify(name)}: context not found: open ${join(metaFolder(configDir, name), 'meta.json')}: no such file or directory`,
+      `context ${JSON.stringify(name)}: context not found: open ${join(metaDirectory(configDir, name), 'meta.json')}: no such file or directory`,
     )
   return meta
 }
 
 /** @throws invalid-argument `context` */
 export function listContexts(configDir: string): readonly ContextMeta[] {
-  const folder = join(configDir, 'contexts/meta')
+  const directory = join(configDir, 'contexts/meta')
   try {
-    return readdirSync(folder)
-      .flatMap((id) => readMetaFile(join(folder, id, 'meta.json')) ?? [])
+    return readdirSync(directory)
+      .flatMap((id) => readMetaFile(join(directory, id, 'meta.json')) ?? [])
       .sort((a, b) => (a.Name < b.Name ? -1 : 1))
   } catch (error) {
     if (systemErrorCode(error) === 'ENOENT') return []
@@ -92,11 +94,11 @@ export function listContexts(configDir: string): readonly ContextMeta[] {
 }
 
 export function writeContext(configDir: string, meta: ContextMeta, tls: TlsMaterial | undefined): void {
-  const folder = metaFolder(configDir, meta.Name)
-  mkdirSync(folder, { recursive: true, mode: 0o755 })
-  replaceFiles(folder, { 'meta.json': Buffer.from(JSON.stringify(meta)) }, 0o644)
+  const directory = metaDirectory(configDir, meta.Name)
+  mkdirSync(directory, { recursive: true, mode: 0o755 })
+  replaceFiles(directory, { 'meta.json': Buffer.from(JSON.stringify(meta)) }, 0o644)
   if (tls === undefined) return
-  const keys = join(tlsFolder(configDir, meta.Name), 'docker')
+  const keys = join(tlsDirectory(configDir, meta.Name), 'docker')
   for (const file of Object.keys(readTls(configDir, meta.Name))) if (!(file in tls)) rmSync(join(keys, file))
   if (Object.keys(tls).length === 0) return
   mkdirSync(keys, { recursive: true, mode: 0o700 })
@@ -104,23 +106,23 @@ export function writeContext(configDir: string, meta: ContextMeta, tls: TlsMater
 }
 
 /** Other commands read the files meanwhile, and a full disk must not destroy a key. */
-function replaceFiles(folder: string, files: TlsMaterial, mode: number): void {
-  const temporary = (file: string): string => join(folder, `${file}.${process.pid}`)
+function replaceFiles(directory: string, files: TlsMaterial, mode: number): void {
+  const temporary = (file: string): string => join(directory, `${file}.${process.pid}`)
   try {
     for (const [file, content] of Object.entries(files)) writeFileSync(temporary(file), content, { mode, flush: true })
-    for (const file of Object.keys(files)) renameSync(temporary(file), join(folder, file))
+    for (const file of Object.keys(files)) renameSync(temporary(file), join(directory, file))
   } finally {
     for (const file of Object.keys(files)) rmSync(temporary(file), { force: true })
   }
 }
 
 export function readTls(configDir: string, name: string): TlsMaterial {
-  const folder = join(tlsFolder(configDir, name), 'docker')
+  const directory = join(tlsDirectory(configDir, name), 'docker')
   try {
     return Object.fromEntries(
-      readdirSync(folder)
+      readdirSync(directory)
         .sort()
-        .map((file) => [file, readFileSync(join(folder, file))]),
+        .map((file) => [file, readFileSync(join(directory, file))]),
     )
   } catch (error) {
     if (systemErrorCode(error) === 'ENOENT') return {}
@@ -157,8 +159,8 @@ export function removeContext(configDir: string, name: string): void {
   const { currentContext, ...otherFields } = readConfigFile(configDir)
   if (currentContext === name) writeConfigFile(configDir, otherFields)
   if (readCurrentContext(configDir) === name) rmSync(currentContextPath(configDir))
-  rmSync(metaFolder(configDir, name), { recursive: true, force: true })
-  rmSync(tlsFolder(configDir, name), { recursive: true, force: true })
+  rmSync(metaDirectory(configDir, name), { recursive: true, force: true })
+  rmSync(tlsDirectory(configDir, name), { recursive: true, force: true })
 }
 
 export interface ContextChoice {

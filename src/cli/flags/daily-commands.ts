@@ -13,7 +13,7 @@ export const DAILY_COMMANDS: readonly DailyCommand[] = [
     name: 'stack deploy',
     help: 'Build and ship a Compose project',
     examples: {
-      'Ship the project in this folder as the stack "shop"': 'shop',
+      'Ship the project in this directory as the stack "shop"': 'shop',
       'Add a second file': '-c compose.yaml -c production.yaml shop',
       'Ship each push to a branch': '--git https://git.example.org/team/shop.git#main shop',
     },
@@ -21,7 +21,7 @@ export const DAILY_COMMANDS: readonly DailyCommand[] = [
   {
     name: 'stack diff',
     help: 'Show what a deployment would change',
-    examples: { 'Compare the project in this folder with what runs': 'shop' },
+    examples: { 'Compare the project in this directory with what runs': 'shop' },
   },
   {
     name: 'stack env set',

@@ -22,11 +22,11 @@ function fileStream(file: string): Readable {
 }
 
 function checkOutput(file: string): void {
-  const folder = dirname(file)
-  if (!existsSync(folder))
+  const directory = dirname(file)
+  if (!existsSync(directory))
     throw invalidArgument(
       'output',
-      `failed to save image: invalid output path: stat ${folder}: no such file or directory`,
+      `failed to save image: invalid output path: stat ${directory}: no such file or directory`,
     )
 }
 

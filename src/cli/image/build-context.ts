@@ -29,71 +29,75 @@ export const isAddress = (path: string): boolean =>
 const unable = (why: string): Error => invalidArgument('build-context', `unable to prepare context: ${why}`)
 
 /**
- * Returns the context of a local folder.
+ * Returns the context of a local directory.
  *
  * @param file value of `-f`: a path relative to the working directory, or `-`
  * @param named values of `--build-context`
  * @throws invalid-argument `build-context`
  */
-export async function contextOfFolder(
+export async function contextOfDirectory(
   path: string,
   file: string | undefined,
   stdin: Readable,
   named: readonly string[] = [],
 ): Promise<PackedContext> {
-  const { files, dockerfile } = await listMain(findFolder(path), file, stdin)
+  const { files, dockerfile } = await listMain(findDirectory(path), file, stdin)
   if (named.length === 0) return { archive: packTar(files), dockerfile }
   // An engine without named contexts finds no Dockerfile in this archive, so it cannot build a wrong image.
-  const folders = new Map([['context', files]])
+  const directories = new Map([['context', files]])
   const contexts = new Map<string, string>()
   for (const [index, entry] of named.entries()) {
     const [name = '', source = ''] = entry.split(/=(.*)/s)
     if (name === '' || source === '') throw unable(`--build-context must be NAME=SOURCE, not ${JSON.stringify(entry)}`)
     contexts.set(name, isAddress(source) ? source : `./${index}`)
-    if (!isAddress(source)) folders.set(String(index), listContext(findFolder(source), []))
+    if (!isAddress(source)) directories.set(String(index), listContext(findDirectory(source), []))
   }
-  return { archive: packTar(inFolders(folders)), dockerfile, contexts: JSON.stringify(Object.fromEntries(contexts)) }
+  return {
+    archive: packTar(inDirectories(directories)),
+    dockerfile,
+    contexts: JSON.stringify(Object.fromEntries(contexts)),
+  }
 }
 
-function* inFolders(folders: ReadonlyMap<string, Iterable<PackedFile>>): Generator<PackedFile> {
-  for (const [name, files] of folders) {
+function* inDirectories(directories: ReadonlyMap<string, Iterable<PackedFile>>): Generator<PackedFile> {
+  for (const [name, files] of directories) {
     yield { name, mode: 0o755 }
     for (const file of files) yield { ...file, name: `${name}/${file.name}` }
   }
 }
 
-function findFolder(path: string): string {
+function findDirectory(path: string): string {
   const stats = statSync(path, { throwIfNoEntry: false })
   if (stats === undefined) throw unable(`path ${JSON.stringify(path)} not found`)
   if (!stats.isDirectory()) throw unable(`context must be a directory: ${resolve(path)}`)
   return realpathSync(path)
 }
 
-async function listMain(folder: string, file: string | undefined, stdin: Readable): Promise<ListedContext> {
-  if (file === '-') return withExtra(folder, await buffer(stdin))
-  const found = dockerfileIn(folder, file)
-  const ownIgnored = readBytesIfPresent(`${resolve(folder, found)}.dockerignore`)
+async function listMain(directory: string, file: string | undefined, stdin: Readable): Promise<ListedContext> {
+  if (file === '-') return withExtra(directory, await buffer(stdin))
+  const found = dockerfileIn(directory, file)
+  const ownIgnored = readBytesIfPresent(`${resolve(directory, found)}.dockerignore`)
   // On Windows, there is no relative path to another drive.
   if (found.startsWith('..') || isAbsolute(found))
-    return withExtra(folder, readFileSync(resolve(folder, found)), ownIgnored)
+    return withExtra(directory, readFileSync(resolve(directory, found)), ownIgnored)
   const dockerfile = found.replaceAll(sep, '/')
   const forEngine = ['.dockerignore', dockerfile, `${dockerfile}.dockerignore`]
-  return { files: listContext(folder, forEngine, ownIgnored), dockerfile }
+  return { files: listContext(directory, forEngine, ownIgnored), dockerfile }
 }
 
 /** Returns the Dockerfile's path relative to the context. */
-function dockerfileIn(folder: string, file: string | undefined): string {
-  const usual = ['Dockerfile', 'dockerfile'].map((name) => join(folder, name))
+function dockerfileIn(directory: string, file: string | undefined): string {
+  const usual = ['Dockerfile', 'dockerfile'].map((name) => join(directory, name))
   const path = file === undefined ? (usual.find((name) => existsSync(name)) ?? usual[0] ?? '') : resolve(file)
   if (!existsSync(path))
     throw unable(`unable to evaluate symlinks in Dockerfile path: lstat ${path}: no such file or directory`)
-  return relative(folder, join(realpathSync(dirname(path)), basename(path)))
+  return relative(directory, join(realpathSync(dirname(path)), basename(path)))
 }
 
 /** Adds a Dockerfile from outside the context, under a random name. */
-function withExtra(folder: string, text: Buffer, ownIgnored?: Buffer): ListedContext {
+function withExtra(directory: string, text: Buffer, ownIgnored?: Buffer): ListedContext {
   const name = `.dockerfile.${randomBytes(10).toString('hex')}`
-  const files = [...listContext(folder, ['.dockerignore'], ownIgnored), { name, content: text, mode: 0o644 }]
+  const files = [...listContext(directory, ['.dockerignore'], ownIgnored), { name, content: text, mode: 0o644 }]
   if (ownIgnored !== undefined) files.push({ name: `${name}.dockerignore`, content: ownIgnored, mode: 0o644 })
   return { files, dockerfile: name }
 }
@@ -129,38 +133,38 @@ function isArchive(head: Buffer): boolean {
 
 /** @param always paths that are sent although they are ignored */
 function listContext(
-  folder: string,
+  directory: string,
   always: readonly string[],
-  ignored = readBytesIfPresent(join(folder, '.dockerignore')),
+  ignored = readBytesIfPresent(join(directory, '.dockerignore')),
 ): Iterable<PackedFile> {
-  return listNames(folder, new IgnoreRules(ignored?.toString() ?? ''), new Set(always))
+  return listNames(directory, new IgnoreRules(ignored?.toString() ?? ''), new Set(always))
 }
 
-/** Yields the files to pack. A folder comes before its content. */
+/** Yields the files to pack. A directory comes before its content. */
 function* listNames(
-  folder: string,
+  directory: string,
   rules: IgnoreRules,
   always: ReadonlySet<string>,
   below = '',
 ): Generator<PackedFile> {
-  for (const name of readdirSync(join(folder, below)).sort()) {
+  for (const name of readdirSync(join(directory, below)).sort()) {
     const path = below === '' ? name : `${below}/${name}`
-    const stats = lstatSync(join(folder, path), { throwIfNoEntry: false })
+    const stats = lstatSync(join(directory, path), { throwIfNoEntry: false })
     if (stats === undefined || stats.isSocket()) continue
     const isKept = always.has(path) || !rules.excludes(path)
-    const self = { name: path, path: join(folder, path) }
+    const self = { name: path, path: join(directory, path) }
     if (isKept) yield self
     const holdsDockerfile = [...always].some((each) => each.startsWith(`${path}/`))
     if (!stats.isDirectory() || !(isKept || holdsDockerfile || rules.mayKeepBelow(path))) continue
-    const content = listNames(folder, rules, always, path)
+    const content = listNames(directory, rules, always, path)
     yield* isKept ? content : withParent(self, content)
   }
 }
 
-/** Yields an ignored folder only if it has content. It then keeps its mode. */
-function* withParent(folder: PackedFile, content: Generator<PackedFile>): Generator<PackedFile> {
+/** Yields an ignored directory only if it has content. It then keeps its mode. */
+function* withParent(directory: PackedFile, content: Generator<PackedFile>): Generator<PackedFile> {
   const first = content.next()
   if (first.done === true) return
-  yield* [folder, first.value]
+  yield* [directory, first.value]
   yield* content
 }

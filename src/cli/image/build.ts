@@ -15,7 +15,7 @@ import { parseUlimit } from '../parse/references.ts'
 import { registryConfigOf } from '../registry-auth.ts'
 import { Flags } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
-import { contextOfFolder, contextOfInput, isAddress, type PackedContext } from './build-context.ts'
+import { contextOfDirectory, contextOfInput, isAddress, type PackedContext } from './build-context.ts'
 import { checkReference } from '../../shared/syntax/image-reference.ts'
 
 export const build: CommandSpec = {
@@ -91,13 +91,13 @@ async function contextOf(path: string, flags: Flags, stdin: Readable): Promise<P
   const file = flags.text('file')
   const named = flags.list('build-context') ?? []
   if (named.length > 0 && (path === '-' || isAddress(path)))
-    throw invalidArgument('build-context', '--build-context needs a folder as the main context')
+    throw invalidArgument('build-context', '--build-context needs a directory as the main context')
   if (path === '-') {
     if (file === '-')
       throw invalidArgument('build-context', "invalid argument: can't use stdin for both build context and dockerfile")
     return await contextOfInput(stdin, file)
   }
-  return isAddress(path) ? path : await contextOfFolder(path, file, stdin, named)
+  return isAddress(path) ? path : await contextOfDirectory(path, file, stdin, named)
 }
 
 /** On a terminal, the progress is updated after this many bytes. */

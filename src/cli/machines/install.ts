@@ -10,9 +10,9 @@ import type { Repository } from './packages.ts'
 import type { SshMachine } from './ssh.ts'
 
 /** Only root can write to its parent. /tmp may forbid programs, or be in memory. */
-const FOLDER = '/var/cache/essaim-setup'
+const DIRECTORY = '/var/cache/essaim-setup'
 const INSTALLED = '/usr/lib/essaim'
-const UNPACKED = `${FOLDER}/files${INSTALLED}`
+const UNPACKED = `${DIRECTORY}/files${INSTALLED}`
 
 /** `from` names it for the user. */
 export type Delivery = { readonly from: string } & (
@@ -38,16 +38,19 @@ export const report = (cli: Cli, machine: SshMachine, text: string): boolean =>
 /** @throws failed-precondition `machine-unfit` */
 export async function install(cli: Cli, machine: SshMachine, options: InstallOptions): Promise<Abilities> {
   const { delivery } = options
-  const inFolder = (script: string, ...args: readonly string[]) => machine.run(`cd ${FOLDER}\n${script}`, ...args)
+  const inDirectory = (script: string, ...args: readonly string[]) => machine.run(`cd ${DIRECTORY}\n${script}`, ...args)
   const home = delivery ? UNPACKED : INSTALLED
   try {
     if (delivery) {
       report(cli, machine, `getting the package from ${delivery.from}`)
       const stream = 'stream' in delivery ? delivery.stream : undefined
-      await machine.finish(machine.start(`rm -rf ${FOLDER}; mkdir -m 755 ${FOLDER}; cat >${FOLDER}/new.deb`), stream)
+      await machine.finish(
+        machine.start(`rm -rf ${DIRECTORY}; mkdir -m 755 ${DIRECTORY}; cat >${DIRECTORY}/new.deb`),
+        stream,
+      )
       if ('repository' in delivery)
-        await inFolder(DOWNLOAD, delivery.repository.URL, delivery.repository.Key, delivery.version)
-      await inFolder(UNPACK)
+        await inDirectory(DOWNLOAD, delivery.repository.URL, delivery.repository.Key, delivery.version)
+      await inDirectory(UNPACK)
     }
     report(cli, machine, 'checking the machine')
     const findings = await check(machine, home, options, delivery !== undefined)
@@ -55,14 +58,14 @@ export async function install(cli: Cli, machine: SshMachine, options: InstallOpt
     if (delivery) {
       // Some checks of the kernel need programs that a bare machine lacks.
       if (findings.some(({ isUnchecked }) => isUnchecked)) {
-        await inFolder(INSTALL_DEPENDENCIES)
+        await inDirectory(INSTALL_DEPENDENCIES)
         await check(machine, home, options, true, 'Only packages of its own system were installed')
       }
       report(cli, machine, 'installing')
-      await inFolder(INSTALL)
+      await inDirectory(INSTALL)
     }
   } finally {
-    if (delivery) await machine.run(`rm -rf ${FOLDER}`).catch(() => undefined)
+    if (delivery) await machine.run(`rm -rf ${DIRECTORY}`).catch(() => undefined)
   }
   await machine.run('systemctl start essaimd')
   // Only now can the checks start a container, and read the firewall of a machine that had no nft.

@@ -25,7 +25,7 @@ export async function readSource(cli: Cli, options: OptionValues, known?: Reposi
     throw invalidArgument('flag', 'give either --package or --repository')
   if (key !== undefined && repository === undefined) throw invalidArgument('flag', '--key needs --repository')
   for (const file of files)
-    if (!statSync(file).isFile()) throw invalidArgument('flag', `--package takes a file, and ${file} is a folder`)
+    if (!statSync(file).isFile()) throw invalidArgument('flag', `--package takes a file, and ${file} is a directory`)
   if (repository === undefined) return { files }
   const URL = repository.replace(/\/+$/, '')
   checkRepository(URL, undefined)
@@ -53,7 +53,7 @@ async function fetchKey({ signal }: Cli, url: string): Promise<string> {
 
 /**
  * Returns the repository of the release that this client is from, or what `npm run package` has built in its checkout.
- * The working folder does not count: it may be somebody else's project, and a package runs as root.
+ * The working directory does not count: it may be somebody else's project, and a package runs as root.
  */
 export function readOwnSource(): PackageSource {
   const released = join(import.meta.dirname, 'repository.json')

@@ -41,7 +41,7 @@ export class SshMachine implements AsyncDisposable {
   readonly #destination: SshDestination
   readonly #signal: AbortSignal
   /** Has the socket through which all scripts share one connection, so that ssh asks for a password only once. */
-  readonly #folder: string
+  readonly #directory: string
   #password: string | undefined
 
   private constructor(cli: Cli, name: string) {
@@ -51,7 +51,7 @@ export class SshMachine implements AsyncDisposable {
     this.url = endpoint.url
     this.#destination = endpoint.destination
     this.#signal = cli.signal
-    this.#folder = mkdtempSync(join(tmpdir(), 'es-'))
+    this.#directory = mkdtempSync(join(tmpdir(), 'es-'))
   }
 
   /** Logs in, and reads the facts. Changes nothing. @throws failed-precondition `machine-unfit` */
@@ -135,12 +135,12 @@ export class SshMachine implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     const args = [...this.#options, '-O', 'exit', '--', this.#destination.host]
     await runProgram('ssh', args, { timeoutMs: LOCAL_TIMEOUT_MS }).catch(() => undefined)
-    rmSync(this.#folder, { recursive: true, force: true })
+    rmSync(this.#directory, { recursive: true, force: true })
   }
 
   get #options(): readonly string[] {
     // The ssh of Windows cannot share a connection.
-    const shared = ['ControlMaster=auto', `ControlPath="${join(this.#folder, 's')}"`, 'ControlPersist=300']
+    const shared = ['ControlMaster=auto', `ControlPath="${join(this.#directory, 's')}"`, 'ControlPersist=300']
     return ['ServerAliveInterval=15', ...(process.platform === 'win32' ? [] : shared)].flatMap((option) => [
       '-o',
       option,

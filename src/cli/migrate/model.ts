@@ -97,8 +97,9 @@ export interface DockerSurvey {
   readonly files: readonly OldFile[]
 }
 
-/** A volume or a host folder of one node, and where it goes. */
+/** A volume or a host directory of one node, and where it goes. */
 export interface DataItem {
+  /** The journal stores these values. */
   readonly kind: 'volume' | 'folder'
   /** The name or path in Docker. */
   readonly source: string
@@ -116,7 +117,7 @@ export interface DataMeasurement {
   readonly bytes: number
   readonly isEmpty: boolean
   readonly isFile: boolean
-  /** For a folder: what its new node has at that path. `same` is this very folder. */
+  /** For a directory: what its new node has at that path. `same` is this very directory. */
   readonly onTarget?: 'nothing' | 'files' | 'same'
 }
 

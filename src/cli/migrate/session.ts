@@ -11,7 +11,7 @@ import { Journal } from './cluster/journal.ts'
 import type { MigrationInput } from './plan/input.ts'
 import { clusterIdOf, DockerSource } from './docker/source.ts'
 
-export interface MigrateOptions extends Pick<MigrationInput, 'nodePairs' | 'copiesFolders' | 'kept' | 'confirmed'> {
+export interface MigrateOptions extends Pick<MigrationInput, 'nodePairs' | 'copiesDirectories' | 'kept' | 'confirmed'> {
   readonly from: readonly string[]
   readonly isDryRun: boolean
   /** Whether to move or go back without asking. */

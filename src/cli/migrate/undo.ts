@@ -57,7 +57,7 @@ export async function undo(session: MigrationSession, wanted: readonly string[])
   const migrations = chooseMigrations(session, wanted)
   const losses: string[] = []
   for (const migration of migrations) losses.push(...(await listLosses(session, migration)))
-  if (losses.length === 0) say('No write to a copied volume or folder would be lost.')
+  if (losses.length === 0) say('No write to a copied volume or directory would be lost.')
   else say('Docker has the data as it was before the move. These writes would be lost:')
   for (const loss of losses) say(`  - ${loss}`)
   if (options.isDryRun) return 0
@@ -202,7 +202,7 @@ async function removeNewSide({ target, journal, waiting, say }: MigrationSession
   const removed = [...new Set([...migration.removed, ...services.map(({ ID }) => ID)])]
   await journal.record(migration.names, { ...migration, phase: 'undoing', removed })
   if (services.length > 0) say(`Remove ${services.map(({ Spec }) => Spec.Name).join(', ')} from the new cluster`)
-  // The order matters for data that both sides share, such as host folders on the same machine.
+  // The order matters for data that both sides share, such as host directories on the same machine.
   for (const group of toStopOrder(migration.originals, migration.services)) {
     const ids = services.filter(({ Spec }) => group.some(({ name }) => name === Spec.Name)).map(({ ID }) => ID)
     await removeServices(target, ids, waiting)

@@ -1,4 +1,4 @@
-/** Says what the project's folder is, so that the cluster can notice the wrong one. It also works without git. */
+/** Says what the project's directory is, so that the cluster can notice the wrong one. It also works without git. */
 import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { runProgram } from '../../shared/base/program.ts'
 import { basename, dirname } from '../../shared/compose/files.ts'
@@ -7,7 +7,7 @@ import { parsePairs } from '../../shared/compose/merge.ts'
 import { routingOf } from '../../shared/compose/routes.ts'
 import { parseText, tree } from '../../shared/compose/values.ts'
 import { listEnvPaths } from '../../shared/compose/variables/env-files.ts'
-import { toLocalPath } from './folder.ts'
+import { toLocalPath } from './directory.ts'
 
 const GIT_TIMEOUT_MS = 5_000
 /** So many newer commits are searched for a rewritten one. */
@@ -18,8 +18,8 @@ const MAX_MARKS = 200
 const COMMON_FILE = /^(\.|dockerfile|readme|license)|\.ya?ml$/i
 
 /** Returns undefined if git fails, or is not installed. */
-async function runGit(folder: string, ...args: readonly string[]): Promise<string | undefined> {
-  // A downloaded folder may have a `.git/config` that names programs: as its monitor, for signatures, or to fetch objects.
+async function runGit(directory: string, ...args: readonly string[]): Promise<string | undefined> {
+  // A downloaded directory may have a `.git/config` that names programs: as its monitor, for signatures, or to fetch objects.
   const safe = [
     '-c',
     'core.fsmonitor=false',
@@ -29,7 +29,9 @@ async function runGit(folder: string, ...args: readonly string[]): Promise<strin
     '--literal-pathspecs',
   ]
   const options = { timeoutMs: GIT_TIMEOUT_MS, env: { ...process.env, GIT_ALLOW_PROTOCOL: '', GIT_NO_LAZY_FETCH: '1' } }
-  const result = await runProgram('git', ['-C', toLocalPath(folder), ...safe, ...args], options).catch(() => undefined)
+  const result = await runProgram('git', ['-C', toLocalPath(directory), ...safe, ...args], options).catch(
+    () => undefined,
+  )
   return result?.stdout.trim()
 }
 
@@ -47,7 +49,7 @@ type Checkout = Pick<ReleaseRequest, 'Commit' | 'CommitSubject' | 'CommitAuthor'
 
 /** @param runningCommit as the cluster names it. Any deployer can have chosen that text */
 export async function describeCheckout(file: ComposeFile, runningCommit = ''): Promise<Checkout> {
-  const { workingDir } = file.folder
+  const { workingDir } = file.directory
   const project = { Folder: basename(workingDir), Marks: listMarks(file), LacksCommit: false }
   const head = await runGit(workingDir, 'log', '-1', '--format=%H%n%an%n%s')
   if (head === undefined) return { Project: project }
@@ -66,11 +68,11 @@ export async function describeCheckout(file: ComposeFile, runningCommit = ''): P
 }
 
 /** A commit that was amended or rebased keeps its author and that date. One that was squashed may keep its files. */
-async function lacksCommit(folder: string, commit: string): Promise<boolean> {
-  if ((await runGit(folder, 'merge-base', '--is-ancestor', commit, 'HEAD')) !== undefined) return false
-  if ((await runGit(folder, 'rev-parse', '--is-shallow-repository')) !== 'false') return false
+async function lacksCommit(directory: string, commit: string): Promise<boolean> {
+  if ((await runGit(directory, 'merge-base', '--is-ancestor', commit, 'HEAD')) !== undefined) return false
+  if ((await runGit(directory, 'rev-parse', '--is-shallow-repository')) !== 'false') return false
   const listTraits = async (...range: readonly string[]): Promise<ReadonlySet<string>> =>
-    new Set((await runGit(folder, 'log', '--format=%T%n%at %ae', ...range, '--'))?.split('\n'))
+    new Set((await runGit(directory, 'log', '--format=%T%n%at %ae', ...range, '--'))?.split('\n'))
   const [wanted, newer] = await Promise.all([
     listTraits('-1', commit),
     listTraits(`-${MAX_SEARCHED_COMMITS}`, `${commit}..HEAD`),
@@ -79,7 +81,7 @@ async function lacksCommit(folder: string, commit: string): Promise<boolean> {
 }
 
 /** Returns names that the same project has on every machine. */
-function listMarks({ tree: whole, folder }: ComposeFile): readonly string[] {
+function listMarks({ tree: whole, directory }: ComposeFile): readonly string[] {
   const ofServices = Object.entries(tree(whole['services'])).flatMap(([name, service]) => {
     const { image, environment, labels, deploy } = tree(service)
     const routing = [...routingOf(labels), ...routingOf(tree(deploy)['labels'])]
@@ -89,10 +91,10 @@ function listMarks({ tree: whole, folder }: ComposeFile): readonly string[] {
       ...Object.keys(parsePairs(environment)).map((key) => `variable ${key}`),
     ]
   })
-  const top = folder.inspect?.(folder.workingDir)
+  const top = directory.inspect?.(directory.workingDir)
   const isBuilt = Object.values(tree(whole['services'])).some((service) => tree(service)['build'])
-  // A file that builds nothing may lie in any folder.
-  const names = isBuilt && top?.kind === 'folder' ? top.names.filter((name) => !COMMON_FILE.test(name)) : []
+  // A file that builds nothing may lie in any directory.
+  const names = isBuilt && top?.kind === 'directory' ? top.names.filter((name) => !COMMON_FILE.test(name)) : []
   const volumes = Object.keys(tree(whole['volumes'])).map((name) => `volume ${name}`)
   return [...new Set([...ofServices, ...volumes, ...names.map((name) => `file ${name}`)])].slice(0, MAX_MARKS)
 }

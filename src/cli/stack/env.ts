@@ -13,7 +13,7 @@ import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { toLines } from '../output/releases.ts'
 import { toOutputText } from '../output/terminal-text.ts'
-import { currentFolder } from './folder.ts'
+import { currentDirectory } from './directory.ts'
 import { redeployPreviews } from './git.ts'
 import { withJsonResult } from './json-result.ts'
 import { CONFIRM, readConsents, stackParams } from './options.ts'
@@ -92,7 +92,7 @@ async function readEnvFiles(cli: Cli, options: OptionValues): Promise<Variables>
   const ofPreviews = options['previews'] === true && { [PREVIEW_HOST]: `\${${PREVIEW_HOST}}` }
   const found: Record<string, string> = {}
   for (const path of paths) {
-    const text = path === '-' ? (await buffer(cli.stdin)).toString() : readText(currentFolder(), path)
+    const text = path === '-' ? (await buffer(cli.stdin)).toString() : readText(currentDirectory(), path)
     // What is stored would silently lack a part of a password.
     const refuse = (problem: string): never => {
       throw invalidArgument('bad-variable', problem)
@@ -116,7 +116,7 @@ const CHANGE_OPTIONS = [
   CONFIRM,
   {
     flags: '--for <file>',
-    help: 'Only for the services with this env_file, named from the folder of the Compose file',
+    help: 'Only for the services with this env_file, named from the directory of the Compose file',
   },
   PREVIEWS,
   ...IMAGE_OPTIONS,

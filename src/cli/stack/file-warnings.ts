@@ -5,7 +5,7 @@ import { runProgram } from '../../shared/base/program.ts'
 import { PRIVATE_NAMES } from '../../shared/compose/builds.ts'
 import type { Upload } from '../../shared/compose/release.ts'
 import type { Visitor } from '../../stacks/file-trees/local.ts'
-import { toLocalPath } from './folder.ts'
+import { toLocalPath } from './directory.ts'
 
 /** `.env`, `.env.production`, `.envrc` and `db.env`. */
 const ENV_FILE = /(?:[/\\]\.env(?:rc|[._-][^/\\]*)|\.env)$/
@@ -33,8 +33,8 @@ export class FileWarnings {
     const ignored = await this.#listIgnored()
     if (ignored.length > 0) {
       const them = ignored.length > 1 ? 'them' : 'it'
-      const folder = relative('.', toLocalPath(this.#upload.path))
-      const ignoreFile = folder === '' ? '.dockerignore' : `${folder}/.dockerignore`
+      const directory = relative('.', toLocalPath(this.#upload.path))
+      const ignoreFile = directory === '' ? '.dockerignore' : `${directory}/.dockerignore`
       warnings.push(
         `git ignores ${formatNames(ignored)}, but the Dockerfile can copy ${them} into the image; add ${them} to ${ignoreFile}`,
       )
@@ -54,7 +54,7 @@ export class FileWarnings {
     const found = this.#envFiles.map((file) => relative(root, file).replaceAll(sep, '/'))
     const names = found.filter((name) => !known.includes(name) && !DEPENDENCIES.test(name))
     if (names.length === 0) return []
-    // A downloaded folder may have a `.git/config` that names a program as its monitor.
+    // A downloaded directory may have a `.git/config` that names a program as its monitor.
     const args = ['-C', root, '-c', 'core.fsmonitor=false', 'check-ignore', '-z', '--stdin']
     // It fails without git, outside a repository, and if it ignores none of them.
     const result = await runProgram('git', args, { input: names.join('\0'), timeoutMs: GIT_TIMEOUT_MS }).catch(

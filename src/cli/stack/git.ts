@@ -16,7 +16,7 @@ import { toLines } from '../output/releases.ts'
 import { renderTable } from '../output/table.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { announceWait } from '../waiting.ts'
-import { currentFolder } from './folder.ts'
+import { currentDirectory } from './directory.ts'
 import { isRefusal, showRelease } from './follow.ts'
 import { addToResult } from './json-result.ts'
 import { COMPOSE_FILE, CONFIRM, readConsents, stackParams, UPGRADE, WAIT_OPTIONS } from './options.ts'
@@ -60,7 +60,7 @@ async function readUpdate(cli: Cli, options: OptionValues): Promise<StackGitUpda
   const text = (name: string) => options[name] as string | undefined
   const list = (name: string) => options[name] as readonly string[] | undefined
   const readFile = async (path: string | undefined): Promise<string | undefined> =>
-    path && (path === '-' ? await readStream(cli.stdin) : readText(currentFolder(), path)).trim()
+    path && (path === '-' ? await readStream(cli.stdin) : readText(currentDirectory(), path)).trim()
   const Previews = given<NonNullable<StackGitUpdate['Previews']>>({
     Pattern: text('previews'),
     Domain: text('previewDomain'),

@@ -7,7 +7,7 @@ import { sendTree } from '../../stacks/file-trees/transfer.ts'
 import type { EngineClient } from '../client.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import type { Upload } from '../../shared/compose/release.ts'
-import { toLocalPath } from './folder.ts'
+import { toLocalPath } from './directory.ts'
 import { FileWarnings } from './file-warnings.ts'
 
 const NO_LOGIN = Buffer.from('{}').toString('base64url')

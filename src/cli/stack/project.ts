@@ -14,7 +14,7 @@ import { confirmed } from '../confirm.ts'
 import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { describeCheckout, findLocalFiles } from './checkout.ts'
-import { currentFolder, toComposePath } from './folder.ts'
+import { currentDirectory, toComposePath } from './directory.ts'
 import { baseImageLogins, ProjectFiles } from './project-files.ts'
 import { stackParams } from './options.ts'
 import { readStackVariables } from './variables.ts'
@@ -47,7 +47,7 @@ export async function readProject(
     named.includes('-') ? readText(cli.stdin) : '',
   ])
   const paths = named.map((path) => toComposePath(path))
-  const loading = { folder: withMemory(currentFolder()), environment: cli.env, stdin, stackVariables }
+  const loading = { directory: withMemory(currentDirectory()), environment: cli.env, stdin, stackVariables }
   const loaded = loadComposeFiles(paths, loading)
   if (typeof options['dataFrom'] === 'string') await warnOfVariables(cli, options['dataFrom'], stack, stackVariables)
   const [checkout, localFiles] = await Promise.all([describeCheckout(loaded, specs.Commit), findLocalFiles(loaded)])

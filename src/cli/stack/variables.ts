@@ -14,7 +14,7 @@ export async function readStackVariables(cli: Cli, stack: string): Promise<Stack
   }
 }
 
-/** Call this when the release has started. A refused one, such as from the wrong folder, must store nothing. */
+/** Call this when the release has started. A refused one, such as from the wrong directory, must store nothing. */
 export async function storeVariables(
   cli: Cli,
   stack: string,

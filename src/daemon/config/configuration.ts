@@ -65,8 +65,8 @@ export interface Configuration {
   readonly networkDefaults: NetworkDefaults
   readonly hostGatewayAddresses: readonly string[]
   readonly genericResources: readonly GenericResource[]
-  readonly cdiFolders: readonly string[]
-  /** Folder on btrfs for replicated volumes. '' lets essaimd create a pool. */
+  readonly cdiDirectories: readonly string[]
+  /** Directory on btrfs for replicated volumes. '' lets essaimd create a pool. */
   readonly volumePool: string
   readonly defaultAdvertiseAddress: string
   /** Port on which other nodes fetch images, and managers reach the containers of tasks. */
@@ -230,8 +230,8 @@ const LOG_LEVELS = ['debug', 'info', 'warn', 'error', 'fatal'] as const
 export function toConfiguration(settings: Settings): Configuration {
   const warnings = checkDispositions(settings)
   const { text, list, flag, number } = createReaders(settings)
-  const dataRoot = checkedFolder('data-root', text('data-root', '/var/lib/essaim'))
-  const execRoot = checkedFolder('exec-root', text('exec-root', '/run/essaim'))
+  const dataRoot = checkedDirectory('data-root', text('data-root', '/var/lib/essaim'))
+  const execRoot = checkedDirectory('exec-root', text('exec-root', '/run/essaim'))
   const level = flag('debug') ? 'debug' : text('log-level', 'info').replace('warning', 'warn')
   if (!isOneOf(level, LOG_LEVELS))
     throw configurationError(`invalid logging level: ${level} (one of ${LOG_LEVELS.join(', ')})`)
@@ -266,10 +266,10 @@ export function toConfiguration(settings: Settings): Configuration {
     networkDefaults: parseNetworkDefaults(list('default-network-opt')),
     hostGatewayAddresses: list('host-gateway-ip').map((address) => checkedAddress('host-gateway-ip', address)),
     genericResources: parseGenericResources(list('node-generic-resource')),
-    cdiFolders: list('feature').includes('cdi=false')
+    cdiDirectories: list('feature').includes('cdi=false')
       ? []
-      : cdiFolders(settings.has('cdi-spec-dir') ? list('cdi-spec-dir') : undefined),
-    volumePool: text('volume-pool') && checkedFolder('volume-pool', text('volume-pool')),
+      : cdiDirectories(settings.has('cdi-spec-dir') ? list('cdi-spec-dir') : undefined),
+    volumePool: text('volume-pool') && checkedDirectory('volume-pool', text('volume-pool')),
     defaultAdvertiseAddress: text('swarm-default-advertise-addr'),
     nodePort: checkedRange('node-port', number('node-port', DEFAULT_NODE_PORT), 1, 65_535),
     electionTimeoutMs: checkedRange('raft-election-timeout', number('raft-election-timeout', 600), 300, 10_000),
@@ -327,9 +327,9 @@ function tlsOf(settings: Settings): TlsSettings {
   }
 }
 
-function checkedFolder(name: string, folder: string): string {
-  if (!folder.startsWith('/')) throw configurationError(`--${name} must be an absolute path, not "${folder}"`)
-  return folder
+function checkedDirectory(name: string, directory: string): string {
+  if (!directory.startsWith('/')) throw configurationError(`--${name} must be an absolute path, not "${directory}"`)
+  return directory
 }
 
 function isOneOf<const T extends string>(value: string, allowed: readonly T[]): value is T {
@@ -408,6 +408,6 @@ function parseMemoryReserve(given: string): number {
 }
 
 /** As in dockerd, an empty list or `--cdi-spec-dir=""` turns CDI off. */
-function cdiFolders(given: readonly string[] = ['/etc/cdi', '/var/run/cdi']): readonly string[] {
-  return given.filter((folder) => folder !== '')
+function cdiDirectories(given: readonly string[] = ['/etc/cdi', '/var/run/cdi']): readonly string[] {
+  return given.filter((directory) => directory !== '')
 }

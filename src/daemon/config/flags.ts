@@ -113,8 +113,8 @@ export const FLAGS: readonly DaemonFlag[] = [
   {
     name: 'data-root',
     kind: 'text',
-    value: 'folder',
-    help: 'Root folder of persistent state (default /var/lib/essaim)',
+    value: 'directory',
+    help: 'Root directory of persistent state (default /var/lib/essaim)',
     disposition: implemented,
   },
   { name: 'debug', short: 'D', kind: 'flag', help: 'Enable debug mode', disposition: implemented },
@@ -211,8 +211,8 @@ export const FLAGS: readonly DaemonFlag[] = [
   {
     name: 'exec-root',
     kind: 'text',
-    value: 'folder',
-    help: 'Root folder of execution state (default /run/essaim)',
+    value: 'directory',
+    help: 'Root directory of execution state (default /run/essaim)',
     disposition: implemented,
   },
   {
@@ -448,15 +448,15 @@ export const FLAGS: readonly DaemonFlag[] = [
     name: 'cdi-spec-dir',
     kind: 'list',
     key: 'cdi-spec-dirs',
-    value: 'folder',
-    help: 'Folders with CDI files, which describe GPUs and other devices (default: /etc/cdi, /var/run/cdi)',
+    value: 'directory',
+    help: 'Directories with CDI files, which describe GPUs and other devices (default: /etc/cdi, /var/run/cdi)',
     disposition: implemented,
   },
   {
     name: 'volume-pool',
     kind: 'text',
-    value: 'folder',
-    help: 'Folder on btrfs for replicated volumes (default: a file in the data root, on a loop device)',
+    value: 'directory',
+    help: 'Directory on btrfs for replicated volumes (default: a file in the data root, on a loop device)',
     disposition: implemented,
   },
   {

@@ -39,7 +39,7 @@ export interface PlaceWatchParts {
 }
 
 /** A volume, a host directory, or a part of the data root. */
-interface Folder {
+interface Directory {
   readonly name: string
   readonly path: string
   readonly isReplicated: boolean
@@ -53,35 +53,39 @@ export class PlaceWatch {
     this.#parts = parts
   }
 
-  /** Returns the data root first. A folder that cannot be measured is left out. */
+  /** Returns the data root first. A directory that cannot be measured is left out. */
   async measure(): Promise<readonly StoragePlace[]> {
     const { dataRoot, replicator, clock } = this.#parts
     for (const [key, { dueMs }] of this.#results)
       if (dueMs + GROWTH_WINDOW_MS < clock.monotonicMs()) this.#results.delete(key)
-    const { replicated = [], other = [] } = Object.groupBy(await this.#listFolders(), ({ isReplicated }) =>
+    const { replicated = [], other = [] } = Object.groupBy(await this.#listDirectories(), ({ isReplicated }) =>
       isReplicated ? 'replicated' : 'other',
     )
     const root = await runFileJob('measureSpace', dataRoot, { mayHang: false, clock })
     const measured = await Promise.all(
-      other.map(async (folder) => ({ folder, space: await this.#measureFolder(folder.path, root) })),
+      other.map(async (directory) => ({ directory, space: await this.#measureDirectory(directory.path, root) })),
     )
     const byDevice = Map.groupBy(measured, ({ space }) => space?.device)
-    const foldersOn = (device: number): readonly Folder[] => (byDevice.get(device) ?? []).map(({ folder }) => folder)
+    const directoriesOn = (device: number): readonly Directory[] =>
+      (byDevice.get(device) ?? []).map(({ directory }) => directory)
     const pool = replicator.poolSpace()
     const further = [...byDevice.values()].flatMap(([first]) =>
       first?.space === undefined || first.space.device === root.device || first.space.totalBytes === 0
         ? []
-        : this.#describe({ kind: 'folder', name: first.folder.name, ...first.space }, foldersOn(first.space.device)),
+        : this.#describe(
+            { kind: 'folder', name: first.directory.name, ...first.space },
+            directoriesOn(first.space.device),
+          ),
     )
     return Promise.all([
-      this.#describe({ kind: 'data-root', ...root }, foldersOn(root.device)),
+      this.#describe({ kind: 'data-root', ...root }, directoriesOn(root.device)),
       ...(pool ? [this.#describe({ kind: 'pool', ...pool }, replicated)] : []),
       ...further,
     ])
   }
 
   /** Returns the volumes on this node's disks, and all else that running containers can write to. */
-  async #listFolders(): Promise<readonly Folder[]> {
+  async #listDirectories(): Promise<readonly Directory[]> {
     const { engine, volumes } = this.#parts
     const running = await engine.list({ all: false, size: false, filters: new Map() })
     const mounts = running.flatMap(({ Mounts }) => Mounts).filter(({ RW }) => RW)
@@ -98,10 +102,10 @@ export class PlaceWatch {
       }))
     const paths = new Set(mounts.filter(({ Type }) => Type === 'bind').map(({ Source }) => Source))
     const ofHost = [...paths].filter((path) => !NO_DATA.test(path))
-    return [...ofVolumes, ...ofHost.map((path) => ({ name: `host folder ${path}`, path, isReplicated: false }))]
+    return [...ofVolumes, ...ofHost.map((path) => ({ name: `host directory ${path}`, path, isReplicated: false }))]
   }
 
-  #measureFolder(path: string, root: FileSystemSpace): Promise<FileSystemSpace | undefined> {
+  #measureDirectory(path: string, root: FileSystemSpace): Promise<FileSystemSpace | undefined> {
     const { clock, dataRoot } = this.#parts
     const options = { mayHang: mayHang(path), clock }
     const measure = (): Promise<FileSystemSpace> => runFileJob('measureSpace', path, options)
@@ -110,7 +114,7 @@ export class PlaceWatch {
     return measure().catch(() => (isWithin(path, dataRoot) ? root : undefined))
   }
 
-  async #describe(fields: Partial<StoragePlace>, folders: readonly Folder[]): Promise<StoragePlace> {
+  async #describe(fields: Partial<StoragePlace>, directories: readonly Directory[]): Promise<StoragePlace> {
     const place = StoragePlace.create(fields)
     const shortage = findShortage(place)
     const key = `growth ${place.kind} ${place.name}`
@@ -120,14 +124,16 @@ export class PlaceWatch {
       return place
     }
     const grown = await this.#patiently(key, async () =>
-      this.#measureGrowth(place.kind === 'data-root' ? [...folders, ...(await this.#listRootParts())] : folders),
+      this.#measureGrowth(
+        place.kind === 'data-root' ? [...directories, ...(await this.#listRootParts())] : directories,
+      ),
     )
     const largestFirst = listSignificant(grown ?? [], place).toSorted((a, b) => b[shortage.of] - a[shortage.of])
     return { ...place, grown: largestFirst.slice(0, LISTED_VOLUMES) }
   }
 
   /** Returns what fills the data root besides volumes. A container that has exited keeps its files too. */
-  async #listRootParts(): Promise<readonly Folder[]> {
+  async #listRootParts(): Promise<readonly Directory[]> {
     const { engine, dataRoot } = this.#parts
     const parts = Object.entries(OWN_DIRECTORIES).map(([name, path]) => ({ name, path: join(dataRoot, path) }))
     for (const { Id, Names } of await engine.list({ all: true, size: false, filters: new Map() })) {
@@ -137,10 +143,10 @@ export class PlaceWatch {
     return parts.map((part) => ({ ...part, isReplicated: false }))
   }
 
-  async #measureGrowth(folders: readonly Folder[]): Promise<readonly VolumeGrowth[]> {
+  async #measureGrowth(directories: readonly Directory[]): Promise<readonly VolumeGrowth[]> {
     const { clock } = this.#parts
     const grown: VolumeGrowth[] = []
-    for (const { name, path: root } of folders) {
+    for (const { name, path: root } of directories) {
       const request = { root, sinceMs: clock.wallMs() - GROWTH_WINDOW_MS }
       await bestEffort('measure the growth of a volume', async () => {
         const written = await runFileJob('measureWritten', request, { mayHang: mayHang(root), clock })

@@ -22,9 +22,9 @@ interface UsageParts {
   readonly points: Pick<RestorePoints, 'space'>
 }
 
-const LOG_FOLDERS = ['containers', 'log-archive', 'access-logs', 'build/logs', 'build/history']
-const STATE_FOLDERS = ['swarm', 'worker', 'timeline', 'metrics', 'events']
-const UPLOAD_FOLDER = 'build/files'
+const LOG_DIRECTORIES = ['containers', 'log-archive', 'access-logs', 'build/logs', 'build/history']
+const STATE_DIRECTORIES = ['swarm', 'worker', 'timeline', 'metrics', 'events']
+const UPLOAD_DIRECTORY = 'build/files'
 
 export async function measureDiskUsage(parts: UsageParts, types: ReadonlySet<string>): Promise<DiskUsage> {
   const { engine, images, volumes, points } = parts
@@ -49,8 +49,8 @@ export async function measureDiskUsage(parts: UsageParts, types: ReadonlySet<str
 
 async function listBuildCache(parts: UsageParts): Promise<readonly BuildCacheRecord[]> {
   const records = await parts.builder.cache()
-  const folder = statSync(join(parts.dataRoot, UPLOAD_FOLDER), { throwIfNoEntry: false })
-  if (folder === undefined) return records
+  const directory = statSync(join(parts.dataRoot, UPLOAD_DIRECTORY), { throwIfNoEntry: false })
+  if (directory === undefined) return records
   const uploads: BuildCacheRecord = {
     ID: 'uploads',
     Type: 'source.local',
@@ -58,8 +58,8 @@ async function listBuildCache(parts: UsageParts): Promise<readonly BuildCacheRec
     // No prune removes them.
     InUse: true,
     Shared: false,
-    Size: await measureFolders(parts, [UPLOAD_FOLDER]),
-    CreatedAt: folder.mtime.toISOString(),
+    Size: await measureDirectories(parts, [UPLOAD_DIRECTORY]),
+    CreatedAt: directory.mtime.toISOString(),
     LastUsedAt: null,
     UsageCount: 1,
   }
@@ -71,15 +71,15 @@ async function measureNode(parts: UsageParts): Promise<NodeDiskUsage> {
   return {
     Size: totalBytes,
     Used: totalBytes - freeBytes,
-    Logs: await measureFolders(parts, LOG_FOLDERS),
-    State: await measureFolders(parts, STATE_FOLDERS),
+    Logs: await measureDirectories(parts, LOG_DIRECTORIES),
+    State: await measureDirectories(parts, STATE_DIRECTORIES),
   }
 }
 
-async function measureFolders({ dataRoot, clock }: UsageParts, folders: readonly string[]): Promise<number> {
+async function measureDirectories({ dataRoot, clock }: UsageParts, directories: readonly string[]): Promise<number> {
   let bytes = 0
-  for (const folder of folders) {
-    const request = { root: join(dataRoot, folder), sinceMs: 0 }
+  for (const directory of directories) {
+    const request = { root: join(dataRoot, directory), sinceMs: 0 }
     const written = await runFileJob('measureWritten', request, { mayHang: false, clock }).catch(ignoreErrno('ENOENT'))
     bytes += written?.bytes ?? 0
   }

@@ -36,7 +36,7 @@ import type { ManagerSecrets } from './secrets.ts'
 import type { StateBoard } from './state.ts'
 import { newRaftKey } from './raft-key-file.ts'
 import { isNoLongerManager } from './removal.ts'
-import { removeFolder } from '../node/remove-folder.ts'
+import { removeDirectory } from '../node/remove-directory.ts'
 
 /** Time limit for one manager to add this one to the group. */
 const ADD_TIMEOUT_MS = 15_000
@@ -153,7 +153,7 @@ export class GroupEntry {
     const keys = { current: newRaftKey() }
     const place = { address: advertiseAddress, raftPort, raftDir: path.join(stateDir, 'raft'), raftKey: keys.current }
     await removeMemberRecord(stateDir)
-    await removeFolder(place.raftDir)
+    await removeDirectory(place.raftDir)
     const { credentials, raftId, node } = await restoreCluster(this.#components, start, place)
     await this.#components.secrets.storeFirst(credentials, keys, '')
     const recoveredAtMs = this.#components.clock.wallMs()
@@ -165,7 +165,7 @@ export class GroupEntry {
     const keys = await this.#components.secrets.keysToJoin()
     const reply = await this.#joinGroup()
     // An interrupted demotion may have left the log of an earlier membership.
-    await removeFolder(path.join(this.#options.configuration.stateDir, 'raft'))
+    await removeDirectory(path.join(this.#options.configuration.stateDir, 'raft'))
     await writeMemberRecord(this.#options.configuration.stateDir, {
       raftId: reply.raftId,
       recoveredAtMs: reply.recoveredAtMs,

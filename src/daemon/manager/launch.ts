@@ -30,23 +30,23 @@ const MAX_LOG_BYTES = 16 * 1024 * 1024
  */
 export const MANAGER_NODE_FLAGS = ['--max-semi-space-size=16', '--v8-pool-size=1']
 
-/** Tests Node, the program, the folder of the socket and that of the state. */
+/** Tests Node, the program, the directory of the socket and that of the state. */
 const REACHES_FILES = '[ -x "$1" ] && [ -r "$2" ] && [ -w "$3" ] && [ -z "$(find "$4/" ! -uid 0 -print -quit 2>&1)" ]'
 const PROBE_TIMEOUT_MS = 30_000
 const FIRST_OPEN_PORT = 1_024
 
-/** Exit code of the process if another manager process uses the same folder. */
-export const EXIT_FOLDER_TAKEN = 11
+/** Exit code of the process if another manager process uses the same directory. */
+export const EXIT_DIRECTORY_TAKEN = 11
 
 export interface LaunchOptions {
-  /** The file must be in the folder of the manager's state, because that folder is locked. */
+  /** The file must be in the directory of the manager's state, because that directory is locked. */
   readonly configurationFile: string
   readonly forceNewCluster: boolean
   readonly logFile: string
 }
 
 /**
- * Starts the process. It holds a lock on the folder of its state, and the kernel releases the lock when the process
+ * Starts the process. It holds a lock on the directory of its state, and the kernel releases the lock when the process
  * ends. `flock` replaces itself with the manager, so the pid is the manager's.
  */
 export function launchManager(options: LaunchOptions): ChildProcess {
@@ -62,7 +62,7 @@ export function launchManager(options: LaunchOptions): ChildProcess {
           'flock',
           '--nonblock',
           '--no-fork',
-          `--conflict-exit-code=${String(EXIT_FOLDER_TAKEN)}`,
+          `--conflict-exit-code=${String(EXIT_DIRECTORY_TAKEN)}`,
           dirname(options.configurationFile),
           ...['prlimit', formatCoreLimit()],
           ...['setpriv', ...keepOnly(findNeededCapabilities(options.configurationFile))],
@@ -88,7 +88,7 @@ function keepOnly(capabilities: readonly string[]): readonly string[] {
   return [`--bounding-set=${['-all', ...capabilities].join(',+')}`, '--inh-caps=-all', '--no-new-privs', '--']
 }
 
-/** Returns none, unless the manager has a privileged port, or files that belong to a user, as in a home folder. */
+/** Returns none, unless the manager has a privileged port, or files that belong to a user, as in a home directory. */
 function findNeededCapabilities(configurationFile: string): readonly string[] {
   const { listen, raftPort, stateDir, socketPath } = JSON.parse(
     readFileSync(configurationFile, 'utf8'),

@@ -7,7 +7,7 @@
  * - 0: it was told to end.
  * - 1: it can no longer keep its guarantees, because of a failed disk or diverged state. essaimd starts it again.
  *
- * `launchManager` ensures that a folder has at most one manager process.
+ * `launchManager` ensures that a directory has at most one manager process.
  */
 import path from 'node:path'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'

@@ -12,7 +12,7 @@ import path from 'node:path'
 import type { Client } from '@grpc/grpc-js'
 import { sleep, sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
-import { watchFolder } from '../../shared/base/folder-watch.ts'
+import { watchDirectory } from '../../shared/base/directory-watch.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../shared/base/process-identity.ts'
@@ -22,7 +22,7 @@ import { Waiters } from '../../shared/base/waiters.ts'
 import { callUnary, openLocalChannel, serverStream } from '../../manager/rpc/index.ts'
 import type { ServiceDefinitionOf, RpcReply, RpcRequest } from '../../manager/rpc/contract.ts'
 import { writeManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
-import { EXIT_FOLDER_TAKEN, launchManager, managerProgramDigest } from './launch.ts'
+import { EXIT_DIRECTORY_TAKEN, launchManager, managerProgramDigest } from './launch.ts'
 
 /** A running process answers at once, unless the machine is overloaded. */
 const ANSWER_TIMEOUT_MS = 2_000
@@ -226,7 +226,7 @@ export class ManagerSupervisor {
       await this.#end(found.process, { transferLeadership: true })
       this.#closeChannel()
     }
-    // A process that does not answer still holds the lock on the state folder, so no new process could start.
+    // A process that does not answer still holds the lock on the state directory, so no new process could start.
     const hung = processOfFile(ManagerSupervisor.pidFile(this.#options.execRoot))
     if (hung) await this.#kill(hung)
     await this.#launch(file, forceNewCluster, signal)
@@ -345,7 +345,9 @@ function awaitExit(child: ChildProcess): Promise<string> {
     child.once('error', (error) => resolve(messageOf(error)))
     child.once('exit', (code, signal) =>
       resolve(
-        code === EXIT_FOLDER_TAKEN ? 'another manager process uses its folder' : (signal ?? `code ${String(code)}`),
+        code === EXIT_DIRECTORY_TAKEN
+          ? 'another manager process uses its directory'
+          : (signal ?? `code ${String(code)}`),
       ),
     )
   })
@@ -356,7 +358,7 @@ function processOfFile(file: string): ProcessIdentity | undefined {
   return found && isAlive(found) ? found : undefined
 }
 
-/** Resolves when a file is created that does not exist yet. Its folder must exist. */
+/** Resolves when a file is created that does not exist yet. Its directory must exist. */
 function fileAppears(file: string, signal: AbortSignal): { readonly promise: Promise<void>; cancel(): void } {
   const { promise, resolve, reject } = Promise.withResolvers<undefined>()
   const onChange = (): void => {
@@ -366,7 +368,7 @@ function fileAppears(file: string, signal: AbortSignal): { readonly promise: Pro
       reject(error)
     }
   }
-  const cancel = watchFolder(path.dirname(file), onChange, file)
+  const cancel = watchDirectory(path.dirname(file), onChange, file)
   signal.addEventListener(
     'abort',
     () => reject(unavailable('manager-start-timeout', 'the manager process did not start in time')),

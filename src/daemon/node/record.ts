@@ -10,7 +10,7 @@ import { pipeline } from 'node:stream/promises'
 import { dataLoss } from '../../shared/base/errors.ts'
 import type { AskedAddresses } from './addresses.ts'
 import { readWithSpare, removeWithSpare, writeWithSpare } from '../../shared/base/checked-file.ts'
-import { removeFolder } from './remove-folder.ts'
+import { removeDirectory } from './remove-directory.ts'
 
 export interface SwarmRecord {
   readonly nodeId: string
@@ -45,7 +45,7 @@ export interface KnownManager {
 
 /** Name of the backup from which a cluster is being restored. */
 const RESTORE_FILE = 'restore.backup'
-/** Prefix of folders in the data root. Each holds one backup while it is received. */
+/** Prefix of directories in the data root. Each holds one backup while it is received. */
 const UPLOAD_PREFIX = 'restore-'
 
 /** A received backup. It is deleted when disposed. */
@@ -93,13 +93,13 @@ export class SwarmState {
   }
 
   /**
-   * Stores a backup in its own folder, because another command may use the swarm's folder during the transfer. Rejects
+   * Stores a backup in its own directory, because another command may use the swarm's directory during the transfer. Rejects
    * with the signal's reason or the stream's error.
    */
   async receiveBackup(backup: Readable, signal: AbortSignal): Promise<ReceivedBackup> {
-    const folder = await mkdtemp(path.join(this.#dataRoot, UPLOAD_PREFIX))
-    const remove = (): Promise<void> => rm(folder, { recursive: true, force: true })
-    const file = path.join(folder, RESTORE_FILE)
+    const directory = await mkdtemp(path.join(this.#dataRoot, UPLOAD_PREFIX))
+    const remove = (): Promise<void> => rm(directory, { recursive: true, force: true })
+    const file = path.join(directory, RESTORE_FILE)
     try {
       await pipeline(backup, createWriteStream(file, { mode: 0o600 }), { signal })
     } catch (error) {
@@ -131,7 +131,7 @@ export class SwarmState {
    */
   async removeManagerFiles(): Promise<void> {
     await removeWithSpare(path.join(this.dir, 'member.json'))
-    await removeFolder(path.join(this.dir, 'raft'))
+    await removeDirectory(path.join(this.dir, 'raft'))
     for (const name of ['raft-keys.json', 'manager.json', RESTORE_FILE])
       await removeWithSpare(path.join(this.dir, name))
   }
@@ -145,6 +145,6 @@ export class SwarmState {
     await this.removeManagerFiles()
     for (const name of ['swarm-node.crt', 'swarm-node.key', 'swarm-node.key.previous'])
       await removeWithSpare(path.join(this.certificatesDir, name))
-    if (!options.keepRoot) await removeFolder(this.dir)
+    if (!options.keepRoot) await removeDirectory(this.dir)
   }
 }

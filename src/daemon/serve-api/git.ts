@@ -55,7 +55,7 @@ async function load({ clock, logger, configuration }: Basics, needs: GitNeeds): 
     upload: needs.upload,
     withRoom: needs.withRoom,
     logger: logger.child({ part: 'git' }),
-    folder: join(configuration.dataRoot, 'git'),
+    directory: join(configuration.dataRoot, 'git'),
     program: programFile('git-job.js', '../stacks/git/project/process.ts'),
     roomBytes: () => roomOn(configuration.dataRoot),
     releasesOf: (stack, asAdmin, signal) => createReleases(needs, stack, asAdmin, signal),

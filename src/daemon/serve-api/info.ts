@@ -142,7 +142,7 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
     RuncCommit: { ID: tools.runtime },
     InitCommit: { ID: tools.init },
     FirewallBackend: { Driver: 'nftables' },
-    CDISpecDirs: configuration.cdiFolders,
+    CDISpecDirs: configuration.cdiDirectories,
     ...(devices.length > 0 && {
       DiscoveredDevices: devices.map(({ kind, name }) => ({ Source: 'cdi', ID: `${kind}=${name}` })),
     }),
@@ -294,8 +294,8 @@ export function findRuntimes(
   path = process.env['PATH'] ?? '',
 ): ReadonlyMap<string, string> {
   const found = ['crun', 'runc'].flatMap((name) => {
-    const folder = path.split(':').find((each) => pathExists(`${each}/${name}`))
-    return folder === undefined ? [] : [[name, `${folder}/${name}`] as const]
+    const directory = path.split(':').find((each) => pathExists(`${each}/${name}`))
+    return directory === undefined ? [] : [[name, `${directory}/${name}`] as const]
   })
   return new Map([...found, ...configured])
 }

@@ -26,7 +26,7 @@ const MAX_CONNECTIONS = 1_024
 const UNKNOWN_CODES = { perSecond: 2, burst: 50, maxKeys: 10_000 }
 
 export class TeamDashboard implements DashboardBackend {
-  readonly folder = join(PRODUCT_ROOT, 'dist/dashboard')
+  readonly directory = join(PRODUCT_ROOT, 'dist/dashboard')
   readonly scheme = 'https'
   readonly #needs: GateNeeds
   readonly #gate: Gate

@@ -141,7 +141,7 @@ export function createHistoryStore(
       manager: () => (swarm.status().manager ? swarm.identity() : undefined),
     },
     {
-      folder: join(configuration.dataRoot, 'timeline'),
+      directory: join(configuration.dataRoot, 'timeline'),
       threadUrl: pathToFileURL(programFile('history-thread.js', '../monitoring/history/thread.ts')),
     },
   )

@@ -138,7 +138,7 @@ export function createBuildkit(
     builder,
     clock,
     logger: logger.child({ part: 'buildkit' }),
-    historyFolder: join(configuration.dataRoot, 'build', 'history'),
+    historyDirectory: join(configuration.dataRoot, 'build', 'history'),
     version: machine.version.product,
   })
 }

@@ -30,13 +30,13 @@ export function createLogPart(
   { control, peers, engine, collection }: LogNeeds,
 ): LogPart {
   const jobs = new LogJobs(programFile('log-job.js', '../monitoring/history/logs/process.ts'))
-  const folder = join(configuration.dataRoot, 'log-archive')
+  const directory = join(configuration.dataRoot, 'log-archive')
   const archive = new LogArchive(
     { clock, jobs, logger: logger.child({ part: 'log-archive' }) },
-    { folder, maxBytes: configuration.logArchiveBytes, maxAgeMs: configuration.logArchiveDays * DAY_MS },
+    { directory, maxBytes: configuration.logArchiveBytes, maxAgeMs: configuration.logArchiveDays * DAY_MS },
   )
   collection.register('old-logs', { yieldOne: ({ lackingBytes }) => archive.shrink(lackingBytes).then(() => false) })
-  const node = { clock, jobs, folder, taskLogs: () => engine.taskLogs() }
+  const node = { clock, jobs, directory, taskLogs: () => engine.taskLogs() }
   const loadNode = () => import('../../monitoring/history/logs/node-search.ts')
   peers.onCall('logs.list', async () => (await loadNode()).listNodeLogs(node))
   peers.onStream('logs.search', async (request, context) => (await loadNode()).searchNodeLogs(node, request, context))

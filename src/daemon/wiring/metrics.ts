@@ -103,7 +103,7 @@ function createRecorder(
       },
     },
     {
-      folder: join(dataRoot, 'metrics'),
+      directory: join(dataRoot, 'metrics'),
       threadUrl: pathToFileURL(programFile('metrics-thread.js', '../monitoring/history/metrics/thread.ts')),
     },
   )

@@ -65,7 +65,7 @@ export function createReplicator({ configuration, clock, logger }: Basics, needs
       whileFrozen: (ids, work) => engine.whileFrozen(ids, SNAPSHOT_FREEZE_MS, work),
       emit: (action, name) => bus.emit('volume', action, name, { driver: REPLICATED }),
     },
-    { dataRoot: configuration.dataRoot, folder: configuration.volumePool },
+    { dataRoot: configuration.dataRoot, directory: configuration.volumePool },
   )
   volumes.addDriver(REPLICATED, replicator.driver)
   return { replicator, standby }

@@ -36,7 +36,7 @@ export function createRestorePoints(basics: Basics, needs: Needs): NodePart & { 
     assigned: () => [...(worker?.assigned()?.volumes.values() ?? [])],
     report: (points, signal) => callManager(node, VolumesService.report, { ...VolumeReport.create(), points }, signal),
     evictions: collection,
-    makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
+    makeRoom: (directory, bytes) => replicator.makeRoom(directory, bytes),
   })
   return {
     points,

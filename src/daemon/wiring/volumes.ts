@@ -43,11 +43,11 @@ export function createVolumeComponents(needs: {
 /** Tells the managers which data this node has, before a release creates an empty volume. */
 export function createDataAnswers({ clock }: Basics, { peers, volumes }: { peers: Peers; volumes: Volumes }): NodePart {
   peers.onCall('data.find', async (wanted, { signal }) => {
-    const folders: string[] = []
+    const directories: string[] = []
     for (const path of wanted.folders)
-      if (await runFileJob('hasFiles', path, { clock, signal, mayHang: mayHang(path) })) folders.push(path)
+      if (await runFileJob('hasFiles', path, { clock, signal, mayHang: mayHang(path) })) directories.push(path)
     if (!wanted.volumes.every((name) => volumes.exists(name))) await volumes.discover()
-    return { folders, volumes: wanted.volumes.filter((name) => volumes.exists(name)) }
+    return { folders: directories, volumes: wanted.volumes.filter((name) => volumes.exists(name)) }
   })
   peers.onCall('data.find-empty', async ({ sources }, { signal }) => {
     const empty: string[] = []
@@ -55,8 +55,9 @@ export function createDataAnswers({ clock }: Basics, { peers, volumes }: { peers
       const [name = '', ...below] = source.split(WITHIN_SOURCE)
       const root = name.startsWith('/') ? name : volumes.cluster.find(name)?.path
       if (!root) continue
-      const folder = { root, path: below.join('/') }
-      if (!(await runFileJob('hasFilesInRoot', folder, { clock, signal, mayHang: mayHang(root) }))) empty.push(source)
+      const directory = { root, path: below.join('/') }
+      if (!(await runFileJob('hasFilesInRoot', directory, { clock, signal, mayHang: mayHang(root) })))
+        empty.push(source)
     }
     return empty
   })

@@ -9,7 +9,7 @@ import { formatDuration } from '../../shared/base/units.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import {
   claimSpace,
-  FolderCopy,
+  DirectoryCopy,
   usedSpace,
   type ClusterDisk,
   type LiveVolume,
@@ -17,9 +17,9 @@ import {
 } from '../../runtime/volume/index.ts'
 import type { Workspace } from './workspace.ts'
 
-/** Folders that no longer change, by the names of their volumes. */
+/** Directories that no longer change, by the names of their volumes. */
 export interface Capture extends AsyncDisposable {
-  readonly folders: ReadonlyMap<string, string>
+  readonly directories: ReadonlyMap<string, string>
 }
 
 export interface CaptureComponents {
@@ -29,7 +29,7 @@ export interface CaptureComponents {
   readonly disk: Pick<ClusterDisk, 'find'>
   readonly volumes: Pick<VolumeService, 'onEvent'>
   /** Evicts spare data and grows the pool, so that so many more bytes fit into a directory, if that is possible. */
-  makeRoom?(folder: string, bytes: number, purpose?: 'test copy' | 'data copy'): Promise<void>
+  makeRoom?(directory: string, bytes: number, purpose?: 'test copy' | 'data copy'): Promise<void>
   /** Captures volumes without a copy. Returns undefined unless their driver can do that for all of them. */
   snapshot?(names: readonly string[], signal: AbortSignal): Promise<Capture | undefined>
 }
@@ -80,36 +80,36 @@ export async function captureVolumes(
   const snapshot = await components.snapshot?.(names, options.signal)
   if (snapshot) return snapshot
   await using cleanup = new AsyncDisposableStack()
-  const staging = cleanup.use(await workspace.createFolder())
+  const staging = cleanup.use(await workspace.createDirectory())
   const sizes = await Promise.all(volumes.map(({ path }) => usedSpace(path)))
   const bytes = sizes.reduce((sum, size) => sum + size, 0)
   await components.makeRoom?.(staging.path, bytes)
   using space = await claimSpace(clock, staging.path, { bytes, purpose: `a copy of ${names.join(', ')}` })
   const signal = AbortSignal.any([options.signal, space.signal])
-  const folders = new Map(names.map((name) => [name, join(staging.path, name)]))
-  for (const folder of folders.values()) await mkdir(folder)
-  await copyVolumes(components, wanted, folders, { ...options, signal })
+  const directories = new Map(names.map((name) => [name, join(staging.path, name)]))
+  for (const directory of directories.values()) await mkdir(directory)
+  await copyVolumes(components, wanted, directories, { ...options, signal })
   const kept = cleanup.move()
-  return { folders, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+  return { directories, [Symbol.asyncDispose]: () => kept.disposeAsync() }
 }
 
-/** Makes the folders equal to their volumes at one point in time. @throws deadline-exceeded `pause-too-long` */
+/** Makes the directories equal to their volumes at one point in time. @throws deadline-exceeded `pause-too-long` */
 export async function copyVolumes(
   components: CaptureComponents,
   wanted: readonly WantedVolume[],
-  folders: Capture['folders'],
+  directories: Capture['directories'],
   options: { readonly maxPauseMs: number; readonly signal: AbortSignal },
 ): Promise<void> {
   const { clock, disk } = components
   const copies = wanted.map(
-    (volume) => new FolderCopy(requireVolume(disk, volume).path, folders.get(volume.name) ?? '', clock),
+    (volume) => new DirectoryCopy(requireVolume(disk, volume).path, directories.get(volume.name) ?? '', clock),
   )
   await copyAhead(clock, copies, options.signal)
   await whileUnchanged(components, wanted, options, (signal) => copyLastChanges(copies, signal))
 }
 
 /** Copies while containers write, until few changes are left for the last pass, or further passes gain nothing. */
-export async function copyAhead(clock: Clock, copies: readonly FolderCopy[], signal: AbortSignal): Promise<void> {
+export async function copyAhead(clock: Clock, copies: readonly DirectoryCopy[], signal: AbortSignal): Promise<void> {
   for (let count = 0, previousMs = Infinity; count < LIVE_PASSES; count += 1) {
     const startMs = clock.monotonicMs()
     for (const copy of copies) await copy.pass({ live: true, signal })
@@ -120,7 +120,7 @@ export async function copyAhead(clock: Clock, copies: readonly FolderCopy[], sig
 }
 
 /** Completes the copies. No container may write meanwhile. */
-export function copyLastChanges(copies: readonly FolderCopy[], signal: AbortSignal): Promise<void> {
+export function copyLastChanges(copies: readonly DirectoryCopy[], signal: AbortSignal): Promise<void> {
   return allOrNone(copies, signal, (copy, either) => copy.pass({ live: false, signal: either }), COPIES_AT_ONCE)
 }
 

@@ -1,6 +1,6 @@
 /**
  * Runs the jobs that are due, and those that users ask for. One manager does this: the leader, or the manager that has
- * the target's folder. It keeps nothing but its running jobs, so the next one continues from the store.
+ * the target's directory. It keeps nothing but its running jobs, so the next one continues from the store.
  */
 import type { BackupItem, BackupOverview, BackupResult } from '../../../proto/gen/backup.ts'
 import { deadlineExceeded, failedPrecondition, hasCode } from '../../shared/base/errors.ts'

@@ -4,7 +4,7 @@ import type { VolumeOperation_Copy as Copy } from '../../../proto/gen/objects.ts
 import { DISK_LIMITS } from '../../shared/base/disk-limits.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { COPY_TERMS } from '../../shared/disk/plan.ts'
-import { claimSpace, copyFolder, usedSpace } from '../../runtime/volume/index.ts'
+import { claimSpace, copyDirectory, usedSpace } from '../../runtime/volume/index.ts'
 import type { VolumeJob } from '../../worker/volumes/contract.ts'
 import { copyVolumes, requireVolume, type CaptureComponents } from './capture.ts'
 
@@ -53,23 +53,28 @@ export class VolumeCopier {
 async function copyTogether(components: CaptureComponents, jobs: readonly VolumeJob[]): Promise<void> {
   const { clock, disk } = components
   const sources = jobs.map(sourceOf)
-  const folders = new Map(jobs.map((job) => [sourceOf(job).name, job.staged.path]))
+  const directories = new Map(jobs.map((job) => [sourceOf(job).name, job.staged.path]))
   const sizes = await Promise.all(sources.map((source) => usedSpace(requireVolume(disk, source).path)))
   const bytes = sizes.reduce((sum, size) => sum + size, 0)
   using claims = new DisposableStack()
   const signals = jobs.map(({ signal }) => signal)
-  for (const { path: folder, driver } of jobs.map(({ staged }) => staged)) {
+  for (const { path: directory, driver } of jobs.map(({ staged }) => staged)) {
     // The pool grows on demand, so it never has much free space.
     const limit = driver.name === 'local' ? COPY_TERMS['data copy'].limit : DISK_LIMITS.copies
-    await components.makeRoom?.(folder, bytes, 'data copy')
-    signals.push(claims.use(await claimSpace(clock, folder, { bytes, purpose: 'the copy', limit })).signal)
+    await components.makeRoom?.(directory, bytes, 'data copy')
+    signals.push(claims.use(await claimSpace(clock, directory, { bytes, purpose: 'the copy', limit })).signal)
   }
   const signal = AbortSignal.any(signals)
-  await using snapshot = await components.snapshot?.([...folders.keys()], signal)
+  await using snapshot = await components.snapshot?.([...directories.keys()], signal)
   if (snapshot === undefined) {
-    await copyVolumes(components, sources, folders, { maxPauseMs: sources[0]?.maxPauseMs ?? 0, signal })
+    await copyVolumes(components, sources, directories, { maxPauseMs: sources[0]?.maxPauseMs ?? 0, signal })
     return
   }
-  for (const [name, folder] of folders)
-    await copyFolder(snapshot.folders.get(name) ?? '', folder, { live: false, since: undefined, clock, signal })
+  for (const [name, directory] of directories)
+    await copyDirectory(snapshot.directories.get(name) ?? '', directory, {
+      live: false,
+      since: undefined,
+      clock,
+      signal,
+    })
 }

@@ -13,7 +13,7 @@ import { failedPrecondition, ignoreErrno } from '../../shared/base/errors.ts'
 import type { AttachedStreams, ContainerEngine, CreateOptions } from '../../engine/index.ts'
 import { killQuietly } from '../../runtime/container/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
-import { copyFolder, usedSpace } from '../../runtime/volume/index.ts'
+import { copyDirectory, usedSpace } from '../../runtime/volume/index.ts'
 import { templateContext } from '../../shared/service-spec/templates.ts'
 import { containerRequest, containerSpec, imagesOf, memoryFiles, userNamespaceOf } from '../../worker/index.ts'
 import { withoutNetwork } from './sandbox.ts'
@@ -24,7 +24,7 @@ export interface DumpComponents {
   readonly engine: ContainerEngine
   readonly images: Pick<ImageService, 'ensure'>
   /** See `CaptureComponents`. */
-  makeRoom?(folder: string, bytes: number, purpose?: 'test copy'): Promise<void>
+  makeRoom?(directory: string, bytes: number, purpose?: 'test copy'): Promise<void>
 }
 
 const ERROR_TEXT_LENGTH = 300
@@ -142,7 +142,7 @@ export async function succeeds(engine: ContainerEngine, id: string, command: str
 export async function restoreDump(
   components: DumpComponents,
   reader: DumpReader,
-  { folder, signal }: { readonly folder: string; readonly signal: AbortSignal },
+  { directory, signal }: { readonly directory: string; readonly signal: AbortSignal },
   withDump: (read: (dump: Readable) => Promise<void>) => Promise<void>,
 ): Promise<void> {
   const { clock, engine } = components
@@ -155,8 +155,8 @@ export async function restoreDump(
     const { Mounts } = await engine.inspect(id)
     const source = Mounts.find(({ Destination }) => Destination === posix.resolve(reader.mountTarget))?.Source
     assert(source !== undefined)
-    await components.makeRoom?.(folder, await usedSpace(source))
-    await copyFolder(source, folder, { live: false, since: undefined, clock, signal })
+    await components.makeRoom?.(directory, await usedSpace(source))
+    await copyDirectory(source, directory, { live: false, since: undefined, clock, signal })
   } finally {
     await engine.remove(id, { force: true, volumes: true })
   }
@@ -187,7 +187,7 @@ export async function describeContainer(
   }
 }
 
-/** Takes all data of the service away. Host folders stay, read-only, because they may hold settings. */
+/** Takes all data of the service away. Host directories stay, read-only, because they may hold settings. */
 function isolate({ request, ...rest }: CreateOptions, { mountTarget }: DumpReader): CreateOptions {
   const mounts = (request.HostConfig?.Mounts ?? []).map((mount) => {
     if (mount.Type === 'bind') return { ...mount, ReadOnly: true }

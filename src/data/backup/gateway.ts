@@ -20,7 +20,7 @@ import { bodyOf, REST_V2, type Target } from './target/index.ts'
 export type GatewayAccess = 'read' | 'append' | 'manage'
 
 const FILE = /^\/(config|(?:data|index|keys|locks|snapshots)\/[0-9a-f]{64})$/
-const FOLDER = /^\/(data|index|keys|locks|snapshots)\/$/
+const DIRECTORY = /^\/(data|index|keys|locks|snapshots)\/$/
 /** restic uses five connections, and one for its lock. */
 const REQUESTS_AT_ONCE = 8
 /** Files other than packs pass through memory. restic starts a new index before one has 10 MB. */
@@ -40,7 +40,7 @@ export class Gateway implements AsyncDisposable {
   readonly #locks = new Set<string>()
   /** Packs whose upload has failed. restic repeats them. */
   readonly #unfinished = new Set<string>()
-  /** The names in each folder before this run first wrote to it. */
+  /** The names in each directory before this run first wrote to it. */
   readonly #listings = new Map<string, Promise<ReadonlySet<string>>>()
   readonly #connections = new Set<Duplex>()
   #snapshot: { readonly file: string; readonly data: Buffer } | undefined
@@ -115,10 +115,10 @@ export class Gateway implements AsyncDisposable {
   /** Returns the status, or undefined if it has answered. */
   async #dispatch(stream: ServerHttp2Stream, headers: IncomingHttpHeaders): Promise<number | undefined> {
     const { ':method': method, ':path': path = '' } = headers
-    const folder = FOLDER.exec(path)?.[1]
-    if (folder !== undefined && method === 'GET') return this.#list(stream, folder)
+    const directory = DIRECTORY.exec(path)?.[1]
+    if (directory !== undefined && method === 'GET') return this.#list(stream, directory)
     if (path === '/?create=true' && method === 'POST' && this.#access === 'manage')
-      return this.#target.createFolders(this.#repository).then(() => 200)
+      return this.#target.createDirectories(this.#repository).then(() => 200)
     const file = FILE.exec(path)?.[1]
     if (file === undefined) return 404
     if (method === 'HEAD') return this.#head(stream, file)
@@ -131,14 +131,14 @@ export class Gateway implements AsyncDisposable {
     return this.#writes.run(() => this.#write(stream, file, size))
   }
 
-  async #list(stream: ServerHttp2Stream, folder: string): Promise<undefined> {
-    const files = await this.#target.list(this.#pathOf(folder))
-    const absent = new Set(folder === 'snapshots' ? this.requiredSnapshots : [])
+  async #list(stream: ServerHttp2Stream, directory: string): Promise<undefined> {
+    const files = await this.#target.list(this.#pathOf(directory))
+    const absent = new Set(directory === 'snapshots' ? this.requiredSnapshots : [])
     for (const { name } of files) absent.delete(name)
     if (absent.size > 0)
       throw unavailable('backup-target', `the backup target does not list ${absent.size} of the backups`)
     stream.respond({ ':status': 200, 'content-type': REST_V2 })
-    stream.end(JSON.stringify(files.filter(({ name }) => FILE.test(`/${folder}/${name}`))))
+    stream.end(JSON.stringify(files.filter(({ name }) => FILE.test(`/${directory}/${name}`))))
   }
 
   async #head(stream: ServerHttp2Stream, file: string): Promise<number | undefined> {
@@ -196,15 +196,15 @@ export class Gateway implements AsyncDisposable {
     if (this.#access !== 'append') return false
     // rclone reports every error as a missing file, and a worker could wait for one. So a listing must agree. It is
     // made only once, also if it fails, so that the worker cannot try until an outage ends at the right moment.
-    const [folder = '', name = ''] = file.split('/')
-    const names = this.#listings.get(folder) ?? this.#listNames(folder)
-    this.#listings.set(folder, names)
+    const [directory = '', name = ''] = file.split('/')
+    const names = this.#listings.get(directory) ?? this.#listNames(directory)
+    this.#listings.set(directory, names)
     return (await names).has(name)
   }
 
-  async #listNames(folder: string): Promise<ReadonlySet<string>> {
-    const files = await this.#target.list(this.#pathOf(folder))
-    // To rclone, a folder that it cannot reach is empty.
+  async #listNames(directory: string): Promise<ReadonlySet<string>> {
+    const files = await this.#target.list(this.#pathOf(directory))
+    // To rclone, a directory that it cannot reach is empty.
     if ((await this.#target.size(this.#pathOf('config'))) === undefined)
       throw unavailable('backup-target', `the repository ${this.#repository} cannot be read at the backup target`)
     return new Set(files.map(({ name }) => name))

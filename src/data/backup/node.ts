@@ -7,7 +7,7 @@ import type { StrayData } from '../../shared/base/volume-notices.ts'
 import type { PeerContext, Peers, RequestOf } from '../../shared/peer/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
 import { readLink, walk } from '../../runtime/tree/index.ts'
-import { claimSpace, copyFolder } from '../../runtime/volume/index.ts'
+import { claimSpace, copyDirectory } from '../../runtime/volume/index.ts'
 import type { VolumeJob } from '../../worker/volumes/contract.ts'
 import { captureVolumes, requireVolume, type CaptureComponents } from './capture.ts'
 import { readDump, restoreDump, type DumpComponents } from './dump.ts'
@@ -55,9 +55,9 @@ export async function saveVolumes(
     const restic = openRestic(components, permit, context)
     sizes[volumes.indexOf(volume)] = await (dump
       ? restic.saveStream(readDump(components, { ...dump, maxSilenceMs }, signal), name)
-      : restic.saveFolder(capture?.folders.get(name) ?? '', name))
+      : restic.saveDirectory(capture?.directories.get(name) ?? '', name))
   }
-  const flaws = await Promise.all(volumes.map(({ name }) => findFlaws(capture?.folders.get(name))))
+  const flaws = await Promise.all(volumes.map(({ name }) => findFlaws(capture?.directories.get(name))))
   const holes = flaws.map(({ holeBytes }) => holeBytes)
   const badLinks = flaws.map(({ badLink }) => badLink)
   const strays = await Promise.all(volumes.map(async ({ name, dump }) => (dump ? null : findStray(components, name))))
@@ -79,12 +79,12 @@ async function findStray({ disk, engine }: BackupNodeComponents, name: string): 
 
 /** restic 0.14 restores holes as zeros. In the target of a link, it replaces the bytes that are not UTF-8. */
 async function findFlaws(
-  folder: string | undefined,
+  directory: string | undefined,
 ): Promise<{ readonly holeBytes: number; readonly badLink: string }> {
   let holeBytes = 0
   let badLink = ''
-  if (folder !== undefined)
-    await walk(folder, (path, stats, { fd }) => {
+  if (directory !== undefined)
+    await walk(directory, (path, stats, { fd }) => {
       if (stats.isFile()) holeBytes += Math.max(0, stats.size - stats.blocks * 512)
       if (stats.isSymbolicLink() && !isUtf8(readLink(fd))) badLink ||= path
     })
@@ -115,8 +115,8 @@ export async function restoreVolume(components: BackupNodeComponents, job: Volum
   const request = { volumeId: volume.id }
   const { password, nodeId, reader } = await askManagers(peers, request, job.signal)
   // An interrupted attempt may have left files.
-  await using empty = await workspace.createFolder()
-  await copyFolder(empty.path, staged.path, { live: false, since: undefined, clock, signal: job.signal })
+  await using empty = await workspace.createDirectory()
+  await copyDirectory(empty.path, staged.path, { live: false, since: undefined, clock, signal: job.signal })
   await components.makeRoom?.(staged.path, backup.sizeBytes)
   using space = await claimSpace(clock, staged.path, {
     bytes: backup.sizeBytes,
@@ -132,7 +132,7 @@ export async function restoreVolume(components: BackupNodeComponents, job: Volum
   }
   const restic = new Restic({ password, connect }, workspace, signal)
   if (!backup.dump) {
-    await restic.restoreFolder(backup.snapshotId, staged.path)
+    await restic.restoreDirectory(backup.snapshotId, staged.path)
     return
   }
   if (reader === undefined)
@@ -140,7 +140,7 @@ export async function restoreVolume(components: BackupNodeComponents, job: Volum
   await restoreDump(
     components,
     DumpReader.decode(Buffer.from(reader, 'base64')),
-    { folder: staged.path, signal },
+    { directory: staged.path, signal },
     (read) => restic.restoreStream(backup.snapshotId, read),
   )
 }

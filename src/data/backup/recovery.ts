@@ -161,7 +161,7 @@ async function listAllBackups(components: RecoveryComponents, signal: AbortSigna
 }
 
 /**
- * The credentials in the backup may be out of date, and a folder is now on this node. Returns the time to restore, or 0
+ * The credentials in the backup may be out of date, and a directory is now on this node. Returns the time to restore, or 0
  * for the newest backups. The cluster remembers it, because the command may have to be run again.
  */
 async function useTarget(

@@ -1,5 +1,5 @@
 /**
- * Runs restic, confined to the folder of its job. Both the files that it saves and the repository that it reads may be
+ * Runs restic, confined to the directory of its job. Both the files that it saves and the repository that it reads may be
  * hostile. It has no network and no credentials: it reaches its one repository through a `Gateway`.
  */
 import { chown } from 'node:fs/promises'
@@ -52,10 +52,10 @@ export class Restic {
     await this.#run({ args: ['init'] })
   }
 
-  /** Saves a folder that does not change meanwhile. Returns the size of its files in bytes. */
-  saveFolder(folder: string, tag: string): Promise<number> {
+  /** Saves a directory that does not change meanwhile. Returns the size of its files in bytes. */
+  saveDirectory(directory: string, tag: string): Promise<number> {
     // `--force` reads every file. Otherwise restic would skip those whose size and times are the same as last time.
-    const mounts = [{ source: folder, target: '/volume' }]
+    const mounts = [{ source: directory, target: '/volume' }]
     return this.#save(tag, { args: ['--force', '/volume'], mounts, rights: READ_FILES })
   }
 
@@ -70,10 +70,10 @@ export class Restic {
     return SUMMARY.parse(JSON.parse(summary)).total_bytes_processed
   }
 
-  async restoreFolder(snapshotId: string, folder: string): Promise<void> {
+  async restoreDirectory(snapshotId: string, directory: string): Promise<void> {
     await this.#run({
       args: ['restore', '--no-lock', '--target', '/restored', snapshotId],
-      mounts: [{ source: folder, target: '/restored/volume', writable: true }],
+      mounts: [{ source: directory, target: '/restored/volume', writable: true }],
       rights: WRITE_FILES,
     })
   }
@@ -119,7 +119,7 @@ export class Restic {
     { args, mounts = [], rights = asUser('backup'), input, read }: Run,
     prefix: string[] = [],
   ): Promise<string> {
-    await using scratch = await this.#workspace.createFolder()
+    await using scratch = await this.#workspace.createDirectory()
     if (rights.kind === 'user') await chown(scratch.path, rights.id, rights.id)
     using opened = new DisposableStack()
     const connection = opened.adopt(await this.#repository.connect(), (each) => each.destroy())

@@ -1,4 +1,4 @@
-/** A node's part of a restore test: it restores backups into scratch folders, and starts their services on them. */
+/** A node's part of a restore test: it restores backups into scratch directories, and starts their services on them. */
 import { mkdir } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { finished } from 'node:stream/promises'
@@ -26,8 +26,8 @@ interface Scene {
   readonly components: BackupNodeComponents
   readonly context: PeerContext
   readonly request: RestoreTestRequest
-  /** The folders of the volumes whose files are restored, by name. */
-  readonly folders: Map<string, string>
+  /** The directories of the volumes whose files are restored, by name. */
+  readonly directories: Map<string, string>
 }
 
 const MIB = 1 << 20
@@ -55,12 +55,12 @@ export async function testRestore(
   const plan = await components.peers.call(caller.nodeId, 'backup.test-plan', { token: request.planToken }, { signal })
   const { services } = RestoreTestPlan.decode(Buffer.from(plan, 'base64'))
   findSpareMemory()
-  await using scratch = await components.workspace.createFolder()
+  await using scratch = await components.workspace.createDirectory()
   const bytes = volumes.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
   await components.makeRoom?.(scratch.path, bytes, 'test copy')
   using space = await claimSpace(components.clock, scratch.path, { bytes, purpose: 'the test' })
   const context = { caller, signal: AbortSignal.any([signal, space.signal]) }
-  const scene: Scene = { components, context, request, folders: new Map() }
+  const scene: Scene = { components, context, request, directories: new Map() }
   const results = new Map<string, TestResult>()
   for (const volume of volumes.filter(({ dump }) => !dump))
     results.set(volume.name, await judge(scene, 'files', () => restoreFiles(scene, volume, scratch.path)))
@@ -107,11 +107,11 @@ async function judge({ context }: Scene, kind: TestResult['kind'], work: () => P
 /** The errors of restic, of the restore command and of the service. */
 const FINDINGS = ['program-failed', 'restore-failed', 'silent-too-long']
 
-async function restoreFiles({ components, context, folders }: Scene, volume: TestedVolume, root: string) {
-  const folder = join(root, String(folders.size))
-  await mkdir(folder)
-  folders.set(volume.name, folder)
-  await openRestic(components, volume.permit, context).restoreFolder(volume.snapshotId, folder)
+async function restoreFiles({ components, context, directories }: Scene, volume: TestedVolume, root: string) {
+  const directory = join(root, String(directories.size))
+  await mkdir(directory)
+  directories.set(volume.name, directory)
+  await openRestic(components, volume.permit, context).restoreDirectory(volume.snapshotId, directory)
 }
 
 /** Checks the hashes of a dump whose service must not start. */
@@ -122,12 +122,12 @@ function downloadDump({ components, context }: Scene, { permit, snapshotId }: Te
 /** Starts a service on its restored files. Returns undefined if that would prove nothing. */
 async function testFiles(scene: Scene, service: TestedService): Promise<TestResult | undefined> {
   const database = findDatabase(service)
-  if (database === undefined || (await hasFilesOf(database, [...findFolders(scene, service).values()])))
+  if (database === undefined || (await hasFilesOf(database, [...findDirectories(scene, service).values()])))
     return await judge(scene, 'service', () => runService(scene, service, undefined))
   // The server would create an empty database, and be healthy.
   const isAround = (outer: string, inner: string): boolean => `${inner}/`.startsWith(`${posix.resolve(outer)}/`)
   const isExpected = Object.keys(service.volumes).some((target) =>
-    service.dataFolders.some((folder) => isAround(target, folder)),
+    service.dataDirectories.some((directory) => isAround(target, directory)),
   )
   if (!isExpected || database.mayHaveNoFiles) return undefined
   return {
@@ -139,16 +139,16 @@ async function testFiles(scene: Scene, service: TestedService): Promise<TestResu
 const findDatabase = ({ database }: TestedService): Database | undefined =>
   DATABASES.find(({ kind }) => kind === database)
 
-/** Returns the restored folders of a service, by the targets of their mounts. */
-function findFolders({ folders }: Scene, { volumes }: TestedService): ReadonlyMap<string, string> {
-  const found = Object.entries(volumes).map(([target, name]) => [target, folders.get(name) ?? ''] as const)
-  return new Map(found.filter(([, folder]) => folder !== ''))
+/** Returns the restored directories of a service, by the targets of their mounts. */
+function findDirectories({ directories }: Scene, { volumes }: TestedService): ReadonlyMap<string, string> {
+  const found = Object.entries(volumes).map(([target, name]) => [target, directories.get(name) ?? ''] as const)
+  return new Map(found.filter(([, directory]) => directory !== ''))
 }
 
-async function hasFilesOf({ files }: Database, folders: readonly string[]): Promise<boolean> {
+async function hasFilesOf({ files }: Database, directories: readonly string[]): Promise<boolean> {
   const found = new Set<string>()
-  for (const folder of folders)
-    await walk(folder, (path) => {
+  for (const directory of directories)
+    await walk(directory, (path) => {
       for (const file of files) if (`/${path}`.endsWith(`/${file}`)) found.add(file)
     })
   return found.size > 0
@@ -161,8 +161,8 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
   const reader = service.reader as DumpReader
   const task = reader.task as Task
   const memoryBytes = findSpareMemory(task.spec, findDatabase(service))
-  const folders = dumped ? new Map<string, string>() : findFolders(scene, service)
-  const spec = toSandboxSpec(task.spec as TaskSpec, containerSpec(task), { folders, memoryBytes })
+  const directories = dumped ? new Map<string, string>() : findDirectories(scene, service)
+  const spec = toSandboxSpec(task.spec as TaskSpec, containerSpec(task), { directories, memoryBytes })
   const { id } = await engine.create(
     await describeContainer(components, { ...reader, task: { ...task, spec } }, context.signal),
   )
@@ -223,6 +223,6 @@ async function withLog({ components: { engine }, context }: Scene, id: string, e
   let log = ''
   for await (const batch of (await engine.logs(id, options, context.signal)).batches)
     log += batch.map(({ line }) => line.toString('utf8', 0, 200)).join('')
-  const hint = 'if it needs a network or a host folder, set the label essaim.backup.test=files'
+  const hint = 'if it needs a network or a host directory, set the label essaim.backup.test=files'
   return failedPrecondition('restore-failed', `${messageOf(error)} (${hint}): ${log.trim() || 'it logged nothing'}`)
 }

@@ -4,8 +4,8 @@ import type { ContainerCreateRequest } from '../../shared/api-types/containers.t
 import { DEFAULT_CAPABILITIES } from '../../runtime/spec/index.ts'
 
 export interface Sandbox {
-  /** The scratch folders with the restored volumes, by the targets of their mounts. */
-  readonly folders: ReadonlyMap<string, string>
+  /** The scratch directories with the restored volumes, by the targets of their mounts. */
+  readonly directories: ReadonlyMap<string, string>
   /** The memory that the node can spare. */
   readonly memoryBytes: number
 }
@@ -15,9 +15,13 @@ const KILL_FIRST = 1_000
 
 /**
  * Keeps the program, its settings, secrets and configs. Everything else is left out, also fields that are added to
- * services later: networks, host folders, devices, privileges and the log driver.
+ * services later: networks, host directories, devices, privileges and the log driver.
  */
-export function toSandboxSpec(spec: TaskSpec, container: ContainerSpec, { folders, memoryBytes }: Sandbox): TaskSpec {
+export function toSandboxSpec(
+  spec: TaskSpec,
+  container: ContainerSpec,
+  { directories, memoryBytes }: Sandbox,
+): TaskSpec {
   const { image, registryAuth, command, args, env, dir, user, groups, hostname, init, tty, openStdin } = container
   const { readOnly, healthCheck, secrets, configs, shmSizeBytes, capabilityDrop } = container
   const value = ContainerSpec.fromPartial({
@@ -28,7 +32,7 @@ export function toSandboxSpec(spec: TaskSpec, container: ContainerSpec, { folder
       DEFAULT_CAPABILITIES.includes(`CAP_${name.toUpperCase().replace(/^CAP_/, '')}`),
     ),
     privileges: { noNewPrivileges: container.privileges?.noNewPrivileges ?? false },
-    mounts: container.mounts.flatMap((mount) => toScratchMount(mount, folders) ?? []),
+    mounts: container.mounts.flatMap((mount) => toScratchMount(mount, directories) ?? []),
     oomScoreAdj: KILL_FIRST,
   })
   const { limits } = spec.resources ?? {}
@@ -41,12 +45,12 @@ export function toSandboxSpec(spec: TaskSpec, container: ContainerSpec, { folder
   })
 }
 
-function toScratchMount(mount: Mount, folders: Sandbox['folders']): Mount | undefined {
+function toScratchMount(mount: Mount, directories: Sandbox['directories']): Mount | undefined {
   const { type, target, readOnly } = mount
   // These two hold no data of the host or of a service.
   if (type === MountType.TMPFS || type === MountType.IMAGE) return mount
   if (type !== MountType.VOLUME) return undefined
-  const source = folders.get(target)
+  const source = directories.get(target)
   return source === undefined
     ? Mount.fromPartial({ type, target, volume: { noCopy: mount.volume?.noCopy ?? false } })
     : Mount.fromPartial({ type: MountType.BIND, source, target, readOnly })

@@ -23,8 +23,8 @@ export async function withStateFile<T>(
   { id }: SavedState,
   read: (file: ReturnType<typeof createReadStream>) => Promise<T>,
 ): Promise<T> {
-  await using folder = await workspace.createFolder()
-  const path = join(folder.path, 'state')
+  await using directory = await workspace.createDirectory()
+  const path = join(directory.path, 'state')
   await session.withRestic(STATE, 'read', (restic) =>
     restic.restoreStream(id, (stream) => pipeline(stream, createWriteStream(path))),
   )

@@ -90,7 +90,7 @@ export async function toTarget(given: BackupTargetRequest, current?: BackupTarge
   }
 }
 
-/** Notes which manager has the target's folder, and whether the target is on a node of the cluster. */
+/** Notes which manager has the target's directory, and whether the target is on a node of the cluster. */
 export async function locate(
   { control, nodeId }: SettingsComponents,
   target: BackupTarget,
@@ -99,7 +99,7 @@ export async function locate(
   const address = parseTargetAddress(target.url)
   const { nodes } = await control.listNodes({ filters: {} }, signal)
   const own = nodes.find(({ id }) => id === nodeId())?.description?.hostname ?? nodeId()
-  if (address.kind === 'folder')
+  if (address.kind === 'directory')
     return { ...target, nodeId: nodeId(), onNode: (await isRemote(address.path)) ? '' : own }
   await checkReachable(address)
   const addresses = ((await lookup(address.host, { all: true }).catch(ignoreFailedLookup)) ?? []).map(
@@ -111,7 +111,7 @@ export async function locate(
   return { ...target, nodeId: '', onNode: node?.description?.hostname ?? '' }
 }
 
-/** Looks at the nearest folder that exists. Another process does it, because a file server may hang. */
+/** Looks at the nearest directory that exists. Another process does it, because a file server may hang. */
 async function isRemote(path: string): Promise<boolean> {
   const script = 'until stat --file-system --format=%T "$1"; do set -- "$(dirname "$1")"; done'
   const { stdout } = await runProgram('sh', ['-c', script, 'sh', path], { timeoutMs: STAT_TIMEOUT_MS })

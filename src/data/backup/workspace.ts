@@ -1,10 +1,10 @@
-/** Temporary folders of backups and restores, on the disk of the volumes. */
+/** Temporary directories of backups and restores, on the disk of the volumes. */
 import { mkdir, mkdtemp } from 'node:fs/promises'
 import { join } from 'node:path'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
 
-export interface TemporaryFolder extends AsyncDisposable {
+export interface TemporaryDirectory extends AsyncDisposable {
   readonly path: string
 }
 
@@ -21,7 +21,7 @@ export class Workspace {
     this.#cleaned = bestEffort('delete the files of earlier backups', () => deleteTree(this.#root))
   }
 
-  async createFolder(): Promise<TemporaryFolder> {
+  async createDirectory(): Promise<TemporaryDirectory> {
     await this.#cleaned
     await mkdir(this.#root, { recursive: true, mode: 0o700 })
     const path = await mkdtemp(join(this.#root, 'job-'))

@@ -10,7 +10,7 @@ import { SELF_UPGRADE_LABEL } from '../../shared/base/database-upgrades.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
-import { listDataMounts, locateFolder } from '../../shared/service-spec/data-mounts.ts'
+import { listDataMounts, locateDirectory } from '../../shared/service-spec/data-mounts.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import { userNamespaceOf, type Executor, type TaskController } from '../../worker/index.ts'
 import { listServerVersions } from './programs.ts'
@@ -74,7 +74,7 @@ async function checkDatabase(components: GuardComponents, start: Start, signal: 
     ({ isDeclared, path }) => isDeclared || (!earlier.isDeclared && path === earlier.path),
   )
   if (found === undefined && earlier.mayLeave) return
-  const hasChangedDisk = earlier.nodeId !== task.nodeId && listOwnFolders(task, start.data).includes(earlier.source)
+  const hasChangedDisk = earlier.nodeId !== task.nodeId && listOwnDirectories(task, start.data).includes(earlier.source)
   if (found?.source === earlier.source && hasChangedDisk && !earlier.mayLeave)
     throw failedPrecondition('database-missing', formatOtherCopy(task, earlier))
   const files = (found ?? earlier).version
@@ -86,7 +86,7 @@ async function checkDatabase(components: GuardComponents, start: Start, signal: 
   if (task.serviceAnnotations?.labels[SELF_UPGRADE_LABEL] !== 'true')
     throw failedPrecondition('database-version', formatOtherVersion({ ...(found ?? earlier), program }))
   // Such an image may also move the files within their volume.
-  const keepsSource = server.paths.some((path) => locateFolder(task.spec, path)?.mount.source === earlier.source)
+  const keepsSource = server.paths.some((path) => locateDirectory(task.spec, path)?.mount.source === earlier.source)
   if (found === undefined && !keepsSource)
     throw failedPrecondition('database-missing', formatMissingDatabase(task, earlier, server.paths))
 }
@@ -134,13 +134,13 @@ async function keepReporting(components: GuardComponents, task: Task, signal: Ab
   }
 }
 
-/** Returns the task's writable folders on this node's own disks. One that is declared as a volume has that volume's name. */
-function listOwnFolders({ spec }: Task, { hostFolders }: ContainerData): readonly string[] {
+/** Returns the task's writable directories on this node's own disks. One that is declared as a volume has that volume's name. */
+function listOwnDirectories({ spec }: Task, { hostDirectories }: ContainerData): readonly string[] {
   const declared = listDataMounts(spec).filter(({ readOnly, volume }) => {
     const { o: options = '', device = '' } = volume?.driverOptions ?? {}
     return !readOnly && /\br?bind\b/.test(options) && !mayHang(device)
   })
-  return [...hostFolders, ...declared.map(({ source }) => source)]
+  return [...hostDirectories, ...declared.map(({ source }) => source)]
 }
 
 function toPlaces(task: Task, data: ContainerData): readonly DataPlace[] {
@@ -149,6 +149,6 @@ function toPlaces(task: Task, data: ContainerData): readonly DataPlace[] {
   const databases =
     server?.databases.length === 1 ? server.databases.map((each) => ({ ...each, kind: server.kind })) : []
   // The task of a global service never changes its node.
-  const folders = task.slot === 0 ? [] : listOwnFolders(task, data).map((source) => ({ source }))
-  return [...databases, ...folders].map((place) => DataPlace.create(place))
+  const directories = task.slot === 0 ? [] : listOwnDirectories(task, data).map((source) => ({ source }))
+  return [...databases, ...directories].map((place) => DataPlace.create(place))
 }

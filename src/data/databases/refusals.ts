@@ -2,20 +2,20 @@
 import type { DataPlace, Task } from '../../../proto/gen/objects.ts'
 import { SELF_UPGRADE_LABEL } from '../../shared/base/database-upgrades.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import { locateFolder } from '../../shared/service-spec/data-mounts.ts'
+import { locateDirectory } from '../../shared/service-spec/data-mounts.ts'
 
 /** @param paths where the server would look, in its container */
 export function formatMissingDatabase(task: Task, earlier: DataPlace, paths: readonly string[]): string {
   const isElsewhere = earlier.source.startsWith('/') && earlier.nodeId !== task.nodeId
   const isSamePlace =
-    paths.includes(earlier.path) && locateFolder(task.spec, earlier.path)?.mount.source === earlier.source
+    paths.includes(earlier.path) && locateDirectory(task.spec, earlier.path)?.mount.source === earlier.source
   const place = `${earlier.source}${isElsewhere ? ' of another node' : ''}, at ${earlier.path}`
   const ofSamePlace = isElsewhere
-    ? 'bring that node back, or copy the folder'
+    ? 'bring that node back, or copy the directory'
     : 'if its disk is not mounted, mount it; after a restore, deploy the version of that time'
   return (
     `database not found in ${paths[0] ?? earlier.path}: it was in ${place}; ` +
-    `${isSamePlace ? ofSamePlace : 'correct the mount or the folder'}; ` +
+    `${isSamePlace ? ofSamePlace : 'correct the mount or the directory'}; ` +
     `to start empty, ${formatConsent(task)}`
   )
 }

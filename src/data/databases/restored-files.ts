@@ -32,10 +32,10 @@ export async function checkRestoredFiles(
 async function findObstacle(clock: Clock, root: string, place: DataPlace): Promise<string | undefined> {
   const database = DATABASES.find(({ kind }) => kind === place.kind)
   if (database === undefined || database.mayHaveNoFiles) return undefined
-  const request = { root, subpath: `./${place.folder}`, files: database.files }
-  const found = await runFileJob('findFoldersWith', request, { clock, mayHang: false })
+  const request = { root, subpath: `./${place.directory}`, files: database.files }
+  const found = await runFileJob('findDirectoriesWith', request, { clock, mayHang: false })
   if (!found.includes('.')) return `has no database in ${place.path}, where the running server needs it`
-  const version = readPostgresVersion(root, place.folder)
+  const version = readPostgresVersion(root, place.directory)
   if (version === place.version) return undefined
   return `is from PostgreSQL ${version}, which the running server of version ${place.version} cannot open`
 }

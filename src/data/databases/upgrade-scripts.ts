@@ -1,18 +1,18 @@
 /**
  * The shell scripts of an upgrade. Each is the only program of a temporary container without a network. Both containers
- * mount `SHARED_FOLDER`, which has the servers' sockets. The arguments are the service's own options for the server.
+ * mount `SHARED_DIRECTORY`, which has the servers' sockets. The arguments are the service's own options for the server.
  *
  * They need only a POSIX shell, tar and PostgreSQL's own programs, so that they also run in images of Alpine.
  */
-export const SHARED_FOLDER = '/essaim-upgrade'
-/** The old server creates this file in the shared folder when it takes connections. */
+export const SHARED_DIRECTORY = '/essaim-upgrade'
+/** The old server creates this file in the shared directory when it takes connections. */
 export const READY_FILE = 'ready'
 /** If the shared directory has this file, only the schema is transferred. */
 export const REHEARSAL_FILE = 'rehearsal'
 
 const COMMON = String.raw`
 set -eu
-shared=${SHARED_FOLDER}
+shared=${SHARED_DIRECTORY}
 old=5001
 new=5002
 unset PGHOSTADDR PGSERVICE PGDATABASE PGCLIENTENCODING
@@ -46,7 +46,7 @@ export const SERVE_OLD = String.raw`${COMMON}
 cd "$PGDATA"
 [ ! -e standby.signal ] && [ ! -e recovery.conf ] || fail 'the server is a standby of another one'
 [ -z "$(ls pg_replslot)" ] || fail 'the server has replication slots, so other servers depend on it'
-[ -z "$(ls pg_tblspc)" ] || fail 'the server has tablespaces outside its folder'
+[ -z "$(ls pg_tblspc)" ] || fail 'the server has tablespaces outside its directory'
 rm -f postmaster.pid
 
 # Settings files and certificates.
@@ -185,7 +185,7 @@ kill -INT $server
 wait $server
 `
 
-/** Gives the folder to the image's user, as the official entrypoint does, and then runs its arguments as that user. */
+/** Gives the directory to the image's user, as the official entrypoint does, and then runs its arguments as that user. */
 export const AS_SERVER_USER = String.raw`
 set -e
 mkdir -p "$PGDATA"

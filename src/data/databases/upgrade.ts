@@ -7,17 +7,17 @@ import type { UpgradePlan } from '../../../proto/gen/volumes.ts'
 import type { CreateOptions } from '../../engine/index.ts'
 import { readPostgresVersion, isWithin } from '../../runtime/file-jobs/index.ts'
 import { removeWhere, readTextInRoot } from '../../runtime/tree/index.ts'
-import { claimSpace, copyFolder, usedSpace, type ClusterDisk } from '../../runtime/volume/index.ts'
+import { claimSpace, copyDirectory, usedSpace, type ClusterDisk } from '../../runtime/volume/index.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { failedPrecondition, hasCode, ignoreErrno } from '../../shared/base/errors.ts'
-import { locateFolder } from '../../shared/service-spec/data-mounts.ts'
+import { locateDirectory } from '../../shared/service-spec/data-mounts.ts'
 import type { VolumeJob, VolumeOperator } from '../../worker/volumes/contract.ts'
 import { copyVolumes, toWanted, type CaptureComponents } from '../backup/capture.ts'
 import { describeContainer, untilHealthy, type DumpComponents } from '../backup/dump.ts'
 import type { Workspace } from '../backup/workspace.ts'
 import { createTemporary, listServerVersions, readOutput } from './programs.ts'
 import { formatOtherVersion } from './refusals.ts'
-import { AS_SERVER_USER, FILL_NEW, READY_FILE, REHEARSAL_FILE, SERVE_OLD, SHARED_FOLDER } from './upgrade-scripts.ts'
+import { AS_SERVER_USER, FILL_NEW, READY_FILE, REHEARSAL_FILE, SERVE_OLD, SHARED_DIRECTORY } from './upgrade-scripts.ts'
 
 export interface UpgradeComponents extends DumpComponents, Pick<CaptureComponents, 'volumes'> {
   readonly disk: ClusterDisk
@@ -45,7 +45,7 @@ interface Server {
   readonly target: string
   readonly path: string
   /** Where it has its files within the volume; '' for the top. */
-  readonly folder: string
+  readonly directory: string
 }
 
 interface Upgrade {
@@ -59,7 +59,7 @@ interface Upgrade {
 interface Scratch extends AsyncDisposable {
   /** The directory for a copy of the old files. */
   readonly copy: string
-  /** Both servers mount it at `SHARED_FOLDER`. */
+  /** Both servers mount it at `SHARED_DIRECTORY`. */
   readonly shared: string
 }
 
@@ -84,7 +84,7 @@ export function createUpgradeOperator(components: UpgradeComponents): VolumeOper
       await using scratch = await createScratch(components)
       using space = await claimRoom(components, job, upgrade, scratch.copy)
       const limited = { ...job, signal: space.signal }
-      await copyFolder(upgrade.source, scratch.copy, {
+      await copyDirectory(upgrade.source, scratch.copy, {
         live: false,
         since: undefined,
         clock: components.clock,
@@ -105,7 +105,7 @@ async function examine(components: UpgradeComponents, job: VolumeJob): Promise<U
   if (live?.dataId !== volume.secretHash) throw refuse(`the node does not have the data of ${volume.name}`)
   const from = await describeServer(components, plan.from, job)
   const to = await describeServer(components, plan.to, job)
-  const version = readPostgresVersion(live.path, from.folder)
+  const version = readPostgresVersion(live.path, from.directory)
   if (version === to.version) return undefined
   if (version !== from.version)
     throw refuse('the present image cannot open the files; first deploy the version that has written them')
@@ -126,7 +126,7 @@ async function describeServer(components: UpgradeComponents, reader: DumpReader,
   const name = Config.Image.replace(/@.*/, '')
   if (server?.kind !== 'postgres' || version === undefined) throw refuse(`${name} does not start PostgreSQL`)
   const [path = ''] = server.paths
-  const place = locateFolder(reader.task?.spec, path)
+  const place = locateDirectory(reader.task?.spec, path)
   if (place?.mount.source !== volume.name || place.mount.volume?.subpath) {
     const target = Object.keys(Config.Volumes ?? {}).find((declared) => path.startsWith(declared)) ?? path
     throw refuse(`${name} keeps its files in ${path}; mount the whole volume ${volume.name} at ${target}`)
@@ -137,7 +137,7 @@ async function describeServer(components: UpgradeComponents, reader: DumpReader,
     args: listOptions(Config.Cmd ?? []),
     target: place.mount.target,
     path,
-    folder: place.below,
+    directory: place.below,
   }
 }
 
@@ -149,18 +149,18 @@ function listOptions(command: readonly string[]): readonly string[] {
 }
 
 /**
- * Lets a container write only to the given folders. Host folders stay, read-only, because they may hold settings.
+ * Lets a container write only to the given directories. Host directories stay, read-only, because they may hold settings.
  *
- * @param folders paths on the host, by their targets
+ * @param directories paths on the host, by their targets
  */
-function isolate({ request, ...rest }: CreateOptions, folders: ReadonlyMap<string, string>): CreateOptions {
+function isolate({ request, ...rest }: CreateOptions, directories: ReadonlyMap<string, string>): CreateOptions {
   const others = (request.HostConfig?.Mounts ?? [])
-    .filter(({ Target = '' }) => !folders.has(Target))
+    .filter(({ Target = '' }) => !directories.has(Target))
     .map((mount) => {
       if (mount.Type === 'volume') return { Type: 'volume', Target: mount.Target ?? '' } as const
       return mount.Type === 'bind' ? { ...mount, ReadOnly: true } : mount
     })
-  const own = [...folders].map(([Target, Source]) => ({ Type: 'bind', Source, Target }) as const)
+  const own = [...directories].map(([Target, Source]) => ({ Type: 'bind', Source, Target }) as const)
   return { ...rest, request: { ...request, HostConfig: { ...request.HostConfig, Mounts: [...others, ...own] } } }
 }
 
@@ -179,7 +179,7 @@ async function claimRoom(components: UpgradeComponents, job: VolumeJob, { bytes 
 
 async function createScratch({ workspace }: UpgradeComponents): Promise<Scratch> {
   await using cleanup = new AsyncDisposableStack()
-  const { path } = cleanup.use(await workspace.createFolder())
+  const { path } = cleanup.use(await workspace.createDirectory())
   const copy = join(path, 'old')
   const shared = join(path, 'shared')
   await mkdir(copy)
@@ -233,22 +233,25 @@ async function prepareStaged(
   { staged, signal }: VolumeJob,
   { source, from, to }: Upgrade,
 ) {
-  if (from.folder !== '') await copyFolder(source, staged.path, { live: false, since: undefined, clock, signal })
-  await removeWhere(staged.path, (path) => from.folder === '' || isWithin(join('/', path), join('/', from.folder)))
-  if (from.folder !== '') return
+  if (from.directory !== '') await copyDirectory(source, staged.path, { live: false, since: undefined, clock, signal })
+  await removeWhere(
+    staged.path,
+    (path) => from.directory === '' || isWithin(join('/', path), join('/', from.directory)),
+  )
+  if (from.directory !== '') return
   const { uid, gid } = await lstat(source)
   await chown(staged.path, uid, gid)
-  await chmod(staged.path, to.folder === '' ? 0o700 : 0o755)
+  await chmod(staged.path, to.directory === '' ? 0o700 : 0o755)
 }
 
 function toScriptContainer(
   server: Server,
   script: string,
-  folders: { readonly volume: string; readonly shared: string },
+  directories: { readonly volume: string; readonly shared: string },
 ): CreateOptions {
   const mounts = new Map([
-    [server.target, folders.volume],
-    [SHARED_FOLDER, folders.shared],
+    [server.target, directories.volume],
+    [SHARED_DIRECTORY, directories.shared],
   ])
   const { request, ...rest } = isolate(server.container, mounts)
   const Env = [...(request.Env ?? []).filter((entry) => !entry.startsWith('PGDATA=')), `PGDATA=${server.path}`]
@@ -266,7 +269,7 @@ async function tryNewServer(components: UpgradeComponents, { staged, signal }: V
   )
   await engine.startContainer(container.id)
   // The server writes its state into the last line of this file.
-  const isReady = async () => /^ready/m.test(readTextInRoot(staged.path, join('/', server.folder, 'postmaster.pid')))
+  const isReady = async () => /^ready/m.test(readTextInRoot(staged.path, join('/', server.directory, 'postmaster.pid')))
   await untilReady(components, container.id, isReady, signal)
   await untilHealthy(components, container.id, signal)
   await engine.stopContainer(container.id, { timeoutSeconds: STOP_SECONDS })

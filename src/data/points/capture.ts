@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { dirname } from 'node:path'
 import type { Volume } from '../../../proto/gen/objects.ts'
-import { claimSpace, FolderCopy, measureFreed, PointCopy, usedSpace } from '../../runtime/volume/index.ts'
+import { claimSpace, DirectoryCopy, measureFreed, PointCopy, usedSpace } from '../../runtime/volume/index.ts'
 import type { KeptData, LiveVolume, PointFacts } from '../../runtime/volume/index.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { readDate } from '../../shared/base/dates.ts'
@@ -25,7 +25,7 @@ interface Draft {
   readonly live: LiveVolume
   readonly data: KeptData
   /** Undefined if the volume has snapshots. */
-  readonly copy: FolderCopy | undefined
+  readonly copy: DirectoryCopy | undefined
   sizeBytes: number
   verifiedAtMs: number
 }
@@ -112,7 +112,7 @@ export class PointCapture implements AsyncDisposable {
   async #createDraft(volume: Volume, live: LiveVolume, bytes: number): Promise<Draft> {
     const { clock } = this.#components
     const data = await this.#store.createDraft(live)
-    const Copy = isIncremental(volume, live, bytes) ? PointCopy : FolderCopy
+    const Copy = isIncremental(volume, live, bytes) ? PointCopy : DirectoryCopy
     const copy = placeOf(live.driver.name) === 'pool' ? undefined : new Copy(live.path, data.path, clock)
     const draft = { volume, live, data, copy, sizeBytes: copy ? bytes : volume.sizeBytes, verifiedAtMs: clock.wallMs() }
     this.#drafts.set(live.dataId, draft)
@@ -134,7 +134,7 @@ export class PointCapture implements AsyncDisposable {
 
   /** @throws resource-exhausted `no-space` before `work` takes the space that the services need */
   async #guardSpace(
-    [copy]: readonly FolderCopy[],
+    [copy]: readonly DirectoryCopy[],
     signal: AbortSignal,
     work: (signal: AbortSignal) => Promise<unknown>,
   ) {

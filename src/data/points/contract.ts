@@ -20,6 +20,6 @@ export interface PointComponents extends Pick<CaptureComponents, 'clock' | 'engi
   /** Sends answers to the leader. */
   report(points: readonly PointReport[], signal: AbortSignal): Promise<unknown>
   readonly evictions: Evictions
-  /** Grows the pool if `folder` is in it. */
-  makeRoom(folder: string, bytes: number): Promise<void>
+  /** Grows the pool if `directory` is in it. */
+  makeRoom(directory: string, bytes: number): Promise<void>
 }

@@ -35,7 +35,7 @@ const PLACES = ['pool', 'disk'] as const
 
 /** The dashboard lists points every few seconds, and measuring the caches reads all their directories. */
 const CACHE_ESTIMATE_MS = 60_000
-/** While space is short, the volumes are measured this often. That reads all their folders. */
+/** While space is short, the volumes are measured this often. That reads all their directories. */
 const BASELINE_PERIOD_MS = 5 * 60_000
 /** The disk keeps filling while the cause of a shortage is measured. */
 const GROWTH_TIMEOUT_MS = 3_000
@@ -89,7 +89,7 @@ export class PointSpace {
 
   /** Call this every few seconds. */
   async enforce(signal: AbortSignal): Promise<void> {
-    for (const folder of this.#temporary.keys()) if (!pathExists(folder)) this.#temporary.delete(folder)
+    for (const directory of this.#temporary.keys()) if (!pathExists(directory)) this.#temporary.delete(directory)
     if (this.#store.list().length === 0) {
       this.#baselines.clear()
       return
@@ -159,15 +159,15 @@ export class PointSpace {
 
   /** Evicts caches and spare points, and grows the pool, so that so many bytes fit into a directory, if that is possible. */
   async makeRoomIn(
-    folder: string,
+    directory: string,
     bytes: number,
     purpose: 'restore or backup' | 'move' | 'test copy' | 'data copy' = 'restore or backup',
   ): Promise<void> {
     const { snapshots, makeRoom } = this.#components
-    const place = snapshots.isInPool(folder) ? 'pool' : 'disk'
-    if (place === 'disk') this.#temporary.set(folder, bytes)
+    const place = snapshots.isInPool(directory) ? 'pool' : 'disk'
+    if (place === 'disk') this.#temporary.set(directory, bytes)
     await this.#makeRoom({ purpose, place, bytes })
-    await makeRoom(folder, bytes)
+    await makeRoom(directory, bytes)
   }
 
   /** The caches' size is an estimate. So whether points would help is decided again when the caches are gone. */

@@ -61,7 +61,7 @@ export function hasNestedSubvolume(path: string): boolean {
 }
 
 function ask(path: string, { request, bytes }: { readonly request: number; readonly bytes: number }): Buffer {
-  const fd = openFolder(path)
+  const fd = openDirectory(path)
   try {
     const answer = Buffer.alloc(bytes)
     if (libc.ioctl(fd, request, answer) < 0) throw systemError('ioctl', path)
@@ -71,7 +71,7 @@ function ask(path: string, { request, bytes }: { readonly request: number; reado
   }
 }
 
-function openFolder(path: string): number {
+function openDirectory(path: string): number {
   return openSync(path, constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW)
 }
 
@@ -91,24 +91,24 @@ export async function takeAsReceived(source: string, target: string): Promise<vo
   argument.write(uuid, SET_RECEIVED_SUBVOL.uuid, 'hex')
   argument.writeBigUInt64LE(changedIn, SET_RECEIVED_SUBVOL.stransid)
   await takeSnapshot(source, target, 'writable')
-  const fd = openFolder(target)
+  const fd = openDirectory(target)
   const result = await libc.slowIoctl(fd, SET_RECEIVED_SUBVOL.request, argument).finally(() => closeSync(fd))
   if (result < 0) throw internalError('pool-failed', `cannot mark ${target} as received`)
 }
 
-/** Deletes a subvolume, a folder or a file, with all subvolumes inside. Nothing may write there any more. */
+/** Deletes a subvolume, a directory or a file, with all subvolumes inside. Nothing may write there any more. */
 export async function deleteSubvolume(path: string): Promise<void> {
   const found = await lstat(path).catch(ignoreErrno('ENOENT'))
   if (found === undefined) return
   const isSubvolume = found.isDirectory() && found.ino === ROOT_INODE
   if (isSubvolume && hasNestedSubvolume(path)) {
     await runDiskTool('btrfs', 'property', 'set', '-f', '-t', 'subvol', path, 'ro', 'false')
-    await deleteFolders(path)
-  } else if (found.isDirectory() && !isSubvolume) await deleteFolders(path)
+    await deleteDirectories(path)
+  } else if (found.isDirectory() && !isSubvolume) await deleteDirectories(path)
   await (isSubvolume ? runDiskTool('btrfs', 'subvolume', 'delete', path) : deleteTree(path))
 }
 
-async function deleteFolders(path: string): Promise<void> {
+async function deleteDirectories(path: string): Promise<void> {
   for (const entry of await readdir(path, { withFileTypes: true }))
     if (entry.isDirectory()) await deleteSubvolume(join(path, entry.name))
 }

@@ -41,6 +41,6 @@ export function refuseNested(volumes: readonly Pick<LiveVolume, 'name' | 'path'>
   if (nesting !== undefined)
     throw failedPrecondition(
       'nested-subvolume',
-      `volume ${nesting.name} contains a btrfs subvolume, which snapshots leave out: replace it by a folder`,
+      `volume ${nesting.name} contains a btrfs subvolume, which snapshots leave out: replace it by a directory`,
     )
 }

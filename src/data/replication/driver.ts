@@ -1,4 +1,4 @@
-/** Keeps each replicated volume in a subvolume of the pool, and mounts it in the volume's folder while it is used. */
+/** Keeps each replicated volume in a subvolume of the pool, and mounts it in the volume's directory while it is used. */
 import { chmodSync } from 'node:fs'
 import type { Clock } from '../../shared/base/clock.ts'
 import { dataLoss, failedPrecondition } from '../../shared/base/errors.ts'
@@ -7,7 +7,7 @@ import { pathExists } from '../../shared/base/read-state.ts'
 import { MS_BIND, MS_REMOUNT } from '../../runtime/layers/linux/syscalls.ts'
 import { isInMountTable } from '../../runtime/layers/overlay-mount.ts'
 import { mountPointOf, type VolumeDriver } from '../../runtime/volume/driver.ts'
-import { checkName, dataIdOf, unmountAllIn, type VolumeRecord } from '../../runtime/volume/folders.ts'
+import { checkName, dataIdOf, unmountAllIn, type VolumeRecord } from '../../runtime/volume/directories.ts'
 import { ANONYMOUS_LABEL } from '../../runtime/volume/table.ts'
 import { createSubvolume, deleteSubvolume } from './btrfs.ts'
 import type { Pool } from './pool.ts'
@@ -22,7 +22,7 @@ export function createDriver(components: { pool: Pool; clock: Clock; isInCluster
     dataPath,
     async create(record) {
       // A stored volume whose data is gone must never get an empty subvolume.
-      if ('folder' in record) return record
+      if ('directory' in record) return record
       checkName(record.name)
       const { sizeBytes } = parseOptions(record.options ?? {})
       if (!components.isInCluster())
@@ -45,7 +45,7 @@ export function createDriver(components: { pool: Pool; clock: Clock; isInCluster
       for (const flags of [MS_BIND, MS_BIND | MS_REMOUNT | MS_NOATIME])
         if (libc.mount(source, target, null, flags, null) !== 0) throw systemError('mount', target)
     },
-    unmount: ({ folder }) => unmountAllIn(folder, clock),
+    unmount: ({ directory }) => unmountAllIn(directory, clock),
     async remove(volume) {
       await pool.open()
       await deleteSubvolume(dataPath(volume))

@@ -4,7 +4,7 @@ import { sleep } from '../../shared/base/clock.ts'
 import { failedPrecondition, hasCode, unavailable } from '../../shared/base/errors.ts'
 import { usedSpace, type PassMark } from '../../runtime/volume/changed-files.ts'
 import { claimSpace } from '../../runtime/volume/claim-space.ts'
-import { copyFolder } from '../../runtime/volume/folder-copy.ts'
+import { copyDirectory } from '../../runtime/volume/directory-copy.ts'
 import type { VolumeJob, VolumeOperator } from '../../worker/volumes/contract.ts'
 import { deleteSubvolume, takeSnapshot } from './btrfs.ts'
 import type { ReplicationComponents } from './contract.ts'
@@ -65,7 +65,7 @@ export class Operators {
     const since = this.#marks.get(staged.dataId)
     this.#marks.delete(staged.dataId)
     // The files stay on the node that wrote them, so their `trusted.*` attributes can be kept.
-    const mark = await copyFolder(source.path, staged.path, { since, live, clock, signal, privileged: true })
+    const mark = await copyDirectory(source.path, staged.path, { since, live, clock, signal, privileged: true })
     if (live) this.#marks.set(staged.dataId, mark)
   }
 

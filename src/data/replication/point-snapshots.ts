@@ -13,8 +13,8 @@ export class PointSnapshots {
     this.#pool = pool
   }
 
-  isInPool(folder: string): boolean {
-    return this.#pool.contains(folder)
+  isInPool(directory: string): boolean {
+    return this.#pool.contains(directory)
   }
 
   /** Does the slow part of `take`, for which no container has to be frozen. */

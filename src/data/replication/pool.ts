@@ -6,7 +6,7 @@
  *     <pool>/complete/<volume id>/<name>
  *     <pool>/readers/<random>             a snapshot that a backup reads
  *
- * The pool is the folder that `--volume-pool` names. Otherwise it is `<data-root>/pool`, on which Essaim mounts the file
+ * The pool is the directory that `--volume-pool` names. Otherwise it is `<data-root>/pool`, on which Essaim mounts the file
  * `<data-root>/pool.img` unless the data root is on btrfs. All blocks of that file are allocated, because btrfs does
  * not survive a full disk below it. The file grows with its content.
  */
@@ -16,7 +16,7 @@ import { release } from 'node:os'
 import { dirname, join } from 'node:path'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { POOL_LIMITS } from '../../shared/base/disk-limits.ts'
-import { syncFolder } from '../../shared/base/durable-file.ts'
+import { syncDirectory } from '../../shared/base/durable-file.ts'
 import { dataLoss, failedPrecondition, resourceExhausted } from '../../shared/base/errors.ts'
 import { libc } from '../../shared/base/libc.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -34,7 +34,7 @@ const SHELVES: readonly Shelf[] = ['data', 'snapshots', 'complete', 'readers']
 export interface PoolOptions {
   readonly dataRoot: string
   /** `--volume-pool`; '' if it is not set. */
-  readonly folder: string
+  readonly directory: string
 }
 
 export class Pool {
@@ -45,9 +45,9 @@ export class Pool {
   /** Keeps the pool busy, so that systemd cannot unmount it before essaimd has sent the last changes. */
   #fd: number | undefined
 
-  constructor({ dataRoot, folder }: PoolOptions) {
-    this.#root = folder === '' ? join(dataRoot, 'pool') : join(folder, 'essaim')
-    this.#image = folder === '' ? join(dataRoot, 'pool.img') : undefined
+  constructor({ dataRoot, directory }: PoolOptions) {
+    this.#root = directory === '' ? join(dataRoot, 'pool') : join(directory, 'essaim')
+    this.#image = directory === '' ? join(dataRoot, 'pool.img') : undefined
   }
 
   /** Returns whether this node has ever used its pool. */
@@ -59,8 +59,8 @@ export class Pool {
   get isAvailable(): boolean {
     if (!isInstalled('btrfs') || !isInstalled('bwrap')) return false
     if (this.isOpen) return true
-    const folder = dirname(this.#root)
-    if (pathExists(folder) && isBtrfs(folder)) return true
+    const directory = dirname(this.#root)
+    if (pathExists(directory) && isBtrfs(directory)) return true
     const hasKernel =
       readFileSync('/proc/filesystems', 'utf8').includes('\tbtrfs') ||
       pathExists(`/lib/modules/${release()}/kernel/fs/btrfs`)
@@ -75,8 +75,8 @@ export class Pool {
     return join(this.#root, 'write-probe')
   }
 
-  contains(folder: string): boolean {
-    return folder.startsWith(`${this.#root}/`)
+  contains(directory: string): boolean {
+    return directory.startsWith(`${this.#root}/`)
   }
 
   path(shelf: Shelf, ...names: readonly string[]): string {
@@ -94,7 +94,7 @@ export class Pool {
       if (this.isOpen) return
       if (this.#image !== undefined) await this.#mountImage(this.#image)
       else if (!pathExists(dirname(this.#root)) || !isBtrfs(dirname(this.#root)))
-        throw failedPrecondition('no-btrfs', `--volume-pool ${dirname(this.#root)} is not a folder on btrfs`)
+        throw failedPrecondition('no-btrfs', `--volume-pool ${dirname(this.#root)} is not a directory on btrfs`)
       for (const shelf of SHELVES) mkdirSync(this.path(shelf), { recursive: true, mode: 0o700 })
       for (const name of readdirSync(this.path('readers'))) await deleteSubvolume(this.path('readers', name))
       this.#fd = openSync(this.#root, 'r')
@@ -113,7 +113,7 @@ export class Pool {
       if (this.exists)
         throw dataLoss(
           'pool-missing',
-          `${image} is missing: put it back, or remove the folder ${this.#root} to start with an empty pool`,
+          `${image} is missing: put it back, or remove the directory ${this.#root} to start with an empty pool`,
         )
       await createImage(image)
     }
@@ -204,9 +204,9 @@ export class Pool {
     })
   }
 
-  /** Grows the pool for data that is about to be written to `folder`. Does nothing if that is elsewhere, or cannot fit. */
-  async makeRoom(folder: string, bytes: number): Promise<void> {
-    if (!this.contains(folder)) return
+  /** Grows the pool for data that is about to be written to `directory`. Does nothing if that is elsewhere, or cannot fit. */
+  async makeRoom(directory: string, bytes: number): Promise<void> {
+    if (!this.contains(directory)) return
     await this.open()
     await this.#changes.run(async () => {
       const missingBytes = bytes - measure(this.#root).freeBytes
@@ -229,7 +229,7 @@ export class Pool {
 }
 
 function isInstalled(program: string): boolean {
-  return (process.env['PATH'] ?? '').split(':').some((folder) => pathExists(join(folder, program)))
+  return (process.env['PATH'] ?? '').split(':').some((directory) => pathExists(join(directory, program)))
 }
 
 function isBtrfs(path: string): boolean {
@@ -244,7 +244,7 @@ function measure(path: string): { readonly totalBytes: number; readonly freeByte
 /** The new length is durable before btrfs relies on it. */
 async function allocate(file: string, bytes: number): Promise<void> {
   await runDiskTool('fallocate', '--length', String(bytes), file)
-  await syncFolder(file)
+  await syncDirectory(file)
 }
 
 async function createImage(image: string): Promise<void> {
@@ -261,5 +261,5 @@ async function createImage(image: string): Promise<void> {
   } finally {
     await rm(unfinished, { force: true })
   }
-  await syncFolder(dirname(image))
+  await syncDirectory(dirname(image))
 }

@@ -146,23 +146,25 @@ export class Replicator {
    * Returns read-only snapshots of volumes, all of one moment, by name. They exist until they are disposed. Returns
    * undefined unless all volumes are replicated.
    */
-  async snapshot(names: readonly string[]): Promise<({ folders: Map<string, string> } & AsyncDisposable) | undefined> {
+  async snapshot(
+    names: readonly string[],
+  ): Promise<({ directories: Map<string, string> } & AsyncDisposable) | undefined> {
     const volumes = names.flatMap((name) => this.#components.disk.find(name) ?? [])
     if (volumes.filter(({ driver }) => driver.name === REPLICATED).length < names.length) return undefined
-    const folders = new Map(names.map((name) => [name, this.#pool.path('readers', newLocalId())]))
+    const directories = new Map(names.map((name) => [name, this.#pool.path('readers', newLocalId())]))
     await using taken = new AsyncDisposableStack()
-    for (const folder of folders.values()) taken.defer(() => deleteSubvolume(folder))
+    for (const directory of directories.values()) taken.defer(() => deleteSubvolume(directory))
     await this.#pool.sync()
     await takeTogether(this.#components, volumes, ({ name, path }) =>
-      takeSnapshot(path, folders.get(name) ?? '', 'read-only'),
+      takeSnapshot(path, directories.get(name) ?? '', 'read-only'),
     )
     const kept = taken.move()
-    return { folders, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+    return { directories, [Symbol.asyncDispose]: () => kept.disposeAsync() }
   }
 
   /** See `Pool.makeRoom`. */
-  makeRoom(folder: string, bytes: number): Promise<void> {
-    return this.#pool.makeRoom(folder, bytes)
+  makeRoom(directory: string, bytes: number): Promise<void> {
+    return this.#pool.makeRoom(directory, bytes)
   }
 
   /** Returns the size that the pool can grow to, and what would then be free. Undefined while the node has no pool. */

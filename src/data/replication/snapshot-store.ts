@@ -8,7 +8,7 @@ import { spawn } from 'node:child_process'
 import { lstatSync, mkdirSync, readdirSync } from 'node:fs'
 import { rm, writeFile } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
-import { syncFolder } from '../../shared/base/durable-file.ts'
+import { syncDirectory } from '../../shared/base/durable-file.ts'
 import { internalError, invalidArgument } from '../../shared/base/errors.ts'
 import { guardSpawn } from '../../shared/base/program.ts'
 import { listIfPresent, pathExists } from '../../shared/base/read-state.ts'
@@ -58,10 +58,10 @@ export class SnapshotStore {
   async prepare(volumeId: string): Promise<void> {
     await this.#pool.open()
     // `btrfs receive` finds a parent by its path from the subvolume that it sees as its root.
-    const folder = this.#pool.path('snapshots', volumeId)
-    if (!pathExists(folder)) await createSubvolume(folder)
+    const directory = this.#pool.path('snapshots', volumeId)
+    if (!pathExists(directory)) await createSubvolume(directory)
     mkdirSync(this.#pool.path('complete', volumeId), { recursive: true })
-    for (const name of readdirSync(folder))
+    for (const name of readdirSync(directory))
       if (!this.list(volumeId).includes(name)) await deleteSubvolume(this.path(volumeId, name))
   }
 
@@ -73,7 +73,7 @@ export class SnapshotStore {
   /** Makes a snapshot count. */
   async mark(volumeId: string, name: string): Promise<void> {
     await writeFile(this.#pool.path('complete', volumeId, name), '')
-    await syncFolder(this.#pool.path('complete', volumeId))
+    await syncDirectory(this.#pool.path('complete', volumeId))
     this.#names.delete(volumeId)
   }
 
@@ -168,7 +168,7 @@ export class SnapshotStore {
   #identify(volumeId: string, name: string): string | undefined {
     const path = this.path(volumeId, name)
     if (lstatSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) return undefined
-    // For a plain folder, this describes the writable subvolume around it.
+    // For a plain directory, this describes the writable subvolume around it.
     const { isReadOnly, uuid } = readSubvolume(path)
     return isReadOnly && !hasNestedSubvolume(path) ? uuid : undefined
   }

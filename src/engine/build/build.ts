@@ -20,7 +20,7 @@ import {
 import type { ResolvedImage } from '../../runtime/image/contract.ts'
 import { familiarString, parseReference, withDefaultTag, type ImageTree } from '../../runtime/image/index.ts'
 import { machinePlatform, parsePlatform } from '../../runtime/image/platform.ts'
-import { ADDED_DOCKERFILE, ContextFolders } from './context.ts'
+import { ADDED_DOCKERFILE, ContextDirectories } from './context.ts'
 import type { BuildRequest, NamedContext, NamedImage } from './contract.ts'
 import { StageRun, type StageState } from './stage.ts'
 import type { BuildParts, BuildRun, BuildServices, StageParts, TreeReader } from './parts.ts'
@@ -57,7 +57,7 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
   const sandboxMapping = services.engine.sandboxMapping()
   const parts = { ...services, ...run, openUrl, remapping: held.remapping, sandboxMapping }
   using opened = new DisposableStack()
-  const contexts = opened.adopt(new ContextFolders(parts, join(scratch, 'context')), (each) => each.close())
+  const contexts = opened.adopt(new ContextDirectories(parts, join(scratch, 'context')), (each) => each.close())
   const dockerfile = readDockerfile(await contexts.open(), request.dockerfile)
   const build = opened.adopt(new Build(parts, dockerfile, contexts), (each) => each.close())
   const id = await build.make()
@@ -117,9 +117,9 @@ class Build {
   readonly #dockerfile: Dockerfile
   readonly #plan: BuildPlan
   readonly #labels: readonly Instruction[]
-  readonly #contexts: ContextFolders
-  /** The folders of contexts, by name and by whether they are complete. */
-  readonly #folders = new Map<string, Promise<string>>()
+  readonly #contexts: ContextDirectories
+  /** The directories of contexts, by name and by whether they are complete. */
+  readonly #directories = new Map<string, Promise<string>>()
   /** Set when an image has ONBUILD instructions that read files. The plan does not know them. */
   #needsAllFiles = false
   /** The stages that have started, by index. */
@@ -131,7 +131,7 @@ class Build {
     invalidArgument('build-too-large', 'the build has too many steps for the size of their configs and histories'),
   )
 
-  constructor(parts: BuildParts & BuildRun, dockerfile: Dockerfile, contexts: ContextFolders) {
+  constructor(parts: BuildParts & BuildRun, dockerfile: Dockerfile, contexts: ContextDirectories) {
     const { request } = parts
     this.#parts = parts
     this.#dockerfile = dockerfile
@@ -154,7 +154,7 @@ class Build {
     reporter.expect(globals, '')
     for (const index of needed) this.#expect(index)
     for (const step of globals) await reporter.begin(step)
-    if (paths?.length !== 0) await this.#folderOf(MAIN_CONTEXT)
+    if (paths?.length !== 0) await this.#directoryOf(MAIN_CONTEXT)
     // Stages start in order and wait only for earlier ones, so the limit cannot cause a deadlock.
     const atOnce = Math.min(reporter.stagesAtOnce, MAX_STAGES_AT_ONCE)
     await allOrNone(needed, this.#parts.signal, (index, signal) => this.#result(index, signal), atOnce)
@@ -252,15 +252,15 @@ class Build {
   }
 
   /** Fetches the needed files of a context, once. */
-  #folderOf(name: string): Promise<string> {
+  #directoryOf(name: string): Promise<string> {
     const named = this.#named(name)
     assert(!isNamedImage(named))
     const planned = this.#plan.pathsIn(name)
     const paths = this.#needsAllFiles || planned?.length === 0 ? undefined : planned
     const key = `${paths === undefined ? 'all' : 'some'} ${name}`
-    const folder = this.#folders.get(key) ?? this.#contexts.files(named, paths)
-    this.#folders.set(key, folder)
-    return folder
+    const directory = this.#directories.get(key) ?? this.#contexts.files(named, paths)
+    this.#directories.set(key, directory)
+    return directory
   }
 
   async #stateOf(origin: FileOrigin, platform: string, running: Running): Promise<StageState> {
@@ -318,13 +318,13 @@ class Build {
     return this.#hold(image)
   }
 
-  /** Returns the folder from which an instruction reads: the context, another stage or an image. */
+  /** Returns the directory from which an instruction reads: the context, another stage or an image. */
   async #treeOf(origin: FileOrigin, running: Running, reader: TreeReader): Promise<string> {
     const context = this.#filesNameOf(origin)
     if (context !== undefined) {
-      const folder = await this.#folderOf(context)
-      if (reader === 'container') this.#contexts.expose(folder)
-      return folder
+      const directory = await this.#directoryOf(context)
+      if (reader === 'container') this.#contexts.expose(directory)
+      return directory
     }
     const { imageId } = await this.#source(origin, running)
     const { images, remapping, sandboxMapping } = this.#parts
@@ -332,7 +332,7 @@ class Build {
     const key = mapping === undefined ? imageId : `${imageId} for ${reader}`
     const tree = this.#trees.get(key) ?? images.openImage(imageId, false, mapping)
     this.#trees.set(key, tree)
-    return (await tree).folder
+    return (await tree).directory
   }
 
   async #source(origin: FileOrigin, running: Running): Promise<StageState> {

@@ -22,7 +22,7 @@ import { cloneRepository, isRepository } from './git.ts'
 import type { BuildParts } from './parts.ts'
 
 /** With `RUN --mount`, commands of any user must be able to read a context. */
-const FOLDER_MODE = 0o755
+const DIRECTORY_MODE = 0o755
 
 /** Clients add a Dockerfile from outside the context under a name with this start. */
 export const ADDED_DOCKERFILE = '.dockerfile.'
@@ -42,25 +42,25 @@ export function parseContextAddress(name: string, address: string): NamedContext
   if (isRepository(address) || /^https?:\/\//.test(address)) return { kind: 'remote', url: address }
   throw notImplemented(
     'no-such-context',
-    `the context ${name} is not supported: ${address.split(':', 1)[0] ?? ''} (allowed: a folder, docker-image://, a URL, another target)`,
+    `the context ${name} is not supported: ${address.split(':', 1)[0] ?? ''} (allowed: a directory, docker-image://, a URL, another target)`,
   )
 }
 
-/** The files of one build's contexts. After `close`, other builds may use its kept folders. */
-export class ContextFolders {
+/** The files of one build's contexts. After `close`, other builds may use its kept directories. */
+export class ContextDirectories {
   readonly #parts: BuildParts
-  /** Where an archive is unpacked. Other folders are created beside it. */
-  readonly #folder: string
+  /** Where an archive is unpacked. Other directories are created beside it. */
+  readonly #directory: string
   /** Where the main context is, unless it is a `ContextSource`. */
   #main: string
-  /** The cache folders that the build has taken, each with the function that releases it. */
+  /** The cache directories that the build has taken, each with the function that releases it. */
   readonly #kept = new Map<string, () => void>()
 
-  /** @param folder an empty folder */
-  constructor(parts: BuildParts, folder: string) {
+  /** @param directory an empty directory */
+  constructor(parts: BuildParts, directory: string) {
     this.#parts = parts
-    this.#folder = folder
-    this.#main = folder
+    this.#directory = directory
+    this.#main = directory
   }
 
   /**
@@ -71,7 +71,7 @@ export class ContextFolders {
     const { request, signal } = this.#parts
     const { context } = request
     if (typeof context !== 'string' && 'receive' in context)
-      return checkedDockerfile(await context.dockerfile(await this.#newFolder(), signal), request.dockerfile)
+      return checkedDockerfile(await context.dockerfile(await this.#newDirectory(), signal), request.dockerfile)
     const name = await this.#fetchMain(context)
     const text = readDockerfile(this.#main, name)
     await removeIgnored(this.#main, name, signal)
@@ -79,20 +79,20 @@ export class ContextFolders {
   }
 
   /**
-   * Returns a folder that holds these paths of a context, or all of them. Each call may return a different folder.
+   * Returns a directory that holds these paths of a context, or all of them. Each call may return a different directory.
    * @param named undefined for the main context
    */
   async files(named: NamedFiles | undefined, paths: readonly string[] | undefined): Promise<string> {
     if (named?.kind === 'files') return await this.#receive(named.source, paths)
-    if (named?.kind === 'packed') return this.#findPacked(named.folder)
+    if (named?.kind === 'packed') return this.#findPacked(named.directory)
     if (named?.kind === 'remote') return await this.#fetchNamed(named.url)
     const { context } = this.#parts.request
     return typeof context !== 'string' && 'receive' in context ? await this.#receive(context, paths) : this.#main
   }
 
-  /** Must be called before a folder of `files` is mounted in a container. No later build will then use the folder. */
-  expose(folder: string): void {
-    if (this.#kept.has(folder)) this.#parts.caches.retire(folder)
+  /** Must be called before a directory of `files` is mounted in a container. No later build will then use the directory. */
+  expose(directory: string): void {
+    if (this.#kept.has(directory)) this.#parts.caches.retire(directory)
   }
 
   close(): void {
@@ -100,62 +100,62 @@ export class ContextFolders {
     this.#kept.clear()
   }
 
-  async #newFolder(): Promise<string> {
-    const folder = await mkdtemp(`${this.#folder}-`)
-    await chmod(folder, FOLDER_MODE)
-    return folder
+  async #newDirectory(): Promise<string> {
+    const directory = await mkdtemp(`${this.#directory}-`)
+    await chmod(directory, DIRECTORY_MODE)
+    return directory
   }
 
   async #receive(source: ContextFiles, paths: readonly string[] | undefined): Promise<string> {
-    const folder = await (source.key === '' ? this.#newFolder() : this.#takeKept(source.key, paths))
-    keepSources(folder, await source.receive(folder, paths, this.#parts.signal))
-    return folder
+    const directory = await (source.key === '' ? this.#newDirectory() : this.#takeKept(source.key, paths))
+    keepSources(directory, await source.receive(directory, paths, this.#parts.signal))
+    return directory
   }
 
-  /** Returns the cache folder for a key and these paths, which may hold the files of an earlier build. */
+  /** Returns the cache directory for a key and these paths, which may hold the files of an earlier build. */
   async #takeKept(key: string, paths: readonly string[] | undefined): Promise<string> {
     const { request, caches, signal } = this.#parts
     const id = `context ${key}${paths === undefined ? '' : ` ${JSON.stringify(paths)}`}`
     const scope = request.confinement?.scope
-    const { folder, release } = await caches.take(
-      { id, scope, holds: 'context', sharing: 'private', mode: FOLDER_MODE, uid: 0, gid: 0 },
+    const { directory, release } = await caches.take(
+      { id, scope, holds: 'context', sharing: 'private', mode: DIRECTORY_MODE, uid: 0, gid: 0 },
       signal,
     )
-    this.#kept.set(folder, release)
-    return folder
+    this.#kept.set(directory, release)
+    return directory
   }
 
   #findPacked(path: string): string {
-    const folder = resolveWithin(this.#folder, path)
-    if (folder === undefined || !lstatSync(folder).isDirectory())
-      throw invalidArgument('bad-context', `the archive has no folder ${path}`)
-    return folder
+    const directory = resolveWithin(this.#directory, path)
+    if (directory === undefined || !lstatSync(directory).isDirectory())
+      throw invalidArgument('bad-context', `the archive has no directory ${path}`)
+    return directory
   }
 
   async #fetchNamed(url: string): Promise<string> {
     const { request, openUrl, signal } = this.#parts
-    const folder = await this.#newFolder()
+    const directory = await this.#newDirectory()
     // The user has chosen this address. For a release, that may be a deployer or a repository.
     let loopback: LoopbackAccess = 'if-named'
     const { confinement } = request
     if (confinement !== undefined)
       loopback = confinement.onlyPublicDownloads ? { nodeAddresses: confinement.nodeAddresses } : 'never'
-    if (isRepository(url)) return await cloneRepository(url, folder, signal, loopback, { keepsGitFolder: true })
-    await saveTo(await openUrl(url, signal, loopback), folder, fileNameOf(url) ?? 'download', signal)
-    return folder
+    if (isRepository(url)) return await cloneRepository(url, directory, signal, loopback, { keepsGitDirectory: true })
+    await saveTo(await openUrl(url, signal, loopback), directory, fileNameOf(url) ?? 'download', signal)
+    return directory
   }
 
   /** @returns the path of the Dockerfile in the context */
   async #fetchMain(source: Readable | string): Promise<string> {
     const { request, signal } = this.#parts
     if (typeof source !== 'string') {
-      await unpack(source, this.#folder, signal)
-      this.#main = this.#findPacked(request.contextFolder ?? '/')
+      await unpack(source, this.#directory, signal)
+      this.#main = this.#findPacked(request.contextDirectory ?? '/')
       return request.dockerfile
     }
     if (!isRepository(source)) return await this.#downloadMain(source)
-    const keepsGitFolder = /^(?:1|t|true)$/i.test(request.arguments['BUILDKIT_CONTEXT_KEEP_GIT_DIR'] ?? '')
-    this.#main = await cloneRepository(source, this.#folder, signal, 'if-named', { keepsGitFolder })
+    const keepsGitDirectory = /^(?:1|t|true)$/i.test(request.arguments['BUILDKIT_CONTEXT_KEEP_GIT_DIR'] ?? '')
+    this.#main = await cloneRepository(source, this.#directory, signal, 'if-named', { keepsGitDirectory })
     return request.dockerfile
   }
 
@@ -163,12 +163,12 @@ export class ContextFolders {
     const { openUrl, signal } = this.#parts
     if (!/^https?:\/\//.test(url))
       throw invalidArgument('bad-context', `remote context ${url} is neither a web address nor a git repository`)
-    const download = `${this.#folder}.download`
+    const download = `${this.#directory}.download`
     try {
       await saveTo(await openUrl(url, signal), dirname(download), basename(download), signal)
       if (await isArchive(download)) return await this.#fetchMain(createReadStream(download))
       // The address is a single Dockerfile, so there are no other files. As in Docker, the requested path is ignored.
-      await copyFile(download, join(this.#folder, 'Dockerfile'))
+      await copyFile(download, join(this.#directory, 'Dockerfile'))
       return 'Dockerfile'
     } finally {
       await rm(download, { force: true })
@@ -184,10 +184,10 @@ export function fileNameOf(url: string): string | undefined {
   return ['', '.', '..'].includes(name) || name.includes('\0') ? undefined : name
 }
 
-function unpack(archive: Readable, folder: string, signal: AbortSignal): Promise<void> {
+function unpack(archive: Readable, directory: string, signal: AbortSignal): Promise<void> {
   return extract({
     archive,
-    folder,
+    directory,
     options: EXTRACT_OPTIONS,
     errorPrefix: 'Error processing tar file(exit status 1): ',
     signal,
@@ -195,8 +195,8 @@ function unpack(archive: Readable, folder: string, signal: AbortSignal): Promise
 }
 
 /** Writes a stream to a file, whose name a URL may have chosen. @throws resource-exhausted `no-space` */
-export async function saveTo(source: Readable, folder: string, name: string, signal: AbortSignal): Promise<void> {
-  using sealed = sealTree(folder, 'write')
+export async function saveTo(source: Readable, directory: string, name: string, signal: AbortSignal): Promise<void> {
+  using sealed = sealTree(directory, 'write')
   try {
     await pipeline(source, createWriteStream(`${sealed.path}/${name}`, { mode: 0o600 }), { signal })
   } catch (error) {
@@ -206,13 +206,13 @@ export async function saveTo(source: Readable, folder: string, name: string, sig
   }
 }
 
-function readDockerfile(folder: string, name: string): string {
+function readDockerfile(directory: string, name: string): string {
   // Like Docker, also accept `dockerfile` if the user named no file.
   const found = [name, ...(name === 'Dockerfile' ? ['dockerfile'] : [])].find(
-    (each) => resolveWithin(folder, each) !== undefined,
+    (each) => resolveWithin(directory, each) !== undefined,
   )
   if (found === undefined) throw invalidArgument('no-dockerfile', `Cannot locate specified Dockerfile: ${name}`)
-  return checkedDockerfile(readTextInRoot(folder, found), name)
+  return checkedDockerfile(readTextInRoot(directory, found), name)
 }
 
 function checkedDockerfile(text: string, name: string): string {
@@ -224,13 +224,13 @@ function checkedDockerfile(text: string, name: string): string {
  * Removes the files that .dockerignore excludes. Clients already leave them out, except for the Dockerfile and
  * .dockerignore. If those two are excluded, COPY must not find them either.
  */
-async function removeIgnored(folder: string, dockerfile: string, signal: AbortSignal): Promise<void> {
+async function removeIgnored(directory: string, dockerfile: string, signal: AbortSignal): Promise<void> {
   const own = `${dockerfile}.dockerignore`
-  const listed = readTextInRoot(folder, resolveWithin(folder, own) === undefined ? '.dockerignore' : own)
+  const listed = readTextInRoot(directory, resolveWithin(directory, own) === undefined ? '.dockerignore' : own)
   const text = dockerfile.startsWith(ADDED_DOCKERFILE) ? [listed, dockerfile, own].join('\n') : listed
   if (text === '') return
   const rules = new IgnoreRules(text)
-  await removeWhere(folder, (path) => {
+  await removeWhere(directory, (path) => {
     signal.throwIfAborted()
     return rules.excludes(path)
   })

@@ -14,8 +14,8 @@ export interface BuildRequest {
    * repository.
    */
   readonly context: Readable | string | ContextSource
-  /** The folder of an archive that is the context, if the archive also has named contexts. */
-  readonly contextFolder?: string
+  /** The directory of an archive that is the context, if the archive also has named contexts. */
+  readonly contextDirectory?: string
   /** Each replaces the stage or image of its name, in `FROM` and `--from`. */
   readonly contexts?: Readonly<Record<string, NamedContext>>
   /** Path of the Dockerfile in the context. */
@@ -87,26 +87,26 @@ export type NamedFiles =
   | { readonly kind: 'files'; readonly source: ContextFiles }
   /** A git repository, or one file on the web. */
   | { readonly kind: 'remote'; readonly url: string }
-  /** A folder of the archive that has the main context. */
-  | { readonly kind: 'packed'; readonly folder: string }
+  /** A directory of the archive that has the main context. */
+  | { readonly kind: 'packed'; readonly directory: string }
 
 export interface ContextSource extends ContextFiles {
-  /** Returns the text of the Dockerfile. @param scratch an empty folder */
+  /** Returns the text of the Dockerfile. @param scratch an empty directory */
   dockerfile(scratch: string, signal: AbortSignal): Promise<string>
 }
 
 export interface ContextFiles {
   /**
-   * Identifies the client's folder, the same in each build. '' if unknown: then no files are kept for the next build.
+   * Identifies the client's directory, the same in each build. '' if unknown: then no files are kept for the next build.
    */
   readonly key: string
   /**
-   * Fills a folder with files of the context, and removes all others.
-   * @param folder empty, or as an earlier call with the same key and paths left it
+   * Fills a directory with files of the context, and removes all others.
+   * @param directory empty, or as an earlier call with the same key and paths left it
    * @param paths the needed paths, which may be patterns; undefined for all
-   * @returns a version of the folder's content, which changes whenever the content does
+   * @returns a version of the directory's content, which changes whenever the content does
    */
-  receive(folder: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<string>
+  receive(directory: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<string>
 }
 
 export interface BuildCachePrune {

@@ -1,5 +1,5 @@
 /**
- * Makes the layer of a COPY of one large folder directly from its source.
+ * Makes the layer of a COPY of one large directory directly from its source.
  *
  * Otherwise one thread first copies each file into the image's tree, and then reads it again to pack the layer. Here it
  * only packs, while tar unpacks the layer on another core.
@@ -14,8 +14,8 @@ import {
   attributeNames,
   isAcl,
   entriesBelow,
-  OPEN_FOLDER,
-  openFolderAt,
+  OPEN_DIRECTORY,
+  openDirectoryAt,
   openInRoot,
   openSealed,
   toBytes,
@@ -45,28 +45,28 @@ export function copyAsLayer(
   if (first === undefined || others.length > 0 || first.source.names.length < MANY_ENTRIES) return undefined
   if (first.source.isWhole) return undefined
   const names = new Set(first.source.names)
-  // An excluded folder with included content would need its attributes from the image.
+  // An excluded directory with included content would need its attributes from the image.
   if (!first.source.names.every((name) => !name.includes('/') || names.has(posix.dirname(name)))) return undefined
   closeSync(openDestination(tree, destination, options))
   const prefix = toBytes(posix.join(destination, '/').slice(1))
-  // In a layer, a folder would replace a link on the way to the destination.
-  const fd = withRoot(tree, (root) => openFolderAt(root, prefix))
+  // In a layer, a directory would replace a link on the way to the destination.
+  const fd = withRoot(tree, (root) => openDirectoryAt(root, prefix))
   if (fd === undefined) return undefined
   using opened = new DisposableStack()
   opened.adopt(fd, closeSync)
   // Only real copies inherit the destination's default ACL.
   if (attributeNames(fd).some(isAcl)) return undefined
-  return entriesTar(openSync(tree, OPEN_FOLDER), async function* (root) {
-    yield* foldersTo(root, prefix)
-    yield* copiesOf(first.source.folder, names, prefix, options)
+  return entriesTar(openSync(tree, OPEN_DIRECTORY), async function* (root) {
+    yield* directoriesTo(root, prefix)
+    yield* copiesOf(first.source.directory, names, prefix, options)
   })
 }
 
-/** Yields the image's folders from the top down to a path that ends with a slash. */
-function* foldersTo(root: number, prefix: string): Generator<TreeEntry> {
+/** Yields the image's directories from the top down to a path that ends with a slash. */
+function* directoriesTo(root: number, prefix: string): Generator<TreeEntry> {
   for (let end = prefix.indexOf('/'); end > 0; end = prefix.indexOf('/', end + 1)) {
     const path = prefix.slice(0, end)
-    const fd = openInRoot(root, Buffer.from(path, 'latin1'), OPEN_FOLDER)
+    const fd = openInRoot(root, Buffer.from(path, 'latin1'), OPEN_DIRECTORY)
     try {
       yield { path, fd, stats: fstatSync(fd) }
     } finally {
@@ -77,13 +77,13 @@ function* foldersTo(root: number, prefix: string): Generator<TreeEntry> {
 
 /** Yields the named entries of the source, with the path, owner and mode of their copies. */
 async function* copiesOf(
-  folder: string,
+  directory: string,
   names: ReadonlySet<string>,
   prefix: string,
   { owner = ROOT, keepsOwners, chmod }: CopyInstructionOptions,
 ): AsyncGenerator<TreeEntry> {
   const mode = parseMode(chmod)
-  const root = openSealed(folder, 'read')
+  const root = openSealed(directory, 'read')
   const isNamed = (path: string): boolean => names.has(path.slice(prefix.length))
   try {
     for await (const entry of entriesBelow(root, prefix, (_, path) => isNamed(path))) {

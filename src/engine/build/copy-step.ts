@@ -4,7 +4,7 @@ import { resolvePath } from '../../shared/base/clean-path.ts'
 import { parseMode, type CopyAction } from '../../shared/dockerfile/index.ts'
 import type { ImageTree } from '../../runtime/image/index.ts'
 import type { LayerSource } from '../../runtime/image/new-layer.ts'
-import type { FolderMapping } from '../../runtime/userns/index.ts'
+import type { DirectoryMapping } from '../../runtime/userns/index.ts'
 import { copyAsLayer } from './copy-as-layer.ts'
 import { copyInto, isArchive, unpackInto, type CopyInstructionOptions } from './copy.ts'
 import { digestOfSources } from './files.ts'
@@ -12,7 +12,7 @@ import { gatherSources, type Gathered, type GatherParts } from './gather.ts'
 import { resolveOwner } from './owner.ts'
 
 /** Opens the current image's files for a change. Each call returns another tree, which stays until the step ends. */
-export type OpenTree = (mapping?: FolderMapping) => Promise<ImageTree>
+export type OpenTree = (mapping?: DirectoryMapping) => Promise<ImageTree>
 
 export interface CopyStep {
   /** Text in the image's history. */
@@ -53,15 +53,15 @@ export async function planCopy(action: CopyAction, workingDir: string, parts: Ga
     inputs: [action.is, flags, keepsOwners, gathered.map(({ source, unpacks }) => [unpacks, source.isWhole])],
     async apply(openTree) {
       const plain = await openTree()
-      const owner = await resolveOwner(plain.folder, chown, reporter)
+      const owner = await resolveOwner(plain.directory, chown, reporter)
       const options = { instruction: action.is, owner, keepsOwners, chmod, scratch: parts.scratch, signal }
-      const archive = copyAsLayer(plain.folder, gathered, target, options)
+      const archive = copyAsLayer(plain.directory, gathered, target, options)
       if (archive !== undefined) return archive
       // Older kernels cannot map a mounted overlay. So the helper gets mounts of its own, on mapped layers.
       const mapping = parts.sandboxMapping
       const tree = await openTree(mapping)
       const sources = await toSandboxSources(gathered, action.from, parts)
-      await copyEach(tree.folder, sources, target, { ...options, mapping })
+      await copyEach(tree.directory, sources, target, { ...options, mapping })
       return tree.changes()
     },
   }
@@ -77,11 +77,11 @@ async function toSandboxSources(
   const mapped = await treeOf(from, 'sandbox')
   return gathered.map((each) => {
     if (!each.isInTree) return each
-    return { ...each, source: { ...each.source, folder: join(mapped, relative(plain, each.source.folder)) } }
+    return { ...each, source: { ...each.source, directory: join(mapped, relative(plain, each.source.directory)) } }
   })
 }
 
-/** Returns the absolute destination. It ends with a slash if it must be a folder. */
+/** Returns the absolute destination. It ends with a slash if it must be a directory. */
 function toTarget(workingDir: string, destination: string): string {
   const path = resolvePath(workingDir, destination)
   return /(?:^|\/)\.?$/.test(destination) ? join(path, '/') : path
@@ -94,8 +94,8 @@ async function copyEach(
   options: CopyInstructionOptions,
 ): Promise<void> {
   for (const { source, unpacks } of gathered) {
-    const file = join(source.folder, source.names[0] ?? '')
-    if (unpacks && !source.isFolder && (await isArchive(file))) await unpackInto(tree, file, target, options)
+    const file = join(source.directory, source.names[0] ?? '')
+    if (unpacks && !source.isDirectory && (await isArchive(file))) await unpackInto(tree, file, target, options)
     else await copyInto(tree, source, target, options)
   }
 }

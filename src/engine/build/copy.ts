@@ -6,21 +6,21 @@ import { hasCode, systemErrorCode } from '../../shared/base/errors.ts'
 import { runCopyJob, toCopyError, type CopiedFiles, type CopyJobOptions } from '../../runtime/copy-jobs/index.ts'
 import { decompress, extract, TarParser } from '../../runtime/layers/index.ts'
 import type { Owner } from '../../runtime/tree/index.ts'
-import type { FolderMapping } from '../../runtime/userns/index.ts'
+import type { DirectoryMapping } from '../../runtime/userns/index.ts'
 import { TAR_ATTRIBUTE_OPTIONS } from '../../runtime/tree/index.ts'
 
 export interface CopyInstructionOptions {
   /** COPY or ADD, for error messages. */
   readonly instruction: string
-  /** That of `--chown`. New folders on the way to the destination get it too. */
+  /** That of `--chown`. New directories on the way to the destination get it too. */
   readonly owner: Owner | undefined
   /** Whether the files keep their owners. Otherwise they belong to `owner`, or to root. */
   readonly keepsOwners: boolean
   /** That of `--chmod`; '' keeps the mode of each file. */
   readonly chmod: string
   /** Gives sources the shifted owners that the image's tree has. Undefined if it has those of the disk. */
-  readonly mapping?: FolderMapping | undefined
-  /** A folder that is removed after the build. */
+  readonly mapping?: DirectoryMapping | undefined
+  /** A directory that is removed after the build. */
   readonly scratch: string
   readonly signal: AbortSignal
 }
@@ -35,24 +35,24 @@ const EXTRACT_OPTIONS = [
 
 /**
  * Copies a source into the tree.
- * @param destination an absolute path; a slash at its end means a folder
+ * @param destination an absolute path; a slash at its end means a directory
  * @throws invalid-argument `copy-failed`; resource-exhausted `no-space`
  */
 export async function copyInto(
   tree: string,
-  source: CopiedFiles & { readonly folder: string },
+  source: CopiedFiles & { readonly directory: string },
   destination: string,
   options: CopyInstructionOptions,
 ): Promise<void> {
   const { instruction, owner, keepsOwners, chmod } = options
-  using mapped = options.mapping?.mapFolders()
-  const folders = { source: mapped?.place(source.folder) ?? source.folder, target: tree }
-  const request = { ...folders, files: source, destination, instruction, owner, keepsOwners, chmod }
+  using mapped = options.mapping?.mapDirectories()
+  const directories = { source: mapped?.place(source.directory) ?? source.directory, target: tree }
+  const request = { ...directories, files: source, destination, instruction, owner, keepsOwners, chmod }
   await runCopyJob('copyIntoImage', request, toJobOptions(options))
 }
 
 /**
- * Unpacks an archive into a folder of the tree, with the owners and modes from the archive.
+ * Unpacks an archive into a directory of the tree, with the owners and modes from the archive.
  * @throws invalid-argument `copy-failed`, `bad-archive`; resource-exhausted `no-space`
  */
 export async function unpackInto(
@@ -75,8 +75,8 @@ export async function unpackInto(
 }
 
 /**
- * Unpacks what `extractInto` cannot: sparse files, and files whose parent is no folder in the image. tar would follow the
- * image's links, so it writes to an empty folder.
+ * Unpacks what `extractInto` cannot: sparse files, and files whose parent is no directory in the image. tar would follow the
+ * image's links, so it writes to an empty directory.
  */
 async function unpackWithTar(
   tree: string,
@@ -87,12 +87,12 @@ async function unpackWithTar(
   const staging = await mkdtemp(join(options.scratch, 'archive-'))
   await extract({
     archive: createReadStream(archive),
-    folder: staging,
+    directory: staging,
     options: EXTRACT_OPTIONS,
     errorPrefix: `${options.instruction} failed: `,
     signal: options.signal,
   })
-  await copyInto(tree, { folder: staging, isFolder: true, name: '' }, destination, {
+  await copyInto(tree, { directory: staging, isDirectory: true, name: '' }, destination, {
     ...options,
     keepsOwners: true,
     chmod: '',

@@ -14,7 +14,7 @@ import {
   ENTRIES_AT_ONCE,
   entriesBelow,
   keptAttributes,
-  OPEN_FOLDER,
+  OPEN_DIRECTORY,
   OPEN_PATH,
   readAt,
   readIdentity,
@@ -24,17 +24,17 @@ import {
   type SealedTree,
 } from '../../runtime/tree/index.ts'
 
-/** One file or folder that an instruction names. */
+/** One file or directory that an instruction names. */
 export interface CopySource {
-  /** The folder that contains the files. */
-  readonly folder: string
+  /** The directory that contains the files. */
+  readonly directory: string
   /**
-   * Paths below the folder, parents first. If `isFolder` is true, each character stands for one byte (latin1), because
+   * Paths below the directory, parents first. If `isDirectory` is true, each character stands for one byte (latin1), because
    * a file name need not be valid UTF-8.
    */
   readonly names: readonly string[]
-  readonly isFolder: boolean
-  /** Set for a repository. A new destination without a slash is a copy of the folder itself. */
+  readonly isDirectory: boolean
+  /** Set for a repository. A new destination without a slash is a copy of the directory itself. */
   readonly isWhole?: true
   /** For a file, its name in the instruction. */
   readonly name: string
@@ -47,13 +47,13 @@ export interface SourceOptions {
   readonly instruction: string
   /** Patterns of files to leave out. */
   readonly excluded: readonly string[]
-  /** Keep the parent folders of each source. */
+  /** Keep the parent directories of each source. */
   readonly parents: boolean
   /** Include owners in the hash. Needed if the copy keeps them. */
   readonly owners: boolean
   /** Whether the tree is an image's. Then pipes and extended attributes, such as capabilities, are copied too. */
   readonly isImage: boolean
-  /** Include what a mount shows and a copy leaves out: the folder's own attributes, pipes and devices. */
+  /** Include what a mount shows and a copy leaves out: the directory's own attributes, pipes and devices. */
   readonly isMount?: boolean
   readonly signal: AbortSignal
 }
@@ -77,7 +77,7 @@ export function keepSources(root: string, version: string): void {
   for (const oldest of [...kept.keys()].slice(0, -KEPT_CONTEXTS)) kept.delete(oldest)
 }
 
-/** Finds one file or folder by its name, which is not a pattern. @throws invalid-argument `no-such-source` */
+/** Finds one file or directory by its name, which is not a pattern. @throws invalid-argument `no-such-source` */
 export async function findSource(root: string, path: string, options: SourceOptions): Promise<CopySource> {
   using search = new Search(root, options)
   return await search.sourceAt(clean(path))
@@ -98,14 +98,14 @@ interface Entry {
   readonly stats: Stats
   /** Identifies a file that has several hard links. */
   readonly identity?: string
-  /** A folder that is not copied itself, but is created if its content needs it. */
+  /** A directory that is not copied itself, but is created if its content needs it. */
   readonly isOnlyParent?: true
 }
 
 /** Finds the files of one instruction. Its memory is limited: with links, a small tree can have any number of paths. */
 export class Search implements Disposable {
-  /** A folder in which a pattern was to be matched, but which does not exist. */
-  missingFolder: string | undefined
+  /** A directory in which a pattern was to be matched, but which does not exist. */
+  missingDirectory: string | undefined
   readonly #root: string
   readonly #sealed: SealedTree
   readonly #options: SourceOptions
@@ -134,19 +134,19 @@ export class Search implements Disposable {
     const sources: CopySource[] = []
     for (const path of await this.#matching(word)) {
       const source = await this.sourceAt(path)
-      if (source.isFolder || !isPattern(word) || !this.#rules.excludes(source.name)) sources.push(source)
+      if (source.isDirectory || !isPattern(word) || !this.#rules.excludes(source.name)) sources.push(source)
     }
     return sources
   }
 
-  /** With `--parents`, the source is the folder before `/./`, or the root. The rest selects paths in it. */
+  /** With `--parents`, the source is the directory before `/./`, or the root. The rest selects paths in it. */
   async #findWithParents(word: string): Promise<readonly CopySource[]> {
     if (!isPattern(word) && resolveWithin(this.#root, clean(word)) === undefined)
       throw missingSource(this.#options.instruction, clean(word))
     const pivot = Math.max(0, word.indexOf('/./'))
     const sources: CopySource[] = []
-    for (const folder of await this.#matching(word.slice(0, pivot)))
-      sources.push(await this.sourceAt(folder, clean(word.slice(pivot))))
+    for (const directory of await this.#matching(word.slice(0, pivot)))
+      sources.push(await this.sourceAt(directory, clean(word.slice(pivot))))
     return sources
   }
 
@@ -156,21 +156,25 @@ export class Search implements Disposable {
     const firstWild = parts.findIndex(isPattern)
     if (firstWild === -1) return [parts.join('/')]
     const start = parts.slice(0, firstWild).join('/')
-    if (resolveWithin(this.#root, start) === undefined) this.missingFolder = start
+    if (resolveWithin(this.#root, start) === undefined) this.missingDirectory = start
     let found: readonly string[] = [start]
     for (let at = firstWild; at < parts.length && found.length > 0; at += 1)
       found = await this.#matchingIn(found, parts[at] ?? '', at < parts.length - 1)
     return found
   }
 
-  async #matchingIn(folders: readonly string[], part: string, onlyFolders: boolean): Promise<readonly string[]> {
-    const glob = new Glob(part, { folders: true })
+  async #matchingIn(
+    directories: readonly string[],
+    part: string,
+    onlyDirectories: boolean,
+  ): Promise<readonly string[]> {
+    const glob = new Glob(part, { directories: true })
     const found: string[] = []
-    for (const folder of folders) {
-      for (const name of await this.#namesIn(folder, onlyFolders)) {
+    for (const directory of directories) {
+      for (const name of await this.#namesIn(directory, onlyDirectories)) {
         await this.#letOthersRun()
         if (!glob.matches(name)) continue
-        const path = join(folder, name)
+        const path = join(directory, name)
         this.#memory.spend(ENTRY_BYTES + path.length)
         found.push(path)
       }
@@ -178,7 +182,7 @@ export class Search implements Disposable {
     return found
   }
 
-  /** @param selected a pattern for the wanted paths in a folder; '' for all */
+  /** @param selected a pattern for the wanted paths in a directory; '' for all */
   async sourceAt(path: string, selected = ''): Promise<CopySource> {
     await this.#letOthersRun()
     const { excluded, owners, isMount } = this.#options
@@ -198,29 +202,32 @@ export class Search implements Disposable {
     if (real === undefined) throw missingSource(options.instruction, path)
     const sealed = this.#toSealed(real)
     const stats = lstatSync(sealed)
-    const isFolder = stats.isDirectory()
-    if (!isFolder && !stats.isFile())
-      throw invalidArgument('no-such-source', `${options.instruction} failed: ${path} is neither a file nor a folder`)
+    const isDirectory = stats.isDirectory()
+    if (!isDirectory && !stats.isFile())
+      throw invalidArgument(
+        'no-such-source',
+        `${options.instruction} failed: ${path} is neither a file nor a directory`,
+      )
     this.#memory.spend(ENTRY_BYTES + real.length)
     const own = options.isMount === true ? [{ name: '.', stats }] : []
-    if (isFolder) {
+    if (isDirectory) {
       const entries = [...own, ...(await this.#entriesIn(sealed, selected))]
-      return { ...(await folderSource(sealed, entries, options)), folder: real }
+      return { ...(await directorySource(sealed, entries, options)), directory: real }
     }
     const name = basename(path)
     const described = await describe(Buffer.from(sealed), { name, stats }, options)
-    return { folder: dirname(real), names: [basename(real)], isFolder, name, hash: hash('sha256', described) }
+    return { directory: dirname(real), names: [basename(real)], isDirectory, name, hash: hash('sha256', described) }
   }
 
-  async #entriesIn(folder: string, selected: string): Promise<readonly Entry[]> {
+  async #entriesIn(directory: string, selected: string): Promise<readonly Entry[]> {
     const others = new IgnoreRules(selected === '' ? '' : `**\n!${selected}`)
     const enters = (_: Stats, name: string): boolean =>
       [others, this.#rules].every((rules) => !rules.excludes(toText(name)) || rules.mayKeepBelow(toText(name)))
     const entries: Entry[] = []
-    /** The folders around the current entry that are left out so far. */
+    /** The directories around the current entry that are left out so far. */
     const around: Entry[] = []
     using opened = new DisposableStack()
-    const root = opened.adopt(openSync(folder, OPEN_FOLDER), closeSync)
+    const root = opened.adopt(openSync(directory, OPEN_DIRECTORY), closeSync)
     for await (const { path: name, stats, fd } of entriesBelow(root, '', enters)) {
       this.#options.signal.throwIfAborted()
       if (!this.#isCopied(stats)) continue
@@ -236,13 +243,13 @@ export class Search implements Disposable {
     return entries.sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
-  async #namesIn(path: string, onlyFolders: boolean): Promise<readonly string[]> {
+  async #namesIn(path: string, onlyDirectories: boolean): Promise<readonly string[]> {
     const real = resolveWithin(this.#root, path)
     if (real === undefined) return []
-    const folder = this.#toSealed(real)
-    if (!lstatSync(folder).isDirectory()) return []
-    const entries = await readdir(folder, { withFileTypes: true })
-    return entries.flatMap((entry) => (onlyFolders && !entry.isDirectory() ? [] : [entry.name])).sort()
+    const directory = this.#toSealed(real)
+    if (!lstatSync(directory).isDirectory()) return []
+    const entries = await readdir(directory, { withFileTypes: true })
+    return entries.flatMap((entry) => (onlyDirectories && !entry.isDirectory() ? [] : [entry.name])).sort()
   }
 
   /** Returns the path by which a result of `resolveWithin` is read. */
@@ -262,8 +269,12 @@ export class Search implements Disposable {
   }
 }
 
-async function folderSource(folder: string, entries: readonly Entry[], options: SourceOptions): Promise<CopySource> {
-  const prefix = toBytes(folder)
+async function directorySource(
+  directory: string,
+  entries: readonly Entry[],
+  options: SourceOptions,
+): Promise<CopySource> {
+  const prefix = toBytes(directory)
   const all = createHash('sha256')
   for (let at = 0; at < entries.length; at += ENTRIES_AT_ONCE) {
     await setImmediate()
@@ -274,7 +285,7 @@ async function folderSource(folder: string, entries: readonly Entry[], options: 
   }
   for (const link of hardLinks(entries)) all.update(JSON.stringify(link))
   const names = entries.filter(({ isOnlyParent }) => isOnlyParent !== true).map(({ name }) => name)
-  return { folder, names, isFolder: true, name: '', hash: all.digest('hex') }
+  return { directory, names, isDirectory: true, name: '', hash: all.digest('hex') }
 }
 
 /** Yields each further name of a file, together with its first name. A copy keeps these links. */
@@ -314,7 +325,7 @@ function attributesAt(path: Buffer): ReturnType<typeof keptAttributes> {
 /** Returns Docker's name for the copied files: `file:…`, `dir:…` or `multi:…`. */
 export function digestOfSources(sources: readonly CopySource[]): string {
   const [first, ...others] = sources
-  if (first !== undefined && others.length === 0) return `${first.isFolder ? 'dir' : 'file'}:${first.hash}`
+  if (first !== undefined && others.length === 0) return `${first.isDirectory ? 'dir' : 'file'}:${first.hash}`
   return `multi:${createHash('sha256')
     .update(sources.map((source) => digestOfSources([source])).join(','))
     .digest('hex')}`
@@ -333,7 +344,7 @@ const checksums = new Map<string, { readonly stamp: string; readonly checksum: s
  * As in git, a file is unchanged while its inode, size and times are the same. No program can set the time of the
  * inode's last change (ctime). A second change within one tick of the kernel's clock (4 ms) would keep the ctime and go
  * unnoticed. That cannot happen here: a checksum is computed after the transfer that wrote the file, and only a later
- * build writes to the folder again.
+ * build writes to the directory again.
  */
 async function computeChecksum(path: Buffer, stats: Stats, signal: AbortSignal): Promise<string> {
   const key = `${stats.dev}:${stats.ino}`

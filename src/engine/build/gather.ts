@@ -17,7 +17,7 @@ export interface Gathered {
   readonly source: CopySource
   /** Whether the source is unpacked, if it is an archive. */
   readonly unpacks: boolean
-  /** Whether it was found in the tree that `--from` names. Otherwise it has a folder of its own. */
+  /** Whether it was found in the tree that `--from` names. Otherwise it has a directory of its own. */
   readonly isInTree?: true
 }
 
@@ -53,13 +53,14 @@ export async function gatherSources(
   for (const document of action.documents)
     gathered.push({ source: await writeDocument(document, parts, options), unpacks: false })
   // `COPY dist/* /site/` without `dist` is a mistake, unlike `COPY .npmrc* ./` without a match.
-  if (gathered.length === 0 && search?.missingFolder !== undefined) throw missingSource(action.is, search.missingFolder)
+  if (gathered.length === 0 && search?.missingDirectory !== undefined)
+    throw missingSource(action.is, search.missingDirectory)
   return gathered
 }
 
 async function isRemote(word: string, action: CopyAction, { treeOf }: GatherParts): Promise<boolean> {
   if (action.is !== 'ADD') return false
-  // The context of a Go project can have a folder of this name.
+  // The context of a Go project can have a directory of this name.
   if (word.startsWith('github.com/')) return resolveWithin(await treeOf(action.from), 'github.com') === undefined
   return /^https?:\/\//.test(word) || isRepository(word)
 }
@@ -72,17 +73,17 @@ async function download(
 ): Promise<CopySource> {
   const { scratch, signal, loopback } = parts
   const checksum = parts.expand(action.checksum)
-  const folder = await mkdtemp(join(scratch, 'remote-'))
+  const directory = await mkdtemp(join(scratch, 'remote-'))
   if (isRepository(url)) {
-    const wanted = { keepsGitFolder: action.keepsGitFolder, commit: checksum }
-    const checkout = await cloneRepository(url, folder, signal, loopback, wanted)
+    const wanted = { keepsGitDirectory: action.keepsGitDirectory, commit: checksum }
+    const checkout = await cloneRepository(url, directory, signal, loopback, wanted)
     await chmod(checkout, 0o755)
     return { ...(await findSource(checkout, '/', options)), isWhole: true }
   }
   const name = fileNameOf(url) ?? '__unnamed__'
-  await saveTo(await parts.openUrl(url, signal, loopback), folder, name, signal)
-  if (checksum !== '') await checkDigest(join(folder, name), url, checksum)
-  return await findSource(folder, name, options)
+  await saveTo(await parts.openUrl(url, signal, loopback), directory, name, signal)
+  if (checksum !== '') await checkDigest(join(directory, name), url, checksum)
+  return await findSource(directory, name, options)
 }
 
 async function checkDigest(file: string, url: string, wanted: string): Promise<void> {
@@ -99,8 +100,8 @@ async function writeDocument(
   { scratch, expandDocument }: GatherParts,
   options: SourceOptions,
 ): Promise<CopySource> {
-  const folder = await mkdtemp(join(scratch, 'document-'))
-  using sealed = sealTree(folder, 'write')
+  const directory = await mkdtemp(join(scratch, 'document-'))
+  using sealed = sealTree(directory, 'write')
   await writeFile(`${sealed.path}/${name}`, expands ? expandDocument(content) : content, { mode: 0o644 })
-  return await findSource(folder, name, options)
+  return await findSource(directory, name, options)
 }

@@ -12,8 +12,8 @@ import { DOWNLOAD_HEADER, type LoopbackAccess } from '../../runtime/registry/ind
 import { GitProxy, TUNNEL_SCRIPT } from './git-proxy.ts'
 
 export interface GitSandbox {
-  /** An empty folder. git sees it as /tmp, and starts there. */
-  readonly folder: string
+  /** An empty directory. git sees it as /tmp, and starts there. */
+  readonly directory: string
   /** The repository's host, as its address names it. */
   readonly host: string
   readonly loopback: LoopbackAccess
@@ -52,7 +52,7 @@ const ENVIRONMENT = {
 /** Exit code of a shell if the program does not exist. */
 const NO_SUCH_PROGRAM = 127
 
-/** Lets git change a file or folder. */
+/** Lets git change a file or directory. */
 export const giveToGit = (path: string): void => chownSync(path, OWN_USERS.git, OWN_USERS.git)
 
 /**
@@ -60,19 +60,19 @@ export const giveToGit = (path: string): void => chownSync(path, OWN_USERS.git, 
  * `loopback-address`, `private-address`; what `work` throws
  */
 export async function withGit<T>(sandbox: GitSandbox, work: (git: Git) => Promise<T>): Promise<T> {
-  const { folder, maxFileBytes, signal, timeoutMs } = sandbox
+  const { directory, maxFileBytes, signal, timeoutMs } = sandbox
   using proxy = new GitProxy(sandbox.host, sandbox.loopback)
   const { SSH_KEY = '', CA_PEM = '', ...env } = sandbox.env
   const confinement = {
     rights: asUser('git'),
-    mounts: [{ source: folder, target: '/tmp', writable: true }],
+    mounts: [{ source: directory, target: '/tmp', writable: true }],
     files: { [TUNNEL]: TUNNEL_SCRIPT, '/run/key': SSH_KEY, '/run/ca': CA_PEM },
     env: { ...ENVIRONMENT, ...(await proxy.listen()), ...env },
-    workingFolder: '/tmp',
+    workingDirectory: '/tmp',
     maxMemoryBytes: GIT_MEMORY_BYTES,
     maxFileBytes,
   }
-  giveToGit(folder)
+  giveToGit(directory)
   return await work(async (...args) => {
     const call = { ...confinement, command: [...GIT, ...args], network: NETWORK_COMMANDS.includes(args[0] ?? '') }
     try {

@@ -1,5 +1,5 @@
 /**
- * Clones build contexts from git repositories. Addresses have Docker's form: `https://host/name.git#branch:folder`.
+ * Clones build contexts from git repositories. Addresses have Docker's form: `https://host/name.git#branch:directory`.
  *
  * git runs in git-sandbox.ts.
  */
@@ -20,26 +20,26 @@ export function isRepository(text: string): boolean {
 }
 
 export interface CloneOptions {
-  readonly keepsGitFolder?: boolean
+  readonly keepsGitDirectory?: boolean
   /** The clone fails unless the id of its commit starts with this. */
   readonly commit?: string
 }
 
 /**
- * Clones a repository and its submodules into an empty folder.
- * @returns the requested subfolder
+ * Clones a repository and its submodules into an empty directory.
+ * @returns the requested subdirectory
  * @throws failed-precondition `git-missing`; invalid-argument `bad-context`, `wrong-digest`; permission-denied `link-local-address`,
  * `loopback-address`
  */
 export async function cloneRepository(
   text: string,
-  folder: string,
+  directory: string,
   signal: AbortSignal,
   loopback: LoopbackAccess,
   options: CloneOptions = {},
 ): Promise<string> {
   const [address = '', fragment = ''] = text.split('#', 2)
-  const [reference = '', subfolder = ''] = fragment.split(':', 2)
+  const [reference = '', subdirectory = ''] = fragment.split(':', 2)
   if (reference.startsWith('-')) throw invalidArgument('bad-context', `invalid refspec: ${reference}`)
   if (/^(?:ssh:\/\/|git@)/.test(address))
     throw invalidArgument(
@@ -47,22 +47,28 @@ export async function cloneRepository(
       `cannot fetch ${address}: a build has no keys for SSH; use https://, or send the files as the context`,
     )
   if (address.includes('.git?'))
-    throw invalidArgument('bad-context', 'a query in the address of a repository is not supported: use #BRANCH:FOLDER')
+    throw invalidArgument(
+      'bad-context',
+      'a query in the address of a repository is not supported: use #BRANCH:DIRECTORY',
+    )
   const url = address.startsWith('github.com/') ? `https://${address}` : address
-  await checkOut(url, reference === '' ? 'HEAD' : reference, { folder, signal, loopback }, options)
-  await runProgram('chown', ['--recursive', '--no-dereference', '0:0', folder], { timeoutMs: GIT_TIMEOUT_MS, signal })
-  if (options.keepsGitFolder !== true) await rm(join(folder, '.git'), { recursive: true, force: true })
-  const found = resolveWithin(folder, subfolder)
+  await checkOut(url, reference === '' ? 'HEAD' : reference, { directory, signal, loopback }, options)
+  await runProgram('chown', ['--recursive', '--no-dereference', '0:0', directory], {
+    timeoutMs: GIT_TIMEOUT_MS,
+    signal,
+  })
+  if (options.keepsGitDirectory !== true) await rm(join(directory, '.git'), { recursive: true, force: true })
+  const found = resolveWithin(directory, subdirectory)
   if (found === undefined || !lstatSync(found).isDirectory())
-    throw invalidArgument('bad-context', `there is no folder ${subfolder} in ${url}`)
+    throw invalidArgument('bad-context', `there is no directory ${subdirectory} in ${url}`)
   return found
 }
 
 async function checkOut(
   url: string,
   reference: string,
-  sandbox: Pick<GitSandbox, 'folder' | 'signal' | 'loopback'>,
-  { keepsGitFolder = false, commit = '' }: CloneOptions,
+  sandbox: Pick<GitSandbox, 'directory' | 'signal' | 'loopback'>,
+  { keepsGitDirectory = false, commit = '' }: CloneOptions,
 ): Promise<void> {
   // `URL` normalises the host of an `http:` address (lower case, `127.1` to `127.0.0.1`), but not that of a `git:` one.
   const host = URL.parse(url.replace(/^git:/, 'http:'))?.hostname ?? ''
@@ -77,7 +83,7 @@ async function checkOut(
       await git('checkout', '--quiet', 'FETCH_HEAD')
       if (commit !== '') await checkCommit(git, commit)
       await git('submodule', '--quiet', 'update', '--init', '--recursive', '--depth', '1')
-      if (keepsGitFolder) await forgetLogin(git, url)
+      if (keepsGitDirectory) await forgetLogin(git, url)
     })
   } catch (error) {
     if (hasCode(error, 'git-missing'))

@@ -20,7 +20,7 @@ import type { ImageTree, ImageUser } from '../../runtime/image/index.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
 import { runBuild } from './build.ts'
 import type { BuildRun, BuildServices } from './parts.ts'
-import { CacheFolders } from './cache-folders.ts'
+import { CacheDirectories } from './cache-directories.ts'
 import type { BuildCachePrune, BuildCachePruneReport, Builder, BuildRequest } from './contract.ts'
 import type { BuildReporter } from './reporter.ts'
 import { DiskGuard, type BuildDisk } from './disk-guard.ts'
@@ -48,8 +48,8 @@ export function createBuilder(options: BuilderOptions): Builder {
 
 class ImageBuilder implements Builder {
   readonly #options: BuilderOptions
-  readonly #caches: CacheFolders
-  /** Temporary folders of running builds. Emptied at start. */
+  readonly #caches: CacheDirectories
+  /** Temporary directories of running builds. Emptied at start. */
   readonly #scratch: string
   readonly #running = new Set<Running>()
   #removing = Promise.resolve()
@@ -62,7 +62,7 @@ class ImageBuilder implements Builder {
 
   constructor(options: BuilderOptions) {
     this.#options = options
-    this.#caches = new CacheFolders(join(options.dataRoot, 'build', 'cache'), options.clock)
+    this.#caches = new CacheDirectories(join(options.dataRoot, 'build', 'cache'), options.clock)
     this.#scratch = join(options.dataRoot, 'build', 'running')
   }
 
@@ -110,9 +110,11 @@ class ImageBuilder implements Builder {
     try {
       await mkdir(join(scratch, 'context'))
       // `--no-cache` reuses nothing: the build gets a context and cache mounts of its own.
-      const caches = run.request.noCache ? new CacheFolders(join(scratch, 'cache'), this.#options.clock) : this.#caches
+      const caches = run.request.noCache
+        ? new CacheDirectories(join(scratch, 'cache'), this.#options.clock)
+        : this.#caches
       const id = await runBuild({ ...this.#options, caches }, { ...run, scratch })
-      // Remove the folder in the background. Wait for the previous build's removal, so that folders cannot pile up.
+      // Remove the directory in the background. Wait for the previous build's removal, so that directories cannot pile up.
       const before = this.#removing
       this.#removing = before.then(() => this.#remove(scratch))
       await before
@@ -123,7 +125,7 @@ class ImageBuilder implements Builder {
     }
   }
 
-  /** Removes the folder of a build. If that fails, the next start removes it. */
+  /** Removes the directory of a build. If that fails, the next start removes it. */
   async #remove(scratch: string): Promise<void> {
     await bestEffort('delete the files of a build', () => deleteTree(scratch))
   }
@@ -148,10 +150,10 @@ class ImageBuilder implements Builder {
 
   async prune(wanted: BuildCachePrune): Promise<BuildCachePruneReport> {
     const steps = await this.#options.images.pruneSteps(wanted)
-    const folders = await this.#caches.prune(wanted)
+    const directories = await this.#caches.prune(wanted)
     return {
-      deleted: [...steps.deleted, ...folders.deleted],
-      spaceReclaimed: steps.spaceReclaimed + folders.spaceReclaimed,
+      deleted: [...steps.deleted, ...directories.deleted],
+      spaceReclaimed: steps.spaceReclaimed + directories.spaceReclaimed,
     }
   }
 }

@@ -1,18 +1,18 @@
-/** Keeps the empty files and folders out of an image that the OCI runtime creates for the mounts of a RUN. */
+/** Keeps the empty files and directories out of an image that the OCI runtime creates for the mounts of a RUN. */
 import { closeSync, fstatSync, lstatSync, rmdirSync, unlinkSync } from 'node:fs'
 import { posix } from 'node:path'
 import { invalidArgument, unlessErrno } from '../../shared/base/errors.ts'
 import type { RunMount } from '../../shared/dockerfile/index.ts'
 import type { BuildImages } from '../../runtime/image/index.ts'
-import { followLinks, ON_PATH, openFolderAt, toBytes, within, withRoot } from '../../runtime/tree/index.ts'
+import { followLinks, ON_PATH, openDirectoryAt, toBytes, within, withRoot } from '../../runtime/tree/index.ts'
 
 /** Each is removed by its whole path, while essaimd does nothing else. */
-const MAX_NEW_FOLDERS = 64
+const MAX_NEW_DIRECTORIES = 64
 
 /** A target that the image lacks. All names are byte strings. */
 export interface NewMountPoint {
-  /** The last folder on its way that the image has. The path has no links. */
-  readonly folder: string
+  /** The last directory on its way that the image has. The path has no links. */
+  readonly directory: string
   readonly missing: readonly string[]
 }
 
@@ -25,10 +25,15 @@ export async function listMountPoints(
   if (mounts.length === 0) return []
   const tree = await images.openImage(imageId, false)
   try {
-    const trails = withRoot(tree.folder, (root) => mounts.map(({ target }) => followLinks(root, toBytes(target), true)))
-    if (trails.some(({ missing }) => missing.length > MAX_NEW_FOLDERS))
-      throw invalidArgument('tree-too-deep', `the target of a mount needs more than ${MAX_NEW_FOLDERS} new folders`)
-    return trails.map(({ way, missing }) => ({ folder: way.at(-1)?.path ?? '', missing }))
+    const trails = withRoot(tree.directory, (root) =>
+      mounts.map(({ target }) => followLinks(root, toBytes(target), true)),
+    )
+    if (trails.some(({ missing }) => missing.length > MAX_NEW_DIRECTORIES))
+      throw invalidArgument(
+        'tree-too-deep',
+        `the target of a mount needs more than ${MAX_NEW_DIRECTORIES} new directories`,
+      )
+    return trails.map(({ way, missing }) => ({ directory: way.at(-1)?.path ?? '', missing }))
   } finally {
     tree.close()
   }
@@ -37,29 +42,29 @@ export async function listMountPoints(
 /** Removes the mount points from a container's changes. Those that the command has filled belong to the image. */
 export function removeMountPoints(changes: string, points: readonly NewMountPoint[]): void {
   withRoot(changes, (root) => {
-    for (const { folder, missing } of points) {
+    for (const { directory, missing } of points) {
       for (let length = missing.length; length > 0; length -= 1) {
-        const path = posix.join('/', folder, missing.slice(0, length).join('/'))
+        const path = posix.join('/', directory, missing.slice(0, length).join('/'))
         if (!removeIfEmpty(root, path)) clearStickyBit(root, path)
       }
     }
   })
 }
 
-/** crun creates folders with the mode 1755. */
+/** crun creates directories with the mode 1755. */
 function clearStickyBit(root: number, path: string): void {
-  const folder = openFolderAt(root, path)
-  if (folder === undefined) return
+  const directory = openDirectoryAt(root, path)
+  if (directory === undefined) return
   try {
-    const { mode } = fstatSync(folder)
-    if ((mode & 0o1777) === 0o1755) ON_PATH.chmod(folder, mode & 0o6777)
+    const { mode } = fstatSync(directory)
+    if ((mode & 0o1777) === 0o1755) ON_PATH.chmod(directory, mode & 0o6777)
   } finally {
-    closeSync(folder)
+    closeSync(directory)
   }
 }
 
 function removeIfEmpty(root: number, path: string): boolean {
-  const parent = openFolderAt(root, posix.dirname(path))
+  const parent = openDirectoryAt(root, posix.dirname(path))
   if (parent === undefined) return false
   try {
     const entry = within(parent, posix.basename(path))

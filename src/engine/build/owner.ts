@@ -1,4 +1,4 @@
-/** Finds the owner that `--chown` gives to files, and that USER gives to the folders of a WORKDIR. */
+/** Finds the owner that `--chown` gives to files, and that USER gives to the directories of a WORKDIR. */
 import { readAccounts, withRoot, type Owner } from '../../runtime/tree/index.ts'
 import type { BuildReporter } from './reporter.ts'
 

@@ -1,12 +1,12 @@
-/** The inputs of a build: the services of the node, the client's request, and a temporary folder. */
+/** The inputs of a build: the services of the node, the client's request, and a temporary directory. */
 import type { Allowance } from '../../shared/base/allowance.ts'
 import type { BuildArguments, Escape } from '../../shared/dockerfile/index.ts'
 import type { ContainerEngine } from '../contract.ts'
 import type { BuildImages } from '../../runtime/image/build-steps.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 import type { SnapshotService } from '../../runtime/layers/contract.ts'
-import type { FolderMapping, Remapping } from '../../runtime/userns/index.ts'
-import type { CacheFolders } from './cache-folders.ts'
+import type { DirectoryMapping, Remapping } from '../../runtime/userns/index.ts'
+import type { CacheDirectories } from './cache-directories.ts'
 import type { BuildReporter } from './reporter.ts'
 import type { BuildRequest } from './contract.ts'
 
@@ -15,7 +15,7 @@ export interface BuildServices {
   readonly images: BuildImages
   readonly library: ImageService
   readonly snapshots: SnapshotService
-  readonly caches: CacheFolders
+  readonly caches: CacheDirectories
 }
 
 export interface BuildParts extends BuildServices {
@@ -28,7 +28,7 @@ export interface BuildParts extends BuildServices {
   /** Undefined if the commands run with the host's ids. */
   readonly remapping: Remapping | undefined
   /** For the helper that does COPY and ADD. Undefined if this node cannot map layers. */
-  readonly sandboxMapping: FolderMapping | undefined
+  readonly sandboxMapping: DirectoryMapping | undefined
 }
 
 /** Each of them sees an image's files with other ids. */
@@ -42,7 +42,7 @@ export interface StageParts extends BuildParts {
   readonly treeOf: (from: string, reader?: TreeReader) => Promise<string>
   /** Returns whether that tree is of an image. Only its files have owners and extended attributes. */
   readonly isImage: (from: string) => boolean
-  /** A folder that is removed after the build. */
+  /** A directory that is removed after the build. */
   readonly scratch: string
   /** Limits the memory that the configs of new images take, in bytes. */
   readonly configs: Allowance
@@ -53,6 +53,6 @@ export interface BuildRun {
   readonly reporter: BuildReporter
   readonly signal: AbortSignal
   readonly holds: Set<string>
-  /** An empty folder. The caller removes it. */
+  /** An empty directory. The caller removes it. */
   readonly scratch: string
 }

@@ -8,9 +8,9 @@ import type { Mount } from '../../shared/api-types/containers.ts'
 import type { MemoryFile } from '../contract.ts'
 import type { RunMount } from '../../shared/dockerfile/index.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
-import { OPEN_FOLDER } from '../../runtime/tree/index.ts'
+import { OPEN_DIRECTORY } from '../../runtime/tree/index.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import type { CacheRequest } from './cache-folders.ts'
+import type { CacheRequest } from './cache-directories.ts'
 import type { BuildRequest, SshAgent } from './contract.ts'
 import { copyInto } from './copy.ts'
 import { findSource, type CopySource } from './files.ts'
@@ -123,22 +123,22 @@ async function prepare(requested: RunMount, parts: StageParts, releases: (() => 
   if (type === 'cache') {
     const empty = toCacheRequest(requested, request)
     const cache = requested.from === '' ? empty : await withSeed(empty, requested, parts)
-    const { folder, release } = await caches.take(cache, signal)
+    const { directory, release } = await caches.take(cache, signal)
     releases.push(release)
-    return { Type: 'bind', Source: folder, Target: target, ReadOnly: requested.readOnly }
+    return { Type: 'bind', Source: directory, Target: target, ReadOnly: requested.readOnly }
   }
   const source = resolveWithin(await treeOf(requested.from, 'container'), requested.source)
   if (source === undefined)
     throw invalidArgument('no-such-source', `RUN failed: the source ${requested.source} of a mount does not exist`)
   if (requested.readOnly) return { Type: 'bind', Source: source, Target: target, ReadOnly: true }
   // Changes go to a temporary layer, which is discarded.
-  const isFolder = lstatSync(source).isDirectory()
-  const over = await images.openOver(isFolder ? source : dirname(source), remapping)
+  const isDirectory = lstatSync(source).isDirectory()
+  const over = await images.openOver(isDirectory ? source : dirname(source), remapping)
   releases.push(() => over.close())
-  return { Type: 'bind', Source: isFolder ? over.folder : join(over.folder, basename(source)), Target: target }
+  return { Type: 'bind', Source: isDirectory ? over.directory : join(over.directory, basename(source)), Target: target }
 }
 
-/** A cache with another owner or mode is another folder. The command could otherwise not write to it. */
+/** A cache with another owner or mode is another directory. The command could otherwise not write to it. */
 function toCacheRequest({ id, sharing, mode, uid, gid }: RunMount, request: BuildRequest): CacheRequest {
   const namespace = request.arguments['BUILDKIT_CACHE_MOUNT_NS'] ?? ''
   const access = mode === 0o755 && uid === 0 && gid === 0 ? '' : `${uid}:${gid} ${mode.toString(8)}`
@@ -163,15 +163,15 @@ export async function findMountSource({ from, source }: RunMount, parts: StagePa
 async function withSeed(cache: CacheRequest, mount: RunMount, parts: StageParts): Promise<CacheRequest> {
   const { treeOf, sandboxMapping: mapping, scratch, signal } = parts
   const source = await findMountSource(mount, parts)
-  if (!source.isFolder)
+  if (!source.isDirectory)
     throw invalidArgument('no-such-source', `RUN failed: the source ${mount.source} of a cache must be a directory`)
   const seed = async (target: string): Promise<void> => {
-    const folder = join(await treeOf(mount.from, 'sandbox'), relative(await treeOf(mount.from), source.folder))
-    using mapped = mapping?.mapFolders()
+    const directory = join(await treeOf(mount.from, 'sandbox'), relative(await treeOf(mount.from), source.directory))
+    using mapped = mapping?.mapDirectories()
     const options = { instruction: 'RUN', owner: undefined, keepsOwners: true, chmod: '', mapping, scratch, signal }
-    await copyInto(mapped?.place(target) ?? target, { ...source, folder }, '/', options)
+    await copyInto(mapped?.place(target) ?? target, { ...source, directory }, '/', options)
   }
-  const { uid, gid, mode } = lstatSync(source.folder)
+  const { uid, gid, mode } = lstatSync(source.directory)
   return { ...cache, id: `${cache.id} from ${source.hash}`, uid, gid, mode: mode & 0o7777, seed }
 }
 
@@ -187,8 +187,8 @@ async function serveAgent(
   scratch: string,
   { uid, gid, mode }: RunMount,
 ): Promise<{ readonly path: string; readonly close: () => void }> {
-  const folder = mkdtempSync(join(scratch, 'ssh-'))
-  const folderFd = openSync(folder, OPEN_FOLDER)
+  const directory = mkdtempSync(join(scratch, 'ssh-'))
+  const directoryFd = openSync(directory, OPEN_DIRECTORY)
   const open = new Set<() => void>()
   const server = createServer({ allowHalfOpen: true }, (socket) => {
     const gone = new AbortController()
@@ -206,13 +206,13 @@ async function serveAgent(
   // If a connection cannot be accepted, the command sees the error and reports it.
   server.on('error', () => undefined)
   const close = (): void => {
-    server.close(() => closeSync(folderFd))
+    server.close(() => closeSync(directoryFd))
     for (const end of open) end()
   }
   try {
-    // Listen through the folder's descriptor: a socket's path has at most 107 bytes, and the real path may be longer.
-    await once(server.listen(`/proc/self/fd/${folderFd}/agent`), 'listening')
-    const path = join(folder, 'agent')
+    // Listen through the directory's descriptor: a socket's path has at most 107 bytes, and the real path may be longer.
+    await once(server.listen(`/proc/self/fd/${directoryFd}/agent`), 'listening')
+    const path = join(directory, 'agent')
     chownSync(path, uid, gid)
     chmodSync(path, mode)
     return { path, close }

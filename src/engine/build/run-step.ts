@@ -14,7 +14,7 @@ import {
   type RunMount,
   type VariableLookup,
 } from '../../shared/dockerfile/index.ts'
-import type { ChangedFolder } from '../../runtime/layers/contract.ts'
+import type { ChangedDirectory } from '../../runtime/layers/contract.ts'
 import type { BuildRequest } from './contract.ts'
 import { digestOfSources } from './files.ts'
 import { listMountPoints, removeMountPoints } from './mount-points.ts'
@@ -39,7 +39,7 @@ export interface RunStep {
   /** See `BuildStep.inputs`. */
   readonly inputs: unknown
   /** Runs the command in a container of the image, and passes its changes to `commit`. */
-  apply(imageId: string, commit: (changes: ChangedFolder) => Promise<void>): Promise<void>
+  apply(imageId: string, commit: (changes: ChangedDirectory) => Promise<void>): Promise<void>
 }
 
 /** BuildKit's name. A random one would end up in files that packages generate. */
@@ -86,7 +86,7 @@ export async function planRun(instruction: RunInstruction, scope: RunScope, part
         forceRemove: request.forceRemove,
       }
       await runCommand(parts, run, async (containerId) => {
-        const changes = snapshots.changedFolder(containerId)
+        const changes = snapshots.changedDirectory(containerId)
         removeMountPoints(changes.upperDir, mountPoints)
         await commit(changes)
       })
@@ -118,7 +118,7 @@ async function describeFiles(mount: RunMount, parts: StageParts): Promise<string
 /** Sets `SSH_AUTH_SOCK`, and removes the engine's `HOSTNAME`, unless the Dockerfile sets them. */
 function listDefaults({ lookup }: RunScope, agentSocket: string | undefined): readonly string[] {
   const entries = lookup('HOSTNAME') === undefined ? ['HOSTNAME'] : []
-  // An empty HOME gives way to the user's folder.
+  // An empty HOME gives way to the user's directory.
   if (lookup('HOME') === '') entries.push('HOME')
   if (agentSocket !== undefined && lookup('SSH_AUTH_SOCK') === undefined) entries.push(`SSH_AUTH_SOCK=${agentSocket}`)
   return entries

@@ -174,8 +174,8 @@ export class StageRun {
     if (instruction.is === 'WORKDIR') {
       await this.#addLayer(step, async (openTree) => {
         const tree = await openTree()
-        const owner = await resolveOwner(tree.folder, config.User ?? '', this.#context.reporter)
-        closeSync(openDestination(tree.folder, config.WorkingDir ?? '/', { instruction: 'WORKDIR', owner }))
+        const owner = await resolveOwner(tree.directory, config.User ?? '', this.#context.reporter)
+        closeSync(openDestination(tree.directory, config.WorkingDir ?? '/', { instruction: 'WORKDIR', owner }))
         return tree.changes()
       })
     } else await this.#addImage(step)

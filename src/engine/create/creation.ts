@@ -224,7 +224,7 @@ async function build(
   const { records, directory, options: services } = context
   const inherited = inheritedMounts(context, complete.hostConfig.VolumesFrom ?? [])
   let mounts: readonly MountRecord[] = []
-  await mkdir(records.folder(id), { recursive: true, mode: 0o700 })
+  await mkdir(records.directory(id), { recursive: true, mode: 0o700 })
   try {
     const dataRoot = options.temporary === true ? undefined : services.dataRoot
     const config = options.temporary === true ? { ...complete.config, Volumes: null } : complete.config

@@ -97,7 +97,7 @@ export const HOST_CONFIG_FIELDS: Readonly<Record<string, FieldRule>> = {
   CpuPercent: { refused: 'only for Windows', test: VALIDATE },
   IOMaximumIOps: { refused: 'only for Windows', test: VALIDATE },
   IOMaximumBandwidth: { refused: 'only for Windows', test: VALIDATE },
-  Binds: { effect: 'folders of the host and volumes', test: MOUNTS },
+  Binds: { effect: 'directories of the host and volumes', test: MOUNTS },
   ContainerIDFile: { effect: 'none: the client writes the file', test: 'test/integration/daemon/run-options.test.ts' },
   LogConfig: {
     effect: 'json-file, local, journald, syslog, gelf, fluentd and none, with their options; others are refused',

@@ -5,7 +5,7 @@ import type { ContainerConfig, HostConfig, Mount } from '../../shared/api-types/
 import type { MountRecord } from '../record.ts'
 
 export interface MountRequest extends MountRecord {
-  /** For a bind: create a missing source folder. `-v` does this, `--mount` does not. */
+  /** For a bind: create a missing source directory. `-v` does this, `--mount` does not. */
   readonly createSource?: boolean
   readonly driverOptions?: Readonly<Record<string, string>>
   readonly labels?: Readonly<Record<string, string>>

@@ -10,20 +10,20 @@ import { findSuspect } from '../lifecycle/database-servers.ts'
 import type { MountRecord } from '../record.ts'
 import { holdView } from './files-view.ts'
 
-/** Every node has these folders, and none of them has a service's data. */
-const SYSTEM_FOLDER = /^\/($|(proc|sys|dev|run|var\/run)(\/|$))/
+/** Every node has these directories, and none of them has a service's data. */
+const SYSTEM_DIRECTORY = /^\/($|(proc|sys|dev|run|var\/run)(\/|$))/
 
 export async function findContainerData(context: EngineContext, container: Container): Promise<ContainerData> {
   // This keeps the files of a stopped container mounted.
   using _root = await holdView(context, container, '/')
   const mounts = container.mounts.map((mount) => ({ ...mount, readOnly: !mount.rw }))
   const server = (await findSuspect(context, container, mounts))?.server
-  const hostFolders = await listHostFolders(context, container)
-  if (server === undefined) return { hostFolders }
-  const paths = server.folders.map((folder) => posix.resolve(folder))
-  const databases = await findDatabases(context, container, { ...server, folders: paths })
+  const hostDirectories = await listHostDirectories(context, container)
+  if (server === undefined) return { hostDirectories }
+  const paths = server.directories.map((directory) => posix.resolve(directory))
+  const databases = await findDatabases(context, container, { ...server, directories: paths })
   const isInMemory = paths.some((path) => findMount(container, path)?.kind === 'tmpfs')
-  return { hostFolders, server: { kind: server.database.kind, paths, isInMemory, databases } }
+  return { hostDirectories, server: { kind: server.database.kind, paths, isInMemory, databases } }
 }
 
 const isLasting = (mount: MountRecord | undefined): mount is MountRecord =>
@@ -34,26 +34,26 @@ function findMount({ mounts }: Container, path: string): MountRecord | undefined
   return around.toSorted((left, right) => right.destination.length - left.destination.length)[0]
 }
 
-async function listHostFolders({ options: { clock } }: EngineContext, { mounts }: Container) {
-  const folders: string[] = []
+async function listHostDirectories({ options: { clock } }: EngineContext, { mounts }: Container) {
+  const directories: string[] = []
   for (const { kind, rw, source } of mounts) {
-    if (kind !== 'bind' || !rw || SYSTEM_FOLDER.test(source) || mayHang(source)) continue
-    if ((await runFileJob('kindOf', source, { clock, mayHang: false })) === 'folder') folders.push(source)
+    if (kind !== 'bind' || !rw || SYSTEM_DIRECTORY.test(source) || mayHang(source)) continue
+    if ((await runFileJob('kindOf', source, { clock, mayHang: false })) === 'directory') directories.push(source)
   }
-  return folders
+  return directories
 }
 
 async function findDatabases(
   context: EngineContext,
   container: Container,
-  { database, folders }: DatabaseServer,
+  { database, directories }: DatabaseServer,
 ): Promise<readonly FoundDatabase[]> {
-  for (const folder of folders) {
-    const own = (await search(context, container, database, folder)).find(({ path }) => path === folder)
+  for (const directory of directories) {
+    const own = (await search(context, container, database, directory)).find(({ path }) => path === directory)
     if (own !== undefined) return toLasting(container, { ...own, isDeclared: true })
   }
-  if (folders.some((folder) => isLasting(findMount(container, folder)))) return []
-  // A settings file or a script may name another folder. Then only the files can tell.
+  if (directories.some((directory) => isLasting(findMount(container, directory)))) return []
+  // A settings file or a script may name another directory. Then only the files can tell.
   const found: FoundDatabase[] = []
   for (const { destination } of container.mounts.filter(isLasting))
     for (const files of await search(context, container, database, destination))
@@ -62,11 +62,11 @@ async function findDatabases(
 }
 
 /** Returns nothing if the files end with the container. */
-function toLasting(container: Container, files: Omit<FoundDatabase, 'source' | 'folder'>): readonly FoundDatabase[] {
+function toLasting(container: Container, files: Omit<FoundDatabase, 'source' | 'directory'>): readonly FoundDatabase[] {
   const mount = findMount(container, files.path)
   if (!isLasting(mount)) return []
-  const folder = posix.resolve('/', mount.subpath ?? '', posix.relative(mount.destination, files.path)).slice(1)
-  return [{ ...files, source: mount.name ?? mount.source, folder }]
+  const directory = posix.resolve('/', mount.subpath ?? '', posix.relative(mount.destination, files.path)).slice(1)
+  return [{ ...files, source: mount.name ?? mount.source, directory }]
 }
 
 async function search(context: EngineContext, container: Container, { files }: Database, path: string) {
@@ -75,7 +75,7 @@ async function search(context: EngineContext, container: Container, { files }: D
   try {
     return await runFileJob('findDatabaseFiles', { view: held.view, files }, options)
   } catch (error) {
-    // The mount is a single file, or a folder that the start would create.
+    // The mount is a single file, or a directory that the start would create.
     if (hasClass(error, 'conflict', 'not-found') || systemErrorCode(error) === 'ENOENT') return []
     throw error
   }

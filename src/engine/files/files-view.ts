@@ -6,7 +6,7 @@ import { mayHang, type FilesView, type LinkRules } from '../../runtime/file-jobs
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import {
   closeLater,
-  OPEN_FOLDER,
+  OPEN_DIRECTORY,
   RESOLVE_BENEATH,
   RESOLVE_NO_SYMLINKS,
   sharedPathOf,
@@ -31,7 +31,7 @@ export interface HeldView extends Disposable {
 }
 
 /**
- * Mounts the part of a container's files that contains the path, until the result is disposed. Volumes and bound folders
+ * Mounts the part of a container's files that contains the path, until the result is disposed. Volumes and bound directories
  * are also found if the container is stopped.
  * @throws conflict `container-removing`
  */
@@ -81,14 +81,14 @@ function linkRulesOf(container: Container, view: FilesView): LinkRules | undefin
 
 type Found = Pick<HeldView, 'view' | 'mayHang'>
 
-/** Keeps a descriptor open for the view. Returns its path in /proc, which still works after the folder is unmounted. */
+/** Keeps a descriptor open for the view. Returns its path in /proc, which still works after the directory is unmounted. */
 type Keep = (fd: number) => string
 
 function runningView(container: Container, path: string, keep: Keep): Found {
   using running = new RunningRoot(container)
   // Such a container can make mounts that a copy would leave out. It can reach the host's devices anyway.
   const mayMount = hasCapability(container, 'CAP_SYS_ADMIN')
-  const root = keep(mayMount ? openSync(running.path, OPEN_FOLDER) : running.openInert())
+  const root = keep(mayMount ? openSync(running.path, OPEN_DIRECTORY) : running.openInert())
   return { view: { root, isOfProcess: true, base: '/', path }, mayHang: running.mayHang() }
 }
 
@@ -101,7 +101,7 @@ async function stoppedView(
 ): Promise<Found> {
   container.views += 1
   acquired.defer(() => releaseView(context, container))
-  const open = (folder: string): string => keep(openSync(folder, OPEN_FOLDER))
+  const open = (directory: string): string => keep(openSync(directory, OPEN_DIRECTORY))
   if (mount === undefined || mount.kind === 'tmpfs')
     return { view: { root: open(await mountRootfs(context, container)), base: '/', path }, mayHang: false }
   const { imageId, subpath, destination: base } = mount
@@ -114,8 +114,8 @@ async function stoppedView(
   const root = await mountSource(context, container, mount, mapping)
   const found = mount.kind === 'bind' ? await findHostSource(context, container, root, mount) : undefined
   const exposed = found?.part
-  const folder = exposed ? { root: exposed.root, subpath: exposed.path, resolve: RESOLVE_NO_SYMLINKS } : { root }
-  return { view: { ...part, ...folder }, mayHang: mayHang(root) }
+  const directory = exposed ? { root: exposed.root, subpath: exposed.path, resolve: RESOLVE_NO_SYMLINKS } : { root }
+  return { view: { ...part, ...directory }, mayHang: mayHang(root) }
 }
 
 function releaseView({ options }: EngineContext, container: Container): void {

@@ -1,59 +1,62 @@
-/** Finds the host folders of bind mounts, which other containers may have replaced with links. */
+/** Finds the host directories of bind mounts, which other containers may have replaced with links. */
 import { resolve } from 'node:path'
 import { checkLink, mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { MountRecord } from '../record.ts'
-import type { MountedFolders } from './former-folders.ts'
+import type { MountedDirectories } from './former-directories.ts'
 
 /**
- * Links in these folders are not checked. They have many legitimate links to other places, and a container that can
- * write to one of these folders controls the host anyway.
+ * Links in these directories are not checked. They have many legitimate links to other places, and a container that can
+ * write to one of these directories controls the host anyway.
  */
-const SYSTEM_FOLDER = /^\/(dev|etc|lib|proc|run|sys|usr|var|var\/run)?$/
+const SYSTEM_DIRECTORY = /^\/(dev|etc|lib|proc|run|sys|usr|var|var\/run)?$/
 
-/** Cached results of `foldersOf`. Each bind mount needs those of all containers. */
-const knownFolders = new WeakMap<Container, MountedFolders>()
+/** Cached results of `directoriesOf`. Each bind mount needs those of all containers. */
+const knownDirectories = new WeakMap<Container, MountedDirectories>()
 
 /** @throws permission-denied `bind-source-link` */
 export async function findHostSource(
-  { directory, formerFolders, options: { clock } }: EngineContext,
+  { directory, formerDirectories, options: { clock } }: EngineContext,
   container: Container,
   source: string,
   { rw }: MountRecord,
 ): Promise<BindSource> {
   // The builder resolves the mounts of its temporary containers itself.
   const { temporary } = container.facts
-  const all = temporary ? [] : directory.all().map(foldersOf)
-  const writable = all.flatMap((folders) => folders.writable)
-  const readOnly = rw ? all.flatMap((folders) => folders.readOnly) : []
+  const all = temporary ? [] : directory.all().map(directoriesOf)
+  const writable = all.flatMap((directories) => directories.writable)
+  const readOnly = rw ? all.flatMap((directories) => directories.readOnly) : []
   const isRemote = mayHang(source)
   const found = await runFileJob('findBindSource', { source, writable, readOnly }, { mayHang: isRemote, clock })
   for (const { path: link, madeMs } of temporary ? [] : found.links) {
     // A server has its own clock, so its links may be older than they look.
-    const folder = formerFolders.around(link, isRemote ? 0 : madeMs)
-    if (folder === undefined) continue
-    checkLink({ link, folder, source, real: found.real }, rw ? formerFolders.readOnlyParts() : [])
+    const directory = formerDirectories.around(link, isRemote ? 0 : madeMs)
+    if (directory === undefined) continue
+    checkLink({ link, directory, source, real: found.real }, rw ? formerDirectories.readOnlyParts() : [])
   }
   if (rw && found.real !== source) noteWritable(container, found.real)
   return found
 }
 
-export function noteWritable(container: Container, folder: string): void {
+export function noteWritable(container: Container, directory: string): void {
   const { progress } = container
-  progress.writableFolders = [...new Set([...(progress.writableFolders ?? []), resolve(folder)])]
-  knownFolders.delete(container)
+  progress.writableFolders = [...new Set([...(progress.writableFolders ?? []), resolve(directory)])]
+  knownDirectories.delete(container)
 }
 
-/** Remembers the folders in which a container may have left links. Call it before the container's record is deleted. */
-export async function rememberFolders({ formerFolders, options }: EngineContext, container: Container): Promise<void> {
+/** Remembers the directories in which a container may have left links. Call it before the container's record is deleted. */
+export async function rememberDirectories(
+  { formerDirectories, options }: EngineContext,
+  container: Container,
+): Promise<void> {
   if (container.facts.temporary) return
-  // Every run has new anonymous volumes. They would displace the other folders.
+  // Every run has new anonymous volumes. They would displace the other directories.
   const anonymous = container.mounts.filter((mount) => mount.anonymous).map(({ source }) => source)
-  const { writable, readOnly } = foldersOf(container)
-  const named = writable.filter((folder) => !anonymous.includes(folder))
-  await formerFolders.add({ writable: named, readOnly }, readDate(options.clock).latestMs)
+  const { writable, readOnly } = directoriesOf(container)
+  const named = writable.filter((directory) => !anonymous.includes(directory))
+  await formerDirectories.add({ writable: named, readOnly }, readDate(options.clock).latestMs)
 }
 
 function sourcesOf({ mounts }: Container, isWritable: boolean): readonly string[] {
@@ -62,15 +65,17 @@ function sourcesOf({ mounts }: Container, isWritable: boolean): readonly string[
     .map(({ source }) => resolve(source))
 }
 
-/** Returns the folders of the host and of volumes that a container can write to. */
-export function foldersOf(container: Container): MountedFolders {
-  const known = knownFolders.get(container)
+/** Returns the directories of the host and of volumes that a container can write to. */
+export function directoriesOf(container: Container): MountedDirectories {
+  const known = knownDirectories.get(container)
   if (known !== undefined) return known
   const writable = [...sourcesOf(container, true), ...(container.progress.writableFolders ?? [])]
-  const folders = {
-    writable: writable.filter((folder) => !SYSTEM_FOLDER.test(folder)),
-    readOnly: sourcesOf(container, false).filter((part) => writable.some((folder) => part.startsWith(`${folder}/`))),
+  const directories = {
+    writable: writable.filter((directory) => !SYSTEM_DIRECTORY.test(directory)),
+    readOnly: sourcesOf(container, false).filter((part) =>
+      writable.some((directory) => part.startsWith(`${directory}/`)),
+    ),
   }
-  knownFolders.set(container, folders)
-  return folders
+  knownDirectories.set(container, directories)
+  return directories
 }

@@ -2,7 +2,7 @@
  * Mounts of type `image`. Each mounted image has a snapshot of its own, which keeps the layers as long as the container
  * exists.
  */
-import type { MapFolder, SnapshotService } from '../../runtime/layers/contract.ts'
+import type { MapDirectory, SnapshotService } from '../../runtime/layers/contract.ts'
 import type { EngineOptions } from '../components.ts'
 import type { ContainerRecord, MountRecord } from '../record.ts'
 
@@ -57,8 +57,8 @@ export async function withMountedImage<T>(
     containerId,
     imageId,
     place,
-  }: { readonly containerId: string; readonly imageId: string; readonly place: MapFolder },
-  use: (folder: string) => T | Promise<T>,
+  }: { readonly containerId: string; readonly imageId: string; readonly place: MapDirectory },
+  use: (directory: string) => T | Promise<T>,
 ): Promise<T> {
   const id = snapshotId(containerId, imageId)
   const rootfs = await snapshots.prepareRootfs(id, imageId)

@@ -4,13 +4,13 @@ import { conflict } from '../../shared/base/errors.ts'
 import { isAlive } from '../../runtime/container/index.ts'
 import { hasRemoteMount, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { AccountFiles } from '../../runtime/spec/index.ts'
-import { OPEN_FOLDER, readAccountsOnMount, sharedPathOf } from '../../runtime/tree/index.ts'
+import { OPEN_DIRECTORY, readAccountsOnMount, sharedPathOf } from '../../runtime/tree/index.ts'
 import { maybeCloneMount } from '../../runtime/userns/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 
 /**
- * The root folder of a container's first process. If that process has called chroot(2), this is not the root of the
+ * The root directory of a container's first process. If that process has called chroot(2), this is not the root of the
  * container.
  */
 export class RunningRoot implements Disposable {
@@ -20,7 +20,7 @@ export class RunningRoot implements Disposable {
   /** @throws conflict `container-not-running` */
   constructor(container: Container) {
     this.#container = container
-    this.fd = this.#open('root', OPEN_FOLDER)
+    this.fd = this.#open('root', OPEN_DIRECTORY)
   }
 
   get path(): string {
@@ -53,7 +53,7 @@ export class RunningRoot implements Disposable {
     using opened = new DisposableStack()
     const mountNamespaceFd = opened.adopt(this.#open('ns/mnt', constants.O_RDONLY), closeSync)
     const options = { mountNamespaceFd, isRecursive: true, isInert: true }
-    return maybeCloneMount('/', options) ?? openSync(this.path, OPEN_FOLDER)
+    return maybeCloneMount('/', options) ?? openSync(this.path, OPEN_DIRECTORY)
   }
 
   /** Opens an entry of the first process in /proc. */

@@ -1,16 +1,16 @@
-/** Keeps an old runc from creating mount points in folders that another container can change meanwhile. */
+/** Keeps an old runc from creating mount points in directories that another container can change meanwhile. */
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import type { OciRuntime } from '../../runtime/container/index.ts'
 import { isWithin } from '../../runtime/file-jobs/index.ts'
 import type { OciSpec } from '../../runtime/oci/runtime-spec.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
-import { resolveInRoot } from '../create/system-folders.ts'
-import { foldersOf } from './host-sources.ts'
+import { resolveInRoot } from '../create/system-directories.ts'
+import { directoriesOf } from './host-sources.ts'
 
 /**
- * Refuses a mount inside a volume or host folder that a running container can write to. That container could exchange a
- * folder with a link, and the runtime would create the mount point on the host (CVE-2024-45310).
+ * Refuses a mount inside a volume or host directory that a running container can write to. That container could exchange a
+ * directory with a link, and the runtime would create the mount point on the host (CVE-2024-45310).
  *
  * @throws failed-precondition `runtime-too-old`
  */
@@ -24,9 +24,9 @@ export async function refuseSharedMountPoints(
   const writable = directory
     .all()
     .filter((other) => other !== container && ['running', 'restarting'].includes(other.progress.status))
-    .flatMap((other) => foldersOf(other).writable)
+    .flatMap((other) => directoriesOf(other).writable)
   const isShared = (source: string): boolean =>
-    writable.some((folder) => isWithin(source, folder) || isWithin(folder, source))
+    writable.some((directory) => isWithin(source, directory) || isWithin(directory, source))
   // It is not recorded which mount leads to which of these.
   const sharesThroughLink = container.progress.writableFolders?.some(isShared) === true
   for (const { source, destination } of container.mounts) {

@@ -29,7 +29,8 @@ async function findUnkeptDatabase(container: Container, clock: Clock): Promise<S
   for (const path of progress.database?.unkept ?? []) {
     using running = new RunningRoot(container)
     const request = { root: running.path, subpath: `.${path}`, files }
-    if (!(await runFileJob('findFoldersWith', request, { mayHang: running.mayHang(), clock })).includes('.')) continue
+    if (!(await runFileJob('findDirectoriesWith', request, { mayHang: running.mayHang(), clock })).includes('.'))
+      continue
     for (const { kind, rw, anonymous, destination, source } of mounts) {
       if (!rw || anonymous === true || (kind !== 'volume' && kind !== 'bind')) continue
       const root = sources.get(destination) ?? source
@@ -58,8 +59,8 @@ async function findWrittenFile(root: string, sinceMs: number): Promise<string | 
   using opened = new DisposableStack()
   const isVisible = (path: string): boolean => !path.startsWith('.')
   let count = 0
-  const folder = opened.adopt(openSealed(root, 'read'), closeSync)
-  for await (const { path, stats } of entriesBelow(folder, '', (_, path) => isVisible(path))) {
+  const directory = opened.adopt(openSealed(root, 'read'), closeSync)
+  for await (const { path, stats } of entriesBelow(directory, '', (_, path) => isVisible(path))) {
     if (stats.isFile() && stats.size > 0 && stats.mtimeMs > sinceMs && isVisible(path)) return toText(path)
     if ((count += 1) > MAX_ENTRIES) break
   }

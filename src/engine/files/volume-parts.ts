@@ -1,5 +1,5 @@
 /**
- * Bind-mounts a part of a volume or image (`subpath`), or of a host folder that containers can write to, below the exec
+ * Bind-mounts a part of a volume or image (`subpath`), or of a host directory that containers can write to, below the exec
  * root. No container can change the paths there.
  */
 import { lstatSync, mkdirSync, rmdirSync, unlinkSync } from 'node:fs'
@@ -13,25 +13,25 @@ import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { mount, MS_PRIVATE, MS_REC, MS_SHARED } from '../../runtime/layers/linux/syscalls.ts'
 
 /**
- * Provides paths of folders within volumes to the OCI runtime. If the runtime got a path inside the volume, another
- * container could replace the folder with a symbolic link before the runtime mounts it. The runtime makes its own bind
+ * Provides paths of directories within volumes to the OCI runtime. If the runtime got a path inside the volume, another
+ * container could replace the directory with a symbolic link before the runtime mounts it. The runtime makes its own bind
  * mounts, so ours are removed once the container is created.
  */
 export class VolumeParts implements Disposable {
-  readonly #folder: string
+  readonly #directory: string
   readonly #clock: Clock
   #count = 0
 
   constructor({ execRoot, clock }: { readonly execRoot: string; readonly clock: Clock }, containerId: string) {
-    this.#folder = join(execRoot, 'volume-parts', containerId)
+    this.#directory = join(execRoot, 'volume-parts', containerId)
     this.#clock = clock
   }
 
-  /** Mounts a folder or file of a volume. @returns the path of the mount. @throws the errors of `openPart` */
+  /** Mounts a directory or file of a volume. @returns the path of the mount. @throws the errors of `openPart` */
   async mount(root: string, path: string, { propagates = false, resolve = 0 } = {}): Promise<string> {
-    const target = join(this.#folder, String(this.#count))
+    const target = join(this.#directory, String(this.#count))
     this.#count += 1
-    mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
+    mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
     const options = { mayHang: mayHang(root), clock: this.#clock }
     const propagation = propagates ? MS_SHARED : MS_PRIVATE
     await runFileJob('bindPart', { root, path, target, propagation, resolve }, options)
@@ -40,7 +40,7 @@ export class VolumeParts implements Disposable {
 
   [Symbol.dispose](): void {
     // The container may be running by now. The release of its run tries again.
-    if (this.#count > 0) bestEffortSync('unmount the parts of volumes', () => removeParts(this.#folder))
+    if (this.#count > 0) bestEffortSync('unmount the parts of volumes', () => removeParts(this.#directory))
   }
 }
 
@@ -52,21 +52,21 @@ export function removeLeftParts(execRoot: string): void {
 
 /** Removes mounts that a failed disposal left. */
 export function removePartsOf(execRoot: string, containerId: string): void {
-  const folder = join(execRoot, 'volume-parts', containerId)
-  if (pathExists(folder)) removeParts(folder)
+  const directory = join(execRoot, 'volume-parts', containerId)
+  if (pathExists(directory)) removeParts(directory)
 }
 
 /** Removes only the mount points. If a mount is still there, its files belong to the user. */
-function removeParts(folder: string): void {
-  for (const name of listIfPresent(folder)) {
-    makePrivate(join(folder, name))
-    detachMount(join(folder, name))
-    removeEmpty(join(folder, name))
+function removeParts(directory: string): void {
+  for (const name of listIfPresent(directory)) {
+    makePrivate(join(directory, name))
+    detachMount(join(directory, name))
+    removeEmpty(join(directory, name))
   }
-  removeEmpty(folder)
+  removeEmpty(directory)
 }
 
-/** Keeps the unmounting from spreading to the host's own mounts in the folder. */
+/** Keeps the unmounting from spreading to the host's own mounts in the directory. */
 function makePrivate(path: string): void {
   try {
     mount('', path, '', MS_PRIVATE | MS_REC, '')

@@ -1,4 +1,4 @@
-/** Prepares the sources of a container's mounts: host folders, volumes, and files of a task in memory. */
+/** Prepares the sources of a container's mounts: host directories, volumes, and files of a task in memory. */
 import { chmodSync, chownSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Volume } from '../../shared/api-types/volumes.ts'
@@ -17,7 +17,7 @@ import type { Container } from '../container.ts'
 import type { MemoryFile } from '../contract.ts'
 import { requiresSource, type MountRequest } from '../create/mount-requests.ts'
 import type { MountRecord } from '../record.ts'
-import { refuseSystemFolder } from '../create/system-folders.ts'
+import { refuseSystemDirectory } from '../create/system-directories.ts'
 import { chooseOwners, leadsOutside, type ContainerMapping } from '../user-namespaces.ts'
 import { noteWritable } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
@@ -141,8 +141,8 @@ export async function mountSources(
   for (const mount of container.mounts) {
     // Temporary containers run build steps. A Dockerfile decides the destination and content of their bind mounts.
     const isUntrusted = mount.kind === 'bind' ? container.facts.temporary === true : mount.kind !== 'tmpfs'
-    if (isUntrusted) refuseSystemFolder(context.rootfs.merged, mount.destination)
-    const { source, isFolder, unmapped = source } = await sourceOf(volumes, container, mount, context)
+    if (isUntrusted) refuseSystemDirectory(context.rootfs.merged, mount.destination)
+    const { source, isDirectory, unmapped = source } = await sourceOf(volumes, container, mount, context)
     sources.set(mount.destination, mount.subpath === undefined && mount.kind !== 'bind' ? unmapped : mount.source)
     planned.push({
       kind: mount.kind,
@@ -152,7 +152,7 @@ export async function mountSources(
       ...(mount.propagation ? { propagation: mount.propagation } : {}),
       ...(mount.nonRecursive ? { nonRecursive: true } : {}),
       // A file has nothing mounted below it, and crun refuses the recursive option for it.
-      ...(mount.readOnlyNonRecursive || !isFolder ? { readOnlyNonRecursive: true } : {}),
+      ...(mount.readOnlyNonRecursive || !isDirectory ? { readOnlyNonRecursive: true } : {}),
       ...(mount.kind === 'tmpfs' && { options: withTmpfsMode(mount.options ?? [], context.rootfs, mount.destination) }),
     })
   }
@@ -171,7 +171,7 @@ export function fillsVolume(container: Container, { noCopy }: MountRecord): bool
 interface MountSource {
   /** The path for the OCI runtime. It may end with the launch. */
   readonly source: string
-  readonly isFolder: boolean
+  readonly isDirectory: boolean
   /** The lasting path of a whole volume. */
   readonly unmapped?: string
 }
@@ -187,12 +187,12 @@ async function sourceOf(
   const { name, imageId, subpath, destination } = mount
   const partOf = async (root: string, path: string): Promise<MountSource> => {
     const source = await parts.mount(root, path, { resolve: RESOLVE_BENEATH })
-    return { source, isFolder: (await kindOf(source, clock)) === 'folder' }
+    return { source, isDirectory: (await kindOf(source, clock)) === 'directory' }
   }
-  if (mount.kind === 'tmpfs') return { source: '', isFolder: false }
+  if (mount.kind === 'tmpfs') return { source: '', isDirectory: false }
   if (imageId !== undefined) {
     const image = { containerId: container.id, imageId, place: mapping.layers }
-    return await withMountedImage(snapshots, image, (folder) => partOf(folder, subpath ?? '.'))
+    return await withMountedImage(snapshots, image, (directory) => partOf(directory, subpath ?? '.'))
   }
   if (mount.kind === 'bind' || name === undefined) return await hostSource(container, mount, context)
   const path = await volumes.mount(name, container.id, (device) => context.findHostSource(device, mount))
@@ -214,11 +214,11 @@ async function sourceOf(
       owners: chooseOwners(container, mapping.remapping),
     })
   if (subpath !== undefined) return await partOf(place(path), subpath)
-  return { source: place(path), isFolder: true, unmapped: path }
+  return { source: place(path), isDirectory: true, unmapped: path }
 }
 
 /**
- * Creates a folder if the path does not exist and the mount allows that.
+ * Creates a directory if the path does not exist and the mount allows that.
  * @throws invalid-argument `bad-mount`
  */
 async function hostSource(container: Container, mount: MountRecord, context: MountContext): Promise<MountSource> {
@@ -232,12 +232,12 @@ async function hostSource(container: Container, mount: MountRecord, context: Mou
     const options = { mayHang: mayHang(source), clock }
     await (part
       ? runFileJob('makePart', { ...part, owner }, options)
-      : runFileJob('makeFolder', { path: source, owner }, options))
+      : runFileJob('makeDirectory', { path: source, owner }, options))
   }
-  const isFolder = kind !== 'other'
-  if (part === undefined) return { source: mapping.bind(source), isFolder }
+  const isDirectory = kind !== 'other'
+  if (part === undefined) return { source: mapping.bind(source), isDirectory }
   const options = { propagates: /shared|slave/.test(propagation), resolve: RESOLVE_NO_SYMLINKS }
-  return { source: await parts.mount(mapping.bind(part.root), part.path, options), isFolder }
+  return { source: await parts.mount(mapping.bind(part.root), part.path, options), isDirectory }
 }
 
 export async function unmountSources(volumes: VolumeService, container: Container): Promise<void> {
@@ -246,28 +246,28 @@ export async function unmountSources(volumes: VolumeService, container: Containe
 }
 
 /** Mounts a file system in memory that is never swapped out: tmpfs with `noswap` (Linux 6.4), otherwise ramfs. */
-export function mountMemory(folder: string, flags = MS_NOSUID | MS_NODEV | MS_NOEXEC): void {
-  mkdirSync(folder, { recursive: true, mode: 0o700 })
+export function mountMemory(directory: string, flags = MS_NOSUID | MS_NODEV | MS_NOEXEC): void {
+  mkdirSync(directory, { recursive: true, mode: 0o700 })
   try {
-    mountFilesystem('tmpfs', folder, 'tmpfs', flags, 'mode=0711,noswap')
+    mountFilesystem('tmpfs', directory, 'tmpfs', flags, 'mode=0711,noswap')
   } catch (error) {
     if (systemErrorCode(error) !== 'EINVAL') throw error
-    mountFilesystem('ramfs', folder, 'ramfs', flags, 'mode=0711')
+    mountFilesystem('ramfs', directory, 'ramfs', flags, 'mode=0711')
   }
 }
 
 /** Mounts the secrets and configs of a task. Each is a file in memory, bound at its target. */
 export function memoryMounts(
-  folder: string,
+  directory: string,
   files: readonly MemoryFile[],
   remapping: Remapping | undefined,
 ): readonly PlannedMount[] {
   if (files.length === 0) return []
-  detachMount(folder)
+  detachMount(directory)
   // The runtime clears the flags of its read-only binds, so that a config can be a script. In a user namespace it may not.
-  mountMemory(folder, remapping ? 0 : undefined)
+  mountMemory(directory, remapping ? 0 : undefined)
   return files.map((file, index) => {
-    const source = join(folder, String(index))
+    const source = join(directory, String(index))
     writeFileSync(source, file.data, { mode: 0o600 })
     const { uid, gid } = remapping?.owner(file) ?? file
     chownSync(source, uid, gid)
@@ -278,9 +278,9 @@ export function memoryMounts(
 }
 
 /** Mounts a /dev/shm on the host that other containers can join. */
-export function mountShm(folder: string, bytes: number): string {
-  mkdirSync(folder, { recursive: true })
-  detachMount(folder)
-  mountFilesystem('shm', folder, 'tmpfs', MS_NOSUID | MS_NODEV | MS_NOEXEC, `mode=1777,size=${bytes}`)
-  return folder
+export function mountShm(directory: string, bytes: number): string {
+  mkdirSync(directory, { recursive: true })
+  detachMount(directory)
+  mountFilesystem('shm', directory, 'tmpfs', MS_NOSUID | MS_NODEV | MS_NOEXEC, `mode=1777,size=${bytes}`)
+  return directory
 }

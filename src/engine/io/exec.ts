@@ -23,7 +23,7 @@ import {
 import type { OciProcess, OciSpec } from '../../runtime/oci/runtime-spec.ts'
 import { ownerOnHost } from '../../runtime/userns/index.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, shortDigest, type EngineContext } from '../context.ts'
+import { bundleDirectory, cgroupOf, shortDigest, type EngineContext } from '../context.ts'
 import type { AttachedStreams } from '../contract.ts'
 import { mergeEnvironment } from '../create/create-request.ts'
 import { linkEnvironment } from '../network/links.ts'
@@ -161,8 +161,8 @@ export class ExecTable {
   async #run(exec: Exec, options: ExecStartOptions): Promise<void> {
     const { container, request } = exec
     exec.state = 'running'
-    const folder = join(bundleFolder(this.#context, container.id), 'x', shortDigest(exec.id))
-    const specPath = join(folder, 'process.json')
+    const directory = join(bundleDirectory(this.#context, container.id), 'x', shortDigest(exec.id))
+    const specPath = join(directory, 'process.json')
     let release = (): void => undefined
     try {
       const spec = this.#process(exec, options, await accountsOf(this.#context, container, options.deadline))
@@ -172,23 +172,23 @@ export class ExecTable {
       const start = Promise.race([exec.began.promise, exec.done])
       container.execStarts.add(start)
       void start.then(() => container.execStarts.delete(start))
-      mkdirSync(folder, { recursive: true, mode: 0o700 })
+      mkdirSync(directory, { recursive: true, mode: 0o700 })
       writeFileSync(specPath, specJson(spec), { mode: 0o600 })
       const launch = this.#context.runtime(container.facts.hostConfig.Runtime).exec({
         containerId: container.id,
-        folder,
+        directory,
         specPath,
         terminal: request.Tty ?? false,
         stdin: request.AttachStdin ?? false,
         signal: options.deadline,
         onExit: (exitCode) => {
-          this.#ended(exec, folder, exitCode)
+          this.#ended(exec, directory, exitCode)
         },
       })
       release = launch.release
       await launch.attachable
       if (hostUser) giveStreams(await launch.monitor, hostUser)
-      if (exec.hub.wanted || !options.detach) exec.hub.connect(folder)
+      if (exec.hub.wanted || !options.detach) exec.hub.connect(directory)
       launch.release()
       exec.pid = await launch.started
       exec.began.resolve(undefined)
@@ -200,18 +200,18 @@ export class ExecTable {
       exec.exitCode = exitCodeOfExecFailure(error)
       exec.hub.finish()
       exec.finish()
-      rmSync(folder, { recursive: true, force: true })
+      rmSync(directory, { recursive: true, force: true })
       throw error
     }
   }
 
-  #ended(exec: Exec, folder: string, exitCode: number | undefined): void {
+  #ended(exec: Exec, directory: string, exitCode: number | undefined): void {
     // If conmon disappears, there is no exit code. 255 is what Docker shows for a lost container.
     exec.exitCode = exitCode ?? 255
     exec.state = 'ended'
     exec.hub.finish()
     exec.finish()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
     this.#context.events.container(exec.container, 'exec_die', { execID: exec.id, exitCode: String(exec.exitCode) })
   }
 
@@ -219,7 +219,7 @@ export class ExecTable {
     const { container, request } = exec
     const { config } = container.facts
     const spec = JSON.parse(
-      readFileSync(join(bundleFolder(this.#context, container.id), 'config.json'), 'utf8'),
+      readFileSync(join(bundleDirectory(this.#context, container.id), 'config.json'), 'utf8'),
     ) as OciSpec
     const user = resolveUser(
       request.User || config.User,
@@ -269,7 +269,11 @@ export class ExecTable {
     }
     if (exec.pid === 0 || exec.state === 'ended')
       throw conflict('exec-not-running', `Exec command ${id} is not running`)
-    await resizeTerminal(join(bundleFolder(this.#context, exec.container.id), 'x', shortDigest(exec.id)), height, width)
+    await resizeTerminal(
+      join(bundleDirectory(this.#context, exec.container.id), 'x', shortDigest(exec.id)),
+      height,
+      width,
+    )
   }
 
   inspect(id: string): ExecInspect {

@@ -21,7 +21,7 @@ import { logPath, type EngineContext } from '../context.ts'
 
 /** How long the removal of a container waits for its last lines to be sent. dockerd waits equally long. */
 const LAST_LINES_TIMEOUT_MS = 10_000
-/** Stores the position up to which the log was sent. The file is in the container's folder. */
+/** Stores the position up to which the log was sent. The file is in the container's directory. */
 const POSITION_FILE = 'log-sent'
 /** Docker's default tag of each line. */
 const DEFAULT_TAG = '{{.ID}}'
@@ -67,7 +67,7 @@ export class LogForwarding {
     const forwarder = new LogForwarder(
       {
         logPath: logPath(this.#context, container.id),
-        placePath: join(records.folder(container.id), POSITION_FILE),
+        placePath: join(records.directory(container.id), POSITION_FILE),
         maxFiles: plan.maxFiles,
         target: opened,
         open,

@@ -5,7 +5,7 @@ import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { Subscription, StreamHub } from '../../runtime/container/index.ts'
 import { listLogFiles, logAttributes, maybeRotate, planLog, readLog, type LogPlan } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, logPath, type EngineContext } from '../context.ts'
+import { bundleDirectory, logPath, type EngineContext } from '../context.ts'
 import type { AttachedStreams, AttachOptions, LogEntry, LogOptions, LogStream, TaskLog } from '../contract.ts'
 import type { ContainerConfig, HostConfig } from '../../shared/api-types/containers.ts'
 import { tagValues, type LogForwarding } from './log-forwarding.ts'
@@ -112,7 +112,7 @@ export class LogRotation {
       if (plan.kept)
         await maybeRotate(
           logPath(this.#context, container.id),
-          bundleFolder(this.#context, container.id),
+          bundleDirectory(this.#context, container.id),
           { ...plan, compress },
           (file) => offerFile(this.#context, container, file),
         )
@@ -176,7 +176,7 @@ export async function attach(
  */
 function connectLate(context: EngineContext, container: Container, subscription: Subscription | undefined): void {
   try {
-    container.hub.connect(bundleFolder(context, container.id))
+    container.hub.connect(bundleDirectory(context, container.id))
   } catch (cause) {
     subscription?.close()
     throw conflict('container-not-running', `container ${container.id} is not running`, { cause })

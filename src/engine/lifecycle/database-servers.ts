@@ -23,7 +23,7 @@ const MAX_SCRIPT_BYTES = 32 * 1024
 /** An image chooses its scripts and processes, so the work for them is limited. */
 const MAX_LOOKUPS = 400
 const MAX_SCRIPTS = 16
-const MAX_SEARCHED_FOLDERS = 32
+const MAX_SEARCHED_DIRECTORIES = 32
 const MAX_PROCESSES = 256
 /** The kernel shortens the names of processes to this length. */
 const PROCESS_NAME_LENGTH = 15
@@ -94,8 +94,8 @@ function findImageConfig(images: ImageService, imageId: string): Pick<ResolvedIm
 /** Returns where the container would look for a program. */
 function listPaths({ env, dir = '' }: ContainerCommand, program: string): readonly string[] {
   const variable = env.findLast((entry) => entry.startsWith('PATH=')) ?? ''
-  const searched = program.includes('/') ? [] : variable.slice('PATH='.length).split(':', MAX_SEARCHED_FOLDERS)
-  return [...searched, ''].map((folder) => resolve('/', dir, folder, program))
+  const searched = program.includes('/') ? [] : variable.slice('PATH='.length).split(':', MAX_SEARCHED_DIRECTORIES)
+  return [...searched, ''].map((directory) => resolve('/', dir, directory, program))
 }
 
 function findInstalled(launch: ContainerCommand, rootfs: string): Database | undefined {

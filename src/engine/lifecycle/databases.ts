@@ -72,7 +72,7 @@ export class DatabaseGuard {
     const known = container.progress.database
     const database = known?.kind && !known.isGuess ? undefined : findRunningDatabase(this.#context, container)
     if (database === undefined) return
-    const suspect = { server: { database, folders: [] }, command: known?.command ?? formatCommand(container) }
+    const suspect = { server: { database, directories: [] }, command: known?.command ?? formatCommand(container) }
     this.#observed.set(container, await findUse(this.#context, container, suspect))
   }
 }
@@ -95,42 +95,43 @@ async function findUse(
   container: Container,
   { server, ...suspect }: Suspect,
 ): Promise<DatabaseUse> {
-  const declared = (server?.folders ?? []).flatMap((folder) => findMount(container, resolve(folder)) ?? [])
-  // Without a mount for the usual folder, a configuration file or a script decides. Then only the files can tell.
+  const declared = (server?.directories ?? []).flatMap((directory) => findMount(container, resolve(directory)) ?? [])
+  // Without a mount for the usual directory, a configuration file or a script decides. Then only the files can tell.
   const candidates = declared.some(({ mount }) => mount.anonymous !== true) ? [] : writableMounts(container)
   const files = (server ? [server.database] : DATABASES).flatMap((database) => database.files)
   const found = await Promise.all(candidates.map((mount) => findByFiles(context, container, mount, files)))
   const places = [...declared, ...found.flat()]
-  const toFolder = async ({ mount, below }: Place): Promise<DatabaseUse['folders'][number]> => ({
+  const toDirectory = async ({ mount, below }: Place): Promise<DatabaseUse['directories'][number]> => ({
     path: join(await identify(context, mount), below),
-    name: mount.name === undefined ? `folder ${mount.source}` : `volume ${mount.name}`,
+    name: mount.name === undefined ? `directory ${mount.source}` : `volume ${mount.name}`,
   })
   const labels = places.map(({ mount }) => mount.name && context.options.volumes.inspect(mount.name).Labels)
   return {
     ...(server && { kind: server.database.kind }),
     ...suspect,
-    ...(server && places.every(({ mount }) => mount.anonymous) && { unkept: listUnkept(container, server.folders) }),
-    folders: await Promise.all(places.map(toFolder)),
+    ...(server &&
+      places.every(({ mount }) => mount.anonymous) && { unkept: listUnkept(container, server.directories) }),
+    directories: await Promise.all(places.map(toDirectory)),
     mounts: await Promise.all(candidates.map((mount) => identify(context, mount))),
     shared: [container.facts.config.Labels, ...labels].some((each) => !!each && each[SHARED_LABEL] === 'true'),
   }
 }
 
 /** A tmpfs or a read-only mount shows that the user wants to keep nothing there. */
-const listUnkept = ({ mounts }: Container, folders: readonly string[]): readonly string[] =>
-  folders
-    .map((folder) => resolve(folder))
+const listUnkept = ({ mounts }: Container, directories: readonly string[]): readonly string[] =>
+  directories
+    .map((directory) => resolve(directory))
     .filter(
       (path) => !mounts.some(({ kind, rw, destination }) => (kind === 'tmpfs' || !rw) && isWithin(path, destination)),
     )
 
-/** A folder of a mount. */
+/** A directory of a mount. */
 interface Place {
   readonly mount: MountRecord
   readonly below: string
 }
 
-/** Returns undefined unless the container can write to this path in a volume or a host folder. */
+/** Returns undefined unless the container can write to this path in a volume or a host directory. */
 function findMount(container: Container, path: string): Place | undefined {
   const [mount] = container.mounts
     .filter(({ destination }) => isWithin(path, destination))
@@ -148,11 +149,11 @@ async function findByFiles(
 ): Promise<readonly Place[]> {
   const root = container.sources.get(mount.destination) ?? mount.source
   const request = { root, subpath: mount.subpath ?? '.', files }
-  const folders = await runFileJob('findFoldersWith', request, { mayHang: mayHang(root), clock })
-  return folders.map((below) => ({ mount, below }))
+  const directories = await runFileJob('findDirectoriesWith', request, { mayHang: mayHang(root), clock })
+  return directories.map((below) => ({ mount, below }))
 }
 
-/** Returns a path that is the same for all mounts of one folder, also through a link or another volume's `device`. */
+/** Returns a path that is the same for all mounts of one directory, also through a link or another volume's `device`. */
 async function identify({ options: { volumes, clock } }: EngineContext, mount: MountRecord): Promise<string> {
   const volume = mount.name === undefined ? undefined : volumes.inspect(mount.name)
   const { device = '', o = '', type } = volume?.Driver === 'local' ? (volume.Options ?? {}) : {}

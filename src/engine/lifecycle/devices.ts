@@ -6,7 +6,7 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import type { DeviceMapping, HostConfig } from '../../shared/api-types/containers.ts'
 import type { GrantedDevice, HostDevice } from '../../runtime/spec/index.ts'
 
-/** The runtime creates these itself, or they are folders with their own file systems. */
+/** The runtime creates these itself, or they are directories with their own file systems. */
 const SKIPPED = new Set(['pts', 'shm', 'fd', 'mqueue', '.lxc', '.lxd-mounts', '.udev', 'console'])
 
 const PERMISSION_BITS = 0o777
@@ -62,7 +62,7 @@ export function deviceRequestsOf({ DeviceRequests, Devices }: HostConfig): reado
 }
 
 /**
- * Returns the devices of a mapping: all devices inside for a folder, and none for a CDI name.
+ * Returns the devices of a mapping: all devices inside for a directory, and none for a CDI name.
  *
  * @throws invalid-argument `no-such-device`
  */
@@ -93,11 +93,11 @@ export function grantedDevices(mapping: DeviceMapping): readonly GrantedDevice[]
   return [{ ...device, path: target, access }]
 }
 
-/** Returns all device nodes below a folder. A privileged container receives those below /dev. */
-export function devicesBelow(folder: string): readonly HostDevice[] {
-  return readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {
+/** Returns all device nodes below a directory. A privileged container receives those below /dev. */
+export function devicesBelow(directory: string): readonly HostDevice[] {
+  return readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
     if (SKIPPED.has(entry.name)) return []
-    const path = join(folder, entry.name)
+    const path = join(directory, entry.name)
     if (entry.isDirectory()) return devicesBelow(path)
     const found = entry.isSymbolicLink() ? undefined : findDevice(path)
     return found ? [found] : []

@@ -4,7 +4,7 @@ import { isSystemError, messageOf } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Container } from '../container.ts'
 import { retryLater, syncRecord, timed, type EngineContext } from '../context.ts'
-import { rememberFolders } from '../files/host-sources.ts'
+import { rememberDirectories } from '../files/host-sources.ts'
 import { snapshotIdsOf } from '../files/image-mounts.ts'
 import { releaseVolumes } from '../files/volumes.ts'
 import type { ExecTable } from '../io/exec.ts'
@@ -62,7 +62,7 @@ export class Eraser {
     releaseVolumes(services.volumes, container.id, container.mounts)
     if (options.volumes) await this.#removeAnonymousVolumes(container)
     exits.discard(container.id)
-    await rememberFolders(this.#context, container)
+    await rememberDirectories(this.#context, container)
     await offerLog(this.#context, container)
     await records.remove(container.id)
     directory.remove(container)

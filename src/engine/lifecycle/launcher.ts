@@ -12,7 +12,7 @@ import type { OciSpec } from '../../runtime/oci/runtime-spec.ts'
 import { buildSpec, type PlannedMount } from '../../runtime/spec/index.ts'
 import { DEFAULT_LAUNCH_LIMIT } from '../components.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, logPath, nowNs, type EngineContext } from '../context.ts'
+import { bundleDirectory, logPath, nowNs, type EngineContext } from '../context.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
 import { findHostSource } from '../files/host-sources.ts'
 import { refuseSharedMountPoints } from '../files/shared-mount-points.ts'
@@ -25,7 +25,7 @@ import { adaptMount, adaptSysctls, openMapping, type ContainerMapping } from '..
 import { DatabaseGuard } from './databases.ts'
 import { deviceNumbers, deviceRequestsOf } from './devices.ts'
 import type { HealthMonitor } from './health-monitor.ts'
-import { makeWorkingFolder, prepareNetwork, prepareRun } from './preparation.ts'
+import { makeWorkingDirectory, prepareNetwork, prepareRun } from './preparation.ts'
 import { withSecretEnv } from './secret-env.ts'
 import { specInput, type Prepared } from './spec-input.ts'
 import pLimit, { type LimitFunction } from 'p-limit'
@@ -64,7 +64,7 @@ export class ContainerLauncher {
     const { options, events, records, exits } = this.#context
     const { progress, facts } = container
     const runtime = this.#context.runtime(facts.hostConfig.Runtime)
-    const bundle = bundleFolder(this.#context, container.id)
+    const bundle = bundleDirectory(this.#context, container.id)
     if (pathExists(bundle)) await rm(bundle, { recursive: true, force: true })
     mkdirSync(bundle, { recursive: true, mode: 0o700 })
     exits.discard(container.id)
@@ -133,7 +133,7 @@ export class ContainerLauncher {
     const { config, temporary } = container.facts
     await snapshots.mountRootfsLater(rootfs, mapping.layers, temporary)
     if (config.WorkingDir !== '' && config.WorkingDir !== '/')
-      makeWorkingFolder(rootfs.merged, config.WorkingDir, mapping.remapping?.owner(ROOT))
+      makeWorkingDirectory(rootfs.merged, config.WorkingDir, mapping.remapping?.owner(ROOT))
     const sources = await mountSources(volumes, container, {
       rootfs,
       mapping,
@@ -142,7 +142,7 @@ export class ContainerLauncher {
       snapshots,
       clock,
     })
-    const memory = join(bundleFolder(this.#context, container.id), 'memory')
+    const memory = join(bundleDirectory(this.#context, container.id), 'memory')
     return [...sources, ...memoryMounts(memory, container.memoryFiles, mapping.remapping)]
   }
 
@@ -154,7 +154,7 @@ export class ContainerLauncher {
       bundle,
       spec,
       logPath: facts.hostConfig.LogConfig.Type === 'none' ? '/dev/null' : logPath(this.#context, container.id),
-      exitFolder: join(this.#context.options.execRoot, 'exits'),
+      exitDirectory: join(this.#context.options.execRoot, 'exits'),
       terminal: facts.config.Tty,
       stdin: facts.config.OpenStdin,
       leaveStdinOpen: facts.config.OpenStdin && !inputEndsWithClient(facts.config),

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { listIfPresent } from '../../shared/base/read-state.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { DEFAULT_CGROUP_PARENT } from '../components.ts'
-import { bundleFolder, retryLater, type EngineContext } from '../context.ts'
+import { bundleDirectory, retryLater, type EngineContext } from '../context.ts'
 import { containerOfSnapshot } from '../files/image-mounts.ts'
 
 /** Call this only during startup. Later, containers have resources before they have a record. */
@@ -34,7 +34,7 @@ export async function removeResources(context: EngineContext, id: string): Promi
   await killProcesses(context, id)
   await plane.destroySandbox(id)
   context.userNamespaces.release(id)
-  const bundle = bundleFolder(context, id)
+  const bundle = bundleDirectory(context, id)
   for (const name of ['memory', 'shm']) detachMount(join(bundle, name))
   rmSync(bundle, { recursive: true, force: true })
   context.exits.discard(id)

@@ -4,7 +4,7 @@ import { outOfMemoryCause } from '../../runtime/container/index.ts'
 import { NODE_OUT_OF_MEMORY } from '../../shared/base/node-down.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
+import { bundleDirectory, cgroupOf, type EngineContext } from '../context.ts'
 
 /** See `ContainerControl.noticeMemoryKills`. */
 export function noticeMemoryKills(context: EngineContext): void {
@@ -25,6 +25,6 @@ export function noteOutOfMemory(context: EngineContext, container: Container): v
   // conmon's file is only the second choice. conmon can miss a kill just before the end, and it also creates the
   // file when the kernel kills a process of another container.
   progress.oomKilled =
-    cause === undefined ? pathExists(join(bundleFolder(context, container.id), 'oom')) : cause !== 'none'
+    cause === undefined ? pathExists(join(bundleDirectory(context, container.id), 'oom')) : cause !== 'none'
   if (cause === 'node' && progress.exitCode !== 0 && !progress.stoppedByUser) progress.error = NODE_OUT_OF_MEMORY
 }

@@ -7,7 +7,7 @@ import { allOrNone, untilAborted } from '../../shared/base/lifecycle.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import type { FreezerState } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, retryLater, type EngineContext } from '../context.ts'
+import { bundleDirectory, cgroupOf, retryLater, type EngineContext } from '../context.ts'
 import { startThawWatchdog } from './thaw-watchdog.ts'
 
 /** A process freezes when it next returns from the kernel. This is at once, unless it is blocked in a device driver. */
@@ -155,5 +155,5 @@ function thaw(context: EngineContext, container: Container): void {
 }
 
 function markerOf(context: EngineContext, container: Container): string {
-  return join(bundleFolder(context, container.id), 'frozen')
+  return join(bundleDirectory(context, container.id), 'frozen')
 }

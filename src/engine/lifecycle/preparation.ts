@@ -3,13 +3,13 @@ import { chownSync, copyFileSync, linkSync } from 'node:fs'
 import { join } from 'node:path'
 import { conflict, invalidArgument } from '../../shared/base/errors.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
-import { makeFolderInRoot, type Owner } from '../../runtime/tree/index.ts'
+import { makeDirectoryInRoot, type Owner } from '../../runtime/tree/index.ts'
 import type { Remapping } from '../../runtime/userns/index.ts'
 import type { SandboxState } from '../../overlay/contract.ts'
 import { attachAll } from '../network/attachments.ts'
 import { publishNetworkEvents } from '../network/connections.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
+import { bundleDirectory, cgroupOf, type EngineContext } from '../context.ts'
 import { hostFilePaths, removeHostFile, writeHostFiles } from '../network/host-files.ts'
 import { linkEnvironment, openLinks } from '../network/links.ts'
 import { networkKind, sandboxRequest } from '../network/networks.ts'
@@ -18,9 +18,9 @@ import type { Prepared } from './spec-input.ts'
 
 const NO_DNS = { nameservers: [], search: [], options: [] }
 
-export function makeWorkingFolder(rootfs: string, path: string, owner: Owner | undefined): void {
+export function makeWorkingDirectory(rootfs: string, path: string, owner: Owner | undefined): void {
   try {
-    makeFolderInRoot(rootfs, path, owner)
+    makeDirectoryInRoot(rootfs, path, owner)
   } catch (cause) {
     throw invalidArgument('bad-working-directory', `Cannot mkdir: ${path} is not a directory`, { cause })
   }
@@ -54,7 +54,7 @@ export function prepareRun(
   const { options } = context
   const { hostConfig } = container.facts
   const kind = networkKind(container)
-  const hostFiles = hostFilePaths(context.records.folder(container.id))
+  const hostFiles = hostFilePaths(context.records.directory(container.id))
   const shared =
     kind === 'shared' ? findRunning(context, hostConfig.NetworkMode.slice('container:'.length), 'network') : undefined
   // In a network that another user namespace owns, crun would silently mount the host's /sys.
@@ -91,7 +91,7 @@ export function prepareRun(
 
 function prepareShm(context: EngineContext, container: Container): string | undefined {
   const { IpcMode, ShmSize } = container.facts.hostConfig
-  if (IpcMode === 'shareable') return mountShm(join(bundleFolder(context, container.id), 'shm'), ShmSize)
+  if (IpcMode === 'shareable') return mountShm(join(bundleDirectory(context, container.id), 'shm'), ShmSize)
   if (!IpcMode.startsWith('container:')) return undefined
   const other = findRunning(context, IpcMode.slice('container:'.length), 'IPC')
   if (other.facts.hostConfig.IpcMode !== 'shareable')
@@ -99,7 +99,7 @@ function prepareShm(context: EngineContext, container: Container): string | unde
       'not-shareable',
       `can't join IPC of container ${other.id}: non-shareable IPC (hint: use IpcMode:shareable for the donor container)`,
     )
-  return join(bundleFolder(context, other.id), 'shm')
+  return join(bundleDirectory(context, other.id), 'shm')
 }
 
 /** Returns another container, which must be running. @throws conflict `container-not-running` */
@@ -120,10 +120,10 @@ function findRunning(context: EngineContext, reference: string, namespace: strin
  * files, as in Docker. They are not copied, because the other container may change them.
  */
 function shareHostFiles(context: EngineContext, container: Container, other: Container): void {
-  const from = hostFilePaths(context.records.folder(other.id))
-  const to = hostFilePaths(context.records.folder(container.id))
+  const from = hostFilePaths(context.records.directory(other.id))
+  const to = hostFilePaths(context.records.directory(container.id))
   // A container that version 0.1.0 started has them in its bundle, on another file system.
-  const before = hostFilePaths(bundleFolder(context, other.id))
+  const before = hostFilePaths(bundleDirectory(context, other.id))
   for (const key of ['hosts', 'hostname', 'resolvConf'] as const) {
     removeHostFile(to[key])
     if (pathExists(from[key])) linkSync(from[key], to[key])

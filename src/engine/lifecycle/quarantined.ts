@@ -4,7 +4,7 @@ import { conflict } from '../../shared/base/errors.ts'
 import { shortId } from '../../shared/base/ids.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, type EngineContext } from '../context.ts'
+import { bundleDirectory, type EngineContext } from '../context.ts'
 import { removeResources } from './orphans.ts'
 
 /** Reserves the names of quarantined containers, and every unused volume that may be theirs. */
@@ -35,7 +35,7 @@ export function findUnknownRun(context: EngineContext): string | undefined {
   return context.quarantine.keys().find((id) => {
     // eslint-disable-next-line essaim/no-discarded-errors -- in doubt, it is running
     try {
-      return pathExists(bundleFolder(context, id))
+      return pathExists(bundleDirectory(context, id))
     } catch {
       return true
     }

@@ -9,7 +9,7 @@ import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import { isAlive, signalProcess, startsWithDaemon } from '../../runtime/container/index.ts'
 import { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, retryLater, type EngineContext } from '../context.ts'
+import { bundleDirectory, cgroupOf, retryLater, type EngineContext } from '../context.ts'
 import { EXIT_UNKNOWN } from './end-watch.ts'
 import type { Eraser } from './eraser.ts'
 import type { HealthMonitor } from './health-monitor.ts'
@@ -166,10 +166,13 @@ async function removeInterruptedStart(
   lifecycle: Lifecycle,
   container: Container,
 ): Promise<void> {
-  const folder = bundleFolder(context, container.id)
+  const directory = bundleDirectory(context, container.id)
   if (container.running) return
-  if (!pathExists(folder) && !context.options.snapshots.isMounted(container.id)) return
-  context.options.logger.info({ container: container.id, folder }, 'cleaning up after an interrupted container start')
+  if (!pathExists(directory) && !context.options.snapshots.isMounted(container.id)) return
+  context.options.logger.info(
+    { container: container.id, directory },
+    'cleaning up after an interrupted container start',
+  )
   await context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)
   await lifecycle.release(container)
 }

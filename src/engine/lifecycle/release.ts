@@ -7,7 +7,7 @@ import { detachMount } from '../../runtime/container/index.ts'
 import { detach } from '../network/attachments.ts'
 import { publishNetworkEvents } from '../network/connections.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, retryLater, toRetryKey, type EngineContext } from '../context.ts'
+import { bundleDirectory, cgroupOf, retryLater, toRetryKey, type EngineContext } from '../context.ts'
 import { networkKind } from '../network/networks.ts'
 import { removePartsOf } from '../files/volume-parts.ts'
 import { unmountSources } from '../files/volumes.ts'
@@ -72,7 +72,7 @@ async function removeBundle(
   { id, facts }: Container,
   commandsEnded: () => Promise<void>,
 ): Promise<void> {
-  const bundle = bundleFolder(context, id)
+  const bundle = bundleDirectory(context, id)
   if (pathExists(join(bundle, 'memory'))) detachMount(join(bundle, 'memory'))
   if (facts.hostConfig.IpcMode === 'shareable') detachMount(join(bundle, 'shm'))
   // `forget` runs the container's OCI hooks in the bundle.

@@ -51,9 +51,9 @@ export function exitCodeOfFailure(message: string): number {
 export function execError(thrown: unknown, command: string): EssaimError {
   if (thrown instanceof EssaimError && thrown.code !== 'runtime-refused' && thrown.code !== 'conmon-died') return thrown
   const errorText = messageOf(thrown).trim()
-  const folder = /^chdir [`"]?(.+?)[`"]?: (.*)$/i.exec(errorText)
-  const reason = folder
-    ? `chdir to cwd ("${folder[1] ?? ''}") set in config.json failed: ${(folder[2] ?? '').toLowerCase()}`
+  const directory = /^chdir [`"]?(.+?)[`"]?: (.*)$/i.exec(errorText)
+  const reason = directory
+    ? `chdir to cwd ("${directory[1] ?? ''}") set in config.json failed: ${(directory[2] ?? '').toLowerCase()}`
     : /executable file .* not found|No such file or directory/i.test(errorText)
       ? `exec: "${command}": executable file not found in $PATH`
       : /permission denied|^open executable: Operation not permitted/i.test(errorText)

@@ -37,7 +37,7 @@ const readLines = (text: string): readonly string[] => (text === '' ? [] : text.
  */
 export function writeHostFiles(context: EngineContext, container: Container, sandbox: SandboxState | undefined): void {
   const { config, hostConfig } = container.facts
-  const paths = hostFilePaths(context.records.folder(container.id))
+  const paths = hostFilePaths(context.records.directory(container.id))
   const dns = {
     nameservers: hostConfig.Dns ?? [],
     search: hostConfig.DnsSearch ?? [],
@@ -59,7 +59,7 @@ export function writeHostFiles(context: EngineContext, container: Container, san
 export function updateHostFiles(context: EngineContext, container: Container, before: SandboxState | undefined): void {
   const after = context.options.plane.sandbox(container.id)
   if (before === undefined || after === undefined) return
-  const paths = hostFilePaths(context.records.folder(container.id))
+  const paths = hostFilePaths(context.records.directory(container.id))
   const old = ownLines(container, before)
   const fresh = ownLines(container, after)
   editHostFile(context, paths.hosts, (text) => {
@@ -86,7 +86,7 @@ function replaceLinkLines(context: EngineContext, { owner, alias }: OwnedLink, l
   if (!context.options.plane.sandbox(owner.id)) return
   // A link's line has at least two names, and the first one is the alias.
   const isOfLink = (line: string): boolean => line.includes(`\t${alias} `)
-  editHostFile(context, hostFilePaths(context.records.folder(owner.id)).hosts, (text) =>
+  editHostFile(context, hostFilePaths(context.records.directory(owner.id)).hosts, (text) =>
     formatText([...readLines(text).filter((line) => !isOfLink(line)), ...lines]),
   )
 }
@@ -167,8 +167,12 @@ export interface HostFilePaths {
   readonly resolvConf: string
 }
 
-export function hostFilePaths(folder: string): HostFilePaths {
-  return { hosts: join(folder, 'hosts'), hostname: join(folder, 'hostname'), resolvConf: join(folder, 'resolv.conf') }
+export function hostFilePaths(directory: string): HostFilePaths {
+  return {
+    hosts: join(directory, 'hosts'),
+    hostname: join(directory, 'hostname'),
+    resolvConf: join(directory, 'resolv.conf'),
+  }
 }
 
 /** Deletes a file of an earlier run, in which the container may have left gigabytes. */

@@ -2,7 +2,7 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { endsWithin, type Timer } from '../../shared/base/clock.ts'
-import type { FolderMapping } from '../../runtime/userns/index.ts'
+import type { DirectoryMapping } from '../../runtime/userns/index.ts'
 import { parentCgroup, type EngineContext } from '../context.ts'
 import type { EngineProcess } from '../contract.ts'
 import { LogRotation } from '../io/output.ts'
@@ -24,7 +24,7 @@ const SETTLE_TIMEOUT_MS = 3_000
 export function createEngineProcess(parts: EngineParts): EngineProcess {
   const { context, health, forwarding, ending, memory } = parts
   let isStarted = false
-  let sandboxMapping: FolderMapping | undefined
+  let sandboxMapping: DirectoryMapping | undefined
   let checks: Timer | undefined
   return {
     host(stateRoot) {
@@ -81,7 +81,7 @@ async function prepareMachine(context: EngineContext): Promise<void> {
   mkdirSync(join(execRoot, 'runtime'), { recursive: true, mode: 0o700 })
   mkdirSync(join(execRoot, 'exits'), { recursive: true, mode: 0o700 })
   context.records.start()
-  await context.formerFolders.start()
+  await context.formerDirectories.start()
   await Promise.all([context.userNamespaces.start(), ...context.runtimes.map((runtime) => runtime.prepare(logger))])
   const { problem } = context.userNamespaces
   if (problem !== '') logger.info({ reason: problem }, 'stacks get no user namespaces on this node')

@@ -1,7 +1,7 @@
 /** Gives access to the logs and streams of containers, and runs commands in them. */
 import { resizeTerminal } from '../../runtime/container/index.ts'
 import { conflict } from '../../shared/base/errors.ts'
-import { bundleFolder } from '../context.ts'
+import { bundleDirectory } from '../context.ts'
 import type { ContainerStreams } from '../contract.ts'
 import { attach, openLog, toTaskLog } from '../io/output.ts'
 import type { EngineParts } from '../parts.ts'
@@ -16,7 +16,7 @@ export function createContainerStreams({ context, execs, get }: EngineParts): Co
       const container = get(reference)
       if (!container.running) throw conflict('container-not-running', `container ${container.id} is not running`)
       if (!container.facts.config.Tty) return
-      await resizeTerminal(bundleFolder(context, container.id), height, width)
+      await resizeTerminal(bundleDirectory(context, container.id), height, width)
       context.events.container(container, 'resize', { height: String(height), width: String(width) })
     },
 

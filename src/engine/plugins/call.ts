@@ -16,7 +16,7 @@ const MAX_MESSAGE_CHARACTERS = 2_000
 const AS_DOCKER = { status: 500 }
 
 export type PluginAddress =
-  /** A unix socket. Its path is resolved inside `root`, and symbolic links cannot lead out of that folder. */
+  /** A unix socket. Its path is resolved inside `root`, and symbolic links cannot lead out of that directory. */
   { readonly root: string; readonly socket: string } | { readonly url: URL; readonly tls: RequestOptions }
 
 export interface Call<T> {

@@ -112,13 +112,13 @@ async function activate(name: string, file: PluginFile): Promise<ActivePlugin> {
 }
 
 /**
- * Folders with the sockets or addresses of socket plugins. They are Docker's folders, because plugins have these paths
+ * Directories with the sockets or addresses of socket plugins. They are Docker's directories, because plugins have these paths
  * built in. Earlier rows win.
  */
-const PLUGIN_FOLDERS = [
-  { folder: '/run/docker/plugins', endings: ['.sock'] },
-  { folder: '/etc/docker/plugins', endings: ['.spec', '.json'] },
-  { folder: '/usr/lib/docker/plugins', endings: ['.spec', '.json'] },
+const PLUGIN_DIRECTORIES = [
+  { directory: '/run/docker/plugins', endings: ['.sock'] },
+  { directory: '/etc/docker/plugins', endings: ['.spec', '.json'] },
+  { directory: '/usr/lib/docker/plugins', endings: ['.spec', '.json'] },
 ]
 /** Names come from clients and become parts of paths. */
 const NAME = /^\w[\w.-]{0,199}$/
@@ -131,14 +131,14 @@ interface PluginFile {
 }
 
 function socketPluginNames(): readonly string[] {
-  const entries = PLUGIN_FOLDERS.flatMap(({ folder }) => listIfPresent(folder))
+  const entries = PLUGIN_DIRECTORIES.flatMap(({ directory }) => listIfPresent(directory))
   return [...new Set(entries.map((entry) => entry.replace(/\.(sock|spec|json)$/, '')))].filter(findPluginFile)
 }
 
 function findPluginFile(name: string): PluginFile | undefined {
   if (!NAME.test(name)) return undefined
-  const path = PLUGIN_FOLDERS.flatMap(({ folder, endings }) =>
-    endings.flatMap((ending) => [join(folder, name + ending), join(folder, name, name + ending)]),
+  const path = PLUGIN_DIRECTORIES.flatMap(({ directory, endings }) =>
+    endings.flatMap((ending) => [join(directory, name + ending), join(directory, name, name + ending)]),
   ).find(pathExists)
   return path === undefined
     ? undefined

@@ -82,7 +82,7 @@ export function inspectContainer(
   size: { readonly rw: number; readonly root: number } | undefined,
 ): ContainerInspect {
   const { facts } = container
-  const files = hostFilePaths(context.records.folder(container.id))
+  const files = hostFilePaths(context.records.directory(container.id))
   const { MacAddress } = facts.endpoints[facts.hostConfig.NetworkMode] ?? {}
   const privileged = facts.hostConfig.Privileged
   return {

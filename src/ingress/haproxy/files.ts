@@ -1,7 +1,7 @@
 /**
  * Renders the files from which an HAProxy process starts. No I/O.
  *
- * HAProxy starts in the folder of its sockets, reads its files from the folder above, and then makes the folder of the
+ * HAProxy starts in the directory of its sockets, reads its files from the directory above, and then makes the directory of the
  * sockets its root. So all paths are relative, and the running process can open no file of the host.
  */
 import { CERTIFICATE_LIST } from './frontends.ts'

@@ -1,5 +1,5 @@
 /**
- * Keeps HAProxy in a wanted state. This folder is the only one that knows HAProxy.
+ * Keeps HAProxy in a wanted state. This directory is the only one that knows HAProxy.
  *
  * `apply` changes the running process if it can (layout.ts), and otherwise replaces it (launcher.ts). No request is lost.
  * One bad service, one bad certificate or one busy port does not affect the others.
@@ -18,7 +18,7 @@ import { pathExists } from '../../shared/base/read-state.ts'
 import type { Route, Scheme } from '../../shared/http-routes/index.ts'
 import type { TrustedProxies } from './clients.ts'
 import { DASHBOARD_SOCKET, WEBHOOK_SOCKET } from './frontends.ts'
-import { Launcher, type MemoryFolders } from './launcher.ts'
+import { Launcher, type MemoryDirectories } from './launcher.ts'
 import { listEntry, formatPem, planChange, planStart } from './layout.ts'
 import type { Backend, Wanted, WantedRoute } from './layout.ts'
 import { isFree } from './ports.ts'
@@ -27,7 +27,7 @@ import { toProfile } from './profile.ts'
 import { Quarantine } from './quarantine.ts'
 import { fingerprint, socketFile } from './syntax.ts'
 
-export type { MemoryFolders } from './launcher.ts'
+export type { MemoryDirectories } from './launcher.ts'
 export type { LoggedRequest, RouteLoad, ServerCounters } from './process.ts'
 
 export interface ProxyState {
@@ -43,7 +43,7 @@ export interface ProxyState {
 export interface HaproxyComponents {
   readonly clock: Clock
   readonly logger: Logger
-  readonly memory: MemoryFolders
+  readonly memory: MemoryDirectories
   readonly listener: ProcessListener
 }
 
@@ -73,12 +73,12 @@ export class Haproxy {
   /** The file of each certificate. '' if OpenSSL refuses it. */
   readonly #files = new WeakMap<HttpCertificate, string>()
 
-  constructor(components: HaproxyComponents, folder: string) {
+  constructor(components: HaproxyComponents, directory: string) {
     this.#components = components
-    this.#launcher = new Launcher(folder, components.memory, components.clock)
+    this.#launcher = new Launcher(directory, components.memory, components.clock)
   }
 
-  /** The socket to which HAProxy passes webhooks. Its folder exists after `apply`. */
+  /** The socket to which HAProxy passes webhooks. Its directory exists after `apply`. */
   get webhookSocket(): string {
     return this.#launcher.path(WEBHOOK_SOCKET)
   }

@@ -21,10 +21,10 @@ import type { Layout } from './layout.ts'
 import { isFree, listensOn } from './ports.ts'
 import { RuntimeApi } from './runtime-api.ts'
 
-/** Mounts and unmounts a folder whose files never reach a disk or swap space. */
-export interface MemoryFolders {
-  mount(folder: string): void
-  unmount(folder: string): void
+/** Mounts and unmounts a directory whose files never reach a disk or swap space. */
+export interface MemoryDirectories {
+  mount(directory: string): void
+  unmount(directory: string): void
 }
 
 export type Launch = { readonly adminSocket: string } | { readonly error: string }
@@ -52,21 +52,21 @@ const END_POLL_MS = 5
 const ERROR_LIMIT = 16_384
 
 export class Launcher {
-  readonly #folder: string
-  readonly #memory: MemoryFolders
+  readonly #directory: string
+  readonly #memory: MemoryDirectories
   readonly #clock: Clock
   /** Names of the processes that were told to stop accepting. */
   readonly #replaced = new Set<string>()
 
-  constructor(folder: string, memory: MemoryFolders, clock: Clock) {
+  constructor(directory: string, memory: MemoryDirectories, clock: Clock) {
     this.#clock = clock
-    this.#folder = folder
+    this.#directory = directory
     this.#memory = memory
   }
 
   /** Resolves a path as HAProxy sees it at its start. */
   path(file: string): string {
-    return join(this.#folder, 'sockets', file)
+    return join(this.#directory, 'sockets', file)
   }
 
   /**
@@ -74,7 +74,7 @@ export class Launcher {
    * @throws failed-precondition `haproxy-missing`
    */
   async start(layout: Layout): Promise<Launch> {
-    await this.#prepareFolder()
+    await this.#prepareDirectory()
     const earlier = this.#running()
     const previous = this.#accepting(earlier)
     const name = `${(earlier.at(-1)?.generation ?? 0) + 1}-${shortId(newLocalId())}`
@@ -114,20 +114,20 @@ export class Launcher {
 
   /** Ends all processes with their connections, and removes their files. */
   async removeAll(): Promise<void> {
-    if (!pathExists(this.#folder)) return
+    if (!pathExists(this.#directory)) return
     await this.#kill(this.#running())
     this.#replaced.clear()
-    this.#memory.unmount(this.#folder)
-    rmSync(this.#folder, { recursive: true, force: true })
+    this.#memory.unmount(this.#directory)
+    rmSync(this.#directory, { recursive: true, force: true })
   }
 
-  async #prepareFolder(): Promise<void> {
+  async #prepareDirectory(): Promise<void> {
     if (pathExists(this.path(SELF_SIGNED_FILE))) return
     await this.removeAll()
-    this.#memory.mount(this.#folder)
+    this.#memory.mount(this.#directory)
     // Only root may enter. The sockets accept the PROXY protocol, with which a local user could claim any client
     // address.
-    chmodSync(this.#folder, 0o700)
+    chmodSync(this.#directory, 0o700)
     mkdirSync(this.path('.'))
     chmodSync(this.path('.'), 0o711)
     const { selfSignedPem } = await import('./self-signed.ts')
@@ -166,10 +166,10 @@ export class Launcher {
 
   /** Returns the running processes, oldest first. Removes the files of those that have ended. */
   #running(): readonly Found[] {
-    const found = readdirSync(this.#folder).flatMap((pidFile) => {
+    const found = readdirSync(this.#directory).flatMap((pidFile) => {
       const name = PID_FILE.exec(pidFile)?.[1]
       if (name === undefined) return []
-      const identity = identify(Number(readFileSync(join(this.#folder, pidFile), 'utf8')))
+      const identity = identify(Number(readFileSync(join(this.#directory, pidFile), 'utf8')))
       if (identity !== undefined && readCommandLine(identity.pid).includes(pidFile))
         return { name, pidFile, identity, generation: parseInt(name) }
       this.#forget({ name, pidFile })

@@ -48,8 +48,8 @@ export interface Machine {
    * process holds it, as for sockets of the kernel.
    */
   holderOf(inode: string): string | undefined
-  /** Returns the free bytes in a folder, or in its nearest parent that exists. */
-  freeBytes(folder: string): number
+  /** Returns the free bytes in a directory, or in its nearest parent that exists. */
+  freeBytes(directory: string): number
 }
 
 export const fit = (detail: string): Judgement => ({ verdict: 'fit', detail, remedy: '' })

@@ -48,6 +48,6 @@ export const PROGRAMS: readonly Check[] = [
   program('rsync', 'moving volumes to other nodes', 'rsync', limited),
   program('bwrap', 'confining the programs that unpack layers and copy volumes', 'bubblewrap'),
   program('restic', 'backups', 'restic', limited, 'version'),
-  program('rclone', 'backups to S3, SFTP and folders', 'rclone', limited, 'version'),
+  program('rclone', 'backups to S3, SFTP and directories', 'rclone', limited, 'version'),
   program('xz', 'layers compressed with xz', 'xz-utils', limited),
 ]

@@ -36,12 +36,12 @@ async function run(program: string, args: readonly string[]): Promise<Result> {
 }
 
 /**
- * Returns the targets of all symbolic links in a folder. Returns none when the folder is deleted meanwhile or belongs
+ * Returns the targets of all symbolic links in a directory. Returns none when the directory is deleted meanwhile or belongs
  * to another user.
  */
-function readLinks(folder: string): readonly string[] {
-  const names = unlessErrno(HIDDEN, () => readdirSync(folder)) ?? []
-  return names.flatMap((name) => unlessErrno([...HIDDEN, 'EINVAL'], () => readlinkSync(`${folder}/${name}`)) ?? [])
+function readLinks(directory: string): readonly string[] {
+  const names = unlessErrno(HIDDEN, () => readdirSync(directory)) ?? []
+  return names.flatMap((name) => unlessErrno([...HIDDEN, 'EINVAL'], () => readlinkSync(`${directory}/${name}`)) ?? [])
 }
 
 const firstLine = (text: string): string => text.trim().split('\n')[0] ?? ''
@@ -78,8 +78,8 @@ export const thisMachine: Machine = {
     const pid = readdirSync('/proc').find((each) => /^\d+$/.test(each) && readLinks(`/proc/${each}/fd`).includes(link))
     return pid === undefined ? undefined : this.read(`/proc/${pid}/cmdline`)?.replaceAll('\0', ' ').trim()
   },
-  freeBytes(folder) {
-    let nearest = folder
+  freeBytes(directory) {
+    let nearest = directory
     while (!unlessErrno(HIDDEN, () => pathExists(nearest))) nearest = dirname(nearest)
     const { bavail, bsize } = statfsSync(nearest)
     return bavail * bsize

@@ -124,7 +124,7 @@ export function listUncopied({ specs }: StackCopy, plans: readonly VolumeCopyPla
   return [...new Set(volumes.map(({ source }) => source)).difference(copied)]
 }
 
-/** Returns the places to which both stacks would write, such as "the host folder /srv/uploads". No copy protects them. */
+/** Returns the places to which both stacks would write, such as "the host directory /srv/uploads". No copy protects them. */
 export function findSharedWrites(view: ReadView, { from, specs }: StackCopy): readonly string[] {
   const listWrites = (spec: ServiceSpec | undefined) => {
     const task = { ...toUser({ ...Service.create(), spec }, 1), nodeId: '' }
@@ -136,7 +136,9 @@ export function findSharedWrites(view: ReadView, { from, specs }: StackCopy): re
   const places = new Set(originals.flatMap(({ spec }) => listWrites(spec)).map(({ place }) => place))
   const shared = specs.flatMap(listWrites).flatMap(({ mount, place }) => (places.has(place) ? mount : []))
   return [
-    ...new Set(shared.map(({ type, source }) => `the ${type === MountType.BIND ? 'host folder' : 'volume'} ${source}`)),
+    ...new Set(
+      shared.map(({ type, source }) => `the ${type === MountType.BIND ? 'host directory' : 'volume'} ${source}`),
+    ),
   ]
 }
 

@@ -151,7 +151,7 @@ export function findShadowed(view: ReadView, service: Service): ShadowedData | u
 }
 
 function describeMount({ type, source, target, volume }: Mount): readonly string[] {
-  if (type === MountType.BIND) return NO_DATA.test(source) ? [] : [`the host folder ${source}`]
+  if (type === MountType.BIND) return NO_DATA.test(source) ? [] : [`the host directory ${source}`]
   if (type !== MountType.VOLUME || volume?.driverOptions['type'] === 'tmpfs') return []
   if (source === '') return [`the anonymous volume at ${target}`]
   return [`the volume ${source}, which the cluster does not manage`]

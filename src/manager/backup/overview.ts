@@ -65,7 +65,7 @@ const FIRST_BACKUP_MS = 10 * 60_000
 export const MAX_PAUSE_MS = 60_000
 /** A dump may wait for a lock during a long migration. */
 const MAX_SILENCE_MS = 30 * 60_000
-/** Freeing space reads the repository's folders and rewrites packs, so it is done once a day at most. */
+/** Freeing space reads the repository's directories and rewrites packs, so it is done once a day at most. */
 const PRUNE_PERIOD_MS = 20 * 3_600_000
 
 interface Facts {

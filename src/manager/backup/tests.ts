@@ -57,7 +57,7 @@ function toTested(
   return {
     reader: toReader(view, user, { id: node.id, nodeId: node.nodeId }),
     database,
-    dataFolders: server?.folders ?? DATABASES.find((each) => each.kind === kind)?.folders ?? [],
+    dataDirectories: server?.directories ?? DATABASES.find((each) => each.kind === kind)?.directories ?? [],
     volumes: Object.fromEntries(
       mounts.flatMap(({ target, name, volume }) => (volume?.subpath ? [] : [[target, name]])),
     ),

@@ -51,7 +51,7 @@ type ReleaseHandlers =
 type RunHandlers = `${'create' | 'follow' | 'start' | 'remove'}Run`
 type GitHandlers = `${'get' | 'update' | 'remove'}StackGit` | 'watchGitSources' | 'recordGitResult'
 
-/** The handlers of `ControlService` that this folder implements. */
+/** The handlers of `ControlService` that this directory implements. */
 export type ControlHandlers = Omit<
   Handlers<typeof ControlService>,
   | ClusterHandlers

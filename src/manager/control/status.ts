@@ -37,7 +37,7 @@ import { findShadowed } from '../backup/coverage.ts'
 import { computeOverview, isReadOnly, toBackupFacts } from '../backup/index.ts'
 import { listSharingServers } from '../volumes/databases.ts'
 import { parseBackupPolicy } from '../backup/policy.ts'
-import { listSplitVolumes } from '../volumes/folders.ts'
+import { listSplitVolumes } from '../volumes/directories.ts'
 import { listAllCredentials } from './credentials.ts'
 
 interface StatusComponents {

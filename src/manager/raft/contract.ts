@@ -1,5 +1,5 @@
 /**
- * The interface of Raft for the store and the manager. The other files of this folder are internal.
+ * The interface of Raft for the store and the manager. The other files of this directory are internal.
  *
  * `createRaftNode` (node.ts) runs the node on a worker thread. The simulator and the tests run its driver on their own
  * thread.
@@ -102,14 +102,14 @@ export interface RefusedNodes {
 
 /** How the node starts. */
 export type RaftStart =
-  /** Starts the first member of a new cluster. Throws `raft-state-exists` if the folder already holds a log. */
+  /** Starts the first member of a new cluster. Throws `raft-state-exists` if the directory already holds a log. */
   | { readonly mode: 'bootstrap' }
   /**
-   * Starts a new member, which the leader adds. `peers` are used until the configuration arrives. If the folder already
+   * Starts a new member, which the leader adds. `peers` are used until the configuration arrives. If the directory already
    * holds a log, this is the same as `restart`.
    */
   | { readonly mode: 'join'; readonly peers: readonly Member[] }
-  /** Starts a member that has a log. Throws `raft-state-missing` if the folder is empty. */
+  /** Starts a member that has a log. Throws `raft-state-missing` if the directory is empty. */
   | { readonly mode: 'restart' }
   /** Recovers from a lost quorum: this node becomes the only member and keeps all data on its disk. */
   | { readonly mode: 'force-new-cluster' }
@@ -145,7 +145,7 @@ export interface RaftSettings {
    * ignored.
    */
   readonly recoveredAtMs?: number
-  /** Folder for the log and snapshots of this node only. Created with mode 0700 if missing. */
+  /** Directory for the log and snapshots of this node only. Created with mode 0700 if missing. */
   readonly dir: string
   readonly keys: RaftKeys
   readonly listen: { readonly host: string; readonly port: number }

@@ -37,7 +37,7 @@ export interface RaftNodeOptions extends RaftSettings {
   readonly events: RaftEvents
   readonly logger: Logger
   /**
-   * Script of the thread. By default a file in the same folder: thread.ts in the source tree, raft-thread.js in a
+   * Script of the thread. By default a file in the same directory: thread.ts in the source tree, raft-thread.js in a
    * bundle.
    */
   readonly threadUrl?: URL

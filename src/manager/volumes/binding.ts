@@ -23,9 +23,9 @@ import {
   type VolumeUser,
 } from './mounts.ts'
 import { destinationOf, isHeld, newVolume } from './operations.ts'
-import { findHomeFolder } from './places.ts'
+import { findHomeDirectory } from './places.ts'
 import { findInheritance } from './renames.ts'
-import { chooseFolderNode, listFolders } from './folders.ts'
+import { chooseDirectoryNode, listDirectories } from './directories.ts'
 import {
   adviseOnUntrusted,
   formatUntrusted,
@@ -53,7 +53,7 @@ export function bindingOf(view: ReadView, task: Placed): Binding {
   const first = findFirstReplica(view, task)
   if (first !== undefined) return { nodeId: '', waitsFor: first.error, cause: first.cause }
   const ofVolumes = bindToData(view, task)
-  const binding = ofVolumes === UNBOUND ? bindToFolder(view, task) : ofVolumes
+  const binding = ofVolumes === UNBOUND ? bindToDirectory(view, task) : ofVolumes
   const [untrusted] = listUntrustedOn(view, task, binding.nodeId || task.nodeId)
   // With a node, the slot would claim the volume, which would then move.
   if (untrusted !== undefined)
@@ -80,14 +80,14 @@ function findFirstReplica(view: ReadView, task: Placed): TaskError | undefined {
     : explainSecondReplica(serviceNameOf(task), volume)
 }
 
-/** Another node may have a folder of the same name, without the files. */
-function bindToFolder(view: ReadView, task: Placed): Binding {
-  const folder = findHomeFolder(view, task)
-  if (folder === undefined) return UNBOUND
+/** Another node may have a directory of the same name, without the files. */
+function bindToDirectory(view: ReadView, task: Placed): Binding {
+  const directory = findHomeDirectory(view, task)
+  if (directory === undefined) return UNBOUND
   const explain = (reason: string): string =>
-    `folder ${folder.source} is on node ${hostnameOf(view, folder.nodeId)}, which cannot take the task: ${reason}; ` +
+    `directory ${directory.source} is on node ${hostnameOf(view, directory.nodeId)}, which cannot take the task: ${reason}; ` +
     `to start once on another node: essaim service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
-  return { nodeId: folder.nodeId, explain }
+  return { nodeId: directory.nodeId, explain }
 }
 
 function bindToData(view: ReadView, task: Placed): Binding {
@@ -95,9 +95,10 @@ function bindToData(view: ReadView, task: Placed): Binding {
   const service = task.oneOff ? findModel(view, task) : view.get('service', task.serviceId)
   const leavesData = task.oneOff === undefined && mayLeaveData(service, claimedBy(view, task))
   const claimed = leavesData ? [] : claimedBy(view, task)
-  const folders = service && !leavesData ? listFolders(view, service).filter((each) => mountsVolume(task, each)) : []
+  const directories =
+    service && !leavesData ? listDirectories(view, service).filter((each) => mountsVolume(task, each)) : []
   // Any node can report a replicated volume of any name. That must not keep a slot from the data that it has.
-  const shared = [...sharedByCluster(view, task), ...folders].filter(({ name }) =>
+  const shared = [...sharedByCluster(view, task), ...directories].filter(({ name }) =>
     claimed.every((volume) => volume.name !== name),
   )
   const own = [...claimed, ...shared]
@@ -115,7 +116,7 @@ function findModel(view: ReadView, task: Placed): Service {
 }
 
 function bindToPartners(view: ReadView, service: Service): Binding {
-  const nodeId = chooseFolderNode(view, service)
+  const nodeId = chooseDirectoryNode(view, service)
   if (nodeId === undefined) return UNBOUND
   const explain = (reason: string): string =>
     `the services that share its volumes need node ${hostnameOf(view, nodeId)}, which cannot take the task: ${reason}`

@@ -12,7 +12,7 @@ import {
   type Task,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
-import { locateFolder, type DataFolder } from '../../shared/service-spec/data-mounts.ts'
+import { locateDirectory, type DataDirectory } from '../../shared/service-spec/data-mounts.ts'
 import {
   findServiceDatabase,
   explainDatabaseInUse,
@@ -27,19 +27,19 @@ import { driverOfMount, expandFor, serviceNameOf, trackedMounts, writableMounts,
 const PER_TASK = /\.Task\.(ID|Name)/
 
 /** Stored specs are immutable, and shared by the tasks of a version. */
-const dataFolders = new WeakMap<TaskSpec, readonly DataFolder[]>()
+const dataDirectories = new WeakMap<TaskSpec, readonly DataDirectory[]>()
 
-/** Returns where a known database server keeps its files, if that is in a named volume or a host folder. */
-export function listDataFolders(spec: TaskSpec | undefined): readonly DataFolder[] {
+/** Returns where a known database server keeps its files, if that is in a named volume or a host directory. */
+export function listDataDirectories(spec: TaskSpec | undefined): readonly DataDirectory[] {
   if (spec === undefined) return []
-  const folders = dataFolders.get(spec) ?? findDataFolders(spec)
-  dataFolders.set(spec, folders)
-  return folders
+  const directories = dataDirectories.get(spec) ?? findDataDirectories(spec)
+  dataDirectories.set(spec, directories)
+  return directories
 }
 
-function findDataFolders(spec: TaskSpec): readonly DataFolder[] {
+function findDataDirectories(spec: TaskSpec): readonly DataDirectory[] {
   if (writableMounts(spec).length === 0) return []
-  return (findServiceDatabase(spec)?.folders ?? []).flatMap((folder) => locateFolder(spec, folder) ?? [])
+  return (findServiceDatabase(spec)?.directories ?? []).flatMap((directory) => locateDirectory(spec, directory) ?? [])
 }
 
 /** Returns true if the service runs a database server, by its spec or as the node of its newest tasks has found. */
@@ -49,25 +49,25 @@ export function runsDatabase(view: ReadView, { id, spec }: Service): boolean {
   return tasks.some(({ status }) => status?.container?.database !== undefined)
 }
 
-/** Returns a sentence if `next` takes a database away from the volume or folder that has its data. */
+/** Returns a sentence if `next` takes a database away from the volume or directory that has its data. */
 export function describeLostData(database: ServiceSpec | undefined, next: ServiceSpec | undefined): string | undefined {
-  const known = listDataFolders(database?.task)
+  const known = listDataDirectories(database?.task)
   // If the spec does not show where the server keeps its data, that may be in any of its mounts.
   const sources = (known.length > 0 ? known.map(({ mount }) => mount) : writableMounts(database?.task)).map(
     ({ source }) => source,
   )
   const lost = sources.filter((source) => !writableMounts(next?.task).some((mount) => mount.source === source))
   if (lost.length > 0) return `would start without its data in ${lost.join(', ')}`
-  const toPath = ({ mount, below }: DataFolder): string => `${mount.source}/${below}`
-  const isKept = listDataFolders(next?.task).some((folder) => known.map(toPath).includes(toPath(folder)))
+  const toPath = ({ mount, below }: DataDirectory): string => `${mount.source}/${below}`
+  const isKept = listDataDirectories(next?.task).some((directory) => known.map(toPath).includes(toPath(directory)))
   if (known[0] === undefined || findServiceDatabase(next?.task) === undefined || isKept) return undefined
-  return `would start without its data in ${known[0].mount.source}, because the mount or the server's folder has another path`
+  return `would start without its data in ${known[0].mount.source}, because the mount or the server's directory has another path`
 }
 
 /** Returns true if the user has allowed several servers on the files of this service or task. */
 export function hasSharedLabel({ spec, serviceAnnotations }: Pick<Task, 'spec' | 'serviceAnnotations'>): boolean {
   const ofContainer = spec?.runtime?.$case === 'container' ? spec.runtime.value.labels : undefined
-  const ofVolumes = listDataFolders(spec).map(({ mount }) => mount.volume?.labels)
+  const ofVolumes = listDataDirectories(spec).map(({ mount }) => mount.volume?.labels)
   return [serviceAnnotations?.labels, ofContainer, ...ofVolumes].some((labels) => labels?.[SHARED_LABEL] === 'true')
 }
 
@@ -84,7 +84,7 @@ const MEMBER = /\.(Task|Node)\.|\btasks\.|replSet|replication/i
  */
 export function findLoneVolume(view: ReadView, service: Service): string | undefined {
   const { spec } = service
-  const known = listDataFolders(spec?.task).map(({ mount }) => mount)
+  const known = listDataDirectories(spec?.task).map(({ mount }) => mount)
   const mounts = trackedMounts(spec?.task).filter(
     (mount) => !mount.readOnly && (known.length === 0 || known.includes(mount)),
   )
@@ -102,13 +102,13 @@ export function findLoneVolume(view: ReadView, service: Service): string | undef
     hostname,
     ...mounts.flatMap(({ source, volume }) => [source, volume?.subpath ?? '']),
   ]
-  const folders = listDataFolders(spec?.task).map(({ below }) => below)
-  return [...texts, ...folders].some((text) => MEMBER.test(text)) ? undefined : mounts[0]?.source
+  const directories = listDataDirectories(spec?.task).map(({ below }) => below)
+  return [...texts, ...directories].some((text) => MEMBER.test(text)) ? undefined : mounts[0]?.source
 }
 
 /** Returns true if a new task must not start before the old one of its slot has ended, whatever the update order says. */
 export function needsStopFirst(service: Service): boolean {
-  return listDataFolders(service.spec?.task).length > 0 && !mayShareDatabase(service)
+  return listDataDirectories(service.spec?.task).length > 0 && !mayShareDatabase(service)
 }
 
 /** Returns true if every node may reach the same files: on a file server, or through a plugin. */
@@ -119,10 +119,10 @@ export function isRemote(mount: Mount): boolean {
 }
 
 export const hasRemoteDatabase = ({ spec }: Pick<Task, 'spec'>): boolean =>
-  listDataFolders(spec).some(({ mount }) => isRemote(mount))
+  listDataDirectories(spec).some(({ mount }) => isRemote(mount))
 
 /** Returns a text that is equal for tasks that use the same files. */
-export function identify(task: VolumeUser & Pick<Task, 'nodeId'>, { mount, below }: DataFolder): string {
+export function identify(task: VolumeUser & Pick<Task, 'nodeId'>, { mount, below }: DataDirectory): string {
   const { device = '', o = '', type } = driverOfMount(mount).options
   const source = device === '' || type === 'tmpfs' ? mount.source : `${/\baddr=([^,]*)/.exec(o)?.[1] ?? ''}${device}`
   const template = `${source}/${below}`
@@ -140,10 +140,12 @@ const mayRun = ({ status }: Task): boolean =>
  */
 export function findRemoteServer(view: ReadView, task: VolumeUser & Pick<Task, 'nodeId' | 'sharesDatabase'>) {
   if (task.sharesDatabase !== false || !hasRemoteDatabase(task) || hasSharedLabel(task)) return undefined
-  const own = new Map(listDataFolders(task.spec).map((folder) => [identify(task, folder), folder.mount.source]))
+  const own = new Map(
+    listDataDirectories(task.spec).map((directory) => [identify(task, directory), directory.mount.source]),
+  )
   for (const other of view.list('task')) {
     if (!mayRun(other) || !hasRemoteDatabase(other) || hasSharedLabel(other)) continue
-    const [volume] = listDataFolders(other.spec).flatMap((folder) => own.get(identify(other, folder)) ?? [])
+    const [volume] = listDataDirectories(other.spec).flatMap((directory) => own.get(identify(other, directory)) ?? [])
     const node = view.get('node', other.nodeId)
     if (volume === undefined || node === undefined) continue
     const hostname = node.description?.hostname ?? node.id
@@ -168,7 +170,7 @@ function listSharingTasks(tasks: Iterable<Task>): readonly (readonly Task[])[] {
     .flatMap((task) => {
       if (task.spec?.runtime?.$case !== 'container') return []
       const { image, command, args } = task.spec.runtime.value
-      const known = listDataFolders(task.spec).map((folder) => identify(task, folder))
+      const known = listDataDirectories(task.spec).map((directory) => identify(task, directory))
       const toKey = (mount: Mount): string => [identify(task, { mount, below: '' }), image, command, args].join(' ')
       return (known.length > 0 ? known : writableMounts(task.spec).map(toKey)).map((key) => ({ key, task }))
     })
@@ -186,8 +188,8 @@ export function listSharingServers(view: ReadView): readonly (readonly Task[])[]
   const isChecked = ({ sharesDatabase }: Task): boolean => sharesDatabase === false
   const isServer = (task: Task): boolean =>
     task.status?.container?.database === undefined
-      ? listDataFolders(task.spec).length > 0 && !isChecked(task)
-      : listDataFolders(task.spec).length > 0 || task.sharesDatabase === true
+      ? listDataDirectories(task.spec).length > 0 && !isChecked(task)
+      : listDataDirectories(task.spec).length > 0 || task.sharesDatabase === true
   return listSharingTasks([...view.list('task')].filter(isServer)).filter((tasks) => tasks.every(isUnlabelled))
 }
 
@@ -196,7 +198,7 @@ export function keepExistingSharing(view: WriteView): void {
   const ids = new Set(listSharingTasks(view.list('task')).flatMap((tasks) => tasks.map(({ serviceId }) => serviceId)))
   const services = [...ids].flatMap((id) => view.get('service', id) ?? [])
   // The transaction is limited. Databases come first, because no node holds back other programs.
-  const rank = ({ spec }: Service): number => listDataFolders(spec?.task).length
+  const rank = ({ spec }: Service): number => listDataDirectories(spec?.task).length
   for (const service of services.sort((a, b) => rank(b) - rank(a)).slice(0, MAX_TRANSACTION_CHANGES - 1))
     view.update('service', { ...service, keepsSharing: true })
 }

@@ -24,7 +24,13 @@ export {
   type PointProgress,
 } from './points.ts'
 export { findEarlierDatabase, listPlaces, withInheritedPlaces, withPermissionToLeave } from './places.ts'
-export { describeLostDatabase, findLeftFolder, listHiddenFolders, listLeftMounts, type IsEmpty } from './separation.ts'
+export {
+  describeLostDatabase,
+  findLeftDirectory,
+  listHiddenDirectories,
+  listLeftMounts,
+  type IsEmpty,
+} from './separation.ts'
 export { affectsTasks, standingOf, tasksUsing, type VolumeStanding } from './standing.ts'
 export { formatRun, isUndone, listExpectedRuns, listMigrationRuns, listMissingRuns } from './migrations.ts'
 export { isAwaited, listStackVolumes, listWaiting, mayWriteTo, type MigrationRun } from './migrations.ts'

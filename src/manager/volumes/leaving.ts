@@ -55,7 +55,7 @@ export function permitEmptyStart(view: WriteView, service: Service): readonly st
 const getsEmptyLabel = (view: ReadView, service: Service): boolean =>
   movePolicyOf(service) === 'empty' && movePolicyOf(view.get('service', service.id)) !== 'empty'
 
-/** As `permitEmptyStart`, for the service's databases and host folders. The next report of a running task ends it. */
+/** As `permitEmptyStart`, for the service's databases and host directories. The next report of a running task ends it. */
 export function withEmptyStart(view: ReadView, service: Service): Service {
   return getsEmptyLabel(view, service) ? withPermissionToLeave(service, true) : service
 }

@@ -1,5 +1,5 @@
 /**
- * Remembers where the nodes have found the data of a service's slots: their databases, and their host folders. Pure.
+ * Remembers where the nodes have found the data of a service's slots: their databases, and their host directories. Pure.
  * docs/design/data-guards.md says what follows from these records.
  */
 import { isDeepStrictEqual } from 'node:util'
@@ -16,7 +16,7 @@ import type { PlaceReport } from '../../../proto/gen/volumes.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
 import { DATA_PLACES_LEVEL } from '../../shared/base/feature-level.ts'
 import { DATABASES, needsPeers } from '../../shared/service-spec/databases.ts'
-import { listLeftFolders } from '../left-folders.ts'
+import { listLeftDirectories } from '../left-directories.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { hasSeveralTasks } from './databases.ts'
@@ -67,16 +67,16 @@ function isBeingReplaced(task: Task, { specVersion, updateStatus }: Service): bo
 }
 
 function acceptPlace(view: ReadView, task: Task, node: Node, place: DataPlace): DataPlace | undefined {
-  const { source, folder, path, kind, version } = place
+  const { source, directory, path, kind, version } = place
   const volumeId = task.volumeIds.find((id) => view.get('volume', id)?.name === source) ?? ''
   const isMounted = volumeId !== '' || mountsSource(task, node, source)
   const isKnown = kind === '' || DATABASES.some((database) => database.kind === kind)
-  if (!isMounted || !isKnown || ![source, folder, path, version].every((text) => PLAIN_PATH.test(text)))
+  if (!isMounted || !isKnown || ![source, directory, path, version].every((text) => PLAIN_PATH.test(text)))
     return undefined
   return { ...place, slot: task.slot, nodeId: node.id, volumeId, mayLeave: false }
 }
 
-/** Returns a volume's name as it is, and a host folder's path as the engine writes it. */
+/** Returns a volume's name as it is, and a host directory's path as the engine writes it. */
 export const cleanSource = (source: string): string => (source.startsWith('/') ? resolvePath('/', source) : source)
 
 const mountsSource = (task: VolumeUser, node: Node, wanted: string): boolean =>
@@ -94,12 +94,12 @@ export function findEarlierDatabase(view: ReadView, task: Slot): DataPlace | und
   }
 }
 
-/** Returns the host folder to whose node a task returns, as long as that node takes tasks and meets its constraints. */
-export function findHomeFolder(view: ReadView, task: Slot): DataPlace | undefined {
+/** Returns the host directory to whose node a task returns, as long as that node takes tasks and meets its constraints. */
+export function findHomeDirectory(view: ReadView, task: Slot): DataPlace | undefined {
   const service = view.get('service', task.serviceId)
   if (service === undefined || task.nodeId !== '' || movePolicyOf(service) === 'cache') return undefined
   const own = listPlaces(view, service).filter((place) => isOfSlot(place, task) && !place.mayLeave)
-  // Replicas that only write their logs to a folder must still spread.
+  // Replicas that only write their logs to a directory must still spread.
   if (hasSeveralTasks(service) && !own.some(isDatabasePlace)) return undefined
   return own.find((place) => {
     const node = view.get('node', place.nodeId)
@@ -114,15 +114,15 @@ export function withPermissionToLeave(service: Service, mayLeave: boolean): Serv
   return { ...service, data: { places: service.data.places.map((place) => ({ ...place, mayLeave })) } }
 }
 
-/** Gives a new service the database in a volume and the host folders that a removed one has left, as after `stack rm`. */
+/** Gives a new service the database in a volume and the host directories that a removed one has left, as after `stack rm`. */
 export function withInheritedPlaces(view: ReadView, service: Service): Service {
   const database = findLeftDatabase(view, service)
-  const folders = listLeftFolders(view, service).filter(({ nodeId, slot, source }) => {
+  const directories = listLeftDirectories(view, service).filter(({ nodeId, slot, source }) => {
     const node = view.get('node', nodeId)
     return node !== undefined && mountsSource(toUser(service, slot), node, source)
   })
   const mayLeave = movePolicyOf(service) === 'empty'
-  const places = database ? [database, ...folders] : folders
+  const places = database ? [database, ...directories] : directories
   return places.length === 0 ? service : withPermissionToLeave({ ...service, data: { places } }, mayLeave)
 }
 

@@ -2,7 +2,7 @@
 import type { Service, Volume } from '../../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { ReadView } from '../store/index.ts'
-import { listDataFolders, runsDatabase } from './databases.ts'
+import { listDataDirectories, runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'
 
 /** The members of a database's own cluster may use one volume name on several nodes. They are deployed together. */
@@ -36,6 +36,6 @@ export function findInheritance(view: ReadView, service: Service, volumes: reado
 }
 
 function keepsDatabaseIn(view: ReadView, service: Service, { name }: Volume): boolean {
-  const known = listDataFolders(service.spec?.task)
+  const known = listDataDirectories(service.spec?.task)
   return known.length === 0 ? runsDatabase(view, service) : known.some(({ mount }) => mount.source === name)
 }

@@ -2,10 +2,10 @@
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, type DataPlace, type Mount, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import {
-  listCoveredFolders,
+  listCoveredDirectories,
   listDataMounts,
-  locateFolder,
-  toFolderSource,
+  locateDirectory,
+  toDirectorySource,
   toMountKey,
 } from '../../shared/service-spec/data-mounts.ts'
 import { DATABASES, toServer } from '../../shared/service-spec/databases.ts'
@@ -17,10 +17,10 @@ import { describeLostData, runsDatabase } from './databases.ts'
 import { expandFor, isVolumeOf, movePolicyOf, toUser, trackedMounts } from './mounts.ts'
 import { cleanSource, isDatabasePlace, listPlaces } from './places.ts'
 
-/** Returns true if the node has said that it has no files in the volume or host folder. */
+/** Returns true if the node has said that it has no files in the volume or host directory. */
 export type IsEmpty = (nodeId: string, source: string) => boolean
 
-type NodeFolder = Pick<DataPlace, 'nodeId' | 'source'>
+type NodeDirectory = Pick<DataPlace, 'nodeId' | 'source'>
 
 const PER_SERVICE = /\.Service\.(Name|ID)/
 
@@ -34,27 +34,27 @@ export function describeLostDatabase(view: ReadView, service: Service, next: Ser
   const lost = places.find((place) => !findsDatabase(view, service, next, place))
   if (lost === undefined) return undefined
   const isMounted = listDataMounts(next.task).some((mount) => isSourceOf(view, { ...service, spec: next }, mount, lost))
-  const reason = isMounted ? ", because the mount or the server's folder has another path" : ''
+  const reason = isMounted ? ", because the mount or the server's directory has another path" : ''
   return `would start without its data in ${lost.source}${reason}`
 }
 
-/** The image may name another folder too. Only the node sees that. */
+/** The image may name another directory too. Only the node sees that. */
 function findsDatabase(view: ReadView, service: Service, next: ServiceSpec, place: DataPlace): boolean {
-  const before = listServerFolders(service.spec, place)
-  const after = listServerFolders(next, place)
+  const before = listServerDirectories(service.spec, place)
+  const after = listServerDirectories(next, place)
   const paths = isDeepStrictEqual(before, after) ? [place.path] : after
   return paths.some((path) => {
-    const found = locateFolder(next.task, expandIn(view, service, path, place))
+    const found = locateDirectory(next.task, expandIn(view, service, path, place))
     if (found === undefined || !isSourceOf(view, { ...service, spec: next }, found.mount, place)) return false
-    return expandIn(view, service, found.below, place) === place.folder
+    return expandIn(view, service, found.below, place) === place.directory
   })
 }
 
-function listServerFolders(spec: ServiceSpec | undefined, { kind }: DataPlace): readonly string[] {
+function listServerDirectories(spec: ServiceSpec | undefined, { kind }: DataPlace): readonly string[] {
   const database = DATABASES.find((each) => each.kind === kind)
   const container = containerOf(spec)
   if (database === undefined || container === undefined) return []
-  return toServer(database, container, [[...container.command, ...container.args].join(' ')]).folders
+  return toServer(database, container, [[...container.command, ...container.args].join(' ')]).directories
 }
 
 const expandIn = (view: ReadView, service: Service, text: string, { slot, nodeId }: DataPlace): string =>
@@ -82,8 +82,8 @@ export function listLeftMounts(
     .filter((mount) => mayHaveFiles(view, service, mount, isEmpty))
 }
 
-/** Returns the folders that may have files, and that a new mount of `next` would cover: `shop_data/uploads`. */
-export function listHiddenFolders(
+/** Returns the directories that may have files, and that a new mount of `next` would cover: `shop_data/uploads`. */
+export function listHiddenDirectories(
   view: ReadView,
   service: Service,
   next: ServiceSpec,
@@ -91,9 +91,11 @@ export function listHiddenFolders(
 ): readonly string[] {
   if (movePolicyOf(service) === 'cache') return []
   const kept = new Set(listDataMounts(next.task).map(toMountKey))
-  return listCoveredFolders(service.spec?.task, next.task)
+  return listCoveredDirectories(service.spec?.task, next.task)
     .filter(({ mount }) => kept.has(toMountKey(mount)))
-    .filter((folder) => mayHaveFiles(view, service, folder.mount, (nodeId) => isEmpty(nodeId, toFolderSource(folder))))
+    .filter((directory) =>
+      mayHaveFiles(view, service, directory.mount, (nodeId) => isEmpty(nodeId, toDirectorySource(directory))),
+    )
     .map(({ mount, below }) => `${mount.source}/${below}`)
 }
 
@@ -111,13 +113,13 @@ function mayHaveFiles(view: ReadView, service: Service, mount: Mount, isEmpty: I
   return volumes.some(({ nodeId }) => !isEmpty(nodeId, source))
 }
 
-/** Returns a host folder with files whose node `next` excludes, or to whose node it no longer ties the service. */
-export function findLeftFolder(
+/** Returns a host directory with files whose node `next` excludes, or to whose node it no longer ties the service. */
+export function findLeftDirectory(
   view: ReadView,
   service: Service,
   next: ServiceSpec,
   isEmpty: IsEmpty,
-): NodeFolder | undefined {
+): NodeDirectory | undefined {
   const before = service.spec?.task
   const keepsConstraints = isDeepStrictEqual(before?.placement?.constraints, next.task?.placement?.constraints)
   if (movePolicyOf(service) === 'cache' || (keepsConstraints && !isRenamed(service, next))) return undefined
@@ -128,9 +130,9 @@ export function findLeftFolder(
   if (service.spec?.mode?.mode?.$case === 'global') {
     const moves = laterNodes.some((id) => !earlierNodes.includes(id))
     const leftNodes = moves ? earlierNodes.filter((id) => !laterNodes.includes(id)) : []
-    const folders = listDataMounts(before).filter(({ type }) => type === MountType.BIND)
+    const directories = listDataMounts(before).filter(({ type }) => type === MountType.BIND)
     return leftNodes
-      .flatMap((nodeId) => folders.map(({ source }) => ({ nodeId, source })))
+      .flatMap((nodeId) => directories.map(({ source }) => ({ nodeId, source })))
       .find(({ nodeId, source }) => !isEmpty(nodeId, source))
   }
   // A service with a new name does not know the node of its predecessor.

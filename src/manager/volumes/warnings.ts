@@ -7,7 +7,7 @@ import {
   findLoneVolume,
   hasSeveralTasks,
   isRemote,
-  listDataFolders,
+  listDataDirectories,
   mayShareDatabase,
   runsDatabase,
 } from './databases.ts'
@@ -15,7 +15,7 @@ import { describeStranding } from './displaced.ts'
 import { traitsOf } from './drivers.ts'
 import { driverOfMount, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
 import { describeLostDatabase, listLeftMounts } from './separation.ts'
-import { listFolderNames } from './folders.ts'
+import { listDirectoryNames } from './directories.ts'
 
 const nameOf = ({ spec }: Service): string => spec?.annotations?.name ?? ''
 const listWritten = ({ spec }: Service): readonly Mount[] =>
@@ -25,7 +25,7 @@ const listSources = (mounts: readonly Mount[]): string => mounts.map(({ source }
 /** Returns the mounts in which the service keeps a database that no second server may use. */
 export function listGuarded(view: ReadView, service: Service): readonly Mount[] {
   if (mayShareDatabase(service)) return []
-  const known = listDataFolders(service.spec?.task).map(({ mount }) => mount)
+  const known = listDataDirectories(service.spec?.task).map(({ mount }) => mount)
   return known.length === 0 && runsDatabase(view, service) ? listWritten(service) : known
 }
 
@@ -47,7 +47,7 @@ export function warnOfLostData(view: ReadView, old: Service): readonly string[] 
   const remedy = `the files stay there, and "essaim service rollback ${name}" goes back to them`
   const loss = describeLostDatabase(view, old, next)
   if (loss !== undefined) return [`${name}: the database ${loss}; ${remedy}`]
-  // A host folder may be a socket, and no node is asked here.
+  // A host directory may be a socket, and no node is asked here.
   const left = listLeftMounts(view, old, next, (_nodeId, source) => source.startsWith('/'))
   return left.map(({ source, target }) => `${name}: the volume ${source} is no longer at ${target}; ${remedy}`)
 }
@@ -60,13 +60,13 @@ export function warnOfStranding(view: ReadView, old: Service, nowMs: number): re
 
 /** Compose hands the image's anonymous volume on to the next container, so such a file seems to work. */
 function warnOfNoVolume({ spec }: Service): readonly string[] {
-  const { database, folders = [] } = findServiceDatabase(spec?.task) ?? {}
+  const { database, directories = [] } = findServiceDatabase(spec?.task) ?? {}
   const mayKeep = containerOf(spec)?.mounts.some(
     ({ type, source, readOnly }) => !readOnly && (source !== '' || type === MountType.TMPFS),
   )
   if (database === undefined || database.mayHaveNoFiles || mayKeep) return []
   return [
-    `${database.title} has no named volume, so each new task starts with an empty database; mount one at ${folders[0] ?? "the server's folder"}`,
+    `${database.title} has no named volume, so each new task starts with an empty database; mount one at ${directories[0] ?? "the server's directory"}`,
   ]
 }
 
@@ -90,7 +90,7 @@ function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Moun
     ]
   const written = listWritten(service).filter(isCommon)
   const single = written.filter(isSingle)
-  const joined = service.joinsVolumes ? listFolderNames(service) : []
+  const joined = service.joinsVolumes ? listDirectoryNames(service) : []
   const separate = written.filter((mount) => !isSingle(mount) && !joined.includes(mount.source))
   const isLabelled = service.spec?.annotations?.labels[SHARED_LABEL] === 'true'
   return [

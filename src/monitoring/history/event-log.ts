@@ -38,7 +38,7 @@ interface EventFile {
 export class EventLog {
   readonly #clock: Clock
   readonly #logger: Logger
-  readonly #folder: string
+  readonly #directory: string
   readonly #fileBytes: number
   readonly #writes = new SerialQueue()
   /** Oldest first. */
@@ -49,16 +49,20 @@ export class EventLog {
   #timer: Timer | undefined
   #isStopped = false
 
-  constructor(components: { readonly clock: Clock; readonly logger: Logger }, folder: string, fileBytes = FILE_BYTES) {
+  constructor(
+    components: { readonly clock: Clock; readonly logger: Logger },
+    directory: string,
+    fileBytes = FILE_BYTES,
+  ) {
     this.#clock = components.clock
     this.#logger = components.logger
-    this.#folder = folder
+    this.#directory = directory
     this.#fileBytes = fileBytes
   }
 
   async start(): Promise<void> {
     await this.#writes.run(async () => {
-      const names = (await readdir(this.#folder).catch(ignoreErrno('ENOENT', 'ENOTDIR'))) ?? []
+      const names = (await readdir(this.#directory).catch(ignoreErrno('ENOENT', 'ENOTDIR'))) ?? []
       const numbers = names.flatMap((name) => /^(\d+)\.jsonl$/.exec(name)?.[1] ?? []).map(Number)
       for (const number of numbers.sort((a, b) => a - b)) {
         const found = await stat(this.#path(number)).catch(ignoreErrno('ENOENT'))
@@ -95,7 +99,7 @@ export class EventLog {
   }
 
   #path(number: number): string {
-    return join(this.#folder, `${number}.jsonl`)
+    return join(this.#directory, `${number}.jsonl`)
   }
 
   async #write(): Promise<void> {
@@ -113,7 +117,7 @@ export class EventLog {
 
   /** Returns the file to append to. */
   async #makeRoom(): Promise<EventFile> {
-    await mkdir(this.#folder, { recursive: true, mode: 0o700 })
+    await mkdir(this.#directory, { recursive: true, mode: 0o700 })
     const last = this.#files.at(-1)
     if (last !== undefined && last.bytes < this.#fileBytes) return last
     for (const { number } of this.#files.slice(0, 1 - FILES)) await rm(this.#path(number), { force: true })

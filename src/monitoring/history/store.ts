@@ -22,7 +22,7 @@ export interface HistoryStoreComponents {
 }
 
 export interface HistoryStoreOptions {
-  readonly folder: string
+  readonly directory: string
   readonly threadUrl: URL
   readonly maxBytes?: number
   /** How often the managers compare their files although nothing was added. */
@@ -139,7 +139,7 @@ export class ManagerHistoryStore implements HistoryStore {
 
   #path(): string | undefined {
     const clusterId = this.#isStopped ? undefined : this.#components.manager()?.clusterId
-    return clusterId && join(this.#options.folder, `${clusterId}.sqlite`)
+    return clusterId && join(this.#options.directory, `${clusterId}.sqlite`)
   }
 
   #open(): DatabaseThread<HistoryDatabase, HistorySettings> {

@@ -28,7 +28,7 @@ const HOLDER_MARK = 'ESSAIM_HOLDER'
 
 export interface SocketHolderOptions {
   readonly kernel: Kernel
-  /** Folder where the holder's identity is stored. */
+  /** Directory where the holder's identity is stored. */
   readonly directory: string
   readonly logger: Logger
 }

@@ -10,8 +10,8 @@ const RESERVED_NAMES = ['lo', 'all', 'default']
 export interface EndpointOptions {
   /** Name of the interface in the container. Undefined if the user has not chosen one. */
   readonly interfaceName: string | undefined
-  /** Each is the file `/proc/sys/<folder>/<interface>/<name>`. */
-  readonly sysctls: readonly { readonly folder: string; readonly name: string; readonly value: string }[]
+  /** Each is the file `/proc/sys/<directory>/<interface>/<name>`. */
+  readonly sysctls: readonly { readonly directory: string; readonly name: string; readonly value: string }[]
 }
 
 /**
@@ -31,12 +31,12 @@ export function endpointOptions(options: Readonly<Record<string, string>>): Endp
 
 function parseSysctl(text: string): EndpointOptions['sysctls'][number] {
   // Docker's client converts the options of `--network` to lower case.
-  const [, folder, name = '', value = ''] =
+  const [, directory, name = '', value = ''] =
     /^(net\.(?:ipv4|ipv6|mpls)\.\w+)\.(?:IFNAME|ifname)\.(\w+)=(.+)$/.exec(text) ?? []
-  if (folder === undefined)
+  if (directory === undefined)
     throw invalidArgument(
       'bad-endpoint',
       `unrecognised network interface sysctl '${text}'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'`,
     )
-  return { folder: folder.replaceAll('.', '/'), name, value }
+  return { directory: directory.replaceAll('.', '/'), name, value }
 }

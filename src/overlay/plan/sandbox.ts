@@ -75,7 +75,7 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ker
     steps.push({ do: 'neighbour.search', ns: path, link: name, probes: 1, intervalMs: 250 })
   steps.push({ do: 'link.change', ns: path, change: { name, up: true } })
   for (const sysctl of endpointOptions(endpoint.driverOptions).sysctls)
-    steps.push({ do: 'sysctl', ns: path, key: `${sysctl.folder}/${name}/${sysctl.name}`, value: sysctl.value })
+    steps.push({ do: 'sysctl', ns: path, key: `${sysctl.directory}/${name}/${sysctl.name}`, value: sysctl.value })
   if (endpoint.driver === 'plugin') return [...steps, ...pluginRouteSteps(path, endpoint)]
   // The alias is set last. A link without it is incomplete, and the next start creates it again.
   const alias = aliasOf(site.owner, endpoint.endpointId)

@@ -12,7 +12,7 @@ import {
 import { invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import type { ContainerEdits, SpecFile } from './spec-file.ts'
 
-/** Vendors' tools write their files at boot, possibly after the daemon has started and into a new folder. */
+/** Vendors' tools write their files at boot, possibly after the daemon has started and into a new directory. */
 const POLL_PERIOD_MS = 10_000
 /** Larger files are invalid. A file for eight GPUs has about 40 KiB. */
 const FILE_LIMIT_BYTES = 1024 * 1024
@@ -38,7 +38,7 @@ interface CachedFile {
 }
 
 export class DeviceCatalog {
-  readonly #folders: readonly string[]
+  readonly #directories: readonly string[]
   readonly #oneAtATime = pLimit(1)
   #files: ReadonlyMap<string, CachedFile> = new Map()
   /** By full name. */
@@ -46,9 +46,9 @@ export class DeviceCatalog {
   #timer: Timer | undefined
   #onChange: () => void = () => undefined
 
-  /** @param folders if two folders describe the same device, the later one is used */
-  constructor(folders: readonly string[]) {
-    this.#folders = folders
+  /** @param directories if two directories describe the same device, the later one is used */
+  constructor(directories: readonly string[]) {
+    this.#directories = directories
   }
 
   /** Calls `onChange` whenever devices have appeared or disappeared, until `stop`. */
@@ -89,7 +89,7 @@ export class DeviceCatalog {
 
   #refuse(request: RequestedDevices, problems: readonly string[]): never {
     const wanted = `${requestText(request)}${request.count > 1 ? ` (${request.count} of them)` : ''}`
-    const known = `the files in ${this.#folders.join(', ')} describe ${[...this.#devices.keys()].join(', ') || 'no device'}`
+    const known = `the files in ${this.#directories.join(', ')} describe ${[...this.#devices.keys()].join(', ') || 'no device'}`
     const message = [`CDI device injection failed: unresolvable CDI devices ${wanted}`, known, ...problems].join('; ')
     throw invalidArgument('no-such-device', message)
   }
@@ -101,8 +101,8 @@ export class DeviceCatalog {
     }
     const cache = new Map<string, CachedFile>()
     const files = new Map<string, SpecFile>()
-    for (const folder of this.#folders) {
-      for (const path of await specPaths(folder).catch((error: unknown) => note(folder, error))) {
+    for (const directory of this.#directories) {
+      for (const path of await specPaths(directory).catch((error: unknown) => note(directory, error))) {
         try {
           const file = await this.#cached(path)
           cache.set(path, file)
@@ -131,12 +131,12 @@ export class DeviceCatalog {
   }
 }
 
-async function specPaths(folder: string): Promise<readonly string[]> {
-  const names = (await readdir(folder)).filter((name) => /\.(json|yaml)$/.test(name))
-  return names.sort().map((name) => join(folder, name))
+async function specPaths(directory: string): Promise<readonly string[]> {
+  const names = (await readdir(directory)).filter((name) => /\.(json|yaml)$/.test(name))
+  return names.sort().map((name) => join(directory, name))
 }
 
-/** Returns the devices by full name. A device that one folder describes twice is ambiguous, and is left out. */
+/** Returns the devices by full name. A device that one directory describes twice is ambiguous, and is left out. */
 function devicesOf(files: ReadonlyMap<string, SpecFile>, problems: string[]): ReadonlyMap<string, Device> {
   const all = [...files].flatMap(([path, { kind, devices, containerEdits: common = {} }]) =>
     devices.map(({ name, containerEdits = {} }): Device => ({ kind, name, path, edits: [common, containerEdits] })),

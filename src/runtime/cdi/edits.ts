@@ -44,12 +44,12 @@ export function applyEdits(spec: OciSpec, edits: readonly ContainerEdits[], find
 }
 
 /**
- * Makes a hook that runs on the host independent of the container. runc would start it in the container's root folder,
+ * Makes a hook that runs on the host independent of the container. runc would start it in the container's root directory,
  * and with the container's variables if it has none of its own. An image could then run its code on the host with
  * `LD_PRELOAD` (CVE-2025-23266). Only `startContainer` hooks run inside the container.
  */
 function isolate({ path, args: [name = path, ...args] = [], env = [], ...rest }: OciHook): OciHook {
-  // The hook's variables apply only after the folder has changed. bash is there to pass on the hook's `args[0]`.
+  // The hook's variables apply only after the directory has changed. bash is there to pass on the hook's `args[0]`.
   const clean = ['env', '--chdir=/', '--ignore-environment', '--', HOOK_PATH, ...env]
   const named = ['/bin/bash', '--norc', '-c', 'exec -a "$0" "$@"', name, path]
   return { ...rest, path: '/usr/bin/env', args: [...clean, ...named, ...args], env: [HOOK_PATH] }

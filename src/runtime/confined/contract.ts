@@ -18,8 +18,8 @@ export interface NamespaceRights {
   /** The program's ids in the namespace, and on the host. */
   readonly user: Owner
   readonly onHost: Owner
-  /** A mount with such owners, and its path in the sandbox. See `ownFolder`. */
-  readonly folder?: { readonly fd: number; readonly target: string }
+  /** A mount with such owners, and its path in the sandbox. See `ownDirectory`. */
+  readonly directory?: { readonly fd: number; readonly target: string }
 }
 
 export type Rights =
@@ -57,7 +57,7 @@ export interface SandboxSpec {
   readonly files?: Readonly<Record<string, string>>
   /** Unlike the arguments, other users of the host cannot read it. */
   readonly env?: NodeJS.ProcessEnv
-  readonly workingFolder?: string
+  readonly workingDirectory?: string
   /** Gives the program the host's network, name servers and certificate authorities. */
   readonly network?: boolean
   /** Gives a program with `FileRights` a read-only /proc. It becomes process 1, and should start no others. */

@@ -5,7 +5,7 @@ import { pathExists } from '../../shared/base/read-state.ts'
 import type { SandboxMount } from './contract.ts'
 
 export const SYSTEM_PATH = ['/usr/local/sbin', '/usr/local/bin', '/usr/sbin', '/usr/bin', '/sbin', '/bin']
-const SYSTEM_FOLDERS = ['/usr', '/bin', '/sbin', '/lib', '/lib64']
+const SYSTEM_DIRECTORIES = ['/usr', '/bin', '/sbin', '/lib', '/lib64']
 /** Not all of /etc/ssl, which also has private keys. */
 const NETWORK_FILES = [
   ...['/etc/resolv.conf', '/etc/hosts', '/etc/gai.conf', '/etc/ssl/certs', '/etc/ssl/openssl.cnf'],
@@ -13,11 +13,11 @@ const NETWORK_FILES = [
 ]
 
 export const isInstalled = (program: string): boolean =>
-  program.startsWith('/') || SYSTEM_PATH.some((folder) => pathExists(join(folder, program)))
+  program.startsWith('/') || SYSTEM_PATH.some((directory) => pathExists(join(directory, program)))
 
 /** Returns the options of bwrap that show programs and libraries. */
 export function listSystemOptions(): readonly string[] {
-  return SYSTEM_FOLDERS.filter((path) => pathExists(path)).flatMap((path) =>
+  return SYSTEM_DIRECTORIES.filter((path) => pathExists(path)).flatMap((path) =>
     lstatSync(path).isSymbolicLink() ? ['--symlink', readlinkSync(path), path] : ['--ro-bind', path, path],
   )
 }
@@ -28,12 +28,12 @@ export function listNetworkMounts(env: NodeJS.ProcessEnv = {}): readonly Sandbox
   return toMounts([...NETWORK_FILES, ...certificates.filter((path) => !isBelow(path, NETWORK_FILES))])
 }
 
-function isBelow(path: string, folders: readonly string[]): boolean {
-  return folders.some((folder) => path.startsWith(`${folder}/`))
+function isBelow(path: string, directories: readonly string[]): boolean {
+  return directories.some((directory) => path.startsWith(`${directory}/`))
 }
 
 function toMounts(paths: readonly string[]): readonly SandboxMount[] {
-  const needed = paths.filter((path) => !isBelow(path, SYSTEM_FOLDERS) && pathExists(path))
+  const needed = paths.filter((path) => !isBelow(path, SYSTEM_DIRECTORIES) && pathExists(path))
   return needed.map((path) => ({ source: path, target: path }))
 }
 

@@ -67,8 +67,8 @@ export function prepareSandbox(sandbox: SandboxSpec): SandboxLaunch {
     ...planFilter(sandbox, descriptors),
     ...options,
     ...planFiles(sandbox, descriptors),
-    // The root is in memory. A program that needs temporary files gets a folder for them from its caller.
-    ...['--remount-ro', '/', '--chdir', sandbox.workingFolder ?? '/', '--'],
+    // The root is in memory. A program that needs temporary files gets a directory for them from its caller.
+    ...['--remount-ro', '/', '--chdir', sandbox.workingDirectory ?? '/', '--'],
     ...prefix,
     ...planInnerLimits(sandbox),
     ...sandbox.command,
@@ -119,7 +119,7 @@ function planFilter({ rights }: SandboxSpec, descriptors: Descriptors): readonly
 }
 
 interface RightsPlan {
-  /** For bwrap, which needs the host's root to reach the folders. */
+  /** For bwrap, which needs the host's root to reach the directories. */
   readonly options: readonly string[]
   /** Gives up the host's root in the finished sandbox. */
   readonly prefix: readonly string[]
@@ -135,8 +135,8 @@ function planRights({ rights, proc }: SandboxSpec, descriptors: Descriptors): Ri
         prefix: becomeUser({ uid: rights.id, gid: rights.id }, []),
       }
     case 'namespace': {
-      const { folder } = rights
-      const link = folder ? ['--symlink', `/proc/self/fd/${descriptors.add(folder.fd)}`, folder.target] : []
+      const { directory } = rights
+      const link = directory ? ['--symlink', `/proc/self/fd/${descriptors.add(directory.fd)}`, directory.target] : []
       const namespace = `/proc/self/fd/${descriptors.add(rights.namespaceFd)}`
       return {
         options: [...keepOnly(['setgid']), ...PROC, ...link],
@@ -180,6 +180,6 @@ function planFiles(sandbox: SandboxSpec, descriptors: Descriptors): readonly str
 }
 
 function toMountOptions({ source, target, writable }: SandboxMount): readonly string[] {
-  // Only root could pass through the parent folders that bwrap creates by itself.
+  // Only root could pass through the parent directories that bwrap creates by itself.
   return ['--dir', dirname(target), writable === true ? '--bind' : '--ro-bind', source, target]
 }

@@ -33,7 +33,7 @@ const SHIFTED_IDS = [
   `0 ${FIRST_ID} ${ID_COUNT - FIRST_ID}`,
   `${ID_COUNT - FIRST_ID + HOST_IDS} ${HOST_IDS} ${FIRST_ID - HOST_IDS}`,
 ]
-/** Without an id on the disk, the host's root could create no file in a mount, such as overlayfs' work folder. */
+/** Without an id on the disk, the host's root could create no file in a mount, such as overlayfs' work directory. */
 const HOST_ROOT = `${ID_COUNT - FIRST_ID} 0 1`
 const UNCHANGED_IDS = [`0 0 ${ID_COUNT}`]
 const ROOT: Owner = { uid: 0, gid: 0 }

@@ -45,7 +45,7 @@ const ALLOWED_NEW_CALLS = { close_range: 436, openat2: 437, faccessat2: 439, epo
 
 /** All CLONE_NEW* flags. */
 const NEW_NAMESPACES = 0x7e02_0000
-/** AF_INET and AF_INET6. Without AF_UNIX, a program cannot call a socket in its folders, such as the Engine API's. */
+/** AF_INET and AF_INET6. Without AF_UNIX, a program cannot call a socket in its directories, such as the Engine API's. */
 const SOCKET_FAMILIES = [2, 10]
 
 /** Offsets in struct seccomp_data. Only the lower half of an argument is read: the kernel ignores the other one. */

@@ -71,7 +71,7 @@ profile ${DEFAULT_APPARMOR_PROFILE} flags=(attach_disconnected,mediate_deleted) 
   signal (send, receive) peer=crun//&${DEFAULT_APPARMOR_PROFILE},
   ptrace (trace, tracedby, read, readby) peer=crun//&${DEFAULT_APPARMOR_PROFILE},
 
-  # In /proc, only the folders of processes are writable.
+  # In /proc, only the directories of processes are writable.
   deny /proc/* w,
   deny /proc/{acpi,asound,bus,driver,fs,irq,scsi,sys,sysvipc,tty}/** w,
   deny /proc/{kcore,sysrq-trigger} rwklx,

@@ -83,16 +83,16 @@ export class AttachSocket {
   }
 
   /**
-   * Connects to the socket in conmon's folder.
+   * Connects to the socket in conmon's directory.
    *
-   * @throws the system's error (ENOENT, ECONNREFUSED) when no conmon listens in `folder`
+   * @throws the system's error (ENOENT, ECONNREFUSED) when no conmon listens in `directory`
    */
-  static connect(folder: string, listener: AttachListener): AttachSocket {
-    // The folder's path can be longer than a socket address allows. The path through its descriptor is short.
-    const folderFd = openSync(folder, constants.O_RDONLY | constants.O_DIRECTORY)
+  static connect(directory: string, listener: AttachListener): AttachSocket {
+    // The directory's path can be longer than a socket address allows. The path through its descriptor is short.
+    const directoryFd = openSync(directory, constants.O_RDONLY | constants.O_DIRECTORY)
     try {
       const [output, input] = connectSeqpacket(
-        `/proc/self/fd/${folderFd}/attach`,
+        `/proc/self/fd/${directoryFd}/attach`,
         (reading, writing) =>
           [
             new OutputSocket(reading),
@@ -103,7 +103,7 @@ export class AttachSocket {
       output.resume()
       return attached
     } finally {
-      closeSync(folderFd)
+      closeSync(directoryFd)
     }
   }
 

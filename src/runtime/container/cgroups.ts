@@ -59,8 +59,8 @@ export class Cgroups {
   features(): CgroupFeatures {
     const controllers = new Set(this.#hierarchies.flatMap((each) => each.controllers))
     const has = (controller: string, file: string): boolean => {
-      const folder = this.#folder(controller)
-      return folder !== undefined && pathExists(join(folder, file))
+      const directory = this.#directory(controller)
+      return directory !== undefined && pathExists(join(directory, file))
     }
     if (this.version === 2) {
       return {
@@ -83,12 +83,12 @@ export class Cgroups {
   }
 
   /**
-   * Returns the folder of a cgroup for a controller, or undefined without that controller. Version 2 has one folder for
+   * Returns the directory of a cgroup for a controller, or undefined without that controller. Version 2 has one directory for
    * all controllers.
    */
   path(controller: string, cgroup: string): string | undefined {
-    const folder = this.#folder(controller)
-    return folder === undefined ? undefined : join(folder, cgroup)
+    const directory = this.#directory(controller)
+    return directory === undefined ? undefined : join(directory, cgroup)
   }
 
   /**
@@ -96,14 +96,14 @@ export class Cgroups {
    * this looks at its children.
    */
   #hasIoWeights(): boolean {
-    const root = this.#folder('io')
+    const root = this.#directory('io')
     if (root === undefined) return false
     return listChildren(root).some(
       (child) => pathExists(join(root, child, 'io.weight')) || pathExists(join(root, child, 'io.bfq.weight')),
     )
   }
 
-  #folder(controller: string): string | undefined {
+  #directory(controller: string): string | undefined {
     // Files of the cgroup itself (cgroup.freeze, cgroup.procs) exist whichever controllers are enabled.
     if (this.version === 2) return this.#hierarchies.find((each) => each.version === 2)?.mountPoint
     return this.#hierarchies.find((each) => each.controllers.includes(controller))?.mountPoint
@@ -111,23 +111,23 @@ export class Cgroups {
 
   /** Returns the text of a cgroup's file, or undefined if it does not exist. @throws the system's error */
   read(controller: string, cgroup: string, file: string): string | undefined {
-    const folder = this.path(controller, cgroup)
-    if (folder === undefined) return undefined
+    const directory = this.path(controller, cgroup)
+    if (directory === undefined) return undefined
     // The kernel lists the files of features that are switched off, such as swap accounting.
-    return unlessErrno(['ENOTSUP'], () => readKernelFile(join(folder, file)))
+    return unlessErrno(['ENOTSUP'], () => readKernelFile(join(directory, file)))
   }
 
   /** Writes a cgroup's file. Does nothing without that controller. @throws the system's error */
   write(controller: string, cgroup: string, file: string, value: string): void {
-    const folder = this.path(controller, cgroup)
-    if (folder !== undefined) writeFileSync(join(folder, file), value)
+    const directory = this.path(controller, cgroup)
+    if (directory !== undefined) writeFileSync(join(directory, file), value)
   }
 
   /** Returns the host pids of all processes in the cgroup and in its children. */
   processes(cgroup: string): readonly number[] {
     const controller = this.version === 2 ? 'memory' : 'pids'
-    const folder = this.path(controller, cgroup) ?? this.path('memory', cgroup)
-    return folder === undefined ? [] : processesBelow(folder)
+    const directory = this.path(controller, cgroup) ?? this.path('memory', cgroup)
+    return directory === undefined ? [] : processesBelow(directory)
   }
 
   /**
@@ -139,11 +139,11 @@ export class Cgroups {
    * @param cgroup parent of all containers
    */
   reserveProcessIds(cgroup: string, available = processIdsOfMachine(this)): void {
-    const folder = this.path('pids', cgroup)
-    if (folder === undefined) return
+    const directory = this.path('pids', cgroup)
+    if (directory === undefined) return
     try {
-      mkdirSync(folder, { recursive: true })
-      writeFileSync(join(folder, 'pids.max'), String(Math.floor(available * 0.9)))
+      mkdirSync(directory, { recursive: true })
+      writeFileSync(join(directory, 'pids.max'), String(Math.floor(available * 0.9)))
     } catch (error) {
       // Version 2 without the pids controller in this cgroup: the kernel refuses to create the file.
       if (!['EACCES', 'EPERM', 'ENOENT'].includes(systemErrorCode(error) ?? '')) throw error
@@ -164,11 +164,14 @@ export class Cgroups {
       if (path === undefined || path === '/') continue
       // A new cpuset cgroup of version 1 has no processors and refuses processes.
       if (hierarchy.version === 1 && hierarchy.controllers.includes('cpuset')) continue
-      const folder = join(hierarchy.mountPoint, cgroup)
+      const directory = join(hierarchy.mountPoint, cgroup)
       // In a container, a hierarchy may be read-only.
       unlessErrno(['EROFS', 'EACCES', 'EPERM', 'ENOENT'], () => {
-        mkdirSync(folder, { recursive: true })
-        moves.push({ inside: join(hierarchy.mountPoint, path, 'cgroup.procs'), outside: join(folder, 'cgroup.procs') })
+        mkdirSync(directory, { recursive: true })
+        moves.push({
+          inside: join(hierarchy.mountPoint, path, 'cgroup.procs'),
+          outside: join(directory, 'cgroup.procs'),
+        })
       })
     }
     return moves
@@ -193,8 +196,8 @@ export class Cgroups {
   /** Returns what another process must write to which files to thaw the cgroups. */
   describeThaw(cgroups: readonly string[]): { readonly files: readonly string[]; readonly value: string } {
     const { controller, request, values } = freezerFiles(this.version)
-    const folders = cgroups.flatMap((cgroup) => this.path(controller, cgroup) ?? [])
-    return { files: folders.map((folder) => join(folder, request)), value: values.thawed }
+    const directories = cgroups.flatMap((cgroup) => this.path(controller, cgroup) ?? [])
+    return { files: directories.map((directory) => join(directory, request)), value: values.thawed }
   }
 
   /** Returns the progress of a freeze; `none` also when the cgroup does not exist. */
@@ -240,12 +243,13 @@ export class Cgroups {
    */
   async remove(cgroup: string, clock: Clock): Promise<void> {
     const untilMs = clock.monotonicMs() + REMOVAL_LIMIT_MS
-    let folders = this.#hierarchies.map(({ mountPoint }) => join(mountPoint, cgroup))
+    let directories = this.#hierarchies.map(({ mountPoint }) => join(mountPoint, cgroup))
     for (;;) {
-      folders = folders.filter((folder) => !removeTree(folder))
-      if (folders.length === 0) return
-      if (clock.monotonicMs() > untilMs) throw internalError('cgroup-busy', `could not remove ${folders.join(', ')}`)
-      for (const pid of new Set(folders.flatMap(processesBelow))) killQuietly(pid)
+      directories = directories.filter((directory) => !removeTree(directory))
+      if (directories.length === 0) return
+      if (clock.monotonicMs() > untilMs)
+        throw internalError('cgroup-busy', `could not remove ${directories.join(', ')}`)
+      for (const pid of new Set(directories.flatMap(processesBelow))) killQuietly(pid)
       await sleep(clock, REMOVAL_RETRY_MS)
     }
   }
@@ -288,11 +292,11 @@ export function adoptLeftControllers(logger: Logger): void {
   if (!base) return
   const unified = hierarchies.find((each) => each.version === 2)?.controllers ?? []
   for (const controller of controllersToMount(readMounts(), unified, readFileSync('/proc/self/cgroup', 'utf8'))) {
-    const folder = join(dirname(base.mountPoint), controller)
+    const directory = join(dirname(base.mountPoint), controller)
     try {
-      mkdirSync(folder, { recursive: true })
-      mountFilesystem('cgroup', folder, 'cgroup', 0, controller)
-      logger.info({ controller, folder }, 'mounted a missing cgroup v1 hierarchy')
+      mkdirSync(directory, { recursive: true })
+      mountFilesystem('cgroup', directory, 'cgroup', 0, controller)
+      logger.info({ controller, directory }, 'mounted a missing cgroup v1 hierarchy')
     } catch (error) {
       if (systemErrorCode(error) === 'EBUSY' && isMounted(controller)) continue
       logger.warn(
@@ -356,15 +360,15 @@ function ownCgroups(text: string): ReadonlyMap<string, string> {
 }
 
 /** Returns the names of the direct child cgroups. */
-function listChildren(folder: string): readonly string[] {
-  const entries = unlessErrno(['ENOENT', 'ENODEV'], () => readdirSync(folder, { withFileTypes: true })) ?? []
+function listChildren(directory: string): readonly string[] {
+  const entries = unlessErrno(['ENOENT', 'ENODEV'], () => readdirSync(directory, { withFileTypes: true })) ?? []
   return entries.filter((entry) => entry.isDirectory()).map((entry) => entry.name)
 }
 
-function processesBelow(folder: string): readonly number[] {
-  const names = listChildren(folder)
-  const own = readProcs(join(folder, 'cgroup.procs'))
-  return [...own, ...names.flatMap((name) => processesBelow(join(folder, name)))]
+function processesBelow(directory: string): readonly number[] {
+  const names = listChildren(directory)
+  const own = readProcs(join(directory, 'cgroup.procs'))
+  return [...own, ...names.flatMap((name) => processesBelow(join(directory, name)))]
 }
 
 function readProcs(file: string): readonly number[] {
@@ -373,10 +377,10 @@ function readProcs(file: string): readonly number[] {
   return text?.match(/\d+/g)?.map(Number) ?? []
 }
 
-/** Removes a cgroup and its children. Returns true when the folder is gone. */
-function removeTree(folder: string): boolean {
+/** Removes a cgroup and its children. Returns true when the directory is gone. */
+function removeTree(directory: string): boolean {
   try {
-    rmdirSync(folder)
+    rmdirSync(directory)
     return true
   } catch (error) {
     const code = systemErrorCode(error)
@@ -384,9 +388,9 @@ function removeTree(folder: string): boolean {
     if (code === 'ENOENT' || code === 'EROFS') return true
     if (code !== 'EBUSY' && code !== 'ENOTEMPTY') return false
   }
-  for (const child of listChildren(folder)) removeTree(join(folder, child))
+  for (const child of listChildren(directory)) removeTree(join(directory, child))
   try {
-    rmdirSync(folder)
+    rmdirSync(directory)
     return true
   } catch (error) {
     return systemErrorCode(error) === 'ENOENT'

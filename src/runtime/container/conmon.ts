@@ -91,10 +91,10 @@ export function launchConmon(request: ConmonRequest): ConmonLaunch {
  * from within the user namespace, where they may not. Call it before the program runs.
  */
 export function giveStreams(monitorPid: number, { uid, gid }: Owner): void {
-  const folder = `/proc/${monitorPid}/fd`
-  for (const name of unlessErrno(GONE, () => readdirSync(folder)) ?? []) {
+  const directory = `/proc/${monitorPid}/fd`
+  for (const name of unlessErrno(GONE, () => readdirSync(directory)) ?? []) {
     // conmon may close a descriptor meanwhile, and use its number for a file.
-    const fd = unlessErrno(GONE, () => openSync(`${folder}/${name}`, OPEN_PATH))
+    const fd = unlessErrno(GONE, () => openSync(`${directory}/${name}`, OPEN_PATH))
     if (fd === undefined) continue
     try {
       const path = `/proc/self/fd/${fd}`

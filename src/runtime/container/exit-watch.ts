@@ -1,32 +1,32 @@
 /**
  * Detects that containers have exited. conmon writes each exit code to a file named after the container's id, and one
- * inotify watch covers the folder.
+ * inotify watch covers the directory.
  */
 import { mkdirSync, readdirSync, readFileSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
-import { watchFolder } from '../../shared/base/folder-watch.ts'
+import { watchDirectory } from '../../shared/base/directory-watch.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 
 const CONTAINER_ID = /^[0-9a-f]{64}$/
 
 export class ExitWatch {
-  readonly #folder: string
+  readonly #directory: string
   readonly #onExit: (containerId: string, exitCode: number) => void
   #unwatch: (() => void) | undefined
   readonly #seen = new Set<string>()
 
   /** @param onExit called once for each exit file, and again only after the file was discarded */
-  constructor(folder: string, onExit: (containerId: string, exitCode: number) => void) {
-    this.#folder = folder
+  constructor(directory: string, onExit: (containerId: string, exitCode: number) => void) {
+    this.#directory = directory
     this.#onExit = onExit
   }
 
   start(): void {
     if (this.#unwatch) return
-    mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
-    this.#unwatch = watchFolder(this.#folder, (_, name) => {
+    mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
+    this.#unwatch = watchDirectory(this.#directory, (_, name) => {
       // An event without a name means that events were lost: scan all files.
       if (name === null) bestEffortSync('list the exit files', () => this.scan())
       else if (CONTAINER_ID.test(name)) this.#check(name)
@@ -39,14 +39,14 @@ export class ExitWatch {
     this.#unwatch = undefined
   }
 
-  /** Looks for exit files that were written while the folder was not watched. */
+  /** Looks for exit files that were written while the directory was not watched. */
   scan(): void {
-    for (const name of readdirSync(this.#folder)) if (CONTAINER_ID.test(name)) this.#check(name)
+    for (const name of readdirSync(this.#directory)) if (CONTAINER_ID.test(name)) this.#check(name)
   }
 
   /** Returns the exit code of a container that has ended; undefined when there is no exit file. */
   exitCode(containerId: string): number | undefined {
-    const file = join(this.#folder, containerId)
+    const file = join(this.#directory, containerId)
     if (!pathExists(file)) return undefined
     const code = Number.parseInt(readFileSync(file, 'utf8'), 10)
     return Number.isNaN(code) ? undefined : code
@@ -55,7 +55,7 @@ export class ExitWatch {
   /** Deletes the exit file, before the container starts again or when it is removed. */
   discard(containerId: string): void {
     this.#seen.delete(containerId)
-    const file = join(this.#folder, containerId)
+    const file = join(this.#directory, containerId)
     // Usually there is no file, and this check costs less than an exception.
     if (!pathExists(file)) return
     unlessErrno(['ENOENT'], () => unlinkSync(file))

@@ -4,8 +4,8 @@
  * Promises: containers keep running when this process ends, for any reason. Their exit codes stay in files on the exec
  * root. The spec alone decides what a container may do.
  *
- * Callers own the folders (a bundle on the exec root, the log on the data root). They run the operations on one
- * container one after the other. They do not reap processes: this folder reaps conmon.
+ * Callers own the directories (a bundle on the exec root, the log on the data root). They run the operations on one
+ * container one after the other. They do not reap processes: this directory reaps conmon.
  */
 export { isOwnAppArmorProfile, loadAppArmorProfile } from './apparmor.ts'
 export { AttachSocket, type OutputChunk } from './attach-socket.ts'

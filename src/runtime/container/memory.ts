@@ -42,17 +42,17 @@ function counter(text: string | undefined, name: string): number {
  * @throws the system's error. With version 2, the file may be missing until the first container has started
  */
 export async function limitMemory(cgroups: Cgroups, cgroup: string, limitBytes: number): Promise<boolean> {
-  const folder = cgroups.path('memory', cgroup)
-  if (folder === undefined) return true
+  const directory = cgroups.path('memory', cgroup)
+  if (directory === undefined) return true
   const [file, unlimited, used] =
     cgroups.version === 2
       ? (['memory.max', 'max', ['anon', 'shmem']] as const)
       : (['memory.limit_in_bytes', '-1', ['total_rss', 'total_shmem']] as const)
   const stat = cgroups.read('memory', cgroup, 'memory.stat')
   if (counter(stat, used[0]) + counter(stat, used[1]) > limitBytes * 0.95) return false
-  await mkdir(folder, { recursive: true })
+  await mkdir(directory, { recursive: true })
   // The kernel first frees cached files, which can take seconds.
-  await writeFile(join(folder, file), limitBytes === Infinity ? unlimited : String(limitBytes), { flag: 'r+' })
+  await writeFile(join(directory, file), limitBytes === Infinity ? unlimited : String(limitBytes), { flag: 'r+' })
   return true
 }
 

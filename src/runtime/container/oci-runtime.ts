@@ -2,7 +2,7 @@
  * Runs crun or runc through conmon: create, start, exec and cleanup.
  *
  * The method `start` usually spawns no process. Both runtimes make the container's first process wait on a pipe in
- * their state folder (`exec.fifo`): crun's `start` writes to it, runc's reads from it. This code does the same. When
+ * their state directory (`exec.fifo`): crun's `start` writes to it, runc's reads from it. This code does the same. When
  * the pipe is missing, it runs the runtime's own `start`.
  */
 import { closeSync, constants, openSync, readFileSync, statSync, unlinkSync, writeFileSync, writeSync } from 'node:fs'
@@ -42,7 +42,7 @@ export interface CreateRequest {
   readonly bundle: string
   readonly spec: OciSpec
   readonly logPath: string
-  readonly exitFolder: string
+  readonly exitDirectory: string
   readonly terminal: boolean
   readonly stdin: boolean
   /** Stdin stays open when the attached client disconnects. */
@@ -58,8 +58,8 @@ export interface CreatedProcess {
 
 export interface ExecRequest {
   readonly containerId: string
-  /** Folder of this exec. It holds the process spec, pid file and attach socket. */
-  readonly folder: string
+  /** Directory of this exec. It holds the process spec, pid file and attach socket. */
+  readonly directory: string
   readonly specPath: string
   readonly terminal: boolean
   readonly stdin: boolean
@@ -125,7 +125,7 @@ export class OciRuntime {
     writeFileSync(join(request.bundle, 'config.json'), specJson(spec), { mode: 0o600 })
     const args = [
       ...this.#commonArguments(request.id, request.bundle, join(request.bundle, 'pid')),
-      ...['-n', request.name, '-l', `k8s-file:${request.logPath}`, '--exit-dir', request.exitFolder],
+      ...['-n', request.name, '-l', `k8s-file:${request.logPath}`, '--exit-dir', request.exitDirectory],
       ...(request.terminal ? ['-t'] : []),
       ...(request.stdin ? ['-i'] : []),
       ...(request.leaveStdinOpen ? ['--leave-stdin-open'] : []),
@@ -148,9 +148,9 @@ export class OciRuntime {
 
   /** @throws internal `runtime-refused` */
   exec(request: ExecRequest): ConmonLaunch {
-    const errorLog = join(request.folder, 'complaints')
+    const errorLog = join(request.directory, 'complaints')
     const args = [
-      ...this.#commonArguments(request.containerId, request.folder, join(request.folder, 'pid')),
+      ...this.#commonArguments(request.containerId, request.directory, join(request.directory, 'pid')),
       // With a terminal, crun's child may already use it as standard error when it fails. conmon cannot read an error
       // message from there, so crun also writes its errors to a log file.
       ...(request.terminal && this.name === 'crun' ? ['--runtime-arg', '--log', '--runtime-arg', errorLog] : []),
@@ -161,7 +161,7 @@ export class OciRuntime {
     const launch = launchConmon({
       conmon: this.#conmon,
       args,
-      cwd: request.folder,
+      cwd: request.directory,
       attachFirst: true,
       onExecExit: request.onExit,
     })
@@ -285,7 +285,7 @@ export class OciRuntime {
 
 /**
  * Refuses a container in which a mount has landed on `/`, because its destination was a symbolic link. The mounted
- * files would replace the system folders, which the runtime trusts.
+ * files would replace the system directories, which the runtime trusts.
  */
 function requireOwnRoot(pid: number, rootfs: string): void {
   const wanted = statSync(rootfs, { bigint: true })

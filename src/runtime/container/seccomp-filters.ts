@@ -1,6 +1,6 @@
 /**
  * Caches compiled seccomp filters. crun compiles a container's profile at each start, which takes a quarter of its CPU
- * time, and leaves the filter in its state folder. The next container with the same profile reuses that filter.
+ * time, and leaves the filter in its state directory. The next container with the same profile reuses that filter.
  *
  * crun accepts a filter in the annotation `run.oci.seccomp_bpf_data` in place of the profile. The spec then has a
  * profile that allows nothing. A runtime that ignores the annotation therefore fails to start the container instead of
@@ -37,7 +37,7 @@ export class SeccompFilters {
    * Stores the filter that crun compiled for this spec.
    *
    * @param spec the spec that crun received. It is ignored when it already had a cached filter.
-   * @param file the filter's file in crun's state folder
+   * @param file the filter's file in crun's state directory
    */
   learn(spec: OciSpec, file: string): void {
     const profile = sharedProfile(spec)

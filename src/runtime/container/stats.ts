@@ -272,10 +272,11 @@ const sumMatches = (text: string | undefined, pattern: RegExp): number =>
 const stackedDevices = new Map<string, boolean>()
 
 function isStacked(device: string): boolean {
-  const folder = `/sys/dev/block/${device}`
+  const directory = `/sys/dev/block/${device}`
   const stacked =
     stackedDevices.get(device) ??
-    (pathExists(`${folder}/loop`) || (pathExists(`${folder}/slaves`) && readdirSync(`${folder}/slaves`).length > 0))
+    (pathExists(`${directory}/loop`) ||
+      (pathExists(`${directory}/slaves`) && readdirSync(`${directory}/slaves`).length > 0))
   stackedDevices.set(device, stacked)
   return stacked
 }

@@ -100,11 +100,11 @@ export class StreamHub {
   }
 
   /** @throws the system's error when conmon does not answer */
-  connect(folder: string): void {
+  connect(directory: string): void {
     if (this.#socket) return
     this.#finished = false
     this.#isEndKnown = false
-    this.#socket = AttachSocket.connect(folder, {
+    this.#socket = AttachSocket.connect(directory, {
       output: (chunk) => {
         this.#distribute(chunk)
       },

@@ -17,7 +17,7 @@ import {
 } from '../../shared/base/errors.ts'
 import { entryTar } from '../layers/archive.ts'
 import { extractInto } from '../layers/extract-into.ts'
-import { OPEN_FOLDER, OPEN_PATH, readLink, statInRoot, toBytes, type Owner } from '../tree/index.ts'
+import { OPEN_DIRECTORY, OPEN_PATH, readLink, statInRoot, toBytes, type Owner } from '../tree/index.ts'
 import { ownerInside, ownerOnHost, type IdRanges } from '../userns/subordinate-ids.ts'
 import type { JobParts } from './contract.ts'
 import { GuardedLinks, type LinkRules } from './guarded-links.ts'
@@ -25,9 +25,9 @@ import { GuardedLinks, type LinkRules } from './guarded-links.ts'
 const O_NOFOLLOW = constants.O_NOFOLLOW
 
 interface Place {
-  /** Where the job's folder is mounted in the container. */
+  /** Where the job's directory is mounted in the container. */
   readonly base: string
-  /** The path below that folder. */
+  /** The path below that directory. */
   readonly path: string
 }
 
@@ -57,7 +57,7 @@ export interface CopyRequest {
 type ReadRequest = CopyRequest & { readonly source: string }
 
 function open(root: string, { view, linkRules, ids }: CopyRequest): OpenView {
-  const rootFd = openSync(root, OPEN_FOLDER)
+  const rootFd = openSync(root, OPEN_DIRECTORY)
   return { ...view, rootFd, links: new GuardedLinks(rootFd, linkRules, ids), [Symbol.dispose]: () => closeSync(rootFd) }
 }
 
@@ -74,7 +74,7 @@ function followsLink(path: string): boolean {
 
 function openAsked(opened: OpenView, asked: string, reference: string): number {
   try {
-    return opened.links.open(toBytes(opened.path), followsLink(asked) ? OPEN_FOLDER : OPEN_PATH | O_NOFOLLOW)
+    return opened.links.open(toBytes(opened.path), followsLink(asked) ? OPEN_DIRECTORY : OPEN_PATH | O_NOFOLLOW)
   } catch (cause) {
     if (followsLink(asked) && systemErrorCode(cause) === 'ENOTDIR')
       throw invalidArgument('not-a-folder', `${asked}: not a directory`, { cause })
@@ -183,7 +183,7 @@ function nameInArchive(path: string): string {
   return posix.basename(path) === '.' ? '.' : posix.basename(posix.join('/', path))
 }
 
-/** Returns the device numbers of the kernel's filesystems in a running container. Their folders are copied empty. */
+/** Returns the device numbers of the kernel's filesystems in a running container. Their directories are copied empty. */
 function kernelDevices({ rootFd }: OpenView): readonly number[] {
   const own = fstatSync(rootFd).dev
   return ['/proc', '/sys', '/dev'].flatMap((path) => statInRoot(rootFd, path)?.dev ?? []).filter((dev) => dev !== own)
@@ -203,7 +203,7 @@ export async function putArchive(
   using opened = open(request.target, request)
   try {
     closeSync(openTarget(opened, path, reference))
-    await extractInto(upload, (folder) => opened.links.open(folder, OPEN_FOLDER), toBytes(opened.path), {
+    await extractInto(upload, (directory) => opened.links.open(directory, OPEN_DIRECTORY), toBytes(opened.path), {
       noOverwriteDirNonDir,
       makeNode,
       owner: (source) => (ids ? ownerOnHost(fitOwner(owner ?? source, ids), ids) : (owner ?? source)),
@@ -219,14 +219,14 @@ export async function putArchive(
         cause: error,
         hint: 'leave the device out',
       })
-    // That happens in a folder whose owner has no id there, and to the host's root in a tmpfs of the namespace.
+    // That happens in a directory whose owner has no id there, and to the host's root in a tmpfs of the namespace.
     if (ids && systemErrorCode(error) === 'EOVERFLOW')
       throw invalidArgument(
         'id-not-mapped',
         `cannot copy to ${path}: it is in a tmpfs of a user namespace, or its owner has no id there`,
         {
           cause: error,
-          hint: 'copy to another folder, or send the file with "docker exec -i"',
+          hint: 'copy to another directory, or send the file with "docker exec -i"',
         },
       )
     throw systemErrorCode(error) === 'ENOSPC'

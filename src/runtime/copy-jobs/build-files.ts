@@ -8,9 +8,9 @@ import {
   copyAttributes,
   copyEntry,
   copyTree,
-  OPEN_FOLDER,
+  OPEN_DIRECTORY,
   openInRoot,
-  openNewFolder,
+  openNewDirectory,
   resolveInRoot,
   statInRoot,
   toBytes,
@@ -23,22 +23,22 @@ import type { JobParts } from './contract.ts'
 interface Instruction {
   /** Its name, for error messages. */
   readonly instruction: string
-  /** That of `--chown`. New folders on the way to the destination get it too. */
+  /** That of `--chown`. New directories on the way to the destination get it too. */
   readonly owner: Owner | undefined
 }
 
 interface ImageChange extends Instruction {
   /** The image's tree. */
   readonly target: string
-  /** An absolute path; a slash at its end means a folder. */
+  /** An absolute path; a slash at its end means a directory. */
   readonly destination: string
 }
 
 /** See `CopySource` in src/engine/build. */
 export interface CopiedFiles {
-  /** By default, all files of the folder. */
+  /** By default, all files of the directory. */
   readonly names?: readonly string[]
-  readonly isFolder: boolean
+  readonly isDirectory: boolean
   readonly isWhole?: true
   readonly name: string
 }
@@ -54,16 +54,16 @@ interface ImageCopy extends ImageChange {
 export async function copyIntoImage(request: ImageCopy, { makeNode }: JobParts): Promise<void> {
   const { source, target, destination, files } = request
   const path = withRoot(target, (root) => resolveInRoot(root, destination))
-  const isFolder = withRoot(target, (root) => statInRoot(root, path)?.isDirectory() === true)
-  const isInto = files.isFolder || destination.endsWith('/') || isFolder
+  const isDirectory = withRoot(target, (root) => statInRoot(root, path)?.isDirectory() === true)
+  const isInto = files.isDirectory || destination.endsWith('/') || isDirectory
   const options = { ...toAttributes(request), makeNode }
   using opened = new DisposableStack()
-  const from = opened.adopt(openSync(source, OPEN_FOLDER), closeSync)
+  const from = opened.adopt(openSync(source, OPEN_DIRECTORY), closeSync)
   const to = opened.adopt(openDestination(target, isInto ? path : dirname(path), request), closeSync)
   try {
-    if (files.isFolder) await copyTree(from, to, { ...options, ...(files.names && { only: files.names }) })
+    if (files.isDirectory) await copyTree(from, to, { ...options, ...(files.names && { only: files.names }) })
     else await copyEntry(from, files.names?.[0] ?? '', to, isInto ? files.name : basename(path), options)
-    if (files.isWhole && !isFolder && !destination.endsWith('/')) copyAttributes(from, to, fstatSync(from), options)
+    if (files.isWhole && !isDirectory && !destination.endsWith('/')) copyAttributes(from, to, fstatSync(from), options)
   } catch (cause) {
     throw toCopyError(request, cause)
   }
@@ -79,7 +79,7 @@ export async function unpackIntoImage(request: ImageChange, { upload, makeNode }
   const { target, destination } = request
   closeSync(openDestination(target, destination, request))
   const openPath = (path: string): number =>
-    withRoot(target, (root) => openInRoot(root, Buffer.from(path, 'latin1'), OPEN_FOLDER))
+    withRoot(target, (root) => openInRoot(root, Buffer.from(path, 'latin1'), OPEN_DIRECTORY))
   await extractInto(upload, openPath, toBytes(destination), {
     owner: (owner) => owner,
     noOverwriteDirNonDir: false,
@@ -88,13 +88,13 @@ export async function unpackIntoImage(request: ImageChange, { upload, makeNode }
 }
 
 /**
- * Opens a folder of the tree. Creates it and its parents if they are missing.
+ * Opens a directory of the tree. Creates it and its parents if they are missing.
  * @returns a descriptor that the caller closes
  * @throws invalid-argument `copy-failed`; resource-exhausted `no-space`
  */
 export function openDestination(tree: string, destination: string, options: Instruction): number {
   try {
-    return withRoot(tree, (root) => openNewFolder(root, resolveInRoot(root, destination), options.owner))
+    return withRoot(tree, (root) => openNewDirectory(root, resolveInRoot(root, destination), options.owner))
   } catch (cause) {
     throw failed(options, `${destination} is not a directory`, cause)
   }

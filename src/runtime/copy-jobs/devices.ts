@@ -1,4 +1,4 @@
-/** Creates a device file for the helper, which may not. The helper cannot open it: its folders are mounted with `nodev`. */
+/** Creates a device file for the helper, which may not. The helper cannot open it: its directories are mounted with `nodev`. */
 import { closeSync, constants, fstatSync } from 'node:fs'
 import { conflict, invalidArgument } from '../../shared/base/errors.ts'
 import { makeNodeIn, ON_PATH, openEntry, toText, type Owner } from '../tree/index.ts'
@@ -19,12 +19,12 @@ const NAME = /^[^/\0\u{100}-\u{10ffff}]+$/u
  * @param owner the helper's ids on the host, so that it can set the attributes
  * @throws invalid-argument `bad-archive`; conflict `replaced-meanwhile`; the system's error
  */
-export function createDevice(folder: number, { name, fileType, device }: WantedDevice, owner: Owner): void {
+export function createDevice(directory: number, { name, fileType, device }: WantedDevice, owner: Owner): void {
   if (typeof name !== 'string' || !NAME.test(name) || ![S_IFCHR, S_IFBLK].includes(fileType))
     throw invalidArgument('bad-archive', 'the name or the type of a device is invalid')
-  makeNodeIn(folder, name, fileType, device)
+  makeNodeIn(directory, name, fileType, device)
   using opened = new DisposableStack()
-  const fd = openEntry(folder, name)
+  const fd = openEntry(directory, name)
   if (fd === undefined || (fstatSync(opened.adopt(fd, closeSync)).mode & S_IFMT) !== fileType)
     throw conflict('replaced-meanwhile', `cannot create "${toText(name)}": another process replaced it`)
   ON_PATH.chown(fd, owner.uid, owner.gid)

@@ -5,12 +5,12 @@
  */
 import { closeSync, constants, fstatSync, type Stats } from 'node:fs'
 import { permissionDenied, systemErrorCode } from '../../shared/base/errors.ts'
-import { replaced } from '../layers/target-folders.ts'
+import { replaced } from '../layers/target-directories.ts'
 import { followLinks, readIdentity, openInRoot, RESOLVE_NO_SYMLINKS, toText, type Trail } from '../tree/index.ts'
 import type { IdRanges } from '../userns/subordinate-ids.ts'
 
 export interface LinkRules {
-  /** Whether the view's root is the container's root file system. Otherwise it is a volume or a host folder. */
+  /** Whether the view's root is the container's root file system. Otherwise it is a volume or a host directory. */
   readonly isRootfs: boolean
   /** Whether root in the container may ignore permissions (CAP_DAC_OVERRIDE). */
   readonly rootOverrides: boolean

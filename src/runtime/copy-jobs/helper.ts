@@ -80,7 +80,7 @@ export class Helper {
   }
 
   /**
-   * Creates a device in the folder whose descriptor the helper has sent, and tells it the result.
+   * Creates a device in the directory whose descriptor the helper has sent, and tells it the result.
    *
    * @throws internal `file-job-lost`
    */
@@ -89,8 +89,8 @@ export class Helper {
       throw internalError('file-job-lost', 'the process that copies the files does not read its answers')
     try {
       using opened = new DisposableStack()
-      const [folder = -1] = receiveDescriptors(this.#socket, 1).map((fd) => opened.adopt(fd, closeSync))
-      createDevice(folder, request, this.#owner)
+      const [directory = -1] = receiveDescriptors(this.#socket, 1).map((fd) => opened.adopt(fd, closeSync))
+      createDevice(directory, request, this.#owner)
       this.#write(null)
     } catch (error) {
       this.#write(toReport(error))

@@ -1,4 +1,4 @@
-/** Gives a job and its folders to a helper, and passes its bytes on. */
+/** Gives a job and its directories to a helper, and passes its bytes on. */
 import { addAbortListener } from 'node:events'
 import { closeSync } from 'node:fs'
 import { Socket } from 'node:net'
@@ -10,7 +10,7 @@ import { decompress } from '../layers/compression.ts'
 import { openSocketPair } from '../layers/linux/syscalls.ts'
 import { Helper } from './helper.ts'
 import { toError, type Report } from './reports.ts'
-import type { CopyJobName, CopyJobRequest, CopyJobResult, FolderField } from './table.ts'
+import type { CopyJobName, CopyJobRequest, CopyJobResult, DirectoryField } from './table.ts'
 
 /** A helper needs a tenth of a second to start. So it waits this long for the next job of its subject. */
 const IDLE_MS = 2_000
@@ -25,21 +25,21 @@ const SLOTS = {
   putArchive: clientSlots,
   copyIntoImage: buildSlots,
   unpackIntoImage: buildSlots,
-  copyFolder: pLimit(8),
+  copyDirectory: pLimit(8),
 }
 const QUEUED_BYTES = 2 << 20
 
 export interface CopyJobOptions {
   /** Names the container or the build. Only jobs of the same subject share a helper. */
   readonly subject?: string
-  /** Of the job's folders. They decide the helper's rights. */
+  /** Of the job's directories. They decide the helper's rights. */
   readonly owners: FileOwners
   /** An archive, compressed or not. */
   readonly upload?: Readable | undefined
   readonly signal?: AbortSignal | undefined
 }
 
-type Request = Readonly<Partial<Record<FolderField, string>>>
+type Request = Readonly<Partial<Record<DirectoryField, string>>>
 
 /**
  * Runs a job of table.ts in a sandbox.
@@ -74,7 +74,7 @@ class CopyJob {
     this.#options = options
   }
 
-  /** Resolves when the helper has let go of the folders. Never rejects. */
+  /** Resolves when the helper has let go of the directories. Never rejects. */
   async run(name: CopyJobName, request: Request): Promise<void> {
     try {
       const last = await this.#withHelper((helper) => this.#converse(helper, name, request))
@@ -138,7 +138,7 @@ class CopyJob {
   }
 
   #offerArchive(result: object, bytes: Socket): void {
-    // The caller unmounts the folder when the archive closes, so that must wait for the helper.
+    // The caller unmounts the directory when the archive closes, so that must wait for the helper.
     const destroy = (error: Error | null, done: (error: Error | null) => void): void => {
       this.#failure.abort()
       bytes.destroy()
@@ -153,14 +153,14 @@ class CopyJob {
 /** Returns the socket for the job's upload or archive. */
 function sendOrder(helper: Helper, name: CopyJobName, request: Request): Socket {
   using opened = new DisposableStack()
-  const fds = new Map<FolderField, number>()
+  const fds = new Map<DirectoryField, number>()
   if (request.source !== undefined) fds.set('source', opened.adopt(openAlone(request.source, 'read'), closeSync))
   if (request.target !== undefined) fds.set('target', opened.adopt(openAlone(request.target, 'write'), closeSync))
   const { reader, writer } = openSocketPair(QUEUED_BYTES)
   opened.adopt(reader, closeSync)
   // If the helper stops reading, its report has the real error. The socket closes by itself after its other end.
   const bytes = new Socket({ fd: writer }).on('error', () => undefined)
-  helper.send({ name, request, folders: [...fds.keys()] }, [reader, ...fds.values()])
+  helper.send({ name, request, directories: [...fds.keys()] }, [reader, ...fds.values()])
   return bytes
 }
 

@@ -20,12 +20,12 @@ const send = (report: Report): void => void process.stdout.write(`${JSON.stringi
 const messages = readMessages(process.stdin)
 
 /** Asks essaimd where the kernel refuses: no program in a user namespace may create a device. */
-const makeNode: NodeMaker = async (folder, name, fileType, device) => {
+const makeNode: NodeMaker = async (directory, name, fileType, device) => {
   try {
-    makeNodeIn(folder, name, fileType, device)
+    makeNodeIn(directory, name, fileType, device)
   } catch (error) {
     if (systemErrorCode(error) !== 'EPERM') throw error
-    sendDescriptors(DESCRIPTORS_FD, [folder])
+    sendDescriptors(DESCRIPTORS_FD, [directory])
     send({ kind: 'device', name, fileType, device })
     const failure = (await messages.next()).value as JobFailure | null
     if (failure) throw toError(failure)
@@ -37,13 +37,13 @@ async function* readUpload(bytes: Socket): AsyncGenerator<Buffer> {
   yield* bytes as AsyncIterable<Buffer>
 }
 
-/** Returns the last report, after it has closed the folders. */
-async function perform({ name, request, folders }: CopyOrder): Promise<Report> {
+/** Returns the last report, after it has closed the directories. */
+async function perform({ name, request, directories }: CopyOrder): Promise<Report> {
   using opened = new DisposableStack()
-  const [socket = -1, ...fds] = receiveDescriptors(DESCRIPTORS_FD, folders.length + 1)
+  const [socket = -1, ...fds] = receiveDescriptors(DESCRIPTORS_FD, directories.length + 1)
   for (const fd of fds) opened.adopt(fd, closeSync)
   const bytes = opened.adopt(new Socket({ fd: socket, allowHalfOpen: true }), (each) => each.destroy())
-  const paths = Object.fromEntries(folders.map((field, index) => [field, `/proc/self/fd/${String(fds[index])}`]))
+  const paths = Object.fromEntries(directories.map((field, index) => [field, `/proc/self/fd/${String(fds[index])}`]))
   const job = COPY_JOBS[name] as (request: object, parts: JobParts) => unknown
   const result = await job({ ...request, ...paths }, { upload: Readable.from(readUpload(bytes)), makeNode })
   if (!(result instanceof Object && 'archive' in result && result.archive instanceof Readable))

@@ -2,15 +2,15 @@
 import { closeSync, opendirSync, openSync, statSync } from 'node:fs'
 import { PLACEHOLDER_FILES } from '../../shared/api-types/releases.ts'
 import { systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
-import { OPEN_FOLDER, OPEN_PATH, openInRoot } from '../tree/index.ts'
+import { OPEN_DIRECTORY, OPEN_PATH, openInRoot } from '../tree/index.ts'
 
-/** Returns true for a folder with an entry other than a placeholder, and for a file that is not empty. */
+/** Returns true for a directory with an entry other than a placeholder, and for a file that is not empty. */
 export function hasFiles(path: string): boolean {
   try {
     const stats = statSync(path)
     if (!stats.isDirectory()) return stats.size > 0
-    using folder = opendirSync(path)
-    for (let entry = folder.readSync(); entry !== null; entry = folder.readSync())
+    using directory = opendirSync(path)
+    for (let entry = directory.readSync(); entry !== null; entry = directory.readSync())
       if (!PLACEHOLDER_FILES.includes(entry.name)) return true
     return false
   } catch (error) {
@@ -24,7 +24,7 @@ export function hasFilesInRoot({ root, path }: { readonly root: string; readonly
   if (path === '') return hasFiles(root)
   using opened = new DisposableStack()
   const fd = unlessErrno(['ENOENT', 'ENOTDIR'], () => {
-    const rootFd = opened.adopt(openSync(root, OPEN_FOLDER), closeSync)
+    const rootFd = opened.adopt(openSync(root, OPEN_DIRECTORY), closeSync)
     return opened.adopt(openInRoot(rootFd, path, OPEN_PATH), closeSync)
   })
   return fd !== undefined && hasFiles(`/proc/self/fd/${fd}`)

@@ -2,14 +2,14 @@
 import { chownSync, closeSync, mkdirSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { MNT_DETACH, unmount } from '../layers/linux/syscalls.ts'
-import { makeFolderInRoot, openTop, readAccounts, type Owner } from '../tree/index.ts'
+import { makeDirectoryInRoot, openTop, readAccounts, type Owner } from '../tree/index.ts'
 import { copyUp } from '../volume/copy-up.ts'
 import { bindPart, mountDevice } from '../volume/device-mounts.ts'
 import { getArchive, putArchive, statArchive } from './views.ts'
 import { findBindSource, kindOf } from './bind-sources.ts'
 import { findDatabaseFiles } from './database-files.ts'
 import { hasFiles, hasFilesInRoot } from './has-files.ts'
-import { findFoldersWith } from './marked-folders.ts'
+import { findDirectoriesWith } from './marked-directories.ts'
 import { measureSpace, measureWritten } from './space.ts'
 
 export interface JobStreams {
@@ -28,7 +28,7 @@ const JOBS = {
   kindOf,
   findBindSource,
   findDatabaseFiles,
-  findFoldersWith,
+  findDirectoriesWith,
   hasFiles,
   hasFilesInRoot,
   measureSpace,
@@ -41,8 +41,8 @@ const JOBS = {
     readonly root: string
     readonly path: string
     readonly owner: Owner | undefined
-  }) => makeFolderInRoot(root, path, owner),
-  makeFolder({ path, owner }: { readonly path: string; readonly owner: Owner | undefined }): void {
+  }) => makeDirectoryInRoot(root, path, owner),
+  makeDirectory({ path, owner }: { readonly path: string; readonly owner: Owner | undefined }): void {
     mkdirSync(path, { recursive: true, mode: 0o755 })
     if (owner) chownSync(path, owner.uid, owner.gid)
   },

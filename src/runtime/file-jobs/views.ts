@@ -1,23 +1,23 @@
-/** Opens the folder of a `docker cp`, which may hang, and gives it to the sandbox. */
+/** Opens the directory of a `docker cp`, which may hang, and gives it to the sandbox. */
 import { closeSync, openSync } from 'node:fs'
 import { conflict, systemErrorCode } from '../../shared/base/errors.ts'
 import { runCopyJob, type CopyJobOptions, type CopyRequest, type PutRequest } from '../copy-jobs/index.ts'
-import { OPEN_FOLDER, openTop, sharedPathOf } from '../tree/index.ts'
+import { OPEN_DIRECTORY, openTop, sharedPathOf } from '../tree/index.ts'
 import { openPart } from '../volume/device-mounts.ts'
 
 /** The part of a container's files that contains a path. */
 export interface FilesView {
-  /** Path on the host of the root file system, volume or bound folder. */
+  /** Path on the host of the root file system, volume or bound directory. */
   readonly root: string
-  /** Whether `root` leads to the root folder of a running process, which may have called chroot(2). */
+  /** Whether `root` leads to the root directory of a running process, which may have called chroot(2). */
   readonly isOfProcess?: boolean
-  /** The folder within `root` that is mounted. By default, `root` itself. */
+  /** The directory within `root` that is mounted. By default, `root` itself. */
   readonly subpath?: string | undefined
   /** Further restrictions of openat2(2) for `subpath`. */
   readonly resolve?: number
-  /** Where that folder is mounted in the container. */
+  /** Where that directory is mounted in the container. */
   readonly base: string
-  /** The path below that folder. */
+  /** The path below that directory. */
   readonly path: string
 }
 
@@ -30,16 +30,16 @@ type Streams = Pick<CopyJobOptions, 'upload' | 'signal'>
 
 export function openRoot({ root, isOfProcess, subpath, resolve, base }: FilesView): number {
   if (isOfProcess) return openTop(root)
-  if (subpath !== undefined) return openPart(root, subpath, OPEN_FOLDER, resolve)
+  if (subpath !== undefined) return openPart(root, subpath, OPEN_DIRECTORY, resolve)
   try {
-    return openSync(root, OPEN_FOLDER)
+    return openSync(root, OPEN_DIRECTORY)
   } catch (cause) {
     if (systemErrorCode(cause) !== 'ENOTDIR') throw cause
     throw conflict('file-mount', `${base} is a file of the host: copy ${root} there, or start the container`, { cause })
   }
 }
 
-async function withView<T>({ view }: InContainer, work: (folder: string) => Promise<T>): Promise<T> {
+async function withView<T>({ view }: InContainer, work: (directory: string) => Promise<T>): Promise<T> {
   using opened = new DisposableStack()
   return await work(sharedPathOf(opened.adopt(openRoot(view), closeSync)))
 }

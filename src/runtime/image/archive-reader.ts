@@ -143,7 +143,7 @@ class ArchiveReader implements ImageArchive {
       await this.#sink.ingest.abort()
       await this.#sink.unpacking
     }
-    for (const { folder } of this.#prepared.values()) this.#layers.moveAway(folder)
+    for (const { directory } of this.#prepared.values()) this.#layers.moveAway(directory)
   }
 
   async #begin(header: TarHeader): Promise<void> {
@@ -204,7 +204,7 @@ class ArchiveReader implements ImageArchive {
     this.#files.set(path, stored)
     const layer = await unpacking
     if (layer === undefined) return
-    if (this.#prepared.has(stored.digest)) this.#layers.moveAway(layer.folder)
+    if (this.#prepared.has(stored.digest)) this.#layers.moveAway(layer.directory)
     else this.#prepared.set(stored.digest, layer)
   }
 }

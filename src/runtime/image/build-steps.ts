@@ -17,7 +17,7 @@ import type { StoredImage } from './records.ts'
 import { squashImage } from './squash.ts'
 import { pruneSteps, stepRecords, type StepPrune } from './step-cache.ts'
 import { sha256Digest } from '../layers/chain.ts'
-import type { FolderMapping } from '../userns/index.ts'
+import type { DirectoryMapping } from '../userns/index.ts'
 import { openImageTree, openTree, type ImageTree } from './trees.ts'
 import { createdMs } from './views.ts'
 
@@ -70,12 +70,12 @@ export interface BuildImages {
    *
    * @param mapping gives them the owners of a user namespace
    */
-  openImage(imageId: string, writable: boolean, mapping?: FolderMapping): Promise<ImageTree>
+  openImage(imageId: string, writable: boolean, mapping?: DirectoryMapping): Promise<ImageTree>
   /**
-   * Opens a folder for a mount in a container. The container's writes are stored separately and do not change the
-   * folder.
+   * Opens a directory for a mount in a container. The container's writes are stored separately and do not change the
+   * directory.
    */
-  openOver(folder: string, mapping: FolderMapping | undefined): Promise<ImageTree>
+  openOver(directory: string, mapping: DirectoryMapping | undefined): Promise<ImageTree>
 }
 
 export class BuildSteps implements BuildImages {
@@ -157,14 +157,14 @@ export class BuildSteps implements BuildImages {
     })
   }
 
-  async openImage(imageId: string, writable: boolean, mapping?: FolderMapping): Promise<ImageTree> {
-    using mapped = mapping?.mapFolders()
+  async openImage(imageId: string, writable: boolean, mapping?: DirectoryMapping): Promise<ImageTree> {
+    using mapped = mapping?.mapDirectories()
     return await openImageTree(this.#store, imageId, writable, mapped?.place)
   }
 
-  async openOver(folder: string, mapping: FolderMapping | undefined): Promise<ImageTree> {
-    using mapped = mapping?.mapFolders()
-    return await openTree(this.#store, [folder], true, mapped?.place)
+  async openOver(directory: string, mapping: DirectoryMapping | undefined): Promise<ImageTree> {
+    using mapped = mapping?.mapDirectories()
+    return await openTree(this.#store, [directory], true, mapped?.place)
   }
 }
 

@@ -19,7 +19,7 @@ import {
   systemErrorCode,
 } from '../../shared/base/errors.ts'
 import { digestHex, sha256Digest } from '../layers/chain.ts'
-import { syncFolder } from '../../shared/base/durable-file.ts'
+import { syncDirectory } from '../../shared/base/durable-file.ts'
 import { countMoved } from '../../shared/base/streams.ts'
 import { FileWriter, startWriteback } from '../tree/index.ts'
 import type { ContentBlob } from './contract.ts'
@@ -44,7 +44,7 @@ export class ContentStore {
     this.#ingest = join(dataRoot, 'content', 'ingest')
   }
 
-  /** Creates the folders and deletes the unfinished blobs of an earlier process. */
+  /** Creates the directories and deletes the unfinished blobs of an earlier process. */
   async start(): Promise<void> {
     await mkdir(this.#blobs, { recursive: true, mode: 0o710 })
     await rm(this.#ingest, { recursive: true, force: true })
@@ -156,7 +156,7 @@ export class ContentStore {
 
   /** Makes the names of finished blobs durable. Call it before a record refers to them. */
   async sync(): Promise<void> {
-    await syncFolder(this.#blobs)
+    await syncDirectory(this.#blobs)
   }
 
   pin(digest: string): void {

@@ -1,4 +1,4 @@
-/** Combines the operations of this folder into the image service. contract.ts describes what it guarantees. */
+/** Combines the operations of this directory into the image service. contract.ts describes what it guarantees. */
 import type { Readable } from 'node:stream'
 import type {
   AttestationStatement,
@@ -197,7 +197,7 @@ export class Images implements ImageService {
   }
 
   async commit(options: CommitOptions): Promise<string> {
-    const layer = this.#snapshots.changedFolder(options.containerId)
+    const layer = this.#snapshots.changedDirectory(options.containerId)
     const id = await commitImage(this.#store, { ...options, layer, platform: this.#hostPlatform })
     this.#events.emit('create', id, id)
     return id

@@ -62,13 +62,15 @@ async function repairLayer(parts: LayerCheckParts, chainId: string, signal: Abor
     throw damagedArchive()
   }
   const fresh = await unpackAgain(parts, store.layers.need(chainId).diffId, blobs, signal)
-  held.defer(() => store.layers.moveAway(fresh.folder))
-  const difference = await findDifference(join(fresh.folder, 'diff'), store.layers.diffFolder(chainId), signal).catch(
-    (error: unknown) => {
-      if (systemErrorCode(error) === 'EIO') return 'the disk cannot read a file'
-      throw error
-    },
-  )
+  held.defer(() => store.layers.moveAway(fresh.directory))
+  const difference = await findDifference(
+    join(fresh.directory, 'diff'),
+    store.layers.diffDirectory(chainId),
+    signal,
+  ).catch((error: unknown) => {
+    if (systemErrorCode(error) === 'EIO') return 'the disk cannot read a file'
+    throw error
+  })
   if (difference !== undefined) await store.layers.replace(chainId, fresh)
   return difference
 }

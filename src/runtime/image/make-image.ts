@@ -5,7 +5,7 @@ import type { ImageConfig, OciDescriptor, OciPlatform } from '../../shared/api-t
 import { configure, configures, readInstruction, readLines } from '../../shared/dockerfile/index.ts'
 import { computeChain, computeChains } from '../layers/chain.ts'
 import { peek } from '../layers/compression.ts'
-import type { ChangedFolder } from '../layers/contract.ts'
+import type { ChangedDirectory } from '../layers/contract.ts'
 import { TAR_END } from '../layers/tar/writer.ts'
 import { LONGEST_DOCUMENT } from './content-store.ts'
 import type { CommitOptions } from './contract.ts'
@@ -58,7 +58,7 @@ async function asArchive(source: Readable): Promise<Readable> {
 }
 
 export interface CommitRequest extends CommitOptions {
-  readonly layer: ChangedFolder
+  readonly layer: ChangedDirectory
   /** Used when the container has no image. */
   readonly platform: OciPlatform
 }

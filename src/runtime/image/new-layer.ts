@@ -3,13 +3,13 @@ import { Readable } from 'node:stream'
 import type { OciDescriptor } from '../../shared/api-types/images.ts'
 import { layerTar } from '../layers/archive.ts'
 import { computeChain } from '../layers/chain.ts'
-import type { ChangedFolder } from '../layers/contract.ts'
+import type { ChangedDirectory } from '../layers/contract.ts'
 import type { PreparedLayer } from '../layers/layer-store.ts'
 import type { ImageStore, Lease } from './image-store.ts'
 import { MEDIA } from './manifest.ts'
 
 /** A layer's archive, or its files. */
-export type LayerSource = Readable | ChangedFolder
+export type LayerSource = Readable | ChangedDirectory
 
 export interface NewLayer {
   readonly diffId: string
@@ -18,9 +18,9 @@ export interface NewLayer {
 }
 
 /**
- * Stores an archive or a folder as a layer. Each byte is read and hashed once.
+ * Stores an archive or a directory as a layer. Each byte is read and hashed once.
  *
- * A folder is packed and unpacked, never moved into the layer. A process may still hold one of its files open, and could
+ * A directory is packed and unpacked, never moved into the layer. A process may still hold one of its files open, and could
  * then change every image that has the layer.
  *
  * @param parent chain id of the layer below; '' for none
@@ -43,7 +43,7 @@ export async function storeLayer(
     return { diffId: digest, blob: { mediaType: MEDIA.ociLayer, digest, size }, isEmpty: prepared.isEmpty }
   } catch (error) {
     await ingest.abort()
-    if (prepared !== undefined) layers.moveAway(prepared.folder)
+    if (prepared !== undefined) layers.moveAway(prepared.directory)
     throw error
   }
 }

@@ -331,10 +331,10 @@ function mergedForms(known: ImageRecord, added: ImageRecord): Omit<ImageRecord, 
 }
 
 /** Returns the names of all complete files. Deletes the partial files that a crash has left. */
-async function readNames(folder: string): Promise<readonly string[]> {
+async function readNames(directory: string): Promise<readonly string[]> {
   const whole: string[] = []
-  for (const name of (await readdir(folder)).sort()) {
-    if (name.endsWith(UNFINISHED)) await unlink(join(folder, name))
+  for (const name of (await readdir(directory)).sort()) {
+    if (name.endsWith(UNFINISHED)) await unlink(join(directory, name))
     else whole.push(name)
   }
   return whole

@@ -90,12 +90,12 @@ function blobsOf(image: StoredImage): readonly string[] {
  */
 const toEntry = (form: ImageForm): OciDescriptor => (wholeAttestations(form).length > 0 ? form.target : form.manifest)
 
-const FOLDER = 'folder'
+const DIRECTORY = 'directory'
 const BLOBS = 'blobs/sha256'
 
 async function* write(store: ImageStore, selected: readonly SavedImage[]): AsyncGenerator<Buffer> {
-  yield tarHeader({ path: 'blobs', type: FOLDER, size: 0, mode: 0o755, mtimeSeconds: 0 })
-  yield tarHeader({ path: BLOBS, type: FOLDER, size: 0, mode: 0o755, mtimeSeconds: 0 })
+  yield tarHeader({ path: 'blobs', type: DIRECTORY, size: 0, mode: 0o755, mtimeSeconds: 0 })
+  yield tarHeader({ path: BLOBS, type: DIRECTORY, size: 0, mode: 0o755, mtimeSeconds: 0 })
   const written = new Set<string>()
   for (const { image } of selected) {
     for (const digest of blobsOf(image)) {

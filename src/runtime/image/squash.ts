@@ -6,12 +6,12 @@
  */
 import { closeSync } from 'node:fs'
 import { Readable } from 'node:stream'
-import { folderTar, toWhiteout } from '../layers/archive.ts'
+import { directoryTar, toWhiteout } from '../layers/archive.ts'
 import {
   entriesBelow,
-  OPEN_FOLDER,
+  OPEN_DIRECTORY,
   openEntry,
-  openFolderAt,
+  openDirectoryAt,
   openInRoot,
   openSealed,
   readEntries,
@@ -44,13 +44,13 @@ export async function squashImage(
   const below = base?.forms[0]?.layers ?? []
   for (const { digest } of below) lease.blob(digest)
   const mount = async (chainIds: readonly string[]): Promise<string> =>
-    stack.adopt(await openLayers(store, chainIds, false), (tree) => tree.close()).folder
-  const folders = {
+    stack.adopt(await openLayers(store, chainIds, false), (tree) => tree.close()).directory
+  const directories = {
     before: await mount(kept),
     added: await mount(image.chainIds.slice(kept.length)),
     after: await mount(image.chainIds),
   }
-  const archive = Readable.from(difference(folders), { objectMode: false })
+  const archive = Readable.from(difference(directories), { objectMode: false })
   const { diffId, blob } = await storeLayer(store, lease, kept.at(-1) ?? '', archive, signal)
   const document = squashedDocument(image, base, diffId, nowText(store))
   return await recordImage(store, lease, document, [...below, blob], { names: [], parent: '' })
@@ -74,34 +74,36 @@ function squashedDocument(
 }
 
 /**
- * Yields the archive of the merged layer. Whiteouts come first. Creating one changes its folder's modification time,
- * and the folder's later entry restores that time.
+ * Yields the archive of the merged layer. Whiteouts come first. Creating one changes its directory's modification time,
+ * and the directory's later entry restores that time.
  */
-async function* difference(folders: Readonly<Record<'before' | 'added' | 'after', string>>): AsyncGenerator<Buffer> {
+async function* difference(
+  directories: Readonly<Record<'before' | 'added' | 'after', string>>,
+): AsyncGenerator<Buffer> {
   using stack = new DisposableStack()
-  const open = (folder: string): number => stack.adopt(openSealed(folder, 'read'), closeSync)
-  const before = open(folders.before)
-  const after = open(folders.after)
+  const open = (directory: string): number => stack.adopt(openSealed(directory, 'read'), closeSync)
+  const before = open(directories.before)
+  const after = open(directories.after)
   yield* whiteouts(before, after, '')
-  // Only the folders in `added` need a comparison: a layer that deletes an entry also contains its parent folder.
-  for await (const { path, stats } of entriesBelow(open(folders.added)))
+  // Only the directories in `added` need a comparison: a layer that deletes an entry also contains its parent directory.
+  for await (const { path, stats } of entriesBelow(open(directories.added)))
     if (stats.isDirectory()) yield* whiteouts(before, after, `${path}/`)
-  yield* folderTar(folders.added) as AsyncIterable<Buffer>
+  yield* directoryTar(directories.added) as AsyncIterable<Buffer>
 }
 
-/** @param prefix path of a folder of `after`, as a byte string that is empty or ends with a slash */
+/** @param prefix path of a directory of `after`, as a byte string that is empty or ends with a slash */
 async function* whiteouts(before: number, after: number, prefix: string): AsyncGenerator<Buffer> {
   using stack = new DisposableStack()
-  const old = openFolderAt(before, prefix)
+  const old = openDirectoryAt(before, prefix)
   if (old === undefined) return
   stack.adopt(old, closeSync)
-  const fresh = stack.adopt(openInRoot(after, Buffer.from(prefix, 'latin1'), OPEN_FOLDER), closeSync)
+  const fresh = stack.adopt(openInRoot(after, Buffer.from(prefix, 'latin1'), OPEN_DIRECTORY), closeSync)
   for await (const name of readEntries(old)) if (!has(fresh, name) && has(old, name)) yield toWhiteout(prefix + name)
 }
 
-/** overlayfs may list a whiteout among the names of a folder, but it cannot be opened. */
-function has(folder: number, name: string): boolean {
-  const entry = openEntry(folder, name)
+/** overlayfs may list a whiteout among the names of a directory, but it cannot be opened. */
+function has(directory: number, name: string): boolean {
+  const entry = openEntry(directory, name)
   if (entry !== undefined) closeSync(entry)
   return entry !== undefined
 }

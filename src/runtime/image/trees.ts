@@ -1,24 +1,24 @@
 /**
  * Mounts the files of images without a container, to read them or to create another layer.
  *
- * The mounts are in the layer store's folder for unfinished work. After a crash, the next start unmounts and deletes
+ * The mounts are in the layer store's directory for unfinished work. After a crash, the next start unmounts and deletes
  * them. They are not synced: a layer that is made from one is protected by its blob (layer-store.ts).
  */
 import { chmod, chown, lstat, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { ChangedFolder, MapFolder } from '../layers/contract.ts'
+import type { ChangedDirectory, MapDirectory } from '../layers/contract.ts'
 import { mountOverlay, unmountOverlay } from '../layers/overlay-mount.ts'
 import type { ImageStore } from './image-store.ts'
 
 export interface ImageTree {
-  readonly folder: string
+  readonly directory: string
   /** Unmounts the tree and returns its changes, to make a layer of them. */
-  changes(): ChangedFolder
+  changes(): ChangedDirectory
   /** Unmounts and deletes the tree. It can be called twice. */
   close(): void
 }
 
-const SAME_PATH: MapFolder = (path) => path
+const SAME_PATH: MapDirectory = (path) => path
 
 /**
  * Mounts the files of an image.
@@ -60,7 +60,7 @@ export async function openLayers(
   }
 }
 
-/** Mounts folders as one tree, topmost first. Writes are stored separately from the folders. */
+/** Mounts directories as one tree, topmost first. Writes are stored separately from the directories. */
 export async function openTree(
   store: ImageStore,
   lower: readonly string[],
@@ -69,19 +69,19 @@ export async function openTree(
   onClosed: () => void = () => undefined,
 ): Promise<ImageTree> {
   const { layers } = store
-  const scratch = await layers.scratchFolder()
-  const [upper, work, folder, empty] = ['upper', 'work', 'merged', 'empty'].map((name) => join(scratch, name)) as [
+  const scratch = await layers.scratchDirectory()
+  const [upper, work, directory, empty] = ['upper', 'work', 'merged', 'empty'].map((name) => join(scratch, name)) as [
     string,
     string,
     string,
     string,
   ]
-  for (const each of [upper, work, folder, empty]) await mkdir(each, { mode: 0o755 })
+  for (const each of [upper, work, directory, empty]) await mkdir(each, { mode: 0o755 })
   try {
     const base = place(layers.root)
     // Layers have relative paths, and no attributes for the root.
     if (lower[0]?.startsWith('/') === true) await copyAccess(place(lower[0]), place(upper))
-    // The kernel needs at least one lower folder, and two for a read-only mount.
+    // The kernel needs at least one lower directory, and two for a read-only mount.
     const all = [...lower, upper, empty]
       .filter((each) => !writable || each !== upper)
       .map((each) => (each.startsWith('/') ? place(each) : each))
@@ -89,7 +89,7 @@ export async function openTree(
       lower: all,
       base,
       ...(writable ? { writable: { upper: place(upper), work: place(work), isVolatile: true } } : {}),
-      target: folder,
+      target: directory,
     })
   } catch (error) {
     layers.moveAway(scratch)
@@ -97,22 +97,22 @@ export async function openTree(
   }
   let open = true
   return {
-    folder,
+    directory,
     changes: () => {
-      unmountOverlay(folder)
+      unmountOverlay(directory)
       return { upperDir: upper }
     },
     close: () => {
       if (!open) return
       open = false
-      unmountOverlay(folder)
+      unmountOverlay(directory)
       layers.moveAway(scratch)
       onClosed()
     },
   }
 }
 
-/** The root of a mount has the owner and mode of its upper folder. */
+/** The root of a mount has the owner and mode of its upper directory. */
 async function copyAccess(from: string, to: string): Promise<void> {
   const { uid, gid, mode } = await lstat(from)
   await chown(to, uid, gid)

@@ -1,4 +1,4 @@
-/** Measures images as they are on the disk, where each layer is both a blob and a folder. */
+/** Measures images as they are on the disk, where each layer is both a blob and a directory. */
 import type { ImageSummary } from '../../shared/api-types/images.ts'
 import type { ImageStore } from './image-store.ts'
 import type { StoredImage } from './records.ts'
@@ -9,7 +9,7 @@ type Pieces = ReadonlyMap<string, number>
 function listPieces({ layers }: ImageStore, images: Iterable<StoredImage>): Pieces {
   const pieces = new Map<string, number>()
   for (const { chainIds, forms } of images) {
-    for (const chainId of chainIds) pieces.set(`folder ${chainId}`, layers.get(chainId)?.size ?? 0)
+    for (const chainId of chainIds) pieces.set(`directory ${chainId}`, layers.get(chainId)?.size ?? 0)
     for (const { digest, size } of forms.flatMap((form) => form.layers)) pieces.set(`blob ${digest}`, size)
   }
   return pieces

@@ -105,8 +105,8 @@ export function identityOf(
 }
 
 function graphDriver(store: ImageStore, image: StoredImage): GraphDriverData {
-  const folders = image.chainIds.map((chainId) => store.layers.diffFolder(chainId)).reverse()
-  const [upper, ...lower] = folders
+  const directories = image.chainIds.map((chainId) => store.layers.diffDirectory(chainId)).reverse()
+  const [upper, ...lower] = directories
   if (upper === undefined) return { Name: 'overlay2', Data: null }
   return {
     Name: 'overlay2',

@@ -28,8 +28,8 @@ import { OPAQUE_MARK, WHITEOUT_PREFIX } from './whiteouts.ts'
 export interface PackOptions {
   /** Maps the owner of a file to its owner in the archive. */
   readonly owner?: ((owner: Owner) => Owner) | undefined
-  /** Decides whether the content of a folder is packed. */
-  readonly enters?: (folder: Stats) => boolean
+  /** Decides whether the content of a directory is packed. */
+  readonly enters?: (directory: Stats) => boolean
 }
 
 interface LayerOptions extends PackOptions {
@@ -45,22 +45,22 @@ const MAX_LINK_BYTES = 64 << 20
 const LINK_OVERHEAD_BYTES = 100
 
 /**
- * Packs everything in a folder, except sockets. The stream fails with the system's error, or with invalid-argument
+ * Packs everything in a directory, except sockets. The stream fails with the system's error, or with invalid-argument
  * `tree-too-deep`.
  *
- * @param folder a path that only the host can change
+ * @param directory a path that only the host can change
  */
-export function folderTar(folder: string, options: PackOptions = {}): Readable {
-  return pack(openSealed(folder, 'read'), entriesBelow, options)
+export function directoryTar(directory: string, options: PackOptions = {}): Readable {
+  return pack(openSealed(directory, 'read'), entriesBelow, options)
 }
 
-/** Packs the upper folder of an overlayfs as a layer. */
+/** Packs the upper directory of an overlayfs as a layer. */
 export function layerTar(upperDir: string): Readable {
   return pack(openSealed(upperDir, 'read'), entriesBelow, { isLayer: true, keepsAcls: true })
 }
 
 /**
- * Packs one file, or one folder with its content.
+ * Packs one file, or one directory with its content.
  *
  * @param fd a descriptor (OPEN_PATH), which the stream closes
  * @param name its name in the archive, as a byte string
@@ -127,7 +127,7 @@ class Packer {
     const member = this.#memberOf(entry)
     if (member === undefined) return 0
     this.#append(tarHeader(member))
-    if (this.#options.isLayer && member.type === 'folder' && isOpaque(entry.fd))
+    if (this.#options.isLayer && member.type === 'directory' && isOpaque(entry.fd))
       this.#append(tarHeader(mark(`${entry.path}/${OPAQUE_MARK}`)))
     return member.size
   }
@@ -140,7 +140,7 @@ class Packer {
     if (this.#options.isLayer && isWhiteout(stats)) return whiteout(path)
     const first = this.#firstPath(entry)
     const type = first === undefined ? toType(stats) : 'hardlink'
-    const attributes = type === 'file' || type === 'folder' ? keptAttributes(fd) : []
+    const attributes = type === 'file' || type === 'directory' ? keptAttributes(fd) : []
     return {
       path,
       type,
@@ -203,7 +203,7 @@ export const toWhiteout = (path: string): Buffer => tarHeader(whiteout(path))
 
 function toType(stats: Stats): TarMember['type'] {
   if (stats.isFile()) return 'file'
-  if (stats.isDirectory()) return 'folder'
+  if (stats.isDirectory()) return 'directory'
   if (stats.isSymbolicLink()) return 'symlink'
   if (stats.isFIFO()) return 'pipe'
   return stats.isBlockDevice() ? 'block-device' : 'character-device'

@@ -1,5 +1,5 @@
 /**
- * Determines what a container has changed in its root filesystem, by comparing its writable folder with the layers
+ * Determines what a container has changed in its root filesystem, by comparing its writable directory with the layers
  * below.
  */
 import { closeSync, lstatSync, openSync, type Stats } from 'node:fs'
@@ -11,8 +11,8 @@ import {
   attributeNames,
   entriesBelow,
   getAttribute,
-  OPEN_FOLDER,
-  openFolderAt,
+  OPEN_DIRECTORY,
+  openDirectoryAt,
   readEntries,
   sealTree,
   toText,
@@ -38,30 +38,30 @@ export function isWhiteout(stats: Stats): boolean {
   return stats.isCharacterDevice() && stats.rdev === 0
 }
 
-/** Returns whether an open folder hides what lower layers have in it. */
-export function isOpaque(folder: number): boolean {
-  // Listing the names is cheaper, and most folders have no attributes.
-  return attributeNames(folder).includes(OPAQUE) && getAttribute(folder, OPAQUE) === 'y'
+/** Returns whether an open directory hides what lower layers have in it. */
+export function isOpaque(directory: number): boolean {
+  // Listing the names is cheaper, and most directories have no attributes.
+  return attributeNames(directory).includes(OPAQUE) && getAttribute(directory, OPAQUE) === 'y'
 }
 
-/** A folder of the writable layer. Paths and names are byte strings. */
+/** A directory of the writable layer. Paths and names are byte strings. */
 interface Level {
   /** Empty for the root. */
   readonly path: string
-  /** Roots of the lower layers that show something in this folder, topmost first. */
+  /** Roots of the lower layers that show something in this directory, topmost first. */
   readonly layers: readonly number[]
-  /** Whether it, or a folder above, has replaced a lower folder. */
+  /** Whether it, or a directory above, has replaced a lower directory. */
   readonly isReplaced: boolean
 }
 
-/** Looks names up in the lower layers. The cost of one name does not depend on the depth of its folder. */
-class LowerFolders implements Disposable {
+/** Looks names up in the lower layers. The cost of one name does not depend on the depth of its directory. */
+class LowerDirectories implements Disposable {
   #level: Level | undefined
-  /** The folder of `#level` in each of its layers. */
+  /** The directory of `#level` in each of its layers. */
   #open: { readonly layer: number; readonly fd: number }[] = []
 
   /**
-   * Opens a folder in each of its lower layers. A child of the current folder is opened by its name. Any other is
+   * Opens a directory in each of its lower layers. A child of the current directory is opened by its name. Any other is
    * opened by its whole path, which can be slow, so other work may run before each long path.
    */
   async enter(level: Level): Promise<void> {
@@ -75,14 +75,14 @@ class LowerFolders implements Disposable {
       const parent = isChild ? parents.get(layer) : undefined
       const path = parent === undefined ? level.path : level.path.slice(slash)
       if (path.length > SHORT_PATH) await setImmediate()
-      const fd = openFolderAt(parent ?? layer, path)
+      const fd = openDirectoryAt(parent ?? layer, path)
       if (fd !== undefined) this.#open.push({ layer, fd })
     }
   }
 
   /**
-   * Returns the entry that the layers show, and for a folder the layers that fill it. A whiteout, a file or an opaque
-   * folder hides the entries further down.
+   * Returns the entry that the layers show, and for a directory the layers that fill it. A whiteout, a file or an opaque
+   * directory hides the entries further down.
    */
   find(name: string): { readonly stats: Stats | undefined; readonly layers: readonly number[] } {
     let topmost: Stats | undefined
@@ -112,7 +112,7 @@ class ChangeList {
   readonly #kinds = new Map<string, 0 | 1 | 2>()
   #bytes = 0
 
-  /** As in Docker, the parent folders of a change count as modified. @param path a byte string */
+  /** As in Docker, the parent directories of a change count as modified. @param path a byte string */
   add(path: string, kind: 0 | 1 | 2): void {
     if (this.#kinds.has(path)) return
     this.#kinds.set(path, kind)
@@ -142,9 +142,9 @@ export async function readChanges(
   lowerDirs: readonly string[],
 ): Promise<readonly FilesystemChange[]> {
   using roots = new DisposableStack()
-  const open = (folder: string): number => roots.adopt(openSync(folder, OPEN_FOLDER), closeSync)
+  const open = (directory: string): number => roots.adopt(openSync(directory, OPEN_DIRECTORY), closeSync)
   using upper = sealTree(upperDir, 'read')
-  using lower = new LowerFolders()
+  using lower = new LowerDirectories()
   const changes = new ChangeList()
   const top: Level = { path: '', layers: lowerDirs.map(open), isReplaced: false }
   const around: Level[] = []
@@ -175,7 +175,7 @@ function kindOf(stats: Stats, below: Stats | undefined): 0 | 1 | 2 | undefined {
   return untouched ? undefined : MODIFIED
 }
 
-/** Returns the size of all files in a folder in bytes. A file with several hard links counts once. */
+/** Returns the size of all files in a directory in bytes. A file with several hard links counts once. */
 export async function treeSize(root: string): Promise<number> {
   const seen = new Set<number>()
   let total = 0

@@ -5,7 +5,7 @@ import {
   keptAttributes,
   openContent,
   openEntry,
-  openFolderAt,
+  openDirectoryAt,
   openSealed,
   readAt,
   readLink,
@@ -18,7 +18,7 @@ const PART_BYTES = 256 << 10
 
 /**
  * Describes the first difference between two layers, or returns undefined if there is none. Times are not compared,
- * because a folder without an entry in the archive has the time at which it was unpacked.
+ * because a directory without an entry in the archive has the time at which it was unpacked.
  *
  * @throws the system's error; the signal's reason
  */
@@ -49,13 +49,13 @@ const show = ({ path }: TreeEntry): string => JSON.stringify(toText(path))
 /** Opens a path (OPEN_PATH) without following any link. */
 function openSame(root: number, path: string): (Disposable & { readonly fd: number }) | undefined {
   const slash = path.lastIndexOf('/')
-  const folder = openFolderAt(root, path.slice(0, slash))
-  if (folder === undefined) return undefined
+  const directory = openDirectoryAt(root, path.slice(0, slash))
+  if (directory === undefined) return undefined
   try {
-    const fd = openEntry(folder, path.slice(slash + 1))
+    const fd = openEntry(directory, path.slice(slash + 1))
     return fd === undefined ? undefined : { fd, [Symbol.dispose]: () => closeSync(fd) }
   } finally {
-    closeSync(folder)
+    closeSync(directory)
   }
 }
 

@@ -1,9 +1,9 @@
 /**
- * Provides the root filesystems of containers. Each consists of the image's shared layers and a writable folder of the
+ * Provides the root filesystems of containers. Each consists of the image's shared layers and a writable directory of the
  * container.
  *
  * Some mounts are synchronous, because nothing may happen between a check and the mount. At the start of a container,
- * the mount and the creation of folders run off the main thread, because they can block. A mount waits for mounts of
+ * the mount and the creation of directories run off the main thread, because they can block. A mount waits for mounts of
  * other processes, and changing a filesystem can wait for its journal.
  */
 import type { Readable } from 'node:stream'
@@ -15,7 +15,7 @@ export interface Rootfs {
   readonly containerId: string
   /** Topmost layer first, as overlayfs expects them. Empty for an image without layers. */
   readonly lowerDirs: readonly string[]
-  /** Folder with everything that the container has written. */
+  /** Directory with everything that the container has written. */
   readonly upperDir: string
   readonly workDir: string
   /** Mount point of the root filesystem. */
@@ -23,19 +23,19 @@ export interface Rootfs {
 }
 
 /**
- * Converts a host path to one with the file owners of a user namespace. Convert a folder before the paths below it, so
+ * Converts a host path to one with the file owners of a user namespace. Convert a directory before the paths below it, so
  * that they are in one mount.
  */
-export type MapFolder = (path: string) => string
+export type MapDirectory = (path: string) => string
 
-/** The upper folder of an overlayfs. */
-export interface ChangedFolder {
+/** The upper directory of an overlayfs. */
+export interface ChangedDirectory {
   readonly upperDir: string
 }
 
 export interface SnapshotService {
   /**
-   * Creates the folders of a container's root filesystem. A second call changes nothing and keeps what was written.
+   * Creates the directories of a container's root filesystem. A second call changes nothing and keeps what was written.
    *
    * The layers are protected from deletion until `remove`, even when the image is removed by force.
    *
@@ -54,7 +54,7 @@ export interface SnapshotService {
    *
    * @param place returns the path where the layers are visible with the container's file owners
    */
-  mountRootfs(rootfs: Rootfs, place?: MapFolder): void
+  mountRootfs(rootfs: Rootfs, place?: MapDirectory): void
 
   /**
    * Mounts like `mountRootfs`, but off the main thread. Until it resolves, `mountRootfs` fails.
@@ -62,10 +62,10 @@ export interface SnapshotService {
    * @param isVolatile neither the container nor the unmount syncs the files; call `sync` if they must last
    * @throws conflict `rootfs-busy`
    */
-  mountRootfsLater(rootfs: Rootfs, place?: MapFolder, isVolatile?: boolean): Promise<void>
+  mountRootfsLater(rootfs: Rootfs, place?: MapDirectory, isVolatile?: boolean): Promise<void>
 
   /** Mounts only the image's layers at `merged`, read-only. For snapshots that are never mounted in another way. */
-  mountLayers(rootfs: Rootfs, place: MapFolder): void
+  mountLayers(rootfs: Rootfs, place: MapDirectory): void
 
   /**
    * Unmounts `merged`. The unmount is lazy, so that open files do not prevent it. Does nothing when it is not mounted.
@@ -83,7 +83,7 @@ export interface SnapshotService {
    */
   hasLostLayers(containerId: string): boolean
 
-  /** Returns the size of the container's writable folder in bytes (`docker ps --size`). */
+  /** Returns the size of the container's writable directory in bytes (`docker ps --size`). */
   writableSize(containerId: string): Promise<number>
 
   /**
@@ -99,11 +99,11 @@ export interface SnapshotService {
    */
   exportTar(containerId: string, owner?: (owner: Owner) => Owner): Promise<Readable>
 
-  /** Returns the writable folder, to make a layer of it. */
-  changedFolder(containerId: string): ChangedFolder
+  /** Returns the writable directory, to make a layer of it. */
+  changedDirectory(containerId: string): ChangedDirectory
 
   /**
-   * Unmounts and deletes the root filesystem. The folder disappears at once, and its content is deleted in the
+   * Unmounts and deletes the root filesystem. The directory disappears at once, and its content is deleted in the
    * background. Does nothing when there is none.
    */
   remove(containerId: string): Promise<void>

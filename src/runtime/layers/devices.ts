@@ -47,10 +47,10 @@ export class DeferredDevices {
   }
 
   /** Replaces the links with devices, after tar has ended. @throws the system's error; the signal's reason */
-  async create(folder: string, signal: AbortSignal | undefined): Promise<void> {
+  async create(directory: string, signal: AbortSignal | undefined): Promise<void> {
     if (this.#count === 0) return
     using opened = new DisposableStack()
-    const root = opened.adopt(openSealed(folder, 'write'), closeSync)
+    const root = opened.adopt(openSealed(directory, 'write'), closeSync)
     for await (const entry of entriesBelow(root)) {
       signal?.throwIfAborted()
       const text = entry.stats.isSymbolicLink() ? readLink(entry.fd).toString() : ''

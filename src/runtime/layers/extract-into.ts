@@ -1,8 +1,8 @@
 /**
- * Unpacks an archive directly into a folder of a container whose processes may change files at the same time.
+ * Unpacks an archive directly into a directory of a container whose processes may change files at the same time.
  *
- * `extract` is only safe for folders that no other process writes to. With it, `docker cp` would need a second copy and
- * write each byte twice. Here all operations are relative to open folders, as in `copyTree`.
+ * `extract` is only safe for directories that no other process writes to. With it, `docker cp` would need a second copy and
+ * write each byte twice. Here all operations are relative to open directories, as in `copyTree`.
  */
 import { closeSync, constants, fstatSync, lchownSync, lstatSync, mkdirSync, openSync, symlinkSync } from 'node:fs'
 import type { Readable } from 'node:stream'
@@ -27,12 +27,12 @@ import {
   type Owner,
 } from '../tree/index.ts'
 import { TarParser, type TarDetails, type TarHeader } from './tar/parser.ts'
-import { replaced, TargetFolders } from './target-folders.ts'
+import { replaced, TargetDirectories } from './target-directories.ts'
 
 export interface ExtractIntoOptions {
   /** Maps the owner in the archive to the owner of the new file. */
   readonly owner: (source: Owner) => Owner
-  /** Fails instead of replacing a folder with a non-folder, or a non-folder with a folder. */
+  /** Fails instead of replacing a directory with a non-directory, or a non-directory with a directory. */
   readonly noOverwriteDirNonDir: boolean
   /** By default, this process creates pipes and devices itself. */
   readonly makeNode?: NodeMaker
@@ -40,16 +40,16 @@ export interface ExtractIntoOptions {
 
 const { O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, S_IFMT, S_IFLNK, S_IFCHR, S_IFBLK, S_IFIFO } = constants
 const MAX_ENTRIES = 10_000_000
-/** The names and attributes of folders stay in memory until the end. One header can have a megabyte of them. */
-const MAX_FOLDER_BYTES = 64 << 20
+/** The names and attributes of directories stay in memory until the end. One header can have a megabyte of them. */
+const MAX_DIRECTORY_BYTES = 64 << 20
 /** Memory for an extended attribute or a number of a sparse map, besides its text. */
 const RECORD_BYTES = 64
 
 /**
- * Unpacks an uncompressed archive into the folder at `path`. Restores owners, permissions, times and extended attributes. Replaces
- * existing files and merges folders. After an error, the entries that were already unpacked stay, as in Docker.
+ * Unpacks an uncompressed archive into the directory at `path`. Restores owners, permissions, times and extended attributes. Replaces
+ * existing files and merges directories. After an error, the entries that were already unpacked stay, as in Docker.
  *
- * @param openPath opens a folder (OPEN_FOLDER) by its path in the container, and decides which links are followed
+ * @param openPath opens a directory (OPEN_DIRECTORY) by its path in the container, and decides which links are followed
  * @param path path as a byte string (latin1)
  * @throws invalid-argument `bad-archive`, `overwrite-refused`; conflict `replaced-meanwhile`; the system's error
  */
@@ -96,36 +96,36 @@ function estimateBytes({ attributes, sparse }: TarDetails): number {
 
 class EntryWriter {
   readonly #options: ExtractIntoOptions
-  readonly #folders: TargetFolders<Attributes>
+  readonly #directories: TargetDirectories<Attributes>
   /** Owns each entry until it is complete. Otherwise an interrupted copy would leave files of the helper's user. */
   readonly #root: Owner
   #file: { readonly fd: number; readonly writer: FileWriter; readonly attributes: Attributes } | undefined
   #steps = 0
-  readonly #memory = new Allowance(MAX_FOLDER_BYTES, () =>
-    invalidArgument('bad-archive', "the names and attributes of the archive's folders are too large"),
+  readonly #memory = new Allowance(MAX_DIRECTORY_BYTES, () =>
+    invalidArgument('bad-archive', "the names and attributes of the archive's directories are too large"),
   )
 
   constructor(openPath: (path: string) => number, path: string, options: ExtractIntoOptions) {
     this.#options = options
     this.#root = options.owner({ uid: 0, gid: 0 })
-    this.#folders = new TargetFolders(openPath, path, this.#root)
+    this.#directories = new TargetDirectories(openPath, path, this.#root)
   }
 
   async begin(header: TarHeader): Promise<void> {
     await this.#letOthersRun()
     const parents = splitEntryPath(header.path, header)
     const name = parents.pop()
-    // The target folder keeps its attributes, as in Docker.
+    // The target directory keeps its attributes, as in Docker.
     if (name === undefined) return
     if (header.type === 'hardlink') await this.#link(parents, name, header)
-    else if (header.type === 'folder') await this.#makeFolder(parents, name, header)
+    else if (header.type === 'directory') await this.#makeDirectory(parents, name, header)
     else {
       try {
-        await this.#make(this.#folders.open(parents), name, header)
+        await this.#make(this.#directories.open(parents), name, header)
       } catch (error) {
         if (systemErrorCode(error) !== 'EEXIST') throw error
         await this.#clear(parents, name)
-        await this.#make(this.#folders.open(parents), name, header)
+        await this.#make(this.#directories.open(parents), name, header)
       }
     }
   }
@@ -143,16 +143,16 @@ class EntryWriter {
     closeSync(fd)
   }
 
-  /** Sets the attributes of folders. This comes last, because new entries change their times. */
+  /** Sets the attributes of directories. This comes last, because new entries change their times. */
   async finish(): Promise<void> {
-    for (const [fd, attributes] of this.#folders.notes()) {
+    for (const [fd, attributes] of this.#directories.notes()) {
       this.#setAttributes(fd, attributes, ON_PATH)
       await this.#letOthersRun()
     }
   }
 
   async close(): Promise<void> {
-    this.#folders.close()
+    this.#directories.close()
     if (this.#file === undefined) return
     await this.#file.writer.settle()
     closeSync(this.#file.fd)
@@ -163,8 +163,8 @@ class EntryWriter {
     if (this.#steps % ENTRIES_AT_ONCE === 0) await setImmediate()
   }
 
-  async #makeFolder(parents: readonly string[], name: string, header: TarHeader): Promise<void> {
-    const present = lstatSync(within(this.#folders.open(parents), name), { throwIfNoEntry: false })
+  async #makeDirectory(parents: readonly string[], name: string, header: TarHeader): Promise<void> {
+    const present = lstatSync(within(this.#directories.open(parents), name), { throwIfNoEntry: false })
     if (present?.isDirectory() === false && this.#options.noOverwriteDirNonDir)
       throw invalidArgument('overwrite-refused', `cannot overwrite non-directory "${toText(name)}" with directory`)
     if (present?.isDirectory() !== true) {
@@ -174,23 +174,23 @@ class EntryWriter {
     }
     const attributes = attributesOf(header)
     this.#memory.spend(header.path.length + estimateBytes(attributes.details))
-    this.#folders.list(name, attributes)
+    this.#directories.list(name, attributes)
   }
 
   /** Removes the entry that has this name, if any, and returns its path. */
   async #clear(parents: readonly string[], name: string): Promise<Buffer> {
-    const folder = this.#folders.open(parents)
-    const target = within(folder, name)
+    const directory = this.#directories.open(parents)
+    const target = within(directory, name)
     const present = lstatSync(target, { throwIfNoEntry: false })
     if (present?.isDirectory() && this.#options.noOverwriteDirNonDir)
       throw invalidArgument('overwrite-refused', `cannot overwrite directory "${toText(name)}" with non-directory`)
-    if (present !== undefined) await removeEntry(folder, name)
-    this.#folders.forget(name)
+    if (present !== undefined) await removeEntry(directory, name)
+    this.#directories.forget(name)
     return target
   }
 
-  async #make(folder: number, name: string, header: TarHeader): Promise<void> {
-    const target = within(folder, name)
+  async #make(directory: number, name: string, header: TarHeader): Promise<void> {
+    const target = within(directory, name)
     const attributes = attributesOf(header)
     const { typeFlag, sparse, device } = attributes.details
     if (sparse !== undefined) throw badArchive(header.path, 'sparse files are not supported: pack it without --sparse')
@@ -204,7 +204,7 @@ class EntryWriter {
     if (kind === undefined) throw badArchive(header.path, `its type ${JSON.stringify(typeFlag)} is unknown`)
     const makeNode: NodeMaker = this.#options.makeNode ?? makeNodeIn
     if (kind === S_IFLNK) symlinkSync(Buffer.from(header.linkPath, 'latin1'), target)
-    else await makeNode(folder, name, kind, device)
+    else await makeNode(directory, name, kind, device)
     const made = openSync(target, OPEN_PATH | O_NOFOLLOW)
     try {
       if ((fstatSync(made).mode & S_IFMT) !== kind) throw replaced(header.path)
@@ -219,7 +219,7 @@ class EntryWriter {
     // Removing the target of a hard link to itself would lose the file.
     if (original.join('/') === [...parents, name].join('/')) return
     const originalName = original.pop() ?? '.'
-    const fd = openSync(within(this.#folders.open(original), originalName), OPEN_PATH | O_NOFOLLOW)
+    const fd = openSync(within(this.#directories.open(original), originalName), OPEN_PATH | O_NOFOLLOW)
     try {
       linkFile(fd, await this.#clear(parents, name))
     } finally {
@@ -244,7 +244,7 @@ class EntryWriter {
 /** Splits the path or the link of an entry. */
 function splitEntryPath(path: string, header: TarHeader): string[] {
   const names = path.split('/').filter((name) => name !== '' && name !== '.')
-  if (names.includes('..')) throw badArchive(header.path, `${toText(path)} leads out of the folder`)
+  if (names.includes('..')) throw badArchive(header.path, `${toText(path)} leads out of the directory`)
   return names
 }
 

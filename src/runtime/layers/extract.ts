@@ -1,10 +1,10 @@
 /**
- * Unpacks an archive with GNU tar into a private folder. tar never sees the archive itself, only a rewritten one
+ * Unpacks an archive with GNU tar into a private directory. tar never sees the archive itself, only a rewritten one
  * (tar/rewriter.ts). It is stopped as soon as the disk is full.
  *
- * tar runs in a sandbox in which only this folder is writable, because its own protection is not enough. It creates links
+ * tar runs in a sandbox in which only this directory is writable, because its own protection is not enough. It creates links
  * that point outside last, and recognises files by their inode numbers, which ext4 reuses. So an archive could make it set
- * the mode of a replaced folder through a link, on any file of the host.
+ * the mode of a replaced directory through a link, on any file of the host.
  */
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { closeSync } from 'node:fs'
@@ -22,7 +22,7 @@ import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { killGroup } from '../../shared/base/process-group.ts'
 import { guardSpawn } from '../../shared/base/program.ts'
 import { drained } from '../../shared/base/streams.ts'
-import { ownFolder, prepareSandbox, type SandboxSpec } from '../confined/index.ts'
+import { ownDirectory, prepareSandbox, type SandboxSpec } from '../confined/index.ts'
 import { decompress } from './compression.ts'
 import { DeferredDevices } from './devices.ts'
 import { openSocketPair } from './linux/syscalls.ts'
@@ -32,8 +32,8 @@ import { TarRewriter } from './tar/rewriter.ts'
 export interface ExtractRequest {
   /** The archive, compressed or not. */
   readonly archive: Readable
-  /** A folder that no other process writes to, because tar would follow links in it. */
-  readonly folder: string
+  /** A directory that no other process writes to, because tar would follow links in it. */
+  readonly directory: string
   readonly options: readonly string[]
   /** Start of the error messages. */
   readonly errorPrefix: string
@@ -65,13 +65,13 @@ const RECORDS = ['--record-size=256K', '--read-full-records']
  */
 const QUEUED_BYTES = 2 << 20
 /**
- * tar keeps every folder in memory until the end, with its name and attributes. This is enough for about half a
+ * tar keeps every directory in memory until the end, with its name and attributes. This is enough for about half a
  * million of them.
  */
 const MAX_MEMORY_BYTES = 256 << 20
 /** The launcher's exit codes for a program that it cannot run. */
 const NOT_STARTED = [126, 127]
-/** The folder's path in the sandbox. */
+/** The directory's path in the sandbox. */
 const TARGET = '/essaim-target'
 const TAR_OPTIONS = [
   ...['--extract', '--file=-', `--directory=${TARGET}`, '--numeric-owner', '--preserve-permissions'],
@@ -82,17 +82,17 @@ const TAR_OPTIONS = [
 const MAX_ERROR_LENGTH = 2_000
 
 /**
- * Extracts an archive. Nothing outside the folder is changed. When this function returns or throws, tar has ended.
+ * Extracts an archive. Nothing outside the directory is changed. When this function returns or throws, tar has ended.
  *
  * @throws invalid-argument `bad-archive`; resource-exhausted `no-space`; failed-precondition `tar-missing`; the signal's
  * reason; errors of `tap` and `onEntry`
  */
 export async function extract(request: ExtractRequest): Promise<void> {
-  // The archive may fail while the folder is prepared. `decompress` then finds the error in the stream.
+  // The archive may fail while the directory is prepared. `decompress` then finds the error in the stream.
   request.archive.on('error', () => undefined)
   const devices = new DeferredDevices()
   await runTar(request, new TarRewriter(request.onEntry, (member) => devices.defer(member)))
-  await devices.create(request.folder, request.signal).catch((cause: unknown) => {
+  await devices.create(request.directory, request.signal).catch((cause: unknown) => {
     request.signal?.throwIfAborted()
     throw systemErrorCode(cause) === 'ENOSPC'
       ? resourceExhausted('no-space', `${request.errorPrefix}no space left on device`, { cause })
@@ -101,10 +101,10 @@ export async function extract(request: ExtractRequest): Promise<void> {
 }
 
 async function runTar(request: ExtractRequest, rewriter: TarRewriter): Promise<void> {
-  using folder = await ownFolder(request.folder, TARGET)
+  using directory = await ownDirectory(request.directory, TARGET)
   const { stream } = await decompress(request.archive)
   const command = ['tar', ...TAR_OPTIONS, ...RECORDS, ...request.options]
-  const { tar, input } = startTar({ ...folder, command, maxMemoryBytes: MAX_MEMORY_BYTES })
+  const { tar, input } = startTar({ ...directory, command, maxMemoryBytes: MAX_MEMORY_BYTES })
   const outcome = tarOutcome(tar, request.errorPrefix)
   try {
     for await (const chunk of stream as AsyncIterable<Buffer>) {

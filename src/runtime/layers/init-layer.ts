@@ -23,14 +23,14 @@ import { systemErrorCode } from '../../shared/base/errors.ts'
 import { sealTree } from '../tree/index.ts'
 
 type InitEntry =
-  | { readonly path: string; readonly kind: 'folder' | 'file' }
+  | { readonly path: string; readonly kind: 'directory' | 'file' }
   | { readonly path: string; readonly kind: 'link'; readonly target: string }
 
 const ENTRIES: readonly InitEntry[] = [
-  { path: '/dev/pts', kind: 'folder' },
-  { path: '/dev/shm', kind: 'folder' },
-  { path: '/proc', kind: 'folder' },
-  { path: '/sys', kind: 'folder' },
+  { path: '/dev/pts', kind: 'directory' },
+  { path: '/dev/shm', kind: 'directory' },
+  { path: '/proc', kind: 'directory' },
+  { path: '/sys', kind: 'directory' },
   { path: '/.dockerenv', kind: 'file' },
   { path: '/etc/resolv.conf', kind: 'file' },
   { path: '/etc/hosts', kind: 'file' },
@@ -39,16 +39,16 @@ const ENTRIES: readonly InitEntry[] = [
   { path: '/etc/mtab', kind: 'link', target: '/proc/mounts' },
 ]
 
-/** Creates the entries in a mounted root filesystem. Its upper folder becomes the init layer. */
-export function fillInitLayer(folder: string): void {
-  using tree = sealTree(folder, 'write')
+/** Creates the entries in a mounted root filesystem. Its upper directory becomes the init layer. */
+export function fillInitLayer(directory: string): void {
+  using tree = sealTree(directory, 'write')
   const root = tree.path
   for (const entry of ENTRIES) {
     clearWay(root, entry.path)
     const path = join(root, entry.path)
     if (statSync(path, { throwIfNoEntry: false }) !== undefined) continue
-    makeFolders(root, dirname(entry.path))
-    if (entry.kind === 'folder') makeFolder(path)
+    makeDirectories(root, dirname(entry.path))
+    if (entry.kind === 'directory') makeDirectory(path)
     else if (entry.kind === 'link') symlinkSync(entry.target, path)
     else {
       writeFileSync(path, '', { flag: 'wx', mode: 0o755 })
@@ -58,15 +58,15 @@ export function fillInitLayer(folder: string): void {
 }
 
 /**
- * Writes a filled upper folder to the disk. A sync of the whole filesystem would also wait for the files of the image,
+ * Writes a filled upper directory to the disk. A sync of the whole filesystem would also wait for the files of the image,
  * which has usually just been pulled or built.
  */
-export function syncInitLayer(folder: string): void {
-  for (const entry of readdirSync(folder, { withFileTypes: true })) {
-    if (entry.isDirectory()) syncInitLayer(join(folder, entry.name))
-    else if (entry.isFile()) syncEntry(join(folder, entry.name))
+export function syncInitLayer(directory: string): void {
+  for (const entry of readdirSync(directory, { withFileTypes: true })) {
+    if (entry.isDirectory()) syncInitLayer(join(directory, entry.name))
+    else if (entry.isFile()) syncEntry(join(directory, entry.name))
   }
-  syncEntry(folder)
+  syncEntry(directory)
 }
 
 function syncEntry(path: string): void {
@@ -89,15 +89,15 @@ function clearWay(root: string, path: string): void {
   }
 }
 
-function makeFolders(root: string, path: string): void {
+function makeDirectories(root: string, path: string): void {
   let here = root
   for (const part of path.split('/').filter((part) => part !== '')) {
     here = join(here, part)
-    makeFolder(here)
+    makeDirectory(here)
   }
 }
 
-function makeFolder(path: string): void {
+function makeDirectory(path: string): void {
   try {
     mkdirSync(path, 0o755)
     chmodSync(path, 0o755)

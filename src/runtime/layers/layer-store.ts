@@ -2,7 +2,7 @@
  * Stores unpacked layers by chain id, each once.
  *
  *     <data-root>/overlay2/layers/<chain id>/diff        content of the layer, in overlayfs' form
- *     <data-root>/overlay2/layers/<chain id>/layer.json  the layer's record, written before the folder gets this path
+ *     <data-root>/overlay2/layers/<chain id>/layer.json  the layer's record, written before the directory gets this path
  *     <data-root>/overlay2/layers/<chain id>/replaced-*  damaged content that containers may use until the next boot
  *     <data-root>/overlay2/l/<short name>                link to diff; short, so that a mount call can name many
  *     <data-root>/overlay2/packed/<chain id>             marks a layer that is only kept as its blob
@@ -67,9 +67,9 @@ export interface UnpackOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/** The files of a layer that is not visible yet. Pass it to `add`, or its folder to `moveAway`. */
+/** The files of a layer that is not visible yet. Pass it to `add`, or its directory to `moveAway`. */
 export interface PreparedLayer extends UnpackResult {
-  readonly folder: string
+  readonly directory: string
 }
 
 /** Syncing the whole filesystem is slow. It starts when no new layer has been added for this long. */
@@ -121,8 +121,8 @@ export class LayerStore {
   }
 
   start(): void {
-    for (const folder of ['layers', 'l', 'packed', 'unfinished'])
-      mkdirSync(join(this.#root, folder), { recursive: true, mode: 0o710 })
+    for (const directory of ['layers', 'l', 'packed', 'unfinished'])
+      mkdirSync(join(this.#root, directory), { recursive: true, mode: 0o710 })
     for (const path of mountPointsBelow(join(this.#root, 'unfinished'))) unmountOverlay(path)
     for (const name of readdirSync(join(this.#root, 'unfinished')))
       this.#deleteInBackground(join(this.#root, 'unfinished', name))
@@ -213,7 +213,7 @@ export class LayerStore {
     return this.#layers.values()
   }
 
-  diffFolder(chainId: string): string {
+  diffDirectory(chainId: string): string {
     return join(this.#root, 'layers', digestHex(chainId), 'diff')
   }
 
@@ -228,28 +228,28 @@ export class LayerStore {
   }
 
   /** Unpacks an archive whose digest or parent may not be known yet. */
-  async prepare(open: () => Readable, options: Omit<UnpackRequest, 'archive' | 'folder'>): Promise<PreparedLayer> {
-    const folder = await this.scratchFolder()
+  async prepare(open: () => Readable, options: Omit<UnpackRequest, 'archive' | 'directory'>): Promise<PreparedLayer> {
+    const directory = await this.scratchDirectory()
     try {
-      const diff = join(folder, 'diff')
+      const diff = join(directory, 'diff')
       await mkdir(diff)
-      // This is the mode of the root folder when the image has no entry for it. `chmod` ignores the umask.
+      // This is the mode of the root directory when the image has no entry for it. `chmod` ignores the umask.
       await chmod(diff, 0o755)
-      return { ...(await unpackLayer({ ...options, archive: open(), folder: diff })), folder }
+      return { ...(await unpackLayer({ ...options, archive: open(), directory: diff })), directory }
     } catch (error) {
-      await deleteTree(folder)
+      await deleteTree(directory)
       throw error
     }
   }
 
   /** Makes a prepared layer visible. The caller has verified its digest and protects it from deletion. */
-  async add({ folder, size }: PreparedLayer, parent: string, diffId: string): Promise<Layer> {
+  async add({ directory, size }: PreparedLayer, parent: string, diffId: string): Promise<Layer> {
     const chainId = computeChain(parent, diffId)
     try {
       // Another call may be adding the same layer.
-      return await this.#registering.run(chainId, () => this.#register(folder, { chainId, diffId, parent, size }))
+      return await this.#registering.run(chainId, () => this.#register(directory, { chainId, diffId, parent, size }))
     } catch (error) {
-      await deleteTree(folder)
+      await deleteTree(directory)
       throw error
     }
   }
@@ -258,12 +258,12 @@ export class LayerStore {
    * Replaces the files of a layer with prepared ones. Existing mounts keep showing the old files, so these stay on the
    * disk until the layer is deleted or the machine restarts. The caller protects the layer from deletion.
    */
-  async replace(chainId: string, { folder }: PreparedLayer): Promise<void> {
+  async replace(chainId: string, { directory }: PreparedLayer): Promise<void> {
     // The layer's record may say that it is synced.
     await syncFilesystem(this.#root)
-    const diff = this.diffFolder(chainId)
+    const diff = this.diffDirectory(chainId)
     renameSync(diff, join(diff, '..', `${REPLACED}${this.#bootId}-${newLocalId().slice(0, 16)}`))
-    renameSync(join(folder, 'diff'), diff)
+    renameSync(join(directory, 'diff'), diff)
     await syncFilesystem(this.#root)
   }
 
@@ -281,11 +281,11 @@ export class LayerStore {
     unlinkSync(join(this.#root, 'l', layer.link))
   }
 
-  /** Moves a folder to `unfinished/` at once and deletes it in the background. Does nothing when it does not exist. */
-  moveAway(folder: string): void {
+  /** Moves a directory to `unfinished/` at once and deletes it in the background. Does nothing when it does not exist. */
+  moveAway(directory: string): void {
     const away = join(this.#root, 'unfinished', `away-${newLocalId().slice(0, 16)}`)
     try {
-      renameSync(folder, away)
+      renameSync(directory, away)
     } catch (error) {
       if (systemErrorCode(error) === 'ENOENT') return
       throw error
@@ -293,12 +293,12 @@ export class LayerStore {
     this.#deleteInBackground(away)
   }
 
-  /** Creates a folder for unfinished work. When the work is complete, the folder is renamed to its final path. */
-  async scratchFolder(): Promise<string> {
+  /** Creates a directory for unfinished work. When the work is complete, the directory is renamed to its final path. */
+  async scratchDirectory(): Promise<string> {
     return await mkdtemp(join(this.#root, 'unfinished', 'new-'))
   }
 
-  /** Moves the folder to its final path, or deletes it when the layer exists already. */
+  /** Moves the directory to its final path, or deletes it when the layer exists already. */
   async #register(scratch: string, unpacked: Omit<Layer, 'link'>): Promise<Layer> {
     if (this.quarantine.has(unpacked.chainId)) throw quarantined(`layer ${unpacked.chainId}`)
     const present = this.#layers.get(unpacked.chainId)
@@ -321,13 +321,13 @@ export class LayerStore {
   }
 
   #adopt(name: string): void {
-    const folder = join(this.#root, 'layers', name)
-    const record = readLayer(join(folder, 'layer.json'))
+    const directory = join(this.#root, 'layers', name)
+    const record = readLayer(join(directory, 'layer.json'))
     if (
       record === undefined ||
       digestHex(record.chainId) !== name ||
       // `replace` was interrupted.
-      !pathExists(join(folder, 'diff')) ||
+      !pathExists(join(directory, 'diff')) ||
       !(record.synced || record.bootId === this.#bootId)
     ) {
       // Only the start of the daemon stops the containers that use a lost layer.
@@ -336,11 +336,11 @@ export class LayerStore {
         { layer: name },
         'layer was not synced before the machine stopped; it will be unpacked again when needed',
       )
-      this.moveAway(folder)
+      this.moveAway(directory)
       return
     }
-    for (const entry of readdirSync(folder))
-      if (entry.startsWith(REPLACED) && !entry.includes(this.#bootId)) this.moveAway(join(folder, entry))
+    for (const entry of readdirSync(directory))
+      if (entry.startsWith(REPLACED) && !entry.includes(this.#bootId)) this.moveAway(join(directory, entry))
     this.#makeLink(record)
     this.#layers.set(record.chainId, record)
     this.#links.add(record.link)

@@ -1,24 +1,24 @@
-/** Mounts overlayfs with any number of lower folders that the kernel accepts. */
+/** Mounts overlayfs with any number of lower directories that the kernel accepts. */
 import { closeSync, openSync, readFileSync, realpathSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import { failedPrecondition, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { MNT_DETACH, mount, mountLater, unmount } from './linux/syscalls.ts'
 
 export interface OverlayPaths {
-  /** Lower folders, topmost first. Relative paths are relative to `base`. */
+  /** Lower directories, topmost first. Relative paths are relative to `base`. */
   readonly lower: readonly string[]
   readonly base: string
-  /** Writable folders. Absent for a read-only mount. */
-  readonly writable?: WritableFolders
+  /** Writable directories. Absent for a read-only mount. */
+  readonly writable?: WritableDirectories
   readonly target: string
 }
 
-interface WritableFolders {
+interface WritableDirectories {
   readonly upper: string
   readonly work: string
   /**
-   * Never syncs, so a power failure may damage the upper folder. Otherwise the unmount waits until the whole filesystem
-   * of that folder is on the disk. Call `allowMountAgain` before another mount with the same work folder.
+   * Never syncs, so a power failure may damage the upper directory. Otherwise the unmount waits until the whole filesystem
+   * of that directory is on the disk. Call `allowMountAgain` before another mount with the same work directory.
    */
   readonly isVolatile?: boolean
 }
@@ -27,12 +27,12 @@ interface WritableFolders {
 const LONGEST_OPTIONS = 4_095
 
 /**
- * `redirect_dir` and `metacopy` would create entries in the upper folder that cannot be exported as a layer. `index`
- * would refuse a lower folder that two containers share.
+ * `redirect_dir` and `metacopy` would create entries in the upper directory that cannot be exported as a layer. `index`
+ * would refuse a lower directory that two containers share.
  */
 const FIXED_OPTIONS = 'index=off,redirect_dir=off,metacopy=off'
 
-/** Escapes backslash, comma and colon, which separate options and folders. */
+/** Escapes backslash, comma and colon, which separate options and directories. */
 function escaped(path: string): string {
   return path.replaceAll(/[\\,:]/g, (character) => `\\${character}`)
 }
@@ -51,7 +51,7 @@ export function overlayOptions(paths: OverlayPaths, base: string = paths.base): 
 }
 
 /**
- * Removes the mark that a volatile mount leaves in its work folder. The kernel refuses to mount a marked folder.
+ * Removes the mark that a volatile mount leaves in its work directory. The kernel refuses to mount a marked directory.
  * Source: Linux, Documentation/filesystems/overlayfs.rst, "Volatile mount".
  */
 export function allowMountAgain(work: string): void {
@@ -111,9 +111,9 @@ function refused(paths: OverlayPaths, error: unknown): Error {
 const arePlain = (options: string): boolean => options.length <= LONGEST_OPTIONS && /^[\w/.,:=-]*$/.test(options)
 
 /**
- * Mounts with the lower folders named by descriptors. Each then takes only some 25 bytes, whatever its path. This
- * matters because a Dockerfile can influence the path of a lower folder. If the kernel cut off long options right after
- * `:/`, the host's root would become a lower folder.
+ * Mounts with the lower directories named by descriptors. Each then takes only some 25 bytes, whatever its path. This
+ * matters because a Dockerfile can influence the path of a lower directory. If the kernel cut off long options right after
+ * `:/`, the host's root would become a lower directory.
  */
 function mountByDescriptors(paths: OverlayPaths): void {
   const opened: number[] = []
@@ -156,18 +156,18 @@ export function mountTable(pid?: number): readonly { readonly path: string; read
     })
 }
 
-/** Returns all mount points of this process below a folder, innermost first. */
-export function mountPointsBelow(folder: string): readonly string[] {
+/** Returns all mount points of this process below a directory, innermost first. */
+export function mountPointsBelow(directory: string): readonly string[] {
   return mountTable()
-    .flatMap(({ path }) => (path.startsWith(`${folder}/`) ? path : []))
+    .flatMap(({ path }) => (path.startsWith(`${directory}/`) ? path : []))
     .reverse()
 }
 
-/** Returns true when another file system is mounted at the folder. */
-export function isMountPoint(folder: string): boolean {
-  const here = statSync(folder, { throwIfNoEntry: false })
+/** Returns true when another file system is mounted at the directory. */
+export function isMountPoint(directory: string): boolean {
+  const here = statSync(directory, { throwIfNoEntry: false })
   if (here === undefined) return false
-  return here.dev !== statSync(dirname(folder)).dev
+  return here.dev !== statSync(dirname(directory)).dev
 }
 
 /**

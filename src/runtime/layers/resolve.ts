@@ -11,7 +11,7 @@ import { OPEN_PATH, openInRoot, withRoot } from '../tree/index.ts'
 const LEADS_NOWHERE = ['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG']
 
 /**
- * Resolves `path` as a process with the root folder `root` would. Absolute links and `..` stay inside.
+ * Resolves `path` as a process with the root directory `root` would. Absolute links and `..` stay inside.
  *
  * @returns a path without links; undefined when the path does not exist. Also undefined when the result is not UTF-8:
  * as text, it would name another file, which may be a link.

@@ -12,13 +12,13 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { RecordQuarantine, requireIntact } from '../../shared/base/quarantine.ts'
 import { readRecord } from '../../shared/base/read-state.ts'
 import { freeLater, type Owner } from '../tree/index.ts'
-import { folderTar } from './archive.ts'
+import { directoryTar } from './archive.ts'
 import { digestHex } from './chain.ts'
 import { readChanges, treeSize } from './changes.ts'
-import type { ChangedFolder, MapFolder, Rootfs, SnapshotService } from './contract.ts'
+import type { ChangedDirectory, MapDirectory, Rootfs, SnapshotService } from './contract.ts'
 import { fillInitLayer, syncInitLayer } from './init-layer.ts'
 import type { LayerStore } from './layer-store.ts'
-import { spreadSubfolders } from './linux/spreading.ts'
+import { spreadSubdirectories } from './linux/spreading.ts'
 import { syncFilesystem } from './linux/syscalls.ts'
 import {
   allowMountAgain,
@@ -61,8 +61,8 @@ export class Snapshots implements SnapshotService {
   readonly #logger: Logger
   readonly #chainsOfImage: (imageId: string) => readonly string[]
   readonly #unpack: SnapshotOptions['unpack']
-  readonly #folder: string
-  readonly #initFolder: string
+  readonly #directory: string
+  readonly #initDirectory: string
   readonly #snapshots = new Map<string, Snapshot>()
   readonly #preparing = new Map<string, Promise<void>>()
   /** Running mounts off the main thread, by container id. */
@@ -76,18 +76,18 @@ export class Snapshots implements SnapshotService {
     this.#logger = options.logger
     this.#chainsOfImage = options.chainsOfImage
     this.#unpack = options.unpack
-    this.#folder = join(options.layers.root, 'containers')
-    this.#initFolder = join(options.layers.root, 'init')
+    this.#directory = join(options.layers.root, 'containers')
+    this.#initDirectory = join(options.layers.root, 'init')
   }
 
   start(): void {
-    mkdirSync(this.#folder, { recursive: true, mode: 0o710 })
-    spreadSubfolders(this.#folder)
-    mkdirSync(this.#initFolder, { recursive: true, mode: 0o710 })
-    for (const name of readdirSync(this.#initFolder)) this.#initLayers.add(name)
+    mkdirSync(this.#directory, { recursive: true, mode: 0o710 })
+    spreadSubdirectories(this.#directory)
+    mkdirSync(this.#initDirectory, { recursive: true, mode: 0o710 })
+    for (const name of readdirSync(this.#initDirectory)) this.#initLayers.add(name)
     this.#chainsAtStart = this.#layers.listAll()
-    for (const id of readdirSync(this.#folder)) {
-      const path = join(this.#folder, id, 'snapshot.json')
+    for (const id of readdirSync(this.#directory)) {
+      const path = join(this.#directory, id, 'snapshot.json')
       const subject = {
         name: `the root file system of container ${shortId(id)}`,
         path,
@@ -121,7 +121,7 @@ export class Snapshots implements SnapshotService {
   dropInitLayer(chainId: string): void {
     const name = digestHex(chainId)
     if (!this.#initLayers.has(name)) return
-    this.#layers.moveAway(join(this.#initFolder, name))
+    this.#layers.moveAway(join(this.#initDirectory, name))
     this.#initLayers.delete(name)
   }
 
@@ -145,7 +145,7 @@ export class Snapshots implements SnapshotService {
     const snapshot = this.#snapshot(containerId, record)
     // Registered first, so that its layers are not deleted in the meantime.
     this.#snapshots.set(containerId, snapshot)
-    const making = makeSnapshot(join(this.#folder, containerId), snapshot)
+    const making = makeSnapshot(join(this.#directory, containerId), snapshot)
     this.#preparing.set(containerId, making)
     try {
       await making
@@ -162,12 +162,12 @@ export class Snapshots implements SnapshotService {
     return this.#snapshots.get(containerId)?.rootfs
   }
 
-  mountRootfs(rootfs: Rootfs, place?: MapFolder): void {
+  mountRootfs(rootfs: Rootfs, place?: MapDirectory): void {
     const paths = this.#pathsToMount(rootfs, place)
     if (paths !== undefined) mountOverlay(paths)
   }
 
-  async mountRootfsLater(rootfs: Rootfs, place?: MapFolder, isVolatile = false): Promise<void> {
+  async mountRootfsLater(rootfs: Rootfs, place?: MapDirectory, isVolatile = false): Promise<void> {
     const paths = this.#pathsToMount(rootfs, place, isVolatile)
     if (paths === undefined) return
     const mounting = mountOverlayLater(paths)
@@ -180,10 +180,10 @@ export class Snapshots implements SnapshotService {
   }
 
   /**
-   * Returns undefined when the root filesystem is mounted already. Mounting the same folders twice would give two
+   * Returns undefined when the root filesystem is mounted already. Mounting the same directories twice would give two
    * inconsistent views.
    */
-  #pathsToMount(rootfs: Rootfs, place: MapFolder = (path) => path, isVolatile = false): OverlayPaths | undefined {
+  #pathsToMount(rootfs: Rootfs, place: MapDirectory = (path) => path, isVolatile = false): OverlayPaths | undefined {
     const { chainIds } = this.#need(rootfs.containerId)
     if (this.#mounting.has(rootfs.containerId))
       throw conflict('rootfs-busy', `the root filesystem of container ${rootfs.containerId} is being mounted`, {
@@ -200,25 +200,25 @@ export class Snapshots implements SnapshotService {
     }
   }
 
-  mountLayers({ containerId, upperDir, workDir, merged }: Rootfs, place: MapFolder): void {
+  mountLayers({ containerId, upperDir, workDir, merged }: Rootfs, place: MapDirectory): void {
     if (isMountPoint(merged)) return
     const base = place(this.#layers.root)
-    // A read-only mount needs two lower folders, also for an image without layers. These two are empty.
+    // A read-only mount needs two lower directories, also for an image without layers. These two are empty.
     const lower = [...this.#lowerLinks(this.#need(containerId).chainIds), place(upperDir), place(workDir)]
     mountOverlay({ lower, base, target: merged })
   }
 
   async unmountRootfs(containerId: string): Promise<void> {
-    const merged = join(this.#folder, containerId, 'merged')
+    const merged = join(this.#directory, containerId, 'merged')
     if (isMountPoint(merged)) await freeLater(merged, () => unmountOverlay(merged))
   }
 
   async sync(): Promise<void> {
-    await syncFilesystem(this.#folder)
+    await syncFilesystem(this.#directory)
   }
 
   isMounted(containerId: string): boolean {
-    return isMountPoint(join(this.#folder, containerId, 'merged'))
+    return isMountPoint(join(this.#directory, containerId, 'merged'))
   }
 
   async writableSize(containerId: string): Promise<number> {
@@ -243,13 +243,13 @@ export class Snapshots implements SnapshotService {
 
   async exportTar(containerId: string, owner?: (owner: Owner) => Owner): Promise<Readable> {
     const { rootfs, chainIds } = this.#need(containerId)
-    if (isMountPoint(rootfs.merged)) return folderTar(rootfs.merged, { owner })
+    if (isMountPoint(rootfs.merged)) return directoryTar(rootfs.merged, { owner })
     // Use a separate read-only mount. If the container starts in the meantime, it makes its own mount.
-    const view = await this.#layers.scratchFolder()
+    const view = await this.#layers.scratchDirectory()
     const lower = [rootfs.upperDir, `init/${initName(chainIds)}/diff`, ...this.#lowerLinks(chainIds)]
     mountOverlay({ lower, base: this.#layers.root, target: view })
     try {
-      const archive = folderTar(view)
+      const archive = directoryTar(view)
       archive.once('close', () => this.#endView(view))
       return archive
     } catch (error) {
@@ -258,22 +258,22 @@ export class Snapshots implements SnapshotService {
     }
   }
 
-  changedFolder(containerId: string): ChangedFolder {
+  changedDirectory(containerId: string): ChangedDirectory {
     return { upperDir: this.#need(containerId).rootfs.upperDir }
   }
 
   remove(containerId: string): Promise<void> {
-    const folder = join(this.#folder, containerId)
-    const merged = join(folder, 'merged')
+    const directory = join(this.#directory, containerId)
+    const merged = join(directory, 'merged')
     return Promise.resolve().then(() => {
       if (isMountPoint(merged)) unmountOverlay(merged)
       this.#snapshots.delete(containerId)
-      this.#layers.moveAway(folder)
+      this.#layers.moveAway(directory)
     })
   }
 
   list(): readonly string[] {
-    return readdirSync(this.#folder).sort()
+    return readdirSync(this.#directory).sort()
   }
 
   graphDriver(containerId: string): { readonly Name: string; readonly Data: Readonly<Record<string, string>> } {
@@ -297,14 +297,14 @@ export class Snapshots implements SnapshotService {
   }
 
   #snapshot(containerId: string, record: SnapshotRecord): Snapshot {
-    const folder = join(this.#folder, containerId)
-    const layers = record.chainIds.map((chainId) => this.#layers.diffFolder(chainId)).reverse()
+    const directory = join(this.#directory, containerId)
+    const layers = record.chainIds.map((chainId) => this.#layers.diffDirectory(chainId)).reverse()
     const rootfs = {
       containerId,
-      lowerDirs: [join(this.#initFolder, initName(record.chainIds), 'diff'), ...layers],
-      upperDir: join(folder, 'diff'),
-      workDir: join(folder, 'work'),
-      merged: join(folder, 'merged'),
+      lowerDirs: [join(this.#initDirectory, initName(record.chainIds), 'diff'), ...layers],
+      upperDir: join(directory, 'diff'),
+      workDir: join(directory, 'work'),
+      merged: join(directory, 'merged'),
     }
     return { ...record, rootfs }
   }
@@ -322,7 +322,7 @@ export class Snapshots implements SnapshotService {
     unmountOverlay(paths.merged)
     this.#layers.moveAway(scratch)
     mkdirSync(join(scratch, 'empty'), { recursive: true })
-    makeFolders(paths)
+    makeDirectories(paths)
     const lower = [...this.#lowerLinks(chainIds), ...(chainIds.length === 0 ? [join(scratch, 'empty')] : [])]
     mountOverlay({
       lower,
@@ -336,7 +336,7 @@ export class Snapshots implements SnapshotService {
       unmountOverlay(paths.merged)
     }
     syncInitLayer(paths.upperDir)
-    renameSync(scratch, join(this.#initFolder, name))
+    renameSync(scratch, join(this.#initDirectory, name))
     this.#initLayers.add(name)
   }
 
@@ -356,31 +356,35 @@ function initName(chainIds: readonly string[]): string {
   return top === undefined ? 'scratch' : digestHex(top)
 }
 
-async function makeSnapshot(folder: string, { rootfs, imageId, chainIds }: Snapshot): Promise<void> {
-  await mkdir(folder, { recursive: true, mode: 0o710 })
+async function makeSnapshot(directory: string, { rootfs, imageId, chainIds }: Snapshot): Promise<void> {
+  await mkdir(directory, { recursive: true, mode: 0o710 })
   const record: SnapshotRecord = { imageId, chainIds }
   await Promise.all([
-    // The container sees this mode as the mode of its root folder. An existing folder keeps its mode.
+    // The container sees this mode as the mode of its root directory. An existing directory keeps its mode.
     mkdir(rootfs.upperDir, { recursive: true, mode: 0o755 }).then((made) =>
       made === undefined ? undefined : chmod(made, 0o755),
     ),
     mkdir(rootfs.workDir, { recursive: true, mode: 0o755 }),
     mkdir(rootfs.merged, { recursive: true, mode: 0o755 }),
     // Not synced: if it is lost, it is created again from the image id in the container's own record.
-    writeFile(join(folder, 'snapshot.json'), JSON.stringify(record)),
+    writeFile(join(directory, 'snapshot.json'), JSON.stringify(record)),
   ])
 }
 
-function makeFolders(paths: { readonly upperDir: string; readonly workDir: string; readonly merged: string }): void {
+function makeDirectories(paths: {
+  readonly upperDir: string
+  readonly workDir: string
+  readonly merged: string
+}): void {
   mkdirSync(join(paths.merged, '..'), { recursive: true, mode: 0o710 })
-  for (const folder of [paths.upperDir, paths.workDir, paths.merged]) {
+  for (const directory of [paths.upperDir, paths.workDir, paths.merged]) {
     try {
-      mkdirSync(folder, 0o755)
+      mkdirSync(directory, 0o755)
     } catch (error) {
       if (systemErrorCode(error) !== 'EEXIST') throw error
       continue
     }
-    chmodSync(folder, 0o755)
+    chmodSync(directory, 0o755)
   }
 }
 

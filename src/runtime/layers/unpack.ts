@@ -10,8 +10,8 @@ import { TAR_ATTRIBUTE_OPTIONS } from '../tree/index.ts'
 export interface UnpackRequest {
   /** The layer's archive, compressed or not. */
   readonly archive: Readable
-  /** An empty folder. */
-  readonly folder: string
+  /** An empty directory. */
+  readonly directory: string
   /** Expected digest of the uncompressed archive; undefined when the caller computes it. */
   readonly diffId: string | undefined
   /** Called with each chunk of uncompressed bytes. */
@@ -52,7 +52,7 @@ export async function unpackLayer(request: UnpackRequest): Promise<UnpackResult>
   const scan = new LayerScan()
   await extract({
     archive: request.archive,
-    folder: request.folder,
+    directory: request.directory,
     options: LAYER_OPTIONS,
     errorPrefix: 'failed to register layer: ',
     tap: (chunk) => {
@@ -64,7 +64,7 @@ export async function unpackLayer(request: UnpackRequest): Promise<UnpackResult>
   })
   const diffId = `sha256:${hash.digest('hex')}`
   if (request.diffId !== undefined && request.diffId !== diffId) throw wrongDiffId(request.diffId, diffId)
-  await applyWhiteouts(request.folder, scan.whiteouts, request.signal)
+  await applyWhiteouts(request.directory, scan.whiteouts, request.signal)
   return { isEmpty: scan.isEmpty, size: scan.size }
 }
 

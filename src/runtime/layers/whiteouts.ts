@@ -13,7 +13,7 @@ import { makeOpaque, makeWhiteout } from './linux/syscalls.ts'
 export const WHITEOUT_PREFIX = '.wh.'
 export const OPAQUE_MARK = '.wh..wh..opq'
 
-/** After this many whiteouts or parent folders, other work can run. Each takes a few system calls. */
+/** After this many whiteouts or parent directories, other work can run. Each takes a few system calls. */
 const STEPS_AT_ONCE = 64
 /** Length of a path in an error message. */
 const SHOWN_CHARACTERS = 256
@@ -23,9 +23,9 @@ const AUFS_PREFIX = '.wh..wh.'
 
 /** Its names are byte strings. */
 export interface Whiteout {
-  /** Path of the folder, '' for the root. */
-  readonly folder: string
-  /** Name of the deleted entry; undefined when the folder's whole content in lower layers is deleted. */
+  /** Path of the directory, '' for the root. */
+  readonly directory: string
+  /** Name of the deleted entry; undefined when the directory's whole content in lower layers is deleted. */
   readonly name: string | undefined
 }
 
@@ -33,31 +33,31 @@ export interface Whiteout {
 export function parseWhiteout(path: string): Whiteout | undefined {
   const slash = path.lastIndexOf('/')
   const base = path.slice(slash + 1)
-  const folder = slash === -1 ? '' : path.slice(0, slash)
-  if (base === OPAQUE_MARK) return { folder, name: undefined }
+  const directory = slash === -1 ? '' : path.slice(0, slash)
+  if (base === OPAQUE_MARK) return { directory, name: undefined }
   if (base.startsWith(AUFS_PREFIX) || !base.startsWith(WHITEOUT_PREFIX)) return undefined
   const name = base.slice(WHITEOUT_PREFIX.length)
   if (name === '' || name === '.' || name === '..')
     throw invalidArgument('bad-whiteout', `invalid whiteout in layer: ${path}`)
-  return { folder, name }
+  return { directory, name }
 }
 
 /**
  * Applies whiteouts to an unpacked layer.
  *
- * If the same layer also adds the deleted entry, it was replaced. A folder then becomes opaque. Any other file already
+ * If the same layer also adds the deleted entry, it was replaced. A directory then becomes opaque. Any other file already
  * hides the lower entry.
  *
  * @throws invalid-argument `bad-whiteout` for a path that leads out of the layer
  */
 export async function applyWhiteouts(
-  layerFolder: string,
+  layerDirectory: string,
   whiteouts: readonly Whiteout[],
   signal?: AbortSignal,
 ): Promise<void> {
   if (whiteouts.length === 0) return
-  using layer = sealTree(layerFolder, 'write')
-  // No other process writes to the layer, so a resolved folder stays valid. The whiteouts of one folder usually follow
+  using layer = sealTree(layerDirectory, 'write')
+  // No other process writes to the layer, so a resolved directory stays valid. The whiteouts of one directory usually follow
   // each other.
   let last: { readonly path: string; readonly real: string } | undefined
   let steps = 0
@@ -68,13 +68,13 @@ export async function applyWhiteouts(
   }
   for (const whiteout of whiteouts) {
     await letOthersRun()
-    if (last?.path !== whiteout.folder)
-      last = { path: whiteout.folder, real: await realFolder(layer.path, whiteout.folder, letOthersRun) }
+    if (last?.path !== whiteout.directory)
+      last = { path: whiteout.directory, real: await realDirectory(layer.path, whiteout.directory, letOthersRun) }
     try {
       if (whiteout.name === undefined) makeOpaque(`${last.real}/.`)
       else applyOne(`${last.real}/${whiteout.name}`)
     } catch (error) {
-      throw nameError(error, whiteout.folder)
+      throw nameError(error, whiteout.directory)
     }
   }
 }
@@ -97,28 +97,28 @@ function applyOne(path: string): void {
 }
 
 /**
- * Returns a folder in the layer and creates it if it is missing. Refuses symbolic links in the path, because they could
+ * Returns a directory in the layer and creates it if it is missing. Refuses symbolic links in the path, because they could
  * lead out of the layer.
  */
-async function realFolder(layerFolder: string, path: string, letOthersRun: () => Promise<void>): Promise<string> {
-  let folder = layerFolder
+async function realDirectory(layerDirectory: string, path: string, letOthersRun: () => Promise<void>): Promise<string> {
+  let directory = layerDirectory
   for (const part of path.split('/').filter((part) => part !== '' && part !== '.')) {
     if (part === '..') throw invalidArgument('bad-whiteout', `invalid whiteout in layer: ${path} leads out of it`)
     await letOthersRun()
-    folder = `${folder}/${part}`
-    makeFolder(folder, path)
+    directory = `${directory}/${part}`
+    makeDirectory(directory, path)
   }
-  return folder
+  return directory
 }
 
-function makeFolder(folder: string, path: string): void {
-  const bytes = Buffer.from(folder, 'latin1')
+function makeDirectory(directory: string, path: string): void {
+  const bytes = Buffer.from(directory, 'latin1')
   try {
     mkdirSync(bytes, 0o755)
     chmodSync(bytes, 0o755)
   } catch (error) {
     if (systemErrorCode(error) !== 'EEXIST') throw nameError(error, path)
     if (!lstatSync(bytes).isDirectory())
-      throw invalidArgument('bad-whiteout', `invalid whiteout in layer: ${path} is not a folder`)
+      throw invalidArgument('bad-whiteout', `invalid whiteout in layer: ${path} is not a directory`)
   }
 }

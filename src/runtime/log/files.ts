@@ -45,7 +45,7 @@ export async function openLogFile(name: string, compressed: boolean): Promise<Lo
   return { handle, inode: (await handle.stat()).ino, compressed }
 }
 
-/** Returns the paths of a log's complete files, or none if its folder cannot be read. */
+/** Returns the paths of a log's complete files, or none if its directory cannot be read. */
 export async function listLogFiles(path: string): Promise<readonly string[]> {
   const names = (await readdir(dirname(path)).catch(ignoreErrno('ENOENT'))) ?? []
   return names

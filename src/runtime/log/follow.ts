@@ -4,7 +4,7 @@
  */
 import { basename, dirname } from 'node:path'
 import { bestEffort } from '../../shared/base/best-effort.ts'
-import { watchFolder } from '../../shared/base/folder-watch.ts'
+import { watchDirectory } from '../../shared/base/directory-watch.ts'
 import { closeAll, openLogFile, type LogFile } from './files.ts'
 import type { LogLine } from './format.ts'
 import type { LineReader } from './lines.ts'
@@ -71,7 +71,7 @@ export class LogFollower {
       if (kind === 'rename') this.#openNewest()
       else notify()
     }
-    const unwatch = watchFolder(dirname(path), onChange, path)
+    const unwatch = watchDirectory(dirname(path), onChange, path)
     signal.addEventListener('abort', notify, { once: true })
     const forgetEnd = onEnd(() => {
       this.#ended = true

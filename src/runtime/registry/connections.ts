@@ -78,7 +78,7 @@ export class RegistryConnections {
     const key = `${endpoint.url} ${endpoint.verify} ${endpoint.addresses?.join() ?? ''}`
     // undici is loaded on first use. It takes 6 MB, and most nodes rarely contact a registry.
     const [{ ca, pairs }, undici] = await Promise.all([
-      readCertificates(this.#options.certsFolder, endpoint.host),
+      readCertificates(this.#options.certsDirectory, endpoint.host),
       import('./undici.ts'),
     ])
     const fullKey = `${key} ${ca.join('')} ${pairs.map((pair) => pair.cert).join('')}`

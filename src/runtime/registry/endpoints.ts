@@ -13,8 +13,8 @@ export interface RegistryOptions {
   readonly insecure: readonly string[]
   /** Values of `--registry-mirror`: URLs of mirrors of Docker Hub. */
   readonly mirrors: readonly string[]
-  /** Folder with the certificates: `<host:port>/*.crt, *.cert, *.key`. */
-  readonly certsFolder: string
+  /** Directory with the certificates: `<host:port>/*.crt, *.cert, *.key`. */
+  readonly certsDirectory: string
   /** `--max-concurrent-downloads`: limit for all pulls together. */
   readonly downloadsAtOnce: number
   /** `--max-concurrent-uploads`: limit for one push. */
@@ -26,7 +26,7 @@ export interface RegistryOptions {
 export const DEFAULT_REGISTRY_OPTIONS: RegistryOptions = {
   insecure: [],
   mirrors: [],
-  certsFolder: '/etc/docker/certs.d',
+  certsDirectory: '/etc/docker/certs.d',
   downloadsAtOnce: 3,
   uploadsAtOnce: 5,
   downloadAttempts: 5,
@@ -157,12 +157,12 @@ async function resolveAddresses(host: string): Promise<readonly string[]> {
 }
 
 /**
- * Reads the certificates in `certs.d/<host>`. Returns none when the folder does not exist.
+ * Reads the certificates in `certs.d/<host>`. Returns none when the directory does not exist.
  *
  * @throws invalid-argument `certificate-without-key`
  */
-export async function readCertificates(folder: string, host: string): Promise<RegistryTls> {
-  const place = join(folder, host)
+export async function readCertificates(directory: string, host: string): Promise<RegistryTls> {
+  const place = join(directory, host)
   const names = await readdir(place).catch((error: unknown) => {
     if (['ENOENT', 'ENOTDIR'].includes(systemErrorCode(error) ?? '')) return [] as string[]
     throw error

@@ -1,4 +1,4 @@
-/** Builds the OCI runtime spec of a container from the parts that the other files of this folder compute. */
+/** Builds the OCI runtime spec of a container from the parts that the other files of this directory compute. */
 import type { Resources } from '../../shared/api-types/containers.ts'
 import type { OciIdMapping, OciNamespace, OciSeccomp, OciSpec } from '../oci/runtime-spec.ts'
 import { planCapabilities, processCapabilities } from './capabilities.ts'

@@ -43,10 +43,10 @@ const MAX_TERMINALS = 1_024
  * @throws invalid-argument `volume-in-system-folder`
  */
 export function planMounts(plan: MountPlan): readonly OciMount[] {
-  refuseNestingInSystemFolders(plan)
+  refuseNestingInSystemDirectories(plan)
   const own = plan.mounts.map((mount) => toMount(mount, plan.recursiveReadOnly))
   const taken = new Set(own.map((mount) => mount.destination))
-  // The host's /dev has its own mounts. The runtime would create missing folders in it, or fail if it is read-only.
+  // The host's /dev has its own mounts. The runtime would create missing directories in it, or fail if it is read-only.
   const hasHostDevices = plan.mounts.some(
     ({ kind, source, destination }) => kind === 'bind' && source === '/dev' && destination === '/dev',
   )
@@ -57,30 +57,30 @@ export function planMounts(plan: MountPlan): readonly OciMount[] {
   return inMountOrder([...base, ...own])
 }
 
-export const isInSystemFolder = (path: string): boolean => /^\/(dev|proc|sys)(\/|$)/.test(path)
+export const isInSystemDirectory = (path: string): boolean => /^\/(dev|proc|sys)(\/|$)/.test(path)
 
 /**
- * Sorts mounts, so that none is hidden by a later mount on its parent folder.
+ * Sorts mounts, so that none is hidden by a later mount on its parent directory.
  *
- * The system folders come last, so that they cover any mount that has landed there. With a link in the destination's
+ * The system directories come last, so that they cover any mount that has landed there. With a link in the destination's
  * path, a container can redirect another mount, and so its own files, to `/dev` or `/proc`. The runtime trusts these
- * folders: for example, it opens `/dev/null` with full privileges and passes the descriptor to the container.
+ * directories: for example, it opens `/dev/null` with full privileges and passes the descriptor to the container.
  */
 export function inMountOrder(mounts: readonly OciMount[]): readonly OciMount[] {
-  const phaseOf = ({ destination }: OciMount): number => Number(isInSystemFolder(destination))
+  const phaseOf = ({ destination }: OciMount): number => Number(isInSystemDirectory(destination))
   return mounts.toSorted(
     (left, right) => phaseOf(left) - phaseOf(right) || depthOf(left.destination) - depthOf(right.destination),
   )
 }
 
 /**
- * Refuses a mount inside a volume that is itself in a system folder. A link in the volume could redirect it, and no
+ * Refuses a mount inside a volume that is itself in a system directory. A link in the volume could redirect it, and no
  * later mount would cover the result.
  */
-function refuseNestingInSystemFolders({ mounts, shmSource }: MountPlan): void {
+function refuseNestingInSystemDirectories({ mounts, shmSource }: MountPlan): void {
   const foreign = mounts.filter(
     ({ kind, source, destination }) =>
-      kind !== 'tmpfs' && kind !== 'file' && isInSystemFolder(destination) && !isInSystemFolder(source),
+      kind !== 'tmpfs' && kind !== 'file' && isInSystemDirectory(destination) && !isInSystemDirectory(source),
   )
   const nested =
     mounts.find((inner) => foreign.some((outer) => inner.destination.startsWith(`${outer.destination}/`))) ??
@@ -88,7 +88,7 @@ function refuseNestingInSystemFolders({ mounts, shmSource }: MountPlan): void {
   if (nested !== undefined)
     throw invalidArgument(
       'volume-in-system-folder',
-      `nothing can be mounted at ${nested.destination}: it is inside another mount in a system folder; choose another path`,
+      `nothing can be mounted at ${nested.destination}: it is inside another mount in a system directory; choose another path`,
     )
 }
 

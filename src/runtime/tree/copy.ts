@@ -1,5 +1,5 @@
 /**
- * Copies trees between open folders, entry by entry.
+ * Copies trees between open directories, entry by entry.
  *
  * A container may change both trees at any time. Therefore no path with more than one name is resolved and no link is
  * followed. Existing files are replaced instead of written to. Attributes of new files are set through their
@@ -21,31 +21,31 @@ import { copyAttributes, readIdentity, type AttributeOptions } from './attribute
 import { copyContent, openContent } from './content.ts'
 import { readEntries, toBytes, toText, within } from './names.ts'
 import { removeEntry } from './remove.ts'
-import { linkFile, makeNodeIn, openInRoot, OPEN_FOLDER, OPEN_PATH, readLink, type NodeMaker } from './syscalls.ts'
+import { linkFile, makeNodeIn, openInRoot, OPEN_DIRECTORY, OPEN_PATH, readLink, type NodeMaker } from './syscalls.ts'
 
 export type { Owner } from './attributes.ts'
 
 export interface CopyOptions extends AttributeOptions {
   /**
-   * Copies only these paths below the source, without the content of folders. Missing parent folders are created. By
+   * Copies only these paths below the source, without the content of directories. Missing parent directories are created. By
    * default everything is copied. The paths are byte strings.
    */
   readonly only?: readonly string[]
   /** By default, this process creates pipes and devices itself. */
   readonly makeNode?: NodeMaker
-  /** Fails instead of replacing a folder with a non-folder, or a non-folder with a folder. */
+  /** Fails instead of replacing a directory with a non-directory, or a non-directory with a directory. */
   readonly noOverwriteDirNonDir?: boolean
   readonly signal?: AbortSignal
 }
 
 const { O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, S_IFMT } = constants
-/** Maximum depth of folders. A path has at most 4,096 bytes, and each level keeps two descriptors open. */
+/** Maximum depth of directories. A path has at most 4,096 bytes, and each level keeps two descriptors open. */
 const MAX_DEPTH = 2_048
 
 /**
- * Copies the content of one open folder into another: files, folders, links, pipes and devices. Keeps owners,
+ * Copies the content of one open directory into another: files, directories, links, pipes and devices. Keeps owners,
  * permissions, times, capabilities, ACLs, `user.*` attributes, hard links and holes. Skips sockets. Replaces existing files
- * and merges folders.
+ * and merges directories.
  *
  * @throws invalid-argument `overwrite-refused`, `tree-too-deep`; conflict `replaced-meanwhile`; the system's error
  */
@@ -53,7 +53,7 @@ export async function copyTree(from: number, to: number, options: CopyOptions = 
   await new TreeCopy(to, options).copyEntries(from, to, '', 0)
 }
 
-/** Copies one entry of a folder and names it `as`. Otherwise like `copyTree`. */
+/** Copies one entry of a directory and names it `as`. Otherwise like `copyTree`. */
 export async function copyEntry(
   from: number,
   name: string,
@@ -87,7 +87,10 @@ class TreeCopy {
 
   async copyEntries(from: number, to: number, below: string, depth: number): Promise<void> {
     if (depth > MAX_DEPTH)
-      throw invalidArgument('tree-too-deep', `cannot copy folders that are nested more than ${MAX_DEPTH} levels deep`)
+      throw invalidArgument(
+        'tree-too-deep',
+        `cannot copy directories that are nested more than ${MAX_DEPTH} levels deep`,
+      )
     for await (const name of readEntries(from)) await this.copyEntry(from, name, to, name, below, depth)
   }
 
@@ -99,14 +102,14 @@ class TreeCopy {
     const source = openSync(within(from, name), OPEN_PATH | O_NOFOLLOW)
     try {
       const facts = fstatSync(source)
-      if (facts.isDirectory()) await this.#copyFolder(source, facts, to, as, path, { isChosen, depth })
+      if (facts.isDirectory()) await this.#copyDirectory(source, facts, to, as, path, { isChosen, depth })
       else if (isChosen && !facts.isSocket()) await this.#copyOther(source, facts, to, as, path)
     } finally {
       closeSync(source)
     }
   }
 
-  async #copyFolder(
+  async #copyDirectory(
     source: number,
     facts: Stats,
     to: number,
@@ -120,13 +123,13 @@ class TreeCopy {
         throw invalidArgument('overwrite-refused', `cannot overwrite non-directory "${toText(name)}" with directory`)
       unlinkSync(target)
     }
-    const isNew = makeFolder(target)
-    const folder = openSync(target, OPEN_FOLDER | O_NOFOLLOW)
+    const isNew = makeDirectory(target)
+    const directory = openSync(target, OPEN_DIRECTORY | O_NOFOLLOW)
     try {
-      await this.copyEntries(source, folder, `${path}/`, depth + 1)
-      if (isChosen || isNew) copyAttributes(source, folder, facts, this.#options)
+      await this.copyEntries(source, directory, `${path}/`, depth + 1)
+      if (isChosen || isNew) copyAttributes(source, directory, facts, this.#options)
     } finally {
-      closeSync(folder)
+      closeSync(directory)
     }
   }
 
@@ -196,7 +199,7 @@ class TreeCopy {
 /** Paths of the selection, as byte strings. */
 interface Selection {
   readonly chosen: ReadonlySet<string>
-  /** Parent folders of the chosen paths. */
+  /** Parent directories of the chosen paths. */
   readonly leading: ReadonlySet<string>
 }
 
@@ -212,8 +215,8 @@ function toSelection(paths: readonly string[]): Selection {
   return { chosen, leading }
 }
 
-/** Creates a folder. Returns false when the path exists already. */
-function makeFolder(path: Buffer): boolean {
+/** Creates a directory. Returns false when the path exists already. */
+function makeDirectory(path: Buffer): boolean {
   try {
     mkdirSync(path, 0o755)
     return true

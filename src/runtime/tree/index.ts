@@ -31,7 +31,7 @@ export {
   linkFile,
   makeNode,
   makeNodeIn,
-  OPEN_FOLDER,
+  OPEN_DIRECTORY,
   OPEN_PATH,
   openInRoot,
   PATH_MAX,
@@ -45,11 +45,11 @@ export {
 } from './syscalls.ts'
 export { entriesBelow, openEntry, walk, type TreeEntry } from './walk.ts'
 export {
-  isEmptyFolder,
-  makeFolderInRoot,
+  isEmptyDirectory,
+  makeDirectoryInRoot,
   openFileInRoot,
-  openFolderAt,
-  openNewFolder,
+  openDirectoryAt,
+  openNewDirectory,
   openTop,
   readAccounts,
   readAccountsOnMount,

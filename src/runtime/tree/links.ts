@@ -18,7 +18,7 @@ export interface Step {
 
 export interface Trail {
   readonly links: readonly Stats[]
-  /** The root, the folders below it, and last the place to which the path leads. */
+  /** The root, the directories below it, and last the place to which the path leads. */
   readonly way: readonly Step[]
   /** The names after the end of the way, if the path does not exist. */
   readonly missing: readonly string[]

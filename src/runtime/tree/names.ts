@@ -18,15 +18,16 @@ export const toBytes = (text: string): string => (NOT_ASCII.test(text) ? Buffer.
 export const toText = (bytes: string): string =>
   NOT_ASCII.test(bytes) ? Buffer.from(bytes, 'latin1').toString() : bytes
 
-/** Returns the path of an entry in an open folder. It replaces the two arguments of openat(2). */
-export const within = (folder: number, name: string): Buffer => Buffer.from(`/proc/self/fd/${folder}/${name}`, 'latin1')
+/** Returns the path of an entry in an open directory. It replaces the two arguments of openat(2). */
+export const within = (directory: number, name: string): Buffer =>
+  Buffer.from(`/proc/self/fd/${directory}/${name}`, 'latin1')
 
 /**
- * Yields the names in an open folder as byte strings. Reads them one by one and lets other work run in between, so that
- * a large folder neither fills the memory nor blocks the thread.
+ * Yields the names in an open directory as byte strings. Reads them one by one and lets other work run in between, so that
+ * a large directory neither fills the memory nor blocks the thread.
  */
-export async function* readEntries(folder: number): AsyncGenerator<string> {
-  const entries = opendirSync(`/proc/self/fd/${folder}`, { encoding: 'latin1' })
+export async function* readEntries(directory: number): AsyncGenerator<string> {
+  const entries = opendirSync(`/proc/self/fd/${directory}`, { encoding: 'latin1' })
   try {
     for (let entry = entries.readSync(), count = 0; entry !== null; entry = entries.readSync(), count += 1) {
       if (count % ENTRIES_AT_ONCE === 0) await setImmediate()

@@ -1,4 +1,4 @@
-/** Removes entries of an open folder with their content, even while a container changes the folder. */
+/** Removes entries of an open directory with their content, even while a container changes the directory. */
 import { randomUUID } from 'node:crypto'
 import { close, closeSync, constants, fstatSync, openSync, renameSync, rmdirSync, unlinkSync } from 'node:fs'
 import { unlink } from 'node:fs/promises'
@@ -7,7 +7,7 @@ import pLimit from 'p-limit'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { conflict, systemErrorCode } from '../../shared/base/errors.ts'
 import { readEntries, toText, within } from './names.ts'
-import { OPEN_FOLDER, OPEN_PATH, openInRoot, RESOLVE_NO_XDEV } from './syscalls.ts'
+import { OPEN_DIRECTORY, OPEN_PATH, openInRoot, RESOLVE_NO_XDEV } from './syscalls.ts'
 import { entriesBelow } from './walk.ts'
 import { openSealed } from './sealed.ts'
 
@@ -15,7 +15,7 @@ import { openSealed } from './sealed.ts'
 const MAX_ATTEMPTS = 8
 /** Larger files are removed off the main thread: freeing a gigabyte takes some tenths of a second. */
 const SMALL_BYTES = 1 << 20
-/** Each level keeps two descriptors open. Deeper folders are moved to the top, and removed from there. */
+/** Each level keeps two descriptors open. Deeper directories are moved to the top, and removed from there. */
 const MAX_DEPTH = 32
 
 /**
@@ -24,33 +24,33 @@ const MAX_DEPTH = 32
  * @param name name as a byte string
  * @throws conflict `mount-point`; the system's error
  */
-export async function removeEntry(folder: number, name: string): Promise<void> {
-  await removeBelow(folder, name, undefined, 0)
+export async function removeEntry(directory: number, name: string): Promise<void> {
+  await removeBelow(directory, name, undefined, 0)
 }
 
-/** The outermost folder that is being removed. */
+/** The outermost directory that is being removed. */
 interface Top {
   readonly fd: number
   hasNewEntries: boolean
 }
 
-async function removeBelow(folder: number, name: string, top: Top | undefined, depth: number): Promise<void> {
-  const target = within(folder, name)
+async function removeBelow(directory: number, name: string, top: Top | undefined, depth: number): Promise<void> {
+  const target = within(directory, name)
   for (let attempt = 1; ; attempt += 1) {
     try {
       using stack = new DisposableStack()
-      const fd = stack.adopt(openUnlessMounted(folder, name), closeSync)
+      const fd = stack.adopt(openUnlessMounted(directory, name), closeSync)
       const stats = fstatSync(fd)
       // Close a file first. Otherwise the kernel would free its blocks only at the close, on the main thread.
       if (!stats.isDirectory()) stack.dispose()
-      if (stats.isDirectory()) await removeFolder(fd, target, top, depth)
+      if (stats.isDirectory()) await removeDirectory(fd, target, top, depth)
       else if (stats.size > SMALL_BYTES) await unlink(target)
       else unlinkSync(target)
       return
     } catch (error) {
       const code = systemErrorCode(error) ?? ''
       if (code === 'ENOENT') return
-      // Only the outermost folder is retried. Otherwise the attempts of all levels would multiply.
+      // Only the outermost directory is retried. Otherwise the attempts of all levels would multiply.
       if (!['ENOTEMPTY', 'ENOTDIR', 'EISDIR'].includes(code) || top || attempt === MAX_ATTEMPTS) throw error
     }
   }
@@ -60,9 +60,9 @@ async function removeBelow(folder: number, name: string, top: Top | undefined, d
  * Opens an entry, and refuses a mount point. The kernel refuses to delete only the mount points of the caller's own
  * namespace. Deleting a container's mount point would succeed, and would unmount it.
  */
-function openUnlessMounted(folder: number, name: string): number {
+function openUnlessMounted(directory: number, name: string): number {
   try {
-    return openInRoot(folder, Buffer.from(name, 'latin1'), OPEN_PATH | constants.O_NOFOLLOW, RESOLVE_NO_XDEV)
+    return openInRoot(directory, Buffer.from(name, 'latin1'), OPEN_PATH | constants.O_NOFOLLOW, RESOLVE_NO_XDEV)
   } catch (cause) {
     if (systemErrorCode(cause) !== 'EXDEV') throw cause
     throw conflict('mount-point', `cannot replace "${toText(name)}": it is a mount point: device or resource busy`, {
@@ -71,7 +71,7 @@ function openUnlessMounted(folder: number, name: string): number {
   }
 }
 
-async function removeFolder(fd: number, target: Buffer, outer: Top | undefined, depth: number): Promise<void> {
+async function removeDirectory(fd: number, target: Buffer, outer: Top | undefined, depth: number): Promise<void> {
   if (outer && depth === MAX_DEPTH) {
     renameSync(target, within(outer.fd, randomUUID()))
     outer.hasNewEntries = true
@@ -86,7 +86,7 @@ async function removeFolder(fd: number, target: Buffer, outer: Top | undefined, 
 }
 
 /**
- * Removes the unwanted entries below a folder. An unwanted folder stays if it contains a wanted entry.
+ * Removes the unwanted entries below a directory. An unwanted directory stays if it contains a wanted entry.
  *
  * @param root a path that only the host can change
  * @param isUnwanted receives the path below the root, as text
@@ -94,7 +94,7 @@ async function removeFolder(fd: number, target: Buffer, outer: Top | undefined, 
  */
 export async function removeWhere(root: string, isUnwanted: (path: string) => boolean): Promise<void> {
   const rootFd = openSealed(root, 'write')
-  /** The unwanted folders around the current entry. Each is removed when the walk leaves it. */
+  /** The unwanted directories around the current entry. Each is removed when the walk leaves it. */
   const around: string[] = []
   const leaveFor = (path: string): void => {
     for (let last = around.at(-1); last !== undefined && !path.startsWith(`${last}/`); last = around.at(-1))
@@ -116,7 +116,7 @@ export async function removeWhere(root: string, isUnwanted: (path: string) => bo
 /** @param path a byte string */
 function removeAt(rootFd: number, path: string, remove: (entry: Buffer) => void): void {
   const name = path.lastIndexOf('/') + 1
-  const parent = openInRoot(rootFd, Buffer.from(path.slice(0, name), 'latin1'), OPEN_FOLDER)
+  const parent = openInRoot(rootFd, Buffer.from(path.slice(0, name), 'latin1'), OPEN_DIRECTORY)
   try {
     remove(within(parent, path.slice(name)))
   } finally {

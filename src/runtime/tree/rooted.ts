@@ -15,7 +15,7 @@ import {
 } from 'node:fs'
 import { hasCode, invalidArgument, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import type { Owner } from './attributes.ts'
-import { OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX, RESOLVE_NO_SYMLINKS, RESOLVE_NO_XDEV } from './syscalls.ts'
+import { OPEN_DIRECTORY, OPEN_PATH, openInRoot, PATH_MAX, RESOLVE_NO_SYMLINKS, RESOLVE_NO_XDEV } from './syscalls.ts'
 
 /** Maximum size of a text file. */
 const MAX_TEXT_BYTES = 4 << 20
@@ -27,7 +27,7 @@ const KERNEL_FILE_SYSTEMS = [0x9fa0, 0x62656572]
 const NO_FILE = ['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG', 'EXDEV']
 
 /**
- * Runs `action` with a descriptor of the root folder.
+ * Runs `action` with a descriptor of the root directory.
  *
  * @param root a path that only the host can change
  */
@@ -44,19 +44,19 @@ export function withRoot<T>(root: string | Buffer, action: (rootFd: number) => T
 export const sharedPathOf = (fd: number): string => `/proc/${process.pid}/fd/${fd}`
 
 /**
- * Opens the root of the mount namespace that contains a folder. This undoes chroot(2).
+ * Opens the root of the mount namespace that contains a directory. This undoes chroot(2).
  *
- * @returns a descriptor (OPEN_FOLDER) that the caller closes
+ * @returns a descriptor (OPEN_DIRECTORY) that the caller closes
  * @throws the system's error
  */
-export function openTop(folder: string): number {
-  let fd = openSync(folder, OPEN_FOLDER)
-  // The limit ends a race with a container that keeps moving the folder down.
+export function openTop(directory: string): number {
+  let fd = openSync(directory, OPEN_DIRECTORY)
+  // The limit ends a race with a container that keeps moving the directory down.
   for (let level = 0; level < PATH_MAX; level += 1) {
     const inner = fd
     try {
       if (readlinkSync(`/proc/self/fd/${inner}`) === '/') break
-      fd = openSync(`/proc/self/fd/${inner}/..`, OPEN_FOLDER)
+      fd = openSync(`/proc/self/fd/${inner}/..`, OPEN_DIRECTORY)
     } catch (error) {
       closeSync(inner)
       throw error
@@ -103,18 +103,18 @@ export function statInRoot(rootFd: number, path: string): Stats | undefined {
 }
 
 /**
- * Opens a folder without following links. Returns undefined if the path leads to something else.
+ * Opens a directory without following links. Returns undefined if the path leads to something else.
  *
  * @param path a byte string
  */
-export function openFolderAt(rootFd: number, path: string): number | undefined {
+export function openDirectoryAt(rootFd: number, path: string): number | undefined {
   return unlessErrno(['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG'], () =>
-    openInRoot(rootFd, Buffer.from(path, 'latin1'), OPEN_FOLDER, RESOLVE_NO_SYMLINKS),
+    openInRoot(rootFd, Buffer.from(path, 'latin1'), OPEN_DIRECTORY, RESOLVE_NO_SYMLINKS),
   )
 }
 
-export function isEmptyFolder(folder: number): boolean {
-  const entries = opendirSync(`/proc/self/fd/${folder}`)
+export function isEmptyDirectory(directory: number): boolean {
+  const entries = opendirSync(`/proc/self/fd/${directory}`)
   try {
     return entries.readSync() === null
   } finally {
@@ -173,39 +173,39 @@ export function readAccountsOnMount(rootFd: number): Accounts | undefined {
 }
 
 /**
- * Creates a folder and its missing parents. New folders get the given owner.
+ * Creates a directory and its missing parents. New directories get the given owner.
  *
- * @throws the system's error when the path is not a folder
+ * @throws the system's error when the path is not a directory
  */
-export function makeFolderInRoot(root: string, path: string, owner?: Owner): void {
-  withRoot(root, (rootFd) => closeSync(openNewFolder(rootFd, path, owner)))
+export function makeDirectoryInRoot(root: string, path: string, owner?: Owner): void {
+  withRoot(root, (rootFd) => closeSync(openNewDirectory(rootFd, path, owner)))
 }
 
 /**
- * Creates a folder like `makeFolderInRoot`.
+ * Creates a directory like `makeDirectoryInRoot`.
  *
- * @returns a descriptor of the folder (OPEN_FOLDER) that the caller closes
+ * @returns a descriptor of the directory (OPEN_DIRECTORY) that the caller closes
  * @throws invalid-argument `tree-too-deep`
  */
-export function openNewFolder(rootFd: number, path: string, owner?: Owner): number {
+export function openNewDirectory(rootFd: number, path: string, owner?: Owner): number {
   const parts = path.split('/').filter((part) => part !== '' && part !== '.')
   if (Buffer.byteLength(path) >= PATH_MAX)
     throw invalidArgument('tree-too-deep', `cannot create ${path.slice(0, 100)}…: the path is too long`)
-  let folder = openInRoot(rootFd, '', OPEN_FOLDER)
+  let directory = openInRoot(rootFd, '', OPEN_DIRECTORY)
   for (const [index, part] of parts.entries()) {
-    const parent = folder
+    const parent = directory
     try {
       // Only links and `..` need the whole path. Resolving it for each part would take seconds in a deep tree.
       const inner = part === '..' ? undefined : openOrMake(`/proc/self/fd/${parent}/${part}`, owner)
-      folder = inner ?? openInRoot(rootFd, parts.slice(0, index + 1).join('/'), OPEN_FOLDER)
+      directory = inner ?? openInRoot(rootFd, parts.slice(0, index + 1).join('/'), OPEN_DIRECTORY)
     } finally {
       closeSync(parent)
     }
   }
-  return folder
+  return directory
 }
 
-/** Opens a folder, and creates it if nothing is there. Returns undefined if something else is there. */
+/** Opens a directory, and creates it if nothing is there. Returns undefined if something else is there. */
 function openOrMake(path: string, owner: Owner | undefined): number | undefined {
   try {
     if (lstatSync(path, { throwIfNoEntry: false }) === undefined) {
@@ -215,5 +215,5 @@ function openOrMake(path: string, owner: Owner | undefined): number | undefined 
   } catch (error) {
     if (systemErrorCode(error) !== 'EEXIST') throw error
   }
-  return unlessErrno(['ENOTDIR'], () => openSync(path, OPEN_FOLDER | constants.O_NOFOLLOW))
+  return unlessErrno(['ENOTDIR'], () => openSync(path, OPEN_DIRECTORY | constants.O_NOFOLLOW))
 }

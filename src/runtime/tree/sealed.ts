@@ -4,19 +4,19 @@
  */
 import { closeSync, openSync } from 'node:fs'
 import { maybeCloneMount } from '../userns/kernel.ts'
-import { OPEN_FOLDER } from './syscalls.ts'
+import { OPEN_DIRECTORY } from './syscalls.ts'
 
 export type TreeAccess = 'read' | 'write'
 
 /**
  * @param root a path that only the host can change
- * @returns a descriptor (OPEN_FOLDER) that the caller closes
+ * @returns a descriptor (OPEN_DIRECTORY) that the caller closes
  * @throws the system's error
  */
 export function openSealed(root: string, access: TreeAccess): number {
   const options = { isRecursive: true, isReadOnly: access === 'read', isInert: true, refusesLinks: true }
   // The slash refuses a file.
-  return maybeCloneMount(root && `${root}/`, options) ?? openSync(root, OPEN_FOLDER)
+  return maybeCloneMount(root && `${root}/`, options) ?? openSync(root, OPEN_DIRECTORY)
 }
 
 export interface SealedTree extends Disposable {

@@ -29,12 +29,12 @@ const MAX_ATTRIBUTE_BYTES = 65_536
 /** Opens only the path, not the file. This never blocks on a pipe and has no effect on a device. */
 export const OPEN_PATH = O_PATH
 /** O_DIRECTORY comes from Node, because its value differs between amd64 and arm64. */
-export const OPEN_FOLDER = O_PATH | constants.O_DIRECTORY
+export const OPEN_DIRECTORY = O_PATH | constants.O_DIRECTORY
 
 const terminated = (path: Buffer): Buffer => Buffer.concat([path, Buffer.alloc(1)])
 
 /**
- * Opens a path like a process whose root folder is `rootFd`. Symbolic links and `..` never lead out of it, even when
+ * Opens a path like a process whose root directory is `rootFd`. Symbolic links and `..` never lead out of it, even when
  * the tree changes at the same time.
  *
  * @param resolve further restrictions of openat2(2)
@@ -89,12 +89,12 @@ export function makeNode(path: Buffer, mode: number, device: number): void {
   if (libc.mknod(terminated(path), mode, device) !== 0) throw systemError('mknod', path.toString())
 }
 
-/** Creates a pipe or device without permissions in an open folder. `name` is a byte string, and `fileType` like S_IFIFO. */
-export type NodeMaker = (folder: number, name: string, fileType: number, device: number) => void | Promise<void>
+/** Creates a pipe or device without permissions in an open directory. `name` is a byte string, and `fileType` like S_IFIFO. */
+export type NodeMaker = (directory: number, name: string, fileType: number, device: number) => void | Promise<void>
 
 /** See `NodeMaker`. @throws the system's error */
-export function makeNodeIn(folder: number, name: string, fileType: number, device: number): void {
-  makeNode(within(folder, name), fileType, device)
+export function makeNodeIn(directory: number, name: string, fileType: number, device: number): void {
+  makeNode(within(directory, name), fileType, device)
 }
 
 /**

@@ -1,8 +1,8 @@
 /**
  * Visits the entries of a tree that a container may change at any time.
  *
- * Each entry is opened by one name from its open parent, and no link is followed. A folder that is exchanged for a link
- * meanwhile is therefore seen either as the folder or as the link, never as the link's target.
+ * Each entry is opened by one name from its open parent, and no link is followed. A directory that is exchanged for a link
+ * meanwhile is therefore seen either as the directory or as the link, never as the link's target.
  */
 import { closeSync, constants, fstatSync, opendirSync, openSync, type Dir, type Stats } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
@@ -20,13 +20,13 @@ export interface TreeEntry {
 }
 
 /**
- * Maximum number of names in memory, in all open folders together: at most 40 MB. A container can create any number.
+ * Maximum number of names in memory, in all open directories together: at most 40 MB. A container can create any number.
  */
 const MAX_NAMES = 131_072
 /** After reading this many names, other work can run. */
 const NAMES_AT_ONCE = 1_024
 
-interface OpenFolder {
+interface OpenDirectory {
   readonly fd: number
   readonly prefix: string
   /** Names that are read but not visited yet, the next one last. */
@@ -36,48 +36,53 @@ interface OpenFolder {
 }
 
 /**
- * Yields everything below an open folder, sorted by name. The content of a folder directly follows the folder. Folders
- * whose path is longer than PATH_MAX are not entered, which limits the number of open descriptors. A folder with more
+ * Yields everything below an open directory, sorted by name. The content of a directory directly follows the directory. Directories
+ * whose path is longer than PATH_MAX are not entered, which limits the number of open descriptors. A directory with more
  * names than fit into memory is sorted in several parts.
  *
  * @param prefix start of all paths
- * @param enters decides whether the content of a folder is visited
+ * @param enters decides whether the content of a directory is visited
  */
 export async function* entriesBelow(
   root: number,
   prefix = '',
-  enters: (folder: Stats, path: string) => boolean = () => true,
+  enters: (directory: Stats, path: string) => boolean = () => true,
 ): AsyncGenerator<TreeEntry> {
-  const folders: OpenFolder[] = [enter(root, prefix)]
+  const directories: OpenDirectory[] = [enter(root, prefix)]
   try {
-    for (let folder = folders[0], count = 1; folder !== undefined; folder = folders.at(-1), count += 1) {
+    for (
+      let directory = directories[0], count = 1;
+      directory !== undefined;
+      directory = directories.at(-1), count += 1
+    ) {
       if (count % ENTRIES_AT_ONCE === 0) await setImmediate()
-      if (folder.names.length === 0 && folder.unread) await readNames(folder, folders)
-      const name = folder.names.pop()
+      if (directory.names.length === 0 && directory.unread) await readNames(directory, directories)
+      const name = directory.names.pop()
       if (name === undefined) {
-        folders.pop()
-        if (folder.fd !== root) closeSync(folder.fd)
+        directories.pop()
+        if (directory.fd !== root) closeSync(directory.fd)
         continue
       }
-      const fd = openEntry(folder.fd, name)
+      const fd = openEntry(directory.fd, name)
       if (fd === undefined) continue
       try {
-        const path = folder.prefix + name
+        const path = directory.prefix + name
         const stats = fstatSync(fd)
         yield { path, fd, stats }
-        if (stats.isDirectory() && path.length <= PATH_MAX && enters(stats, path)) folders.push(enter(fd, `${path}/`))
+        if (stats.isDirectory() && path.length <= PATH_MAX && enters(stats, path))
+          directories.push(enter(fd, `${path}/`))
       } finally {
-        if (folders.at(-1)?.fd !== fd) closeSync(fd)
+        if (directories.at(-1)?.fd !== fd) closeSync(fd)
       }
     }
   } finally {
-    for (const { unread } of folders) unread?.closeSync()
-    for (const { fd } of folders.slice(1)) closeSync(fd)
+    for (const { unread } of directories) unread?.closeSync()
+    for (const { fd } of directories.slice(1)) closeSync(fd)
   }
 }
 
 /**
- * Visits everything below a folder, in the order of `entriesBelow`. The paths are text and start with a slash.
+ * Visits everything below a directory, in the order of `entriesBelow`. The paths are text and start with a slash.
  * Never open them: a name that is not UTF-8 becomes the name of another entry, which may be a link.
  *
  * @param root a path that only the host can change
@@ -87,31 +92,31 @@ export async function walk(root: string, visit: (path: string, stats: Stats, ent
   for await (const entry of entriesBelow(tree.fd, '/')) visit(toText(entry.path), entry.stats, entry)
 }
 
-/** Opens an entry of a folder (OPEN_PATH) without following a link. Returns undefined when there is none. */
-export function openEntry(folder: number, name: string): number | undefined {
-  return unlessErrno(['ENOENT'], () => openSync(within(folder, name), OPEN_PATH | constants.O_NOFOLLOW))
+/** Opens an entry of a directory (OPEN_PATH) without following a link. Returns undefined when there is none. */
+export function openEntry(directory: number, name: string): number | undefined {
+  return unlessErrno(['ENOENT'], () => openSync(within(directory, name), OPEN_PATH | constants.O_NOFOLLOW))
 }
 
-function enter(fd: number, prefix: string): OpenFolder {
+function enter(fd: number, prefix: string): OpenDirectory {
   try {
     return { fd, prefix, names: [], unread: opendirSync(`/proc/self/fd/${fd}`, { encoding: 'latin1' }) }
   } catch (error) {
-    // The folder was deleted after it was opened.
+    // The directory was deleted after it was opened.
     if (systemErrorCode(error) === 'ENOENT') return { fd, prefix, names: [], unread: undefined }
     throw error
   }
 }
 
-/** Reads the next names of a folder, as many as the other open folders leave room for. */
-async function readNames(folder: OpenFolder, folders: readonly OpenFolder[]): Promise<void> {
-  const held = folders.reduce((sum, { names }) => sum + names.length, 0)
+/** Reads the next names of a directory, as many as the other open directories leave room for. */
+async function readNames(directory: OpenDirectory, directories: readonly OpenDirectory[]): Promise<void> {
+  const held = directories.reduce((sum, { names }) => sum + names.length, 0)
   const room = Math.max(ENTRIES_AT_ONCE, MAX_NAMES - held)
-  while (folder.unread && folder.names.length < room) {
-    const entry = folder.unread.readSync()
+  while (directory.unread && directory.names.length < room) {
+    const entry = directory.unread.readSync()
     if (entry === null) {
-      folder.unread.closeSync()
-      folder.unread = undefined
-    } else if (folder.names.push(entry.name) % NAMES_AT_ONCE === 0) await setImmediate()
+      directory.unread.closeSync()
+      directory.unread = undefined
+    } else if (directory.names.push(entry.name) % NAMES_AT_ONCE === 0) await setImmediate()
   }
-  folder.names.sort().reverse()
+  directory.names.sort().reverse()
 }

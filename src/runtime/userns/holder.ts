@@ -9,8 +9,8 @@ const READY = 'ready\n'
 const TIMEOUT_MS = 60_000
 
 export interface Holder extends Disposable {
-  /** Its folder in /proc. */
-  readonly folder: string
+  /** Its directory in /proc. */
+  readonly directory: string
 }
 
 /**
@@ -51,7 +51,7 @@ export async function startHolder(kind: 'user' | 'network', command: readonly st
   const text = await readUntilReady(reader)
   if (!text.endsWith(READY)) throw new Error(`cannot create a ${kind} namespace: ${text.trim() || 'no answer'}`)
   const kept = held.move()
-  return { folder: `/proc/${pid}`, [Symbol.dispose]: () => kept.dispose() }
+  return { directory: `/proc/${pid}`, [Symbol.dispose]: () => kept.dispose() }
 }
 
 /** Resolves with the output so far when the holder is ready, has ended, or is too slow. */

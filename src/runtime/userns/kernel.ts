@@ -28,9 +28,9 @@ const KEEP_SYS_ADMIN = ['--inh-caps=+sys_admin', '--ambient-caps=+sys_admin']
 export async function createUserNamespace({ uids, gids, owner }: NamespaceRequest): Promise<number> {
   const asOwner = owner === undefined ? [] : ['setpriv', `--reuid=${owner}`, ...KEEP_SYS_ADMIN]
   using holder = await startHolder('user', [...asOwner, 'unshare', '--user'])
-  writeFileSync(`${holder.folder}/uid_map`, uids.join('\n'))
-  writeFileSync(`${holder.folder}/gid_map`, gids.join('\n'))
-  return openSync(`${holder.folder}/ns/user`, 'r')
+  writeFileSync(`${holder.directory}/uid_map`, uids.join('\n'))
+  writeFileSync(`${holder.directory}/gid_map`, gids.join('\n'))
+  return openSync(`${holder.directory}/ns/user`, 'r')
 }
 
 const AT_FDCWD = -100

@@ -16,15 +16,15 @@ export function inMountNamespace<T>(namespaceFd: number, call: () => T): T {
   const open = (path: string): number => opened.adopt(openSync(path, 'r'), closeSync)
   const ownNamespace = open('/proc/thread-self/ns/mnt')
   const root = open('/')
-  const workingFolder = open('.')
-  // Threads share their root and working folder, and then cannot change the namespace.
+  const workingDirectory = open('.')
+  // Threads share their root and working directory, and then cannot change the namespace.
   if (libc.unshare(CLONE_FS) < 0) throw systemError('unshare')
   if (libc.setns(namespaceFd, CLONE_NEWNS) < 0) throw systemError('setns')
   try {
     return call()
   } finally {
     const results = [libc.setns(ownNamespace, CLONE_NEWNS), libc.fchdir(root), libc.chroot('.')]
-    if (results.includes(-1) || libc.fchdir(workingFolder) < 0)
+    if (results.includes(-1) || libc.fchdir(workingDirectory) < 0)
       abortProcess("cannot return to the host's mount namespace")
   }
 }

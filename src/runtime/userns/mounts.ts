@@ -32,16 +32,16 @@ const IDMAP_ADVICE =
   'move the files to ext4, XFS or btrfs, or let an admin set "userns_mode: host"'
 
 /** Only the host's root may enter: in these mounts, a stack's root owns the layers of all images. */
-const mappedFolder = (execRoot: string): string => join(execRoot, 'mapped')
-const rootsFolder = (execRoot: string): string => join(execRoot, 'roots')
+const mappedDirectory = (execRoot: string): string => join(execRoot, 'mapped')
+const rootsDirectory = (execRoot: string): string => join(execRoot, 'roots')
 
-/** Creates the folders, and removes the mapped mounts that a killed process has left. */
-export function prepareMountFolders(execRoot: string): void {
-  const mapped = mappedFolder(execRoot)
+/** Creates the directories, and removes the mapped mounts that a killed process has left. */
+export function prepareMountDirectories(execRoot: string): void {
+  const mapped = mappedDirectory(execRoot)
   mkdirSync(mapped, { recursive: true, mode: 0o700 })
   for (const name of readdirSync(mapped)) removeMountPoint(join(mapped, name))
-  mkdirSync(rootsFolder(execRoot), { recursive: true })
-  chmodSync(rootsFolder(execRoot), 0o711)
+  mkdirSync(rootsDirectory(execRoot), { recursive: true })
+  chmodSync(rootsDirectory(execRoot), 0o711)
 }
 
 export interface MountSettings {
@@ -50,28 +50,28 @@ export interface MountSettings {
   readonly retries: RetryList
 }
 
-export interface FolderMapping {
-  mapFolders(): MappedFolders
+export interface DirectoryMapping {
+  mapDirectories(): MappedDirectories
 }
 
-/** Shows folders and files with the host ids of one user namespace, until it is disposed of. */
-export class MappedFolders implements Disposable {
-  readonly #folder: string
+/** Shows directories and files with the host ids of one user namespace, until it is disposed of. */
+export class MappedDirectories implements Disposable {
+  readonly #directory: string
   readonly #retries: RetryList
   readonly #namespaceFd: number
   readonly #mounts: { readonly source: string; readonly device: number; readonly target: string }[] = []
 
   constructor({ execRoot, retries }: MountSettings, namespaceFd: number) {
-    this.#folder = mappedFolder(execRoot)
+    this.#directory = mappedDirectory(execRoot)
     this.#retries = retries
     this.#namespaceFd = namespaceFd
   }
 
   /**
    * Returns where a path has the namespace's owners. A path below an earlier one shares its mount, as overlayfs requires
-   * of its upper and work folders. An overlay keeps its path, because it takes the owners from its layers.
+   * of its upper and work directories. An overlay keeps its path, because it takes the owners from its layers.
    *
-   * Never pass a folder of the host: a container could read root's files there, and leave a setuid program.
+   * Never pass a directory of the host: a container could read root's files there, and leave a setuid program.
    *
    * @throws failed-precondition `cannot-remap`
    */
@@ -80,7 +80,7 @@ export class MappedFolders implements Disposable {
     const stats = statSync(source)
     const outer = this.#mounts.find((each) => each.device === stats.dev && `${source}/`.startsWith(`${each.source}/`))
     if (outer !== undefined) return outer.target + source.slice(outer.source.length)
-    const target = join(this.#folder, newLocalId().slice(0, 16))
+    const target = join(this.#directory, newLocalId().slice(0, 16))
     if (stats.isDirectory()) mkdirSync(target)
     else writeFileSync(target, '')
     try {
@@ -108,14 +108,14 @@ export class MappedFolders implements Disposable {
   }
 }
 
-/** A folder that only the root user of one namespace can reach. Disposing of it unmounts, and leaves the folder. */
+/** A directory that only the root user of one namespace can reach. Disposing of it unmounts, and leaves the directory. */
 export interface ReachableRoot extends Disposable {
   readonly path: string
 }
 
-const rootPath = (execRoot: string, containerId: string): string => join(rootsFolder(execRoot), containerId, 'root')
+const rootPath = (execRoot: string, containerId: string): string => join(rootsDirectory(execRoot), containerId, 'root')
 
-/** Creates an empty folder for a container's root file system, which the host's group `gid` can reach. */
+/** Creates an empty directory for a container's root file system, which the host's group `gid` can reach. */
 export function createReachableRoot(execRoot: string, containerId: string, gid: number): ReachableRoot {
   const path = rootPath(execRoot, containerId)
   mkdirSync(path, { recursive: true, mode: 0o700 })
@@ -128,7 +128,7 @@ export function bindRoot(rootfs: string, { path }: ReachableRoot): void {
   mountFilesystem(rootfs, path, '', MS_BIND, '')
 }
 
-/** Does nothing for a container without such a folder. */
+/** Does nothing for a container without such a directory. */
 export function removeReachableRoot(execRoot: string, containerId: string): void {
   const path = rootPath(execRoot, containerId)
   removeMountPoint(path)

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { failedPrecondition, messageOf, throwIfTransient, unlessErrno } from '../../shared/base/errors.ts'
 import { detachMount } from '../container/index.ts'
-import { prepareMountFolders, removeReachableRoot } from './mounts.ts'
+import { prepareMountDirectories, removeReachableRoot } from './mounts.ts'
 import { probeRemapping } from './probe.ts'
 import { Remapping, type RemappingSettings } from './remapping.ts'
 import { chooseStackIds } from './stack-ids.ts'
@@ -63,7 +63,7 @@ export class UserNamespaces {
   /** @throws failed-precondition `cannot-remap` if `--userns-remap` does not work */
   async start(): Promise<void> {
     const { execRoot, sharedIds } = this.#options
-    prepareMountFolders(execRoot)
+    prepareMountDirectories(execRoot)
     if (sharedIds !== undefined) this.#shared ??= await this.#openShared(sharedIds)
     try {
       using opened = new DisposableStack()
@@ -79,11 +79,11 @@ export class UserNamespaces {
   /** Containers can join each other's networks only in the same namespace, so this one outlives the process. */
   async #openShared(ids: IdRanges): Promise<Remapping> {
     const { dataRoot } = this.#options
-    const folder = join(dataRoot, 'userns', `${ids.uids.first}.${ids.gids.first}`)
+    const directory = join(dataRoot, 'userns', `${ids.uids.first}.${ids.gids.first}`)
     // Builds before feature level 8 leave a mapped mount of the whole data root here.
-    detachMount(join(folder, 'files'))
+    detachMount(join(directory, 'files'))
     try {
-      const remapping = await Remapping.open(this.#options, ids, join(folder, 'namespace'))
+      const remapping = await Remapping.open(this.#options, ids, join(directory, 'namespace'))
       await probeRemapping(remapping, this.#options)
       return remapping
     } catch (cause) {
@@ -123,7 +123,7 @@ export class UserNamespaces {
     }
   }
 
-  /** Removes what `Remapping.exposeRoot` has left. runc needs that folder for each `exec`, so call this after the run. */
+  /** Removes what `Remapping.exposeRoot` has left. runc needs that directory for each `exec`, so call this after the run. */
   release(containerId: string): void {
     removeReachableRoot(this.#options.execRoot, containerId)
   }

@@ -2,11 +2,11 @@
 import { join } from 'node:path'
 import { runProgram } from '../../shared/base/program.ts'
 import { mountOverlay } from '../layers/overlay-mount.ts'
-import { createReachableRoot, removeReachableRoot, type FolderMapping } from './mounts.ts'
+import { createReachableRoot, removeReachableRoot, type DirectoryMapping } from './mounts.ts'
 import type { Remapping } from './remapping.ts'
 
-/** The folders of layers and volumes. Each may be a file system of its own. */
-const DATA_FOLDERS = ['overlay2', 'volumes']
+/** The directories of layers and volumes. Each may be a file system of its own. */
+const DATA_DIRECTORIES = ['overlay2', 'volumes']
 /** Stands for a container's id. */
 const NAME = 'trial'
 const TIMEOUT_MS = 60_000
@@ -47,13 +47,13 @@ export async function probeRemapping(remapping: Remapping, roots: Roots): Promis
 }
 
 /** Tries only an overlay on mapped layers. @throws the error of the step that the machine refuses */
-export function probeLayers(mapping: FolderMapping, { dataRoot, execRoot }: Roots): void {
+export function probeLayers(mapping: DirectoryMapping, { dataRoot, execRoot }: Roots): void {
   removeReachableRoot(execRoot, NAME)
   using opened = new DisposableStack()
   opened.defer(() => removeReachableRoot(execRoot, NAME))
-  const mapped = opened.use(mapping.mapFolders())
+  const mapped = opened.use(mapping.mapDirectories())
   // This overlay shows all volumes, so it is for the host's root only.
   const target = createReachableRoot(execRoot, NAME, 0).path
-  const lower = DATA_FOLDERS.map((name) => mapped.place(join(dataRoot, name)))
+  const lower = DATA_DIRECTORIES.map((name) => mapped.place(join(dataRoot, name)))
   mountOverlay({ lower, base: dataRoot, target })
 }

@@ -8,11 +8,11 @@ import { isInMountTable } from '../layers/overlay-mount.ts'
 import { sharedPathOf, type Owner } from '../tree/index.ts'
 import { startHolder } from './holder.ts'
 import { createUserNamespace } from './kernel.ts'
-import { bindRoot, createReachableRoot, MappedFolders, type MountSettings, type ReachableRoot } from './mounts.ts'
+import { bindRoot, createReachableRoot, MappedDirectories, type MountSettings, type ReachableRoot } from './mounts.ts'
 import { formatRange, ownerOnHost, type IdRange, type IdRanges } from './subordinate-ids.ts'
 
 /**
- * Id on the disk for files that the host's root creates in a mapped mount, such as overlayfs' work folder. No container
+ * Id on the disk for files that the host's root creates in a mapped mount, such as overlayfs' work directory. No container
  * has this id, because their user namespaces do not map it.
  */
 const ROOT_ON_DISK = 2 ** 31
@@ -78,12 +78,12 @@ export class Remapping implements IdRanges {
    */
   async createNetworkNamespace(): Promise<NetworkNamespace> {
     using holder = await startHolder('network', ['nsenter', `--user=${this.namespacePath}`, 'unshare', '--net'])
-    const fd = openSync(`${holder.folder}/ns/net`, 'r')
+    const fd = openSync(`${holder.directory}/ns/net`, 'r')
     return { path: sharedPathOf(fd), [Symbol.dispose]: () => closeSync(fd) }
   }
 
-  mapFolders(): MappedFolders {
-    return new MappedFolders(this.#settings, this.#descriptors.forMounts)
+  mapDirectories(): MappedDirectories {
+    return new MappedDirectories(this.#settings, this.#descriptors.forMounts)
   }
 
   /**

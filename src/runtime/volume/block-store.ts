@@ -53,14 +53,14 @@ export class BlockStore {
   hasHardLinks: boolean
   /** The files that `dropBroken` has forgotten. Their holes in `_data` must not pass as their content. */
   readonly dropped = new Set<string>()
-  readonly #folder: string
+  readonly #directory: string
   readonly #key: KeyObject
   /** The blocks that no other point has. Only they may be overwritten. */
   readonly #own = new Set<string>()
 
   /** @param base the caller links its blocks */
   constructor(dataPath: string, base?: Index) {
-    this.#folder = join(dirname(dataPath), 'blocks')
+    this.#directory = join(dirname(dataPath), 'blocks')
     this.#key = createSecretKey(base ? Buffer.from(base.key, 'hex') : randomBytes(32))
     this.files = new Map(base?.files)
     this.directories = new Set(base?.directories)
@@ -78,7 +78,7 @@ export class BlockStore {
   }
 
   async create(): Promise<void> {
-    await mkdir(this.#folder, { recursive: true, mode: 0o700 })
+    await mkdir(this.#directory, { recursive: true, mode: 0o700 })
   }
 
   async save(): Promise<void> {
@@ -88,7 +88,10 @@ export class BlockStore {
       directories: [...this.directories],
       hasHardLinks: this.hasHardLinks,
     }
-    await writeDurably(`${this.#folder}.json`, JSON.stringify({ index, sha256: hash('sha256', JSON.stringify(index)) }))
+    await writeDurably(
+      `${this.#directory}.json`,
+      JSON.stringify({ index, sha256: hash('sha256', JSON.stringify(index)) }),
+    )
   }
 
   /**
@@ -108,7 +111,7 @@ export class BlockStore {
 
   async write(fileId: string, index: number, bytes: Buffer): Promise<void> {
     const name = `${fileId}.${index}`
-    const path = join(this.#folder, name)
+    const path = join(this.#directory, name)
     if (!this.#own.has(name)) await unlink(path).catch(ignoreErrno('ENOENT'))
     this.#own.add(name)
     // Truncating would make ext4 write the block at the close. Readers know its length.
@@ -118,7 +121,7 @@ export class BlockStore {
 
   /** Fills the buffer, which has the block's length. Returns false if the block is missing or corrupt. */
   async read(fileId: string, index: number, buffer: Buffer): Promise<boolean> {
-    const fd = await openOnPool(join(this.#folder, `${fileId}.${index}`), 'r').catch(ignoreErrno('ENOENT'))
+    const fd = await openOnPool(join(this.#directory, `${fileId}.${index}`), 'r').catch(ignoreErrno('ENOENT'))
     if (fd === undefined) return false
     const bytes = await readFully(fd, buffer, 0).finally(() => closeOnPool(fd))
     return this.checksum(bytes) === this.files.get(fileId)?.checksums[index]
@@ -126,7 +129,7 @@ export class BlockStore {
 
   /** Forgets the files that lack a block, so that they are copied again. @param readsAll also finds corrupt blocks */
   async dropBroken(readsAll: boolean, signal: AbortSignal): Promise<void> {
-    const present = new Set(await readdir(this.#folder))
+    const present = new Set(await readdir(this.#directory))
     const buffer = Buffer.allocUnsafe(BLOCK_BYTES)
     for (const [fileId, { size, checksums }] of this.files)
       for (const [index, checksum] of checksums.entries()) {
@@ -144,10 +147,10 @@ export class BlockStore {
 
   /** Deletes the blocks that no file has any more. */
   async prune(): Promise<void> {
-    for (const name of await readdir(this.#folder)) {
+    for (const name of await readdir(this.#directory)) {
       const [fileId = '', index] = name.split('.')
       const checksum = this.files.get(fileId)?.checksums[Number(index)] ?? ZEROS
-      if (checksum === ZEROS) await unlink(join(this.#folder, name))
+      if (checksum === ZEROS) await unlink(join(this.#directory, name))
     }
   }
 }

@@ -14,7 +14,7 @@ import { unlessErrno } from '../../shared/base/errors.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
   entriesBelow,
-  OPEN_FOLDER,
+  OPEN_DIRECTORY,
   OPEN_PATH,
   openInRoot,
   sealTree,
@@ -45,10 +45,10 @@ function readClock(clock: Clock): PassMark {
 }
 
 /** Call this before the pass reads any file. */
-export async function markPass(folder: string, clock: Clock): Promise<PassMark> {
+export async function markPass(directory: string, clock: Clock): Promise<PassMark> {
   const mark = readClock(clock)
   // A write to a mapped page sets the file's times only if the page was clean.
-  await syncFilesystem(folder)
+  await syncFilesystem(directory)
   return mark
 }
 
@@ -69,15 +69,15 @@ export const identifyDirectory = ({ path, stats }: TreeEntry): number =>
 
 /** Yields everything below a directory. @param known the directories of the last pass, which were not renamed since */
 export async function* scanChanges(
-  folder: string,
+  directory: string,
   mark: PassMark | undefined,
   clock: Clock,
   known: ReadonlySet<number> = new Set(),
 ): AsyncGenerator<ScannedEntry> {
   const sinceMs = toSinceMs(mark, clock)
-  using root = sealTree(folder, 'read')
-  // Renaming a folder gives all files below it other paths, but sets only the times of the folder and its parent.
-  const changedFolders = new Set(fstatSync(root.fd).ctimeMs >= sinceMs ? [''] : [])
+  using root = sealTree(directory, 'read')
+  // Renaming a directory gives all files below it other paths, but sets only the times of the directory and its parent.
+  const changedDirectories = new Set(fstatSync(root.fd).ctimeMs >= sinceMs ? [''] : [])
   let renamed: string | undefined
   for await (const entry of entriesBelow(root.fd)) {
     const { path, stats } = entry
@@ -85,27 +85,31 @@ export async function* scanChanges(
     const hasChanged = stats.ctimeMs >= sinceMs
     yield { ...entry, isChanged: hasChanged || renamed !== undefined }
     if (!stats.isDirectory() || !hasChanged || renamed !== undefined) continue
-    const hasChangedParent = changedFolders.has(path.slice(0, path.lastIndexOf('/') + 1))
+    const hasChangedParent = changedDirectories.has(path.slice(0, path.lastIndexOf('/') + 1))
     if (known.size > 0 ? !known.has(identifyDirectory(entry)) : hasChangedParent) renamed = `${path}/`
-    else changedFolders.add(`${path}/`)
+    else changedDirectories.add(`${path}/`)
   }
 }
 
 /** Yields the paths of the regular files that may have changed since the mark, as byte strings. */
-export async function* changedFiles(folder: string, mark: PassMark | undefined, clock: Clock): AsyncGenerator<string> {
-  for await (const { path, stats, isChanged } of scanChanges(folder, mark, clock))
+export async function* changedFiles(
+  directory: string,
+  mark: PassMark | undefined,
+  clock: Clock,
+): AsyncGenerator<string> {
+  for await (const { path, stats, isChanged } of scanChanges(directory, mark, clock))
     if (isChanged && stats.isFile()) yield path
 }
 
 /** Returns true if anything in the directory may have changed since the mark. It reads no content. */
 export async function hasChangedSince(
-  folder: string,
+  directory: string,
   mark: PassMark,
   clock: Clock,
   signal: AbortSignal,
 ): Promise<boolean> {
-  if (statSync(folder).ctimeMs >= toSinceMs(mark, clock)) return true
-  for await (const { isChanged } of scanChanges(folder, mark, clock)) {
+  if (statSync(directory).ctimeMs >= toSinceMs(mark, clock)) return true
+  for await (const { isChanged } of scanChanges(directory, mark, clock)) {
     signal.throwIfAborted()
     if (isChanged) return true
   }
@@ -113,8 +117,8 @@ export async function hasChangedSince(
 }
 
 /** Makes rsync compare the content of these files. The paths may be hostile. Those that are no files are skipped. */
-export async function markOutdated(folder: string, paths: AsyncIterable<string>): Promise<void> {
-  const root = openSync(folder, OPEN_FOLDER)
+export async function markOutdated(directory: string, paths: AsyncIterable<string>): Promise<void> {
+  const root = openSync(directory, OPEN_DIRECTORY)
   try {
     for await (const path of paths) {
       const fd = openExisting(root, path)
@@ -144,17 +148,17 @@ export function openExisting(root: number, path: string): number | undefined {
 
 export const allocatedBytes = ({ blocks }: Stats): number => blocks * SECTOR_BYTES
 
-export interface FolderSurvey {
-  /** The disk space that a copy of the folder needs. Holes and further hard links need none. */
+export interface DirectorySurvey {
+  /** The disk space that a copy of the directory needs. Holes and further hard links need none. */
   readonly bytes: number
   /** The sum of the files' change times. It differs after a write, also if the clock was set back. */
   readonly fingerprint: number
 }
 
-export async function surveyFolder(folder: string, signal?: AbortSignal): Promise<FolderSurvey> {
+export async function surveyDirectory(directory: string, signal?: AbortSignal): Promise<DirectorySurvey> {
   let bytes = 0
   let fingerprint = 0
-  await walk(folder, (_path, stats) => {
+  await walk(directory, (_path, stats) => {
     signal?.throwIfAborted()
     bytes += allocatedBytes(stats) / (stats.isFile() ? Math.max(1, stats.nlink) : 1)
     fingerprint = (fingerprint + Math.round(stats.ctimeMs)) % FINGERPRINTS
@@ -162,22 +166,22 @@ export async function surveyFolder(folder: string, signal?: AbortSignal): Promis
   return { bytes: Math.ceil(bytes), fingerprint }
 }
 
-/** Returns `FolderSurvey.bytes`. */
-export async function usedSpace(folder: string, signal?: AbortSignal): Promise<number> {
-  return (await surveyFolder(folder, signal)).bytes
+/** Returns `DirectorySurvey.bytes`. */
+export async function usedSpace(directory: string, signal?: AbortSignal): Promise<number> {
+  return (await surveyDirectory(directory, signal)).bytes
 }
 
 /** Files with several links are remembered up to this number. Further ones count as not freed. */
 const MAX_SHARED_FILES = 500_000
 
 /** Returns what deleting each directory would free, after those before it. A file counts where its last link is. */
-export async function measureFreed(folders: readonly string[]): Promise<readonly Amount[]> {
+export async function measureFreed(directories: readonly string[]): Promise<readonly Amount[]> {
   const linksSeen = new Map<number, number>()
   const amounts: Amount[] = []
-  for (const folder of folders) {
+  for (const directory of directories) {
     const freed = { bytes: 0, files: 0 }
     amounts.push(freed)
-    using tree = unlessErrno(['ENOENT'], () => sealTree(folder, 'read'))
+    using tree = unlessErrno(['ENOENT'], () => sealTree(directory, 'read'))
     if (tree === undefined) continue
     for await (const { stats } of entriesBelow(tree.fd)) {
       const links = (linksSeen.get(stats.ino) ?? 0) + 1

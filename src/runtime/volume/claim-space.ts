@@ -15,29 +15,29 @@ interface Claim {
   readonly limit?: SpaceLimit
 }
 
-async function spareBytes(folder: string, limit: SpaceLimit): Promise<number> {
-  return computeRoom(await diskSpace(folder), limit)
+async function spareBytes(directory: string, limit: SpaceLimit): Promise<number> {
+  return computeRoom(await diskSpace(directory), limit)
 }
 
 /**
- * Checks that `bytes` fit into the folder. Returns a signal that aborts if the disk fills nevertheless, because services
+ * Checks that `bytes` fit into the directory. Returns a signal that aborts if the disk fills nevertheless, because services
  * write to it too.
  *
  * @throws resource-exhausted `no-space`
  */
 export async function claimSpace(
   clock: Clock,
-  folder: string,
+  directory: string,
   { bytes, purpose, limit = DISK_LIMITS.copies }: Claim,
 ): Promise<Disposable & { readonly signal: AbortSignal }> {
-  const spare = await spareBytes(folder, limit)
+  const spare = await spareBytes(directory, limit)
   if (bytes > spare) {
     const [needed = '', left = ''] = [bytes, Math.max(0, spare)].map((each) => `${Math.ceil(each / 1e6)} MB`)
     throw resourceExhausted('no-space', `${purpose} needs ${needed}, but the disk can spare only ${left}`)
   }
   const full = new AbortController()
   const check = async (): Promise<void> => {
-    if ((await spareBytes(folder, limit)) < 0)
+    if ((await spareBytes(directory, limit)) < 0)
       full.abort(resourceExhausted('no-space', `${purpose} would fill the disk`))
   }
   const timer = clock.every(SPACE_CHECK_MS, () => void bestEffort('check the free space', check))

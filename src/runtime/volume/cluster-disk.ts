@@ -1,11 +1,11 @@
-/** Implements `ClusterDisk` (contract.ts). Staged volumes become live, and live ones retired, by renaming their folders. */
+/** Implements `ClusterDisk` (contract.ts). Staged volumes become live, and live ones retired, by renaming their directories. */
 import type { Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { quarantined } from '../../shared/base/quarantine.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
-import { surveyFolder, type FolderSurvey } from './changed-files.ts'
+import { surveyDirectory, type DirectorySurvey } from './changed-files.ts'
 import type {
   ClusterDisk,
   DiskVolume,
@@ -15,7 +15,7 @@ import type {
   VolumeLock,
   VolumeService,
 } from './contract.ts'
-import { checkName, dataIdOf, type PlacedRecord, type Shelf, type VolumeFolders } from './folders.ts'
+import { checkName, dataIdOf, type PlacedRecord, type Shelf, type VolumeDirectories } from './directories.ts'
 import { driverOf, formatCreationTime, isRecoverable, toState, type VolumeState, type VolumeTable } from './table.ts'
 
 export interface RetiredCopies {
@@ -28,29 +28,29 @@ export interface RetiredCopies {
 interface DiskComponents {
   readonly service: Pick<VolumeService, 'create' | 'remove'>
   readonly table: VolumeTable
-  readonly folders: VolumeFolders
+  readonly directories: VolumeDirectories
   readonly clock: Clock
   emit(action: 'create' | 'destroy', name: string, attributes: { readonly driver: string }): void
 }
 
 export function createClusterDisk(components: DiskComponents): ClusterDisk & RetiredCopies {
-  return new FolderDisk(components)
+  return new DirectoryDisk(components)
 }
 
 const nameTaken = (name: string): Error =>
   conflict('volume-exists', `this node already has another volume named ${name}`)
 
-class FolderDisk implements ClusterDisk {
+class DirectoryDisk implements ClusterDisk {
   readonly #service: DiskComponents['service']
   readonly #table: VolumeTable
-  readonly #folders: VolumeFolders
+  readonly #directories: VolumeDirectories
   readonly #clock: Clock
   readonly #emit: DiskComponents['emit']
 
-  constructor({ service, table, folders, clock, emit }: DiskComponents) {
+  constructor({ service, table, directories, clock, emit }: DiskComponents) {
     this.#service = service
     this.#table = table
-    this.#folders = folders
+    this.#directories = directories
     this.#clock = clock
     this.#emit = emit
   }
@@ -96,8 +96,8 @@ class FolderDisk implements ClusterDisk {
     await this.#service.remove(name, { force: false })
   }
 
-  async measure(name: string, signal: AbortSignal): Promise<FolderSurvey> {
-    return await surveyFolder(this.#describe(this.#need(name)).path, signal)
+  async measure(name: string, signal: AbortSignal): Promise<DirectorySurvey> {
+    return await surveyDirectory(this.#describe(this.#need(name)).path, signal)
   }
 
   advance(name: string, fingerprint: number): Promise<void> {
@@ -108,11 +108,11 @@ class FolderDisk implements ClusterDisk {
   }
 
   removed(): readonly string[] {
-    return [...this.#folders.shelf('@removed').keys()].filter((dataId) => !this.#table.forgotten.has(dataId))
+    return [...this.#directories.shelf('@removed').keys()].filter((dataId) => !this.#table.forgotten.has(dataId))
   }
 
   isQuarantined(nameOrDataId: string): boolean {
-    return this.#folders.isQuarantined(nameOrDataId)
+    return this.#directories.isQuarantined(nameOrDataId)
   }
 
   async forgetRemoved(dataId: string): Promise<void> {
@@ -142,13 +142,13 @@ class FolderDisk implements ClusterDisk {
   }
 
   async #hide(record: PlacedRecord): Promise<void> {
-    const shelf = this.#folders.shelf('@retired')
-    const folder = this.#folders.folderOn('@retired', record)
-    await this.#folders.move(record, folder)
-    shelf.set(dataIdOf(record), { ...record, folder })
+    const shelf = this.#directories.shelf('@retired')
+    const directory = this.#directories.directoryOn('@retired', record)
+    await this.#directories.move(record, directory)
+    shelf.set(dataIdOf(record), { ...record, directory })
   }
 
-  /** The folder is renamed first. After a crash before the record follows, `load` completes the step. */
+  /** The directory is renamed first. After a crash before the record follows, `load` completes the step. */
   async #rename(volume: VolumeState, wanted: string): Promise<void> {
     const name = this.#table.has(wanted) ? `${wanted}-${dataIdOf(volume).slice(0, 8)}` : wanted
     checkName(name)
@@ -157,28 +157,28 @@ class FolderDisk implements ClusterDisk {
         renamedTo: name,
         retiredAtMs: readDate(this.#clock).latestMs,
       })
-      const folder = this.#folders.folderOf({ ...volume, name })
-      await this.#folders.move(announced, folder)
+      const directory = this.#directories.directoryOf({ ...volume, name })
+      await this.#directories.move(announced, directory)
       this.#table.delete(volume.name)
-      const renamed = toState({ ...announced, name, folder }, true)
+      const renamed = toState({ ...announced, name, directory }, true)
       this.#table.set(name, renamed)
       await this.#table.update(renamed, { lock: undefined, renamedTo: undefined })
     })
   }
 
   listRetired() {
-    return [...this.#folders.shelf('@retired')]
+    return [...this.#directories.shelf('@retired')]
       .map(([dataId, { name, retiredAtMs = 0 }]) => ({ name, dataId, retiredAtMs }))
       .sort((a, b) => a.retiredAtMs - b.retiredAtMs)
   }
 
   async deleteRetired(dataId: string): Promise<void> {
     await this.#delete('@retired', dataId)
-    await this.#folders.settle()
+    await this.#directories.settle()
   }
 
   staged(): readonly StagedVolume[] {
-    return [...this.#folders.shelf('@staged').values()].map((record) => this.#toStaged(record))
+    return [...this.#directories.shelf('@staged').values()].map((record) => this.#toStaged(record))
   }
 
   #toStaged(record: PlacedRecord): StagedVolume {
@@ -187,7 +187,7 @@ class FolderDisk implements ClusterDisk {
 
   async stage({ name, driver, labels }: NewVolume, operationId: string): Promise<StagedVolume> {
     this.#requireInstallable(name)
-    const shelf = this.#folders.shelf('@staged')
+    const shelf = this.#directories.shelf('@staged')
     const record = await this.#table.driver(driver.name).create({
       name,
       labels,
@@ -197,8 +197,8 @@ class FolderDisk implements ClusterDisk {
       staged: { operationId, sealed: false },
       ...(driver.name !== 'local' && { driver: driver.name }),
     })
-    const placed = { ...record, folder: this.#folders.folderOn('@staged', record) }
-    await this.#folders.make(placed)
+    const placed = { ...record, directory: this.#directories.directoryOn('@staged', record) }
+    await this.#directories.make(placed)
     shelf.set(dataIdOf(placed), placed)
     return this.#toStaged(placed)
   }
@@ -210,8 +210,8 @@ class FolderDisk implements ClusterDisk {
     if (!seal) return
     this.#requireInstallable(record.name)
     const sealed = { ...record, staged: { operationId, sealed: true } }
-    await this.#folders.write(sealed)
-    this.#folders.shelf('@staged').set(dataId, sealed)
+    await this.#directories.write(sealed)
+    this.#directories.shelf('@staged').set(dataId, sealed)
   }
 
   /** The cluster replaces only volumes that it knows. After its commit, it is too late to say so. */
@@ -227,11 +227,11 @@ class FolderDisk implements ClusterDisk {
     await this.#table.changes.run(name, async () => {
       if (this.isQuarantined(name)) throw quarantined(`volume ${name}`)
       if (this.#table.get(name)?.isStored === true) throw nameTaken(name)
-      const folder = this.#folders.folderOf(record)
-      await this.#folders.setAside(folder)
-      await this.#folders.move(record, folder)
-      this.#folders.shelf('@staged').delete(dataId)
-      this.#table.set(name, toState({ ...record, folder, staged: undefined }, true))
+      const directory = this.#directories.directoryOf(record)
+      await this.#directories.setAside(directory)
+      await this.#directories.move(record, directory)
+      this.#directories.shelf('@staged').delete(dataId)
+      this.#table.set(name, toState({ ...record, directory, staged: undefined }, true))
       this.#emit('create', name, { driver: driverOf(record) })
     })
   }
@@ -243,29 +243,29 @@ class FolderDisk implements ClusterDisk {
       return
     }
     const retired = { ...record, retiredAtMs: readDate(this.#clock).latestMs }
-    await this.#folders.write(retired)
+    await this.#directories.write(retired)
     await this.#hide(retired)
-    this.#folders.shelf('@staged').delete(dataId)
+    this.#directories.shelf('@staged').delete(dataId)
   }
 
   async #delete(shelf: Shelf, dataId: string): Promise<void> {
     const record = this.#shelved(shelf, dataId)
     await this.#table.changes.run(dataId, async () => {
-      if (!this.#folders.shelf(shelf).has(dataId)) return
+      if (!this.#directories.shelf(shelf).has(dataId)) return
       await this.#table.driver(driverOf(record)).remove(record, { force: false })
-      await this.#folders.delete(record.folder)
-      this.#folders.shelf(shelf).delete(dataId)
+      await this.#directories.delete(record.directory)
+      this.#directories.shelf(shelf).delete(dataId)
     })
   }
 
   onChange(listener: (name: string) => void): () => void {
-    this.#table.removed = this.#folders.shelf('@removed')
+    this.#table.removed = this.#directories.shelf('@removed')
     this.#table.listeners.add(listener)
     return () => this.#table.listeners.delete(listener)
   }
 
   #shelved(shelf: Shelf, dataId: string): PlacedRecord {
-    const record = this.#folders.shelf(shelf).get(dataId)
+    const record = this.#directories.shelf(shelf).get(dataId)
     if (record === undefined) throw notFound('no-such-volume', `no volume in ${shelf} has the data id ${dataId}`)
     return record
   }

@@ -5,7 +5,7 @@
  * References and mounts are kept in memory. After a start, the engine reports again what its containers use (`refer`,
  * `mount`). This is harmless when the volume is still mounted.
  */
-import type { FolderSurvey, PassMark } from './changed-files.ts'
+import type { DirectorySurvey, PassMark } from './changed-files.ts'
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import type { BindSource } from '../file-jobs/index.ts'
 import type { FileOwners } from '../confined/index.ts'
@@ -25,9 +25,9 @@ export interface CopyUpRequest {
   readonly rootfs: string
   /** Path in the container where the volume will be mounted. */
   readonly destination: string
-  /** The folder within the volume that is mounted. By default, the whole volume. */
+  /** The directory within the volume that is mounted. By default, the whole volume. */
   readonly subpath?: string | undefined
-  /** False if only the folder of `subpath` is needed. */
+  /** False if only the directory of `subpath` is needed. */
   readonly copies?: boolean
   /** Whether the container may only read the volume. */
   readonly isReadOnly?: boolean
@@ -58,7 +58,7 @@ export interface VolumePlugins {
   /** Creates a volume unless the plugin has it. */
   provide(driver: string, name: string, options: Readonly<Record<string, string>>): Promise<ExternalVolume>
   remove(driver: string, name: string): Promise<unknown>
-  /** Returns the folder with the data. No link in `path` may lead out of `root`. */
+  /** Returns the directory with the data. No link in `path` may lead out of `root`. */
   mount(driver: string, name: string, mountId: string): Promise<{ readonly root: string; readonly path: string }>
   unmount(driver: string, name: string, mountId: string): Promise<unknown>
 }
@@ -93,7 +93,7 @@ export interface VolumeService {
   /** Lists volumes. Supported filters: dangling, driver, label, name. */
   list(filters: VolumeFilters): readonly Volume[]
   /**
-   * Returns the names of volumes that a user has named and whose data is in the volume's own folder, not on another
+   * Returns the names of volumes that a user has named and whose data is in the volume's own directory, not on another
    * device.
    */
   ownData(): readonly string[]
@@ -110,7 +110,7 @@ export interface VolumeService {
    * filters: label, label!, all.
    */
   prune(filters: VolumeFilters, options: { readonly anonymousOnly: boolean }): Promise<VolumesPruneReport>
-  /** Returns the volumes with their sizes for `GET /system/df`. This reads all their folders. */
+  /** Returns the volumes with their sizes for `GET /system/df`. This reads all their directories. */
   usage(): Promise<readonly (Volume & { readonly UsageData: VolumeUsage })[]>
 
   /**
@@ -127,7 +127,7 @@ export interface VolumeService {
    * Returns the path to bind into the container. A volume with driver options (`type`, `o`, `device`) is mounted when
    * its first container starts.
    *
-   * @param findSource checks the host folder of a volume with `o=bind`
+   * @param findSource checks the host directory of a volume with `o=bind`
    * @throws failed-precondition `volume-mount-failed`, `volume-locked`
    */
   mount(name: string, containerId: string, findSource?: FindSource): Promise<string>
@@ -159,14 +159,14 @@ export interface DiskVolume {
   readonly secret: string
   /** The hash of the secret. */
   readonly dataId: string
-  /** The folder with the data. */
+  /** The directory with the data. */
   readonly path: string
 }
 
 export interface LiveVolume extends DiskVolume {
   /** Rises when the files have changed. It is stored with the data, so a disk that was set back has a lower one. */
   readonly generation: number
-  /** The `FolderSurvey.fingerprint` for which the generation was last raised. */
+  /** The `DirectorySurvey.fingerprint` for which the generation was last raised. */
   readonly fingerprint: number
   readonly lock: VolumeLock | undefined
   readonly isMounted: boolean
@@ -195,8 +195,8 @@ export interface ClusterDisk {
   create(volume: NewVolume): Promise<void>
   /** Also removes a volume that stopped containers refer to. @throws conflict `volume-in-use` if one has it mounted */
   remove(name: string): Promise<void>
-  /** This reads all folders of the volume. */
-  measure(name: string, signal: AbortSignal): Promise<FolderSurvey>
+  /** This reads all directories of the volume. */
+  measure(name: string, signal: AbortSignal): Promise<DirectorySurvey>
   /** Raises the generation by one. */
   advance(name: string, fingerprint: number): Promise<void>
   /** Returns the data ids of volumes that users have removed, until they are forgotten. */

@@ -1,8 +1,8 @@
 /**
  * Fills an empty volume on its first use with the image's files from the mount path.
  *
- * A volume that has some of the files would never be filled again. So they are copied to a hidden folder in the volume, which is
- * renamed when it is complete, and then moved up. The next call repeats or completes what was interrupted. These folders are part
+ * A volume that has some of the files would never be filled again. So they are copied to a hidden directory in the volume, which is
+ * renamed when it is complete, and then moved up. The next call repeats or completes what was interrupted. These directories are part
  * of the data, so this also works after a move or a failover, and on a file server.
  */
 import { randomUUID } from 'node:crypto'
@@ -13,12 +13,12 @@ import { runCopyJob } from '../copy-jobs/index.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
   copyAttributes,
-  isEmptyFolder,
-  makeFolderInRoot,
+  isEmptyDirectory,
+  makeDirectoryInRoot,
   ON_PATH,
-  OPEN_FOLDER,
+  OPEN_DIRECTORY,
   OPEN_PATH,
-  openFolderAt,
+  openDirectoryAt,
   openInRoot,
   readEntries,
   removeEntry,
@@ -41,8 +41,8 @@ const HIGH_OWNER = `the id of a file's owner is too high for the user namespace;
 type CopyUpOptions = Parameters<typeof copyUp>[0]
 
 /**
- * Copies the files with owners, modes, times and capabilities. The volume's folder gets the attributes of the image's
- * folder. Other containers may change the volume at the same time.
+ * Copies the files with owners, modes, times and capabilities. The volume's directory gets the attributes of the image's
+ * directory. Other containers may change the volume at the same time.
  *
  * @throws internal `copy-up-failed`
  */
@@ -50,11 +50,11 @@ export async function copyUp(options: {
   readonly rootfs: string
   readonly destination: string
   readonly target: string
-  /** The folder within the volume that is mounted. */
+  /** The directory within the volume that is mounted. */
   readonly subpath?: string | undefined
-  /** False if only the folder of `subpath` is needed. */
+  /** False if only the directory of `subpath` is needed. */
   readonly copies?: boolean
-  /** A reader neither creates the folder of `subpath`, nor takes the folder from its owner. */
+  /** A reader neither creates the directory of `subpath`, nor takes the directory from its owner. */
   readonly isReadOnly?: boolean
   /** The copy also survives a power cut. */
   readonly isDurable?: boolean
@@ -63,10 +63,10 @@ export async function copyUp(options: {
 }): Promise<void> {
   if (options.subpath !== undefined && options.isReadOnly !== true) createIfMissing(options.target, options.subpath)
   if (options.copies === false) return
-  const source = openFolder(options.rootfs, options.destination)
+  const source = openDirectory(options.rootfs, options.destination)
   if (source === undefined) return
   try {
-    const volume = openFolder(options.target, options.subpath ?? '.', RESOLVE_BENEATH)
+    const volume = openDirectory(options.target, options.subpath ?? '.', RESOLVE_BENEATH)
     if (volume === undefined) return
     try {
       await fill(source, volume, options)
@@ -95,11 +95,11 @@ async function fill(source: number, volume: number, options: CopyUpOptions): Pro
   }
   const wasInterrupted = await moveUp(volume)
   if (!wasInterrupted && !(await discardIncomplete(volume))) return
-  if (!wasInterrupted && !isEmptyFolder(source)) {
+  if (!wasInterrupted && !isEmptyDirectory(source)) {
     const name = `${INCOMPLETE}${randomUUID()}`
     mkdirSync(within(volume, name), 0o700)
     using opened = new DisposableStack()
-    const target = opened.adopt(openInRoot(volume, name, OPEN_FOLDER, RESOLVE_NO_SYMLINKS), closeSync)
+    const target = opened.adopt(openInRoot(volume, name, OPEN_DIRECTORY, RESOLVE_NO_SYMLINKS), closeSync)
     await copyFiles(source, target, options)
     takeAttributes()
     if (isDurable) await syncFilesystem(`/proc/self/fd/${volume}`)
@@ -116,7 +116,7 @@ async function copyFiles(source: number, target: number, options: CopyUpOptions)
     ON_PATH.chown(target, owners.ids.uids.first, owners.ids.gids.first)
   }
   const request = { source: rootfs, path: destination, target: sharedPathOf(target) }
-  await runCopyJob('copyFolder', request, { subject: rootfs, owners })
+  await runCopyJob('copyDirectory', request, { subject: rootfs, owners })
 }
 
 /**
@@ -124,15 +124,15 @@ async function copyFiles(source: number, target: number, options: CopyUpOptions)
  *
  * @throws invalid-argument `id-not-mapped`
  */
-async function refuseUnmapped(folder: number): Promise<void> {
-  await walk(sharedPathOf(folder), (_path, facts) => {
+async function refuseUnmapped(directory: number): Promise<void> {
+  await walk(sharedPathOf(directory), (_path, facts) => {
     if (facts.uid === OVERFLOW_ID || facts.gid === OVERFLOW_ID) throw invalidArgument('id-not-mapped', HIGH_OWNER)
   })
 }
 
 /** Moves the files of a complete copy to their places, without replacing any. Returns false if there is no such copy. */
 async function moveUp(volume: number): Promise<boolean> {
-  const complete = openFolderAt(volume, COMPLETE)
+  const complete = openDirectoryAt(volume, COMPLETE)
   if (complete === undefined) return false
   using opened = new DisposableStack()
   for await (const name of readEntries(opened.adopt(complete, closeSync)))
@@ -164,9 +164,9 @@ function createIfMissing(volume: string, subpath: string): void {
   } catch (error) {
     if (systemErrorCode(error) !== 'ENOENT') return
     try {
-      // A service that may write to the volume may also write to its new folder.
+      // A service that may write to the volume may also write to its new directory.
       const owner = statSync(volume)
-      makeFolderInRoot(volume, subpath, owner.uid === 0 ? undefined : owner)
+      makeDirectoryInRoot(volume, subpath, owner.uid === 0 ? undefined : owner)
     } catch (cause) {
       const reason = systemErrorCode(cause) === 'ENOENT' ? 'a link on that path leads to nothing' : messageOf(cause)
       throw internalError('copy-up-failed', `cannot create ${subpath} in the volume: ${reason}`, { cause })
@@ -174,9 +174,9 @@ function createIfMissing(volume: string, subpath: string): void {
   }
 }
 
-/** Returns undefined when there is no folder at this path. */
-function openFolder(root: string, path: string, resolve = 0): number | undefined {
+/** Returns undefined when there is no directory at this path. */
+function openDirectory(root: string, path: string, resolve = 0): number | undefined {
   return unlessErrno(['ENOENT', 'ENOTDIR', 'ELOOP', 'EXDEV'], () =>
-    withRoot(root, (rootFd) => openInRoot(rootFd, path, OPEN_FOLDER, resolve)),
+    withRoot(root, (rootFd) => openInRoot(rootFd, path, OPEN_DIRECTORY, resolve)),
   )
 }

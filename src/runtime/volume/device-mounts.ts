@@ -19,7 +19,7 @@ import { OPEN_PATH, openInRoot, RESOLVE_NO_SYMLINKS, withRoot } from '../tree/in
 import { type VolumeMount, withServerAddress } from './mount-options.ts'
 
 /**
- * Mounts a volume's device at its data folder. Resolves the name of an NFS or CIFS server first.
+ * Mounts a volume's device at its data directory. Resolves the name of an NFS or CIFS server first.
  *
  * @throws failed-precondition `volume-mount-failed`
  */
@@ -30,7 +30,7 @@ export async function mountDevice({
 }: {
   readonly plan: VolumeMount
   readonly path: string
-  /** The folder of a bind mount, if a container could replace it with a link. */
+  /** The directory of a bind mount, if a container could replace it with a link. */
   readonly part: { readonly root: string; readonly path: string } | undefined
 }): Promise<void> {
   let isMounted = false
@@ -100,7 +100,7 @@ export interface PartMount {
   readonly resolve?: number | undefined
 }
 
-/** Mounts a folder or file below a root. @throws the errors of `openPart`; the system's error */
+/** Mounts a directory or file below a root. @throws the errors of `openPart`; the system's error */
 export function bindPart({ root, path, target, propagation, resolve }: PartMount): void {
   const fd = openPart(root, path, OPEN_PATH, resolve)
   try {

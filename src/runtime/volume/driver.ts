@@ -1,9 +1,9 @@
 /**
  * The interface of volume drivers, and its implementations for local volumes and for plugins.
  *
- * Every volume has a folder with its record (folders.ts). Containers get `<folder>/_data`. A driver that keeps the data
- * elsewhere mounts it there. The folder is renamed when the cluster replaces the volume, so such a driver finds the data
- * by `dataIdOf(record)`, not by the folder or the name.
+ * Every volume has a directory with its record (directories.ts). Containers get `<directory>/_data`. A driver that keeps the data
+ * elsewhere mounts it there. The directory is renamed when the cluster replaces the volume, so such a driver finds the data
+ * by `dataIdOf(record)`, not by the directory or the name.
  */
 import { join } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
@@ -11,7 +11,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { isInMountTable } from '../layers/overlay-mount.ts'
 import type { FindSource, VolumePlugins } from './contract.ts'
-import { checkName, unmountAllIn, type PlacedRecord, type VolumeRecord } from './folders.ts'
+import { checkName, unmountAllIn, type PlacedRecord, type VolumeRecord } from './directories.ts'
 import { planVolumeMount } from './mount-options.ts'
 import { mountByPlugin, removeByPlugin, unmountByPlugin, type PluginVolume } from './plugin-mounts.ts'
 
@@ -25,21 +25,21 @@ export interface VolumeDriver {
    */
   create(record: VolumeRecord): Promise<VolumeRecord>
   /**
-   * Returns the folder with the data if it is on this node's own disks. Only such volumes are measured, pruned, and known
+   * Returns the directory with the data if it is on this node's own disks. Only such volumes are measured, pruned, and known
    * to the cluster.
    */
   dataPath(volume: PlacedRecord): string | undefined
-  /** Makes the data appear at `<folder>/_data`. Called for each container. */
+  /** Makes the data appear at `<directory>/_data`. Called for each container. */
   mount(volume: PlacedRecord, findSource?: FindSource): Promise<void>
   /** Called when the last container has stopped. */
   unmount(volume: PlacedRecord): Promise<void>
-  /** Deletes the data that is outside the volume's folder. */
+  /** Deletes the data that is outside the volume's directory. */
   remove(volume: PlacedRecord, options: { readonly force: boolean }): Promise<void>
 }
 
-export const mountPointOf = ({ folder }: PlacedRecord): string => join(folder, '_data')
+export const mountPointOf = ({ directory }: PlacedRecord): string => join(directory, '_data')
 
-/** Keeps the data in the volume's folder. With options (`type`, `o`, `device`), it mounts a device there. */
+/** Keeps the data in the volume's directory. With options (`type`, `o`, `device`), it mounts a device there. */
 export function createLocalDriver(clock: Clock): VolumeDriver {
   return {
     async create(record) {
@@ -56,8 +56,8 @@ export function createLocalDriver(clock: Clock): VolumeDriver {
       const part = plan.isBind ? (await findSource?.(plan.device))?.part : undefined
       await runFileJob('mountDevice', { plan, path, part }, { mayHang: waits, clock })
     },
-    async unmount({ options, folder }) {
-      if (options !== null) await unmountAllIn(folder, clock)
+    async unmount({ options, directory }) {
+      if (options !== null) await unmountAllIn(directory, clock)
     },
     remove: () => Promise.resolve(),
   }
@@ -67,7 +67,7 @@ export function createPluginDriver(
   components: { readonly plugins: VolumePlugins; readonly clock: Clock; readonly logger: Logger },
   driver: string,
 ): VolumeDriver {
-  const of = ({ name, folder }: PlacedRecord): PluginVolume => ({ ...components, driver, name, folder })
+  const of = ({ name, directory }: PlacedRecord): PluginVolume => ({ ...components, driver, name, directory })
   return {
     create: async (record) => ({
       ...record,

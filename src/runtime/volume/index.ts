@@ -11,12 +11,19 @@
 export type { VolumeEvent, VolumeService } from './contract.ts'
 export { Volumes } from './volume-service.ts'
 export type { ClusterDisk, DiskVolume, LiveVolume, NewVolume, StagedVolume, VolumeLock } from './contract.ts'
-export { changedFiles, markOutdated, markPass, usedSpace, type FolderSurvey, type PassMark } from './changed-files.ts'
+export {
+  changedFiles,
+  markOutdated,
+  markPass,
+  usedSpace,
+  type DirectorySurvey,
+  type PassMark,
+} from './changed-files.ts'
 export type { PointFacts } from './contract.ts'
 export type { KeptData, KeptDisk } from './kept-disk.ts'
 export { hasChangedSince, measureFreed } from './changed-files.ts'
-export { copyFolder, FolderCopy } from './folder-copy.ts'
+export { copyDirectory, DirectoryCopy } from './directory-copy.ts'
 export { copyKeptData, equalsKeptData, PointCopy } from './point-copy.ts'
-export { hasSameFiles, receiveFolder, sendFolder } from './rsync.ts'
+export { hasSameFiles, receiveDirectory, sendDirectory } from './rsync.ts'
 export { claimSpace } from './claim-space.ts'
 export { ANONYMOUS_LABEL } from './table.ts'

@@ -1,6 +1,6 @@
 /**
  * The earlier data of volumes on this node's disks: restore points, removed volumes, and replaced data. Each is a volume's
- * folder with its record, so the volume's driver finds and deletes it. src/data/points decides what is kept.
+ * directory with its record, so the volume's driver finds and deletes it. src/data/points decides what is kept.
  */
 import { statSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -14,7 +14,7 @@ import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import { deleteTree } from '../tree/index.ts'
 import type { DiskVolume, PointFacts, VolumeDescription } from './contract.ts'
 import { mountPointOf } from './driver.ts'
-import { dataIdOf, type PlacedRecord, type Shelf, type VolumeFolders } from './folders.ts'
+import { dataIdOf, type PlacedRecord, type Shelf, type VolumeDirectories } from './directories.ts'
 import { driverOf, formatCreationTime, isRecoverable, type VolumeTable } from './table.ts'
 
 export interface KeptData {
@@ -24,7 +24,7 @@ export interface KeptData {
   /** Replaced data has another name than its description. */
   readonly name: string
   readonly driver: string
-  /** The folder with the data. */
+  /** The directory with the data. */
   readonly path: string
   readonly description: VolumeDescription
   /** When it was captured, removed or replaced. */
@@ -34,20 +34,24 @@ export interface KeptData {
 
 export class KeptDisk {
   readonly #table: VolumeTable
-  readonly #folders: VolumeFolders
+  readonly #directories: VolumeDirectories
   readonly #clock: Clock
   /** A node lists hundreds of points every few seconds. A changed record is another object. */
   readonly #points = new WeakMap<PlacedRecord, KeptData>()
 
-  constructor(components: { readonly table: VolumeTable; readonly folders: VolumeFolders; readonly clock: Clock }) {
+  constructor(components: {
+    readonly table: VolumeTable
+    readonly directories: VolumeDirectories
+    readonly clock: Clock
+  }) {
     this.#table = components.table
-    this.#folders = components.folders
+    this.#directories = components.directories
     this.#clock = components.clock
   }
 
   list(): readonly KeptData[] {
-    const points = [...this.#folders.shelf('@points').values()]
-    const removed = [...this.#folders.shelf('@removed').values()].filter(isRecoverable)
+    const points = [...this.#directories.shelf('@points').values()]
+    const removed = [...this.#directories.shelf('@removed').values()].filter(isRecoverable)
     const replaced = [...this.#table.values()].filter(
       ({ name, description }) => description && description.name !== name,
     )
@@ -70,8 +74,9 @@ export class KeptDisk {
   }
 
   #toKept(record: PlacedRecord, state: KeptData['state']): KeptData {
-    const { name, description = { name }, point, retiredAtMs, folder } = record
-    const timeMs = point?.timeMs ?? retiredAtMs ?? Math.floor(statSync(folder, { throwIfNoEntry: false })?.ctimeMs ?? 0)
+    const { name, description = { name }, point, retiredAtMs, directory } = record
+    const timeMs =
+      point?.timeMs ?? retiredAtMs ?? Math.floor(statSync(directory, { throwIfNoEntry: false })?.ctimeMs ?? 0)
     const path = this.#table.dataPath(record) ?? ''
     return { state, dataId: dataIdOf(record), name, driver: driverOf(record), path, description, timeMs, point }
   }
@@ -88,7 +93,7 @@ export class KeptDisk {
 
   /** Records a draft. The caller puts the data at its path, which exists only with the driver `local`. */
   async createDraft({ name, driver }: DiskVolume): Promise<KeptData> {
-    const shelf = this.#folders.shelf('@points')
+    const shelf = this.#directories.shelf('@points')
     const record = {
       name,
       labels: {},
@@ -97,10 +102,10 @@ export class KeptDisk {
       secret: newLocalId(),
       ...(driver.name !== 'local' && { driver: driver.name }),
     }
-    const placed = { ...record, folder: this.#folders.folderOn('@points', record) }
+    const placed = { ...record, directory: this.#directories.directoryOn('@points', record) }
     // It is listed first, so that a half-made directory is deleted too.
     shelf.set(dataIdOf(placed), placed)
-    await this.#folders.make(placed)
+    await this.#directories.make(placed)
     return this.#toKept(placed, 'draft')
   }
 
@@ -113,7 +118,7 @@ export class KeptDisk {
 
   /** Counts more space against an incremental point, because an earlier one that shared it was deleted. */
   async addBytes({ dataId }: KeptData, bytes: number): Promise<void> {
-    const point = this.#folders.shelf('@points').get(dataId)?.point
+    const point = this.#directories.shelf('@points').get(dataId)?.point
     if (point?.increment === undefined) return
     const increment = { ...point.increment, addedBytes: Math.max(0, point.increment.addedBytes + bytes) }
     await this.#update('@points', dataId, { point: { ...point, increment } })
@@ -162,33 +167,33 @@ export class KeptDisk {
   /** Deletes a draft, a point or the data of a removed volume. Replaced data is a volume, which only a user removes. */
   async delete({ dataId }: KeptData): Promise<void> {
     await this.#table.changes.run(dataId, async () => {
-      const point = this.#folders.shelf('@points').get(dataId)
-      const removed = this.#folders.shelf('@removed').get(dataId)
+      const point = this.#directories.shelf('@points').get(dataId)
+      const removed = this.#directories.shelf('@removed').get(dataId)
       if (point) await this.#deletePoint(point)
       else if (removed && isRecoverable(removed)) await this.#deleteRemoved(removed)
     })
-    await this.#folders.settle()
+    await this.#directories.settle()
   }
 
   async #deletePoint(record: PlacedRecord): Promise<void> {
     await this.#table.driver(driverOf(record)).remove(record, { force: false })
-    if (pathExists(record.folder)) await this.#folders.delete(record.folder)
-    this.#folders.shelf('@points').delete(dataIdOf(record))
+    if (pathExists(record.directory)) await this.#directories.delete(record.directory)
+    this.#directories.shelf('@points').delete(dataIdOf(record))
   }
 
   /** The record stays until the cluster knows of the removal: see `ClusterDisk.forgetRemoved`. */
   async #deleteRemoved(record: PlacedRecord): Promise<void> {
     await this.#table.driver(driverOf(record)).remove(record, { force: false })
-    await this.#folders.delete(mountPointOf(record))
+    await this.#directories.delete(mountPointOf(record))
     this.#table.forgotten.delete(dataIdOf(record))
   }
 
   #update(shelf: Shelf, dataId: string, change: Partial<PlacedRecord>): Promise<void> {
     return this.#table.changes.run(dataId, async () => {
-      const record = this.#folders.shelf(shelf).get(dataId)
+      const record = this.#directories.shelf(shelf).get(dataId)
       if (record === undefined) throw notFound('no-restore-point', 'the restore point was deleted meanwhile')
-      await this.#folders.write({ ...record, ...change })
-      this.#folders.shelf(shelf).set(dataId, { ...record, ...change })
+      await this.#directories.write({ ...record, ...change })
+      this.#directories.shelf(shelf).set(dataId, { ...record, ...change })
     })
   }
 }

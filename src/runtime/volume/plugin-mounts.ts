@@ -1,5 +1,5 @@
 /**
- * Mounts the volumes of plugins. A plugin mounts a volume once per node, and its folder is bound to the volume's `_data`.
+ * Mounts the volumes of plugins. A plugin mounts a volume once per node, and its directory is bound to the volume's `_data`.
  * So containers never get a path that the plugin could replace by a link.
  *
  * The file `mount-id` exists from before `Mount` until after `Unmount`. After a crash, it shows that the plugin may
@@ -17,7 +17,7 @@ import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { MS_SLAVE } from '../layers/linux/syscalls.ts'
 import { isInMountTable } from '../layers/overlay-mount.ts'
 import type { VolumePlugins } from './contract.ts'
-import { unmountAllIn } from './folders.ts'
+import { unmountAllIn } from './directories.ts'
 
 export interface PluginVolume {
   readonly plugins: VolumePlugins
@@ -25,18 +25,18 @@ export interface PluginVolume {
   readonly logger: Logger
   readonly driver: string
   readonly name: string
-  readonly folder: string
+  readonly directory: string
 }
 
-const idFileOf = ({ folder }: Pick<PluginVolume, 'folder'>): string => join(folder, 'mount-id')
+const idFileOf = ({ directory }: Pick<PluginVolume, 'directory'>): string => join(directory, 'mount-id')
 
 /** Returns true if the plugin may have mounted the volume. */
-export const isHeld = (volume: Pick<PluginVolume, 'folder'>): boolean => pathExists(idFileOf(volume))
+export const isHeld = (volume: Pick<PluginVolume, 'directory'>): boolean => pathExists(idFileOf(volume))
 
 /** @throws failed-precondition `volume-mount-failed` */
 export async function mountByPlugin(volume: PluginVolume): Promise<void> {
-  const { plugins, clock, driver, name, folder } = volume
-  const target = join(folder, '_data')
+  const { plugins, clock, driver, name, directory } = volume
+  const target = join(directory, '_data')
   if (isInMountTable(target)) return
   try {
     await unmountByPlugin(volume)
@@ -59,8 +59,8 @@ export async function mountByPlugin(volume: PluginVolume): Promise<void> {
  */
 export async function unmountByPlugin(volume: PluginVolume): Promise<void> {
   if (!isHeld(volume)) return
-  const { plugins, clock, logger, driver, name, folder } = volume
-  await unmountAllIn(folder, clock)
+  const { plugins, clock, logger, driver, name, directory } = volume
+  await unmountAllIn(directory, clock)
   try {
     await plugins.unmount(driver, name, readFileSync(idFileOf(volume), 'utf8'))
   } catch (error) {

@@ -12,11 +12,11 @@ import { BlockStore, toFileId, ZEROS, type BlockFile } from './block-store.ts'
 import { BLOCK_BYTES, blocksOf, ChunkReader, isCopiedInBlocks, writeFully, type ReadChunks } from './blocks.ts'
 import { allocatedBytes, openExisting, scanChanges, type PassMark, type ScannedEntry } from './changed-files.ts'
 import type { DiskVolume } from './contract.ts'
-import { FolderCopy, openUnlessLeased, truncateFile, type PlanFile } from './folder-copy.ts'
+import { DirectoryCopy, openUnlessLeased, truncateFile, type PlanFile } from './directory-copy.ts'
 import type { KeptData } from './kept-disk.ts'
 import { hasSameFiles, type PassOptions } from './rsync.ts'
 
-export class PointCopy extends FolderCopy {
+export class PointCopy extends DirectoryCopy {
   #blocks = new BlockStore(this.target)
   #rereadsAll = false
   /**
@@ -190,22 +190,22 @@ export async function copyKeptData(data: KeptData, target: string, clock: Clock,
       missing.delete(fileId)
     }
   }
-  await new FolderCopy(data.path, target, clock).pass({ live: false, signal }, blocks && plan)
+  await new DirectoryCopy(data.path, target, clock).pass({ live: false, signal }, blocks && plan)
   if (missing.size > 0) throw corrupt(data)
 }
 
 /** Works as `hasSameFiles`, for kept data of any form. @throws data-loss `point-corrupt` */
 export async function equalsKeptData(
   data: KeptData,
-  folder: string,
+  directory: string,
   clock: Clock,
   signal: AbortSignal,
 ): Promise<boolean> {
   const blocks = await loadBlocks(data)
-  if (blocks === undefined) return await hasSameFiles(folder, data.path, signal)
+  if (blocks === undefined) return await hasSameFiles(directory, data.path, signal)
   const reader = new ChunkReader()
   const compared: string[] = []
-  for await (const entry of scanChanges(folder, undefined, clock)) {
+  for await (const entry of scanChanges(directory, undefined, clock)) {
     const fileId = toFileId(entry.path)
     const file = blocks.files.get(fileId)
     if (file === undefined) continue
@@ -216,5 +216,5 @@ export async function equalsKeptData(
     if (checksums.join() !== file.checksums.join()) return false
     compared.push(entry.path)
   }
-  return await hasSameFiles(folder, data.path, signal, compared)
+  return await hasSameFiles(directory, data.path, signal, compared)
 }

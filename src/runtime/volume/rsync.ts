@@ -1,5 +1,5 @@
 /**
- * Copies the files of a volume with rsync, within this node or from another one. Each rsync is confined to its folders.
+ * Copies the files of a volume with rsync, within this node or from another one. Each rsync is confined to its directories.
  * Owners, modes, modification times, extended attributes, ACLs, hard links, holes and special files are kept.
  */
 import { once } from 'node:events'
@@ -10,7 +10,7 @@ import { READ_FILES, runConfined, withSysAdmin, WRITE_FILES, type FileRights } f
 
 const OPTIONS = [
   ...['--archive', '--hard-links', '--acls', '--xattrs', '--sparse', '--numeric-ids'],
-  // Deleting first frees space, and lets a file take the place of a folder.
+  // Deleting first frees space, and lets a file take the place of a directory.
   ...['--delete-before', '--force'],
   // Compares times with their nanoseconds.
   '--modify-window=-1',
@@ -56,7 +56,7 @@ export interface PassOptions {
 const withPrivilege = (rights: FileRights, { privileged }: Omit<PassOptions, 'live'>): FileRights =>
   privileged === true ? withSysAdmin(rights) : rights
 
-/** Finishes a pass of `FolderCopy`, which has removed the outdated files. */
+/** Finishes a pass of `DirectoryCopy`, which has removed the outdated files. */
 export async function completeCopy(source: string, target: string, options: PassOptions): Promise<void> {
   const rsync = runConfined({
     command: ['rsync', ...OPTIONS, ...(options.live ? LIVE_OPTIONS : []), '/source/', '/volume/'],
@@ -72,7 +72,7 @@ export async function completeCopy(source: string, target: string, options: Pass
   await rsync.ended
 }
 
-/** Fills an empty folder with reflinks, which take no space. rsync cannot make them, and corrects what this leaves out. */
+/** Fills an empty directory with reflinks, which take no space. rsync cannot make them, and corrects what this leaves out. */
 export async function maybeShareBlocks(source: string, target: string, options: PassOptions): Promise<void> {
   const [from, to] = await Promise.all([statfs(source), statfs(target)])
   if (from.type !== to.type || !REFLINK_FILE_SYSTEMS.includes(to.type)) return
@@ -94,7 +94,7 @@ export async function maybeShareBlocks(source: string, target: string, options: 
 const toPattern = (path: string): string => (/[*?[]/.test(path) ? path.replace(/[*?[\\]/g, '\\$&') : path)
 
 /**
- * Compares the names, types and contents in two folders. Times, owners and modes do not count. This reads all files.
+ * Compares the names, types and contents in two directories. Times, owners and modes do not count. This reads all files.
  *
  * @param ignored relative paths, as byte strings
  */
@@ -120,10 +120,10 @@ export async function hasSameFiles(
   return isSame
 }
 
-/** Makes `folder` equal to the folder that `sendFolder` offers at the other end. Destroys the connection at the end. */
-export async function receiveFolder(
+/** Makes `directory` equal to the directory that `sendDirectory` offers at the other end. Destroys the connection at the end. */
+export async function receiveDirectory(
   connection: Duplex,
-  folder: string,
+  directory: string,
   options: PassOptions & { progress(copiedBytes: number): void },
 ): Promise<void> {
   const rsync = runConfined({
@@ -137,7 +137,7 @@ export async function receiveFolder(
       'owner:/volume/',
       '/volume/',
     ],
-    mounts: [{ source: folder, target: '/volume', writable: true }],
+    mounts: [{ source: directory, target: '/volume', writable: true }],
     rights: withPrivilege(WRITE_FILES, options),
     tolerated: options.live ? CHANGED_WHILE_READ : [],
     socket: true,
@@ -158,19 +158,19 @@ export async function receiveFolder(
 }
 
 /**
- * Sends a folder to `receiveFolder`. The receiver learns from rsync's protocol whether all files were read.
+ * Sends a directory to `receiveDirectory`. The receiver learns from rsync's protocol whether all files were read.
  * @throws invalid-argument `bad-request`
  */
-export async function sendFolder(
+export async function sendDirectory(
   connection: Duplex,
-  folder: string,
+  directory: string,
   options: Omit<PassOptions, 'live'>,
 ): Promise<void> {
   const flags = SENDER_FLAGS.exec(await readLine(connection, options.signal))?.[1]
   if (flags === undefined) throw invalidArgument('bad-request', 'the receiver of a volume did not start rsync')
   const rsync = runConfined({
     command: ['rsync', '--server', '--sender', flags, '--numeric-ids', ...CONNECTION_OPTIONS, '.', '/volume/'],
-    mounts: [{ source: folder, target: '/volume' }],
+    mounts: [{ source: directory, target: '/volume' }],
     rights: withPrivilege(READ_FILES, options),
     tolerated: CHANGED_WHILE_READ,
     signal: options.signal,

@@ -4,7 +4,7 @@ import { ignoreErrno } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import { mountPointOf, type VolumeDriver } from './driver.ts'
-import { dataIdOf, type PlacedRecord, type VolumeFolders, type VolumeRecord } from './folders.ts'
+import { dataIdOf, type PlacedRecord, type VolumeDirectories, type VolumeRecord } from './directories.ts'
 
 /** Docker's label for volumes that the user did not name. */
 export const ANONYMOUS_LABEL = 'com.docker.volume.anonymous'
@@ -29,7 +29,7 @@ export const driverOf = ({ external, driver }: VolumeRecord): string => external
 /** Returns the time in Docker's format for volumes, without fractions of a second. */
 export const formatCreationTime = (clock: Clock): string => `${new Date(clock.wallMs()).toISOString().slice(0, 19)}Z`
 
-/** Returns true if a removed volume still has its data. Every driver's volume has this folder, so it serves as the mark. */
+/** Returns true if a removed volume still has its data. Every driver's volume has this directory, so it serves as the mark. */
 export const isRecoverable = (record: PlacedRecord): boolean =>
   record.description !== undefined && pathExists(mountPointOf(record))
 
@@ -44,11 +44,11 @@ export class VolumeTable extends Map<string, VolumeState> {
   removed: Map<string, PlacedRecord> | undefined
   /** Data ids of removed volumes that the cluster no longer knows, and that can still be recovered. */
   readonly forgotten = new Set<string>()
-  readonly #folders: VolumeFolders
+  readonly #directories: VolumeDirectories
 
-  constructor(folders: VolumeFolders, driver: (name: string) => VolumeDriver) {
+  constructor(directories: VolumeDirectories, driver: (name: string) => VolumeDriver) {
     super()
-    this.#folders = folders
+    this.#directories = directories
     this.driver = driver
   }
 
@@ -69,7 +69,7 @@ export class VolumeTable extends Map<string, VolumeState> {
   /** Changes the record of a volume, on the disk first. */
   async update(volume: VolumeState, change: Partial<VolumeRecord>): Promise<VolumeState> {
     const { isStored: _stored, referrers: _referrers, users: _users, ...record } = volume
-    await this.#folders.write({ ...record, ...change })
+    await this.#directories.write({ ...record, ...change })
     const changed = { ...volume, ...change }
     this.set(volume.name, changed)
     return changed
@@ -79,13 +79,13 @@ export class VolumeTable extends Map<string, VolumeState> {
   async shelve(volume: VolumeState, nowMs: number): Promise<void> {
     const { isStored: _stored, referrers: _referrers, users: _users, ...stored } = volume
     const record = { ...stored, retiredAtMs: nowMs }
-    const shelf = this.#folders.shelf('@removed')
-    const folder = this.#folders.folderOn('@removed', volume)
+    const shelf = this.#directories.shelf('@removed')
+    const directory = this.#directories.directoryOn('@removed', volume)
     // On a full disk, the time of the rename stands in.
-    await this.#folders.write(record).catch(ignoreErrno('ENOSPC'))
-    await this.#folders.move(volume, folder)
+    await this.#directories.write(record).catch(ignoreErrno('ENOSPC'))
+    await this.#directories.move(volume, directory)
     this.delete(volume.name)
-    shelf.set(dataIdOf(record), { ...record, folder })
+    shelf.set(dataIdOf(record), { ...record, directory })
   }
 
   /**
@@ -97,14 +97,14 @@ export class VolumeTable extends Map<string, VolumeState> {
     const removed = keepsRecord ? this.removed : undefined
     await this.driver(driverOf(volume)).remove(volume, options)
     if (removed === undefined) {
-      if (volume.isStored) await this.#folders.delete(volume.folder)
+      if (volume.isStored) await this.#directories.delete(volume.directory)
       this.delete(volume.name)
       return
     }
-    const record = { ...volume, folder: this.#folders.folderOn('@removed', volume) }
-    await this.#folders.move(volume, record.folder)
+    const record = { ...volume, directory: this.#directories.directoryOn('@removed', volume) }
+    await this.#directories.move(volume, record.directory)
     this.delete(volume.name)
     removed.set(dataIdOf(record), record)
-    if (pathExists(mountPointOf(record))) await this.#folders.delete(mountPointOf(record))
+    if (pathExists(mountPointOf(record))) await this.#directories.delete(mountPointOf(record))
   }
 }

@@ -28,7 +28,7 @@ import type {
   VolumeService,
 } from './contract.ts'
 import { createLocalDriver, createPluginDriver, mountPointOf, type VolumeDriver } from './driver.ts'
-import { dataIdOf, type PlacedRecord, VolumeFolders, type VolumeRecord } from './folders.ts'
+import { dataIdOf, type PlacedRecord, VolumeDirectories, type VolumeRecord } from './directories.ts'
 import { KeptDisk } from './kept-disk.ts'
 import { isHeld } from './plugin-mounts.ts'
 import { ANONYMOUS_LABEL, driverOf, formatCreationTime, toState, VolumeTable, type VolumeState } from './table.ts'
@@ -52,7 +52,7 @@ export interface VolumeOptions {
 export class Volumes implements VolumeService {
   readonly cluster: ClusterDisk & RetiredCopies
   readonly kept: KeptDisk
-  readonly #folders: VolumeFolders
+  readonly #directories: VolumeDirectories
   readonly #plugins: VolumePlugins | undefined
   readonly #clock: Clock
   readonly #logger: Logger
@@ -65,17 +65,17 @@ export class Volumes implements VolumeService {
   readonly #listeners = new Set<(event: VolumeEvent) => void>()
 
   constructor(options: VolumeOptions) {
-    this.#folders = new VolumeFolders(options)
+    this.#directories = new VolumeDirectories(options)
     this.#plugins = options.plugins
     this.#clock = options.clock
     this.#logger = options.logger
     this.#drivers = new Map([['local', createLocalDriver(options.clock)]])
-    this.#volumes = new VolumeTable(this.#folders, (name) => this.#driver(name))
-    this.kept = new KeptDisk({ table: this.#volumes, folders: this.#folders, clock: this.#clock })
+    this.#volumes = new VolumeTable(this.#directories, (name) => this.#driver(name))
+    this.kept = new KeptDisk({ table: this.#volumes, directories: this.#directories, clock: this.#clock })
     this.cluster = createClusterDisk({
       service: this,
       table: this.#volumes,
-      folders: this.#folders,
+      directories: this.#directories,
       clock: this.#clock,
       emit: (...event) => this.#emit(...event),
     })
@@ -87,7 +87,7 @@ export class Volumes implements VolumeService {
   }
 
   async start(): Promise<void> {
-    this.#folders.load((record) => {
+    this.#directories.load((record) => {
       if (this.#volumes.get(record.name)?.isStored !== true) this.#adopt(record)
       this.#volumes.changed(record.name)
     })
@@ -99,13 +99,13 @@ export class Volumes implements VolumeService {
   }
 
   warnings(): readonly string[] {
-    return [...this.#folders.quarantine.warnings(), ...this.#folders.deletionRetries.warnings()]
+    return [...this.#directories.quarantine.warnings(), ...this.#directories.deletionRetries.warnings()]
   }
 
   stop(): Promise<void> {
-    this.#folders.quarantine.stop()
-    this.#folders.deletionRetries.stop()
-    return this.#folders.settle()
+    this.#directories.quarantine.stop()
+    this.#directories.deletionRetries.stop()
+    return this.#directories.settle()
   }
 
   async create(request: VolumeCreateRequest, referrer?: string): Promise<Volume> {
@@ -120,8 +120,8 @@ export class Volumes implements VolumeService {
       // The driver is asked even about a stored volume: another node may have removed the volume of a plugin.
       const record = await this.#driver(driver).create(stored ?? this.#newRecord({ name, labels, options }, driver))
       if (!stored) {
-        const placed = { ...record, folder: this.#folders.folderOf(record) }
-        await this.#folders.make(placed)
+        const placed = { ...record, directory: this.#directories.directoryOf(record) }
+        await this.#directories.make(placed)
         this.#adopt(placed)
       }
       if (referrer !== undefined) this.refer(name, referrer)
@@ -168,10 +168,11 @@ export class Volumes implements VolumeService {
   /** Replaces the plugins' earlier answers for these names. Stored volumes stay, because they have labels and users. */
   #updateDiscovered(found: readonly ExternalVolume[], asked: Iterable<string>): void {
     for (const name of asked) if (this.#volumes.get(name)?.isStored === false) this.#volumes.delete(name)
-    for (const external of found.filter(({ name }) => name !== '' && !this.#folders.isQuarantined(name))) {
+    for (const external of found.filter(({ name }) => name !== '' && !this.#directories.isQuarantined(name))) {
       const { name, driver } = external
       const record = { name, createdAt: UNKNOWN_TIME, labels: {}, options: null, external }
-      const known = this.#volumes.get(name) ?? toState({ ...record, folder: this.#folders.folderOf(record) }, false)
+      const known =
+        this.#volumes.get(name) ?? toState({ ...record, directory: this.#directories.directoryOf(record) }, false)
       if (known.external?.driver === driver) this.#volumes.set(name, { ...known, external })
     }
   }
@@ -405,14 +406,14 @@ export class Volumes implements VolumeService {
   }
 
   #usesIfQuarantined(name: string): VolumeUses | undefined {
-    if (!this.#folders.isQuarantined(name)) return undefined
+    if (!this.#directories.isQuarantined(name)) return undefined
     const uses = this.#quarantinedUses.get(name) ?? { referrers: new Set(), users: new Set() }
     this.#quarantinedUses.set(name, uses)
     return uses
   }
 
   #refuseQuarantined(name: string): void {
-    if (this.#folders.isQuarantined(name)) throw quarantined(`volume ${name}`)
+    if (this.#directories.isQuarantined(name)) throw quarantined(`volume ${name}`)
   }
 
   #need(name: string): VolumeState {

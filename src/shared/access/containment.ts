@@ -116,7 +116,7 @@ function isHarmless({ type, source, readOnly, volume }: Mount): boolean {
 }
 
 function findHostMount({ type, volume }: Mount): string | undefined {
-  if (type === MountType.BIND) return 'mounts a host folder'
+  if (type === MountType.BIND) return 'mounts a host directory'
   if (type !== MountType.VOLUME || volume === undefined) return undefined
   if (!['', 'local', 'replicated'].includes(volume.driverName)) return 'mounts a volume of a plugin'
   return 'device' in volume.driverOptions ? 'mounts a volume with a device, such as NFS' : undefined

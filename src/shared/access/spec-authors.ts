@@ -3,7 +3,7 @@
  * whatever their file says: its image, and the mounts that relative paths have become. These keep their authors.
  */
 import { MountType, type ServiceSpec, type SpecAuthors } from '../../../proto/gen/objects.ts'
-import { CONFINED_LABEL, FOLDER_VOLUME_WORD, IMAGE_LABEL } from '../base/stack-labels.ts'
+import { CONFINED_LABEL, DIRECTORY_VOLUME_WORD, IMAGE_LABEL } from '../base/stack-labels.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
 import { ADMIN, hasDeployers, mayAuthorReach, recordsAuthors, UNKNOWN_AUTHOR } from './authors.ts'
 import { containerIn } from './tasks.ts'
@@ -55,10 +55,10 @@ function isImageOfFile({ annotations, task }: ServiceSpec): boolean {
 
 /** Returns the sources of the mounts in both specs that a relative path can stand for (compose/project-paths.ts). */
 export function listKeptPaths(before: ServiceSpec | undefined, after: ServiceSpec): readonly string[] {
-  const folderPrefix = `${stackOwning({ spec: after })}_${FOLDER_VOLUME_WORD}-`
+  const directoryPrefix = `${stackOwning({ spec: after })}_${DIRECTORY_VOLUME_WORD}-`
   const earlier = new Set(containerIn(before?.task)?.mounts.map(({ source }) => source))
   return (containerIn(after.task)?.mounts ?? [])
-    .filter(({ type, source }) => type === MountType.BIND || `${source}-`.startsWith(folderPrefix))
+    .filter(({ type, source }) => type === MountType.BIND || `${source}-`.startsWith(directoryPrefix))
     .map(({ source }) => source)
     .filter((source) => earlier.has(source))
 }

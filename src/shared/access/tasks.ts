@@ -128,12 +128,12 @@ function toPattern({ user }: Deployer, field: string, template: string, serviceN
 }
 
 function judgeHostMount({ user }: Deployer, { type, source, readOnly }: Mount): void {
-  // Only the folder itself: a path below it may be a link that the user has put there.
-  const folders = grantsOf(user, 'HostFolders')
+  // Only the directory itself: a path below it may be a link that the user has put there.
+  const directories = grantsOf(user, 'HostFolders')
   const isGranted =
-    !source.includes(':') && (folders.includes(source) || (readOnly && folders.includes(`${source}:ro`)))
+    !source.includes(':') && (directories.includes(source) || (readOnly && directories.includes(`${source}:ro`)))
   if (type !== MountType.BIND || !isGranted)
-    throw refusal(user, MOUNTS, `mount the host folder ${source}`, ['HostFolders', source + (readOnly ? ':ro' : '')])
+    throw refusal(user, MOUNTS, `mount the host directory ${source}`, ['HostFolders', source + (readOnly ? ':ro' : '')])
 }
 
 const VOLUME_LABELS = /^essaim\.(volume\.move|backup)$/

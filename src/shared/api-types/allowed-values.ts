@@ -15,7 +15,7 @@ export const GRANTS = {
   Configs: { flag: 'config', help: 'Config of others that services may use' },
   Volumes: { flag: 'volume', help: 'Volume of others that services may mount' },
   Middlewares: { flag: 'middleware', help: 'HTTP middleware of others that routes may use' },
-  HostFolders: { flag: 'host-folder', help: 'Folder of the nodes that services may mount, as PATH or PATH:ro' },
+  HostFolders: { flag: 'host-folder', help: 'Directory of the nodes that services may mount, as PATH or PATH:ro' },
   Registries: { flag: 'registry', help: 'Registry that may be used in addition to the large public ones' },
   Images: { flag: 'image', help: "Image on the managers that may be used without a registry's permission" },
   Reach: {

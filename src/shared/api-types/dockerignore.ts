@@ -13,7 +13,7 @@ interface Rule {
   readonly glob: Glob
   /** True for `!pattern`, which includes again what earlier patterns excluded. */
   readonly keeps: boolean
-  /** The deepest folder that contains all possible matches. It ends before the first wildcard. */
+  /** The deepest directory that contains all possible matches. It ends before the first wildcard. */
   readonly root: string
 }
 
@@ -40,7 +40,7 @@ export class IgnoreRules {
   }
 
   /**
-   * Returns whether a path is excluded. The last rule that matches the path, or a folder above it, decides.
+   * Returns whether a path is excluded. The last rule that matches the path, or a directory above it, decides.
    *
    * @param path relative, with slashes
    * @throws invalid-argument `bad-pattern`
@@ -54,11 +54,11 @@ export class IgnoreRules {
     return excluded
   }
 
-  /** Returns whether an excluded folder may still contain included files. */
-  mayKeepBelow(folder: string): boolean {
+  /** Returns whether an excluded directory may still contain included files. */
+  mayKeepBelow(directory: string): boolean {
     return this.#rules.some(
       ({ keeps, root }) =>
-        keeps && (root === '' || root.startsWith(`${folder}/`) || `${folder}/`.startsWith(`${root}/`)),
+        keeps && (root === '' || root.startsWith(`${directory}/`) || `${directory}/`.startsWith(`${root}/`)),
     )
   }
 }
@@ -94,8 +94,8 @@ function parsePattern(line: string): readonly Pattern[] {
   return pattern === '' ? [] : [{ keeps, pattern }]
 }
 
-/** In Docker, `**` stands for whole folders, also without a slash after it. The exception is a suffix such as `**.log`. */
-function withWholeFolders(pattern: string): string {
+/** In Docker, `**` stands for whole directories, also without a slash after it. The exception is a suffix such as `**.log`. */
+function withWholeDirectories(pattern: string): string {
   const isSuffix = /^\*\*[^*?[\]\\]*$/.test(pattern)
   return isSuffix ? pattern : pattern.replaceAll(/\*\*(?=[^/])/g, '**/')
 }
@@ -104,7 +104,7 @@ function toRule({ keeps, pattern }: Pattern): Rule {
   const named = pattern.split('/')
   const wild = named.findIndex((part) => /[*?[\\]/.test(part))
   return {
-    glob: new Glob(withWholeFolders(pattern), { folders: true }),
+    glob: new Glob(withWholeDirectories(pattern), { directories: true }),
     keeps,
     root: (wild === -1 ? named : named.slice(0, wild)).join('/'),
   }

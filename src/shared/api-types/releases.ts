@@ -3,7 +3,7 @@ import type { NewestRelease, Release, ReleasePlan } from './routes/releases.ts'
 
 export type * from './routes/releases.ts'
 
-/** Files that keep an empty folder in git, or that a Mac leaves behind. A folder with only these counts as empty. */
+/** Files that keep an empty directory in git, or that a Mac leaves behind. A directory with only these counts as empty. */
 export const PLACEHOLDER_FILES: readonly string[] = ['.gitkeep', '.keep', '.gitignore', '.DS_Store']
 
 /** With the steps of `pre_start`. The leader serves nobody else while it plans. */

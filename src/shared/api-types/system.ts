@@ -133,7 +133,7 @@ export interface BuildCacheRecord {
   readonly ID: string
   readonly Parents?: readonly string[]
   /**
-   * `regular` for a build step, `exec.cachemount` for the folder of a `RUN --mount=type=cache`, `source.local` for a
+   * `regular` for a build step, `exec.cachemount` for the directory of a `RUN --mount=type=cache`, `source.local` for a
    * context.
    */
   readonly Type: string

@@ -8,7 +8,7 @@
  */
 export const BUILT_PREFIX = 'build.invalid/'
 
-/** Makes an image of a file or folder that tasks mount. */
+/** Makes an image of a file or directory that tasks mount. */
 export const SHIPPED_DOCKERFILE = 'FROM scratch\nCOPY . /\n'
 
 /** Returns the placeholder of an image. Parts of an image's name allow fewer characters than the names of services. */
@@ -26,7 +26,7 @@ export const toBasePlaceholder = (stack: string, name: string): string => `${toP
 
 export const isBasePlaceholder = (placeholder: string): boolean => placeholder.split('/').length > 3
 
-/** Returns the placeholder of the image that holds a mounted file or folder. @param tree the digest of its upload */
+/** Returns the placeholder of the image that holds a mounted file or directory. @param tree the digest of its upload */
 export const toShippedPlaceholder = (stack: string, tree: string): string =>
   toPlaceholder(stack, `files-${tree.slice(7, 31)}`)
 
@@ -58,7 +58,7 @@ export interface TreeUpload {
   readonly stack: string
   /** The id of a deployer; '' for an admin. */
   readonly author: string
-  /** The digest of the top folder. */
+  /** The digest of the top directory. */
   readonly tree: string
   readonly signal: AbortSignal
 }

@@ -1,4 +1,4 @@
-/** Normalises POSIX paths without `node:path`, for pure folders and the dashboard. Links are not considered. */
+/** Normalises POSIX paths without `node:path`, for pure directories and the dashboard. Links are not considered. */
 
 /** Returns the names of a path: `./a//b/../c/` has `a` and `c`. A `..` at the top is dropped. */
 export function splitCleanPath(path: string): readonly string[] {

@@ -2,7 +2,7 @@
  * Time as a component, so that the simulator can replace it.
  *
  * Code that the simulator runs must use a `Clock` instead of `Date.now`, `setTimeout` or similar functions. In the pure
- * folders, a lint rule forbids those.
+ * directories, a lint rule forbids those.
  */
 
 /** A timer that was set. It can be cleared twice. */

@@ -1,5 +1,5 @@
 /**
- * Writes small files atomically: to a temporary file in the same folder, which is synced and renamed. A reader never
+ * Writes small files atomically: to a temporary file in the same directory, which is synced and renamed. A reader never
  * sees half a file.
  */
 import { closeSync, fsyncSync, openSync, readdirSync, renameSync, unlinkSync, writeFileSync } from 'node:fs'
@@ -8,7 +8,7 @@ import { dirname, join } from 'node:path'
 import { bestEffort, bestEffortSync } from './best-effort.ts'
 import { systemErrorCode } from './errors.ts'
 
-/** Suffix of temporary files. Readers of a folder skip them. Leftover ones can be deleted. */
+/** Suffix of temporary files. Readers of a directory skip them. Leftover ones can be deleted. */
 export const UNFINISHED = '.tmp'
 
 let serial = 0
@@ -19,7 +19,7 @@ let serial = 0
  */
 export async function writeDurably(path: string, content: string | Uint8Array, mode = 0o600): Promise<void> {
   if (!(await holds(path, content))) await replace(path, content, mode)
-  await syncFolder(dirname(path))
+  await syncDirectory(dirname(path))
 }
 
 async function holds(path: string, content: string | Uint8Array): Promise<boolean> {
@@ -55,12 +55,12 @@ export async function removeDurably(path: string): Promise<void> {
     if (systemErrorCode(error) !== 'ENOENT') throw error
     return
   }
-  await syncFolder(dirname(path))
+  await syncDirectory(dirname(path))
 }
 
-/** Syncs a folder, which makes renames and deletions in it durable. */
-export async function syncFolder(folder: string): Promise<void> {
-  const handle = await open(folder, 'r')
+/** Syncs a directory, which makes renames and deletions in it durable. */
+export async function syncDirectory(directory: string): Promise<void> {
+  const handle = await open(directory, 'r')
   try {
     await handle.sync()
   } finally {
@@ -88,11 +88,11 @@ export function writeDurablySync(
     throw error
   }
   if (!synced) return
-  const folder = openSync(dirname(path), 'r')
+  const directory = openSync(dirname(path), 'r')
   try {
-    fsyncSync(folder)
+    fsyncSync(directory)
   } finally {
-    closeSync(folder)
+    closeSync(directory)
   }
 }
 
@@ -106,7 +106,7 @@ function writeWhole(path: string, content: string | Uint8Array, mode: number, sy
   }
 }
 
-/** Deletes the temporary files that killed writers left in a folder. The folder's owner calls this at start. */
-export function removeUnfinishedSync(folder: string): void {
-  for (const name of readdirSync(folder)) if (name.endsWith(UNFINISHED)) unlinkSync(join(folder, name))
+/** Deletes the temporary files that killed writers left in a directory. The directory's owner calls this at start. */
+export function removeUnfinishedSync(directory: string): void {
+  for (const name of readdirSync(directory)) if (name.endsWith(UNFINISHED)) unlinkSync(join(directory, name))
 }

@@ -9,8 +9,8 @@ import { invalidArgument } from './errors.ts'
 export interface GlobOptions {
   /** `*` and `?` also match slashes. */
   readonly slashes?: boolean
-  /** The rules of `.dockerignore`: `**` matches any number of folders, and `[!a]` is not a negation. */
-  readonly folders?: boolean
+  /** The rules of `.dockerignore`: `**` matches any number of directories, and `[!a]` is not a negation. */
+  readonly directories?: boolean
   /** Matches texts that are written backwards. */
   readonly backwards?: boolean
 }
@@ -135,21 +135,22 @@ const isNoSlash = (character: string): boolean => character !== '/'
 /** Continues with the next step, or skips the next two steps. */
 const FORK: GlobToken = { matches: () => false, repeats: false, free: [1, 3] }
 
-function parseSteps(pattern: string, { slashes = false, folders = false }: GlobOptions): GlobToken[] {
+function parseSteps(pattern: string, { slashes = false, directories = false }: GlobOptions): GlobToken[] {
   const matchesWildcard = slashes ? isAny : isNoSlash
   // Several `**/` in a row match the same as one, but would take longer.
-  const text = folders ? pattern.replaceAll(/(?:\*\*\/)+/g, '**/') : pattern
+  const text = directories ? pattern.replaceAll(/(?:\*\*\/)+/g, '**/') : pattern
   return [...text.matchAll(TOKENS)].flatMap(([token, above, escaped, negation = '', set]): readonly GlobToken[] => {
-    if (above !== undefined) return folders ? [FORK, many(isAny), one(isSlash)] : [many(matchesWildcard), one(isSlash)]
-    if (token.startsWith('*')) return [many(folders && token.length > 1 ? isAny : matchesWildcard)]
+    if (above !== undefined)
+      return directories ? [FORK, many(isAny), one(isSlash)] : [many(matchesWildcard), one(isSlash)]
+    if (token.startsWith('*')) return [many(directories && token.length > 1 ? isAny : matchesWildcard)]
     if (token === '?') return [one(matchesWildcard)]
-    if (set !== undefined) return [one(parseSet(set, negation, folders))]
+    if (set !== undefined) return [one(parseSet(set, negation, directories))]
     return [one((character) => character === (escaped ?? token))]
   })
 }
 
-function parseSet(set: string, negation: string, folders: boolean): GlobToken['matches'] {
-  const sign = negation === '!' && !folders ? '^' : negation
+function parseSet(set: string, negation: string, directories: boolean): GlobToken['matches'] {
+  const sign = negation === '!' && !directories ? '^' : negation
   try {
     const expression = new RegExp(`^[${sign}${set.replaceAll('[', '\\[')}]$`, 's')
     return (character) => expression.test(character)

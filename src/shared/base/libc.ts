@@ -76,7 +76,7 @@ export const libc = {
   // Files.
   /** The C library has no function for this call. The first argument is its number. */
   openat2: declare<[number, number, Path, Bytes, number]>(
-    'long syscall(long number, int folder, const void *path, void *how, size_t size)',
+    'long syscall(long number, int directory, const void *path, void *how, size_t size)',
   ),
   linkat: declare<[number, string, number, Path, number]>(
     'int linkat(int from, const char *source, int to, const void *target, int flags)',
@@ -86,7 +86,7 @@ export const libc = {
   ),
   mknod: declare<[Path, number, number]>('int mknod(const char *path, unsigned int mode, unsigned long device)'),
   utimensat: declare<[number, string, bigint[], number]>(
-    'int utimensat(int folder, const char *path, const int64_t *times, int flags)',
+    'int utimensat(int directory, const char *path, const int64_t *times, int flags)',
   ),
   futimens: declare<[number, bigint[]]>('int futimens(int fd, const int64_t *times)'),
   lseek: declare<Numbers<3>>('int64_t lseek(int fd, int64_t offset, int whence)'),
@@ -116,9 +116,9 @@ export const libc = {
   statvfs: declare<[string, Bytes]>('int statvfs(const char *path, void *facts)'),
   mountOnPool: onPool<MountArguments>(MOUNT),
   umount2: declare<[string, number]>('int umount2(const char *target, int flags)'),
-  openTree: declare<[number, string, number]>('int open_tree(int folder, const char *path, unsigned int flags)'),
+  openTree: declare<[number, string, number]>('int open_tree(int directory, const char *path, unsigned int flags)'),
   mountSetattr: declare<[number, string, number, Bytes, number]>(
-    'int mount_setattr(int folder, const char *path, unsigned int flags, void *attributes, size_t size)',
+    'int mount_setattr(int directory, const char *path, unsigned int flags, void *attributes, size_t size)',
   ),
   moveMount: declare<[number, string, number, string, number]>(
     'int move_mount(int from, const char *path, int to, const char *target, unsigned int flags)',

@@ -29,5 +29,5 @@ export function isPublicAlias(stack: string, name: string): boolean {
   return name.toLowerCase().startsWith(`${stack.toLowerCase()}_`) || !/[._]/.test(name)
 }
 
-/** The first word in the key of a volume that stands for a folder of a project: `./data/db` becomes `dir-data-db`. */
-export const FOLDER_VOLUME_WORD = 'dir'
+/** The first word in the key of a volume that stands for a directory of a project: `./data/db` becomes `dir-data-db`. */
+export const DIRECTORY_VOLUME_WORD = 'dir'

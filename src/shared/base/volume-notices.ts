@@ -3,7 +3,7 @@ export const NO_FAILOVER = 'no automatic failover'
 
 /** Data that a container writes to an anonymous volume or its own layer, instead of a mount. All are paths in the container. */
 export interface StrayData {
-  /** The volume that the image declares, or the folder of a database. */
+  /** The volume that the image declares, or the directory of a database. */
   readonly path: string
   readonly mount: string
   /** One of the written files, or "its database". */

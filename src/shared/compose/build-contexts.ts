@@ -24,7 +24,7 @@ export interface Upload {
   readonly id: string
   /** An absolute path. For a file, the tree has only this file, under its own name. */
   readonly path: string
-  readonly kind: 'context' | 'folder' | 'file'
+  readonly kind: 'context' | 'directory' | 'file'
   /** The text of the `.dockerignore` that applies. Empty for what is no build context. */
   readonly ignore: string
   /** The files of the project's build secrets. They are left out of a context, which the build node keeps on its disk. */
@@ -42,8 +42,8 @@ const IMAGE_PREFIX = 'docker-image://'
 /** `COPY . .` and `ADD --chown=app ./ /app`, but not from another stage. */
 const COPIES_ALL = /^[ \t]*(?:COPY|ADD)[ \t]+(?:--(?!from=|exclude=)\S+[ \t]+)*(?:\[ *")?(?:\.\/?|\*)["\s]/im
 
-/** A context as the Compose file has it: a folder, or already what the request needs. */
-type WrittenContext = { readonly folder: string } | AdditionalContext
+/** A context as the Compose file has it: a directory, or already what the request needs. */
+type WrittenContext = { readonly directory: string } | AdditionalContext
 
 /**
  * Returns the build that gives a service its image, and the files to upload for it.
@@ -84,7 +84,7 @@ class BuildGraph {
       throw refusal(`services.${name}.build`, `the builds need each other: ${chain.join(' -> ')}`)
     const service = tree(this.#services.get(name))
     const build = buildOf(service['build'])
-    const path = hostPath(contextOf(service), this.#conversion.file.folder)
+    const path = hostPath(contextOf(service), this.#conversion.file.directory)
     const owner = waiting.length === 0 ? this.#service : name
     const earlierDockerfile = this.#conversion.findEarlierDockerfile(`${this.#conversion.stack}_${owner}`) ?? ''
     const { options, ignoreFile } = readBuildSection(
@@ -113,7 +113,9 @@ class BuildGraph {
     }
     const named = [...contexts].map(([key, each]): readonly [string, AdditionalContext] => [
       key,
-      'folder' in each ? this.#addUpload(each.folder, resolvePath(each.folder, '.dockerignore'), select(key)) : each,
+      'directory' in each
+        ? this.#addUpload(each.directory, resolvePath(each.directory, '.dockerignore'), select(key))
+        : each,
     ])
     const isCopiedWhole = inputs.pathsIn(MAIN_CONTEXT) === undefined && COPIES_ALL.test(options.Dockerfile)
     const main = this.#addUpload(path, ignoreFile, { ...select(MAIN_CONTEXT), isCopiedWhole })
@@ -143,12 +145,12 @@ class BuildGraph {
     const { stack, findEarlierDockerfile } = this.#conversion
     const service = tree(this.#services.get(name))
     if (!service['build'] || (service['image'] && service['pull_policy'] === 'always')) return false
-    return this.#isFolder(contextOf(service)) || findEarlierDockerfile(`${stack}_${name}`) !== undefined
+    return this.#isDirectory(contextOf(service)) || findEarlierDockerfile(`${stack}_${name}`) !== undefined
   }
 
-  #isFolder(context: string): boolean {
-    const { folder } = this.#conversion.file
-    return !isRemote(context) && folder.inspect?.(hostPath(context, folder))?.kind === 'folder'
+  #isDirectory(context: string): boolean {
+    const { directory } = this.#conversion.file
+    return !isRemote(context) && directory.inspect?.(hostPath(context, directory))?.kind === 'directory'
   }
 
   #addBase(service: string, waiting: readonly string[]): AdditionalContext {
@@ -174,16 +176,16 @@ class BuildGraph {
     if (isRemote(value) || value === '')
       throw refusal(
         place,
-        `write a folder of the project, ${SERVICE_PREFIX}NAME or ${IMAGE_PREFIX}NAME; ADD can fetch a repository`,
+        `write a directory of the project, ${SERVICE_PREFIX}NAME or ${IMAGE_PREFIX}NAME; ADD can fetch a repository`,
       )
-    if (!keepsMissingFiles && !this.#isFolder(value)) throw refusal(place, `the folder ${value} does not exist`)
-    return { folder: hostPath(value, file.folder) }
+    if (!keepsMissingFiles && !this.#isDirectory(value)) throw refusal(place, `the directory ${value} does not exist`)
+    return { directory: hostPath(value, file.directory) }
   }
 
   #addUpload(path: string, ignoreFile: string, use: Pick<Upload, 'paths' | 'isCopiedWhole'>): UploadedContext {
     const { file } = this.#conversion
-    const hasRules = file.folder.read(ignoreFile) !== undefined
-    const ignore = hasRules ? readText(file.folder, ignoreFile) : ''
+    const hasRules = file.directory.read(ignoreFile) !== undefined
+    const ignore = hasRules ? readText(file.directory, ignoreFile) : ''
     const without = listSecretFiles(file)
     const id = `context ${path} ${hasRules ? ignoreFile : ''}${use.paths ? JSON.stringify(use.paths) : ''}`
     this.uploads.push({ id, path, kind: 'context', ignore, ...use, ...(without.length > 0 && { without }) })
@@ -208,7 +210,7 @@ function listImageNames({ stack, file }: Conversion, name: string, service: Tree
   const projects = [
     stack,
     stack.replace(/-preview-.*/, ''),
-    parseText(file.tree['name']) ?? basename(file.folder.workingDir).toLowerCase(),
+    parseText(file.tree['name']) ?? basename(file.directory.workingDir).toLowerCase(),
   ]
   const own = image ? [image] : projects.map((project) => `${project}-${name}`)
   return [...own, ...(parseList(tree(service['build'])['tags']) ?? [])]

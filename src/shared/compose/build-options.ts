@@ -34,14 +34,14 @@ export function readBuildSection(
   { path, earlierDockerfile }: BuildPlace,
 ): BuildSection {
   const place = `services.${service}.build`
-  const { folder, environment } = conversion.file
+  const { directory, environment } = conversion.file
   checkBuild(conversion, place, build)
   const inline = parseText(build['dockerfile_inline'])
   if (inline !== undefined && build['dockerfile'])
     conversion.refuse(`${place}.dockerfile_inline`, 'cannot be combined with dockerfile; remove one of them')
   const candidates = build['dockerfile'] ? [String(build['dockerfile'])] : ['Dockerfile', 'dockerfile']
   const existing = (paths: readonly string[]): string | undefined =>
-    paths.map((each) => resolvePath(path, each)).find((each) => folder.read(each) !== undefined)
+    paths.map((each) => resolvePath(path, each)).find((each) => directory.read(each) !== undefined)
   const dockerfile = existing(candidates) ?? resolvePath(path, candidates[0] ?? '')
   const ignoreFile =
     existing(inline === undefined ? [`${dockerfile}.dockerignore`] : []) ?? resolvePath(path, '.dockerignore')
@@ -63,8 +63,8 @@ export function readBuildSection(
     NoCache: parseBool(build['no_cache']),
     Pull: parseBool(build['pull']),
   })
-  const isLeftOpen = conversion.keepsMissingFiles && folder.read(dockerfile) === undefined
-  const Dockerfile = inline ?? (isLeftOpen ? earlierDockerfile : readText(folder, dockerfile, `${place}.dockerfile`))
+  const isLeftOpen = conversion.keepsMissingFiles && directory.read(dockerfile) === undefined
+  const Dockerfile = inline ?? (isLeftOpen ? earlierDockerfile : readText(directory, dockerfile, `${place}.dockerfile`))
   return { options: { Dockerfile, ...optional }, ignoreFile }
 }
 
@@ -78,7 +78,7 @@ export const referencesIn = (value: unknown): readonly Tree[] =>
 export function listSecretFiles(file: ComposeFile): readonly string[] {
   const used = listBuildSections(file).flatMap((build) => referencesIn(build['secrets']))
   const paths = used.map(({ source }) => tree(tree(file.tree['secrets'])[String(source)])['file'])
-  return paths.flatMap((path) => (typeof path === 'string' ? hostPath(path, file.folder) : []))
+  return paths.flatMap((path) => (typeof path === 'string' ? hostPath(path, file.directory) : []))
 }
 
 /** Returns the content of each secret by its id in the Dockerfile. */

@@ -39,14 +39,14 @@ export function findImage(conversion: Conversion, name: string, service: Tree): 
       warn(place, `${name} keeps using ${taggedImage(image)} as it is; to build it, give ${builder} pull_policy: build`)
     if (!asks || !mayChange(builder, 'build', `be built, instead of using ${taggedImage(image)}`)) return { image }
   }
-  const path = hostPath(context, file.folder)
+  const path = hostPath(context, file.directory)
   const isKept = conversion.keepsMissingFiles && current?.labels[IMAGE_LABEL] === builtName
-  if (!isRemote(context) && (isKept || file.folder.inspect?.(path)?.kind === 'folder'))
+  if (!isRemote(context) && (isKept || file.directory.inspect?.(path)?.kind === 'directory'))
     return { image: builtName, ...toBuild(conversion, name, builder) }
   const problem = isRemote(context)
-    ? 'only folders of the project are built; clone the repository, and write its folder here'
-    : file.folder.inspect
-      ? `the folder ${context} does not exist`
+    ? 'only directories of the project are built; clone the repository, and write its directory here'
+    : file.directory.inspect
+      ? `the directory ${context} does not exist`
       : 'a build needs the files of the project; deploy it with essaim stack deploy'
   if (image === undefined || (current !== undefined && !isPulled)) refuse(place, problem)
   else warn(place, `the image ${image} is used: ${problem}`)
@@ -75,12 +75,12 @@ export function warnOfPrivateFiles(
   for (const { name, upload } of uses) {
     if (!upload.isCopiedWhole || seen.has(upload.id)) continue
     seen.add(upload.id)
-    const folder = conversion.file.folder.inspect?.(upload.path)
+    const directory = conversion.file.directory.inspect?.(upload.path)
     const rules = new IgnoreRules(upload.ignore)
     const copied = PRIVATE_NAMES.filter(
       (each) =>
-        folder?.kind === 'folder' &&
-        folder.names.includes(each) &&
+        directory?.kind === 'directory' &&
+        directory.names.includes(each) &&
         !rules.excludes(each) &&
         !upload.without?.includes(resolvePath(upload.path, each)),
     )

@@ -6,7 +6,7 @@ import { isMap, isNode, isPair, isScalar, isSeq, LineCounter, parseDocument, vis
 import type { Document, Node, ScalarTag } from 'yaml'
 import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { readText, type ComposeFolder } from './files.ts'
+import { readText, type ComposeDirectory } from './files.ts'
 import { formatPlace, interpolate, interpolateTree, type Environment, type Path } from './interpolate.ts'
 import { withoutPath, type Tree } from './merge.ts'
 import { checkShape, isRecord } from './schema.ts'
@@ -37,7 +37,7 @@ export interface ComposeDocument {
 }
 
 export interface DocumentOptions {
-  readonly folder: ComposeFolder
+  readonly directory: ComposeDirectory
   readonly environment: Environment
   /** Content of standard input, which is read when the file is `-`. */
   readonly stdin?: string
@@ -70,7 +70,7 @@ const INTEGER: ScalarTag = {
 
 export function readDocument(file: string, options: DocumentOptions): ComposeDocument {
   const lines = new LineCounter()
-  const text = file === '-' ? (options.stdin ?? '') : readText(options.folder, file)
+  const text = file === '-' ? (options.stdin ?? '') : readText(options.directory, file)
   const document = parseDocument(text, {
     merge: true,
     prettyErrors: true,
@@ -102,7 +102,7 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
     options.skipInterpolation === true ? parsed : (interpolateTree(parsed, expand) as Tree),
   )
   if (options.keepsTemplate === undefined) checkShape(withoutMarked(tree, marks.reset), where)
-  const path = file === '-' ? undefined : resolvePath(options.folder.workingDir, file)
+  const path = file === '-' ? undefined : resolvePath(options.directory.workingDir, file)
   return { file, path, text, where, unset, templates, tree, ...marks }
 }
 

@@ -4,21 +4,21 @@ import { invalidArgument } from '../base/errors.ts'
 import { errorAt } from './errors.ts'
 
 /** The client reads them from its disk. A browser gets them from its user. */
-export interface ComposeFolder {
+export interface ComposeDirectory {
   /** Absolute path at which relative paths start. */
   readonly workingDir: string
   /** What `~` stands for. */
   readonly home: string
   /** Returns the content of the file at an absolute path; undefined if there is none. */
   read(path: string): Uint8Array | undefined
-  /** Says what is at an absolute path; undefined if nothing is. Missing if the caller has no folders, like a browser. */
-  readonly inspect?: (path: string) => FolderEntry | undefined
+  /** Says what is at an absolute path; undefined if nothing is. Missing if the caller has no directories, like a browser. */
+  readonly inspect?: (path: string) => DirectoryEntry | undefined
 }
 
-export type FolderEntry =
+export type DirectoryEntry =
   /** `start` has the first bytes, at least 16 if the file has as many. */
   | { readonly kind: 'file'; readonly start: Uint8Array }
-  | { readonly kind: 'folder'; readonly names: readonly string[] }
+  | { readonly kind: 'directory'; readonly names: readonly string[] }
   /** A socket, a pipe, a device, or something that the user may not read. */
   | { readonly kind: 'other' }
 
@@ -26,21 +26,21 @@ export type FolderEntry =
  * @param place the key that names the file, for the error
  * @throws invalid-argument `compose-file` if the file does not exist
  */
-export function readBytes(folder: ComposeFolder, path: string, place?: string): Uint8Array {
-  const content = folder.read(resolvePath(folder.workingDir, path))
+export function readBytes(directory: ComposeDirectory, path: string, place?: string): Uint8Array {
+  const content = directory.read(resolvePath(directory.workingDir, path))
   if (content !== undefined) return content
   const problem = `open ${path}: no such file or directory`
   throw place === undefined ? invalidArgument('compose-file', problem) : errorAt(place, `${place}: ${problem}`)
 }
 
 /** @throws invalid-argument `compose-file` */
-export function readText(folder: ComposeFolder, path: string, place?: string): string {
-  return new TextDecoder().decode(readBytes(folder, path, place))
+export function readText(directory: ComposeDirectory, path: string, place?: string): string {
+  return new TextDecoder().decode(readBytes(directory, path, place))
 }
 
 export const isAbsolute = (path: string): boolean => path.startsWith('/')
 
-/** Returns the folder of an absolute path. */
+/** Returns the directory of an absolute path. */
 export const dirname = (path: string): string => resolvePath(path, '..')
 
 export const basename = (path: string): string => path.slice(path.lastIndexOf('/') + 1)

@@ -8,7 +8,7 @@ import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { readDocument, type ComposeDocument, type DocumentOptions } from './document.ts'
 import { expandLines, parseEnvLines, type EnvLine } from './env-file.ts'
-import { dirname, isAbsolute, isRemote, readText, relative, type ComposeFolder } from './files.ts'
+import { dirname, isAbsolute, isRemote, readText, relative, type ComposeDirectory } from './files.ts'
 import { findComposeFiles } from './find.ts'
 import { valueOf, type Environment, type Path } from './interpolate.ts'
 import { mergeTrees, withoutDuplicates, withoutPath, type Tree, buildOf, parsePairs } from './merge.ts'
@@ -18,8 +18,8 @@ import { parseList, parseText, tree } from './values.ts'
 import { toGeneralVariables } from './variables/expand.ts'
 
 export interface ComposeFile {
-  /** The folder of the first file. Relative paths start there. */
-  readonly folder: ComposeFolder
+  /** The directory of the first file. Relative paths start there. */
+  readonly directory: ComposeDirectory
   readonly tree: Tree
   /** The variables of the stack, of the client and of the file `.env`, in this order of precedence. */
   readonly environment: Environment
@@ -56,13 +56,13 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
   const { files, notes } = named.length > 0 ? { files: named, notes: [] } : findComposeFiles(options)
   const [first = '-'] = files
   const { environment: shell, stackVariables = {} } = options
-  const folder = withMemory(options.folder)
-  const workingDir = first === '-' ? folder.workingDir : dirname(resolvePath(folder.workingDir, first))
+  const directory = withMemory(options.directory)
+  const workingDir = first === '-' ? directory.workingDir : dirname(resolvePath(directory.workingDir, first))
   const defaults = new Map<string, readonly EnvLine[]>()
   const outer = { ...shell, ...toGeneralVariables(stackVariables) }
-  const environment = withEnvFiles({ folder, defaults, environment: outer }, workingDir)
+  const environment = withEnvFiles({ directory, defaults, environment: outer }, workingDir)
   const origins: Origin[] = []
-  const loading = { ...options, folder, defaults, environment, workingDir, depth: 0, origins }
+  const loading = { ...options, directory, defaults, environment, workingDir, depth: 0, origins }
   const whole = withoutIncludes(loadTogether(files, loading))
   const hasTemplates = origins.some(({ document }) => document.templates.length > 0)
   const readTemplates: ComposeFile['readTemplates'] = (at) => {
@@ -76,7 +76,7 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
     : []
   const warnings = [...notes, ...passedOver, ...listVariableWarnings(origins, options)]
   return {
-    folder: { ...folder, workingDir },
+    directory: { ...directory, workingDir },
     tree: whole,
     environment,
     stackVariables,
@@ -89,20 +89,20 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
 }
 
 /** Reads each file once. It may be a pipe, or change meanwhile. */
-export function withMemory(folder: ComposeFolder): ComposeFolder {
+export function withMemory(directory: ComposeDirectory): ComposeDirectory {
   const contents = new Map<string, Uint8Array | undefined>()
   const read = (path: string): Uint8Array | undefined => {
-    if (!contents.has(path)) contents.set(path, folder.read(path))
+    if (!contents.has(path)) contents.set(path, directory.read(path))
     return contents.get(path)
   }
-  return { ...folder, read }
+  return { ...directory, read }
 }
 
 /** Returns a project that a program has put together. It has no files and no variables. */
 export function toComposeFile(whole: Tree): ComposeFile {
-  const folder = { workingDir: '/', home: '/', read: () => undefined }
+  const directory = { workingDir: '/', home: '/', read: () => undefined }
   return {
-    folder,
+    directory,
     tree: whole,
     environment: {},
     stackVariables: {},
@@ -131,15 +131,15 @@ function listVariableWarnings(origins: readonly Origin[], options: ComposeLoadOp
  * @param paths by default `.env` in `workingDir`, if it exists
  */
 function withEnvFiles(
-  { folder, environment, defaults }: Pick<Loading, 'folder' | 'environment' | 'defaults'>,
+  { directory, environment, defaults }: Pick<Loading, 'directory' | 'environment' | 'defaults'>,
   workingDir: string,
   paths?: readonly string[],
 ): Environment {
-  const files = paths ?? [resolvePath(workingDir, '.env')].filter((path) => folder.read(path) !== undefined)
+  const files = paths ?? [resolvePath(workingDir, '.env')].filter((path) => directory.read(path) !== undefined)
   const fromFiles: Record<string, string> = {}
   const lookup = (name: string): string | undefined => valueOf(environment, name) ?? valueOf(fromFiles, name)
   for (const path of files) {
-    const lines = parseEnvLines(readText(folder, path), path)
+    const lines = parseEnvLines(readText(directory, path), path)
     defaults.set(path, lines)
     Object.assign(fromFiles, Object.fromEntries(expandLines(lines, lookup, {})))
   }
@@ -242,8 +242,8 @@ function includedTree(file: string, entry: Tree, loading: Loading): Tree {
   const paths = (parseList(entry['path']) ?? []).map((path) => resolvePath(loading.workingDir, path))
   const [first] = paths
   if (first === undefined) throw invalidArgument('compose-file', `${file}: include needs a path`)
-  const folder = parseText(entry['project_directory'])
-  const workingDir = folder === undefined ? dirname(first) : resolvePath(loading.workingDir, folder)
+  const directory = parseText(entry['project_directory'])
+  const workingDir = directory === undefined ? dirname(first) : resolvePath(loading.workingDir, directory)
   const environment = withEnvFiles(
     loading,
     workingDir,
@@ -282,9 +282,9 @@ function withoutIncludes(whole: Tree): Tree {
   return Object.fromEntries(Object.entries(whole).filter(([key]) => key !== 'include'))
 }
 
-// ------------------------------------------------------------------------------ paths of another folder
+// ------------------------------------------------------------------------------ paths of another directory
 
-/** The folders in which relative paths start, before and after. */
+/** The directories in which relative paths start, before and after. */
 interface Move {
   readonly from: string
   readonly to: string
@@ -294,7 +294,7 @@ interface Move {
 const moved = ({ from, to }: Move, path: string): string =>
   isAbsolute(path) || path.startsWith('~') ? path : relative(to, resolvePath(from, path))
 
-/** The default context of an included service is the folder of its file. That of an extended service is not. */
+/** The default context of an included service is the directory of its file. That of an extended service is not. */
 const withContext = (service: Tree): Tree =>
   isRecord(service['build']) ? { ...service, build: { context: '.', ...service['build'] } } : service
 

@@ -6,7 +6,7 @@ import { stringify } from 'yaml'
 import { resolvePath } from '../base/clean-path.ts'
 import { formatDuration } from '../base/units.ts'
 import { splitCommand } from './commands.ts'
-import type { ComposeFolder } from './files.ts'
+import type { ComposeDirectory } from './files.ts'
 import { escapeDollars, interpolateTree } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { listed, parseHosts, parsePairs } from './merge.ts'
@@ -20,13 +20,13 @@ type Change = (value: unknown, place: string) => unknown
 
 /** Returns the long form of a compose file. */
 export function longForm(project: ComposeFile): Tree {
-  const { tree: whole, folder } = project
+  const { tree: whole, directory } = project
   const envFiles = new EnvFiles(project, new Map())
-  const file: Change = (value) => resolvePath(folder.workingDir, String(value))
+  const file: Change = (value) => resolvePath(directory.workingDir, String(value))
   const services = Object.fromEntries(
     sortedEntries(tree(whole['services'])).map(([name, service]) => [
       name,
-      serviceForm(withVariables(`services.${name}`, tree(service), envFiles), `services.${name}`, folder),
+      serviceForm(withVariables(`services.${name}`, tree(service), envFiles), `services.${name}`, directory),
     ]),
   )
   const resources = (kind: string, keys: readonly string[], changes: Readonly<Record<string, Change>>): unknown =>
@@ -172,10 +172,10 @@ function ports(value: unknown, place: string): unknown {
   })
 }
 
-function serviceForm(service: Tree, place: string, folder: ComposeFolder): unknown {
+function serviceForm(service: Tree, place: string, directory: ComposeDirectory): unknown {
   const volume: Change = (entry, at) =>
     part(['type', 'source', 'target', 'read_only', 'consistency', 'bind', 'volume', 'tmpfs'])(
-      volumeForm(toLongVolume(entry), at, folder),
+      volumeForm(toLongVolume(entry), at, directory),
       at,
     )
   return part([], {
@@ -211,12 +211,12 @@ function serviceForm(service: Tree, place: string, folder: ComposeFolder): unkno
   })(service, place)
 }
 
-function volumeForm(entry: Tree, place: string, folder: ComposeFolder): Tree {
+function volumeForm(entry: Tree, place: string, directory: ComposeDirectory): Tree {
   const { source, tmpfs } = entry
   const size = tree(tmpfs)['size']
   return {
     ...entry,
-    ...(entry['type'] === 'bind' && typeof source === 'string' ? { source: hostPath(source, folder) } : {}),
+    ...(entry['type'] === 'bind' && typeof source === 'string' ? { source: hostPath(source, directory) } : {}),
     ...(size === undefined ? {} : { tmpfs: { ...tree(tmpfs), size: parseBytes(`${place}.tmpfs.size`, size) } }),
   }
 }

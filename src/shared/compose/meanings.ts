@@ -115,7 +115,7 @@ const emptyEntrypoint: Meaning = ({ entrypoint, command }) => {
 
 const labelFiles: Meaning = (service, name, { file }) => {
   const fromFiles = (parseList(service['label_file']) ?? []).flatMap((path) =>
-    Object.entries(parseEnvFile(readText(file.folder, path, `services.${name}.label_file`), path, file.environment)),
+    Object.entries(parseEnvFile(readText(file.directory, path, `services.${name}.label_file`), path, file.environment)),
   )
   if (fromFiles.length === 0) return undefined
   const own = parseLabels(service['labels'])

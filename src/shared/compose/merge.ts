@@ -40,9 +40,9 @@ export function targetOf(entry: unknown): string {
   return targetOf({ target: String(entry).split(':')[1] ?? String(entry) })
 }
 
-function fileKey(folder: string, entry: unknown): string {
+function fileKey(directory: string, entry: unknown): string {
   const name = String(isRecord(entry) ? (entry['target'] ?? entry['source']) : entry)
-  return name.startsWith('/') ? name : folder + name
+  return name.startsWith('/') ? name : directory + name
 }
 
 /** @param hasNames whether the user has chosen the keys */

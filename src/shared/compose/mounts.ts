@@ -3,7 +3,7 @@
  * cli/compose/convert/volume.go.
  */
 import { resolvePath } from '../base/clean-path.ts'
-import type { ComposeFolder } from './files.ts'
+import type { ComposeDirectory } from './files.ts'
 import { errorAt } from './errors.ts'
 import { isRecord } from './schema.ts'
 import { nameOf, NAMESPACE_LABEL } from './names.ts'
@@ -22,7 +22,7 @@ import {
 
 export interface MountContext {
   readonly namespace: string
-  readonly folder: ComposeFolder
+  readonly directory: ComposeDirectory
   /** The volumes that the file declares. */
   readonly volumes: Tree
 }
@@ -46,7 +46,7 @@ export function mounts(
 
 export const toLongVolume = (entry: unknown): Tree => (isRecord(entry) ? entry : shortVolume(String(entry)))
 
-/** Parses the short form: `name:/path[:ro]`, `./folder:/path` or `/path`. */
+/** Parses the short form: `name:/path[:ro]`, `./directory:/path` or `/path`. */
 function shortVolume(text: string): Tree {
   const parts = text.split(':')
   if (parts.length === 1) return { type: 'volume', target: text }
@@ -64,10 +64,10 @@ function shortVolume(text: string): Tree {
   })
 }
 
-export function hostPath(source: string, folder: ComposeFolder): string {
+export function hostPath(source: string, directory: ComposeDirectory): string {
   return resolvePath(
-    folder.workingDir,
-    source.replace(/^~/, () => folder.home),
+    directory.workingDir,
+    source.replace(/^~/, () => directory.home),
   )
 }
 
@@ -114,7 +114,7 @@ function mount(place: string, entry: Tree, context: MountContext): Record<string
     case 'bind':
       return {
         ...common,
-        Source: hostPath(source ?? '', context.folder),
+        Source: hostPath(source ?? '', context.directory),
         ...given({ BindOptions: bindOptions(options) }),
       }
     case 'tmpfs':

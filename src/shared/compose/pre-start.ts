@@ -26,7 +26,7 @@ export function toSteps(
   // The service's names must not lead to a step.
   const networks = Object.entries(networksOf(service)).map(([key, each]) => [key, { ...tree(each), aliases: [] }])
   return listed(service['pre_start']).map((written, index) => {
-    const { image, command, user, privileged, working_dir: folder, environment } = tree(written)
+    const { image, command, user, privileged, working_dir: directory, environment } = tree(written)
     const hasOwnImage = Boolean(image) && !isSameImage(parseText(image), parseText(writtenImage))
     const step = {
       ...Object.fromEntries(INHERITED.map((key) => [key, service[key]])),
@@ -34,7 +34,7 @@ export function toSteps(
       command: typeof command === 'string' ? splitCommand(command).words : command,
       user: user ?? (image ? undefined : service['user']),
       privileged,
-      working_dir: folder ?? service['working_dir'],
+      working_dir: directory ?? service['working_dir'],
       environment: { ...parsePairs(service['environment']), ...parsePairs(environment) },
       networks: Object.fromEntries(networks) as Tree,
       healthcheck: { disable: true },

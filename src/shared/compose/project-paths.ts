@@ -1,13 +1,13 @@
 /**
  * Decides what a bind mount with a relative path becomes, because that path means nothing on a node. Files and read-only
- * folders travel with the release, and a folder for new data becomes a volume. Data is never replaced silently.
+ * directories travel with the release, and a directory for new data becomes a volume. Data is never replaced silently.
  */
 import { PLACEHOLDER_FILES, type ShippedPath } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
-import { FOLDER_VOLUME_WORD } from '../base/stack-labels.ts'
+import { DIRECTORY_VOLUME_WORD } from '../base/stack-labels.ts'
 import type { Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
-import { basename, isAbsolute, relative, type FolderEntry } from './files.ts'
+import { basename, isAbsolute, relative, type DirectoryEntry } from './files.ts'
 import { listed } from './merge.ts'
 import { hostPath, toLongVolume } from './mounts.ts'
 import { nameOf } from './names.ts'
@@ -16,7 +16,7 @@ import { parseBool, parseText, tree, type Tree } from './values.ts'
 /** What a service has instead of its `volumes`. */
 export interface ServicePaths {
   readonly volumes: readonly unknown[]
-  /** The keys of the volumes that stand for folders. */
+  /** The keys of the volumes that stand for directories. */
   readonly newVolumes: readonly string[]
   readonly shipped: readonly (readonly [ShippedPath, Upload])[]
 }
@@ -36,7 +36,7 @@ interface ProjectMount {
 
 type Outcome =
   | { readonly entry: Tree; readonly newVolume?: string }
-  | { readonly ship: 'file' | 'folder' }
+  | { readonly ship: 'file' | 'directory' }
   | { readonly refusal: string }
 
 const DATA_FILE = /(\.(db|sqlite3?|rdb|aof|duckdb)|^acme\.json)$/i
@@ -44,7 +44,7 @@ const LIKE_A_FILE =
   /\.(conf|cfg|cnf|config|ini|env|json|toml|xml|ya?ml|properties|pem|crt|key|sql|sh|[jt]s|py|php|html|txt)$|file$/i
 
 const cleanTarget = (target: unknown): string => resolvePath('/', parseText(target) ?? '')
-const isBelow = (path: string, folder: string): boolean => path.startsWith(`${folder}/`)
+const isBelow = (path: string, directory: string): boolean => path.startsWith(`${directory}/`)
 
 function toProjectMount(
   { file }: Conversion,
@@ -57,7 +57,7 @@ function toProjectMount(
   if (entry['type'] !== 'bind' || source === '' || isAbsolute(source) || !parseText(entry['target'])?.startsWith('/'))
     return undefined
   const place = `services.${service}.volumes[${index}]`
-  const path = hostPath(source, file.folder)
+  const path = hostPath(source, file.directory)
   const isReadOnly = parseBool(entry['read_only']) === true
   return { service, place, entry, source, path, target: cleanTarget(entry['target']), isReadOnly }
 }
@@ -72,8 +72,8 @@ function listProjectMounts(conversion: Conversion): readonly ProjectMount[] {
 const isWritten = (conversion: Conversion, { path }: ProjectMount): boolean =>
   listProjectMounts(conversion).some((other) => other.path === path && !other.isReadOnly)
 
-const isEmpty = (found: FolderEntry | undefined): boolean =>
-  found === undefined || (found.kind === 'folder' && found.names.every((name) => PLACEHOLDER_FILES.includes(name)))
+const isEmpty = (found: DirectoryEntry | undefined): boolean =>
+  found === undefined || (found.kind === 'directory' && found.names.every((name) => PLACEHOLDER_FILES.includes(name)))
 
 export function toServicePaths(conversion: Conversion, name: string): ServicePaths {
   const result = { volumes: [] as unknown[], newVolumes: [] as string[], shipped: [] as [ShippedPath, Upload][] }
@@ -113,11 +113,11 @@ function withRunningOptions(conversion: Conversion, name: string, written: unkno
     : written
 }
 
-/** Returns the key of the volume for a folder: `dir-data-db` for `./data/db`. It is the same on every client. */
+/** Returns the key of the volume for a directory: `dir-data-db` for `./data/db`. It is the same on every client. */
 function volumeKeyOf({ file }: Conversion, { path }: ProjectMount): string {
-  const names = relative(file.folder.workingDir, path).split('/')
+  const names = relative(file.directory.workingDir, path).split('/')
   const words = names.filter((name) => name !== '.').map((name) => (name === '..' ? 'up' : name))
-  return [FOLDER_VOLUME_WORD, ...words]
+  return [DIRECTORY_VOLUME_WORD, ...words]
     .join('-')
     .replaceAll(/[^\w.-]/gu, (letter) => (letter.codePointAt(0) ?? 0).toString(16))
 }
@@ -145,12 +145,16 @@ function keepRunning(conversion: Conversion, mount: ProjectMount): Outcome | und
   }
   if (mounts.some(({ Type, Source }) => Type === 'bind' && Source === mount.path)) return keepBind(mount.path)
   if (isVolumeAlready(conversion, mount)) return keepVolume(conversion, mount)
-  if (conversion.keepsMissingFiles && current?.['Type'] === 'image' && file.folder.inspect?.(mount.path) === undefined)
-    return { ship: tree(current['ImageOptions'])['Subpath'] ? 'file' : 'folder' }
+  if (
+    conversion.keepsMissingFiles &&
+    current?.['Type'] === 'image' &&
+    file.directory.inspect?.(mount.path) === undefined
+  )
+    return { ship: tree(current['ImageOptions'])['Subpath'] ? 'file' : 'directory' }
   if (current?.['Type'] !== 'bind') return undefined
-  // A colleague has deployed from another folder, or the user has replaced an absolute path.
-  const found = file.folder.inspect?.(mount.path)
-  const canTravel = found?.kind === 'file' || (found?.kind === 'folder' && mount.isReadOnly)
+  // A colleague has deployed from another directory, or the user has replaced an absolute path.
+  const found = file.directory.inspect?.(mount.path)
+  const canTravel = found?.kind === 'file' || (found?.kind === 'directory' && mount.isReadOnly)
   const change = `get ${mount.source} from the project, instead of ${String(current['Source'])} of the node`
   return canTravel && conversion.mayChange(mount.service, 'volumes', change) ? undefined : keepBind(current['Source'])
 }
@@ -163,14 +167,14 @@ function isVolumeAlready(conversion: Conversion, mount: ProjectMount): boolean {
   const isMounted = [...conversion.running.values()].some(({ mounts }) => mounts.some(({ Source }) => Source === name))
   if (isWritten(conversion, mount)) return isMounted || conversion.volumes.includes(name)
   // Files that are only read must not give way to a volume which somebody else has mounted under their name.
-  return isMounted && isEmpty(conversion.file.folder.inspect?.(mount.path))
+  return isMounted && isEmpty(conversion.file.directory.inspect?.(mount.path))
 }
 
 /** Returns undefined if the user has agreed that the client's files replace the volume. */
 function keepVolume(conversion: Conversion, mount: ProjectMount): Outcome | undefined {
   const { service, source, place, path } = mount
   const name = volumeNameOf(conversion, mount)
-  if (isEmpty(conversion.file.folder.inspect?.(path))) return asVolume(conversion, mount)
+  if (isEmpty(conversion.file.directory.inspect?.(path))) return asVolume(conversion, mount)
   if (isWritten(conversion, mount))
     conversion.warn(place, `stays the volume ${name}, so the files in ${source} are not sent`)
   else if (conversion.mayChange(service, 'volumes', `get the files in ${source}, instead of the volume ${name}`))
@@ -182,9 +186,11 @@ const useVolume = ({ target }: ProjectMount): string => `use a named volume, as 
 
 function decide(conversion: Conversion, mount: ProjectMount): Outcome {
   const { source, path, isReadOnly } = mount
-  const { inspect } = conversion.file.folder
+  const { inspect } = conversion.file.directory
   if (source.startsWith('~'))
-    return { refusal: `${source} is in your home folder, which nodes lack; ${useVolume(mount)}, or a secret for a key` }
+    return {
+      refusal: `${source} is in your home directory, which nodes lack; ${useVolume(mount)}, or a secret for a key`,
+    }
   if (inspect === undefined)
     return {
       refusal: `${source} needs the files of the project; deploy it with essaim stack deploy, or ${useVolume(mount)}`,
@@ -192,7 +198,7 @@ function decide(conversion: Conversion, mount: ProjectMount): Outcome {
   const found = inspect(path)
   if (found?.kind === 'other')
     return {
-      refusal: `${source} is no file or folder that you can read; ${useVolume(mount)}, or an absolute path of the node`,
+      refusal: `${source} is no file or directory that you can read; ${useVolume(mount)}, or an absolute path of the node`,
     }
   if (found?.kind === 'file') return decideFile(conversion, mount, found)
   if (isEmpty(found) && isWritten(conversion, mount)) {
@@ -204,13 +210,13 @@ function decide(conversion: Conversion, mount: ProjectMount): Outcome {
     return asVolume(conversion, mount)
   }
   if (found === undefined) return { refusal: `${source} does not exist; create it, or correct the path` }
-  return isReadOnly ? decideFolder(conversion, mount) : { refusal: adviseOnFolder(conversion, mount) }
+  return isReadOnly ? decideDirectory(conversion, mount) : { refusal: adviseOnDirectory(conversion, mount) }
 }
 
-function decideFile({ warn }: Conversion, mount: ProjectMount, { start }: FolderEntry & { kind: 'file' }): Outcome {
+function decideFile({ warn }: Conversion, mount: ProjectMount, { start }: DirectoryEntry & { kind: 'file' }): Outcome {
   // eslint-disable-next-line essaim/no-text-decisions -- the magic number of a file
   const isData = DATA_FILE.test(basename(mount.path)) || String.fromCharCode(...start).startsWith('SQLite format 3')
-  const advice = 'keep the file in a folder, and mount a named volume there'
+  const advice = 'keep the file in a directory, and mount a named volume there'
   if (isData) return { refusal: `${mount.source} holds data, which each release would replace; ${advice}` }
   if (mount.isReadOnly) return { ship: 'file' }
   if (start.length === 0)
@@ -219,27 +225,27 @@ function decideFile({ warn }: Conversion, mount: ProjectMount, { start }: Folder
   return { ship: 'file' }
 }
 
-/** A read-only folder must have the mount point of each mount inside it. */
-function decideFolder({ file, services }: Conversion, mount: ProjectMount): Outcome {
+/** A read-only directory must have the mount point of each mount inside it. */
+function decideDirectory({ file, services }: Conversion, mount: ProjectMount): Outcome {
   const missing = listed(services.get(mount.service)?.['volumes'])
     .map((entry) => cleanTarget(toLongVolume(entry)['target']))
     .filter((target) => isBelow(target, mount.target))
     .map((target) => target.slice(mount.target.length))
-    .find((rest) => file.folder.inspect?.(mount.path + rest) === undefined)
-  if (missing === undefined) return { ship: 'folder' }
+    .find((rest) => file.directory.inspect?.(mount.path + rest) === undefined)
+  if (missing === undefined) return { ship: 'directory' }
   return {
     refusal: `${mount.source} is read-only, so ${mount.target}${missing} cannot be mounted in it; create ${mount.source}${missing}, or remove one of the mounts`,
   }
 }
 
-function adviseOnFolder({ services }: Conversion, mount: ProjectMount): string {
+function adviseOnDirectory({ services }: Conversion, mount: ProjectMount): string {
   const forDevelopment = services.get(mount.service)?.['build']
     ? 'if the image has these files, move this line to compose.override.yaml; otherwise '
     : ''
   return `${mount.source} has files and is writable, but tasks cannot write to your machine; ${forDevelopment}add :ro to send the files with the release, or ${useVolume(mount)}`
 }
 
-/** Returns why a missing or empty folder must not become a new volume. */
+/** Returns why a missing or empty directory must not become a new volume. */
 function findVolumeProblem(conversion: Conversion, mount: ProjectMount, isMissing: boolean): string | undefined {
   const { source, path, target, entry } = mount
   const current = runningMount(conversion, mount.service, target)
@@ -250,7 +256,7 @@ function findVolumeProblem(conversion: Conversion, mount: ProjectMount, isMissin
     return `${source} is missing or empty here, but the service runs with its files; restore them, or ${useVolume(mount)}`
   if (current?.['Type'] === 'volume' && current['Source'])
     return `${source} would replace the volume ${String(current['Source'])} by an empty one; write a named volume here`
-  const bound = findFormerFolder(conversion, mount)
+  const bound = findFormerDirectory(conversion, mount)
   if (bound !== undefined)
     return `the stack has kept this data in ${bound} of a node; write that path, or ${useVolume(mount)} to start without it`
   const key = volumeKeyOf(conversion, mount)
@@ -267,13 +273,13 @@ function findVolumeProblem(conversion: Conversion, mount: ProjectMount, isMissin
 }
 
 /**
- * Returns a folder of the nodes for which the path may have stood. A colleague's project is in another folder, and the
+ * Returns a directory of the nodes for which the path may have stood. A colleague's project is in another directory, and the
  * service or the target may have another name by now.
  */
-function findFormerFolder(conversion: Conversion, mount: ProjectMount): string | undefined {
+function findFormerDirectory(conversion: Conversion, mount: ProjectMount): string | undefined {
   const { stack, file, services, running, earlier } = conversion
   const overlap = (a: string, b: string): boolean => a === b || isBelow(a, b) || isBelow(b, a)
-  const ending = relative(file.folder.workingDir, mount.path).replace(/^(\.\.?\/)*/, '/')
+  const ending = relative(file.directory.workingDir, mount.path).replace(/^(\.\.?\/)*/, '/')
   const written = [...services.values()].flatMap(({ volumes }) =>
     listed(volumes).map((entry) => toLongVolume(entry)['source']),
   )

@@ -287,7 +287,7 @@ function selectFiles({ file, services }: Conversion, kind: 'secrets' | 'configs'
   const byBuilds = usedBy(listBuildSections(file))
   const isMissing = ({ file: path, environment, external }: Tree): boolean =>
     typeof path === 'string'
-      ? file.folder.read(hostPath(path, file.folder)) === undefined
+      ? file.directory.read(hostPath(path, file.directory)) === undefined
       : Boolean(external) || (typeof environment === 'string' && valueOf(file.environment, environment) === undefined)
   return Object.fromEntries(
     Object.entries(tree(file.tree[kind])).filter(
@@ -332,10 +332,10 @@ function toFile({ name, external, labels, data, templating, driver }: StackFile)
 }
 
 /** Returns the files that the user has named first, in their order, and then those that they refer to. */
-function listSources({ origins, folder }: ComposeFile): readonly ReleaseSource[] {
+function listSources({ origins, directory }: ComposeFile): readonly ReleaseSource[] {
   const documents = origins.toSorted((a, b) => Number(a.isNamed !== true) - Number(b.isNamed !== true))
   const texts = documents.map(({ document }): [string, string] => [
-    document.path === undefined ? 'compose.yaml' : relative(folder.workingDir, document.path).replace(/^\.\//, ''),
+    document.path === undefined ? 'compose.yaml' : relative(directory.workingDir, document.path).replace(/^\.\//, ''),
     document.text,
   ])
   return [...new Map(texts)].map(([Name, Text]) => ({ Name, Text }))

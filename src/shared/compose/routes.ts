@@ -74,7 +74,7 @@ export function warnOfOwnProxy(
   { services, running, file, warn }: Conversion,
   images: readonly (ServiceImage & { readonly name: string })[],
 ): void {
-  const { workingDir } = file.folder
+  const { workingDir } = file.directory
   for (const { name, image = '', build, uploads } of images) {
     const dockerfile = build?.Dockerfile ?? ''
     if (running.has(name) || !(TRAEFIK_IMAGE.test(image) || FROM_TRAEFIK.test(dockerfile))) continue

@@ -213,7 +213,7 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   depends_on: dependsOn,
   restart: text,
   container_name: text,
-  build: either('a folder or a map', text, object(BUILD_KEYS)),
+  build: either('a directory or a map', text, object(BUILD_KEYS)),
   profiles: list(text),
   devices: list(
     either('a device or a map in the long syntax', text, object({ source: text, target: text, permissions: text })),

@@ -65,7 +65,7 @@ export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
   const context = {
     namespace: options.namespace,
     envFiles: options.envFiles ?? new EnvFiles(file, new Map()),
-    folder: file.folder,
+    directory: file.directory,
     networks,
     secrets,
     configs,
@@ -219,7 +219,7 @@ function fileObject(
 export function readPayload(
   place: string,
   { file, content, environment: variable }: Tree,
-  { folder, environment }: ComposeFile,
+  { directory, environment }: ComposeFile,
   mayBeMissing = false,
 ): string | undefined {
   if (typeof content === 'string') return toBase64(new TextEncoder().encode(content))
@@ -229,8 +229,8 @@ export function readPayload(
     return toBase64(new TextEncoder().encode(found))
   }
   if (typeof file !== 'string') throw errorAt(place, `${place} needs one of file, content, environment or external`)
-  const path = hostPath(file, folder)
-  return mayBeMissing && folder.read(path) === undefined ? undefined : toBase64(readBytes(folder, path, place))
+  const path = hostPath(file, directory)
+  return mayBeMissing && directory.read(path) === undefined ? undefined : toBase64(readBytes(directory, path, place))
 }
 
 function toBase64(bytes: Uint8Array): string {

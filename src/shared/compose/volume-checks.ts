@@ -9,8 +9,8 @@ import { nameOf } from './names.ts'
 import type { RunningService } from './running.ts'
 import { parseBool, parseLabels, parseText, tree, type Tree } from './values.ts'
 
-/** The usual places of databases and uploads. Most other anonymous volumes only hide a folder such as `node_modules`. */
-const DATA_FOLDER = /^\/(var\/lib|bitnami)\/|\/(data|db|uploads|storage|media)$/
+/** The usual places of databases and uploads. Most other anonymous volumes only hide a directory such as `node_modules`. */
+const DATA_DIRECTORY = /^\/(var\/lib|bitnami)\/|\/(data|db|uploads|storage|media)$/
 
 export function checkVolumes(conversion: Conversion, name: string, service: Tree): void {
   for (const [index, entry] of listed(service['volumes']).map(toLongVolume).entries()) {
@@ -27,7 +27,7 @@ function checkAnonymous({ running, refuse }: Conversion, name: string, place: st
   const target = resolvePath('/', parseText(entry['target']) ?? '')
   const current = running.get(name)
   const runs = current !== undefined && listAnonymousTargets(current).includes(target)
-  if (runs || parseBool(entry['read_only']) === true || !DATA_FOLDER.test(target)) return
+  if (runs || parseBool(entry['read_only']) === true || !DATA_DIRECTORY.test(target)) return
   refuse(
     place,
     `a volume without a name is empty again in each new task; name it, as in data:${target}, or remove this line if the files may be lost`,
@@ -55,6 +55,6 @@ function checkNamed({ stack, file, running, refuse, check }: Conversion, place: 
   if (!external && /(^|,)r?bind(,|$)/.test(options) && !isAbsolute(device) && !device.includes('{{'))
     refuse(
       `volumes.${key}.driver_opts.device`,
-      `${device} is a folder of your machine; write an absolute path of the node, or remove driver_opts`,
+      `${device} is a directory of your machine; write an absolute path of the node, or remove driver_opts`,
     )
 }

@@ -103,11 +103,11 @@ export interface CopyAction {
   /** Octal or symbolic; '' keeps each file's own mode. */
   readonly mode: string
   readonly excluded: readonly string[]
-  /** Whether the parent folders of a source are also created in the destination. */
+  /** Whether the parent directories of a source are also created in the destination. */
   readonly parents: boolean
   /** Expected digest of a download, as `sha256:…`, or the start of a repository's commit. */
   readonly checksum: string
-  readonly keepsGitFolder: boolean
+  readonly keepsGitDirectory: boolean
   /** Whether archives are unpacked. When undefined, local archives are unpacked and downloaded ones are not. */
   readonly unpack: boolean | undefined
 }
@@ -268,7 +268,7 @@ function copy(body: Body): Action {
     excluded: flags.list('exclude'),
     parents: flags.flag('parents') ?? false,
     checksum: flags.text('checksum'),
-    keepsGitFolder: flags.flag('keep-git-dir') ?? false,
+    keepsGitDirectory: flags.flag('keep-git-dir') ?? false,
     unpack: flags.flag('unpack'),
   }
 }

@@ -6,7 +6,7 @@ export type ModeChange = (mode: number) => number
 
 const PERMISSIONS = 0o7777
 const FILE_TYPE = 0o170000
-const FOLDER = 0o040000
+const DIRECTORY = 0o040000
 const EXECUTE = 0o111
 const CLASSES: Readonly<Record<string, number>> = { u: 0o4700, g: 0o2070, o: 0o1007, a: PERMISSIONS }
 const BITS: Readonly<Record<string, number>> = { r: 0o444, w: 0o222, x: EXECUTE, s: 0o6000, t: 0o1000 }
@@ -54,6 +54,6 @@ function applyOperation(mode: number, { mask, operator, letters }: Operation): n
 function toBits(letter: string, mode: number): number {
   const shift = SHIFTS[letter]
   if (shift !== undefined) return ((mode >> shift) & 0o7) * EXECUTE
-  if (letter === 'X') return (mode & FILE_TYPE) === FOLDER || (mode & EXECUTE) !== 0 ? EXECUTE : 0
+  if (letter === 'X') return (mode & FILE_TYPE) === DIRECTORY || (mode & EXECUTE) !== 0 ? EXECUTE : 0
   return BITS[letter] ?? 0
 }

@@ -1,5 +1,5 @@
 /**
- * Turns Traefik's labels into routes. This folder is pure and knows no proxy. Managers use it for warnings and
+ * Turns Traefik's labels into routes. This directory is pure and knows no proxy. Managers use it for warnings and
  * certificates, and nodes for their proxy.
  *
  * `parseRoutes` reads the labels of one service or container, and `linkRoutes` combines all of them. Neither throws

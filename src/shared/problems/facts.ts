@@ -129,7 +129,7 @@ export interface ShadowedData {
 
 export interface UncoveredData {
   readonly service: Service
-  /** Such as "the host folder /srv/db". */
+  /** Such as "the host directory /srv/db". */
   readonly places: readonly string[]
   /** Why the service's labels for backups are ignored, or ''. */
   readonly labelProblem: string

@@ -25,7 +25,7 @@ function toSplitVolume(volumes: readonly Volume[]): readonly ProblemFinding[] {
   return [
     createFinding('volume', `split/${first.name}`, {
       subject: toVolumeSubject(first),
-      message: `Volume ${first.name} is a separate folder on ${hostnames.join(' and ')}, so its tasks do not see each other's files`,
+      message: `Volume ${first.name} is a separate directory on ${hostnames.join(' and ')}, so its tasks do not see each other's files`,
       advice:
         'Copy the files into the first replica with "essaim cp", and scale down to that one; ' +
         'if each node should have its own files, say so with max_replicas_per_node',

@@ -2,13 +2,13 @@
 import { MountType, type Mount, type TaskSpec } from '../../../proto/gen/objects.ts'
 import { resolvePath } from '../base/clean-path.ts'
 
-export interface DataFolder {
+export interface DataDirectory {
   readonly mount: Mount
-  /** The folder within the mount's source; '' for its top. */
+  /** The directory within the mount's source; '' for its top. */
   readonly below: string
 }
 
-/** Returns the named volumes and the writable host folders. */
+/** Returns the named volumes and the writable host directories. */
 export function listDataMounts(spec: TaskSpec | undefined): readonly Mount[] {
   const { mounts = [] } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
   return mounts.filter(({ type, source, readOnly, volume }) => {
@@ -24,7 +24,7 @@ export function toMountKey({ type, source, target, volume }: Mount): string {
 }
 
 /** Returns where the files are that a task writes to `path`; undefined if they end with the task. */
-export function locateFolder(spec: TaskSpec | undefined, path: string): DataFolder | undefined {
+export function locateDirectory(spec: TaskSpec | undefined, path: string): DataDirectory | undefined {
   const [mount] = listDataMounts(spec)
     .filter(({ target, readOnly }) => !readOnly && `${path}/`.startsWith(target.replace(/\/*$/, '/')))
     .toSorted((left, right) => right.target.length - left.target.length)
@@ -35,15 +35,18 @@ export function locateFolder(spec: TaskSpec | undefined, path: string): DataFold
   }
 }
 
-/** Separates a source from a folder within it, where a node is asked whether that is empty. */
+/** Separates a source from a directory within it, where a node is asked whether that is empty. */
 export const WITHIN_SOURCE = '/./'
 
-/** Returns the folders of the old mounts that a new mount would cover. */
-export function listCoveredFolders(before: TaskSpec | undefined, next: TaskSpec | undefined): readonly DataFolder[] {
+/** Returns the directories of the old mounts that a new mount would cover. */
+export function listCoveredDirectories(
+  before: TaskSpec | undefined,
+  next: TaskSpec | undefined,
+): readonly DataDirectory[] {
   const targets = listDataMounts(before).map(({ target }) => resolvePath('/', target))
   return listDataMounts(next)
     .filter(({ target }) => !targets.includes(resolvePath('/', target)))
-    .flatMap(({ target }) => locateFolder(before, target) ?? [])
+    .flatMap(({ target }) => locateDirectory(before, target) ?? [])
 }
 
-export const toFolderSource = ({ mount, below }: DataFolder): string => mount.source + WITHIN_SOURCE + below
+export const toDirectorySource = ({ mount, below }: DataDirectory): string => mount.source + WITHIN_SOURCE + below

@@ -16,19 +16,19 @@ export interface Database {
   readonly title: string
   /** Matches the end of an image's repository, if the image starts the server by default. */
   readonly image: RegExp
-  /** Matches a command that starts the server. The program has no folder. A word after it shows a sentence, not a command. */
+  /** Matches a command that starts the server. The program has no directory. A word after it shows a sentence, not a command. */
   readonly server: RegExp
   /** The names of the server's processes, and of programs that are installed only with it. */
   readonly programs: readonly string[]
-  /** Captures the data folder in such a command. */
-  readonly folderOption: RegExp
-  /** The variables that name the data folder. */
-  readonly folderVariables: readonly string[]
+  /** Captures the data directory in such a command. */
+  readonly directoryOption: RegExp
+  /** The variables that name the data directory. */
+  readonly directoryVariables: readonly string[]
   /** Where the common images keep their data. */
-  readonly folders: readonly string[]
-  /** The server uses its working folder. The first of `folders` is only that of the common images. */
-  readonly usesWorkingFolder?: true
-  /** A folder that has one of these files is a data folder. */
+  readonly directories: readonly string[]
+  /** The server uses its working directory. The first of `directories` is only that of the common images. */
+  readonly usesWorkingDirectory?: true
+  /** A directory that has one of these files is a data directory. */
   readonly files: readonly string[]
   /** A server may have run for long without writing any of them. */
   readonly mayHaveNoFiles?: true
@@ -46,9 +46,9 @@ export const DATABASES: readonly Database[] = [
     server:
       /^((postgres|postmaster)(?! [a-z=:])|patroni|(pg_ctl(cluster)?( .*)?|(service )?postgresql) (re)?start)( |$)/,
     programs: ['postgres', 'postmaster', 'pg_ctlcluster'],
-    folderOption: / (?:-D ?|--pgdata[= ]|(?:-c ?|--)data[_-]directory=)(\/\S*)/,
-    folderVariables: ['PGDATA', 'POSTGRESQL_DATA_DIR'],
-    folders: ['/var/lib/postgresql/data', '/bitnami/postgresql/data'],
+    directoryOption: / (?:-D ?|--pgdata[= ]|(?:-c ?|--)data[_-]directory=)(\/\S*)/,
+    directoryVariables: ['PGDATA', 'POSTGRESQL_DATA_DIR'],
+    directories: ['/var/lib/postgresql/data', '/bitnami/postgresql/data'],
     files: ['PG_VERSION'],
     isLoading: `for socket in /var/run/postgresql/.s.PGSQL.*[0-9] /tmp/.s.PGSQL.*[0-9]; do
       pg_isready -U postgres -h "\${socket%/*}" -p "\${socket##*.}"; [ $? = 1 ] && exit; done`,
@@ -59,9 +59,9 @@ export const DATABASES: readonly Database[] = [
     image: /(^|\/)(mysql(-server)?|mariadb|percona(-server)?)$/,
     server: /^((mysqld|mariadbd)([_-]safe)?(?! [a-z=:])|(service )?(mysql|mariadb) (re)?start)( |$)/,
     programs: ['mysqld', 'mariadbd', 'mysqld_safe'],
-    folderOption: / --datadir[= ](\/\S*)/,
-    folderVariables: [],
-    folders: ['/var/lib/mysql', '/bitnami/mysql/data', '/bitnami/mariadb/data'],
+    directoryOption: / --datadir[= ](\/\S*)/,
+    directoryVariables: [],
+    directories: ['/var/lib/mysql', '/bitnami/mysql/data', '/bitnami/mariadb/data'],
     files: ['ibdata1'],
   },
   {
@@ -70,9 +70,9 @@ export const DATABASES: readonly Database[] = [
     image: /(^|\/)(mongo|mongodb(-community-server)?)$/,
     server: /^mongod(?! [a-z=:])( |$)/,
     programs: ['mongod'],
-    folderOption: / --dbpath[= ](\/\S*)/,
-    folderVariables: [],
-    folders: ['/data/db', '/bitnami/mongodb/data'],
+    directoryOption: / --dbpath[= ](\/\S*)/,
+    directoryVariables: [],
+    directories: ['/data/db', '/bitnami/mongodb/data'],
     files: ['WiredTiger'],
   },
   {
@@ -81,10 +81,10 @@ export const DATABASES: readonly Database[] = [
     image: /(^|\/)(redis(-stack(-server)?)?|valkey|keydb)$/,
     server: /^(redis|valkey|keydb)-server(?!.* --sentinel)( |$)/,
     programs: ['redis-server', 'valkey-server', 'keydb-server'],
-    folderOption: / --dir (\/\S*)/,
-    folderVariables: [],
-    folders: ['/data', '/bitnami/redis/data'],
-    usesWorkingFolder: true,
+    directoryOption: / --dir (\/\S*)/,
+    directoryVariables: [],
+    directories: ['/data', '/bitnami/redis/data'],
+    usesWorkingDirectory: true,
     files: ['dump.rdb', 'appendonlydir', 'appendonly.aof'],
     mayHaveNoFiles: true,
     isLoading: '{ redis-cli ping || valkey-cli ping; } 2>&1 | grep -q LOADING',
@@ -95,9 +95,9 @@ export const DATABASES: readonly Database[] = [
     image: /(^|\/)etcd$/,
     server: /^etcd(?! (gateway|grpc-proxy))( |$)/,
     programs: ['etcd'],
-    folderOption: / --data-dir[= ](\/\S*)/,
-    folderVariables: ['ETCD_DATA_DIR'],
-    folders: ['/bitnami/etcd/data'],
+    directoryOption: / --data-dir[= ](\/\S*)/,
+    directoryVariables: ['ETCD_DATA_DIR'],
+    directories: ['/bitnami/etcd/data'],
     files: ['member/wal'],
   },
   {
@@ -106,9 +106,9 @@ export const DATABASES: readonly Database[] = [
     image: /(^|\/)clickhouse(-server)?$/,
     server: /^clickhouse[ -]server( |$)/,
     programs: ['clickhouse-server'],
-    folderOption: / --path=(\/\S*)/,
-    folderVariables: [],
-    folders: ['/var/lib/clickhouse'],
+    directoryOption: / --path=(\/\S*)/,
+    directoryVariables: [],
+    directories: ['/var/lib/clickhouse'],
     files: ['metadata/system.sql'],
   },
   {
@@ -117,9 +117,9 @@ export const DATABASES: readonly Database[] = [
     image: /(^|\/)mssql\/server$/,
     server: /^sqlservr( |$)/,
     programs: ['sqlservr'],
-    folderOption: / -d ?(\/\S*)\/master\.mdf/,
-    folderVariables: ['MSSQL_DATA_DIR'],
-    folders: ['/var/opt/mssql/data'],
+    directoryOption: / -d ?(\/\S*)\/master\.mdf/,
+    directoryVariables: ['MSSQL_DATA_DIR'],
+    directories: ['/var/opt/mssql/data'],
     files: ['master.mdf'],
     leastMemoryBytes: 2 ** 31,
   },
@@ -134,7 +134,7 @@ export interface ContainerCommand {
   /** `NAME=value`. */
   readonly env: readonly string[]
   readonly hostname?: string
-  /** The working folder. */
+  /** The working directory. */
   readonly dir?: string
   /** The image's entrypoint, followed by its command. */
   readonly imageCommand?: readonly string[]
@@ -145,7 +145,7 @@ export interface ContainerCommand {
 export interface DatabaseServer {
   readonly database: Database
   /** The paths in the container at which it may keep its data. A configuration file can name yet another one. */
-  readonly folders: readonly string[]
+  readonly directories: readonly string[]
 }
 
 /** Words that only pass control to the rest of a command. */
@@ -180,7 +180,7 @@ export function findDatabaseServer(launch: ContainerCommand): DatabaseServer | u
 
 export const repositoryOf = (image: string): string => image.replace(/@.*/, '').replace(/:[^/]*$/, '')
 
-/** Finds the folders of a server. @param commands may have the option that names one */
+/** Finds the directories of a server. @param commands may have the option that names one */
 export function toServer(
   database: Database,
   launch: ContainerCommand,
@@ -192,13 +192,15 @@ export function toServer(
   const expand = (text: string): string =>
     text.replaceAll(/\$\{?(\w+)\}?/g, (whole, name: string) => variable(name)?.slice(0, MAX_PASSED_LENGTH) ?? whole)
   const named = [
-    ...commands.map((command) => database.folderOption.exec(` ${command}`)?.[1]),
-    ...database.folderVariables.map(variable),
-  ].find((folder) => folder?.startsWith('/'))
-  if (named !== undefined) return { database, folders: [expand(named.slice(0, MAX_COMMAND_LENGTH))] }
+    ...commands.map((command) => database.directoryOption.exec(` ${command}`)?.[1]),
+    ...database.directoryVariables.map(variable),
+  ].find((directory) => directory?.startsWith('/'))
+  if (named !== undefined) return { database, directories: [expand(named.slice(0, MAX_COMMAND_LENGTH))] }
   const isElsewhere =
-    database.usesWorkingFolder && !database.image.test(repositoryOf(launch.image)) && launch.dir !== database.folders[0]
-  return { database, folders: database.folders.slice(isElsewhere ? 1 : 0) }
+    database.usesWorkingDirectory &&
+    !database.image.test(repositoryOf(launch.image)) &&
+    launch.dir !== database.directories[0]
+  return { database, directories: database.directories.slice(isElsewhere ? 1 : 0) }
 }
 
 /** Recognises a server by the spec alone: by the name of the image, and by the command. */
@@ -241,7 +243,7 @@ function splitCommands(text: string): readonly string[] {
 }
 
 /**
- * Splits shell text into simple commands, without wrappers, quotes and the program's folder. A script that can be read is
+ * Splits shell text into simple commands, without wrappers, quotes and the program's directory. A script that can be read is
  * replaced by its commands. This is no shell: it only has to tell `exec postgres` from `pg_dump -U postgres`.
  */
 export function listCommands(text: string, launch: Pick<ContainerCommand, 'readScript'>, depth = 0): readonly string[] {
@@ -274,20 +276,20 @@ export interface DatabaseUse {
   readonly isGuess?: boolean
   /** Equal for containers that do the same. */
   readonly command: string
-  /** The data folders, each with its path on the host and its name for messages. */
-  readonly folders: readonly { readonly path: string; readonly name: string }[]
-  /** If the server's folder is not known: all paths on the host below which it may be. */
+  /** The data directories, each with its path on the host and its name for messages. */
+  readonly directories: readonly { readonly path: string; readonly name: string }[]
+  /** If the server's directory is not known: all paths on the host below which it may be. */
   readonly mounts: readonly string[]
-  /** If no named volume or host folder is known to have the data: the server's folders in the container. */
+  /** If no named volume or host directory is known to have the data: the server's directories in the container. */
   readonly unkept?: readonly string[]
   /** A label allows other servers on these files. */
   readonly shared: boolean
 }
 
 /** Returns the kind of database that the container keeps. An application may start Redis as a cache, and keep nothing. */
-export function findKeptDatabase({ kind, isGuess, folders }: DatabaseUse): string | undefined {
+export function findKeptDatabase({ kind, isGuess, directories }: DatabaseUse): string | undefined {
   const mayKeepNothing = isGuess === true || DATABASES.find((each) => each.kind === kind)?.mayHaveNoFiles
-  return folders.length === 0 && mayKeepNothing ? undefined : kind
+  return directories.length === 0 && mayKeepNothing ? undefined : kind
 }
 
 /** Returns the name of the place in which a starting container would meet a running one as its second server. */
@@ -298,8 +300,9 @@ export function findContested(own: DatabaseUse, running: DatabaseUse): string | 
   if (isOpaque && own.command !== running.command) return undefined
   const roots = isOpaque || running.kind === own.kind ? running.mounts : []
   const isUsed = (path: string): boolean =>
-    running.folders.some((folder) => folder.path === path) || roots.some((root) => `${path}/`.startsWith(`${root}/`))
-  return own.folders.find(({ path }) => isUsed(path))?.name
+    running.directories.some((directory) => directory.path === path) ||
+    roots.some((root) => `${path}/`.startsWith(`${root}/`))
+  return own.directories.find(({ path }) => isUsed(path))?.name
 }
 
 const IN_USE = 'database in use by'

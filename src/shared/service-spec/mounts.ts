@@ -147,7 +147,7 @@ function mountProblem({ type, source, target, volume, imageSubpath = '' }: store
   if (isRelative(target)) return `invalid mount target, must be an absolute path: ${target}`
   if (type === BIND && isRelative(source)) return `invalid bind mount source, must be an absolute path: ${source}`
   if (type === VOLUME && source.startsWith('/'))
-    return `invalid volume mount source, must not be an absolute path: ${source}; for a folder of the node, use type=bind`
+    return `invalid volume mount source, must not be an absolute path: ${source}; for a directory of the node, use type=bind`
   if (type === TMPFS && source !== '') return 'invalid tmpfs source, source must be empty'
   if (type === IMAGE && !IMAGE_REFERENCE.test(source))
     return `invalid image mount source: "${source}" is not a valid repository/tag`
@@ -155,7 +155,7 @@ function mountProblem({ type, source, target, volume, imageSubpath = '' }: store
     return `invalid image subpath, must be a relative path within the image: ${imageSubpath}`
   if (subpath.startsWith('/') || /^\.\.(\/|$)/.test(subpath))
     return `invalid subpath, must be a relative path within the volume: ${subpath}`
-  // All tasks would share a folder with that name.
+  // All tasks would share a directory with that name.
   if (subpath.includes('{{'))
     return `the subpath ${subpath} cannot be a template; put the template into the volume's name`
   if (type === CLUSTER) {

@@ -44,7 +44,7 @@ export function parseGitAddress(text: string): GitAddress {
     throw bad('the address of a repository has the form https://HOST/PATH#BRANCH or git@HOST:PATH#BRANCH')
   if (branch !== '' && !isBranchName(branch))
     throw bad(
-      'the name of a branch must be valid in git, and have at most 200 letters, digits and "_.+@#=,()/-"; name a Compose file in a folder with -c',
+      'the name of a branch must be valid in git, and have at most 200 letters, digits and "_.+@#=,()/-"; name a Compose file in a directory with -c',
     )
   return { url, isSsh: !/^https:/i.test(url), host: page.hostname, webUrl: page.href, branch }
 }

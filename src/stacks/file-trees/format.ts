@@ -1,6 +1,6 @@
 /**
- * The objects of a tree. An object is the content of a file, or a folder: the JSON array of its entries, sorted by name.
- * Its name is its SHA-256 digest, so the digest of the top folder identifies the whole tree. Times and owners are left
+ * The objects of a tree. An object is the content of a file, or a directory: the JSON array of its entries, sorted by name.
+ * Its name is its SHA-256 digest, so the digest of the top directory identifies the whole tree. Times and owners are left
  * out, because each checkout has other ones.
  */
 import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
@@ -16,32 +16,32 @@ export const TREE_DIGEST = /^sha256:[a-f\d]{64}$/
 /** The limits of one tree. A forgotten `node_modules` fits; a forgotten database rarely does. */
 export const MAX_TREE_BYTES = 2 * 2 ** 30
 export const MAX_TREE_ENTRIES = 250_000
-/** Leaves room for the node's own folders within PATH_MAX. */
+/** Leaves room for the node's own directories within PATH_MAX. */
 export const MAX_PATH_BYTES = 2_048
 /** About 50,000 entries. */
-export const MAX_FOLDER_BYTES = 8 << 20
-/** For all folders of a tree. Those of the largest usual tree have about half of this. */
+export const MAX_DIRECTORY_BYTES = 8 << 20
+/** For all directories of a tree. Those of the largest usual tree have about half of this. */
 export const MAX_LIST_BYTES = 64 << 20
 const MAX_NAME_BYTES = 255
 
-export function formatFolder(entries: readonly TreeMember[]): Buffer {
+export function formatDirectory(entries: readonly TreeMember[]): Buffer {
   return Buffer.from(JSON.stringify(entries.toSorted((a, b) => (a.Name < b.Name ? -1 : 1))))
 }
 
 export const badTree = (why: string): Error => invalidArgument('bad-tree', `invalid tree of files: ${why}`)
 
 /** @throws invalid-argument `bad-tree` */
-export function parseFolder(content: Buffer): readonly TreeMember[] {
+export function parseDirectory(content: Buffer): readonly TreeMember[] {
   let entries: unknown
   try {
     entries = JSON.parse(content.toString())
   } catch (error) {
-    throw badTree(`a folder is not JSON: ${messageOf(error)}`)
+    throw badTree(`a directory is not JSON: ${messageOf(error)}`)
   }
-  if (!Array.isArray(entries) || !entries.every(isEntry)) throw badTree('a folder has an invalid entry')
-  // With the same name twice, a link could be followed by a folder that is then written through it.
+  if (!Array.isArray(entries) || !entries.every(isEntry)) throw badTree('a directory has an invalid entry')
+  // With the same name twice, a link could be followed by a directory that is then written through it.
   if (!entries.every(({ Name }, index) => Name > (entries[index - 1]?.Name ?? '')))
-    throw badTree('the names in a folder must be sorted and unique')
+    throw badTree('the names in a directory must be sorted and unique')
   return entries
 }
 

@@ -1,25 +1,25 @@
-/** Reads folders of this machine as trees. It assumes nothing of Linux. */
+/** Reads directories of this machine as trees. It assumes nothing of Linux. */
 import { createHash, hash } from 'node:crypto'
 import { closeSync, createReadStream, lstatSync, openSync, readdirSync, readlinkSync, readSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { join, sep } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
-import { formatFolder, MAX_TREE_BYTES, MAX_TREE_ENTRIES, type TreeMember } from './format.ts'
+import { formatDirectory, MAX_TREE_BYTES, MAX_TREE_ENTRIES, type TreeMember } from './format.ts'
 import type { ObjectSource, TreeObject } from './transfer.ts'
 
 /** @param path on this machine */
-export type Visitor = (path: string, kind: 'folder' | 'file' | 'lfs-pointer') => void
+export type Visitor = (path: string, kind: 'directory' | 'file' | 'lfs-pointer') => void
 
 export interface ScanOptions {
-  /** Decides about a path below the folder, which has slashes on every system. */
+  /** Decides about a path below the directory, which has slashes on every system. */
   excludes(path: string): boolean
-  /** Returns whether an excluded folder may still contain included files. */
+  /** Returns whether an excluded directory may still contain included files. */
   mayKeepBelow(path: string): boolean
   /** Gives every user the right to read, and keeps only whether a file is executable. */
   readonly readable?: boolean
   readonly maxBytes?: number
-  /** Is called for each file and folder of the tree. */
+  /** Is called for each file and directory of the tree. */
   readonly visit?: Visitor | undefined
   /** Says how to leave a file out, in errors. */
   readonly advice: string
@@ -49,7 +49,7 @@ const READ_BYTES = 1 << 20
 /** Files are read synchronously, which is several times faster for small ones. Ctrl-C must still work. */
 const ENTRIES_AT_ONCE = 500
 
-/** By digest: the list of a folder, or the place of a file. */
+/** By digest: the list of a directory, or the place of a file. */
 export type LocalObjects = Map<string, Buffer | { readonly path: string; readonly size: number }>
 
 export class LocalTrees implements ObjectSource {
@@ -62,18 +62,18 @@ export class LocalTrees implements ObjectSource {
   }
 
   /**
-   * Reads a folder, and returns the digest of its tree. Links are not followed. Sockets, pipes and devices are left out.
+   * Reads a directory, and returns the digest of its tree. Links are not followed. Sockets, pipes and devices are left out.
    *
    * @throws invalid-argument `tree-too-large`, `unreadable-file`
    */
-  async addFolder(root: string, options: ScanOptions): Promise<string> {
+  async addDirectory(root: string, options: ScanOptions): Promise<string> {
     return this.#addEntries(await this.#entriesOf({ ...options, root, bytes: 0, entries: 0 }, ''))
   }
 
-  /** Returns the digest of a tree that has only this file. @throws as `addFolder` */
+  /** Returns the digest of a tree that has only this file. @throws as `addDirectory` */
   async addFile(path: string, name: string, options: ScanOptions): Promise<string> {
     const entry = await this.#entryOf({ ...options, root: path, bytes: 0, entries: 0 }, '', name)
-    if (entry?.Type !== 'file') throw invalidArgument('unreadable-file', `${path} is neither a file nor a folder`)
+    if (entry?.Type !== 'file') throw invalidArgument('unreadable-file', `${path} is neither a file nor a directory`)
     return this.#addEntries([entry])
   }
 
@@ -85,16 +85,16 @@ export class LocalTrees implements ObjectSource {
   }
 
   #addEntries(entries: readonly TreeMember[]): string {
-    const content = formatFolder(entries)
+    const content = formatDirectory(entries)
     const digest = `sha256:${hash('sha256', content)}`
     this.#objects.set(digest, content)
     return digest
   }
 
-  async #entriesOf(scan: Scan, folder: string): Promise<readonly TreeMember[]> {
+  async #entriesOf(scan: Scan, directory: string): Promise<readonly TreeMember[]> {
     const entries: TreeMember[] = []
-    for (const name of readdirSync(join(scan.root, folder))) {
-      const entry = await this.#entryOf(scan, folder === '' ? name : `${folder}/${name}`, name)
+    for (const name of readdirSync(join(scan.root, directory))) {
+      const entry = await this.#entryOf(scan, directory === '' ? name : `${directory}/${name}`, name)
       if (entry !== undefined) entries.push(entry)
     }
     return entries
@@ -111,7 +111,7 @@ export class LocalTrees implements ObjectSource {
         const entries = await this.#entriesOf(scan, path)
         if (isExcluded && entries.length === 0) return undefined
         await count(scan, 0)
-        scan.visit?.(whole, 'folder')
+        scan.visit?.(whole, 'directory')
         return { Name, Type: 'folder', Mode, Digest: this.#addEntries(entries) }
       }
       if (isExcluded) return undefined

@@ -5,14 +5,14 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import type { LocalTrees, ScanOptions, Visitor } from './local.ts'
 import { Selection } from './selection.ts'
 
-/** Every node that runs the service gets a copy of each version. Larger folders are usually data. */
+/** Every node that runs the service gets a copy of each version. Larger directories are usually data. */
 const MAX_SHIPPED_BYTES = 256 << 20
 
 /** Files of the project that a service needs. */
 export interface ProjectPath {
   readonly path: string
   /** A build's context, or a path that tasks mount. The tree of a `file` has only that file, under its own name. */
-  readonly kind: 'context' | 'folder' | 'file'
+  readonly kind: 'context' | 'directory' | 'file'
   /** The text of the context's `.dockerignore`. */
   readonly ignore: string
   /** The files of build secrets. They are left out, because the build node keeps the context on its disk. */
@@ -49,23 +49,24 @@ export async function addProjectPath(
   const real = toReal(path)
   if (real === undefined) throw invalidArgument('no-such-path', `${path} does not exist`)
   const options = { ...(kind === 'context' ? toContextOptions(real, wanted, toReal) : SHIPPED), visit }
-  return await (kind === 'file' ? local.addFile(real, basename(path), options) : local.addFolder(real, options))
+  return await (kind === 'file' ? local.addFile(real, basename(path), options) : local.addDirectory(real, options))
 }
 
 function toContextOptions(
-  folder: string,
+  directory: string,
   { ignore, paths, without = [] }: ProjectPath,
   toReal: ToRealPath,
 ): ScanOptions {
   const rules = new IgnoreRules(ignore)
   const secrets = without
     .flatMap((path) => toReal(path) ?? [])
-    .map((path) => relative(folder, path).replaceAll(sep, '/'))
-  const selection = paths && new Selection(folder, paths, (path) => rules.excludes(path) && !rules.mayKeepBelow(path))
+    .map((path) => relative(directory, path).replaceAll(sep, '/'))
+  const selection =
+    paths && new Selection(directory, paths, (path) => rules.excludes(path) && !rules.mayKeepBelow(path))
   const isRead = (path: string): boolean => selection?.has(path) ?? true
   return {
     excludes: (path) => !isRead(path) || secrets.includes(path) || rules.excludes(path),
     mayKeepBelow: (path) => isRead(path) && rules.mayKeepBelow(path),
-    advice: `list what the build does not need in ${join(folder, '.dockerignore')}`,
+    advice: `list what the build does not need in ${join(directory, '.dockerignore')}`,
   }
 }

@@ -15,7 +15,7 @@ export class Selection {
   readonly #isIgnored: (path: string) => boolean
   /** These are needed with everything below them. */
   readonly #whole = new Set<string>()
-  /** The folders and links on the way to them. */
+  /** The directories and links on the way to them. */
   readonly #passed = new Set<string>()
   readonly #searched = new Set<string>()
 
@@ -44,50 +44,50 @@ export class Selection {
     this.#pass(path)
   }
 
-  /** @param folder a path without links @param links how many were followed to get here */
-  #search(folder: string, parts: readonly string[], links: number): void {
-    const key = JSON.stringify([folder, parts])
+  /** @param directory a path without links @param links how many were followed to get here */
+  #search(directory: string, parts: readonly string[], links: number): void {
+    const key = JSON.stringify([directory, parts])
     if (links > MAX_LINKS || this.#searched.has(key)) return
     this.#searched.add(key)
     const [part, ...rest] = parts
-    if (part === '' || part === '.') this.#search(folder, rest, links)
+    if (part === '' || part === '.') this.#search(directory, rest, links)
     // As in a build, a link cannot lead out of the context.
-    else if (part === '..') this.#search(posix.dirname(folder), rest, links)
-    else if (part === '**') this.#searchAnyDepth(folder, rest, links)
-    else if (part === undefined || part.includes('**')) this.#keep(folder)
-    else this.#searchNames(folder, part, rest, links)
+    else if (part === '..') this.#search(posix.dirname(directory), rest, links)
+    else if (part === '**') this.#searchAnyDepth(directory, rest, links)
+    else if (part === undefined || part.includes('**')) this.#keep(directory)
+    else this.#searchNames(directory, part, rest, links)
   }
 
-  #searchAnyDepth(folder: string, rest: readonly string[], links: number): void {
-    this.#search(folder, rest, links)
+  #searchAnyDepth(directory: string, rest: readonly string[], links: number): void {
+    this.#search(directory, rest, links)
     // Without `--parents`, it means one name, which may be a link.
-    this.#searchNames(folder, '*', rest, links)
-    for (const entry of this.#list(folder))
-      if (entry.isDirectory()) this.#search(posix.join(folder, entry.name), ['**', ...rest], links)
+    this.#searchNames(directory, '*', rest, links)
+    for (const entry of this.#list(directory))
+      if (entry.isDirectory()) this.#search(posix.join(directory, entry.name), ['**', ...rest], links)
   }
 
-  #searchNames(folder: string, part: string, rest: readonly string[], links: number): void {
+  #searchNames(directory: string, part: string, rest: readonly string[], links: number): void {
     const glob = isPattern(part) ? toGlob(part) : undefined
-    for (const entry of this.#list(folder).filter(({ name }) => name === part || glob?.matches(name))) {
-      const path = posix.join(folder, entry.name)
+    for (const entry of this.#list(directory).filter(({ name }) => name === part || glob?.matches(name))) {
+      const path = posix.join(directory, entry.name)
       if (entry.name === part || entry.isSymbolicLink()) this.#pass(path)
       if (entry.isSymbolicLink()) {
         const target = readlinkSync(join(this.#root, path)).replaceAll(sep, '/')
-        this.#search(target.startsWith('/') ? ROOT : folder, [...target.split('/'), ...rest], links + 1)
+        this.#search(target.startsWith('/') ? ROOT : directory, [...target.split('/'), ...rest], links + 1)
       } else if (entry.isDirectory()) this.#search(path, rest, links)
       else if (rest.length === 0) this.#keep(path)
     }
   }
 
-  /** An unreadable folder is kept, so that reading the tree reports it. So is an empty one, which may be a submodule. */
-  #list(folder: string): readonly Dirent[] {
+  /** An unreadable directory is kept, so that reading the tree reports it. So is an empty one, which may be a submodule. */
+  #list(directory: string): readonly Dirent[] {
     // eslint-disable-next-line essaim/no-discarded-errors -- reading the tree reports it
     try {
-      const entries = readdirSync(join(this.#root, folder), { withFileTypes: true })
-      if (entries.length === 0) this.#keep(folder)
-      return entries.filter(({ name }) => !this.#isIgnored(posix.join(folder, name)))
+      const entries = readdirSync(join(this.#root, directory), { withFileTypes: true })
+      if (entries.length === 0) this.#keep(directory)
+      return entries.filter(({ name }) => !this.#isIgnored(posix.join(directory, name)))
     } catch {
-      this.#keep(folder)
+      this.#keep(directory)
       return []
     }
   }
@@ -95,5 +95,5 @@ export class Selection {
 
 /** A name such as `a[` is no valid pattern, and matches only itself. */
 function toGlob(part: string): Glob | undefined {
-  return unlessMalformed(() => new Glob(part, { folders: true }))
+  return unlessMalformed(() => new Glob(part, { directories: true }))
 }

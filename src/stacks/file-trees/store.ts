@@ -27,7 +27,7 @@ import {
 import { newLocalId } from '../../shared/base/ids.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
-import { badTree, MAX_FOLDER_BYTES, parseFolder, type TreeMember } from './format.ts'
+import { badTree, MAX_DIRECTORY_BYTES, parseDirectory, type TreeMember } from './format.ts'
 import { Survey, type StoredObjects, type Totals } from './survey.ts'
 import { MAX_PACK_OBJECTS, readPack, type ObjectSource, type TreeObject } from './transfer.ts'
 
@@ -50,16 +50,16 @@ const IN_USE_MS = 3_600_000
 /** After this time, the next deployment sends the tree again. */
 const KEPT_MS = 14 * 24 * 3_600_000
 /** Each takes about 200 bytes of memory. Beyond this number, all are forgotten. */
-const MAX_KNOWN_FOLDERS = 20_000
+const MAX_KNOWN_DIRECTORIES = 20_000
 /** Only the newest trees of a stack are kept. A release has one for each build and each shipped path. */
 const MAX_TREES = 1_000
 const SMALL_BYTES = 256 << 10
 
 const toBlocks = (bytes: number): number => Math.max(1, Math.ceil(bytes / BLOCK_BYTES)) * BLOCK_BYTES
-const toFolderName = (stack: string): string => hash('sha256', stack).slice(0, 32)
+const toDirectoryName = (stack: string): string => hash('sha256', stack).slice(0, 32)
 
-async function namesIn(folder: string): Promise<readonly string[]> {
-  return (await readdir(folder).catch(ignoreErrno('ENOENT'))) ?? []
+async function namesIn(directory: string): Promise<readonly string[]> {
+  return (await readdir(directory).catch(ignoreErrno('ENOENT'))) ?? []
 }
 
 export class FileStore {
@@ -71,7 +71,7 @@ export class FileStore {
   }
 
   of(stack: string): StackFiles {
-    return this.#named(toFolderName(stack))
+    return this.#named(toDirectoryName(stack))
   }
 
   /** Whether this node has ever received files. */
@@ -81,7 +81,7 @@ export class FileStore {
 
   /** Removes old trees, and those of stacks that no longer exist. */
   async collect(stacks: readonly string[]): Promise<void> {
-    const kept = new Set(stacks.map(toFolderName))
+    const kept = new Set(stacks.map(toDirectoryName))
     const { clock } = this.#options
     const jumpMs = clock.wallMs() - readDate(clock).earliestMs
     for (const name of await namesIn(this.#options.root))
@@ -119,7 +119,7 @@ export class FileStore {
 }
 
 export class StackFiles implements ObjectSource, StoredObjects {
-  readonly #folder: string
+  readonly #directory: string
   readonly #options: FileStoreOptions
   /** A tree must not be found complete while its objects are being removed. */
   readonly #queue = new SerialQueue()
@@ -129,8 +129,8 @@ export class StackFiles implements ObjectSource, StoredObjects {
   /** Undefined until the objects have been counted. */
   #usedBytes: number | undefined
 
-  constructor(folder: string, options: FileStoreOptions) {
-    this.#folder = folder
+  constructor(directory: string, options: FileStoreOptions) {
+    this.#directory = directory
     this.#options = options
   }
 
@@ -165,12 +165,12 @@ export class StackFiles implements ObjectSource, StoredObjects {
     return statSync(this.#pathOf(digest), { throwIfNoEntry: false })?.size
   }
 
-  readFolder(digest: string): readonly TreeMember[] | undefined {
+  readDirectory(digest: string): readonly TreeMember[] | undefined {
     const size = this.sizeOf(digest)
     if (size === undefined) return undefined
-    if (size > MAX_FOLDER_BYTES) throw badTree('a folder has too many entries')
+    if (size > MAX_DIRECTORY_BYTES) throw badTree('a directory has too many entries')
     const content = readFileSync(this.#pathOf(digest))
-    return this.#isIntact(digest, hash('sha256', content)) ? parseFolder(content) : undefined
+    return this.#isIntact(digest, hash('sha256', content)) ? parseDirectory(content) : undefined
   }
 
   /** The content fails with data-loss `object-damaged` at its end if it does not have its digest. */
@@ -186,9 +186,9 @@ export class StackFiles implements ObjectSource, StoredObjects {
       if (trees === undefined) return
       const needed = await this.#reachable(trees)
       this.#complete.clear()
-      for (const name of await namesIn(join(this.#folder, 'objects')))
+      for (const name of await namesIn(join(this.#directory, 'objects')))
         if (!needed.has(`sha256:${name}`) && !this.#arriving.has(name))
-          await rm(join(this.#folder, 'objects', name), { force: true })
+          await rm(join(this.#directory, 'objects', name), { force: true })
       await this.#count()
     })
   }
@@ -198,7 +198,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
     const idleMs = this.#options.clock.wallMs() - IN_USE_MS - 1
     for (const { name, usedMs } of await this.#listTrees())
       if (trees.has(`sha256:${name}`) && usedMs > idleMs && usedMs < sinceMs)
-        utimesSync(join(this.#folder, 'trees', name), new Date(idleMs), new Date(idleMs))
+        utimesSync(join(this.#directory, 'trees', name), new Date(idleMs), new Date(idleMs))
   }
 
   async hasIdleTrees(): Promise<boolean> {
@@ -207,9 +207,9 @@ export class StackFiles implements ObjectSource, StoredObjects {
 
   /** Returns the most recently used first. */
   async #listTrees(): Promise<readonly { readonly name: string; readonly usedMs: number }[]> {
-    const folder = join(this.#folder, 'trees')
-    const trees = (await namesIn(folder)).flatMap((name) => {
-      const stats = statSync(join(folder, name), { throwIfNoEntry: false })
+    const directory = join(this.#directory, 'trees')
+    const trees = (await namesIn(directory)).flatMap((name) => {
+      const stats = statSync(join(directory, name), { throwIfNoEntry: false })
       return stats === undefined ? [] : { name, usedMs: stats.mtimeMs }
     })
     return trees.sort((a, b) => b.usedMs - a.usedMs)
@@ -217,31 +217,31 @@ export class StackFiles implements ObjectSource, StoredObjects {
 
   /** Returns the trees that stay, or undefined if all do. */
   async #removeTrees(unusedMs: number): Promise<readonly string[] | undefined> {
-    const folder = join(this.#folder, 'trees')
+    const directory = join(this.#directory, 'trees')
     const trees = await this.#listTrees()
     const kept = trees.filter(({ usedMs }) => usedMs > this.#options.clock.wallMs() - unusedMs).slice(0, MAX_TREES)
-    for (const { name } of trees.slice(kept.length)) rmSync(join(folder, name))
+    for (const { name } of trees.slice(kept.length)) rmSync(join(directory, name))
     return kept.length === trees.length && kept.length > 0 ? undefined : kept.map(({ name }) => `sha256:${name}`)
   }
 
   async #reachable(trees: readonly string[]): Promise<ReadonlySet<string>> {
-    const folders = new Set(trees)
+    const directories = new Set(trees)
     const files = new Set<string>()
-    for (const folder of folders) {
+    for (const directory of directories) {
       await setImmediate()
       // A tree that was refused must not stop the removal of others.
-      const entries = unlessMalformed(() => this.readFolder(folder)) ?? []
+      const entries = unlessMalformed(() => this.readDirectory(directory)) ?? []
       for (const entry of entries)
         if (entry.Type !== 'link' && this.sizeOf(entry.Digest) !== undefined)
-          (entry.Type === 'folder' ? folders : files).add(entry.Digest)
+          (entry.Type === 'folder' ? directories : files).add(entry.Digest)
     }
-    return files.union(folders)
+    return files.union(directories)
   }
 
   async #use(tree: string): Promise<void> {
-    for (const name of ['objects', 'trees']) mkdirSync(join(this.#folder, name), { recursive: true, mode: 0o700 })
+    for (const name of ['objects', 'trees']) mkdirSync(join(this.#directory, name), { recursive: true, mode: 0o700 })
     if (this.#usedBytes === undefined) await this.#count()
-    const path = join(this.#folder, 'trees', tree.slice('sha256:'.length))
+    const path = join(this.#directory, 'trees', tree.slice('sha256:'.length))
     const now = new Date(readDate(this.#options.clock).latestMs)
     writeFileSync(path, '')
     utimesSync(path, now, now)
@@ -250,8 +250,8 @@ export class StackFiles implements ObjectSource, StoredObjects {
   /** Also removes the parts of objects that a killed process has left. */
   async #count(): Promise<void> {
     let bytes = 0
-    for (const name of await namesIn(join(this.#folder, 'objects'))) {
-      const path = join(this.#folder, 'objects', name)
+    for (const name of await namesIn(join(this.#directory, 'objects'))) {
+      const path = join(this.#directory, 'objects', name)
       if (name.endsWith('.tmp') && !this.#arriving.has(name)) await rm(path, { force: true })
       else bytes += toBlocks((await stat(path).catch(ignoreErrno('ENOENT')))?.size ?? 0)
     }
@@ -260,9 +260,9 @@ export class StackFiles implements ObjectSource, StoredObjects {
 
   #survey(tree: string): Promise<ReadonlyMap<string, number>> {
     return this.#queue.run(async () => {
-      if (this.#complete.size > MAX_KNOWN_FOLDERS) this.#complete.clear()
+      if (this.#complete.size > MAX_KNOWN_DIRECTORIES) this.#complete.clear()
       const survey = new Survey(this, this.#complete)
-      await survey.folder(tree)
+      await survey.directory(tree)
       return survey.missing
     })
   }
@@ -289,7 +289,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
     await this.#requireRoom(toBlocks(size))
     this.#usedBytes = (this.#usedBytes ?? 0) + toBlocks(size)
     const name = `${newLocalId()}.tmp`
-    const path = join(this.#folder, 'objects', name)
+    const path = join(this.#directory, 'objects', name)
     const sum = createHash('sha256')
     const fd = openSync(path, 'wx', 0o600)
     this.#arriving.add(name)
@@ -342,7 +342,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
   }
 
   #pathOf(digest: string): string {
-    return join(this.#folder, 'objects', digest.slice('sha256:'.length))
+    return join(this.#directory, 'objects', digest.slice('sha256:'.length))
   }
 }
 

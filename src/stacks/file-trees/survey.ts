@@ -8,10 +8,10 @@ export interface StoredObjects {
   /** Returns undefined if the object is missing. */
   sizeOf(digest: string): number | undefined
   /** Returns undefined if the object is missing or damaged. */
-  readFolder(digest: string): readonly TreeMember[] | undefined
+  readDirectory(digest: string): readonly TreeMember[] | undefined
 }
 
-/** The sums for a folder and all below it. An object counts each time that it is used, as it does in a checkout. */
+/** The sums for a directory and all below it. An object counts each time that it is used, as it does in a checkout. */
 export interface Totals {
   readonly bytes: number
   readonly entries: number
@@ -25,7 +25,7 @@ const NOTHING = { bytes: 0, entries: 0, pathBytes: 0 }
 const tooLarge = (limit: string): Error => invalidArgument('tree-too-large', `the tree of files has more than ${limit}`)
 
 export class Survey {
-  /** With their sizes. A missing folder has the size 0. */
+  /** With their sizes. A missing directory has the size 0. */
   readonly missing = new Map<string, number>()
   readonly #objects: StoredObjects
   readonly #complete: Map<string, Totals>
@@ -33,19 +33,19 @@ export class Survey {
   readonly #lists = new Allowance(MAX_LIST_BYTES, () => tooLarge(`${MAX_TREE_ENTRIES} files`))
   #steps = 0
 
-  /** @param complete the folders that are known to be complete. The survey skips them, and adds those that it finds */
+  /** @param complete the directories that are known to be complete. The survey skips them, and adds those that it finds */
   constructor(objects: StoredObjects, complete: Map<string, Totals>) {
     this.#objects = objects
     this.#complete = complete
   }
 
   /** @throws invalid-argument `bad-tree`, `tree-too-large` */
-  async folder(digest: string, depth = 0): Promise<Totals> {
+  async directory(digest: string, depth = 0): Promise<Totals> {
     if (2 * depth > MAX_PATH_BYTES) throw tooLarge(`${MAX_PATH_BYTES} bytes in a path`)
     const known = this.#complete.get(digest) ?? this.#incomplete.get(digest)
     if (known !== undefined) return known
     this.#lists.spend(this.#objects.sizeOf(digest) ?? 0)
-    const entries = this.#objects.readFolder(digest)
+    const entries = this.#objects.readDirectory(digest)
     if (entries === undefined) this.missing.set(digest, 0)
     let totals: Totals = { ...NOTHING, isComplete: entries !== undefined }
     for (const entry of entries ?? []) {
@@ -59,10 +59,10 @@ export class Survey {
 
   async #entry(entry: TreeMember, depth: number): Promise<Totals> {
     if (entry.Type === 'link') return { ...NOTHING, isComplete: true }
-    if (entry.Type === 'folder') return await this.folder(entry.Digest, depth + 1)
+    if (entry.Type === 'folder') return await this.directory(entry.Digest, depth + 1)
     // After a power failure, an object may be shorter than it was.
     const size = this.#objects.sizeOf(entry.Digest) ?? -1
-    if (size > entry.Size) throw badTree('a file is larger than its folder says')
+    if (size > entry.Size) throw badTree('a file is larger than its directory says')
     if (size < entry.Size) this.missing.set(entry.Digest, entry.Size)
     return { ...NOTHING, bytes: entry.Size, isComplete: size === entry.Size }
   }

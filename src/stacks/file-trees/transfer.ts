@@ -1,6 +1,6 @@
 /**
  * Sends a tree in rounds. In each round the sender sends a pack, and the receiver answers with the objects that it still
- * lacks. The first pack is empty. So an unchanged tree takes one round, and a changed file one for each folder above it.
+ * lacks. The first pack is empty. So an unchanged tree takes one round, and a changed file one for each directory above it.
  *
  * A pack is a Zstandard stream of objects. Each begins with the line `<digest> <size, as 12 digits>`.
  */

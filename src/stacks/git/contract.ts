@@ -13,7 +13,7 @@ export interface GitComponents {
   readonly logger: Logger
   readonly control: ControlClient
   /** For checkouts. It is emptied when this node becomes the leader. */
-  readonly folder: string
+  readonly directory: string
   /** The path of `project/process.ts`, or of its bundle. */
   readonly program: string
   /** Returns how much the checkouts may add to the disk. */

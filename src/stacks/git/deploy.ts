@@ -51,18 +51,18 @@ export async function deployBranch(
     warnings: [] as readonly string[],
   }
   try {
-    const folder = join(call.folder, 'checkout')
-    const { commit, subject, author, submodules } = await checkOutWithRoom(parts, { ...call, folder }, branch)
+    const directory = join(call.directory, 'checkout')
+    const { commit, subject, author, submodules } = await checkOutWithRoom(parts, { ...call, directory }, branch)
     Object.assign(handled, { commit, subject: toText(subject, MAX_SUBJECT_LENGTH, []) })
     if (commit === branch.commit && branch.isRetried !== true) return branch
     const releases = await parts.releasesOf(branch.stack, source.adminRights && !isPreview, signal)
     const specs = await releases.readSpecs()
-    const objectsFile = join(call.folder, 'objects')
+    const objectsFile = join(call.directory, 'objects')
     const otherLabels = source.branches
       .filter(({ stack, label }) => stack !== '' && label !== branch.label)
       .map(({ label }) => label)
     const preview = isPreview && source.previews ? { ...source.previews, label: branch.label, otherLabels } : undefined
-    const order = { folder, objectsFile, submodules, files: source.files, stack: branch.stack, owner: source.id }
+    const order = { directory, objectsFile, submodules, files: source.files, stack: branch.stack, owner: source.id }
     const project = await readProject(parts, { ...order, variables, specs, preview }, signal)
     if (project.digest === branch.digest) return { ...handled, outcome: 'unchanged' }
     handled.warnings = project.warnings.slice(0, MAX_WARNINGS).map((each) => toText(each, MAX_WARNING_LENGTH, secrets))
@@ -99,15 +99,15 @@ function isRefusal(error: unknown, isPreview: boolean): error is EssaimError {
   return isPreview || !PASSING.includes(error.class)
 }
 
-/** Creates the call's folder. */
+/** Creates the call's directory. */
 function checkOutWithRoom(parts: GitComponents, call: RepositoryCall, branch: GitBranch): Promise<Checkout> {
   const isPreview = branch.stack !== call.source.id
   return parts.withRoom(async () => {
-    mkdirSync(call.folder)
+    mkdirSync(call.directory)
     try {
       return await checkOut(call, branch.name, parts.roomBytes)
     } catch (error) {
-      await deleteTree(call.folder)
+      await deleteTree(call.directory)
       throw error
     }
   }, isPreview)

@@ -46,8 +46,8 @@ export class Followers {
 
   /** Removes the checkouts that an earlier process has left. */
   static async create(parts: GitComponents): Promise<Followers> {
-    await deleteTree(parts.folder)
-    mkdirSync(parts.folder, { recursive: true, mode: 0o700 })
+    await deleteTree(parts.directory)
+    mkdirSync(parts.directory, { recursive: true, mode: 0o700 })
     return new Followers(parts)
   }
 
@@ -192,12 +192,12 @@ class Follower {
   async #list(source: GitSource, signal: AbortSignal): Promise<Found> {
     const listing = await askForBranches(source, signal)
     if (listing !== undefined) return { result: { $case: 'listing', value: listing }, hostKey: '' }
-    return await this.#inFolder(this.#parts.polls, { source, signal }, async (call) => {
+    return await this.#inDirectory(this.#parts.polls, { source, signal }, async (call) => {
       const result = await listBranches(call).then(
         (value) => ({ $case: 'listing', value }) as const,
         (error: unknown) => toFailure(source, error),
       )
-      return { result, hostKey: readHostKey(call.folder) }
+      return { result, hostKey: readHostKey(call.directory) }
     })
   }
 
@@ -205,7 +205,7 @@ class Follower {
     let result: GitResult['result']
     try {
       const work = (call: RepositoryCall) => deployBranch(this.#parts, call, branch)
-      const value = await this.#inFolder(this.#parts.checkouts, { source, signal }, work)
+      const value = await this.#inDirectory(this.#parts.checkouts, { source, signal }, work)
       result = value && { $case: 'commit', value }
     } catch (error) {
       signal.throwIfAborted()
@@ -233,15 +233,19 @@ class Follower {
     this.update((await this.#parts.control.recordGitResult({ stack: id, revision, ...found }, signal)).source)
   }
 
-  #inFolder<T>(limit: LimitFunction, call: Omit<RepositoryCall, 'folder'>, work: (call: RepositoryCall) => Promise<T>) {
+  #inDirectory<T>(
+    limit: LimitFunction,
+    call: Omit<RepositoryCall, 'directory'>,
+    work: (call: RepositoryCall) => Promise<T>,
+  ) {
     return limit(async () => {
-      await untilDiskResponds(this.#parts.folder)
+      await untilDiskResponds(this.#parts.directory)
       call.signal.throwIfAborted()
-      const folder = mkdtempSync(join(this.#parts.folder, 'call-'))
+      const directory = mkdtempSync(join(this.#parts.directory, 'call-'))
       try {
-        return await work({ ...call, folder })
+        return await work({ ...call, directory })
       } finally {
-        await deleteTree(folder)
+        await deleteTree(directory)
       }
     })
   }

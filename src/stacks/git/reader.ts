@@ -30,7 +30,7 @@ export async function readProject(
   order: ProjectOrder,
   signal: AbortSignal,
 ): Promise<ReadProject> {
-  const { folder, objectsFile } = order
+  const { directory, objectsFile } = order
   writeFileSync(objectsFile, '')
   chownSync(objectsFile, OWN_USERS.git, OWN_USERS.git)
   const sandbox = {
@@ -38,7 +38,7 @@ export async function readProject(
     rights: canAnyUserRunNode() ? asUser('git') : READ_FILES,
     mounts: [
       ...NODE_MOUNTS,
-      { source: folder, target: folder },
+      { source: directory, target: directory },
       { source: objectsFile, target: objectsFile, writable: true },
     ],
     proc: true,
@@ -66,13 +66,13 @@ function explainFailure(cause: unknown): unknown {
 
 /** Returns the trees that `readProject` has found. The reader names their files, so only those of the checkout count. */
 export async function readTrees({
-  folder,
+  directory,
   objectsFile,
-}: Pick<ProjectOrder, 'folder' | 'objectsFile'>): Promise<ObjectSource> {
+}: Pick<ProjectOrder, 'directory' | 'objectsFile'>): Promise<ObjectSource> {
   const objects = deserialize(await readFile(objectsFile)) as LocalObjects
   const trees = new LocalTrees(objects)
   const isOwnFile = (path: string): boolean =>
-    resolveWithin(folder, relative(folder, path)) === path && lstatSync(path).isFile()
+    resolveWithin(directory, relative(directory, path)) === path && lstatSync(path).isFile()
   return {
     open(digest) {
       const object = objects.get(digest)

@@ -15,8 +15,8 @@ import { accessOf, parseToken, post } from './request.ts'
 
 export interface RepositoryCall {
   readonly source: GitSource
-  /** An empty folder. The caller removes it. */
-  readonly folder: string
+  /** An empty directory. The caller removes it. */
+  readonly directory: string
   readonly signal: AbortSignal
 }
 
@@ -24,7 +24,7 @@ export interface Checkout {
   readonly commit: string
   readonly subject: string
   readonly author: string
-  /** Their folders are empty. */
+  /** Their directories are empty. */
   readonly submodules: readonly string[]
 }
 
@@ -34,7 +34,7 @@ const FETCH_TIMEOUT_MS = 5 * 60_000
 const MAX_COMMIT_BYTES = 2 ** 30
 const MAX_COMMIT_FILES = 100_000
 const TOO_LARGE = `a commit may have ${MAX_COMMIT_FILES} files, with 1 GiB in all`
-/** What a small file or a folder takes on the disk. */
+/** What a small file or a directory takes on the disk. */
 const BLOCK_BYTES = 4_096
 /** The store keeps fewer. It prefers those that it knows. */
 const MAX_HEADS = 5_000
@@ -81,25 +81,26 @@ function toEnvironment(source: GitSource): Readonly<Record<string, string>> {
   }
 }
 
-/** Only before git has run in the folder, because it could leave links there. */
+/** Only before git has run in the directory, because it could leave links there. */
 function writeForGit(path: string, text: string): void {
   writeFileSync(path, text)
   giveToGit(path)
 }
 
 function withRepository<T>(
-  { source, folder, signal }: RepositoryCall,
+  { source, directory, signal }: RepositoryCall,
   options: Pick<GitSandbox, 'timeoutMs' | 'maxFileBytes'> & Partial<Pick<GitSandbox, 'env'>>,
   work: (git: Git) => Promise<T>,
 ): Promise<T> {
-  if (source.hostKey !== '') writeForGit(join(folder, KNOWN_HOSTS), `${HOST_ALIAS} ${source.hostKey}\n`)
+  if (source.hostKey !== '') writeForGit(join(directory, KNOWN_HOSTS), `${HOST_ALIAS} ${source.hostKey}\n`)
   const { host } = parseGitAddress(source.url)
   const env = { ...toEnvironment(source), ...options.env }
-  return withGit({ ...options, folder, host, loopback: accessOf(source), env, signal }, work)
+  return withGit({ ...options, directory, host, loopback: accessOf(source), env, signal }, work)
 }
 
 /** Returns the key that an SSH server has shown during a call, or ''. */
-export const readHostKey = (folder: string): string => readTextInRoot(folder, KNOWN_HOSTS, 4_096).split('\n')[0] ?? ''
+export const readHostKey = (directory: string): string =>
+  readTextInRoot(directory, KNOWN_HOSTS, 4_096).split('\n')[0] ?? ''
 
 /**
  * Lists the branches with one HTTPS request, which takes a small part of the processor time that git needs.
@@ -185,22 +186,22 @@ export function selectHeads(all: ReadonlyMap<string, string>, pattern: string): 
  * @throws invalid-argument `bad-commit`; unavailable `no-room`; see `withGit`
  */
 export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => number): Promise<Checkout> {
-  const { source, folder } = call
+  const { source, directory } = call
   // Another checkout may use the same room.
   const maxFileBytes = Math.max(BLOCK_BYTES, Math.min(MAX_COMMIT_BYTES, roomBytes() / 2))
   const env = { GIT_DIR: '/tmp/git', GIT_WORK_TREE: `/tmp/${WORK_TREE}` }
   return withRepository(call, { timeoutMs: FETCH_TIMEOUT_MS, maxFileBytes, env }, async (git) => {
     for (const name of [WORK_TREE, 'git', 'git/info']) {
-      mkdirSync(join(folder, name))
-      giveToGit(join(folder, name))
+      mkdirSync(join(directory, name))
+      giveToGit(join(directory, name))
     }
-    writeForGit(join(folder, 'git/info/attributes'), ATTRIBUTES)
+    writeForGit(join(directory, 'git/info/attributes'), ATTRIBUTES)
     await git('init', '--quiet')
     // One pack, which the limit for files stops. Nothing else is fetched or started.
     const plain = ['--keep', '--depth=1', '--no-tags', '--no-recurse-submodules', '--no-auto-gc']
     const ref = isTag(branch) ? branch : `refs/heads/${branch}`
     await git('fetch', '--quiet', ...plain, '--', source.url, ref).catch((error: unknown) => {
-      if (findLargestPack(folder) + BLOCK_BYTES < maxFileBytes) throw error
+      if (findLargestPack(directory) + BLOCK_BYTES < maxFileBytes) throw error
       throw maxFileBytes < MAX_COMMIT_BYTES ? noRoom() : invalidArgument('bad-commit', TOO_LARGE)
     })
     try {
@@ -222,8 +223,8 @@ export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => 
 const noRoom = (): Error => unavailable('no-room', "the leader's disk has no room for the commit")
 
 /** git does not say that it has reached the limit for files. Returns bytes. */
-function findLargestPack(folder: string): number {
-  const packs = resolveWithin(folder, 'git/objects/pack')
+function findLargestPack(directory: string): number {
+  const packs = resolveWithin(directory, 'git/objects/pack')
   if (packs === undefined || !lstatSync(packs).isDirectory()) return 0
   return readdirSync(packs).reduce((largest, name) => Math.max(largest, lstatSync(join(packs, name)).size), 0)
 }

@@ -55,9 +55,9 @@ export class OrderedInputs {
     if (!(await files.has(tree))) throw dataLoss('object-damaged', "the node lacks some of the project's files")
     return {
       key,
-      receive: async (folder, needed, signal) => {
+      receive: async (directory, needed, signal) => {
         if (uploaded !== undefined) this.#requireUploaded(needed, uploaded)
-        await checkouts.write(files, tree, folder, signal)
+        await checkouts.write(files, tree, directory, signal)
         return tree
       },
     }
@@ -68,7 +68,7 @@ export class OrderedInputs {
     if (needed !== undefined && new Set(needed).isSubsetOf(new Set(uploaded))) return
     if (this.hasTriggers)
       throw failedPrecondition('context-incomplete', 'a base image reads further files with ONBUILD')
-    const advice = 'deploy from the folder of the project, with an essaim command that is as new as the cluster'
+    const advice = 'deploy from the directory of the project, with an essaim command that is as new as the cluster'
     throw failedPrecondition('files-missing', `the Dockerfile reads files that were not uploaded; ${advice}`)
   }
 }

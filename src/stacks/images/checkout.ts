@@ -1,8 +1,8 @@
 /**
- * Writes a stored tree into a folder. If the folder has an earlier tree, only the differences are written.
+ * Writes a stored tree into a directory. If the directory has an earlier tree, only the differences are written.
  *
- * No link is followed: names are unique in their folder, and an entry is removed before another type takes its name.
- * The folder is sealed too. No other process may write to it.
+ * No link is followed: names are unique in their directory, and an entry is removed before another type takes its name.
+ * The directory is sealed too. No other process may write to it.
  */
 import { chmodSync, closeSync, mkdirSync, openSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -12,24 +12,24 @@ import { sealTree } from '../../runtime/tree/index.ts'
 import type { StackFiles, TreeMember } from '../file-trees/index.ts'
 
 /** More than the builder keeps. Beyond it, the oldest is forgotten, and written anew at its next use. */
-const MAX_FOLDERS = 100
+const MAX_DIRECTORIES = 100
 
 export class Checkouts {
-  /** The tree in each folder. After a restart it is unknown, and so a crash cannot leave a wrong file. */
+  /** The tree in each directory. After a restart it is unknown, and so a crash cannot leave a wrong file. */
   readonly #trees = new Map<string, string>()
 
   /**
    * @param tree a tree for which `files.has` has returned true
-   * @param folder empty, or as an earlier call has left it
+   * @param directory empty, or as an earlier call has left it
    * @throws data-loss `object-damaged`
    */
-  async write(files: StackFiles, tree: string, folder: string, signal: AbortSignal): Promise<void> {
-    const before = readdirSync(folder).length === 0 ? undefined : this.#trees.get(folder)
-    this.#trees.delete(folder)
-    using sealed = sealTree(folder, 'write')
-    await writeFolder({ files, signal }, sealed.path, tree, before)
-    this.#trees.set(folder, tree)
-    for (const oldest of [...this.#trees.keys()].slice(0, -MAX_FOLDERS)) this.#trees.delete(oldest)
+  async write(files: StackFiles, tree: string, directory: string, signal: AbortSignal): Promise<void> {
+    const before = readdirSync(directory).length === 0 ? undefined : this.#trees.get(directory)
+    this.#trees.delete(directory)
+    using sealed = sealTree(directory, 'write')
+    await writeDirectory({ files, signal }, sealed.path, tree, before)
+    this.#trees.set(directory, tree)
+    for (const oldest of [...this.#trees.keys()].slice(0, -MAX_DIRECTORIES)) this.#trees.delete(oldest)
   }
 }
 
@@ -38,13 +38,18 @@ interface Writing {
   readonly signal: AbortSignal
 }
 
-/** @param before the digest of what the folder has now; undefined if that is unknown */
-async function writeFolder(writing: Writing, path: string, digest: string, before: string | undefined): Promise<void> {
+/** @param before the digest of what the directory has now; undefined if that is unknown */
+async function writeDirectory(
+  writing: Writing,
+  path: string,
+  digest: string,
+  before: string | undefined,
+): Promise<void> {
   if (digest === before) return
   const { files, signal } = writing
-  const entries = files.readFolder(digest)
+  const entries = files.readDirectory(digest)
   if (entries === undefined) throw files.lost(digest)
-  const old = new Map((before === undefined ? [] : files.readFolder(before))?.map((entry) => [entry.Name, entry]))
+  const old = new Map((before === undefined ? [] : files.readDirectory(before))?.map((entry) => [entry.Name, entry]))
   const kept = new Set(entries.filter((entry) => canKeep(old.get(entry.Name), entry)).map(({ Name }) => Name))
   for (const name of readdirSync(path)) if (!kept.has(name)) await rm(`${path}/${name}`, { recursive: true })
   for (const entry of entries) {
@@ -66,7 +71,7 @@ async function writeEntry(writing: Writing, path: string, entry: TreeMember, pre
   if (entry.Type === 'file') await writeContent(writing, path, entry.Digest)
   else {
     if (present === undefined) mkdirSync(path)
-    await writeFolder(writing, path, entry.Digest, present?.Type === 'folder' ? present.Digest : undefined)
+    await writeDirectory(writing, path, entry.Digest, present?.Type === 'folder' ? present.Digest : undefined)
   }
   chmodSync(path, entry.Mode)
 }

@@ -1,4 +1,4 @@
-/** What this folder needs of the node. */
+/** What this directory needs of the node. */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Clock } from '../../shared/base/clock.ts'

@@ -86,7 +86,7 @@ export class ProjectTrees {
     if (holderId === undefined)
       throw failedPrecondition(
         'files-missing',
-        'no manager that answers has the uploaded files of this user; deploy again from the folder of the project',
+        'no manager that answers has the uploaded files of this user; deploy again from the directory of the project',
       )
     await peers.call(holderId, 'files.send', { ...tree, nodeId }, { signal, timeoutMs: SEND_TIMEOUT_MS })
   }

@@ -1,4 +1,4 @@
-/** Messages on the streams of this folder. */
+/** Messages on the streams of this directory. */
 import type { Socket } from 'node:net'
 import type * as z from 'zod/mini'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'

@@ -57,10 +57,10 @@ export const formatMebibytes = (bytes: number): string => `${Math.round(bytes / 
  * Returns a signal that aborts when a build has used up its time or its disk space. overlayfs has no quotas, so this
  * watches the disk's free space. Other writers count too. The builder itself guards the node's reserve.
  */
-export function watchLimits(clock: Clock, folder: string, { diskBytes, timeMs }: BuildLimits) {
+export function watchLimits(clock: Clock, directory: string, { diskBytes, timeMs }: BuildLimits) {
   const abort = new AbortController()
   const measureFree = (): number => {
-    const { bavail, bsize } = statfsSync(folder)
+    const { bavail, bsize } = statfsSync(directory)
     return bavail * bsize
   }
   const freeAtStart = measureFree()

@@ -17,26 +17,26 @@ const ASK_TIMEOUT_MS = 3_000
 
 export class BuildLogs {
   readonly #components: ImageComponents
-  readonly #folder: string
+  readonly #directory: string
 
-  constructor(components: ImageComponents, folder: string) {
+  constructor(components: ImageComponents, directory: string) {
     this.#components = components
-    this.#folder = folder
+    this.#directory = directory
   }
 
   /** Never throws: a full disk must not fail a release. Drops control characters, with which a build could attack a terminal. */
   append(key: string, text: string): void {
     try {
-      mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
+      mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
       if (this.#sizeOf(key) + text.length <= MAX_LOG_BYTES)
-        appendFileSync(join(this.#folder, key), toPlainLines(text), { mode: 0o600 })
+        appendFileSync(join(this.#directory, key), toPlainLines(text), { mode: 0o600 })
     } catch (error) {
       this.#components.logger.warn({ reason: messageOf(error) }, 'cannot write the log of a build')
     }
   }
 
   readOwn(key: string, offset: number): Buffer {
-    return this.#sizeOf(key) > offset ? readFileSync(join(this.#folder, key)).subarray(offset) : Buffer.alloc(0)
+    return this.#sizeOf(key) > offset ? readFileSync(join(this.#directory, key)).subarray(offset) : Buffer.alloc(0)
   }
 
   /** Returns the longest copy that a manager has, from the offset on. */
@@ -52,8 +52,8 @@ export class BuildLogs {
   async copy(key: string, signal: AbortSignal): Promise<void> {
     const text = await this.read(key, 0, signal)
     if (text.length <= this.#sizeOf(key)) return
-    mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
-    writeFileSync(join(this.#folder, key), text, { mode: 0o600 })
+    mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
+    writeFileSync(join(this.#directory, key), text, { mode: 0o600 })
   }
 
   /** Asks the other managers to copy a log. It does not wait for them. */
@@ -65,11 +65,12 @@ export class BuildLogs {
 
   /** Removes the logs that are not listed, unless they were written since this time. */
   keep(keys: readonly string[], sinceMs: number): void {
-    for (const key of listIfPresent(this.#folder))
-      if (!keys.includes(key) && statSync(join(this.#folder, key)).mtimeMs < sinceMs) rmSync(join(this.#folder, key))
+    for (const key of listIfPresent(this.#directory))
+      if (!keys.includes(key) && statSync(join(this.#directory, key)).mtimeMs < sinceMs)
+        rmSync(join(this.#directory, key))
   }
 
   #sizeOf(key: string): number {
-    return statSync(join(this.#folder, key), { throwIfNoEntry: false })?.size ?? 0
+    return statSync(join(this.#directory, key), { throwIfNoEntry: false })?.size ?? 0
   }
 }

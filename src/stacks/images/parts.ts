@@ -1,4 +1,4 @@
-/** The components of the node, with the stores that this folder adds. */
+/** The components of the node, with the stores that this directory adds. */
 import type { FileStore } from '../file-trees/index.ts'
 import type { ImageComponents } from './contract.ts'
 import type { ProjectTrees } from './files.ts'

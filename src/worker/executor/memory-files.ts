@@ -62,13 +62,13 @@ export function memoryFiles(
   const file = (
     reference: FileReference,
     object: Secret | Config | undefined,
-    folder: string,
+    directory: string,
   ): readonly MemoryFile[] => {
     if (reference.file === undefined) return []
     const { name, uid, gid, mode } = reference.file
     return [
       {
-        target: name.startsWith('/') ? name : `${folder}${name}`,
+        target: name.startsWith('/') ? name : `${directory}${name}`,
         data: inPlace(reference.objectName, () => payload(reference, object, 0)),
         uid: Number(uid) || 0,
         gid: Number(gid) || 0,

@@ -83,7 +83,7 @@ export class AgentStore {
   #writing: Promise<void> | undefined
   #next: Promise<void> | undefined
 
-  /** @param database a database, or a folder for one, which is created if missing */
+  /** @param database a database, or a directory for one, which is created if missing */
   constructor(database: AgentDatabase | string) {
     this.#db = typeof database === 'string' ? new LevelDatabase(database) : database
   }

@@ -12,13 +12,13 @@ const CHECKSUM = 'crc:'
 const computeChecksum = (value: Uint8Array): Buffer => Buffer.from(crc32(value).toString(36))
 
 export class LevelDatabase implements AgentDatabase {
-  readonly #folder: string
+  readonly #directory: string
   readonly #level: Level<string, Uint8Array>
 
-  /** @param folder created if missing; it must contain nothing else */
-  constructor(folder: string) {
-    this.#folder = folder
-    this.#level = new Level<string, Uint8Array>(folder, { valueEncoding: 'view' })
+  /** @param directory created if missing; it must contain nothing else */
+  constructor(directory: string) {
+    this.#directory = directory
+    this.#level = new Level<string, Uint8Array>(directory, { valueEncoding: 'view' })
   }
 
   /** @throws `agent-database`, with LevelDB's error as its cause */
@@ -26,12 +26,12 @@ export class LevelDatabase implements AgentDatabase {
     try {
       await this.#level.open()
       // LevelDB makes its files readable for all users, but environment variables of tasks may contain passwords.
-      await chmod(this.#folder, 0o700)
+      await chmod(this.#directory, 0o700)
     } catch (error) {
       const cause = (error as Error).cause ?? error
       throw unavailable(
         'agent-database',
-        `cannot open the database of the agent in ${this.#folder}: ${messageOf(cause)}`,
+        `cannot open the database of the agent in ${this.#directory}: ${messageOf(cause)}`,
         { cause },
       )
     }
@@ -44,7 +44,7 @@ export class LevelDatabase implements AgentDatabase {
       if (!key.startsWith(CHECKSUM)) continue
       const value = entries.get(key.slice(CHECKSUM.length))
       if (value === undefined || !computeChecksum(value).equals(checksum))
-        throw dataLoss('wrong-checksum', `a value in ${this.#folder} does not match its checksum`)
+        throw dataLoss('wrong-checksum', `a value in ${this.#directory} does not match its checksum`)
       entries.delete(key)
     }
     yield* entries
@@ -63,7 +63,7 @@ export class LevelDatabase implements AgentDatabase {
   /** Deletes the files instead of the keys. This also works on a full disk and with a damaged database. */
   async remove(): Promise<void> {
     await this.#level.close()
-    await rm(this.#folder, { recursive: true, force: true })
+    await rm(this.#directory, { recursive: true, force: true })
   }
 
   close(): Promise<void> {

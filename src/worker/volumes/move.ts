@@ -25,8 +25,8 @@ import {
   changedFiles,
   markOutdated,
   markPass,
-  receiveFolder,
-  sendFolder,
+  receiveDirectory,
+  sendDirectory,
   usedSpace,
   type ClusterDisk,
   type PassMark,
@@ -54,7 +54,7 @@ export interface MoveComponents {
   readonly disk: Pick<ClusterDisk, 'find'>
   readonly clock: Clock
   /** Evicts spare data, so that so many bytes fit into a directory, if that is possible. */
-  readonly makeRoom: (folder: string, bytes: number) => Promise<void>
+  readonly makeRoom: (directory: string, bytes: number) => Promise<void>
   /** Returns a volume of this node's assignments, if a manager has sent them. */
   assigned(volumeId: string): Volume | undefined
 }
@@ -62,16 +62,16 @@ export interface MoveComponents {
 /** Lets the target of a move read the volume. No other node can. */
 export function serveMoves(components: MoveComponents): void {
   const { peers, clock } = components
-  peers.onCall('volume.measure', (request, context) => usedSpace(admit(components, request, context).folder))
-  peers.onCall('volume.mark', (request, context) => markPass(admit(components, request, context).folder, clock))
+  peers.onCall('volume.measure', (request, context) => usedSpace(admit(components, request, context).directory))
+  peers.onCall('volume.mark', (request, context) => markPass(admit(components, request, context).directory, clock))
   peers.onStream('volume.changes', async (request, context) => {
-    const { folder, since } = admit(components, request, context)
-    const paths = Readable.from(encodePaths(changedFiles(folder, since, clock)))
+    const { directory, since } = admit(components, request, context)
+    const paths = Readable.from(encodePaths(changedFiles(directory, since, clock)))
     await pipeline(paths, context.accept().setMaxListeners(SOCKET_LISTENERS), { signal: context.signal })
   })
   peers.onStream('volume.files', async (request, context) => {
-    const { folder, privileged } = admit(components, request, context)
-    await sendFolder(context.accept(), folder, { privileged, signal: context.signal })
+    const { directory, privileged } = admit(components, request, context)
+    await sendDirectory(context.accept(), directory, { privileged, signal: context.signal })
   })
 }
 
@@ -79,7 +79,7 @@ function admit(
   { disk, assigned }: MoveComponents,
   { volumeId, operationId, last, since }: PassRequest,
   { caller }: PeerContext,
-): { readonly folder: string; readonly since: PassMark | undefined; readonly privileged: boolean } {
+): { readonly directory: string; readonly since: PassMark | undefined; readonly privileged: boolean } {
   const volume = assigned(volumeId)
   const operation = volume?.operation
   const live = volume && disk.find(volume.name)
@@ -93,7 +93,7 @@ function admit(
     (last && live.lock?.operationId !== operation.id)
   )
     throw unavailable('volume-not-offered', 'the owner of the volume is not ready to send it')
-  return { folder: live.path, since, privileged: operation.kind.value.privileged }
+  return { directory: live.path, since, privileged: operation.kind.value.privileged }
 }
 
 /** Each path ends with a zero byte. An empty path proves that the list is complete. */
@@ -192,7 +192,7 @@ export class MoveOperator implements VolumeOperator {
     const mark = await peers.call(volume.nodeId, 'volume.mark', request, { signal, timeoutMs: Infinity })
     const changes = await peers.stream(volume.nodeId, 'volume.changes', request, { signal })
     await markOutdated(staged.path, decodePaths(changes)).finally(() => changes.destroy())
-    await receiveFolder(await peers.stream(volume.nodeId, 'volume.files', request, { signal }), staged.path, {
+    await receiveDirectory(await peers.stream(volume.nodeId, 'volume.files', request, { signal }), staged.path, {
       live: !last,
       privileged: operation.kind?.$case === 'move' && operation.kind.value.privileged,
       progress: (bytes) => job.progress(bytes),
@@ -209,8 +209,8 @@ const toRequest = ({ volume, operation }: VolumeJob, last: boolean): PassRequest
 })
 
 /** Returns how many bytes a move may still write. Negative if it has used a part of the reserve. */
-async function usableSpace(folder: string): Promise<number> {
-  return computeRoom(await diskSpace(folder), DISK_LIMITS.moves)
+async function usableSpace(directory: string): Promise<number> {
+  return computeRoom(await diskSpace(directory), DISK_LIMITS.moves)
 }
 
 function isConnectionLost(error: unknown): boolean {

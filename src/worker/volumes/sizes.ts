@@ -1,6 +1,6 @@
 /** Measures volumes from time to time, one after another. Only a volume that was mounted since is measured again. */
 import type { Clock } from '../../shared/base/clock.ts'
-import type { ClusterDisk, FolderSurvey, LiveVolume } from '../../runtime/volume/index.ts'
+import type { ClusterDisk, DirectorySurvey, LiveVolume } from '../../runtime/volume/index.ts'
 
 /** The pause between two measurements doubles from the first value to the second. */
 const FIRST_PAUSE_MS = 5_000
@@ -13,7 +13,7 @@ const NOTABLE_CHANGE = 0.01
 interface Measurement {
   readonly bytes: number
   /** Undefined if the volume could not be read. */
-  readonly fingerprint: FolderSurvey['fingerprint'] | undefined
+  readonly fingerprint: DirectorySurvey['fingerprint'] | undefined
   readonly pauseMs: number
   readonly dueMs: number
   /** A container has had the volume mounted since. */

@@ -49,7 +49,7 @@ async function measure(cluster: TestCluster, host: TestHost, product: string, cr
   return after.map((bytes, index) => (((bytes - before[index]!) / crashes) * CRASHES_PER_HOUR) / 1e6)
 }
 
-/** @param peer the folder of another build */
+/** @param peer the directory of another build */
 export async function measureCrashLoop(seconds: number, peer: string | undefined): Promise<readonly Row[]> {
   const products = peer === undefined ? [PRODUCT] : [PRODUCT, peer]
   const hosts = products.map((_, index) => `m${index}`)

@@ -53,7 +53,7 @@ export class BenchEngine {
 
   async start(): Promise<void> {
     const { host } = this
-    mkdirSync(this.#cpuFolder, { recursive: true })
+    mkdirSync(this.#cpuDirectory, { recursive: true })
     const roots = [
       '--data-root',
       join(host.stateDir, 'data'),
@@ -77,22 +77,25 @@ export class BenchEngine {
       `unix://${this.socket}`,
     ]
     const logFile = join(host.stateDir, 'daemon.log')
-    this.#daemon = host.spawn(['sh', '-c', `echo 0 > ${this.#cpuFolder}/cgroup.procs; exec "$@"`, 'sh', ...command], {
-      logFile,
-    })
+    this.#daemon = host.spawn(
+      ['sh', '-c', `echo 0 > ${this.#cpuDirectory}/cgroup.procs; exec "$@"`, 'sh', ...command],
+      {
+        logFile,
+      },
+    )
     await eventually(`${this.kind} to answer (log: ${logFile})`, async () => {
       if (this.#daemon?.exitCode !== null) throw new Error(readFileSync(logFile, 'utf8').slice(-2_000))
       return (await this.api('GET', '/_ping')).status === 200
     })
   }
 
-  get #cpuFolder(): string {
+  get #cpuDirectory(): string {
     return `${CPU_ROOT}${this.host.cgroup}`
   }
 
   /** Returns the user and system time so far, in seconds. */
   cpuSeconds(): number {
-    return Number(readFileSync(join(this.#cpuFolder, 'cpuacct.usage'), 'utf8')) / 1e9
+    return Number(readFileSync(join(this.#cpuDirectory, 'cpuacct.usage'), 'utf8')) / 1e9
   }
 
   tryDocker(...args: readonly string[]): Promise<CommandResult> {
@@ -160,7 +163,7 @@ export interface BenchPair extends AsyncDisposable {
   readonly ours: BenchEngine
   readonly peer: BenchEngine
   readonly image: string
-  readonly folder: string
+  readonly directory: string
   /** Starts another essaimd on its own host, and imports the image. */
   addEssaimd(): Promise<BenchEngine>
   /** Starts dockerd 26.1 on its own host, and imports the image. */
@@ -169,14 +172,14 @@ export interface BenchPair extends AsyncDisposable {
 
 /** Starts both engines and imports the image. Disposing the result removes everything. */
 export async function startPair(options: { readonly peer?: boolean } = {}): Promise<BenchPair> {
-  const folder = mkdtempSync(join(tmpdir(), `${NAME}-`))
+  const directory = mkdtempSync(join(tmpdir(), `${NAME}-`))
   const sharedRunDir = `/run/${NAME}`
   mkdirSync(sharedRunDir, { recursive: true })
   const network = new HostNetwork({
     name: NAME,
     prefix: '198.18.77',
     bridge: 'namespace',
-    stateDir: folder,
+    stateDir: directory,
     sharedRunDir,
   })
   const engines: BenchEngine[] = []
@@ -185,7 +188,7 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
     await network.stop()
     removeCgroups()
     rmSync(sharedRunDir, { recursive: true, force: true })
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
   const add = async (kind: BenchEngine['kind'], archive: string): Promise<BenchEngine> => {
     if (kind === 'dockerd' && !existsSync(DOCKERD_26))
@@ -203,7 +206,7 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
   }
   try {
     await network.start()
-    const archive = await busyboxArchive(folder)
+    const archive = await busyboxArchive(directory)
     const ours = await add('essaimd', archive)
     // Callers that pass `peer: false` do not use the peer.
     const peer = options.peer === false ? ours : await add(OTHER_BUILD === undefined ? 'dockerd' : 'other', archive)
@@ -211,7 +214,7 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
       ours,
       peer,
       image: IMAGE,
-      folder,
+      directory,
       addEssaimd: () => add('essaimd', archive),
       addDockerd: () => add('dockerd', archive),
       [Symbol.asyncDispose]: dispose,
@@ -222,13 +225,13 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
   }
 }
 
-async function busyboxArchive(folder: string): Promise<string> {
-  const tree = join(folder, 'tree')
+async function busyboxArchive(directory: string): Promise<string> {
+  const tree = join(directory, 'tree')
   mkdirSync(join(tree, 'bin'), { recursive: true })
-  const script = `cp "$(command -v busybox)" '${tree}/bin/busybox' && for name in sh sleep true cat nc wget httpd; do ln '${tree}/bin/busybox' '${tree}/bin/'$name; done && tar -C '${tree}' -cf '${folder}/image.tar' .`
+  const script = `cp "$(command -v busybox)" '${tree}/bin/busybox' && for name in sh sleep true cat nc wget httpd; do ln '${tree}/bin/busybox' '${tree}/bin/'$name; done && tar -C '${tree}' -cf '${directory}/image.tar' .`
   const { status, stderr } = await runCommand('sh', ['-ec', script])
   if (status !== 0) throw new Error(stderr)
-  return join(folder, 'image.tar')
+  return join(directory, 'image.tar')
 }
 
 function removeCgroups(): void {
@@ -238,8 +241,8 @@ function removeCgroups(): void {
   }
 }
 
-function removeTree(folder: string): void {
-  for (const entry of readdirSync(folder, { withFileTypes: true }))
-    if (entry.isDirectory()) removeTree(join(folder, entry.name))
-  rmdirSync(folder)
+function removeTree(directory: string): void {
+  for (const entry of readdirSync(directory, { withFileTypes: true }))
+    if (entry.isDirectory()) removeTree(join(directory, entry.name))
+  rmdirSync(directory)
 }

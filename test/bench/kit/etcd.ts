@@ -22,16 +22,16 @@ interface Member {
 export class Etcd implements AsyncDisposable {
   readonly #children: ChildProcess[] = []
   readonly #members: Member[] = []
-  readonly #folder: string
+  readonly #directory: string
 
-  private constructor(folder: string) {
-    this.#folder = folder
+  private constructor(directory: string) {
+    this.#directory = directory
   }
 
-  static async start(folder: string): Promise<Etcd> {
-    const etcd = new Etcd(folder)
-    mkdirSync(folder, { recursive: true })
-    makeCertificates(folder)
+  static async start(directory: string): Promise<Etcd> {
+    const etcd = new Etcd(directory)
+    mkdirSync(directory, { recursive: true })
+    makeCertificates(directory)
     for (let at = 1; at <= MEMBERS; at += 1) {
       etcd.#members.push({
         name: `e${at}`,
@@ -44,7 +44,7 @@ export class Etcd implements AsyncDisposable {
   }
 
   #run({ name, client, peer }: Member): void {
-    const place = (file: string): string => join(this.#folder, file)
+    const place = (file: string): string => join(this.#directory, file)
     const cluster = this.#members.map((member) => `${member.name}=https://${member.peer}`).join()
     const tls = ['trusted-ca-file=ca.pem', 'cert-file=node.pem', 'key-file=node.key']
       .map((option) => option.split('='))
@@ -75,13 +75,13 @@ export class Etcd implements AsyncDisposable {
         channel.close()
       }
       if (Date.now() > deadline)
-        throw new Error(`etcd has no leader: ${readFileSync(join(this.#folder, 'e1.log'), 'utf8').slice(-1_000)}`)
+        throw new Error(`etcd has no leader: ${readFileSync(join(this.#directory, 'e1.log'), 'utf8').slice(-1_000)}`)
       await sleep(200)
     }
   }
 
   #channel(address: string): Client {
-    const read = (file: string): Buffer => readFileSync(join(this.#folder, file))
+    const read = (file: string): Buffer => readFileSync(join(this.#directory, file))
     return new Client(address, credentials.createSsl(read('ca.pem'), read('node.key'), read('node.pem')))
   }
 
@@ -155,11 +155,12 @@ function call(channel: Client, path: string, request: Uint8Array): Promise<Buffe
   })
 }
 
-function makeCertificates(folder: string): void {
-  const openssl = (line: string): void => void execFileSync('openssl', line.split(' '), { cwd: folder, stdio: 'pipe' })
+function makeCertificates(directory: string): void {
+  const openssl = (line: string): void =>
+    void execFileSync('openssl', line.split(' '), { cwd: directory, stdio: 'pipe' })
   const key = '-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes'
   openssl(`req -x509 ${key} -keyout ca.key -out ca.pem -subj /CN=bench -days 2`)
   openssl(`req ${key} -keyout node.key -out node.csr -subj /CN=node`)
-  writeFileSync(join(folder, 'extensions'), 'subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth,clientAuth\n')
+  writeFileSync(join(directory, 'extensions'), 'subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth,clientAuth\n')
   openssl('x509 -req -in node.csr -CA ca.pem -CAkey ca.key -CAcreateserial -out node.pem -days 2 -extfile extensions')
 }

@@ -18,18 +18,18 @@ export async function measureFloor(
   count: number,
   rounds: number,
 ): Promise<readonly { readonly seconds: number; readonly cpuSeconds: number }[]> {
-  const folder = join(engine.host.stateDir, 'floor')
+  const directory = join(engine.host.stateDir, 'floor')
   const [pattern] = (await engine.host.run(['sh', '-c', 'cat /run/essaimd/containers/*/config.json'])).split('\n')
-  const lower = await lowerFolders(engine)
+  const lower = await lowerDirectories(engine)
   const results: { seconds: number; cpuSeconds: number }[] = []
   for (let round = 0; round < rounds; round += 1) {
-    const script = prepare(folder, JSON.parse(pattern ?? '') as Bundle, lower, engine.host.cgroup, count)
+    const script = prepare(directory, JSON.parse(pattern ?? '') as Bundle, lower, engine.host.cgroup, count)
     await engine.host.run(['sh', '-ec', script.before])
     const cpu = engine.cpuSeconds()
     const seconds = Number(await engine.host.run(['bash', '-c', `${joined(engine.host.cgroup)}; ${script.start}`]))
     results.push({ seconds, cpuSeconds: engine.cpuSeconds() - cpu })
     await engine.host.run(['sh', '-c', script.after])
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
   return results
 }
@@ -40,7 +40,7 @@ function joined(cgroup: string): string {
     .join('; ')
 }
 
-async function lowerFolders(engine: BenchEngine): Promise<string> {
+async function lowerDirectories(engine: BenchEngine): Promise<string> {
   const root = join(engine.host.stateDir, 'data')
   const found = /lowerdir=([^,]+)/.exec(
     await engine.host.run(['sh', '-c', `grep ' ${root}/.*merged ' /proc/mounts`]),
@@ -50,7 +50,7 @@ async function lowerFolders(engine: BenchEngine): Promise<string> {
 }
 
 function prepare(
-  folder: string,
+  directory: string,
   pattern: Bundle,
   lower: string,
   cgroup: string,
@@ -61,7 +61,7 @@ function prepare(
   const after: string[] = []
   for (let at = 0; at < count; at += 1) {
     const name = `floor${at}`
-    const bundle = join(folder, name)
+    const bundle = join(directory, name)
     for (const part of ['upper', 'work', 'merged']) mkdirSync(join(bundle, part), { recursive: true })
     const spec: Bundle = structuredClone(pattern)
     spec.root.path = join(bundle, 'merged')

@@ -46,7 +46,7 @@ function createLog(startMs: number): string {
 
 async function fillArchive(root: string, bytes: number): Promise<string> {
   const clock = systemClock()
-  const archive = new LogArchive({ clock, jobs, logger: silentLogger }, { ...LIMITS, folder: join(root, 'archive') })
+  const archive = new LogArchive({ clock, jobs, logger: silentLogger }, { ...LIMITS, directory: join(root, 'archive') })
   const path = join(root, 'container.log')
   const task = { slot: 1, serviceId: 'web', serviceName: 'web', stack: '', path, maxFiles: 1, attributes: {} }
   const content = createLog(Date.now() - 3_600_000)
@@ -54,14 +54,14 @@ async function fillArchive(root: string, bytes: number): Promise<string> {
     writeFileSync(path, content)
     await archive.keep({ ...task, taskId: `task${index}` }, path)
     // New files would wait for conmon.
-    await tidy(archive.folder, LIMITS, { ...clock, wallMs: () => clock.wallMs() + 60_000 })
+    await tidy(archive.directory, LIMITS, { ...clock, wallMs: () => clock.wallMs() + 60_000 })
   }
-  return archive.folder
+  return archive.directory
 }
 
-async function countMatches(folder: string, filter: LineFilter): Promise<number> {
+async function countMatches(directory: string, filter: LineFilter): Promise<number> {
   const job = jobs.start(
-    { kind: 'search', folder, live: [], search: { ...filter, serviceIds: ['web'] } },
+    { kind: 'search', directory, live: [], search: { ...filter, serviceIds: ['web'] } },
     new AbortController().signal,
   )
   let count = 0
@@ -85,15 +85,15 @@ async function measure<T>(work: () => T | Promise<T>): Promise<Measured & { read
 export async function measureLogSearch(bytes = 1e9): Promise<readonly Row[]> {
   const root = mkdtempSync(join(tmpdir(), 'bench-logs-'))
   try {
-    const folder = await fillArchive(root, bytes)
-    const files = readdirSync(join(folder, 'web+web+')).map((name) => join(folder, 'web+web+', name))
+    const directory = await fillArchive(root, bytes)
+    const files = readdirSync(join(directory, 'web+web+')).map((name) => join(directory, 'web+web+', name))
     const size = `${bytes / 1e9} GB of logs`
     const rows = [row(`disk for ${size}`, files.reduce((sum, file) => sum + statSync(file).size, 0) / 1e6, 'MB')]
     for (const [name, grep] of Object.entries(PATTERNS)) {
       const ours = [] as Measured[]
       const peer = [] as Measured[]
       for (let round = 0; round < ROUNDS; round += 1) {
-        const own = await measure(() => countMatches(folder, { grep }))
+        const own = await measure(() => countMatches(directory, { grep }))
         const other = await measure(
           () =>
             spawnSync('zstdgrep', ['-E', grep, ...files])

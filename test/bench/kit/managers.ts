@@ -33,16 +33,16 @@ const START_LIMIT_MS = 300_000
 const HOST = '127.0.0.1'
 
 export class ManagerProcesses implements AsyncDisposable {
-  readonly #folder: string
+  readonly #directory: string
   readonly #processes: ManagerProcess[] = []
 
-  private constructor(folder: string) {
-    this.#folder = folder
+  private constructor(directory: string) {
+    this.#directory = directory
   }
 
-  /** Starts a cluster of `count` managers. Their state is in `folder`, which the caller removes. */
-  static async start(folder: string, count: number): Promise<ManagerProcesses> {
-    const managers = new ManagerProcesses(folder)
+  /** Starts a cluster of `count` managers. Their state is in `directory`, which the caller removes. */
+  static async start(directory: string, count: number): Promise<ManagerProcesses> {
+    const managers = new ManagerProcesses(directory)
     try {
       for (let at = 0; at < count; at += 1) await managers.#add()
     } catch (error) {
@@ -54,7 +54,7 @@ export class ManagerProcesses implements AsyncDisposable {
 
   async #add(): Promise<void> {
     const place = new ManagerProcess(
-      join(this.#folder, `m${this.#processes.length + 1}`),
+      join(this.#directory, `m${this.#processes.length + 1}`),
       await freePort(),
       await freePort(),
     )

@@ -12,7 +12,7 @@ export async function measurePodman(pair: BenchPair, count: number, rounds: numb
   const run = (script: string) =>
     host.run(['sh', '-ec', `echo $$ > /sys/fs/cgroup/cpuacct${host.cgroup}/cgroup.procs; ${script}`])
   const image = `localhost/${pair.image}`
-  await run(`${podman} import --quiet ${join(pair.folder, 'image.tar')} ${image}`)
+  await run(`${podman} import --quiet ${join(pair.directory, 'image.tar')} ${image}`)
   const flags = `--detach --network none --ulimit host --stop-signal KILL --cgroup-parent ${host.cgroup}`
   const start = `seq ${count} | xargs -P 0 -I {} ${podman} run ${flags} ${image} /bin/sleep 100000`
   const results: Measured[] = []

@@ -97,8 +97,8 @@ export const isInstalled = ({ command }: OtherProxy): boolean => spawnSync('whic
 export function startProxy(
   { command: [program, ...args], files }: OtherProxy,
   hosts: readonly string[],
-  folder: string,
+  directory: string,
 ): ChildProcess {
-  for (const [name, content] of Object.entries(files(hosts))) writeFileSync(join(folder, name), `${content}\n`)
-  return spawn(program, args, { cwd: folder, stdio: 'ignore', env: { PATH: process.env['PATH'], HOME: folder } })
+  for (const [name, content] of Object.entries(files(hosts))) writeFileSync(join(directory, name), `${content}\n`)
+  return spawn(program, args, { cwd: directory, stdio: 'ignore', env: { PATH: process.env['PATH'], HOME: directory } })
 }

@@ -28,26 +28,26 @@ export class PullLoad implements AsyncDisposable {
   count = 0
   readonly #image: string
   readonly #registry: ChildProcess
-  readonly #folder: string
+  readonly #directory: string
   #running: Promise<unknown> = Promise.resolve()
   #stopping = false
 
-  private constructor(image: string, registry: ChildProcess, folder: string) {
+  private constructor(image: string, registry: ChildProcess, directory: string) {
     this.#image = image
     this.#registry = registry
-    this.#folder = folder
+    this.#directory = directory
   }
 
   static async start(cluster: TestCluster): Promise<PullLoad> {
     const { gateway } = cluster.network
-    const folder = mkdtempSync(join(tmpdir(), 'essaim-registry-'))
-    const configuration = join(folder, 'registry.yml')
+    const directory = mkdtempSync(join(tmpdir(), 'essaim-registry-'))
+    const configuration = join(directory, 'registry.yml')
     writeFileSync(
       configuration,
-      `version: 0.1\nlog: { level: error, accesslog: { disabled: true } }\nstorage: { filesystem: { rootdirectory: ${folder}/data } }\nhttp: { addr: ${gateway}:${PORT} }\n`,
+      `version: 0.1\nlog: { level: error, accesslog: { disabled: true } }\nstorage: { filesystem: { rootdirectory: ${directory}/data } }\nhttp: { addr: ${gateway}:${PORT} }\n`,
     )
     const [file, ...args] = cluster.network.enterOutside(['docker-registry', 'serve', configuration])
-    const load = new PullLoad(`${gateway}:${PORT}/service:1`, spawn(file, args, { stdio: 'ignore' }), folder)
+    const load = new PullLoad(`${gateway}:${PORT}/service:1`, spawn(file, args, { stdio: 'ignore' }), directory)
     try {
       await eventually('the registry', () => cluster.curl(`http://${gateway}:${PORT}/v2/`))
       await load.#fill(cluster.hosts[0])
@@ -60,7 +60,7 @@ export class PullLoad implements AsyncDisposable {
   }
 
   async #fill(host: TestHost | undefined): Promise<void> {
-    const context = join(this.#folder, 'context')
+    const context = join(this.#directory, 'context')
     mkdirSync(context)
     for (const [name, from] of LAYERS) cpSync(join(ROOT, from), join(context, name), { recursive: true })
     writeFileSync(
@@ -93,6 +93,6 @@ export class PullLoad implements AsyncDisposable {
     this.#stopping = true
     await this.#running
     this.#registry.kill('SIGKILL')
-    rmSync(this.#folder, { recursive: true, force: true })
+    rmSync(this.#directory, { recursive: true, force: true })
   }
 }

@@ -105,7 +105,7 @@ export async function measurePgbench(rounds: number): Promise<readonly Row[]> {
     row(name, median(results.copied), 'tps', median(peer), ratioOf(results.copied, peer))
   return [
     compare('pgbench with a copy, against the same btrfs without', results.btrfs),
-    compare('pgbench with a copy, against a plain folder', results.plain),
+    compare('pgbench with a copy, against a plain directory', results.plain),
   ]
 }
 

@@ -15,7 +15,7 @@ import { runningTask, volumesNamed, type RunningTask } from '../../kit/volumes.t
 import { row, type Row } from './rows.ts'
 
 const FILE_BYTES = 100_000
-const FILES_PER_FOLDER = 100
+const FILES_PER_DIRECTORY = 100
 const MOVE_TIMEOUT_MS = 1_800_000
 const REWRITE = `for file in /data/0/*; do busybox head -c ${FILE_BYTES} /dev/urandom > $file; done; echo stopped > /data/state`
 
@@ -39,9 +39,9 @@ export async function measureLocalMove(files: number): Promise<readonly Row[]> {
   )
   const before = await runningTask(cluster, manager, 'files')
   for (let at = 0; at < files; at += 1) {
-    const folder = join(dataOf(before.host), String(Math.floor(at / FILES_PER_FOLDER)))
-    if (at % FILES_PER_FOLDER === 0) mkdirSync(folder)
-    writeFileSync(join(folder, String(at)), randomBytes(FILE_BYTES))
+    const directory = join(dataOf(before.host), String(Math.floor(at / FILES_PER_DIRECTORY)))
+    if (at % FILES_PER_DIRECTORY === 0) mkdirSync(directory)
+    writeFileSync(join(directory, String(at)), randomBytes(FILE_BYTES))
   }
   await before.host.host.run(['sync', '--file-system', dataOf(before.host)])
   const target = cluster.host(before.host === manager ? 'w1' : 'm1')

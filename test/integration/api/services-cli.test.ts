@@ -10,11 +10,11 @@ import { DIGEST, ManagerApi } from '../../kit/manager-api.ts'
 const CLIENTS = ['/usr/local/bin/docker', '/usr/bin/docker']
 
 let api: ManagerApi
-let folder = ''
+let directory = ''
 
 before(async () => {
   api = await ManagerApi.start()
-  folder = api.folder
+  directory = api.directory
 })
 after(() => api[Symbol.asyncDispose]())
 
@@ -26,7 +26,7 @@ interface Outcome {
 
 function docker(client: string, ...parameters: string[]): Promise<Outcome> {
   return new Promise((resolve) => {
-    const env = { ...process.env, DOCKER_HOST: `unix://${api.socket}`, DOCKER_CONFIG: folder }
+    const env = { ...process.env, DOCKER_HOST: `unix://${api.socket}`, DOCKER_CONFIG: directory }
     execFile(client, parameters, { env, timeout: 30_000 }, (error, stdout, stderr) => {
       resolve({ code: error === null ? 0 : typeof error.code === 'number' ? error.code : -1, stdout, stderr })
     })
@@ -159,7 +159,7 @@ for (const client of CLIENTS) {
   })
 
   test(`${tag} client: secrets and configs`, async () => {
-    const file = join(folder, `data-${tag}`)
+    const file = join(directory, `data-${tag}`)
     await writeFile(file, 'hush')
     assert.equal((await docker(client, 'secret', 'create', '--label', 'a=b', `s-${tag}`, file)).code, 0)
     assert.match(

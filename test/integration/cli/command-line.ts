@@ -19,30 +19,30 @@ export interface Result {
 }
 
 export interface Clients {
-  readonly folder: string
+  readonly directory: string
   docker(args: readonly string[], input?: string): Promise<Result>
   essaim(args: readonly string[], input?: string): Promise<Result>
   remove(): void
 }
 
 export async function makeClients(
-  socket: (folder: string) => string,
+  socket: (directory: string) => string,
   variables: NodeJS.ProcessEnv = {},
 ): Promise<Clients> {
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-cli-'))
-  symlinkSync(join(ROOT, 'dist/essaim.cjs'), join(folder, 'essaim.cjs'))
+  const directory = mkdtempSync(join(tmpdir(), 'essaim-cli-'))
+  symlinkSync(join(ROOT, 'dist/essaim.cjs'), join(directory, 'essaim.cjs'))
   const env = {
     ...process.env,
-    DOCKER_HOST: `unix://${socket(folder)}`,
-    DOCKER_CONFIG: join(folder, 'config'),
+    DOCKER_HOST: `unix://${socket(directory)}`,
+    DOCKER_CONFIG: join(directory, 'config'),
     TZ: 'UTC',
     ...variables,
   }
   return {
-    folder,
+    directory,
     docker: (args, input) => run(DOCKER, args, env, input),
-    essaim: (args, input) => run(process.execPath, ['--', join(folder, 'essaim.cjs'), ...args], env, input),
-    remove: () => rmSync(folder, { recursive: true, force: true }),
+    essaim: (args, input) => run(process.execPath, ['--', join(directory, 'essaim.cjs'), ...args], env, input),
+    remove: () => rmSync(directory, { recursive: true, force: true }),
   }
 }
 

@@ -8,14 +8,14 @@ import { DOCKER, dockerIsMissing, makeClients, Recorder, run, type Clients } fro
 let clients: Clients
 /** The engines of the current context, of another context, and of the default context when DOCKER_HOST is set. */
 const engines = { current: new Recorder(), other: new Recorder(), default: new Recorder() }
-const socketOf = (name: string): string => join(clients.folder, `${name}.sock`)
+const socketOf = (name: string): string => join(clients.directory, `${name}.sock`)
 
 before(async () => {
-  clients = await makeClients((folder) => join(folder, 'default.sock'))
+  clients = await makeClients((directory) => join(directory, 'default.sock'))
   for (const [name, engine] of Object.entries(engines)) await engine.listen(socketOf(name))
   for (const name of ['current', 'other'])
     await clients.essaim(['context', 'create', name, '--docker', `host=unix://${socketOf(name)}`])
-  writeFileSync(join(clients.folder, 'config/config.json'), '{"currentContext":"current"}')
+  writeFileSync(join(clients.directory, 'config/config.json'), '{"currentContext":"current"}')
 })
 
 after(async () => {
@@ -40,11 +40,11 @@ const CHOICES: readonly (readonly [string, Choice, keyof typeof engines])[] = [
 for (const [title, { flags = [], hasDockerHost = false, ...variables }, expected] of CHOICES) {
   test(title, { skip: dockerIsMissing }, async () => {
     const env = {
-      DOCKER_CONFIG: join(clients.folder, 'config'),
+      DOCKER_CONFIG: join(clients.directory, 'config'),
       ...(hasDockerHost && { DOCKER_HOST: `unix://${socketOf('default')}` }),
       ...variables,
     }
-    for (const [file = '', ...args] of [[DOCKER], [process.execPath, '--', join(clients.folder, 'essaim.cjs')]]) {
+    for (const [file = '', ...args] of [[DOCKER], [process.execPath, '--', join(clients.directory, 'essaim.cjs')]]) {
       const shown = (await run(file, [...args, ...flags, 'context', 'show'], env)).stdout.trim()
       await run(file, [...args, ...flags, 'ps'], env)
       const reached = Object.entries(engines).flatMap(([name, engine]) => (engine.take().length > 0 ? [name] : []))
@@ -54,7 +54,7 @@ for (const [title, { flags = [], hasDockerHost = false, ...variables }, expected
 }
 
 test('the import of a missing file names only that file', { skip: dockerIsMissing }, async () => {
-  const args = ['context', 'import', 'new', join(clients.folder, 'nosuch')]
+  const args = ['context', 'import', 'new', join(clients.directory, 'nosuch')]
   assert.deepEqual(await clients.essaim(args), await clients.docker(args))
 })
 
@@ -62,10 +62,10 @@ test(
   'the context that essaim chooses is its own, until that context is removed',
   { skip: dockerIsMissing },
   async () => {
-    const env = { DOCKER_CONFIG: join(clients.folder, 'config') }
+    const env = { DOCKER_CONFIG: join(clients.directory, 'config') }
     const docker = async (line: string) => (await run(DOCKER, line.split(' '), env)).stdout.trim()
     const essaim = async (line: string, variables = {}) => {
-      const args = ['--', join(clients.folder, 'essaim.cjs'), ...line.split(' ')]
+      const args = ['--', join(clients.directory, 'essaim.cjs'), ...line.split(' ')]
       return (await run(process.execPath, args, { ...env, ...variables })).stdout.trim()
     }
     await essaim('context use other')

@@ -14,33 +14,33 @@ import { dirname, join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
 
-const folder = mkdtempSync(join(tmpdir(), 'packed-'))
-const installed = join(folder, 'node_modules/essaim')
+const directory = mkdtempSync(join(tmpdir(), 'packed-'))
+const installed = join(directory, 'node_modules/essaim')
 const servers: Server[] = []
 
 before(() => {
-  const pack = [join(import.meta.dirname, '../../../deploy/package/client.ts'), '--out', folder]
+  const pack = [join(import.meta.dirname, '../../../deploy/package/client.ts'), '--out', directory]
   const file = process.env['ESSAIM_CLIENT_PACKAGE'] ?? execFileSync(process.execPath, pack).toString().trim()
-  execSync(`npm install --offline --no-audit --no-fund --silent --prefix "${folder}" "${file}"`)
+  execSync(`npm install --offline --no-audit --no-fund --silent --prefix "${directory}" "${file}"`)
 })
 after(() => {
   for (const server of servers) server.close()
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 })
 
 function essaim(line: string, nodeFlags: readonly string[] = []): Promise<{ status: unknown; output: string }> {
   const args = [...nodeFlags, join(installed, 'main.cjs'), ...line.split(' ')]
-  const env = { ...process.env, DOCKER_CONFIG: join(folder, 'config'), DOCKER_HOST: '', DOCKER_CONTEXT: '' }
+  const env = { ...process.env, DOCKER_CONFIG: join(directory, 'config'), DOCKER_HOST: '', DOCKER_CONTEXT: '' }
   return new Promise((resolve) => {
-    execFile(process.execPath, args, { cwd: folder, env }, (error, stdout, stderr) =>
+    execFile(process.execPath, args, { cwd: directory, env }, (error, stdout, stderr) =>
       resolve({ status: error?.code ?? 0, output: stdout + stderr }),
     )
   })
 }
 
 function write(path: string, content: string): void {
-  mkdirSync(dirname(join(folder, path)), { recursive: true })
-  writeFileSync(join(folder, path), content)
+  mkdirSync(dirname(join(directory, path)), { recursive: true })
+  writeFileSync(join(directory, path), content)
 }
 
 async function listen(server: Server): Promise<string> {
@@ -109,7 +109,7 @@ test('a Compose file and its variables may have the line ends of Windows', async
   write('shop/compose.yaml', 'services:\r\n  web:\r\n    image: web:${TAG}\r\n    env_file: ./web.env\r\n')
   write('shop/.env', 'TAG=2\r\n')
   write('shop/web.env', 'MODE=live\r\n')
-  const { output } = await essaim(`stack config -c ${join(folder, 'shop', 'compose.yaml')}`)
+  const { output } = await essaim(`stack config -c ${join(directory, 'shop', 'compose.yaml')}`)
   assert.match(output, /image: web:2\n/)
   assert.match(output, /MODE[:=] ?live\n/)
 })

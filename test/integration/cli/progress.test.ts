@@ -32,8 +32,8 @@ const engine = createServer((request, response) => {
   )
 })
 before(async () => {
-  clients = await makeClients((folder) => join(folder, 'engine.sock'))
-  engine.listen(join(clients.folder, 'engine.sock'))
+  clients = await makeClients((directory) => join(directory, 'engine.sock'))
+  engine.listen(join(clients.directory, 'engine.sock'))
   await once(engine, 'listening')
 })
 after(() => {
@@ -44,7 +44,7 @@ after(() => {
 async function pullOn(columns: number, file: string, ...args: readonly string[]): Promise<string> {
   using terminal = Terminal.run(file, [...args, 'pull', 'a/b'], {
     columns,
-    env: { DOCKER_HOST: `unix://${join(clients.folder, 'engine.sock')}`, DOCKER_CONFIG: clients.folder },
+    env: { DOCKER_HOST: `unix://${join(clients.directory, 'engine.sock')}`, DOCKER_CONFIG: clients.directory },
   })
   assert.equal(await terminal.ended, 0, terminal.shown)
   return terminal.shown
@@ -53,7 +53,7 @@ async function pullOn(columns: number, file: string, ...args: readonly string[])
 for (const columns of [80, 110, 111, 200]) {
   test(`a pull shows its progress on a terminal of ${columns} columns`, { skip: dockerIsMissing }, async () => {
     assert.equal(
-      await pullOn(columns, process.execPath, '--', join(clients.folder, 'essaim.cjs')),
+      await pullOn(columns, process.execPath, '--', join(clients.directory, 'essaim.cjs')),
       await pullOn(columns, DOCKER),
     )
   })

@@ -18,11 +18,11 @@ let clients: Clients
 const recorder = new Recorder()
 
 before(async () => {
-  clients = await makeClients((folder) => join(folder, 'recorder.sock'))
-  mkdirSync(join(clients.folder, 'config'))
-  writeFileSync(join(clients.folder, 'env'), '# a comment\nFROM_FILE=1\n\n  INDENTED=2\n')
-  writeFileSync(join(clients.folder, 'labels'), 'from=file\nbare\n')
-  await recorder.listen(join(clients.folder, 'recorder.sock'))
+  clients = await makeClients((directory) => join(directory, 'recorder.sock'))
+  mkdirSync(join(clients.directory, 'config'))
+  writeFileSync(join(clients.directory, 'env'), '# a comment\nFROM_FILE=1\n\n  INDENTED=2\n')
+  writeFileSync(join(clients.directory, 'labels'), 'from=file\nbare\n')
+  await recorder.listen(join(clients.directory, 'recorder.sock'))
 })
 
 after(async () => {
@@ -86,8 +86,8 @@ const CASES: Readonly<Record<string, string>> = {
   'restart, stop and init': 'create --restart on-failure:3 --stop-signal SIGUSR1 --stop-timeout 5 --init busybox',
   'an entry point taken away': 'create --entrypoint= busybox',
   'logging, labels and annotations':
-    'create --log-driver json-file --log-opt max-size=1m -l a=b -l bare --label-file FOLDER/labels --annotation x=y --storage-opt size=1g -w /work busybox',
-  environment: 'create --env-file FOLDER/env -e A=1 -e B= -e NOT_THERE_AT_ALL busybox',
+    'create --log-driver json-file --log-opt max-size=1m -l a=b -l bare --label-file DIRECTORY/labels --annotation x=y --storage-opt size=1g -w /work busybox',
+  environment: 'create --env-file DIRECTORY/env -e A=1 -e B= -e NOT_THERE_AT_ALL busybox',
   'a platform': 'create --platform linux/arm64 busybox',
   'run in the background': 'run -d --rm busybox sleep 1',
   'run with input': 'run -i --rm busybox cat',
@@ -102,7 +102,7 @@ const CASES: Readonly<Record<string, string>> = {
   commit: 'commit -a me -m why -c ENV=1 --pause=false x example.org/repo/name:tag',
   'what changed': 'diff x',
   pull: 'pull --platform linux/amd64 -q example.org:5000/a/b:c',
-  'save for a platform': 'save --platform linux/arm64/v8 -o FOLDER/saved busybox',
+  'save for a platform': 'save --platform linux/arm64/v8 -o DIRECTORY/saved busybox',
   'a network':
     'network create -d bridge --subnet 10.9.0.0/24 --gateway 10.9.0.1 --ip-range 10.9.0.128/25 --aux-address a=10.9.0.5 --internal --attachable -o k=v --label l=m mine',
   'a connection': 'network connect --ip 10.9.0.7 --alias a --alias b mine x',
@@ -117,7 +117,7 @@ const CASES: Readonly<Record<string, string>> = {
 
 for (const [what, line] of Object.entries(CASES)) {
   test(`essaim and docker send the same request: ${what}`, { skip: dockerIsMissing }, async () => {
-    const args = line.split(' ').map((word) => word.replace('FOLDER', clients.folder).replace('RULE', 'c 1:3 r'))
+    const args = line.split(' ').map((word) => word.replace('DIRECTORY', clients.directory).replace('RULE', 'c 1:3 r'))
     const docker = await clients.docker(args)
     const wanted = essential(recorder.take())
     const essaim = await clients.essaim(args)
@@ -156,15 +156,15 @@ test('system prune sends the same requests, also with --all', { skip: dockerIsMi
 
 test('a failing or missing ssh gives an error message without a stack trace', async () => {
   const over = async (script: string): Promise<{ readonly status: number; readonly stderr: string }> => {
-    const folder = join(clients.folder, 'path')
-    mkdirSync(folder)
-    if (script !== '') writeFileSync(join(folder, 'ssh'), script, { mode: 0o755 })
+    const directory = join(clients.directory, 'path')
+    mkdirSync(directory)
+    if (script !== '') writeFileSync(join(directory, 'ssh'), script, { mode: 0o755 })
     const answer = await run(
       process.execPath,
-      ['--', join(clients.folder, 'essaim.cjs'), '--host', 'ssh://far.example', 'ps'],
-      { PATH: folder, HOME: clients.folder },
+      ['--', join(clients.directory, 'essaim.cjs'), '--host', 'ssh://far.example', 'ps'],
+      { PATH: directory, HOME: clients.directory },
     )
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
     return { status: answer.status, stderr: answer.stderr }
   }
   assert.deepEqual(await over('#!/bin/sh\necho no way there >&2; exit 255\n'), {
@@ -178,35 +178,35 @@ test('a failing or missing ssh gives an error message without a stack trace', as
 })
 
 test("credentials for the image's registry come from the credential helper", { skip: dockerIsMissing }, async () => {
-  const folder = join(clients.folder, 'helper')
-  mkdirSync(folder)
+  const directory = join(clients.directory, 'helper')
+  mkdirSync(directory)
   writeFileSync(
-    join(folder, 'config.json'),
+    join(directory, 'config.json'),
     JSON.stringify({ credHelpers: { 'registry.example': 'stand-in' }, credsStore: 'nosuch' }),
   )
   writeFileSync(
-    join(folder, 'docker-credential-stand-in'),
+    join(directory, 'docker-credential-stand-in'),
     '#!/bin/sh\nread server\necho "{\\"ServerURL\\":\\"$server\\",\\"Username\\":\\"me-$1\\",\\"Secret\\":\\"word\\"}"\n',
     { mode: 0o755 },
   )
   const asked = async (file: string, ...args: readonly string[]): Promise<unknown> => {
     const env = {
-      PATH: `${folder}:${process.env['PATH'] ?? ''}`,
-      HOME: folder,
-      DOCKER_CONFIG: folder,
-      DOCKER_HOST: `unix://${join(clients.folder, 'recorder.sock')}`,
+      PATH: `${directory}:${process.env['PATH'] ?? ''}`,
+      HOME: directory,
+      DOCKER_CONFIG: directory,
+      DOCKER_HOST: `unix://${join(clients.directory, 'recorder.sock')}`,
     }
     await run(file, [...args, 'pull', 'registry.example/a/b:1'], env)
     const auth = recorder.take().at(-1)?.headers['auth'] ?? ''
     return JSON.parse(Buffer.from(auth, 'base64url').toString() || 'null')
   }
-  const told = await asked(process.execPath, '--', join(clients.folder, 'essaim.cjs'))
+  const told = await asked(process.execPath, '--', join(clients.directory, 'essaim.cjs'))
   assert.deepEqual(told, { username: 'me-get', password: 'word', serveraddress: 'registry.example' })
   assert.deepEqual(told, await asked(DOCKER))
 })
 
 test('stack config prints the resolved compose file', async () => {
-  const file = join(clients.folder, 'compose.yml')
+  const file = join(clients.directory, 'compose.yml')
   writeFileSync(file, 'services:\n  web:\n    image: "nginx:${TAG:-1}"\n')
   assert.deepEqual(await clients.essaim(['stack', 'config', '--compose-file', file]), {
     status: 0,

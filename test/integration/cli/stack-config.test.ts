@@ -4,14 +4,14 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { parse } from 'yaml'
-import { currentFolder } from '../../../src/cli/stack/folder.ts'
+import { currentDirectory } from '../../../src/cli/stack/directory.ts'
 import { loadComposeFiles } from '../../../src/shared/compose/load.ts'
 import { longForm } from '../../../src/shared/compose/long-form.ts'
 import { DOCKER, runCommand } from '../../kit/cluster.ts'
 import { FILES, FORMS, RESOURCES, serviceOf } from './stack-forms.ts'
 
-const folder = mkdtempSync('/tmp/essaim-stack-config-')
-after(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync('/tmp/essaim-stack-config-')
+after(() => rmSync(directory, { recursive: true, force: true }))
 
 const FILE = `version: "3.9"
 services:
@@ -72,9 +72,9 @@ const MORE_FORMS: Readonly<Record<string, string>> = {
 }
 
 test('every documented syntax has the same meaning as in docker', async () => {
-  const file = join(folder, 'forms.yml')
+  const file = join(directory, 'forms.yml')
   const services = Object.values(MORE_FORMS).map((lines, at) => serviceOf(`s${at}`, lines))
-  for (const [name, text] of Object.entries(FILES)) writeFileSync(join(folder, name), text)
+  for (const [name, text] of Object.entries(FILES)) writeFileSync(join(directory, name), text)
   writeFileSync(file, `version: "3.13"\n${RESOURCES}services:\n${services.join('')}`)
   const docker = await runCommand(DOCKER, ['stack', 'config', '--compose-file', file], {
     env: { DOCKER_CONFIG: '/nonexistent' },
@@ -82,7 +82,7 @@ test('every documented syntax has the same meaning as in docker', async () => {
   assert.equal(docker.status, 0, docker.stderr)
   const [wanted, given] = [
     parse(docker.stdout),
-    longForm(loadComposeFiles([file], { folder: currentFolder(), environment: {}, stdin: '' })),
+    longForm(loadComposeFiles([file], { directory: currentDirectory(), environment: {}, stdin: '' })),
   ].map((whole) => (whole as { services: Record<string, unknown> }).services)
   for (const [at, what] of Object.keys(MORE_FORMS).entries()) {
     // It ends at the operator, as in Compose and in a deployment.
@@ -93,15 +93,15 @@ test('every documented syntax has the same meaning as in docker', async () => {
 })
 
 test('a file in its long form is as docker prints it', async () => {
-  const file = join(folder, 'stack.yml')
+  const file = join(directory, 'stack.yml')
   writeFileSync(file, FILE)
-  writeFileSync(join(folder, 'env'), 'E1=v\n')
+  writeFileSync(join(directory, 'env'), 'E1=v\n')
   const docker = await runCommand(DOCKER, ['stack', 'config', '--compose-file', file], {
     env: { DOCKER_CONFIG: '/nonexistent' },
   })
   assert.equal(docker.status, 0, docker.stderr)
   assert.deepEqual(
-    longForm(loadComposeFiles([file], { folder: currentFolder(), environment: {}, stdin: '' })),
+    longForm(loadComposeFiles([file], { directory: currentDirectory(), environment: {}, stdin: '' })),
     parse(docker.stdout),
   )
 })

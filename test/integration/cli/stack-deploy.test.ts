@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
 import type { ReleasePlan, ReleaseRequest, StackSpecs } from '../../../src/shared/api-types/releases.ts'
-import { currentFolder } from '../../../src/cli/stack/folder.ts'
+import { currentDirectory } from '../../../src/cli/stack/directory.ts'
 import { loadComposeFiles } from '../../../src/shared/compose/load.ts'
 import { toRelease } from '../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS, toRunningStack, type RunningStack } from '../../../src/shared/compose/running.ts'
@@ -35,13 +35,13 @@ before(async () => {
   api = await ManagerApi.start()
   await api.raiseFeatureLevel()
   clients = await makeClients(() => api.socket, VARIABLES)
-  const folder = join(clients.folder, 'stack')
-  mkdirSync(folder)
-  for (const [name, text] of Object.entries(FILES)) writeFileSync(join(folder, name), text)
-  file = join(folder, 'stack.yml')
+  const directory = join(clients.directory, 'stack')
+  mkdirSync(directory)
+  for (const [name, text] of Object.entries(FILES)) writeFileSync(join(directory, name), text)
+  file = join(directory, 'stack.yml')
   await succeeds('docker', ['network', 'create', '--driver', 'overlay', 'outer'])
-  await succeeds('docker', ['secret', 'create', 's', join(folder, 'secret.txt')])
-  await succeeds('docker', ['config', 'create', 'c', join(folder, 'config.txt')])
+  await succeeds('docker', ['secret', 'create', 's', join(directory, 'secret.txt')])
+  await succeeds('docker', ['config', 'create', 'c', join(directory, 'config.txt')])
   writeForms([])
   await succeeds('docker', [
     'stack',
@@ -81,7 +81,7 @@ function call(method: string, path: string, body?: object): Promise<unknown> {
 }
 
 function convert(running: RunningStack): ReleaseRequest {
-  const project = loadComposeFiles([file], { folder: currentFolder(), environment: VARIABLES })
+  const project = loadComposeFiles([file], { directory: currentDirectory(), environment: VARIABLES })
   return toRelease(project, { stack: 'shop', running }).request
 }
 

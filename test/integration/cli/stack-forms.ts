@@ -115,7 +115,7 @@ export function serviceOf(name: string, form: string): string {
   return `  ${name}:\n    ${/^(image|<<):/.test(form) ? '' : 'image: demo:1\n    '}${form}\n`
 }
 
-/** Files in the folder of the Compose file. */
+/** Files in the directory of the Compose file. */
 export const FILES: Readonly<Record<string, string>> = {
   'secret.txt': 'hush',
   'config.txt': 'page',

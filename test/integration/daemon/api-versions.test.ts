@@ -36,7 +36,7 @@ before(async () => {
   const box = { Image: 'box:1', Cmd: ['cat'], OpenStdin: true, HostConfig: { Annotations: { a: 'b' } } }
   await daemon.call('POST', '/containers/create?name=box', box)
   await docker('start box')
-  const archive = readFileSync(writeMultiPlatformImage(join(machine.folder, 'layout'), 'multi:1'))
+  const archive = readFileSync(writeMultiPlatformImage(join(machine.directory, 'layout'), 'multi:1'))
   await daemon.call('POST', `/images/load?platform=${OWN}&platform=${OTHER}`, archive)
 })
 after(() => machine.remove())
@@ -113,7 +113,7 @@ test('an image of another platform causes a warning, unless the client has asked
 })
 
 test('a built image says so, and the build cache is pruned only when it exceeds a limit', async () => {
-  const context = mkdtempSync(join(machine.folder, 'context-'))
+  const context = mkdtempSync(join(machine.directory, 'context-'))
   writeFileSync(
     join(context, 'Dockerfile'),
     'FROM box:1\nRUN --mount=type=cache,target=/cache cat /bin/sh >/cache/file\n',
@@ -260,7 +260,7 @@ test(
     await docker('rm reader')
     assert.ok(!readFileSync('/proc/self/mountinfo', 'utf8').includes(id))
     assert.equal(
-      machine.run('find', daemon.folder, '-ignore_readdir_race', '-maxdepth', '4', '-path', `*/containers/${id}*`),
+      machine.run('find', daemon.directory, '-ignore_readdir_race', '-maxdepth', '4', '-path', `*/containers/${id}*`),
       '',
     )
   },

@@ -14,16 +14,16 @@ const daemon = machine.daemon()
 let docker: ChildProcess
 
 async function startDocker(): Promise<void> {
-  const folder = join(machine.folder, 'docker')
+  const directory = join(machine.directory, 'docker')
   const own = [
     '--data-root',
-    join(folder, 'data'),
+    join(directory, 'data'),
     '--exec-root',
-    join(folder, 'exec'),
+    join(directory, 'exec'),
     '--pidfile',
-    `${folder}.pid`,
+    `${directory}.pid`,
     '--host',
-    `unix://${folder}.sock`,
+    `unix://${directory}.sock`,
   ]
   docker = machine.spawn(
     '/usr/sbin/dockerd',
@@ -35,7 +35,7 @@ async function startDocker(): Promise<void> {
   )
   await eventually(
     'dockerd to answer',
-    async () => machine.run('curl', '--silent', '--unix-socket', `${folder}.sock`, 'http://docker/_ping') === 'OK',
+    async () => machine.run('curl', '--silent', '--unix-socket', `${directory}.sock`, 'http://docker/_ping') === 'OK',
   )
 }
 

@@ -15,20 +15,20 @@ before(() => daemon.start())
 after(() => machine.remove())
 
 const data = rawTar({ name: 'inside', data: 'x' })
-const folder = (name: string, mode = 0o755): RawMember => ({ name, type: '5', mode })
+const directory = (name: string, mode = 0o755): RawMember => ({ name, type: '5', mode })
 
 /** What the source `a` can be. All are as similar as possible, because a key that omits a fact confuses two of them. */
 const SOURCES: readonly (readonly RawMember[])[] = [
   [{ name: 'a', data }],
   [{ name: 'a', data, mode: 0o755 }],
   [{ name: 'a', data: 'other' }],
-  [folder('a'), { name: 'a/a', data }],
-  [folder('a', 0o700), { name: 'a/a', data }],
-  [folder('a'), { name: 'a/a', data }, { name: 'a/b', data }],
-  [folder('a'), { name: 'a/a', data }, { name: 'a/b', type: '1', link: 'a/a' }],
-  [folder('a'), { name: 'a/a', data }, { name: 'a/b', type: '2', link: 'a' }],
-  [folder('a'), { name: 'a/a', data }, folder('a/b')],
-  [folder('b'), { name: 'b/a', data }, { name: 'a', type: '2', link: 'b/a' }],
+  [directory('a'), { name: 'a/a', data }],
+  [directory('a', 0o700), { name: 'a/a', data }],
+  [directory('a'), { name: 'a/a', data }, { name: 'a/b', data }],
+  [directory('a'), { name: 'a/a', data }, { name: 'a/b', type: '1', link: 'a/a' }],
+  [directory('a'), { name: 'a/a', data }, { name: 'a/b', type: '2', link: 'a' }],
+  [directory('a'), { name: 'a/a', data }, directory('a/b')],
+  [directory('b'), { name: 'b/a', data }, { name: 'a', type: '2', link: 'b/a' }],
 ]
 
 const instructions = fc
@@ -46,7 +46,7 @@ async function result(instruction: string, source: readonly RawMember[], query: 
   assert.match(text, /Successfully built/)
   const [layer = ''] = (await daemon.call('GET', '/images/result/json')).json<{ RootFS: { Layers: string[] } }>().RootFS
     .Layers
-  const blob = `${daemon.folder}/data/content/${layer.replace(':', '/')}`
+  const blob = `${daemon.directory}/data/content/${layer.replace(':', '/')}`
   return execFileSync('tar', ['-tvf', blob], { encoding: 'utf8' }).replaceAll(/\d{4}-\d\d-\d\d \d\d:\d\d/g, '')
 }
 

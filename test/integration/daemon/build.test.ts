@@ -50,12 +50,12 @@ async function docker(...args: readonly string[]): Promise<string> {
 
 /** A context with these files. */
 function contextOf(files: Readonly<Record<string, string>>): string {
-  const folder = mkdtempSync(join(machine.folder, 'context-'))
+  const directory = mkdtempSync(join(machine.directory, 'context-'))
   for (const [name, content] of Object.entries(files)) {
-    mkdirSync(dirname(join(folder, name)), { recursive: true })
-    writeFileSync(join(folder, name), content)
+    mkdirSync(dirname(join(directory, name)), { recursive: true })
+    writeFileSync(join(directory, name), content)
   }
-  return folder
+  return directory
 }
 
 /** Returns the numbers of the steps that came from the cache. */
@@ -189,7 +189,7 @@ test('a step is cached until one of its inputs changes', async () => {
   assert.deepEqual(await built({}, '--build-arg', 'V=1'), [2, 3])
   assert.deepEqual(await built({}, '--no-cache'), [])
   // A loaded image can serve as a cache through its history.
-  const archive = join(machine.folder, 'known.tar')
+  const archive = join(machine.directory, 'known.tar')
   await docker('save', '-o', archive, 'known')
   await docker('rmi', 'known')
   await docker('image', 'prune', '-f')
@@ -301,17 +301,17 @@ test('a command of a build does not wait for the disk, but its kept container is
 })
 
 test('symbolic links in an image resolve inside the image', async () => {
-  const outside = join(machine.folder, 'outside')
+  const outside = join(machine.directory, 'outside')
   mkdirSync(join(outside, 'sub'), { recursive: true })
   const context = contextOf({
     a: 'a',
     'sub/b': 'b',
     Dockerfile: `FROM box:1\nRUN mkdir -p /d ${outside}/sub && ln -s ${outside} /d/link && ln -s ${outside}/file /d/file\nCOPY a /d/link/a\nCOPY a /d/file\nCOPY sub /d/link/\nADD t.tar /d/\nCOPY out /out`,
   })
-  const tree = join(machine.folder, 'tar')
+  const tree = join(machine.directory, 'tar')
   mkdirSync(join(tree, 'link'), { recursive: true })
   writeFileSync(join(tree, 'link/c'), 'c')
-  // The archive has no entry that makes `link` a folder.
+  // The archive has no entry that makes `link` a directory.
   await runCommand('tar', ['-C', tree, '--no-recursion', '-cf', join(context, 't.tar'), 'link/c'])
   symlinkSync('/etc/hostname', join(context, 'out'))
   const { stderr } = await tryDocker('build', '--network', 'none', context)
@@ -321,9 +321,9 @@ test('symbolic links in an image resolve inside the image', async () => {
 
 test('contexts come from the web, without what .dockerignore names', async () => {
   const context = contextOf({ a: 'a', b: 'b', '.dockerignore': 'b', Dockerfile: 'FROM box:1\nCOPY . /c/' })
-  const archive = join(machine.folder, 'context.tar.gz')
+  const archive = join(machine.directory, 'context.tar.gz')
   await runCommand('tar', ['-C', context, '-czf', archive, '.'])
-  machine.spawn('/bin/busybox', 'httpd', '-f', '-p', '127.0.0.1:8077', '-h', machine.folder)
+  machine.spawn('/bin/busybox', 'httpd', '-f', '-p', '127.0.0.1:8077', '-h', machine.directory)
   await eventually(
     'the web server',
     async () => machine.run('curl', '--silent', '--fail', '--head', 'http://127.0.0.1:8077/context.tar.gz') !== '',
@@ -331,7 +331,10 @@ test('contexts come from the web, without what .dockerignore names', async () =>
   const built = await daemon.call('POST', '/build?t=web&networkmode=none&remote=http://127.0.0.1:8077/context.tar.gz')
   assert.match(built.text, /Successfully tagged web:latest/)
   assert.equal(await run('web', 'ls -A /c'), '.dockerignore\nDockerfile\na')
-  writeFileSync(join(machine.folder, 'only'), 'FROM box:1\nADD http://127.0.0.1:8077/context.tar.gz /got/\nRUN ls /got')
+  writeFileSync(
+    join(machine.directory, 'only'),
+    'FROM box:1\nADD http://127.0.0.1:8077/context.tar.gz /got/\nRUN ls /got',
+  )
   const alone = await daemon.call('POST', '/build?networkmode=host&remote=http://127.0.0.1:8077/only')
   assert.match(alone.text, /"context\.tar\.gz\\n"/)
 })
@@ -387,15 +390,15 @@ test('a built image has the same files as after it was saved and loaded', async 
   assert.equal(await files(), built)
 })
 
-test('COPY of one large folder gives the same files as a copy with a second source', async () => {
+test('COPY of one large directory gives the same files as a copy with a second source', async () => {
   const source = `FROM box:1 AS source
     RUN mkdir -p /none /s/many /s/link /s/file /s/merged /s/é /s/skip/sub; cd /s; \\
       i=0; while [ $i -lt 200 ]; do echo $i >many/$i; i=$((i + 1)); done; \\
-      touch link/a file/b merged/new folder skip/x skip/sub/y; echo 1 >é/$(echo -e '\\xff')${'n'.repeat(120)}; \\
+      touch link/a file/b merged/new directory skip/x skip/sub/y; echo 1 >é/$(echo -e '\\xff')${'n'.repeat(120)}; \\
       ln many/1 hard; ln -s /etc/passwd out; ln -s ../../.. up; /bin/busybox chown 7:8 many many/2; \\
       /bin/busybox chmod 4750 many/2; /bin/busybox mkfifo pipe
     FROM box:1 AS base
-    RUN mkdir -p /t/a/merged /t/a/folder /t/real /t/c/skip; cd /t; touch a/merged/old a/folder/old a/file; \\
+    RUN mkdir -p /t/a/merged /t/a/directory /t/real /t/c/skip; cd /t; touch a/merged/old a/directory/old a/file; \\
       ln -s /t/real a/link; ln -s real way; /bin/busybox chown 3:4 . a c/skip; /bin/busybox chmod 2711 . a c/skip`
   const copies = [
     ['', '/t/a/'],
@@ -480,10 +483,10 @@ describe('an interrupted build', () => {
   }
 
   async function nothingLeft(): Promise<void> {
-    const data = join(daemon.folder, 'data')
+    const data = join(daemon.directory, 'data')
     await eventually('nothing to be left', async () => {
-      const left = ['build/running', 'containers', 'overlay2/containers', 'overlay2/unfinished'].flatMap((folder) =>
-        readdirSync(join(data, folder)),
+      const left = ['build/running', 'containers', 'overlay2/containers', 'overlay2/unfinished'].flatMap((directory) =>
+        readdirSync(join(data, directory)),
       )
       return left.length === 0 && !readFileSync('/proc/self/mounts', 'utf8').includes(`${data}/`)
     })
@@ -505,7 +508,7 @@ describe('an interrupted build', () => {
   })
 
   test('an interrupted build reports a full disk', async () => {
-    const running = join(daemon.folder, 'data/build/running')
+    const running = join(daemon.directory, 'data/build/running')
     await runCommand('mount', ['-t', 'tmpfs', '-o', 'size=1m', 'tmpfs', running])
     try {
       const { status, stderr } = await tryDocker(

@@ -26,19 +26,19 @@ import { DOCKER, DOCKER_20_10, eventually, PRODUCT, runCommand, type CommandResu
 import { findFilesWith } from '../../kit/files-with.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 
-/** scripts/install-test-packages.sh puts it there. The variable selects the folder of another buildx. */
+/** scripts/install-test-packages.sh puts it there. The variable selects the directory of another buildx. */
 const PLUGINS = process.env['ESSAIM_TEST_PLUGINS'] ?? '/usr/local/lib/essaim-tests/cli-plugins'
 
 describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 'docker-buildx is not there' }, () => {
   const machine = new Machine('k')
   const daemon = machine.daemon()
-  const config = join(machine.folder, 'docker')
+  const config = join(machine.directory, 'docker')
 
   before(async () => {
     mkdirSync(config)
     symlinkSync(PLUGINS, join(config, 'cli-plugins'))
-    mkdirSync(join(daemon.folder, 'exec'), { recursive: true })
-    execFileSync('mount', ['-t', 'tmpfs', 'exec', join(daemon.folder, 'exec')])
+    mkdirSync(join(daemon.directory, 'exec'), { recursive: true })
+    execFileSync('mount', ['-t', 'tmpfs', 'exec', join(daemon.directory, 'exec')])
     await daemon.start()
     await daemon.importBox(['sh', 'cat', 'echo', 'ls', 'stat', 'sleep', 'false', 'true'])
   })
@@ -47,8 +47,8 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
   const env = (): NodeJS.ProcessEnv => ({
     DOCKER_HOST: `unix://${daemon.socket}`,
     DOCKER_CONFIG: config,
-    HOME: machine.folder,
-    TMPDIR: machine.folder,
+    HOME: machine.directory,
+    TMPDIR: machine.directory,
   })
   const tryDocker = (args: readonly string[], input?: string): Promise<CommandResult> =>
     runCommand(DOCKER, args, { env: env(), ...(input === undefined ? {} : { input }) })
@@ -68,12 +68,12 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
   }
 
   function contextOf(files: Readonly<Record<string, string>>): string {
-    const folder = mkdtempSync(join(machine.folder, 'context-'))
+    const directory = mkdtempSync(join(machine.directory, 'context-'))
     for (const [name, content] of Object.entries(files)) {
-      mkdirSync(dirname(join(folder, name)), { recursive: true })
-      writeFileSync(join(folder, name), content)
+      mkdirSync(dirname(join(directory, name)), { recursive: true })
+      writeFileSync(join(directory, name), content)
     }
-    return folder
+    return directory
   }
 
   test('an image is built from the context, and its steps are cached', async () => {
@@ -85,7 +85,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
       Dockerfile:
         '# syntax=docker/dockerfile:1\nFROM box:1 AS base\nARG WHO\nRUN echo hello $WHO >/said\nFROM box:1 AS skipped\nRUN exit 1\nFROM box:1\nCOPY . /c\nWORKDIR /c\nCOPY --from=base /said .\nRUN ls; echo odd >&2\nCMD ["cat", "said"]\n',
     })
-    const id = join(machine.folder, 'id')
+    const id = join(machine.directory, 'id')
     const first = await build(
       '-t',
       'web',
@@ -119,7 +119,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
   })
 
   test('a secret is available only to its command', async () => {
-    const secret = join(machine.folder, 'password')
+    const secret = join(machine.directory, 'password')
     writeFileSync(secret, 'never-on-a-disk')
     const context = contextOf({
       Dockerfile:
@@ -130,7 +130,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
       await docker('run', '--rm', '--network', 'none', 'secret', 'sh', '-c', 'cat /length; ls -d /run || echo none'),
       `${'never-on-a-disk'.length}\nnone\nls: /run: No such file or directory`,
     )
-    assert.deepEqual(await findFilesWith('never-on-a-disk', join(daemon.folder, 'data')), [])
+    assert.deepEqual(await findFilesWith('never-on-a-disk', join(daemon.directory, 'data')), [])
     assert.match(
       await refusal(contextOf({ Dockerfile: 'FROM box:1\nRUN --mount=type=secret,id=q,required=true true' })),
       /secret q: not found/,
@@ -151,7 +151,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     await Promise.race([building, eventually('the command runs', async () => (await docker('ps', '-q')) !== '')])
     const id = await docker('ps', '-q')
     const described = await docker('inspect', id)
-    const stored = await findFilesWith('only-in-memory', join(daemon.folder, 'data'))
+    const stored = await findFilesWith('only-in-memory', join(daemon.directory, 'data'))
     await tryDocker(['exec', id, 'sh', '-c', 'echo >/go'])
     assert.doesNotMatch(described + (await building), /only-in-memory/)
     assert.deepEqual(stored, [])
@@ -235,7 +235,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     assert.equal(await docker('ps', '-aq'), '')
   })
 
-  test('the result can be exported as a folder or an archive', async () => {
+  test('the result can be exported as a directory or an archive', async () => {
     const context = contextOf({
       a: 'one',
       'd/b': 'two',
@@ -243,7 +243,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
       unused: 'x',
       Dockerfile: 'FROM scratch\nCOPY a d-e /\nCOPY d /d/\n',
     })
-    const output = join(machine.folder, 'output')
+    const output = join(machine.directory, 'output')
     assert.match(await build('-o', output, context), /transferring context: 11B/)
     assert.deepEqual(readdirSync(output, { recursive: true }).sort(), ['a', 'c', 'd', 'd/b'])
     assert.equal(readFileSync(join(output, 'd/b'), 'utf8'), 'two')
@@ -252,11 +252,11 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     assert.deepEqual(stdout.trim().split('\n'), ['a', 'c', 'd/', 'd/b'])
   })
 
-  test('an exported folder has no host files, although a link is named like a folder that is not UTF-8', async () => {
+  test('an exported directory has no host files, although a link is named like a directory that is not UTF-8', async () => {
     const hidden = contextOf({ secret: 'of the host' })
     const plant = `d=$(busybox printf '/out/\\377') && busybox mkdir -p $d && echo own >$d/secret && busybox ln -s ${hidden} /out/\uFFFD`
     const context = contextOf({ Dockerfile: `FROM box:1 AS a\nRUN ${plant}\nFROM scratch\nCOPY --from=a /out /\n` })
-    const output = join(machine.folder, 'bytes')
+    const output = join(machine.directory, 'bytes')
     await build('-o', output, context)
     assert.equal(readFileSync(Buffer.from(`${output}/\xFF/secret`, 'latin1'), 'utf8'), 'own\n')
   })
@@ -274,7 +274,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
   test('docker without buildx finds the progress in the answer, and its session ends', async () => {
     const context = contextOf({ a: 'one', Dockerfile: 'FROM box:1\nCOPY a /old\nRUN cat /old; false\n' })
     const { status, stderr } = await runCommand(DOCKER_20_10, ['build', '--progress', 'plain', context], {
-      env: { ...env(), DOCKER_CONFIG: join(machine.folder, 'docker-20.10'), DOCKER_BUILDKIT: '1' },
+      env: { ...env(), DOCKER_CONFIG: join(machine.directory, 'docker-20.10'), DOCKER_BUILDKIT: '1' },
     })
     assert.equal(status, 1)
     assert.match(
@@ -311,7 +311,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
   })
 
   test('a command signs with a key that stays with the client', async () => {
-    const key = join(machine.folder, 'key')
+    const key = join(machine.directory, 'key')
     execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key])
     const context = contextOf({
       'root/key.pub': readFileSync(`${key}.pub`, 'utf8'),

@@ -13,14 +13,14 @@ const daemon = machine.daemon()
 
 before(async () => {
   await daemon.start()
-  const tree = join(machine.folder, 'tree')
-  for (const folder of ['bin', 'etc', 'tmp', 'proc']) mkdirSync(join(tree, folder), { recursive: true })
+  const tree = join(machine.directory, 'tree')
+  for (const directory of ['bin', 'etc', 'tmp', 'proc']) mkdirSync(join(tree, directory), { recursive: true })
   cpSync('/bin/busybox', join(tree, 'bin/busybox'))
   for (const name of ['sh', 'sleep', 'cat', 'id', 'env', 'pwd', 'grep', 'stty', 'ip', 'true', 'mount', 'touch', 'ls'])
     symlinkSync('busybox', join(tree, 'bin', name))
   writeFileSync(join(tree, 'etc/passwd'), 'root:x:0:0::/:/bin/sh\nweb:x:33:33::/:/bin/sh\n')
   writeFileSync(join(tree, 'etc/group'), 'root:x:0:\nweb:x:33:\n')
-  const archive = join(machine.folder, 'tree.tar')
+  const archive = join(machine.directory, 'tree.tar')
   execFileSync('tar', ['-C', tree, '-cf', archive, '.'])
   execFileSync('curl', [
     '--silent',
@@ -161,7 +161,7 @@ test('volumes are mounted with the options they were made with', async () => {
   )
 })
 
-test('exec runs with the environment, the user, the folder, the privileges and the terminal that were requested', async () => {
+test('exec runs with the environment, the user, the directory, the privileges and the terminal that were requested', async () => {
   const id = await sleeper({ Env: ['A=container'] })
   const run = async (request: object, start?: object): Promise<string> => (await exec(id, request, start)).stdout
   assert.equal(await run({ Cmd: ['sh', '-c', 'echo $A $B'], Env: ['B=exec'] }), 'container exec\n')

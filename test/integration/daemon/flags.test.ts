@@ -9,7 +9,7 @@ import { eventually } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 
 const machine = new Machine('g')
-const configFile = join(machine.folder, 'daemon.json')
+const configFile = join(machine.directory, 'daemon.json')
 writeFileSync(configFile, JSON.stringify({ labels: ['stage=one'], 'insecure-registries': ['one.test:5000'] }))
 const daemon = machine.daemon([
   ...[

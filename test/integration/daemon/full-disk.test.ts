@@ -12,7 +12,7 @@ const TIMEOUT_MS = 120_000
 
 const machine = new Machine('full')
 const daemon = machine.daemon()
-const dataRoot = join(daemon.folder, 'data')
+const dataRoot = join(daemon.directory, 'data')
 before(async () => {
   mkdirSync(dataRoot, { recursive: true })
   execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_MB}m`, 'disk', dataRoot])

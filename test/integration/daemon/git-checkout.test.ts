@@ -36,7 +36,7 @@ test("a download stops when it would fill the leader's disk, and attributes do n
     url: 'https://127.0.0.1:8443/public',
     caPem: pem.slice(pem.indexOf('-----BEGIN CERT')),
   })
-  const createCall = () => ({ source, folder: mkdtempSync(join(root, 'call-')), signal: t.signal })
+  const createCall = () => ({ source, directory: mkdtempSync(join(root, 'call-')), signal: t.signal })
 
   await assert.rejects(
     checkOut(createCall(), 'main', () => 1 << 20),
@@ -44,5 +44,5 @@ test("a download stops when it would fill the leader's disk, and attributes do n
   )
   const call = createCall()
   assert.equal((await checkOut(call, 'main', () => 1 << 30)).subject, 'large')
-  assert.equal(readFileSync(join(call.folder, 'tree/id'), 'utf8'), '$Id$')
+  assert.equal(readFileSync(join(call.directory, 'tree/id'), 'utf8'), '$Id$')
 })

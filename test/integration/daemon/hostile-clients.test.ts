@@ -13,7 +13,7 @@ import { Machine } from '../../kit/daemon-under-test.ts'
 const machine = new Machine('h')
 /** TCP port of the API in the machine's namespace. */
 const PORT = 2375
-const daemon = machine.daemon(['--host', `tcp://127.0.0.1:${PORT}`, '--host', `unix://${machine.folder}/one.sock`])
+const daemon = machine.daemon(['--host', `tcp://127.0.0.1:${PORT}`, '--host', `unix://${machine.directory}/one.sock`])
 /** The daemon's limit for concurrent connections (src/api/server.ts). */
 const MOST_CONNECTIONS = API_LIMITS.connections
 /** Extra memory that a client that does not read may cost the daemon. It includes the normal variation of the heap. */

@@ -14,8 +14,8 @@ const REPOSITORY = `${HOST}/app`
 const machine = new Machine('g')
 const daemon = machine.daemon()
 const file = (name: string, content: Buffer): string => {
-  writeFileSync(join(machine.folder, name), content)
-  return join(machine.folder, name)
+  writeFileSync(join(machine.directory, name), content)
+  return join(machine.directory, name)
 }
 const blobFile = (digest: string): string => `layout/blobs/${digest.replace(':', '/')}`
 const sigstore = await createSigstore()
@@ -33,7 +33,7 @@ function endlessCertificate(): Buffer {
 }
 
 before(async () => {
-  const storage = { filesystem: { rootdirectory: join(machine.folder, 'registry') } }
+  const storage = { filesystem: { rootdirectory: join(machine.directory, 'registry') } }
   const settings = file('registry.yml', json({ version: '0.1', storage, http: { addr: HOST } }))
   machine.spawn('sh', '-c', `exec docker-registry serve ${settings} >/dev/null 2>&1`)
   const made = new SignedImages()
@@ -50,17 +50,17 @@ before(async () => {
     [attestation, made.index([signature])],
     [claim, made.index([forgery])],
   ] as const
-  mkdirSync(join(machine.folder, 'layout/blobs/sha256'), { recursive: true })
+  mkdirSync(join(machine.directory, 'layout/blobs/sha256'), { recursive: true })
   for (const [digest, content] of made.blobs) file(blobFile(digest), content)
   await eventually('the registry listens', () => Promise.resolve(machine.run('ss', '-ltn').includes(HOST)))
   for (const [tag, manifest] of Object.entries(tags)) {
     file('layout/index.json', json({ schemaVersion: 2, manifests: [manifest] }))
     const options = ['--all', '--preserve-digests', '--dest-tls-verify=false']
-    machine.run('skopeo', 'copy', ...options, `oci:${machine.folder}/layout`, `docker://${REPOSITORY}:${tag}`)
+    machine.run('skopeo', 'copy', ...options, `oci:${machine.directory}/layout`, `docker://${REPOSITORY}:${tag}`)
   }
   // Debian's skopeo cannot copy a list of referrers.
   for (const [subject, list] of lists) {
-    const upload = ['-H', `content-type: ${list.mediaType}`, '-T', join(machine.folder, blobFile(list.digest))]
+    const upload = ['-H', `content-type: ${list.mediaType}`, '-T', join(machine.directory, blobFile(list.digest))]
     machine.run('curl', '-fsS', ...upload, `http://${HOST}/v2/app/manifests/${subject.digest.replace(':', '-')}`)
   }
 })

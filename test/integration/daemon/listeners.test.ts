@@ -28,8 +28,8 @@ function curl(...args: readonly string[]): { readonly status: number; readonly t
 
 describe('unix sockets', () => {
   test('the strict umask for the socket applies to no other file of the process', async (t) => {
-    const socket = join(machine.folder, 'masked.sock')
-    const other = join(machine.folder, 'other')
+    const socket = join(machine.directory, 'masked.sock')
+    const other = join(machine.directory, 'other')
     const before = process.umask(0o022)
     // This runs at the first moment after the socket is bound, as the start of a container could.
     const meanwhile = (): void => process.nextTick(() => mkdirSync(other))
@@ -51,9 +51,9 @@ describe('unix sockets', () => {
     assert.equal(modeOf(daemon.socket), '600')
     assert.deepEqual([statSync(daemon.socket).uid, statSync(daemon.socket).gid], [0, 0])
     assert.equal((await daemon.call('GET', '/_ping')).text, 'OK')
-    assert.equal(readFileSync(`${daemon.folder}.pid`, 'utf8'), String(daemon.pid))
+    assert.equal(readFileSync(`${daemon.directory}.pid`, 'utf8'), String(daemon.pid))
     assert.equal(await daemon.end('SIGTERM'), 0)
-    assert.equal(existsSync(`${daemon.folder}.pid`), false)
+    assert.equal(existsSync(`${daemon.directory}.pid`), false)
     assert.equal(existsSync(daemon.socket), false)
   })
 
@@ -77,7 +77,7 @@ describe('unix sockets', () => {
   })
 
   test('a file that is not a socket is not touched', async () => {
-    const file = join(machine.folder, 'file')
+    const file = join(machine.directory, 'file')
     writeFileSync(file, 'precious')
     const { status, stderr } = await machine.daemon(['--host', `unix://${file}`]).refused()
     assert.equal(status, 1)
@@ -90,11 +90,11 @@ describe('two daemons', () => {
   test('two daemons with the same pid file or socket: the second names the conflict, and the first keeps running', async () => {
     const first = machine.daemon(['--host', 'tcp://127.0.0.1:4001', '--metrics-addr', '127.0.0.1:4002'])
     await first.start({ flags: ['--host', `unix://${first.socket}`] })
-    const samePid = await machine.daemon([], 'two').refused({ flags: ['--pidfile', `${first.folder}.pid`] })
+    const samePid = await machine.daemon([], 'two').refused({ flags: ['--pidfile', `${first.directory}.pid`] })
     assert.equal(samePid.status, 1)
     assert.match(
       samePid.stderr,
-      new RegExp(`process with PID ${first.pid} is still running: it holds ${first.folder}.pid`),
+      new RegExp(`process with PID ${first.pid} is still running: it holds ${first.directory}.pid`),
     )
     const sameSocket = await machine.daemon([], 'two').refused({ flags: ['--host', `unix://${first.socket}`] })
     assert.equal(sameSocket.status, 1)
@@ -211,9 +211,9 @@ describe('TCP', () => {
 
 describe('systemd', () => {
   test('a passed socket is served, and READY and STOPPING are sent', async () => {
-    const passed = join(machine.folder, 'passed.sock')
+    const passed = join(machine.directory, 'passed.sock')
     const listening = listenOn(passed)
-    const notify = new NotifySocket(join(machine.folder, 'notify.sock'))
+    const notify = new NotifySocket(join(machine.directory, 'notify.sock'))
     const daemon = machine.daemon(['--host', 'fd://'])
     try {
       await daemon.start({ passed: [listening], env: { NOTIFY_SOCKET: notify.path } })
@@ -231,7 +231,7 @@ describe('systemd', () => {
 
   test('--tlsverify protects a passed TCP socket, and a passed unix socket stays plain', async (t) => {
     const { ca, server, client } = certificates('passed')
-    const socketPath = join(machine.folder, 'plain.sock')
+    const socketPath = join(machine.directory, 'plain.sock')
     const passed = [listenOn(socketPath), listenOnPort(4007)]
     t.after(() => passed.forEach((fd) => closeFd(fd)))
     const tls = ['--tlsverify', '--tlscacert', ca, '--tlscert', server.cert, '--tlskey', server.key]
@@ -256,7 +256,7 @@ describe('systemd', () => {
 })
 
 describe('the configuration', () => {
-  const file = join(machine.folder, 'daemon.json')
+  const file = join(machine.directory, 'daemon.json')
 
   test('--validate accepts a valid configuration and starts nothing', () => {
     writeFileSync(file, '{"labels": ["a=b"], "debug": true}')
@@ -268,7 +268,7 @@ describe('the configuration', () => {
       child.once('close', (status) => {
         try {
           assert.deepEqual([status, text, daemon.stderr], [0, 'configuration OK\n', ''])
-          assert.equal(existsSync(`${daemon.folder}/data`), false)
+          assert.equal(existsSync(`${daemon.directory}/data`), false)
           resolve()
         } catch (error) {
           reject(error instanceof Error ? error : new Error(String(error)))
@@ -324,7 +324,7 @@ interface Pair {
 
 /** A CA with a server's and a client's certificate. */
 function certificates(name: string): { readonly ca: string; readonly server: Pair; readonly client: Pair } {
-  const file = (part: string): string => join(machine.folder, `${name}-${part}.pem`)
+  const file = (part: string): string => join(machine.directory, `${name}-${part}.pem`)
   const openssl = (...args: readonly string[]): void => void execFileSync('openssl', args, { stdio: 'pipe' })
   openssl(
     'req',

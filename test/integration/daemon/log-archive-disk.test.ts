@@ -17,10 +17,10 @@ test('when its disk fills, the log archive takes no new file and deletes those t
   const disk = mkdtempSync(join(tmpdir(), 'log-disk-'))
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=10m', 'disk', disk])
   const clock = new ManualClock()
-  const folder = join(disk, 'archive')
+  const directory = join(disk, 'archive')
   const path = join(disk, 'container.log')
   const jobs = new LogJobs(join(ROOT, 'dist/log-job.js'))
-  const archive = new LogArchive({ clock, jobs, logger: silentLogger }, { folder, maxBytes: 2 ** 30, maxAgeMs: 1e9 })
+  const archive = new LogArchive({ clock, jobs, logger: silentLogger }, { directory, maxBytes: 2 ** 30, maxAgeMs: 1e9 })
   t.after(async () => {
     await archive.stop()
     execFileSync('umount', ['--lazy', disk])
@@ -36,14 +36,14 @@ test('when its disk fills, the log archive takes no new file and deletes those t
   }
   assert.equal(await isKept('yields'), true)
   await archive.shrink(1)
-  assert.deepEqual(readdirSync(folder), [], 'other work has asked for room')
+  assert.deepEqual(readdirSync(directory), [], 'other work has asked for room')
   assert.equal(await isKept('first'), true)
   writeFileSync(join(disk, 'data'), Buffer.alloc(9 * 2 ** 20))
   assert.equal(await isKept('second'), false)
   archive.start()
   await eventually('an empty archive', async () => {
     await clock.advance(5_000)
-    return readdirSync(folder).length === 0
+    return readdirSync(directory).length === 0
   })
 })
 

@@ -34,7 +34,7 @@ before(async () => {
     (_none, index) => `2026-01-01T00:00:00.${String(index).padStart(9, '0')}+00:00 stdout F ${TEXT}\n`,
   ).join('')
   for (let round = 0; round < LINES / 1_000; round += 1)
-    appendFileSync(join(daemon.folder, 'data/containers', id, 'container.log'), thousand)
+    appendFileSync(join(daemon.directory, 'data/containers', id, 'container.log'), thousand)
 })
 after(() => machine.remove())
 

@@ -47,7 +47,7 @@ before(async () => {
   sh('ip link set wan up; ip address add 198.51.100.2/24 dev wan; ip address add fd00:51::2/64 dev wan nodad', outside)
   sh('ip route add default via 198.51.100.1', outside)
   outside.spawn(process.execPath, '-e', 'net.createServer((c) => c.end(c.remoteAddress)).listen(90, "0.0.0.0")')
-  const file = join(machine.folder, 'daemon.json')
+  const file = join(machine.directory, 'daemon.json')
   const settings = {
     'fixed-cidr': '10.70.0.0/24',
     ipv6: true,

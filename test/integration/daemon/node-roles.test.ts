@@ -77,18 +77,18 @@ test('a node whose agent finds its database damaged gets everything from the man
 
 test('a node whose agent cannot open its database reports it, and continues once it can', LIMIT, async () => {
   const { id } = two
-  const folder = join(two.dataRoot, 'worker')
+  const directory = join(two.dataRoot, 'worker')
   await two.stopDaemon()
   await isDown(id)
-  rmSync(folder, { recursive: true })
-  writeFileSync(folder, 'in the way')
+  rmSync(directory, { recursive: true })
+  writeFileSync(directory, 'in the way')
   await two.start()
   await until(
     'it says so',
     () => Promise.resolve(two.agentFailure),
-    (failure) => failure.startsWith(`cannot open the database of the agent in ${folder}: `),
+    (failure) => failure.startsWith(`cannot open the database of the agent in ${directory}: `),
   )
-  rmSync(folder)
+  rmSync(directory)
   await isReady(two)
   assert.equal(two.agentFailure, '')
 })
@@ -182,11 +182,11 @@ test('a manager repairs flipped bits in its record, certificates and keys', LIMI
 })
 
 /** Damages the first entry. Because other entries follow it, this cannot be mistaken for a torn write. */
-function damageLog(folder: string): void {
-  const [first = ''] = readdirSync(folder)
+function damageLog(directory: string): void {
+  const [first = ''] = readdirSync(directory)
     .filter((name) => name.endsWith('.seg'))
     .sort()
-  const file = openSync(join(folder, first), 'r+')
+  const file = openSync(join(directory, first), 'r+')
   writeSync(file, 'damage', 100)
   closeSync(file)
 }
@@ -267,9 +267,9 @@ test('a manager that stops right after a rotation of the unlock key needs the ne
   await alone.init({ spec: ClusterSpec.fromPartial({ autoLockManagers: true }) })
   const oldKey = await alone.swarm.manager.unlockKey()
   // The first attempt to encrypt the files with the new key fails. So the work is not done when the manager stops.
-  const folder = join(alone.dataRoot, 'swarm/certificates')
-  renameSync(folder, `${folder}.away`)
-  writeFileSync(folder, 'in the way')
+  const directory = join(alone.dataRoot, 'swarm/certificates')
+  renameSync(directory, `${directory}.away`)
+  writeFileSync(directory, 'in the way')
   const { meta, spec } = await alone.cluster()
   const rotation = { rotateWorkerToken: false, rotateManagerToken: false, rotateUnlockKey: true }
   await alone.control.updateCluster({ version: meta?.version ?? 0, spec, ...rotation })
@@ -279,8 +279,8 @@ test('a manager that stops right after a rotation of the unlock key needs the ne
     () => readFile(join(alone.dataRoot, 'manager.log'), 'utf8'),
     (log) => log.includes("cannot update the manager's keys"),
   )
-  rmSync(folder)
-  renameSync(`${folder}.away`, folder)
+  rmSync(directory)
+  renameSync(`${directory}.away`, directory)
   await alone.stopDaemon()
   await alone.start()
   await alone.swarm.manager.ready()

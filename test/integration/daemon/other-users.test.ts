@@ -8,7 +8,7 @@ import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { chmodSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
-import { EXIT_FOLDER_TAKEN, launchManager } from '../../../src/daemon/manager/launch.ts'
+import { EXIT_DIRECTORY_TAKEN, launchManager } from '../../../src/daemon/manager/launch.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 
@@ -17,9 +17,9 @@ const daemon = machine.daemon()
 const TIMEOUT_MS = 120_000
 
 before(async () => {
-  // The parents of the data root are readable, like /var/lib. An earlier version created these folders with this mode.
-  chmodSync(machine.folder, 0o755)
-  mkdirSync(`${daemon.folder}/data/worker`, { recursive: true, mode: 0o755 })
+  // The parents of the data root are readable, like /var/lib. An earlier version created these directories with this mode.
+  chmodSync(machine.directory, 0o755)
+  mkdirSync(`${daemon.directory}/data/worker`, { recursive: true, mode: 0o755 })
   machine.run('ip', 'addr', 'add', '192.0.2.1/32', 'dev', 'lo')
   await daemon.start()
   await daemon.importBox(['sh', 'cat', 'sleep'])
@@ -34,10 +34,10 @@ async function made(path: string, body: unknown): Promise<string> {
     : ((reply.json<{ ID?: string; Id?: string }>().ID ?? reply.json<{ Id?: string }>().Id) as string)
 }
 
-/** Returns the paths below these folders that the user `nobody` can read or write. */
-function openToOthers(...folders: readonly string[]): readonly string[] {
+/** Returns the paths below these directories that the user `nobody` can read or write. */
+function openToOthers(...directories: readonly string[]): readonly string[] {
   // `find` exits with 1 if a file is deleted while it runs.
-  const find = ['-c', 'find "$@" -xdev -not -type l || true', 'sh', ...folders]
+  const find = ['-c', 'find "$@" -xdev -not -type l || true', 'sh', ...directories]
   const paths = execFileSync('sh', find, { maxBuffer: 1 << 28 })
   const tries = 'while IFS= read -r path; do if [ -r "$path" ] || [ -w "$path" ]; then echo "$path"; fi; done'
   const nobody = ['--reuid=65534', '--regid=65534', '--clear-groups']
@@ -48,13 +48,13 @@ function openToOthers(...folders: readonly string[]): readonly string[] {
 
 /** Returns the pid of the manager, or undefined if none runs. */
 function managerPid(): number | undefined {
-  const { pid } = JSON.parse(readFileSync(`${daemon.folder}/exec/manager.pid`, 'utf8')) as { readonly pid: number }
+  const { pid } = JSON.parse(readFileSync(`${daemon.directory}/exec/manager.pid`, 'utf8')) as { readonly pid: number }
   return existsSync(`/proc/${pid}`) ? pid : undefined
 }
 
 test('a name that was taken in the network namespace does not keep the manager from starting', async () => {
-  const folder = createHash('sha256').update(`${daemon.folder}/data/swarm`).digest('hex')
-  const take = `require('node:net').createServer().listen('\\0essaim-manager:${folder}', () => console.log('taken'))`
+  const directory = createHash('sha256').update(`${daemon.directory}/data/swarm`).digest('hex')
+  const take = `require('node:net').createServer().listen('\\0essaim-manager:${directory}', () => console.log('taken'))`
   const { stdout } = machine.spawn(process.execPath, '-e', take)
   assert.ok(stdout)
   await once(stdout, 'data')
@@ -67,15 +67,15 @@ test('the manager has no capabilities, and writes no core dump', () => {
   assert.match(read('limits'), /^Max core file size +[01] +[01] /m)
 })
 
-test('only one manager process can use a folder, and killing it frees the folder', async () => {
+test('only one manager process can use a directory, and killing it frees the directory', async () => {
   const killed = managerPid()
   assert.ok(killed)
   const second = launchManager({
-    configurationFile: `${daemon.folder}/data/swarm/manager.json`,
+    configurationFile: `${daemon.directory}/data/swarm/manager.json`,
     forceNewCluster: false,
-    logFile: `${daemon.folder}/second.log`,
+    logFile: `${daemon.directory}/second.log`,
   })
-  assert.deepEqual(await once(second, 'exit'), [EXIT_FOLDER_TAKEN, null])
+  assert.deepEqual(await once(second, 'exit'), [EXIT_DIRECTORY_TAKEN, null])
   process.kill(killed, 'SIGKILL')
   const isLeader = async (): Promise<boolean> =>
     managerPid() !== killed && (await daemon.call('GET', '/nodes')).status === 200
@@ -111,19 +111,19 @@ test('CVE-2021-41091, CVE-2021-41103: other users read and write nothing of a no
     async () => (await daemon.call('GET', '/containers/json')).json<unknown[]>().length === 2,
     TIMEOUT_MS,
   )
-  const { folder } = daemon
-  assert.deepEqual(openToOthers(`${folder}/data`, `${folder}/exec`), [])
+  const { directory } = daemon
+  assert.deepEqual(openToOthers(`${directory}/data`, `${directory}/exec`), [])
   // Even with an accessible data root, only a volume's files are readable, with the modes that the container gave them.
-  chmodSync(`${folder}/data`, 0o711)
-  const volume = `${folder}/data/volumes/files/_data`
+  chmodSync(`${directory}/data`, 0o711)
+  const volume = `${directory}/data/volumes/files/_data`
   await eventually('the container to write', async () => existsSync(`${volume}/file`), TIMEOUT_MS)
-  assert.deepEqual(openToOthers(`${folder}/data`), [volume, `${volume}/file`])
+  assert.deepEqual(openToOthers(`${directory}/data`), [volume, `${volume}/file`])
 })
 
-test('the manager still starts below a folder that only its owner may enter, such as a home folder', async () => {
+test('the manager still starts below a directory that only its owner may enter, such as a home directory', async () => {
   const killed = managerPid()
   assert.ok(killed)
-  execFileSync('sh', ['-ec', 'chown 1000:1000 "$0"; chmod 750 "$0"', machine.folder])
+  execFileSync('sh', ['-ec', 'chown 1000:1000 "$0"; chmod 750 "$0"', machine.directory])
   process.kill(killed, 'SIGKILL')
   await eventually('a new manager', async () => ![undefined, killed].includes(managerPid()), TIMEOUT_MS)
   await eventually('its answer', async () => (await daemon.call('GET', '/nodes')).status === 200, TIMEOUT_MS)

@@ -15,12 +15,12 @@ import { servePlugin, writeManagedPlugin } from '../../kit/test-plugin.ts'
 const ESSAIM = join(ROOT, 'bin/essaim')
 const REGISTRY = '127.0.0.1:5000'
 const machine = new Machine('plug')
-const settingsFile = join(machine.folder, 'daemon.json')
+const settingsFile = join(machine.directory, 'daemon.json')
 const daemon = machine.daemon(['--config-file', settingsFile])
 
 function attempt(line: string, client = DOCKER): Promise<CommandResult> {
   const env = { DOCKER_HOST: `unix://${daemon.socket}`, DOCKER_CONFIG: '/nonexistent' }
-  return runCommand('sh', ['-c', `cd ${machine.folder}; ${client} ${line}`], { env, input: 'y\n' })
+  return runCommand('sh', ['-c', `cd ${machine.directory}; ${client} ${line}`], { env, input: 'y\n' })
 }
 
 async function docker(line: string, client = DOCKER): Promise<string> {
@@ -49,18 +49,18 @@ before(async () => {
     version: 0.1,
     log: { level: 'error', accesslog: { disabled: true } },
     http: { addr: REGISTRY },
-    storage: { filesystem: { rootdirectory: join(machine.folder, 'registry') } },
+    storage: { filesystem: { rootdirectory: join(machine.directory, 'registry') } },
   }
-  writeFileSync(join(machine.folder, 'registry.yml'), JSON.stringify(registry))
-  machine.spawn('sh', '-c', `exec docker-registry serve ${machine.folder}/registry.yml 2>/dev/null`)
+  writeFileSync(join(machine.directory, 'registry.yml'), JSON.stringify(registry))
+  machine.spawn('sh', '-c', `exec docker-registry serve ${machine.directory}/registry.yml 2>/dev/null`)
   await daemon.start()
   await daemon.importBox(['sh', 'cat', 'ls', 'sleep', 'true'])
 })
 after(() => machine.remove())
 
 describe('a volume plugin at a socket', () => {
-  const storage = join(machine.folder, 'storage')
-  const folderOf = (name: string): string => join(storage, encodeURIComponent(name))
+  const storage = join(machine.directory, 'storage')
+  const directoryOf = (name: string): string => join(storage, encodeURIComponent(name))
   const mounts = new Set<string>()
   let plugin: AsyncDisposable
   before(async () => {
@@ -72,18 +72,20 @@ describe('a volume plugin at a socket', () => {
         'VolumeDriver.Capabilities': () => ({ capabilities: { scope: 'global' } }),
         'VolumeDriver.Create': ({ Name, Opts }) => {
           if (Opts.size === 'huge') return { Err: 'no room' }
-          mkdirSync(folderOf(Name))
+          mkdirSync(directoryOf(Name))
           return {}
         },
-        'VolumeDriver.Get': ({ Name }) => ({ Volume: { Name, Status: { files: readdirSync(folderOf(Name)).length } } }),
+        'VolumeDriver.Get': ({ Name }) => ({
+          Volume: { Name, Status: { files: readdirSync(directoryOf(Name)).length } },
+        }),
         'VolumeDriver.List': () => ({
           Volumes: readdirSync(storage).map((name) => ({ Name: decodeURIComponent(name) })),
         }),
-        'VolumeDriver.Remove': ({ Name }) => rmSync(folderOf(Name), { recursive: true }),
+        'VolumeDriver.Remove': ({ Name }) => rmSync(directoryOf(Name), { recursive: true }),
         'VolumeDriver.Unmount': ({ ID }) => void mounts.delete(ID),
         'VolumeDriver.Mount': ({ Name, ID }) => {
           mounts.add(ID)
-          return { Mountpoint: Name === 'pathless' ? '' : folderOf(Name) }
+          return { Mountpoint: Name === 'pathless' ? '' : directoryOf(Name) }
         },
       },
     )
@@ -135,7 +137,7 @@ describe('a volume plugin at a socket', () => {
 })
 
 describe('a managed volume plugin', () => {
-  const folder = join(machine.folder, 'scratch')
+  const directory = join(machine.directory, 'scratch')
   const script = `name=$(echo "$body" | sed 's/.*"Name":"\\([^"]*\\)".*/\\1/')
 case $method in
   *.Create) if [ $name = escape ]; then ln -s /etc /data/$name; else mkdir /data/$name; fi ;;
@@ -145,7 +147,7 @@ case $method in
   *.Mount) mount -t tmpfs scratch /data/$name && echo "$VERSION $SIZE" >/data/$name/about; printf '{"Mountpoint":"/data/%s"}' $name ;;
 esac`
   const write = (version: string, more: object = {}): void => {
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
     const env = [
       { name: 'SIZE', settable: ['value'], value: 'none' },
       { name: 'VERSION', value: version },
@@ -156,7 +158,7 @@ esac`
       propagatedMount: '/data',
       linux: { capabilities: ['CAP_SYS_ADMIN'] },
     }
-    writeManagedPlugin(folder, ['docker.volumedriver/1.0'], script, { ...config, ...more })
+    writeManagedPlugin(directory, ['docker.volumedriver/1.0'], script, { ...config, ...more })
   }
   const page = commandsOf(join(ROOT, 'docs/guides/plugins.md'))
   const follow = async (heading: string, client = DOCKER, version = '1'): Promise<void> => {
@@ -172,7 +174,7 @@ esac`
     }
   }
   const about = (): Promise<string> => docker('run --rm -v cache:/cache box:1 cat /cache/about')
-  const leftOver = (): string[] => readdirSync(join(daemon.folder, 'data/plugins'))
+  const leftOver = (): string[] => readdirSync(join(daemon.directory, 'data/plugins'))
 
   for (const client of [DOCKER, ESSAIM]) {
     test(`a managed volume plugin is published, installed, used, upgraded and removed as the page says, by ${client}`, async () => {
@@ -207,11 +209,11 @@ esac`
 
   test('a managed volume plugin may have several layers, as plugins from BuildKit do', async () => {
     const upload = (kind: string, name: string, content: Buffer, ...headers: string[]): void => {
-      writeFileSync(join(machine.folder, 'upload'), content)
+      writeFileSync(join(machine.directory, 'upload'), content)
       const base = `http://${REGISTRY}/v2/layered`
       const begin = (): string => machine.run('curl', '-fsXPOST', '-w%header{location}', `${base}/blobs/uploads/`)
       const url = kind === 'blob' ? `${begin()}&digest=${name}` : `${base}/manifests/${name}`
-      machine.run('curl', '-fsT', join(machine.folder, 'upload'), ...headers, url)
+      machine.run('curl', '-fsT', join(machine.directory, 'upload'), ...headers, url)
     }
     const blob = (mediaType: string, content: Buffer): object => {
       const digest = `sha256:${hash('sha256', content)}`
@@ -221,11 +223,11 @@ esac`
     const layer = (...names: string[]): object =>
       blob(
         'application/vnd.docker.image.rootfs.diff.tar.gzip',
-        execFileSync('tar', ['-cC', join(folder, 'rootfs'), ...names], { maxBuffer: Infinity }),
+        execFileSync('tar', ['-cC', join(directory, 'rootfs'), ...names], { maxBuffer: Infinity }),
       )
     write('3')
     const layers = [layer('--exclude=serve', '.'), layer('serve')]
-    const config = blob('application/vnd.docker.plugin.v1+json', readFileSync(join(folder, 'config.json')))
+    const config = blob('application/vnd.docker.plugin.v1+json', readFileSync(join(directory, 'config.json')))
     const mediaType = 'application/vnd.docker.distribution.manifest.v2+json'
     upload(
       'manifest',
@@ -252,12 +254,12 @@ esac`
     await docker('plugin rm broken')
   })
 
-  test('a managed volume plugin outlives the daemon, returns after a crash, and cannot hand out folders of the host', async () => {
+  test('a managed volume plugin outlives the daemon, returns after a crash, and cannot hand out directories of the host', async () => {
     await follow('Install a plugin')
     await follow('Use a volume plugin')
     await refuses('plugin disable scratch', /in use by volume cache/)
     await refuses('plugin set scratch SIZE=1', /disable plugin before setting/)
-    const pidFile = join(daemon.folder, 'exec/plugins', await docker('plugin ls -q --no-trunc'), 'pid')
+    const pidFile = join(daemon.directory, 'exec/plugins', await docker('plugin ls -q --no-trunc'), 'pid')
     const pid = readFileSync(pidFile, 'utf8')
     await daemon.end('SIGKILL')
     await daemon.start()
@@ -367,7 +369,7 @@ describe('an authorization plugin', () => {
   test('an authorization plugin may be managed; once disabled it is not asked, and the next start is refused', async () => {
     await authorizeWith()
     writeManagedPlugin(
-      join(machine.folder, 'guard'),
+      join(machine.directory, 'guard'),
       ['docker.authz/1.0'],
       `case $body in */volumes*) ;; *) echo '{"Allow":true}' ;; esac`,
     )

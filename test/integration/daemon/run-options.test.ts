@@ -16,18 +16,18 @@ before(async () => {
   await daemon.start()
   await daemon.importBox(['sh', 'cat', 'ls', 'sleep', 'mkdir', 'stty', 'grep', 'ln', 'chown', 'stat'])
   await docker(
-    `run -d --rm --name idle --cidfile ${machine.folder}/id --pids-limit 50 --tmpfs /scratch -w /srv/ box:1 sleep 1000`,
+    `run -d --rm --name idle --cidfile ${machine.directory}/id --pids-limit 50 --tmpfs /scratch -w /srv/ box:1 sleep 1000`,
   )
 })
 after(() => machine.remove())
 
 test('--cidfile gets the id, and inspect shows --tmpfs and the working directory as Docker does', async () => {
-  const id = readFileSync(join(machine.folder, 'id'), 'utf8')
+  const id = readFileSync(join(machine.directory, 'id'), 'utf8')
   assert.equal(await docker(`inspect ${id} -f`, '{{.Mounts}} {{.Config.WorkingDir}}'), '[] /srv')
 })
 
 test('a bind that is not recursive leaves out the mounts below it', async () => {
-  const Source = join(machine.folder, 'outer')
+  const Source = join(machine.directory, 'outer')
   mkdirSync(join(Source, 'inner'), { recursive: true })
   machine.run('mount', '-t', 'tmpfs', 'inner', join(Source, 'inner'))
   writeFileSync(join(Source, 'inner/file'), '')
@@ -45,18 +45,18 @@ test('a bind that is not recursive leaves out the mounts below it', async () => 
 
 test("a writable bind of the data root follows the host's mounts, and a read-only one does not", async () => {
   const root = await docker('info -f {{.DockerRootDir}}')
-  const folder = join(root, 'spreading')
-  mkdirSync(folder)
+  const directory = join(root, 'spreading')
+  mkdirSync(directory)
   machine.run('sh', '-ec', `cd ${root}; mount -t tmpfs --make-shared outer spreading; cd spreading; mkdir early late`)
-  machine.run('mount', '-t', 'tmpfs', 'early', join(folder, 'early'))
-  await docker(`run -d --name follower -v ${folder}:/rw -v ${folder}:/ro:ro box:1 sleep 1000`)
+  machine.run('mount', '-t', 'tmpfs', 'early', join(directory, 'early'))
+  await docker(`run -d --name follower -v ${directory}:/rw -v ${directory}:/ro:ro box:1 sleep 1000`)
   await docker('run -d --name reader --volumes-from follower:ro box:1 sleep 1000')
-  machine.run('sh', '-ec', `cd ${folder}; umount early; mount -t tmpfs late late`)
+  machine.run('sh', '-ec', `cd ${directory}; umount early; mount -t tmpfs late late`)
   const mounts = await docker('exec follower grep -Eo /r[ow]/(early|late) /proc/mounts')
   assert.deepEqual(mounts.split('\n').sort(), ['/ro/early', '/rw/late'])
   assert.doesNotMatch(await docker('exec reader cat /proc/mounts'), /\/late /)
   await docker('rm -f follower reader')
-  machine.run('umount', '--recursive', folder)
+  machine.run('umount', '--recursive', directory)
   await assert.rejects(
     docker(`create -v ${root}:/m:rprivate box:1 sh`),
     /either propagation mode "rslave" or "rshared"/,
@@ -174,17 +174,17 @@ test('a health check that takes too long keeps its output', async () => {
 })
 
 test('an image without layers can be loaded', async () => {
-  writeFileSync(join(machine.folder, 'c.json'), '{"os":"linux","architecture":"amd64","rootfs":{"diff_ids":null}}')
-  writeFileSync(join(machine.folder, 'manifest.json'), '[{"Config":"c.json","RepoTags":["empty:1"],"Layers":null}]')
-  machine.run('tar', '-C', machine.folder, '-cf', join(machine.folder, 'empty.tar'), 'c.json', 'manifest.json')
-  assert.equal(await docker(`load -i ${machine.folder}/empty.tar`), 'Loaded image: empty:1')
+  writeFileSync(join(machine.directory, 'c.json'), '{"os":"linux","architecture":"amd64","rootfs":{"diff_ids":null}}')
+  writeFileSync(join(machine.directory, 'manifest.json'), '[{"Config":"c.json","RepoTags":["empty:1"],"Layers":null}]')
+  machine.run('tar', '-C', machine.directory, '-cf', join(machine.directory, 'empty.tar'), 'c.json', 'manifest.json')
+  assert.equal(await docker(`load -i ${machine.directory}/empty.tar`), 'Loaded image: empty:1')
 })
 
 test('an import of zero bytes gives an image that can be saved and loaded', async () => {
   await docker('import /dev/null nothing:1')
-  await docker(`save -o ${machine.folder}/nothing.tar nothing:1`)
+  await docker(`save -o ${machine.directory}/nothing.tar nothing:1`)
   await docker('rmi nothing:1')
-  assert.equal(await docker(`load -i ${machine.folder}/nothing.tar`), 'Loaded image: nothing:1')
+  assert.equal(await docker(`load -i ${machine.directory}/nothing.tar`), 'Loaded image: nothing:1')
 })
 
 test('image prune removes the tags that no container names, and leaves at least one', async () => {

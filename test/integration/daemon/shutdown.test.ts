@@ -9,10 +9,10 @@ import { Machine } from '../../kit/daemon-under-test.ts'
 
 const machine = new Machine('s')
 const daemon = machine.daemon()
-/** This folder shows that systemd runs. The real `systemctl` is never called. */
+/** This directory shows that systemd runs. The real `systemctl` is never called. */
 const SYSTEMD = '/run/systemd/system'
 const isOurs = !existsSync(SYSTEMD)
-const programs = join(machine.folder, 'programs')
+const programs = join(machine.directory, 'programs')
 const env = { PATH: `${programs}:${process.env['PATH'] ?? ''}` }
 
 /** Prints a message when it is stopped. The first process of a container only gets signals that it handles. */
@@ -78,7 +78,7 @@ test('containers end with the machine, and start again with it as their restart 
   assert.equal(await daemon.end(), 0)
   assert.deepEqual(running(), [])
 
-  rmSync(join(daemon.folder, 'exec'), { recursive: true })
+  rmSync(join(daemon.directory, 'exec'), { recursive: true })
   await daemon.start({ env })
   await eventually('the containers to start', async () =>
     (await Promise.all(['polite', 'deaf', 'paused'].map(stateOf))).every(({ Running }) => Running),

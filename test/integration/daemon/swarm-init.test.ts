@@ -90,7 +90,7 @@ for (const [command, expected] of [
 }
 
 test("a command waits for the manager's process after it was killed", LIMIT, async ({ signal }) => {
-  const { pid } = JSON.parse(await readFile(join(daemon.folder, 'exec/manager.pid'), 'utf8')) as { pid: number }
+  const { pid } = JSON.parse(await readFile(join(daemon.directory, 'exec/manager.pid'), 'utf8')) as { pid: number }
   const from = daemon.stderr.length
   process.kill(pid, 'SIGKILL')
   while (!daemon.stderr.slice(from).includes('manager process')) await delay(5, undefined, { signal })
@@ -102,7 +102,7 @@ test('a locked manager can be unlocked right after a restart', LIMIT, async () =
   const docker = dockerOf(daemon)
   await docker('swarm update --autolock')
   const UnlockKey = await docker('swarm unlock-key -q')
-  const keyFile = join(daemon.folder, 'data/swarm/certificates/swarm-node.key')
+  const keyFile = join(daemon.directory, 'data/swarm/certificates/swarm-node.key')
   await eventually('the encrypted key', async () => (await readFile(keyFile, 'utf8')).includes('ENCRYPTED'))
   await daemon.end()
   await daemon.start()

@@ -18,10 +18,10 @@ const plain = machine.daemon()
 
 before(async () => {
   // The same mode as /var/lib.
-  chmodSync(machine.folder, 0o711)
+  chmodSync(machine.directory, 0o711)
   // Bind mounts hide the machine's own files in this test's mount namespace.
-  writeFileSync(join(machine.folder, 'subordinate'), `somebody:100000:65536\nnobody:${FIRST}:65536\n`)
-  for (const file of ACCOUNT_FILES) execFileSync('mount', ['--bind', join(machine.folder, 'subordinate'), file])
+  writeFileSync(join(machine.directory, 'subordinate'), `somebody:100000:65536\nnobody:${FIRST}:65536\n`)
+  for (const file of ACCOUNT_FILES) execFileSync('mount', ['--bind', join(machine.directory, 'subordinate'), file])
   await daemon.start()
   await daemon.importBox([
     'sh',
@@ -80,7 +80,7 @@ test("the container's root owns its files and network, and is unprivileged on th
   assert.equal(statSync(`/proc/${await pidOf(id)}`).uid, FIRST)
   const escaped = spawnSync(
     'setpriv',
-    [`--reuid=${FIRST}`, `--regid=${FIRST}`, '--clear-groups', 'ls', join(daemon.folder, 'exec/mapped')],
+    [`--reuid=${FIRST}`, `--regid=${FIRST}`, '--clear-groups', 'ls', join(daemon.directory, 'exec/mapped')],
     { encoding: 'utf8' },
   )
   assert.match(escaped.stderr, /Permission denied/)
@@ -107,10 +107,10 @@ const listed = (path: string): string =>
   )
 
 test("CVE-2021-21284: the host's user that is root in containers can change no file of the daemon", () => {
-  const paths = [`${daemon.folder}/data`, `${daemon.folder}/exec`]
-    .map((folder) => spawnSync('find', [folder, '-xdev', '-not', '-type', 'l'], { encoding: 'utf8' }).stdout)
+  const paths = [`${daemon.directory}/data`, `${daemon.directory}/exec`]
+    .map((directory) => spawnSync('find', [directory, '-xdev', '-not', '-type', 'l'], { encoding: 'utf8' }).stdout)
     .join('')
-  assert.ok(paths.includes(`${daemon.folder}/data/containers`))
+  assert.ok(paths.includes(`${daemon.directory}/data/containers`))
   const tries = 'while IFS= read -r path; do if [ -w "$path" ]; then echo "$path"; fi; done'
   const remapped = [`--reuid=${FIRST}`, `--regid=${FIRST}`, '--clear-groups']
   const writable = execFileSync('setpriv', [...remapped, 'sh', '-c', tries], { input: paths, encoding: 'utf8' })
@@ -154,8 +154,8 @@ test("the container's user owns the secrets of its service", async () => {
 })
 
 test("a link of the container's root does not lead docker cp to files of the host's root", async () => {
-  const shared = join(machine.folder, 'linked')
-  const inner = join(machine.folder, 'linked/inner')
+  const shared = join(machine.directory, 'linked')
+  const inner = join(machine.directory, 'linked/inner')
   mkdirSync(inner, { recursive: true })
   const script = 'mkdir /v/app; chown 33 /v/app; ln -s /v/app /good; ln -s /h /bad; echo ready; exec sleep 1000'
   const id = await create(script, { HostConfig: { Binds: [`${shared}:/h`, `${inner}:/inner`, 'linked:/v'] } })
@@ -172,15 +172,15 @@ test("a link of the container's root does not lead docker cp to files of the hos
 test('files have the owners that the container sees, wherever they are looked at', async () => {
   const id = await create('mkdir /srv && touch /srv/web && chown 33:34 /srv/web && echo ready; exec sleep 1000')
   while (!(await daemon.call('GET', `/containers/${id}/logs?stdout=1`)).text.includes('ready')) continue
-  mkdirSync(join(machine.folder, 'sent'))
-  writeFileSync(join(machine.folder, 'sent/file'), 'sent')
+  mkdirSync(join(machine.directory, 'sent'))
+  writeFileSync(join(machine.directory, 'sent/file'), 'sent')
   const put = (path: string): string =>
     execFileSync(
       'sh',
       [
         '-c',
         'tar -C "$0/sent" --owner=33 --group=34 -c file | curl --silent --fail --unix-socket "$1" -X PUT --data-binary @- "http://engine$2"',
-        machine.folder,
+        machine.directory,
         daemon.socket,
         `/containers/${id}/archive?path=${path}`,
       ],
@@ -227,18 +227,18 @@ test('volumes have the same owners with and without remapping; bind mounts are n
     '33\n0\n',
   )
   assert.equal(
-    await printed("touch /new/x && stat -c '%u' /new", { HostConfig: { Binds: [`${machine.folder}/made:/new`] } }),
+    await printed("touch /new/x && stat -c '%u' /new", { HostConfig: { Binds: [`${machine.directory}/made:/new`] } }),
     '0\n',
   )
-  mkdirSync(join(machine.folder, 'theirs'))
+  mkdirSync(join(machine.directory, 'theirs'))
   assert.match(
-    await printed("stat -c '%u' /h; touch /h/x", { HostConfig: { Binds: [`${machine.folder}/theirs:/h`] } }),
+    await printed("stat -c '%u' /h; touch /h/x", { HostConfig: { Binds: [`${machine.directory}/theirs:/h`] } }),
     /^65534\n.*Permission denied/,
   )
 })
 
 test('builds run remapped, and the image has the owners from the Dockerfile', async () => {
-  const context = join(machine.folder, 'context')
+  const context = join(machine.directory, 'context')
   mkdirSync(context)
   writeFileSync(join(context, 'secret'), 'of root', { mode: 0o600 })
   const writes = "touch /m/x && stat -c '%u %a' /m/secret /m/x && cat /m/secret"

@@ -30,26 +30,26 @@ test('secrets are files in memory with their mode and owner, never on the disk, 
   const mountOf = (): string | undefined =>
     readFileSync('/proc/self/mountinfo', 'utf8')
       .split('\n')
-      .find((line) => line.includes(`${node.folder}/exec/containers/${id}/memory `))
+      .find((line) => line.includes(`${node.directory}/exec/containers/${id}/memory `))
   const mounted = mountOf() ?? ''
   assert.ok(/ - ramfs /.test(mounted) || (/ - tmpfs /.test(mounted) && /noswap/.test(mounted)), mounted)
   // -x keeps the search on this file system.
   assert.deepEqual(filesWith(SECRET), [])
   await node.call('POST', `/containers/${id}/stop?t=0`)
   assert.equal(mountOf(), undefined)
-  assert.equal(existsSync(join(node.folder, 'exec/containers', id)), false)
+  assert.equal(existsSync(join(node.directory, 'exec/containers', id)), false)
   assert.deepEqual(filesWith(SECRET), [])
 })
 
 function filesWith(text: string): readonly string[] {
-  const files = execFileSync('find', [node.folder, '-xdev', '-type', 'f', '-size', '-4096k'], {
+  const files = execFileSync('find', [node.directory, '-xdev', '-type', 'f', '-size', '-4096k'], {
     encoding: 'utf8',
   }).split('\n')
   return files.filter((file) => file !== '' && readFileSync(file).includes(text))
 }
 
 test('a read-only bind is read-only all the way down, unless only the top is requested', async () => {
-  const top = join(node.folder, 'top')
+  const top = join(node.directory, 'top')
   mkdirSync(join(top, 'below'), { recursive: true })
   execFileSync('mount', ['-t', 'tmpfs', 'essaim-test', join(top, 'below')])
   try {
@@ -76,7 +76,7 @@ test('a read-only bind is read-only all the way down, unless only the top is req
 })
 
 test('a start is refused while the source of a --mount is missing; -v and CreateMountpoint create it', async () => {
-  const source = join(node.folder, 'disk')
+  const source = join(node.directory, 'disk')
   const mount = { Type: 'bind', Source: source, Target: '/b/' } as const
   mkdirSync(source)
   const { id } = await node.run({ Cmd: ['true'], HostConfig: { Mounts: [mount] } })
@@ -107,7 +107,7 @@ test('an unsupported type of mount is refused with its name', async () => {
   assert.match(reply.json<{ message: string }>().message, /mount type "cluster" is not supported/)
 })
 
-test('the changes include the files of a removed or replaced folder', async () => {
+test('the changes include the files of a removed or replaced directory', async () => {
   const { id } = await node.run({
     Cmd: [
       'sh',
@@ -133,9 +133,9 @@ test('the exported filesystem is the image with what the container wrote', async
     .map((name) => name.replace(/^\.?\//, ''))
   assert.ok(names.includes('bin/busybox') && names.includes('tmp/new'))
   assert.equal(names.includes('etc/group'), false)
-  writeFileSync(join(node.folder, 'export.tar'), body)
+  writeFileSync(join(node.directory, 'export.tar'), body)
   assert.match(
-    execFileSync('tar', ['-xOf', join(node.folder, 'export.tar'), '--wildcards', '*tmp/new'], { encoding: 'utf8' }),
+    execFileSync('tar', ['-xOf', join(node.directory, 'export.tar'), '--wildcards', '*tmp/new'], { encoding: 'utf8' }),
     /^written$/m,
   )
 })

@@ -418,7 +418,7 @@ test('files are copied in and out, and links resolve inside the container', asyn
   const id = await node.create(shell('mkdir /box; ln -s /etc /box/out; sleep 1000'))
   await node.startContainer(id)
   await node.exec(id, ['sh', '-c', 'until [ -e /box/out ]; do :; done'])
-  const tree = join(node.folder, 'in')
+  const tree = join(node.directory, 'in')
   mkdirSync(join(tree, 'out'), { recursive: true })
   writeFileSync(join(tree, 'plain'), 'text')
   writeFileSync(join(tree, 'out/essaim-escape'), 'x')
@@ -437,8 +437,8 @@ test('files are copied in and out, and links resolve inside the container', asyn
 
 test("cp -a gives files to the container's user, also while the container is stopped", async () => {
   const id = await node.create({ Cmd: ['sleep', '1000'], User: 'web:log', Volumes: { '/data': {} } })
-  writeFileSync(join(node.folder, 'owned'), '')
-  const archive = execFileSync('tar', ['-C', node.folder, '--owner=:7', '--group=:7', '-c', 'owned'])
+  writeFileSync(join(node.directory, 'owned'), '')
+  const archive = execFileSync('tar', ['-C', node.directory, '--owner=:7', '--group=:7', '-c', 'owned'])
   const copyTo = async (path: string): Promise<void> => {
     const url = `/containers/${id}/archive?path=${path}&copyUIDGID=1`
     assert.equal((await node.call('PUT', url, archive, 'application/x-tar')).status, 200)
@@ -517,7 +517,7 @@ test('SIGKILL during starts leaves no half-created containers', async () => {
 test('when everything is removed nothing is left', async () => {
   await node.removeAll()
   assert.deepEqual(node.remains(), [])
-  assert.deepEqual(readdirSync(join(node.folder, 'exec/containers')), [])
+  assert.deepEqual(readdirSync(join(node.directory, 'exec/containers')), [])
   await eventually('the monitors to be buried', async () => node.zombies().length === 0)
 })
 

@@ -12,7 +12,7 @@ const TIMEOUT_MS = 120_000
 
 const node = new NodeUnderTest()
 before(async () => {
-  const disk = join(node.folder, 'data')
+  const disk = join(node.directory, 'data')
   mkdirSync(disk)
   execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_MB}m`, 'disk', disk])
   await node.up()
@@ -44,14 +44,14 @@ function monitorOf(id: string): number {
   return Number(found)
 }
 
-const networkNamespaces = (): readonly string[] => readdirSync(join(node.folder, 'exec/net/netns'))
+const networkNamespaces = (): readonly string[] => readdirSync(join(node.directory, 'exec/net/netns'))
 
 async function untilStatus(id: string, status: string): Promise<void> {
   await eventually(`${status} container`, async () => (await node.inspect(id)).State.Status === status, TIMEOUT_MS)
 }
 
 function fillDisk(): () => void {
-  const ballast = join(node.folder, 'data/ballast')
+  const ballast = join(node.directory, 'data/ballast')
   assert.throws(() => {
     for (;;) appendFileSync(ballast, Buffer.alloc(4096))
   }, /ENOSPC/)
@@ -101,7 +101,7 @@ test('a container whose record is deleted goes with its process and its network'
   await node.startContainer(id)
   const { Pid } = (await node.inspect(id)).State
   await node.end('SIGKILL')
-  rmSync(join(node.folder, 'data/containers', id, 'container.jsonl'))
+  rmSync(join(node.directory, 'data/containers', id, 'container.jsonl'))
   await node.start()
   assert.deepEqual(networkNamespaces(), [])
   await eventually('the process to be gone', async () => !existsSync(`/proc/${Pid}`), TIMEOUT_MS)

@@ -1,6 +1,6 @@
 /**
  * Runs images, volumes, data plane, engine and the container routes in a process that a test can kill.
- * Arguments: data folder, path of the API socket. Prints `ready` when it serves.
+ * Arguments: data directory, path of the API socket. Prints `ready` when it serves.
  */
 import { createServer } from 'node:http'
 import { join } from 'node:path'
@@ -18,11 +18,11 @@ import { DeviceCatalog } from '../../../src/runtime/cdi/index.ts'
 import { createImages } from '../../../src/runtime/image/index.ts'
 import { Volumes } from '../../../src/runtime/volume/index.ts'
 
-const [folder = '', socket = ''] = process.argv.slice(2)
+const [directory = '', socket = ''] = process.argv.slice(2)
 const clock = systemClock()
 const logger = createLogger({ level: process.env['ESSAIM_LOG'] === 'debug' ? 'debug' : 'warn' })
-const dataRoot = join(folder, 'data')
-const execRoot = join(folder, 'exec')
+const dataRoot = join(directory, 'data')
+const execRoot = join(directory, 'exec')
 const late: { engine?: ContainerEngine } = {}
 const { images, snapshots } = createImages({
   dataRoot,

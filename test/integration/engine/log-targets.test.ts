@@ -96,7 +96,7 @@ test(
 )
 
 test('a syslog server gets every line in order, despite SIGKILL of the daemon and its own downtime', async () => {
-  const path = join(node.folder, 'syslog')
+  const path = join(node.directory, 'syslog')
   const count = 3000
   let server = new SyslogServer(path)
   const id = await node.create({
@@ -137,7 +137,7 @@ test('a syslog server gets every line in order, despite SIGKILL of the daemon an
 test('a container does not start if its log target is unreachable, and reports why', async () => {
   const id = await node.create({
     ...shell('true'),
-    ...logging('syslog', { 'syslog-address': `unix://${join(node.folder, 'nobody')}` }),
+    ...logging('syslog', { 'syslog-address': `unix://${join(node.directory, 'nobody')}` }),
   })
   const reply = await node.call('POST', `/containers/${id}/start`)
   assert.equal(reply.status, 500)
@@ -145,7 +145,7 @@ test('a container does not start if its log target is unreachable, and reports w
 })
 
 test('the log cannot be read if the local copy is disabled', async () => {
-  const server = new SyslogServer(join(node.folder, 'unread'))
+  const server = new SyslogServer(join(node.directory, 'unread'))
   const id = await node.create({
     ...shell('echo x'),
     ...logging('syslog', { 'syslog-address': `unix://${server.path}`, 'cache-disabled': 'true' }),
@@ -194,7 +194,7 @@ test("a GELF server gets Docker's fields, compressed or in chunks over UDP, and 
 })
 
 test('a Fluentd server that starts late gets every line, and again if it has not confirmed it', async (t) => {
-  const path = join(node.folder, 'fluentd')
+  const path = join(node.directory, 'fluentd')
   const options = {
     'fluentd-address': `unix://${path}`,
     'fluentd-async': 'true',

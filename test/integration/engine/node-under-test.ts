@@ -1,5 +1,5 @@
 /**
- * A node for one test file: a network namespace, a folder, a cgroup parent, and the engine in a process that can be
+ * A node for one test file: a network namespace, a directory, a cgroup parent, and the engine in a process that can be
  * killed.
  */
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
@@ -29,13 +29,13 @@ export interface Reply {
 }
 
 export class NodeUnderTest {
-  readonly folder = mkdtempSync('/tmp/essaim-engine-')
+  readonly directory = mkdtempSync('/tmp/essaim-engine-')
   readonly namespace = `essaimengine${process.pid}`
   readonly cgroup = `/essaim-engine-test-${process.pid}`
   #process: ChildProcess | undefined
 
   get socket(): string {
-    return join(this.folder, 'api.sock')
+    return join(this.directory, 'api.sock')
   }
 
   async up(): Promise<void> {
@@ -54,7 +54,7 @@ export class NodeUnderTest {
         `--net=/run/netns/${this.namespace}`,
         process.execPath,
         join(import.meta.dirname, 'engine-process.ts'),
-        this.folder,
+        this.directory,
         this.socket,
       ],
       {
@@ -102,7 +102,7 @@ export class NodeUnderTest {
   }
 
   async #importBusybox(): Promise<void> {
-    const tree = join(this.folder, 'tree')
+    const tree = join(this.directory, 'tree')
     mkdirSync(join(tree, 'bin'), { recursive: true })
     mkdirSync(join(tree, 'etc'))
     mkdirSync(join(tree, 'tmp'))
@@ -223,8 +223,8 @@ export class NodeUnderTest {
   remains(): readonly string[] {
     const mounts = readFileSync('/proc/self/mountinfo', 'utf8')
       .split('\n')
-      .filter((line) => line.includes(`${this.folder}/`))
-    const folders = [
+      .filter((line) => line.includes(`${this.directory}/`))
+    const directories = [
       'data/containers',
       'exec/containers',
       'exec/exits',
@@ -232,7 +232,7 @@ export class NodeUnderTest {
       'exec/net/netns',
       'data/overlay2/containers',
     ].flatMap((name) => {
-      const path = join(this.folder, name)
+      const path = join(this.directory, name)
       return existsSync(path)
         ? readdirSync(path)
             .filter((entry) => !entry.startsWith('.'))
@@ -247,7 +247,7 @@ export class NodeUnderTest {
             .map((entry) => join(path, entry.name))
         : []
     })
-    return [...mounts, ...folders, ...cgroups]
+    return [...mounts, ...directories, ...cgroups]
   }
 
   /** Removes everything, also after a failed test. */
@@ -257,11 +257,11 @@ export class NodeUnderTest {
       await this.removeAll()
     } finally {
       await this.end('SIGTERM')
-      endStrays(this.folder)
+      endStrays(this.directory)
       await removeCgroups(this.cgroup)
-      removeMountsBelow(this.folder)
+      removeMountsBelow(this.directory)
       execFileSync('ip', ['netns', 'delete', this.namespace])
-      rmSync(this.folder, { recursive: true, force: true })
+      rmSync(this.directory, { recursive: true, force: true })
     }
   }
 }

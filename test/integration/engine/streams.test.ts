@@ -109,7 +109,9 @@ test('a log that rotates loses no line, to a follower nor to a later reader', as
   ).join('')
   assert.equal(unframe((await followed).body).stdout, expected)
   assert.equal((await node.output(id)).stdout, expected)
-  const names = readdirSync(join(node.folder, 'data/containers', id)).filter((name) => name.startsWith('container.log'))
+  const names = readdirSync(join(node.directory, 'data/containers', id)).filter((name) =>
+    name.startsWith('container.log'),
+  )
   assert.ok(names.includes('container.log') && names.length > 2, names.join())
   assert.ok(
     names.some((name) => name.endsWith('.gz')),
@@ -140,7 +142,7 @@ test('without a log driver nothing is kept, and attaching still works', async ()
   const reply = await node.call('GET', `/containers/${id}/logs?stdout=1`)
   assert.equal(reply.status, 501)
   assert.equal(reply.json<{ message: string }>().message, 'configured logging driver does not support reading')
-  assert.equal(existsSync(join(node.folder, 'data/containers', id, 'container.log')), false)
+  assert.equal(existsSync(join(node.directory, 'data/containers', id, 'container.log')), false)
 })
 
 test('a log driver or option that is not here is refused when the container is created', async () => {

@@ -28,7 +28,7 @@ test('routes, tasks, certificates and challenges change in the running process',
   await node.serve([])
   const { pid } = node
   assert.match(readFileSync(`/proc/${pid}/status`, 'utf8'), /^Uid:\s+65521\s+65521/m)
-  assert.equal(statSync(`${node.folder}/http`).mode & 0o777, 0o700)
+  assert.equal(statSync(`${node.directory}/http`).mode & 0o777, 0o700)
   for (const addresses of [['127.0.0.2'], ['127.0.0.3', '127.0.0.4'], ['127.0.0.2']]) {
     const certificate = certificateFor('*.app.test')
     const service = routed('app', { 'routers.app.rule': 'Host(`www.app.test`) && PathPrefix(`/a:b`)' }, { addresses })
@@ -227,9 +227,9 @@ test('a protected path stays protected while its rule and its middleware change'
 test('a process without ports from the previous build is ended by the first replacement', async () => {
   await using node = new TestProxy()
   await node.serve([routed('app')])
-  const pidFile = `${node.folder}/http/9-old.interim-pid`
-  writeFileSync(`${node.folder}/old.cfg`, 'global\nmaxconn 9\nfrontend old\nbind 127.0.0.1:8009\n')
-  execFileSync('haproxy', ['-D', '-f', `${node.folder}/old.cfg`, '-p', pidFile], { stdio: 'ignore' })
+  const pidFile = `${node.directory}/http/9-old.interim-pid`
+  writeFileSync(`${node.directory}/old.cfg`, 'global\nmaxconn 9\nfrontend old\nbind 127.0.0.1:8009\n')
+  execFileSync('haproxy', ['-D', '-f', `${node.directory}/old.cfg`, '-p', pidFile], { stdio: 'ignore' })
   const pid = Number(readFileSync(pidFile, 'utf8'))
   await node.restart()
   await node.serve([routed('app')])

@@ -73,7 +73,7 @@ test('a chain cannot multiply a long list into a large configuration', async () 
     await serveBeside(large),
     /large: router r0 serves no requests: the middlewares of all routers together are too large/,
   )
-  assert.ok(statSync(`${node.folder}/http/haproxy.cfg`).size < 1_000_000)
+  assert.ok(statSync(`${node.directory}/http/haproxy.cfg`).size < 1_000_000)
   assert.equal(await statusOf('http://r0.test/'), 503)
 })
 
@@ -94,9 +94,9 @@ test('services that only HAProxy refuses are closed until their labels change, a
   // Stands for a version of HAProxy that refuses something that the label parser accepts.
   const real = execFileSync('sh', ['-c', 'PATH=$PATH:/usr/sbin command -v haproxy'], { encoding: 'utf8' }).trim()
   const script = `#!/bin/sh\nsed -i 's/.*strange.*/sockets from the old/' ../haproxy.cfg\nexec ${real} "$@"\n`
-  writeFileSync(`${node.folder}/haproxy`, script, { mode: 0o755 })
+  writeFileSync(`${node.directory}/haproxy`, script, { mode: 0o755 })
   const { PATH } = process.env
-  process.env['PATH'] = `${node.folder}:${PATH}`
+  process.env['PATH'] = `${node.directory}:${PATH}`
   t.after(() => (process.env['PATH'] = PATH))
   const bad = (name: string, word: string) => routed(name, { 'routers.admin.rule': `PathRegexp(\`${word}\`)` })
   const warnings = await serveBeside(bad('a', 'strange'), routed('app'), bad('z', 'strange'))
@@ -104,5 +104,5 @@ test('services that only HAProxy refuses are closed until their labels change, a
   assert.deepEqual([await statusOf('http://a.test/'), await statusOf('http://app.test/')], [503, 200])
   assert.doesNotMatch(await serveBeside(bad('a', 'usual'), bad('z', 'strange')), /^a: /m)
   assert.deepEqual([await statusOf('http://a.test/'), await statusOf('http://z.test/')], [200, 503])
-  assert.match(readFileSync(`${node.folder}/http/haproxy.cfg`, 'utf8'), /usual/)
+  assert.match(readFileSync(`${node.directory}/http/haproxy.cfg`, 'utf8'), /usual/)
 })

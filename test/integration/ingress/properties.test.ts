@@ -19,7 +19,7 @@ const seed = Number(process.env['SEED'] ?? 1)
 
 await startApplication()
 const node = new TestProxy()
-const backends = await startBackends(node.folder)
+const backends = await startBackends(node.directory)
 after(async () => {
   await backends[Symbol.asyncDispose]()
   await node[Symbol.asyncDispose]()

@@ -48,11 +48,11 @@ function readUndecoded(target: string, host: string): readonly string[] {
   return readWithNode(target, host).with(2, target.replace(/\?.*/s, '').toLowerCase())
 }
 
-export async function startBackends(folder: string): Promise<AsyncDisposable> {
+export async function startBackends(directory: string): Promise<AsyncDisposable> {
   await using stack = new AsyncDisposableStack()
-  writeFileSync(join(folder, 'nginx.conf'), NGINX)
-  writeFileSync(join(folder, 'router.php'), PHP)
-  const options = { cwd: folder, stdio: 'ignore' } as const
+  writeFileSync(join(directory, 'nginx.conf'), NGINX)
+  writeFileSync(join(directory, 'router.php'), PHP)
+  const options = { cwd: directory, stdio: 'ignore' } as const
   stack.use(spawn('nginx', ['-p', '.', '-e', 'stderr', '-c', 'nginx.conf'], options))
   stack.use(spawn('php', ['-n', '-d', 'display_errors=0', '-S', `0.0.0.0:${BACKEND_PORTS.php}`, 'router.php'], options))
   for (const [port, read] of [

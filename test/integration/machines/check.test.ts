@@ -34,9 +34,9 @@ test('this machine passes the checks, which leave nothing behind', () => {
 })
 
 test('missing programs and a used port are reported', () => {
-  const folder = mkdtempSync('/tmp/essaim-check-')
+  const directory = mkdtempSync('/tmp/essaim-check-')
   try {
-    mkdirSync(join(folder, 'bin'))
+    mkdirSync(join(directory, 'bin'))
     // Provide only the programs that the check itself runs.
     for (const name of [
       'sh',
@@ -57,11 +57,11 @@ test('missing programs and a used port are reported', () => {
     ]) {
       symlinkSync(
         execFileSync('sh', ['-c', `command -v ${name}`], { encoding: 'utf8' }).trim(),
-        join(folder, 'bin', name),
+        join(directory, 'bin', name),
       )
     }
-    // Hide the machine's own folders in a temporary mount namespace.
-    const script = `mount --bind ${folder}/bin /usr/sbin; ip link set lo up; ${process.execPath} -e 'require("node:net").createServer().listen(7946, "127.0.0.1", () => console.error("up"))' 2>${folder}/up & while ! [ -s ${folder}/up ]; do sleep 0.05; done; PATH=${folder}/bin "$@"; status=$?; kill $!; exit $status`
+    // Hide the machine's own directories in a temporary mount namespace.
+    const script = `mount --bind ${directory}/bin /usr/sbin; ip link set lo up; ${process.execPath} -e 'require("node:net").createServer().listen(7946, "127.0.0.1", () => console.error("up"))' 2>${directory}/up & while ! [ -s ${directory}/up ]; do sleep 0.05; done; PATH=${directory}/bin "$@"; status=$?; kill $!; exit $status`
     const { status, findings } = check([
       'unshare',
       '--net',
@@ -81,6 +81,6 @@ test('missing programs and a used port are reported', () => {
     assert.match(findings.get('conmon')?.remedy ?? '', /apt-get install conmon/)
     assert.equal(findings.get('port 2377/tcp')?.verdict, 'fit')
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 })

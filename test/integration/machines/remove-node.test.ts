@@ -18,16 +18,16 @@ const SCRIPT = join(import.meta.dirname, '../../../deploy/remove-node.sh')
 const OWN = 'a'.repeat(64)
 const FOREIGN = 'b'.repeat(64)
 
-let folder: string
+let directory: string
 beforeEach(() => {
   // The name contains a space and a special character of regular expressions.
-  folder = join(mkdtempSync('/tmp/essaim-remove-'), 'a node+')
+  directory = join(mkdtempSync('/tmp/essaim-remove-'), 'a node+')
   for (const path of [`data/containers/${OWN}`, 'data/volumes/bound/_data', 'run/containers', 'host/disk'])
-    mkdirSync(join(folder, path), { recursive: true })
-  writeFileSync(join(folder, 'data/engine-id'), 'x')
-  writeFileSync(join(folder, 'host/file'), 'precious')
+    mkdirSync(join(directory, path), { recursive: true })
+  writeFileSync(join(directory, 'data/engine-id'), 'x')
+  writeFileSync(join(directory, 'host/file'), 'precious')
 })
-afterEach(() => rmSync(join(folder, '..'), { recursive: true }))
+afterEach(() => rmSync(join(directory, '..'), { recursive: true }))
 
 /**
  * Runs a script in new namespaces, so that a bug cannot harm this machine's processes, mounts or links. Where a refusal
@@ -48,7 +48,7 @@ function inside(script: string, ...args: readonly string[]): { status: number | 
       'sh',
       '-c',
       shell,
-      folder,
+      directory,
       ...args,
     ],
     { encoding: 'utf8', timeout: 60_000 },
@@ -57,18 +57,18 @@ function inside(script: string, ...args: readonly string[]): { status: number | 
 }
 
 for (const [sentence, args] of [
-  ['an empty folder', ['--data', '--data-root', '']],
+  ['an empty directory', ['--data', '--data-root', '']],
   ['the root as data', ['--data', '--data-root', '/']],
-  ['a folder of the machine', ['--data-root', '/essaim-remove-none']],
+  ['a directory of the machine', ['--data-root', '/essaim-remove-none']],
   ['a way back to the root', ['--exec-root', '/tmp/..']],
-  ['an option in place of a folder', ['--data-root', '--data']],
-  ['a folder that no node had', ['--data', '--data-root', '/tmp/essaim-remove-none/..']],
+  ['an option in place of a directory', ['--data-root', '--data']],
+  ['a directory that no node had', ['--data', '--data-root', '/tmp/essaim-remove-none/..']],
 ] as const) {
   test(`${sentence} is refused before anything is done`, () => {
     const { status, output } = inside('mount -o remount,bind,ro /; sleep 1000 & remove "$@"', ...args)
     assert.equal(status, 1)
     assert.match(output, /^remove-node\.sh: /)
-    assert.ok(existsSync(join(folder, 'data/containers', OWN)))
+    assert.ok(existsSync(join(directory, 'data/containers', OWN)))
   })
 }
 
@@ -76,7 +76,7 @@ test('a node whose daemon runs is left alone', () => {
   const { status, output } = inside('sh -c "sleep 1000; : essaimd" & echo $! >pid; remove --data')
   assert.equal(status, 1)
   assert.match(output, /essaimd is running \(process \d+\): stop it first/)
-  assert.ok(existsSync(join(folder, 'data/engine-id')))
+  assert.ok(existsSync(join(directory, 'data/engine-id')))
 })
 
 test('kills its own containers in any cgroup parent, and not those of another engine', () => {
@@ -94,8 +94,8 @@ test('kills its own containers in any cgroup parent, and not those of another en
   assert.equal(status, 0, output)
 })
 
-test('mounts and files in the source folder of a volume are preserved', () => {
-  symlinkSync('data', join(folder, 'link'))
+test('mounts and files in the source directory of a volume are preserved', () => {
+  symlinkSync('data', join(directory, 'link'))
   const { status, output } = inside(
     `mount --bind host host; mount --make-shared host; mount -t tmpfs disk host/disk; touch host/disk/file
     mount --rbind host data/volumes/bound/_data
@@ -104,8 +104,8 @@ test('mounts and files in the source folder of a volume are preserved', () => {
   )
   assert.equal(output, 'file\n0\n')
   assert.equal(status, 0)
-  assert.equal(readFileSync(join(realpathSync(folder), 'host/file'), 'utf8'), 'precious')
-  assert.ok(!existsSync(join(folder, 'data')))
+  assert.equal(readFileSync(join(realpathSync(directory), 'host/file'), 'utf8'), 'precious')
+  assert.ok(!existsSync(join(directory, 'data')))
 })
 
 test("removes only its own rules from the host's firewalls", () => {

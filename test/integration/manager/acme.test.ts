@@ -21,13 +21,13 @@ const WILDCARD = '*.example.org'
 
 const records = ['* A 127.0.0.1', 'elsewhere A 127.0.0.9', '_acme-challenge.shop CNAME delegated']
 const pebble = new Pebble({ address: '127.0.0.1', records, requireBinding: true })
-const dnsCommand = join(pebble.folder, 'dns-command')
+const dnsCommand = join(pebble.directory, 'dns-command')
 
 before(async () => {
   await pebble.start()
   const script = `#!/bin/sh -e
 [ "$ESSAIM_DNS_SECRET" = token ] || { echo "wrong token $ESSAIM_DNS_SECRET" >&2; exit 3; }
-knot="knotc --blocking --socket ${pebble.folder}/knot.sock"
+knot="knotc --blocking --socket ${pebble.directory}/knot.sock"
 $knot zone-begin example.org
 if [ "$1" = present ]; then $knot zone-set example.org "$2" 1 TXT "\\"$3\\""; else $knot zone-unset example.org "$2" TXT "\\"$3\\""; fi
 $knot zone-commit example.org

@@ -85,10 +85,10 @@ test(
       () => one.status(),
       ({ managerState }) => managerState?.managerCount === 2,
     )
-    const folder = path.join(two.dataRoot, 'swarm')
+    const directory = path.join(two.dataRoot, 'swarm')
     const kept = path.join(two.dataRoot, 'kept')
     for (const name of ['state.json', 'certificates'])
-      cpSync(path.join(folder, name), path.join(kept, name), { recursive: true })
+      cpSync(path.join(directory, name), path.join(kept, name), { recursive: true })
     await one.setRole(id, NodeRole.WORKER)
     await until(
       'it has become one',
@@ -97,7 +97,7 @@ test(
         state === 'active' && managerState === undefined && two.swarm.identity()?.role === 'worker',
     )
     await two.stopDaemon()
-    cpSync(kept, folder, { recursive: true })
+    cpSync(kept, directory, { recursive: true })
     await two.start()
     await until(
       'it is a worker',

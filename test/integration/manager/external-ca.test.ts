@@ -31,7 +31,7 @@ function externalCa(signer: CfsslSigner): ClusterSpec['externalCas'][number] {
   return { protocol: 'cfssl', url: signer.url, options: {}, caCertificatePem: signer.rootPem }
 }
 
-async function bootstrapped(spec: Partial<ClusterSpec>, folder: string): Promise<Bootstrapped> {
+async function bootstrapped(spec: Partial<ClusterSpec>, directory: string): Promise<Bootstrapped> {
   const request = {
     kind: 'bootstrap',
     specBase64: encodeSpec(ClusterSpec.fromPartial(spec)),
@@ -42,7 +42,7 @@ async function bootstrapped(spec: Partial<ClusterSpec>, folder: string): Promise
   } as const
   return bootstrapCluster({ clock, random: systemRandom }, request, {
     address: '10.0.0.1:2377',
-    certificatesDir: folder,
+    certificatesDir: directory,
   })
 }
 
@@ -97,18 +97,18 @@ async function serving(made: Bootstrapped) {
 
 describe('an external CA', () => {
   let signer: CfsslSigner
-  let folder = ''
+  let directory = ''
   before(async () => {
     signer = await CfsslSigner.start('Example Root')
-    folder = mkdtempSync(`${tmpdir()}/essaim-ext-`)
+    directory = mkdtempSync(`${tmpdir()}/essaim-ext-`)
   })
   after(async () => {
     await signer[Symbol.asyncDispose]()
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   })
 
   test('an external CA signs for the first manager and for nodes that join, with the names that the swarm asks for', async () => {
-    const made = await bootstrapped({ externalCas: [externalCa(signer)] }, folder)
+    const made = await bootstrapped({ externalCas: [externalCa(signer)] }, directory)
     assert.equal(made.cluster.rootCa?.keyPem, '')
     assert.equal(made.cluster.rootCa?.certificatePem, normalPem(signer.rootPem))
     assert.deepEqual(identityOfPem(made.credentials.certificate), {
@@ -128,7 +128,7 @@ describe('an external CA', () => {
   })
 
   test('an external CA must return exactly the requested certificate', async () => {
-    const { join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
+    const { join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, directory))
     signer.subjectInstead = '/O=somebody/OU=swarm-manager/CN=intruder'
     try {
       await assert.rejects(join(), { code: 'external-ca-refused', message: /different subject/ })
@@ -139,7 +139,7 @@ describe('an external CA', () => {
   })
 
   test('an external CA must not give a worker the rights of a CA or the name of a manager', async (t) => {
-    const { join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
+    const { join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, directory))
     t.after(() => (signer.extensionsInstead = undefined))
     for (const extensions of ['basicConstraints=CA:TRUE\n', 'subjectAltName=DNS:swarm-manager\n']) {
       signer.extensionsInstead = extensions
@@ -150,13 +150,13 @@ describe('an external CA', () => {
   test('an external CA with an untrusted root is refused', async () => {
     await using other = await CfsslSigner.start('Other Root')
     await assert.rejects(
-      bootstrapped({ externalCas: [{ ...externalCa(other), caCertificatePem: signer.rootPem }] }, folder),
+      bootstrapped({ externalCas: [{ ...externalCa(other), caCertificatePem: signer.rootPem }] }, directory),
       { code: 'external-ca-failed' },
     )
   })
 
   test("an external CA replaces the swarm's own root in a rotation, and its certificates are trusted at once", async () => {
-    const made = await bootstrapped({}, folder)
+    const made = await bootstrapped({}, directory)
     const { update, cluster, join } = await serving(made)
     const requests = signer.requests.length
     await update({ externalCas: [externalCa(signer)], signingCaCertificatePem: signer.rootPem })
@@ -170,7 +170,7 @@ describe('an external CA', () => {
   })
 
   test("an external CA cross-signs the new root in a rotation to the swarm's own CA", async () => {
-    const made = await bootstrapped({ externalCas: [externalCa(signer)] }, folder)
+    const made = await bootstrapped({ externalCas: [externalCa(signer)] }, directory)
     const { update, cluster, join } = await serving(made)
     await update({ caForceRotate: 1 })
     assert.equal(signer.requests.at(-1)?.profile, 'CA')
@@ -182,7 +182,7 @@ describe('an external CA', () => {
 
   test('an external CA cannot hand over to another external CA', async () => {
     await using other = await CfsslSigner.start('Other Root')
-    const { update } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
+    const { update } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, directory))
     const change = { externalCas: [externalCa(signer), externalCa(other)], signingCaCertificatePem: other.rootPem }
     await assert.rejects(update(change), {
       message: 'rotating from one external CA to a different external CA is not supported',
@@ -194,13 +194,13 @@ describe('an external CA', () => {
     const ca = externalCa(gone)
     const rootPem = gone.rootPem
     await gone[Symbol.asyncDispose]()
-    const own = await serving(await bootstrapped({}, folder))
+    const own = await serving(await bootstrapped({}, directory))
     await assert.rejects(own.update({ externalCas: [ca], signingCaCertificatePem: rootPem }), {
       code: 'external-ca-missing',
       message: /corresponding to the desired CA certificate/,
     })
     assert.equal(own.cluster().rootCa?.rotation, undefined)
-    const external = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
+    const external = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, directory))
     await assert.rejects(external.update({ externalCas: [] }), {
       code: 'external-ca-missing',
       message: /corresponding to the current CA certificate/,
@@ -208,7 +208,9 @@ describe('an external CA', () => {
   })
 
   test('an external CA can have its root key imported without a rotation', async () => {
-    const { update, cluster, join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
+    const { update, cluster, join } = await serving(
+      await bootstrapped({ externalCas: [externalCa(signer)] }, directory),
+    )
     await update({ signingCaCertificatePem: signer.rootPem, signingCaKeyPem: signer.rootKeyPem, externalCas: [] })
     assert.equal(cluster().rootCa?.rotation, undefined)
     const requests = signer.requests.length

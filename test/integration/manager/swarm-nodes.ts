@@ -1,5 +1,5 @@
 /**
- * Nodes for tests. Each is a real `SwarmNode` with its own folders and a real manager process. Each has its own
+ * Nodes for tests. Each is a real `SwarmNode` with its own directories and a real manager process. Each has its own
  * loopback address, so that all can use Swarm's ports.
  *
  * A node has a real agent with a fake executor, or no agent. Without one, the test makes the agent's calls.

@@ -28,10 +28,10 @@ import { changeText } from '../../../src/overlay/model/ruleset-text.ts'
 
 class Pair implements Disposable {
   readonly spaces = new Namespaces()
-  readonly #folder = mkdtempSync(join(tmpdir(), 'ess-nft-'))
+  readonly #directory = mkdtempSync(join(tmpdir(), 'ess-nft-'))
   /** One namespace for our messages, and one for nft. */
-  readonly ours = join(this.#folder, 'ours')
-  readonly nfts = join(this.#folder, 'nfts')
+  readonly ours = join(this.#directory, 'ours')
+  readonly nfts = join(this.#directory, 'nfts')
 
   constructor() {
     for (const path of [this.ours, this.nfts]) this.spaces.create(path)
@@ -70,7 +70,7 @@ class Pair implements Disposable {
   [Symbol.dispose](): void {
     for (const path of [this.ours, this.nfts]) this.spaces.remove(path)
     this.spaces.closeRetired()
-    rmSync(this.#folder, { recursive: true, force: true })
+    rmSync(this.#directory, { recursive: true, force: true })
   }
 }
 

@@ -269,7 +269,7 @@ it('the network plane releases addresses and ports although the kernel refuses a
   sh(`nsenter --net=${netnsPath} ip link set eth1 down`)
   await assert.rejects(plane.disconnect(containerId, first.networkId))
   await plane.createSandbox(sandboxRequest('one', [], { endpoints: [first] }))
-  // The namespace's file cannot be deleted if it is a folder.
+  // The namespace's file cannot be deleted if it is a directory.
   sh(`umount --lazy ${netnsPath} && rm ${netnsPath} && mkdir -p ${netnsPath}/full`)
   await assert.rejects(plane.destroySandbox(containerId))
   await plane.createSandbox(sandboxRequest('two', [], { endpoints: [second], ports }))

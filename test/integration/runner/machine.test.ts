@@ -34,9 +34,9 @@ for (const [what, body, hasFailed] of [
   ['fails if the process that reports for it is killed', "process.kill(process.ppid, 'SIGKILL')", true],
 ] as const)
   test(`a file on its own machine ${what}`, async (t) => {
-    const folder = mkdtempSync(join(tmpdir(), 'runner-'))
-    t.after(() => rmSync(folder, { recursive: true }))
-    const file = join(folder, 'inner.test.ts')
+    const directory = mkdtempSync(join(tmpdir(), 'runner-'))
+    t.after(() => rmSync(directory, { recursive: true }))
+    const file = join(directory, 'inner.test.ts')
     writeFileSync(file, `import { test } from 'node:test'; test('first', () => {}); test('second', () => { ${body} })`)
     const results: Result[] = []
     await runJob({ kind: 'isolated', file }, { signal: t.signal, onResult: (result) => results.push(result) })

@@ -1,4 +1,4 @@
-/** The steps of an operation on a node's real folders. Each is checked by a new process, as after a crash. */
+/** The steps of an operation on a node's real directories. Each is checked by a new process, as after a crash. */
 import assert from 'node:assert/strict'
 import {
   existsSync,
@@ -134,7 +134,7 @@ test('a discarded copy is deleted if it is incomplete, and retired if it is comp
   assert.deepEqual([readdirSync(path('@staged')), readdirSync(path('@retired'))], [[], [complete.dataId]])
 })
 
-test('a staged folder without a record is deleted only if it is empty', async () => {
+test('a staged directory without a record is deleted only if it is empty', async () => {
   for (const name of ['empty', 'filled']) mkdirSync(path('@staged', name, '_data'), { recursive: true })
   writeFileSync(path('@staged/filled/_data/page'), 'data')
   assert.deepEqual(volumes.cluster.staged(), [])

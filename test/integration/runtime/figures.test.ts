@@ -31,10 +31,10 @@ adoptLeftControllers(createLogger({ level: 'warn' }))
 const cgroups = Cgroups.read()
 const sh = (script: string): string => execFileSync('sh', ['-ec', script], { encoding: 'utf8' }).trim()
 
-function temporaryFolder(t: TestContext, parent: string): string {
-  const folder = mkdtempSync(join(parent, 'figures-'))
-  t.after(() => rmSync(folder, { recursive: true }))
-  return folder
+function temporaryDirectory(t: TestContext, parent: string): string {
+  const directory = mkdtempSync(join(parent, 'figures-'))
+  t.after(() => rmSync(directory, { recursive: true }))
+  return directory
 }
 
 /** Creates a cgroup, and returns its name. */
@@ -48,8 +48,8 @@ function createCgroup(t: TestContext): string {
 
 test('the memory of a cgroup includes its tmpfs, but no files that it has read, however often', (t) => {
   const cgroup = createCgroup(t)
-  const onDisk = temporaryFolder(t, '/var/tmp')
-  const inMemory = temporaryFolder(t, '/dev/shm')
+  const onDisk = temporaryDirectory(t, '/var/tmp')
+  const inMemory = temporaryDirectory(t, '/dev/shm')
   sh(`echo $$ >${cgroups.path('memory', cgroup)!}/cgroup.procs
     dd if=/dev/zero of=${inMemory}/file bs=1M count=16 status=none
     dd if=/dev/zero of=${onDisk}/file bs=1M count=64 conv=fsync status=none
@@ -80,16 +80,16 @@ test("the machine's memory is that of free", () => {
 })
 
 test('the space of a disk with a reserve for root is that of df', async (t) => {
-  const folder = temporaryFolder(t, '/var/tmp')
-  sh(`cd ${folder}; truncate -s 64M image; mkfs.ext4 -q -m 20 image; mkdir disk; mount -o loop image disk`)
+  const directory = temporaryDirectory(t, '/var/tmp')
+  sh(`cd ${directory}; truncate -s 64M image; mkfs.ext4 -q -m 20 image; mkdir disk; mount -o loop image disk`)
   try {
-    sh(`dd if=/dev/zero of=${folder}/disk/file bs=1M count=4 conv=fsync status=none`)
-    const { totalBytes, freeBytes } = await diskSpace(`${folder}/disk`)
+    sh(`dd if=/dev/zero of=${directory}/disk/file bs=1M count=4 conv=fsync status=none`)
+    const { totalBytes, freeBytes } = await diskSpace(`${directory}/disk`)
     const used = totalBytes - freeBytes
-    const shown = sh(`df --block-size 1 --output=used,avail,pcent ${folder}/disk | tail -1`).split(/ +/)
+    const shown = sh(`df --block-size 1 --output=used,avail,pcent ${directory}/disk | tail -1`).split(/ +/)
     assert.deepEqual([`${used}`, `${freeBytes}`, `${Math.ceil((100 * used) / totalBytes)}%`], shown)
   } finally {
-    sh(`umount ${folder}/disk`)
+    sh(`umount ${directory}/disk`)
   }
 })
 
@@ -99,8 +99,8 @@ function assertMib(bytes: number | undefined, mib: number): void {
 
 test(`the I/O of a cgroup counts once, also through a device on another device (seed ${SEED})`, (t) => {
   const cgroup = createCgroup(t)
-  const folder = temporaryFolder(t, '/var/tmp')
-  const device = sh(`truncate -s 64M ${folder}/image; losetup --find --show --direct-io=on ${folder}/image`)
+  const directory = temporaryDirectory(t, '/var/tmp')
+  const device = sh(`truncate -s 64M ${directory}/image; losetup --find --show --direct-io=on ${directory}/image`)
   t.after(() => sh(`losetup --detach ${device}`))
   const before = readMachine()
   sh(`${COUNT_DISKS}

@@ -48,8 +48,8 @@ after(() => {
 
 /** Fails when anything outside the target was touched. */
 function assertUntouched(what: string): void {
-  const folder = lstatSync(outside)
-  assert.deepEqual([readdirSync(outside), folder.mode & 0o7777, folder.uid], [['victim'], 0o755, 0], what)
+  const directory = lstatSync(outside)
+  assert.deepEqual([readdirSync(outside), directory.mode & 0o7777, directory.uid], [['victim'], 0o755, 0], what)
   const victim = lstatSync(join(outside, 'victim'))
   assert.deepEqual(
     [readFileSync(join(outside, 'victim'), 'utf8'), victim.mode & 0o7777, victim.uid, victim.nlink],
@@ -59,10 +59,10 @@ function assertUntouched(what: string): void {
 }
 
 /** @returns the code of the error, or `unpacked` */
-async function unpackInto(folder: string, archive: Buffer): Promise<string> {
-  mkdirSync(folder)
+async function unpackInto(directory: string, archive: Buffer): Promise<string> {
+  mkdirSync(directory)
   try {
-    await unpackLayer({ archive: Readable.from([archive]), folder, diffId: undefined })
+    await unpackLayer({ archive: Readable.from([archive]), directory, diffId: undefined })
     return 'unpacked'
   } catch (error) {
     if (!(error instanceof EssaimError)) throw error
@@ -78,9 +78,9 @@ const file = (name: string, pax?: Readonly<Record<string, string>>): RawMember =
   data: evil,
   ...(pax === undefined ? {} : { pax }),
 })
-const folder = (name: string): RawMember => ({ name, type: '5', mode: 0o777, uid: 1234 })
+const directory = (name: string): RawMember => ({ name, type: '5', mode: 0o777, uid: 1234 })
 
-describe('a layer that tries to write outside its folder', () => {
+describe('a layer that tries to write outside its directory', () => {
   const attacks: readonly (readonly [string, readonly RawMember[], string])[] = [
     ['by a name with ..', [file('../outside/victim')], 'bad-archive'],
     ['by an absolute name', [file(`${out.absolute}/victim`)], 'unpacked'],
@@ -114,16 +114,16 @@ describe('a layer that tries to write outside its folder', () => {
     ['by a hard link to an absolute name', [hard('h', `${out.absolute}/victim`), file('h')], 'bad-archive'],
     ['by a hard link with ..', [hard('h', `${out.relative}/victim`), file('h')], 'bad-archive'],
     ['by a hard link to a link', [link('l', `${out.absolute}/victim`), hard('h', 'l'), file('h')], 'unpacked'],
-    ['by the mode and owner of a folder that becomes a link', [folder('d'), link('d', out.absolute)], 'unpacked'],
+    ['by the mode and owner of a directory that becomes a link', [directory('d'), link('d', out.absolute)], 'unpacked'],
     [
-      'by the mode and owner of a link that becomes a folder',
-      [link('d', out.absolute), folder('d'), file('d/victim')],
+      'by the mode and owner of a link that becomes a directory',
+      [link('d', out.absolute), directory('d'), file('d/victim')],
       'unpacked',
     ],
     ['by a whiteout through a link', [link('l', out.absolute), file('l/.wh.victim')], 'bad-whiteout'],
     ['by an opaque mark through a link', [link('l', out.absolute), file('l/.wh..wh..opq')], 'bad-whiteout'],
-    ['by a whiteout of the folder above', [file('.wh...')], 'bad-whiteout'],
-    ['by a whiteout in the folder above', [file('../outside/.wh.victim')], 'bad-archive'],
+    ['by a whiteout of the directory above', [file('.wh...')], 'bad-whiteout'],
+    ['by a whiteout in the directory above', [file('../outside/.wh.victim')], 'bad-archive'],
   ]
   for (const [name, members, code] of attacks) {
     test(name, async () => {
@@ -136,7 +136,7 @@ describe('a layer that tries to write outside its folder', () => {
 test('of several entries with one name, the last one counts, as in Docker', async () => {
   const kinds: readonly (readonly [string, (name: string) => RawMember])[] = [
     ['file', file],
-    ['folder', folder],
+    ['directory', directory],
     ['file', (name) => hard(name, 'plain')],
     [out.absolute, (name) => hard(name, './outward')],
     ...['plain', out.absolute, out.relative].map((target) => [target, (name: string) => link(name, target)] as const),
@@ -151,7 +151,7 @@ test('of several entries with one name, the last one counts, as in Docker', asyn
   const archive = rawTar(file('plain'), link('outward', out.absolute), ...members, file('outward'))
   assert.equal(await unpackInto(target, archive), 'unpacked')
   const kindOf = (path: string): string =>
-    lstatSync(path).isSymbolicLink() ? readlinkSync(path) : lstatSync(path).isFile() ? 'file' : 'folder'
+    lstatSync(path).isSymbolicLink() ? readlinkSync(path) : lstatSync(path).isFile() ? 'file' : 'directory'
   assert.deepEqual(
     cases.map((_, at) => kindOf(join(target, `${at}`))),
     cases.map(({ last }) => last[0]),
@@ -159,15 +159,15 @@ test('of several entries with one name, the last one counts, as in Docker', asyn
   assertUntouched('repeated names')
 })
 
-test('the mode of a replaced folder does not reach the target of a link, however the name is spelled', async () => {
+test('the mode of a replaced directory does not reach the target of a link, however the name is spelled', async () => {
   const names = ['a/d', 'a//d', 'a/./d', 'alias/d']
   for (const target of [out.absolute, `${out.absolute}/victim`, `../${out.relative}/victim`])
     for (const [first, second] of names.flatMap((first) => names.map((second) => [first, second] as const)))
       for (const prefix of ['', TAGS]) {
         const outward = (name: string, to: string): RawMember => ({ ...link(name, ''), pax: { linkpath: prefix + to } })
-        // The setuid bit and the last link make tar set the folder's mode only after it has created all links.
-        const replaced = { ...folder(first), mode: 0o4777 }
-        const members = [folder('a'), link('alias', 'a'), replaced, folder('e'), outward(second, target)]
+        // The setuid bit and the last link make tar set the directory's mode only after it has created all links.
+        const replaced = { ...directory(first), mode: 0o4777 }
+        const members = [directory('a'), link('alias', 'a'), replaced, directory('e'), outward(second, target)]
         const result = await unpackInto(join(root, 'stale'), rawTar(...members, outward('e/z', '/nowhere')))
         assertUntouched(`${first}, then ${second} to ${prefix}${target}: ${result}`)
         rmSync(join(root, 'stale'), { recursive: true })
@@ -184,13 +184,13 @@ test('tar unpacks long names with exactly the characters that were checked', asy
   assert.equal(lstatSync(join(target, `l${TAGS}`)).mtimeMs, 1_500)
 })
 
-test('links that point outside keep their targets, owners and times, and so do their folders', async () => {
+test('links that point outside keep their targets, owners and times, and so do their directories', async () => {
   const from = mkdtempSync(join(root, 'from-'))
   const to = mkdtempSync(join(root, 'to-'))
   const script = `cd ${from} && mkdir -p a/b && n=0 && for target in / .. ../.. /... a/../b/ ./..a "$(printf '/\\377')"; do
       n=$((n + 1)) && ln -s "$target" $n && ln -s "$target" "a/b/$(printf '\\376')$n"; done &&
     chown -hR 12:34 a && find . -exec touch -h -d 1960-01-01 {} + && tar -cf - .`
-  await unpackLayer({ archive: Readable.from([execFileSync('sh', ['-c', script])]), folder: to, diffId: undefined })
+  await unpackLayer({ archive: Readable.from([execFileSync('sh', ['-c', script])]), directory: to, diffId: undefined })
   const list = (cwd: string): readonly string[] =>
     execFileSync('find', ['-printf', '%p %y %l %U %G %T@\n'], { cwd, encoding: 'latin1' }).split('\n').sort()
   assert.deepEqual(list(to), list(from))
@@ -205,7 +205,7 @@ for (const format of ['--format=gnu', '--format=pax --sparse-version=0.1', '--fo
       tar --sparse ${format} -cf - .`
     const archive = execFileSync('sh', ['-c', script])
     const chunks = Array.from({ length: archive.length / 80 }, (_, at) => archive.subarray(at * 80, at * 80 + 80))
-    await unpackLayer({ archive: Readable.from(chunks), folder: to, diffId: undefined })
+    await unpackLayer({ archive: Readable.from(chunks), directory: to, diffId: undefined })
     execFileSync('diff', ['--recursive', from, to])
     assert.ok(lstatSync(join(to, 'holes')).blocks * 512 < 1 << 20)
     assert.equal(lstatSync(join(to, 'old')).mtimeMs, lstatSync(join(from, 'old')).mtimeMs)
@@ -221,7 +221,7 @@ test('a whiteout deletes a name that is not UTF-8', async () => {
 test('extraction of damaged archives terminates and touches nothing outside', async () => {
   const random = seededRandom(SEED)
   const honest = rawTar(
-    folder('d'),
+    directory('d'),
     file('d/f'),
     link('l', '../outside'),
     link('m', 'd'),
@@ -258,7 +258,7 @@ test('a layer larger than the disk fails as soon as the disk is full', async () 
     for (; given < 8 * 2 ** 30; given += chunk.length) yield chunk
   }
   await assert.rejects(
-    unpackLayer({ archive: Readable.from(bomb()), folder: small, diffId: undefined }),
+    unpackLayer({ archive: Readable.from(bomb()), directory: small, diffId: undefined }),
     (error: EssaimError) => error.code === 'no-space' && /no space left on device/.test(error.message),
   )
   assert.ok(given < 2 ** 30, `${given / 2 ** 20} MiB were read`)

@@ -30,25 +30,25 @@ async function serve(address: string, port: number, answer: RequestListener): Pr
   return server
 }
 
-const git = (folder: string, args: readonly string[], input = ''): string =>
-  execFileSync('git', ['-C', folder, '-c', 'user.name=x', '-c', 'user.email=x', ...args], { input })
+const git = (directory: string, args: readonly string[], input = ''): string =>
+  execFileSync('git', ['-C', directory, '-c', 'user.name=x', '-c', 'user.email=x', ...args], { input })
     .toString()
     .trim()
 
 /** Creates a repository whose root is the tree that `fill` returns. @returns its name */
 function repository(fill: (run: (args: readonly string[], input: string) => string) => string): string {
-  const folder = mkdtempSync(join(place.folder, 'repository-'))
-  git(folder, ['init', '--quiet', '--bare'])
-  const tree = fill((args, input) => git(folder, args, input))
-  git(folder, ['update-ref', 'HEAD', git(folder, ['commit-tree', '-m', 'x', tree])])
-  return folder.slice(place.folder.length + 1)
+  const directory = mkdtempSync(join(place.directory, 'repository-'))
+  git(directory, ['init', '--quiet', '--bare'])
+  const tree = fill((args, input) => git(directory, args, input))
+  git(directory, ['update-ref', 'HEAD', git(directory, ['commit-tree', '-m', 'x', tree])])
+  return directory.slice(place.directory.length + 1)
 }
 
 const BLOB = ['hash-object', '-w', '--stdin']
 const honest = repository((run) => run(['mktree'], `100644 blob ${run(BLOB, 'honest')}\tfile`))
 
 function withSubmodule(url: string): string {
-  const commit = git(join(place.folder, honest), ['rev-parse', 'HEAD'])
+  const commit = git(join(place.directory, honest), ['rev-parse', 'HEAD'])
   return repository((run) => {
     const modules = run(BLOB, `[submodule "part"]\npath = part\nurl = ${url}\n`)
     return run(['mktree'], `100644 blob ${modules}\t.gitmodules\n160000 commit ${commit}\tpart`)
@@ -60,13 +60,13 @@ const remoteServer: RequestListener = (asked, answer) => {
   const { pathname, search } = new URL(asked.url ?? '', 'http://x')
   const [, name = '', action] = /^\/(.*?)\.git\/(.*)/.exec(pathname) ?? []
   if (pathname.startsWith('/to/')) answer.writeHead(302, { Location: pathname.slice(4) + search }).end()
-  else if (action === undefined) createReadStream(join(place.folder, 'hosts')).pipe(answer)
+  else if (action === undefined) createReadStream(join(place.directory, 'hosts')).pipe(answer)
   else {
     const isFirst = action === 'info/refs'
     answer.setHeader('Content-Type', `application/x-git-upload-pack-${isFirst ? 'advertisement' : 'result'}`)
     if (isFirst) answer.write('001e# service=git-upload-pack\n0000')
     const flags = ['--stateless-rpc', ...(isFirst ? ['--advertise-refs'] : [])]
-    const child = spawn('git', ['upload-pack', ...flags, join(place.folder, name)])
+    const child = spawn('git', ['upload-pack', ...flags, join(place.directory, name)])
     asked.pipe(child.stdin)
     child.stdout.pipe(answer)
   }
@@ -75,7 +75,7 @@ const remoteServer: RequestListener = (asked, answer) => {
 before(async () => {
   // The test has its own network and mount namespaces.
   for (const address of [METADATA, REMOTE]) execFileSync('ip', ['address', 'add', `${address}/32`, 'dev', 'lo'])
-  const hosts = join(place.folder, 'hosts')
+  const hosts = join(place.directory, 'hosts')
   writeFileSync(hosts, `${METADATA} metadata.example\n127.0.0.1 localhost inward.example\n${REMOTE} remote.example\n`)
   execFileSync('mount', ['--bind', hosts, '/etc/hosts'])
   place.onLeave(() => void execFileSync('umount', ['/etc/hosts']))
@@ -85,7 +85,7 @@ before(async () => {
   }
   await serve(REMOTE, 80, remoteServer)
   const program = join(git('/', ['--exec-path']), 'git-daemon')
-  const daemon = spawn(program, [`--listen=${REMOTE}`, '--export-all', `--base-path=${place.folder}`], {
+  const daemon = spawn(program, [`--listen=${REMOTE}`, '--export-all', `--base-path=${place.directory}`], {
     stdio: 'ignore',
   })
   place.onLeave(() => void daemon.kill())
@@ -97,7 +97,7 @@ after(async () => {
 })
 
 const clone = (url: string): Promise<string> =>
-  cloneRepository(url, mkdtempSync(join(place.folder, 'clone-')), new AbortController().signal, 'if-named')
+  cloneRepository(url, mkdtempSync(join(place.directory, 'clone-')), new AbortController().signal, 'if-named')
 const cloned = async (url: string, path = 'file'): Promise<string> => readFileSync(join(await clone(url), path), 'utf8')
 const download = async (url: string): Promise<string> => await text(await openRemoteArchive(url, systemClock()))
 

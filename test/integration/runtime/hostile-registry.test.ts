@@ -51,7 +51,7 @@ async function serve(address: string, port: number, answer: (path: string) => An
 before(async () => {
   // A host name also resolves to this address. The test has its own network and mount namespaces.
   execFileSync('ip', ['address', 'add', `${METADATA}/32`, 'dev', 'lo'])
-  const hosts = join(place.folder, 'hosts')
+  const hosts = join(place.directory, 'hosts')
   writeFileSync(hosts, `${METADATA} metadata.example\n${REMOTE} both.example\n127.0.0.1 both.example\n`)
   execFileSync('mount', ['--bind', hosts, '/etc/hosts'])
   place.onLeave(() => void execFileSync('umount', ['/etc/hosts']))
@@ -279,8 +279,8 @@ test('a registry with a certificate cannot name a token server without encryptio
   await once(server.listen(0, '127.0.0.1'), 'listening')
   place.onLeave(() => server.close().closeAllConnections())
   const host = `127.0.0.1:${(server.address() as AddressInfo).port}`
-  cpSync(certificate, join(place.folder, 'trusted', host, 'ca.crt'))
-  const options = { ...DEFAULT_REGISTRY_OPTIONS, certsFolder: join(place.folder, 'trusted') }
+  cpSync(certificate, join(place.directory, 'trusted', host, 'ca.crt'))
+  const options = { ...DEFAULT_REGISTRY_OPTIONS, certsDirectory: join(place.directory, 'trusted') }
   const trusting = new RegistryConnections({ registry: options, clock: real })
   const client = await trusting.client({ url: `https://${host}`, host, verify: true, isMirror: false }, {})
   await assert.rejects(client.manifest('x', '1'), { code: 'not-encrypted' })
@@ -332,7 +332,8 @@ for (const lies of [false, true]) {
       [`/v2/x/blobs/${digestOf(large)}`]: held.resolve,
     }
     const store = await openStore(place, `arriving-${lies}`)
-    const has = (folder: string): boolean => globSync(`${store.dataRoot}/overlay2/${folder}/*/diff/first`).length > 0
+    const has = (directory: string): boolean =>
+      globSync(`${store.dataRoot}/overlay2/${directory}/*/diff/first`).length > 0
     const pulling = store.images.pull(`${registry}/x:1`, {})
     const response = await held.promise
     response.write(large.subarray(0, -1))

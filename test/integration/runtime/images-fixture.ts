@@ -1,5 +1,5 @@
 /**
- * Trees, archives, registries and image services for the tests in this folder. All files are in one temporary folder.
+ * Trees, archives, registries and image services for the tests in this directory. All files are in one temporary directory.
  */
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -24,22 +24,22 @@ import type { SnapshotService } from '../../../src/runtime/layers/contract.ts'
 import { unmountOverlay, mountPointsBelow } from '../../../src/runtime/layers/overlay-mount.ts'
 
 export interface ScratchArea {
-  readonly folder: string
+  readonly directory: string
   /** Adds a cleanup action. Actions run in reverse order. */
   onLeave(action: () => Promise<void> | void): void
   leave(): Promise<void>
 }
 
 export function createScratchArea(): ScratchArea {
-  const folder = mkdtempSync('/tmp/essaim-images-')
+  const directory = mkdtempSync('/tmp/essaim-images-')
   const actions: (() => Promise<void> | void)[] = []
   return {
-    folder,
+    directory,
     onLeave: (action) => void actions.push(action),
     async leave() {
       for (const action of actions.reverse()) await action()
-      for (const path of mountPointsBelow(folder)) unmountOverlay(path)
-      rmSync(folder, { recursive: true, force: true })
+      for (const path of mountPointsBelow(directory)) unmountOverlay(path)
+      rmSync(directory, { recursive: true, force: true })
     },
   }
 }
@@ -59,13 +59,13 @@ export async function openStore(
   trustedRoot?: string,
 ): Promise<Store> {
   const users = new Map<string, ImageUser[]>()
-  const dataRoot = join(place.folder, name)
+  const dataRoot = join(place.directory, name)
   const { images, snapshots } = createImages({
     dataRoot,
     clock,
     logger: silentLogger,
     usersOf: (imageId) => users.get(imageId) ?? [],
-    registry: { ...DEFAULT_REGISTRY_OPTIONS, certsFolder: join(place.folder, 'certs.d'), ...registry },
+    registry: { ...DEFAULT_REGISTRY_OPTIONS, certsDirectory: join(place.directory, 'certs.d'), ...registry },
     trustedRoot,
   })
   await images.start()
@@ -75,7 +75,7 @@ export async function openStore(
 
 /** Creates a tar archive with busybox and with `marker` in /etc/marker. @returns its path */
 export function busyboxArchive(place: ScratchArea, marker: string, padBytes = 0): string {
-  const tree = mkdtempSync(join(place.folder, 'tree-'))
+  const tree = mkdtempSync(join(place.directory, 'tree-'))
   mkdirSync(join(tree, 'bin'))
   mkdirSync(join(tree, 'etc'))
   copyFileSync('/bin/busybox', join(tree, 'bin/busybox'))
@@ -141,8 +141,8 @@ export interface RegistrySettings {
 /** The password `secret`. The registry only supports bcrypt. */
 const HTPASSWD = 'tester:$2b$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\n'
 
-export function htpasswd(place: Pick<ScratchArea, 'folder'>): string {
-  const path = join(place.folder, 'htpasswd')
+export function htpasswd(place: Pick<ScratchArea, 'directory'>): string {
+  const path = join(place.directory, 'htpasswd')
   writeFileSync(path, HTPASSWD)
   return `  htpasswd:\n    realm: essaim-test\n    path: ${path}\n`
 }
@@ -150,7 +150,7 @@ export function htpasswd(place: Pick<ScratchArea, 'folder'>): string {
 /** Debian's docker-registry on loopback. */
 export async function startRegistry(place: ScratchArea, settings: RegistrySettings = {}): Promise<Registry> {
   const port = await freePort()
-  const storage = mkdtempSync(join(place.folder, 'registry-'))
+  const storage = mkdtempSync(join(place.directory, 'registry-'))
   const tls =
     settings.tls === undefined
       ? ''
@@ -195,8 +195,8 @@ export async function startRegistry(place: ScratchArea, settings: RegistrySettin
 
 /** A self-signed certificate for 127.0.0.1 that is its own authority. */
 export function selfSigned(place: ScratchArea, name: string): { readonly certificate: string; readonly key: string } {
-  const certificate = join(place.folder, `${name}.crt`)
-  const key = join(place.folder, `${name}.key`)
+  const certificate = join(place.directory, `${name}.crt`)
+  const key = join(place.directory, `${name}.key`)
   execFileSync(
     'openssl',
     [

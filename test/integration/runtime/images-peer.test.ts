@@ -343,7 +343,7 @@ describe('images from another node', () => {
   })
 
   test('a full disk ends the transfer with an error, without retries or leftovers', async () => {
-    const disk = join(place.folder, 'small')
+    const disk = join(place.directory, 'small')
     mkdirSync(disk)
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=3m', 'tmpfs', disk])
     place.onLeave(() => void execFileSync('umount', ['-l', disk]))
@@ -357,8 +357,8 @@ describe('images from another node', () => {
       fetched,
       (error) => hasCode(error, 'no-space') && /no space left on device/.test(error.message),
     )
-    for (const folder of ['content/ingest', 'content/sha256', 'overlay2/layers', 'overlay2/unfinished'])
-      assert.deepEqual(readdirSync(join(taker.dataRoot, folder)), [], folder)
+    for (const directory of ['content/ingest', 'content/sha256', 'overlay2/layers', 'overlay2/unfinished'])
+      assert.deepEqual(readdirSync(join(taker.dataRoot, directory)), [], directory)
   })
 
   test('range requests start at the requested offset', async () => {

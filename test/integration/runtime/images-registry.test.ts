@@ -95,7 +95,7 @@ describe('a plain registry on loopback', () => {
   })
 
   test('what skopeo pushes as Docker schema 2 and as a multi-platform list is pulled for this platform', async () => {
-    const archive = join(place.folder, 'saved.tar')
+    const archive = join(place.directory, 'saved.tar')
     const saved = await pusher.images.save([`${registry.host}/demo/web:1`], {})
     writeFileSync(archive, Buffer.concat((await saved.toArray()) as Buffer[]))
     const source = `docker-archive:${archive}:${registry.host}/demo/web:1`
@@ -340,9 +340,9 @@ describe('certificates', () => {
     try {
       const pair = selfSigned(place, 'named')
       const registry = await startRegistry(place, { tls: pair })
-      const certsFolder = join(place.folder, 'certs.d')
+      const certsDirectory = join(place.directory, 'certs.d')
       const connections = new RegistryConnections({
-        registry: { ...DEFAULT_REGISTRY_OPTIONS, certsFolder },
+        registry: { ...DEFAULT_REGISTRY_OPTIONS, certsDirectory },
         clock: systemClock({ keepAlive: false }),
       })
       place.onLeave(() => connections.stop())
@@ -352,8 +352,8 @@ describe('certificates', () => {
         (error) =>
           hasCode(error, 'registry-tls') && /x509: certificate signed by unknown authority/.test(error.message),
       )
-      mkdirSync(join(certsFolder, registry.host), { recursive: true })
-      copyFileSync(pair.certificate, join(certsFolder, registry.host, 'ca.crt'))
+      mkdirSync(join(certsDirectory, registry.host), { recursive: true })
+      copyFileSync(pair.certificate, join(certsDirectory, registry.host, 'ca.crt'))
       await (await connections.client(endpoint, {})).ping()
 
       // A mirror of Docker Hub is verified like any other registry.

@@ -17,7 +17,7 @@ const place = createScratchArea()
 after(() => place.leave())
 const sigstore = await createSigstore()
 const made = new SignedImages()
-const trustedRoot = join(place.folder, 'trusted_root.json')
+const trustedRoot = join(place.directory, 'trusted_root.json')
 writeFileSync(trustedRoot, json(sigstore.trustedRoot))
 const { images } = await openStore(place, 'store', {}, undefined, trustedRoot)
 

@@ -40,9 +40,9 @@ async function toFile(stream: Readable, path: string): Promise<string> {
   return path
 }
 
-/** A layer archive with these files (content, or null for a folder). */
+/** A layer archive with these files (content, or null for a directory). */
 function layerArchive(place: ScratchArea, name: string, files: Readonly<Record<string, string | null>>): string {
-  const tree = join(place.folder, name)
+  const tree = join(place.directory, name)
   mkdirSync(tree)
   for (const [path, content] of Object.entries(files)) {
     mkdirSync(join(tree, content === null ? path : join(path, '..')), { recursive: true })
@@ -54,7 +54,7 @@ function layerArchive(place: ScratchArea, name: string, files: Readonly<Record<s
 
 /** A Docker archive (as `docker save` of version 20 writes it) of uncompressed layers. */
 function dockerArchive(place: ScratchArea, name: string, layers: readonly string[], tags: readonly string[]): string {
-  const tree = join(place.folder, `${name}-archive`)
+  const tree = join(place.directory, `${name}-archive`)
   mkdirSync(tree)
   const digests = layers.map((layer) => execFileSync('sha256sum', [layer], { encoding: 'utf8' }).slice(0, 64))
   for (const [index, layer] of layers.entries()) {
@@ -102,7 +102,7 @@ describe('archives', () => {
 
   test('what is saved loads elsewhere as the same image, also compressed in each way', async () => {
     await store.images.tag(id, 'demo/web:2')
-    const archive = await toFile(await store.images.save(['demo/web'], {}), join(place.folder, 'saved.tar'))
+    const archive = await toFile(await store.images.save(['demo/web'], {}), join(place.directory, 'saved.tar'))
     for (const [tool, suffix] of [
       ['gzip', 'gz'],
       ['bzip2', 'bz2'],
@@ -124,8 +124,8 @@ describe('archives', () => {
   })
 
   test('skopeo reads what is saved, and its own formats load', async () => {
-    const archive = await toFile(await store.images.save(['demo/web:1'], {}), join(place.folder, 'for-skopeo.tar'))
-    const layout = join(place.folder, 'oci.tar')
+    const archive = await toFile(await store.images.save(['demo/web:1'], {}), join(place.directory, 'for-skopeo.tar'))
+    const layout = join(place.directory, 'oci.tar')
     execFileSync('skopeo', ['copy', `docker-archive:${archive}:demo/web:1`, `oci-archive:${layout}:from-skopeo:3`], {
       stdio: 'ignore',
     })
@@ -134,7 +134,7 @@ describe('archives', () => {
     assert.deepEqual(other.images.resolve('from-skopeo:3').diffIds, store.images.resolve(id).diffIds)
   })
 
-  test('whiteouts hide, opaque folders replace, and replaced folders show nothing old', async () => {
+  test('whiteouts hide, opaque directories replace, and replaced directories show nothing old', async () => {
     const base = layerArchive(place, 'base', { 'a/one': '1', 'a/two': '2', 'b/old': 'old', 'c/old': 'old', gone: 'x' })
     const top = layerArchive(place, 'top', {
       'a/.wh.one': '',
@@ -162,23 +162,23 @@ describe('archives', () => {
   })
 
   test('a whiteout behind a symbolic link does not reach out of the layer', async () => {
-    const tree = join(place.folder, 'evil')
+    const tree = join(place.directory, 'evil')
     mkdirSync(join(tree, 'first'), { recursive: true })
-    execFileSync('ln', ['-s', place.folder, join(tree, 'link')])
+    execFileSync('ln', ['-s', place.directory, join(tree, 'link')])
     execFileSync('sh', [
       '-c',
       `cd ${tree} && tar -cf ../evil.tar link && mkdir -p real && touch real/.wh.victim && tar --transform 's,^real,link,' -rf ../evil.tar real/.wh.victim`,
     ])
-    writeFileSync(join(place.folder, 'victim'), 'alive')
-    await assert.rejects(store.images.import(createReadStream(join(place.folder, 'evil.tar')), {}), (error) =>
+    writeFileSync(join(place.directory, 'victim'), 'alive')
+    await assert.rejects(store.images.import(createReadStream(join(place.directory, 'evil.tar')), {}), (error) =>
       hasCode(error, 'bad-whiteout'),
     )
-    assert.equal(readFileSync(join(place.folder, 'victim'), 'utf8'), 'alive')
+    assert.equal(readFileSync(join(place.directory, 'victim'), 'utf8'), 'alive')
   })
 
   test('damaged, short and foreign archives are refused and leave nothing', async () => {
     const archive = readFileSync(
-      await toFile(await store.images.save(['demo/web:1'], {}), join(place.folder, 'whole.tar')),
+      await toFile(await store.images.save(['demo/web:1'], {}), join(place.directory, 'whole.tar')),
     )
     const other = await openStore(place, 'refusing')
     const at = archive.indexOf('busybox') + 100_000
@@ -200,12 +200,12 @@ describe('archives', () => {
       (error) => hasCode(error, 'bad-archive') && /manifest\.json/.test(error.message),
     )
     assert.equal(other.images.list(all).length, 0)
-    for (const folder of ['content/ingest', 'content/sha256', 'overlay2/layers', 'overlay2/unfinished'])
-      assert.deepEqual(readdirSync(join(other.dataRoot, folder)), [], folder)
+    for (const directory of ['content/ingest', 'content/sha256', 'overlay2/layers', 'overlay2/unfinished'])
+      assert.deepEqual(readdirSync(join(other.dataRoot, directory)), [], directory)
   })
 
   test('a full disk is reported, and existing images are kept', async () => {
-    const disk = join(place.folder, 'small')
+    const disk = join(place.directory, 'small')
     mkdirSync(disk)
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=6m', 'tmpfs', disk])
     place.onLeave(() => void execFileSync('umount', ['-l', disk]))
@@ -335,7 +335,7 @@ describe('root filesystems', () => {
     })
     await store.snapshots.unmountRootfs('c1')
     const exported = execFileSync('tar', ['-t'], {
-      input: readFileSync(await toFile(await store.snapshots.exportTar('c1'), join(place.folder, 'export.tar'))),
+      input: readFileSync(await toFile(await store.snapshots.exportTar('c1'), join(place.directory, 'export.tar'))),
       encoding: 'utf8',
     }).split('\n')
     assert.ok(exported.includes('etc/new') && exported.includes('bin/busybox') && !exported.includes('bin/ls'))
@@ -358,14 +358,14 @@ describe('root filesystems', () => {
   })
 
   test("a link in the image cannot redirect the engine's mounts outside the root", async () => {
-    const tree = join(place.folder, 'links')
+    const tree = join(place.directory, 'links')
     mkdirSync(join(tree, 'bin'), { recursive: true })
-    execFileSync('sh', ['-c', `ln -s ${place.folder} ${tree}/etc && tar -C ${tree} -cf ${tree}.tar .`])
+    execFileSync('sh', ['-c', `ln -s ${place.directory} ${tree}/etc && tar -C ${tree} -cf ${tree}.tar .`])
     const linked = await store.images.import(createReadStream(`${tree}.tar`), { reference: 'links:1' })
     const rootfs = await store.snapshots.prepareRootfs('l', linked)
     store.snapshots.mountRootfs(rootfs)
     assert.ok(lstatSync(join(rootfs.merged, 'etc')).isDirectory())
-    assert.equal(existsSync(join(place.folder, 'resolv.conf')), false)
+    assert.equal(existsSync(join(place.directory, 'resolv.conf')), false)
     await store.snapshots.remove('l')
   })
 
@@ -394,7 +394,7 @@ describe('root filesystems', () => {
     await mounting
     assert.ok(store.snapshots.isMounted('later'))
     await store.snapshots.mountRootfsLater(rootfs)
-    assert.equal(mountPointsBelow(place.folder).filter((path) => path === rootfs.merged).length, 1)
+    assert.equal(mountPointsBelow(place.directory).filter((path) => path === rootfs.merged).length, 1)
     await store.snapshots.unmountRootfs('later')
     rmSync(rootfs.workDir, { recursive: true })
     await assert.rejects(
@@ -405,9 +405,9 @@ describe('root filesystems', () => {
   })
 
   test('ext4 is asked to keep the files of one container apart from those of others', () => {
-    const folder = join(place.folder, 'data/overlay2/containers')
-    if (statfsSync(folder).type !== EXT4_MAGIC) return
-    assert.match(execFileSync('lsattr', ['-d', folder], { encoding: 'utf8' }), /^\S*T/)
+    const directory = join(place.directory, 'data/overlay2/containers')
+    if (statfsSync(directory).type !== EXT4_MAGIC) return
+    assert.match(execFileSync('lsattr', ['-d', directory], { encoding: 'utf8' }), /^\S*T/)
   })
 
   test('another process finds mounted root filesystems again', async () => {
@@ -424,12 +424,12 @@ describe('root filesystems', () => {
   })
 
   test('a layer that a power cut may have harmed is unpacked again from its blob', async () => {
-    const folder = join(store.dataRoot, 'overlay2/layers', store.images.resolve(id).chainIds[0]?.slice(7) ?? '')
-    const record = parseCheckedJson(readFileSync(join(folder, 'layer.json'), 'utf8')) as object
-    writeFileSync(join(folder, 'layer.json'), checkedJson({ ...record, synced: false, bootId: 'an-earlier-boot' }))
-    rmSync(join(folder, 'diff/bin/busybox'))
+    const directory = join(store.dataRoot, 'overlay2/layers', store.images.resolve(id).chainIds[0]?.slice(7) ?? '')
+    const record = parseCheckedJson(readFileSync(join(directory, 'layer.json'), 'utf8')) as object
+    writeFileSync(join(directory, 'layer.json'), checkedJson({ ...record, synced: false, bootId: 'an-earlier-boot' }))
+    rmSync(join(directory, 'diff/bin/busybox'))
     const reopened = await openStore(place, 'data')
-    assert.ok(statSync(join(folder, 'diff/bin/busybox')).size > 0)
+    assert.ok(statSync(join(directory, 'diff/bin/busybox')).size > 0)
     assert.equal(reopened.images.resolve('root:1').id, id)
   })
 })
@@ -437,7 +437,7 @@ describe('root filesystems', () => {
 test('an image whose layer cannot be unpacked again on a full disk stays, and is repaired when there is room', async () => {
   const place = createScratchArea()
   try {
-    const disk = join(place.folder, 'small')
+    const disk = join(place.directory, 'small')
     mkdirSync(disk)
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=16m', 'small', disk])
     const first = await openStore(place, 'small')
@@ -462,10 +462,10 @@ describe('SIGKILL', () => {
     try {
       const source = await openStore(place, 'source')
       await importBusybox(place, source, 'kill:1', 2_000_000)
-      const archive = await toFile(await source.images.save(['kill:1'], {}), join(place.folder, 'kill.tar'))
+      const archive = await toFile(await source.images.save(['kill:1'], {}), join(place.directory, 'kill.tar'))
       const content = readFileSync(archive)
       for (const share of [0.1, 0.5, 0.9, 0.999, 1]) {
-        const root = join(place.folder, `killed-${share}`)
+        const root = join(place.directory, `killed-${share}`)
         await loadUntilKilled(root, content, share)
         const after = await openStore(place, `killed-${share}`)
         for (const image of after.images.list(all)) {
@@ -475,8 +475,8 @@ describe('SIGKILL', () => {
           await after.snapshots.remove('c')
         }
         if (after.images.list(all).length === 0) {
-          for (const folder of ['content/ingest', 'content/sha256', 'overlay2/layers'])
-            assert.deepEqual(readdirSync(join(root, folder)), [], folder)
+          for (const directory of ['content/ingest', 'content/sha256', 'overlay2/layers'])
+            assert.deepEqual(readdirSync(join(root, directory)), [], directory)
         }
         assert.deepEqual(await after.images.load(createReadStream(archive), {}), ['kill:1'])
       }

@@ -13,7 +13,7 @@ import { rawTar } from '../../kit/raw-tar.ts'
 import { createScratchArea, openStore, startRegistry } from './images-fixture.ts'
 
 const place = createScratchArea()
-const archive = writeMultiPlatformImage(join(place.folder, 'layout'), 'multi:1')
+const archive = writeMultiPlatformImage(join(place.directory, 'layout'), 'multi:1')
 const ALL = { types: [], withStatements: true }
 after(() => place.leave())
 
@@ -65,7 +65,7 @@ test('a pull records the repository and keeps the attestations, which the pull o
 
 test('attestations survive save and load, and a push keeps the index if the node has all its parts', async () => {
   const name = `${(await startRegistry(place)).host}/passed:1`
-  const open = async (folder: string): Promise<ImageService> => (await openStore(place, folder)).images
+  const open = async (directory: string): Promise<ImageService> => (await openStore(place, directory)).images
   const first = await open('saving')
   const second = await open('loading')
   const third = await open('pulling')

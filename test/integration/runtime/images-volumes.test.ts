@@ -23,11 +23,11 @@ import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { mountPointsBelow, unmountOverlay } from '../../../src/runtime/layers/overlay-mount.ts'
 import { Volumes, type VolumeEvent } from '../../../src/runtime/volume/index.ts'
 
-let folder: string
+let directory: string
 let volumes: Volumes
 const open = async (): Promise<Volumes> => {
   const opened = new Volumes({
-    dataRoot: join(folder, 'data'),
+    dataRoot: join(directory, 'data'),
     clock: systemClock({ keepAlive: false }),
     logger: silentLogger,
   })
@@ -36,13 +36,13 @@ const open = async (): Promise<Volumes> => {
 }
 
 beforeEach(async () => {
-  folder = mkdtempSync('/tmp/essaim-volumes-')
+  directory = mkdtempSync('/tmp/essaim-volumes-')
   volumes = await open()
 })
 afterEach(async () => {
   await volumes.stop()
-  for (const path of mountPointsBelow(folder)) unmountOverlay(path)
-  rmSync(folder, { recursive: true, force: true })
+  for (const path of mountPointsBelow(directory)) unmountOverlay(path)
+  rmSync(directory, { recursive: true, force: true })
 })
 
 test('a volume is created, found again by another process, and removed with its data', async () => {
@@ -93,44 +93,44 @@ test('a tmpfs volume is mounted with its first user and unmounted with its last'
       .find((entry) => entry.includes(path)) ?? ''
   assert.match(line, /noexec.* - tmpfs tmpfs .*size=1024k.*mode=700/)
   await volumes.unmount('ram', 'c1')
-  assert.equal(mountPointsBelow(folder).length, 1)
+  assert.equal(mountPointsBelow(directory).length, 1)
   await volumes.unmount('ram', 'c2')
-  assert.equal(mountPointsBelow(folder).length, 0)
+  assert.equal(mountPointsBelow(directory).length, 0)
   assert.deepEqual(
     events.map((event) => event.action),
     ['create', 'mount', 'mount', 'unmount', 'unmount'],
   )
 })
 
-test('a bind volume shows its folder, and reports a missing one', async () => {
-  mkdirSync(join(folder, 'host'))
-  writeFileSync(join(folder, 'host/file'), 'there')
-  await volumes.create({ Name: 'bound', DriverOpts: { type: 'none', device: join(folder, 'host'), o: 'bind,ro' } })
+test('a bind volume shows its directory, and reports a missing one', async () => {
+  mkdirSync(join(directory, 'host'))
+  writeFileSync(join(directory, 'host/file'), 'there')
+  await volumes.create({ Name: 'bound', DriverOpts: { type: 'none', device: join(directory, 'host'), o: 'bind,ro' } })
   const path = await volumes.mount('bound', 'c1')
   assert.equal(readFileSync(join(path, 'file'), 'utf8'), 'there')
   assert.throws(() => writeFileSync(join(path, 'other'), ''), /EROFS/)
   await volumes.unmount('bound', 'c1')
   await volumes.remove('bound', { force: false })
-  assert.ok(existsSync(join(folder, 'host/file')))
-  await volumes.create({ Name: 'absent', DriverOpts: { type: 'none', device: join(folder, 'nowhere'), o: 'bind' } })
+  assert.ok(existsSync(join(directory, 'host/file')))
+  await volumes.create({ Name: 'absent', DriverOpts: { type: 'none', device: join(directory, 'nowhere'), o: 'bind' } })
   await assert.rejects(
     volumes.mount('absent', 'c1'),
     (error) => hasCode(error, 'volume-mount-failed') && /no such file or directory$/.test(error.message),
   )
 })
 
-test('removing a mounted bind volume leaves the folder behind it alone', async () => {
-  mkdirSync(join(folder, 'precious'))
-  writeFileSync(join(folder, 'precious/file'), 'alive')
-  await volumes.create({ Name: 'held', DriverOpts: { type: 'none', device: join(folder, 'precious'), o: 'bind' } })
+test('removing a mounted bind volume leaves the directory behind it alone', async () => {
+  mkdirSync(join(directory, 'precious'))
+  writeFileSync(join(directory, 'precious/file'), 'alive')
+  await volumes.create({ Name: 'held', DriverOpts: { type: 'none', device: join(directory, 'precious'), o: 'bind' } })
   await volumes.mount('held', 'c1')
   await volumes.remove('held', { force: true })
   await volumes.stop()
-  assert.equal(readFileSync(join(folder, 'precious/file'), 'utf8'), 'alive')
+  assert.equal(readFileSync(join(directory, 'precious/file'), 'utf8'), 'alive')
 })
 
-test('what the host has mounted in a shared folder outlives the bind volume', async () => {
-  const host = join(folder, 'outside')
+test('what the host has mounted in a shared directory outlives the bind volume', async () => {
+  const host = join(directory, 'outside')
   execFileSync('sh', [
     '-ec',
     'mkdir "$0"; mount -t tmpfs none "$0"; mount --make-shared "$0"; mkdir "$0/disk"; mount -t tmpfs none "$0/disk"',
@@ -145,7 +145,7 @@ test('what the host has mounted in a shared folder outlives the bind volume', as
 })
 
 test('only the first use of an empty volume copies content, owner and mode', async () => {
-  const rootfs = join(folder, 'rootfs')
+  const rootfs = join(directory, 'rootfs')
   mkdirSync(join(rootfs, 'srv/data/sub'), { recursive: true })
   writeFileSync(join(rootfs, 'srv/data/sub/file'), 'image')
   chownSync(join(rootfs, 'srv/data'), 1234, 4321)
@@ -162,7 +162,7 @@ test('only the first use of an empty volume copies content, owner and mode', asy
 })
 
 test("a copy of the image's files that is killed at any moment is completed by the next one", async () => {
-  const rootfs = join(folder, 'rootfs')
+  const rootfs = join(directory, 'rootfs')
   const names = Array.from({ length: 200 }, (_, index) => `file${index}`).sort()
   mkdirSync(join(rootfs, 'data'), { recursive: true })
   for (const name of names) writeFileSync(join(rootfs, 'data', name), name)
@@ -194,20 +194,20 @@ test("a copy of the image's files that is killed at any moment is completed by t
 })
 
 test('a link in the image that points to the host is followed within the image', async () => {
-  const rootfs = join(folder, 'rootfs')
+  const rootfs = join(directory, 'rootfs')
   mkdirSync(rootfs)
-  mkdirSync(join(folder, 'outside'))
-  writeFileSync(join(folder, 'outside/secret'), 'host')
-  symlinkSync(`../../../../../../..${folder}/outside`, join(rootfs, 'data'))
+  mkdirSync(join(directory, 'outside'))
+  writeFileSync(join(directory, 'outside/secret'), 'host')
+  symlinkSync(`../../../../../../..${directory}/outside`, join(rootfs, 'data'))
   const { Mountpoint } = await volumes.create({ Name: 'careful' })
   await volumes.copyUp({ owners: { kind: 'unchanged' }, volume: 'careful', rootfs, destination: '/data' })
   assert.deepEqual(readdirSync(Mountpoint), [])
 })
 
-test('a process in the volume that replaces a folder by a link gets nothing written outside of it', async () => {
-  const rootfs = join(folder, 'rootfs')
+test('a process in the volume that replaces a directory by a link gets nothing written outside of it', async () => {
+  const rootfs = join(directory, 'rootfs')
   mkdirSync(join(rootfs, 'data/sub'), { recursive: true })
-  mkdirSync(join(folder, 'outside'))
+  mkdirSync(join(directory, 'outside'))
   for (let file = 0; file < 1_000; file += 1) writeFileSync(join(rootfs, `data/sub/${file}`), 'image')
   const { Mountpoint } = await volumes.create({ Name: 'shared' })
   const attacker = spawn(
@@ -215,7 +215,7 @@ test('a process in the volume that replaces a folder by a link gets nothing writ
     [
       '-c',
       'until cd .essaim-* && mv sub gone || mv sub gone || [ -e "$0/stop" ]; do :; done 2>/dev/null; ln -s "$0/outside" sub',
-      folder,
+      directory,
     ],
     {
       cwd: Mountpoint,
@@ -230,16 +230,16 @@ test('a process in the volume that replaces a folder by a link gets nothing writ
       .catch(() => undefined)
   } finally {
     // The attacker exits by itself, so that none of its child processes remain.
-    writeFileSync(join(folder, 'stop'), '')
+    writeFileSync(join(directory, 'stop'), '')
     await attacked
   }
-  assert.deepEqual(readdirSync(join(folder, 'outside')), [])
+  assert.deepEqual(readdirSync(join(directory, 'outside')), [])
 })
 
 test('a removal that was interrupted is finished by the next start', async () => {
-  mkdirSync(join(folder, 'data/volumes/.removed-0123/_data'), { recursive: true })
+  mkdirSync(join(directory, 'data/volumes/.removed-0123/_data'), { recursive: true })
   const again = await open()
   await again.stop()
-  assert.equal(existsSync(join(folder, 'data/volumes/.removed-0123')), false)
-  assert.equal(execFileSync('find', [join(folder, 'data/volumes'), '-mindepth', '1'], { encoding: 'utf8' }), '')
+  assert.equal(existsSync(join(directory, 'data/volumes/.removed-0123')), false)
+  assert.equal(execFileSync('find', [join(directory, 'data/volumes'), '-mindepth', '1'], { encoding: 'utf8' }), '')
 })

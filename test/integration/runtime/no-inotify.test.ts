@@ -41,7 +41,7 @@ const PROGRAM = `
 `
 
 test('the end of a container and new lines of its log are noticed when inotify is used up', async () => {
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-no-inotify-'))
+  const directory = mkdtempSync(join(tmpdir(), 'essaim-no-inotify-'))
   try {
     // A user namespace has a limit of its own.
     const script = 'echo 0 >/proc/sys/user/max_inotify_instances && exec "$@"'
@@ -49,10 +49,10 @@ test('the end of a container and new lines of its log are noticed when inotify i
     const { stdout } = await promisify(execFile)(
       'unshare',
       ['--user', '--map-root-user', 'sh', '-ec', script, 'sh', ...command],
-      { cwd: folder, timeout: TIMEOUT_MS },
+      { cwd: directory, timeout: TIMEOUT_MS },
     )
     assert.equal(stdout, 'first\nlate\n7\n')
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 })

@@ -23,30 +23,30 @@ import { hasCode } from '../../../src/shared/base/errors.ts'
 import {
   copyEntry,
   copyTree,
-  makeFolderInRoot,
-  OPEN_FOLDER,
+  makeDirectoryInRoot,
+  OPEN_DIRECTORY,
   readAccounts,
   readTextInRoot,
   withRoot,
   type CopyOptions,
 } from '../../../src/runtime/tree/index.ts'
 
-let folder: string
+let directory: string
 let from: string
 let to: string
 
 beforeEach(() => {
-  folder = mkdtempSync('/tmp/essaim-tree-')
-  from = join(folder, 'from')
-  to = join(folder, 'to')
-  for (const path of [from, to, join(folder, 'outside')]) mkdirSync(path)
+  directory = mkdtempSync('/tmp/essaim-tree-')
+  from = join(directory, 'from')
+  to = join(directory, 'to')
+  for (const path of [from, to, join(directory, 'outside')]) mkdirSync(path)
 })
-afterEach(() => rmSync(folder, { recursive: true, force: true }))
+afterEach(() => rmSync(directory, { recursive: true, force: true }))
 
-const shell = (script: string): string => execFileSync('sh', ['-ec', script], { cwd: folder, encoding: 'utf8' })
+const shell = (script: string): string => execFileSync('sh', ['-ec', script], { cwd: directory, encoding: 'utf8' })
 
-async function withFolders<T>(action: (source: number, target: number) => Promise<T>): Promise<T> {
-  const fds = [openSync(from, OPEN_FOLDER), openSync(to, OPEN_FOLDER)] as const
+async function withDirectories<T>(action: (source: number, target: number) => Promise<T>): Promise<T> {
+  const fds = [openSync(from, OPEN_DIRECTORY), openSync(to, OPEN_DIRECTORY)] as const
   try {
     return await action(...fds)
   } finally {
@@ -54,7 +54,7 @@ async function withFolders<T>(action: (source: number, target: number) => Promis
   }
 }
 const copy = (options?: CopyOptions): Promise<void> =>
-  withFolders((source, target) => copyTree(source, target, options))
+  withDirectories((source, target) => copyTree(source, target, options))
 
 const described = (path: string): string =>
   shell(`cd ${path}; find . -mindepth 1 -printf '%P %y %m %U:%G %T+ %n %l\\n' | sort`)
@@ -97,7 +97,7 @@ test('a copy replaces links in its way and follows none', async () => {
   assert.equal(shell('grep -r . outside'), 'outside/file:old\n')
 })
 
-test('a folder is not replaced by a file, nor a file by a folder, where that is refused', async () => {
+test('a directory is not replaced by a file, nor a file by a directory, where that is refused', async () => {
   shell('mkdir from/a to/b; echo >from/b; echo >to/a')
   const options = { noOverwriteDirNonDir: true }
   await assert.rejects(copy({ ...options, only: ['a'] }), (error) => hasCode(error, 'overwrite-refused'))
@@ -107,7 +107,7 @@ test('a folder is not replaced by a file, nor a file by a folder, where that is 
   assert.deepEqual([lstatSync(join(to, 'a')).isDirectory(), lstatSync(join(to, 'b')).isFile()], [true, true])
 })
 
-test('chosen paths are copied only, with the folders that lead to them', async () => {
+test('chosen paths are copied only, with the directories that lead to them', async () => {
   shell(
     'mkdir -p from/a/b from/c; echo 1 >from/a/b/file; echo 2 >from/a/other; echo 3 >from/c/file; ln -s /outside to/a',
   )
@@ -116,13 +116,13 @@ test('chosen paths are copied only, with the folders that lead to them', async (
     shell('find to -mindepth 1 -printf "%P %m %U:%G\\n" | sort'),
     'a 640 5:6\na/b 640 5:6\na/b/file 640 5:6\nc 640 5:6\n',
   )
-  await withFolders((source, target) => copyEntry(source, 'c', target, 'renamed'))
+  await withDirectories((source, target) => copyEntry(source, 'c', target, 'renamed'))
   assert.deepEqual(readdirSync(join(to, 'renamed')), ['file'])
 })
 
-test('a process that swaps folders and links during a copy gets nothing written outside', async () => {
+test('a process that swaps directories and links during a copy gets nothing written outside', async () => {
   shell('for i in $(seq 40); do mkdir -p from/$i/sub; echo x >from/$i/sub/file; done')
-  // The attacker replaces each new folder with a link to the outside. It exits by itself, so that no child process
+  // The attacker replaces each new directory with a link to the outside. It exits by itself, so that no child process
   // remains.
   const attacker = spawn(
     'sh',
@@ -130,21 +130,21 @@ test('a process that swaps folders and links during a copy gets nothing written 
       '-c',
       'until [ -e stop ]; do for i in to/*; do mv -T $i gone && ln -sT ../outside $i; rm -rf gone; done; done 2>/dev/null',
     ],
-    { cwd: folder, stdio: 'ignore' },
+    { cwd: directory, stdio: 'ignore' },
   )
   const attacked = once(attacker, 'close')
   try {
     // The attack may make a copy fail; it may not make it leave the tree.
     for (let round = 0; round < 8; round += 1) await copy().catch(() => undefined)
   } finally {
-    writeFileSync(join(folder, 'stop'), '')
+    writeFileSync(join(directory, 'stop'), '')
     await attacked
   }
-  assert.deepEqual(readdirSync(join(folder, 'outside')), [])
+  assert.deepEqual(readdirSync(join(directory, 'outside')), [])
 })
 
 test('users and groups are read only from regular files inside the root, with a size limit', () => {
-  writeFileSync(join(folder, 'outside/passwd'), 'host:x:0:0::/:/bin/sh\n')
+  writeFileSync(join(directory, 'outside/passwd'), 'host:x:0:0::/:/bin/sh\n')
   mkdirSync(join(to, 'etc'))
   mkdirSync(join(to, 'proc'))
   const passwd = join(to, 'etc/passwd')
@@ -154,7 +154,7 @@ test('users and groups are read only from regular files inside the root, with a 
     'a link to the host': 'ln -s ../../outside/passwd to/etc/passwd',
     'an absolute link to the host': 'ln -s "$PWD/outside/passwd" to/etc/passwd',
     'a gigantic file': 'truncate -s 1T to/etc/passwd',
-    'a folder': 'mkdir to/etc/passwd',
+    'a directory': 'mkdir to/etc/passwd',
   }
   for (const [name, attack] of Object.entries(attacks)) {
     shell(attack)
@@ -167,11 +167,11 @@ test('users and groups are read only from regular files inside the root, with a 
   assert.equal(withRoot(to, readAccounts).passwd, 'root:x:0:0::/root:/bin/sh\n')
 })
 
-test('folders are created inside the root, following its links', () => {
+test('directories are created inside the root, following its links', () => {
   symlinkSync('/real', join(to, 'link'))
   mkdirSync(join(to, 'real'))
-  makeFolderInRoot(to, '/link/../../a/b', { uid: 3, gid: 4 })
-  makeFolderInRoot(to, '/link/inside')
+  makeDirectoryInRoot(to, '/link/../../a/b', { uid: 3, gid: 4 })
+  makeDirectoryInRoot(to, '/link/inside')
   assert.equal(lstatSync(join(to, 'a/b')).uid, 3)
   assert.equal(existsSync(join(to, 'real/inside')), true)
   assert.equal(readlinkSync(join(to, 'link')), '/real')

@@ -11,11 +11,11 @@ import { after, test } from 'node:test'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import {
   changedFiles,
-  copyFolder,
+  copyDirectory,
   markOutdated,
   markPass,
-  receiveFolder,
-  sendFolder,
+  receiveDirectory,
+  sendDirectory,
   type PassMark,
 } from '../../../src/runtime/volume/index.ts'
 
@@ -24,10 +24,10 @@ after(() => rmSync(root, { recursive: true }))
 const { signal } = new AbortController()
 const clock = systemClock()
 
-const sh = (folder: string, script: string): string =>
-  execFileSync('bash', ['-ec', script], { cwd: folder, encoding: 'latin1' })
+const sh = (directory: string, script: string): string =>
+  execFileSync('bash', ['-ec', script], { cwd: directory, encoding: 'latin1' })
 
-function folders(): [string, string] {
+function directories(): [string, string] {
   const pair = mkdtempSync(join(root, 'pair-'))
   for (const name of ['source', 'target']) mkdirSync(join(pair, name))
   return [join(pair, 'source'), join(pair, 'target')]
@@ -43,15 +43,15 @@ const overConnection: Copy = async (source, target, since, privileged = false) =
   const near = connect({ port: (server.address() as AddressInfo).port, host: '127.0.0.1', allowHalfOpen: true })
   const [far] = (await once(server, 'connection')) as [Socket]
   await Promise.all([
-    sendFolder(far, source, { signal, privileged }).finally(() => far.end()),
-    receiveFolder(near, target, { live: false, privileged, signal, progress: () => undefined }),
+    sendDirectory(far, source, { signal, privileged }).finally(() => far.end()),
+    receiveDirectory(near, target, { live: false, privileged, signal, progress: () => undefined }),
   ])
   far.destroy()
   return mark
 }
 
 const withinNode: Copy = (source, target, since, privileged = false) =>
-  copyFolder(source, target, { live: false, since, privileged, clock, signal })
+  copyDirectory(source, target, { live: false, since, privileged, clock, signal })
 
 const EVERY_KIND = `
   mkdir -p private/deep; echo one > private/deep/file; chown -R 999:998 private; chmod 700 private
@@ -69,7 +69,7 @@ const DESCRIBE = `
 
 for (const [way, copy] of Object.entries({ 'within a node': withinNode, 'over a connection': overConnection })) {
   test(`a copy ${way} keeps owners, modes, times, attributes, ACLs, links, holes and special files`, async () => {
-    const [source, target] = folders()
+    const [source, target] = directories()
     sh(source, EVERY_KIND)
     await copy(source, target)
     assert.equal(sh(target, DESCRIBE), sh(source, DESCRIBE))
@@ -77,7 +77,7 @@ for (const [way, copy] of Object.entries({ 'within a node': withinNode, 'over a 
   })
 
   test(`a second copy ${way} finds changes that keep the size and the time of a file`, async () => {
-    const [source, target] = folders()
+    const [source, target] = directories()
     sh(source, `${EVERY_KIND}; rm holes`)
     const mark = await copy(source, target)
     sh(source, 'touch -r linked /tmp/time-$$; echo new > linked; touch -r /tmp/time-$$ linked; rm /tmp/time-$$')
@@ -89,8 +89,8 @@ for (const [way, copy] of Object.entries({ 'within a node': withinNode, 'over a 
     assert.equal(sh(target, DESCRIBE), sh(source, DESCRIBE))
   })
 
-  test(`a second copy ${way} finds files of equal size and time in folders that were exchanged`, async () => {
-    const [source, target] = folders()
+  test(`a second copy ${way} finds files of equal size and time in directories that were exchanged`, async () => {
+    const [source, target] = directories()
     sh(source, 'mkdir -p d/a/in d/b/in; echo a > d/a/in/f; echo b > d/b/in/f; touch -r d/a/in/f d/b/in/f')
     // The files must be older than the margin of the mark, or they would count as changed anyway.
     sh(source, 'sleep 2.1')
@@ -101,7 +101,7 @@ for (const [way, copy] of Object.entries({ 'within a node': withinNode, 'over a 
   })
 
   test(`a privileged copy ${way} keeps trusted attributes`, async () => {
-    const [source, target] = folders()
+    const [source, target] = directories()
     sh(source, 'mkdir layer; setfattr -n trusted.overlay.opaque -v y layer')
     await copy(source, target, undefined, true)
     assert.equal(sh(target, 'getfattr --only-values -n trusted.overlay.opaque layer'), 'y')
@@ -109,7 +109,7 @@ for (const [way, copy] of Object.entries({ 'within a node': withinNode, 'over a 
 }
 
 test('a second copy finds a write to a mapped page that was already dirty before the first copy', async () => {
-  const [source, target] = folders()
+  const [source, target] = directories()
   const script = `import mmap, sys
 file = open('mapped', 'w+b'); file.truncate(4096); pages = mmap.mmap(file.fileno(), 0)
 for line in sys.stdin.buffer: pages[0:3] = line[0:3]; print(flush=True)`
@@ -129,7 +129,7 @@ for line in sys.stdin.buffer: pages[0:3] = line[0:3]; print(flush=True)`
 })
 
 test('all files count as changed after the clock was set, and old files do not otherwise', async () => {
-  const [source] = folders()
+  const [source] = directories()
   sh(source, 'echo x > file')
   const now = await markPass(source, clock)
   const later = { ...now, wallMs: now.wallMs + 60_000 }

@@ -7,7 +7,13 @@ import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
 import fc from 'fast-check'
-import { copyKeptData, equalsKeptData, FolderCopy, measureFreed, PointCopy } from '../../../src/runtime/volume/index.ts'
+import {
+  copyKeptData,
+  equalsKeptData,
+  DirectoryCopy,
+  measureFreed,
+  PointCopy,
+} from '../../../src/runtime/volume/index.ts'
 import type { KeptData } from '../../../src/runtime/volume/index.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 
@@ -25,8 +31,8 @@ const DESCRIBE = `
   find . -type f -print0 | sort -z | xargs -r0 md5sum
   find . -print0 | sort -z | xargs -0 getfattr -h -d -m - -e hex`
 
-function createFolder(): string {
-  const path = join(mkdtempSync(join(root, 'folder-')), '_data')
+function createDirectory(): string {
+  const path = join(mkdtempSync(join(root, 'directory-')), '_data')
   mkdirSync(path)
   return path
 }
@@ -37,7 +43,7 @@ async function takePoint(
   base?: KeptData,
   { meanwhile = '', verifies = false } = {},
 ): Promise<KeptData> {
-  const copy = new PointCopy(source, createFolder(), clock)
+  const copy = new PointCopy(source, createDirectory(), clock)
   if (base) await copy.continueFrom(base, { dataId: 'db' }, { verifies, signal })
   const livePass = () => copy.pass({ live: true, signal })
   await Promise.all([livePass().then(livePass), sh(source, meanwhile)])
@@ -46,7 +52,7 @@ async function takePoint(
   return { name: 'db', path: copy.target, point: { id: 'p', increment: { sourceId: 'db', mark } } } as KeptData
 }
 
-async function describeRestored(point: KeptData, target = createFolder()): Promise<string> {
+async function describeRestored(point: KeptData, target = createDirectory()): Promise<string> {
   await copyKeptData(point, target, clock, signal)
   return await sh(target, DESCRIBE)
 }
@@ -77,9 +83,9 @@ const CHANGE = fc.tuple(FILE, PATH, SIZE, fc.nat(12)).chain(([file, path, size, 
 test('every point and every plain copy has the files of its time, whatever is changed or deleted later', async () => {
   const script = fc.array(CHANGE, { minLength: 2, maxLength: 6 }).map((changes) => changes.join('; sleep 0.01\n'))
   const choice = { seed: Number(process.env['SEED'] ?? 1), numRuns: Number(process.env['STEPS'] ?? 10) }
-  const source = createFolder()
-  const plain = new FolderCopy(source, createFolder(), clock)
-  const restored = createFolder()
+  const source = createDirectory()
+  const plain = new DirectoryCopy(source, createDirectory(), clock)
+  const restored = createDirectory()
   const kept: { point: KeptData; files: string }[] = []
   for (const [before, meanwhile, victim] of fc.sample(fc.tuple(script, script, fc.nat(3)), choice)) {
     await Promise.all([sh(source, before), plain.pass({ live: true, signal })])
@@ -98,7 +104,7 @@ test('every point and every plain copy has the files of its time, whatever is ch
 })
 
 test('a point adds only the changed block and the new file, although a chown has touched all files', async () => {
-  const source = createFolder()
+  const source = createDirectory()
   await sh(source, 'mkdir up; head -c 8M /dev/urandom > db; for n in 1 2 3; do head -c 500K /dev/urandom > up/$n; done')
   const first = await takePoint(source)
   await sh(source, 'printf row 1<> db')
@@ -109,7 +115,7 @@ test('a point adds only the changed block and the new file, although a chown has
 })
 
 test('a point has the writes that were made while the clock was behind', async () => {
-  const source = createFolder()
+  const source = createDirectory()
   await sh(source, 'head -c 2M /dev/urandom > db; echo old > small')
   const first = await takePoint(source)
   Object.assign(first.point!.increment!.mark, { wallMs: Date.now() + 3_600_000 })
@@ -124,7 +130,7 @@ for (const [damage, script] of Object.entries({
   'a missing file': 'rm _data/db',
 }))
   test(`a point with ${damage} is not restored, and does not spoil the next one`, async () => {
-    const source = createFolder()
+    const source = createDirectory()
     await sh(source, 'head -c 2M /dev/urandom > db')
     const first = await takePoint(source)
     await sh(dirname(first.path), script)

@@ -3,7 +3,7 @@ import { seededRandom } from '../../../src/shared/base/random.ts'
 import { rawTar } from '../raw-tar.ts'
 import { Choices, writeInstruction } from './instructions.ts'
 
-/** A file has `data`, a link has `link`, and a folder has neither. */
+/** A file has `data`, a link has `link`, and a directory has neither. */
 export interface ProjectEntry {
   readonly data?: string | Buffer
   readonly link?: string
@@ -11,9 +11,9 @@ export interface ProjectEntry {
 }
 
 export interface BuildCase {
-  /** By path. The main context is the folder `main`. */
+  /** By path. The main context is the directory `main`. */
   readonly files: Readonly<Record<string, ProjectEntry>>
-  /** `PROJECT` stands for the folder of the files. */
+  /** `PROJECT` stands for the directory of the files. */
   readonly flags: readonly string[]
 }
 
@@ -36,7 +36,7 @@ const FILES: BuildCase['files'] = {
   'main/src/deep/nowhere': { link: '/missing' },
   'main/src/up': { link: '../a.txt' },
   'main/to-file': { link: 'src/a.txt' },
-  'main/to-folder': { link: '/src' },
+  'main/to-directory': { link: '/src' },
   'main/whole.tar': {
     data: rawTar(
       { name: './', type: '5', mode: 0o711 },
@@ -129,7 +129,7 @@ function writeDockerfile(choose: Choices, hasTarget: boolean): string {
   return choose.one([`\uFEFF${text.replaceAll('\n', '\r\n')}`, `# escape=\`\n${text.replaceAll(/\\(?=[\n/])/g, '`')}`])
 }
 
-/** buildx overlooks a line that excludes a folder again after an exception in it, so there is no such line. */
+/** buildx overlooks a line that excludes a directory again after an exception in it, so there is no such line. */
 function writeIgnored(choose: Choices): string {
   const groups = choose.some(IGNORED, 3)
   const exception = groups.findIndex((group) => /^src\/d.*\n!/.test(group))
@@ -164,7 +164,7 @@ export function generateCases(seed: number): readonly BuildCase[] {
     ...FILES,
     'main/Dockerfile': { data: writeDockerfile(choose, hasTarget) },
   }
-  // BuildKit refuses a folder that a pattern matches, if a link in it leads to a file that was not sent.
+  // BuildKit refuses a directory that a pattern matches, if a link in it leads to a file that was not sent.
   if (/[ "](?:s\?c|src\/\*|\*)[ "]/.test(String(files['main/Dockerfile']?.data))) {
     // Not `a.txt`: BuildKit keeps the old target when `change` makes that `./a.txt`.
     files['main/src/up'] = { link: './a.txt' }

@@ -47,8 +47,8 @@ function describeEntry(layer: Archive, path: string): string {
 }
 
 function applyLayer(files: Map<string, string>, layer: Archive): void {
-  const empty = (folder: string): void => {
-    for (const path of files.keys()) if (path.startsWith(`${folder}/`)) files.delete(path)
+  const empty = (directory: string): void => {
+    for (const path of files.keys()) if (path.startsWith(`${directory}/`)) files.delete(path)
   }
   for (const [path, { entry }] of layer) {
     const replaced = path.replace('/.wh.', '/')

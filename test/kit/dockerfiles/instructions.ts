@@ -49,13 +49,13 @@ const VALUES = [
   ...['"$A and \\"$B\\" \\n"', "'$A  \\'", 'a\\ b', '"it\'s"'],
 ]
 const USERS = words('app app app:staff 1000 7:8 ${UID:-5} root app:0 1000:staff')
-const FOLDERS = words(
+const DIRECTORIES = words(
   '/app /app/ sub sub/../other/ .. / /srv/new /home/app/a/b /lib/in /var/run/in /dangling /w/${A:-d} "/q"',
 )
 const FILE_SOURCES = words(
-  'a.txt a.txt ./b.txt /run.sh ../a.txt src/../one.json *.json [ab].txt [!a].txt .npmrc* to-file to-folder/a.txt src/*.txt */a.txt ${N:-a}.txt é[[]1].md',
+  'a.txt a.txt ./b.txt /run.sh ../a.txt src/../one.json *.json [ab].txt [!a].txt .npmrc* to-file to-directory/a.txt src/*.txt */a.txt ${N:-a}.txt é[[]1].md',
 )
-const FOLDER_SOURCES = words('. ./ src src/ src/. src/* s?c empty to-folder *')
+const DIRECTORY_SOURCES = words('. ./ src src/ src/. src/* s?c empty to-directory *')
 const IMAGE_SOURCES = words('/home/app /home/ /home/app/* home/app/own /srv /etc/pass* /etc/none*')
 const INVALID = [
   ...[
@@ -124,7 +124,7 @@ function writeCopyFlags(choose: Choices): string {
   return chown + chmod + link
 }
 
-const writeFolder: Writer = (choose, { unique }) =>
+const writeDirectory: Writer = (choose, { unique }) =>
   choose.one([
     ...words('. ./ / /app/ /srv/ /home/app/ /lib/ /dangling/'),
     `/srv/${unique}/in/`,
@@ -134,15 +134,17 @@ const writeFolder: Writer = (choose, { unique }) =>
   ])
 
 const writeDestination: Writer = (choose, place) =>
-  choose.oneIn(3) ? choose.one([place.unique, `/var/run/${place.unique}/f`, '/home/app']) : writeFolder(choose, place)
+  choose.oneIn(3)
+    ? choose.one([place.unique, `/var/run/${place.unique}/f`, '/home/app'])
+    : writeDirectory(choose, place)
 
 const copy: Writer = (choose, place) => {
   const rest = choose.one([
     `${choose.some(FILE_SOURCES, 2).join(' ')} ${writeDestination(choose, place)}`,
     `${choose.one(FILE_SOURCES)} ${choose.one(['/etc/pointer', '/home/app/own', '/lib'])}`,
-    `${choose.one(FOLDER_SOURCES)} ${writeDestination(choose, place)}`,
-    `${choose.some([...FILE_SOURCES, ...FOLDER_SOURCES], 3).join(' ')} ${writeFolder(choose, place)}`,
-    JSON.stringify(['with space', choose.one(FOLDER_SOURCES), writeFolder(choose, place)]),
+    `${choose.one(DIRECTORY_SOURCES)} ${writeDestination(choose, place)}`,
+    `${choose.some([...FILE_SOURCES, ...DIRECTORY_SOURCES], 3).join(' ')} ${writeDirectory(choose, place)}`,
+    JSON.stringify(['with space', choose.one(DIRECTORY_SOURCES), writeDirectory(choose, place)]),
   ])
   return `${choose.one(['COPY', 'COPY', 'ADD'])}${writeCopyFlags(choose)} ${rest}`
 }
@@ -177,7 +179,7 @@ function writeMount(choose: Choices, { earlier, unique }: Place): readonly [stri
   const target = choose.one([`/${unique}/m`, `${unique}.m`, `/var/run/${unique}/m`, `/home/app/${unique}/m`])
   const fields = choose.one([
     ...words(
-      'type=bind source=src type=bind,src=a.txt src=a.txt,rw source=to-folder,readwrite=true ro=1,src=${N:-src},id=x',
+      'type=bind source=src type=bind,src=a.txt src=a.txt,rw source=to-directory,readwrite=true ro=1,src=${N:-src},id=x',
     ),
     `from=${choose.one([...earlier, 'plain:1', 'more'])},source=/home`,
     ...words('type=cache type=cache,id=c,sharing=locked type=cache,id=c,uid=1000,gid=50,mode=0750 type=Cache,ro'),
@@ -214,7 +216,7 @@ const run: Writer = (choose, place) => {
 }
 
 const user: Writer = (choose) => `USER ${choose.one(USERS)}`
-const workdir: Writer = (choose) => `WORKDIR ${choose.one(FOLDERS)}`
+const workdir: Writer = (choose) => `WORKDIR ${choose.one(DIRECTORIES)}`
 const setting: Writer = (choose) => choose.one(SETTINGS)
 const trigger: Writer = (choose, place) =>
   `ONBUILD ${choose.one([variable, copy, copyDocument, workdir, setting])(choose, place)}`

@@ -27,7 +27,7 @@ const CLIENTS = {
 }
 export type Client = keyof typeof CLIENTS
 
-/** A folder that keeps BuildKit's results, so that a second run builds only with essaimd. */
+/** A directory that keeps BuildKit's results, so that a second run builds only with essaimd. */
 const KEPT_RESULTS = process.env['ESSAIM_JUDGE_CACHE']
 
 const APPLETS = 'sh cat chmod chown env false hostname id ln mkdir mkfifo rm sort stat touch true'.split(' ')
@@ -60,7 +60,7 @@ const ONLY_BUILDKIT_REFUSES = [
   /cannot copy to non-directory/,
   // The owner is a name, and the image is still empty.
   /invalid user index/,
-  // The folder of a pattern without a match exists, but buildx has not sent it.
+  // The directory of a pattern without a match exists, but buildx has not sent it.
   /lstat \S+\/(?:etc|src): no such file/,
 ]
 
@@ -84,15 +84,15 @@ export class Judge {
     return this.#machine.remove()
   }
 
-  /** Gives both engines an image with busybox. @param script adds files to the current folder */
+  /** Gives both engines an image with busybox. @param script adds files to the current directory */
   async importImage(name: string, script: string, changes: readonly string[]): Promise<void> {
     const plant = (cwd: string): void => void execFileSync('sh', ['-ec', script], { cwd })
     await Promise.all([this.#ours, this.#peer].map((engine) => engine.importImage(name, APPLETS, plant, changes)))
   }
 
-  /** Builds versions of a project one after another, in the same folder. Fails at the first difference. */
+  /** Builds versions of a project one after another, in the same directory. Fails at the first difference. */
   async compare(versions: readonly BuildCase[], client: Client): Promise<readonly Verdict[]> {
-    const project = mkdtempSync(join(this.#machine.folder, 'project-'))
+    const project = mkdtempSync(join(this.#machine.directory, 'project-'))
     const verdicts: Verdict[] = []
     for (const [index, version] of versions.entries()) {
       writeFiles(project, version.files, versions[index - 1]?.files)
@@ -110,16 +110,23 @@ export class Judge {
   }
 
   async #startPeer(): Promise<void> {
-    const { ownFlags, socket, folder } = this.#peer
-    writeFileSync(`${folder}.json`, JSON.stringify({ iptables: false, bridge: 'none', 'log-level': 'fatal' }))
+    const { ownFlags, socket, directory } = this.#peer
+    writeFileSync(`${directory}.json`, JSON.stringify({ iptables: false, bridge: 'none', 'log-level': 'fatal' }))
     const path = `PATH=${DOCKERD_26}/sbin:${DOCKERD_26}/bin:${process.env['PATH']}`
-    this.#machine.spawn('env', path, 'dockerd', ...ownFlags, `--config-file=${folder}.json`, `--host=unix://${socket}`)
+    this.#machine.spawn(
+      'env',
+      path,
+      'dockerd',
+      ...ownFlags,
+      `--config-file=${directory}.json`,
+      `--host=unix://${socket}`,
+    )
     await eventually('dockerd to answer', async () => (await this.#peer.call('GET', '/_ping')).status === 200)
   }
 
   #serveDownloads(): void {
-    const folder = join(this.#machine.folder, 'served')
-    writeFiles(folder, {
+    const directory = join(this.#machine.directory, 'served')
+    writeFiles(directory, {
       file: { data: WEB_TEXT },
       'index.html': { data: 'index' },
       'packed.tar': { data: rawTar({ name: 'inside' }) },
@@ -128,9 +135,9 @@ export class Judge {
     })
     const commit =
       'git init -q -b main && git add . && git -c user.name=x -c user.email=x commit -qm x && git --exec-path'
-    const programs = execFileSync('sh', ['-c', commit], { cwd: join(folder, 'repository'), encoding: 'utf8' }).trim()
-    this.#machine.spawn(join(programs, 'git-daemon'), '--listen=127.0.0.1', '--export-all', `--base-path=${folder}`)
-    this.#machine.spawn('busybox', 'httpd', '-f', '-p', WEB_ADDRESS, '-h', folder)
+    const programs = execFileSync('sh', ['-c', commit], { cwd: join(directory, 'repository'), encoding: 'utf8' }).trim()
+    this.#machine.spawn(join(programs, 'git-daemon'), '--listen=127.0.0.1', '--export-all', `--base-path=${directory}`)
+    this.#machine.spawn('busybox', 'httpd', '-f', '-p', WEB_ADDRESS, '-h', directory)
   }
 
   async #askPeer(project: string, version: BuildCase): Promise<Result> {
@@ -142,7 +149,7 @@ export class Judge {
   }
 
   async #build(engine: Daemon, client: Client, project: string, { flags }: BuildCase): Promise<Result> {
-    // This folder decides which kept files an engine uses. BuildKit gets none, because it misses a folder's new mode.
+    // This directory decides which kept files an engine uses. BuildKit gets none, because it misses a directory's new mode.
     const config = engine === this.#ours ? join(project, 'ours') : mkdtempSync(join(project, 'peer-'))
     const env = { DOCKER_HOST: `unix://${engine.socket}`, DOCKER_CONFIG: config, BUILDX_GIT_INFO: '0' }
     const given = flags.map((flag) => flag.replace('PROJECT', project))
@@ -154,10 +161,10 @@ export class Judge {
 }
 
 /** Writes the entries that differ from those before. */
-function writeFiles(folder: string, files: BuildCase['files'], before: BuildCase['files'] = {}): void {
+function writeFiles(directory: string, files: BuildCase['files'], before: BuildCase['files'] = {}): void {
   for (const [name, entry] of Object.entries(files)) {
     if (entry === before[name]) continue
-    const path = join(folder, name)
+    const path = join(directory, name)
     mkdirSync(dirname(path), { recursive: true })
     if (entry.link !== undefined) {
       rmSync(path, { force: true })

@@ -9,7 +9,7 @@ import { test } from 'node:test'
 import { run } from './commands.ts'
 import { World } from './world.ts'
 
-const FOLDER = new URL('.', import.meta.url)
+const DIRECTORY = new URL('.', import.meta.url)
 const REWRITE = process.env['REWRITE'] === '1'
 
 /** A comment, or a command with its answer. */
@@ -27,9 +27,9 @@ async function replay(text: string): Promise<string> {
   return `${lines.join('\n').trimEnd()}\n`
 }
 
-for (const name of readdirSync(FOLDER).filter((file) => file.endsWith('.txt'))) {
+for (const name of readdirSync(DIRECTORY).filter((file) => file.endsWith('.txt'))) {
   test(basename(name, '.txt').replaceAll('-', ' '), async () => {
-    const file = new URL(name, FOLDER)
+    const file = new URL(name, DIRECTORY)
     const expected = readFileSync(file, 'utf8')
     const actual = await replay(expected)
     if (REWRITE) writeFileSync(file, actual)

@@ -8,14 +8,14 @@ import path from 'node:path'
 import { test } from 'node:test'
 import { World } from './world.ts'
 
-const folder = import.meta.dirname
+const directory = import.meta.dirname
 
 for (const name of fs
-  .readdirSync(folder)
+  .readdirSync(directory)
   .filter((file) => file.endsWith('.txt'))
   .sort()) {
   test(name.slice(0, -4), () => {
-    const file = path.join(folder, name)
+    const file = path.join(directory, name)
     const world = new World()
     const text = fs.readFileSync(file, 'utf8').trimEnd()
     const blocks = text.split(/\n\n+/).map((block) => played(world, block))

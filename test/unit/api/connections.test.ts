@@ -17,11 +17,11 @@ import { createApiServer, type ApiLimits } from '../../../src/api/server.ts'
 import { notFound } from '../../../src/shared/base/errors.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 
-const folder = mkdtempSync('/tmp/essaim-api-')
+const directory = mkdtempSync('/tmp/essaim-api-')
 const clients: Socket[] = []
 after(() => {
   for (const socket of clients) socket.destroy()
-  rmSync(folder, { recursive: true, force: true })
+  rmSync(directory, { recursive: true, force: true })
 })
 
 const cutBodies = new EventEmitter()
@@ -264,15 +264,15 @@ const selfSigned = (): { readonly key: Buffer; readonly cert: Buffer } => {
       'ec_paramgen_curve:prime256v1',
       '-nodes',
       '-keyout',
-      join(folder, 'key'),
+      join(directory, 'key'),
       '-out',
-      join(folder, 'cert'),
+      join(directory, 'cert'),
       '-subj',
       '/CN=e',
     ],
     { stdio: 'ignore' },
   )
-  return { key: readFileSync(join(folder, 'key')), cert: readFileSync(join(folder, 'cert')) }
+  return { key: readFileSync(join(directory, 'key')), cert: readFileSync(join(directory, 'cert')) }
 }
 
 for (const secure of [false, true]) {

@@ -22,8 +22,8 @@ function run(
   Name: string,
   { user, isSilent }: { user?: StoredUser; isSilent?: boolean } = {},
 ) {
-  const askAll = async (_name: string, { folders }: { folders: readonly string[] }) => [
-    { hostname: 'w1', reply: { folders: folders.filter(hasFiles), volumes: ['nfs'] } },
+  const askAll = async (_name: string, { directories }: { directories: readonly string[] }) => [
+    { hostname: 'w1', reply: { directories: directories.filter(hasFiles), volumes: ['nfs'] } },
     ...(isSilent ? [{ hostname: 'w2', error: new Error('no answer') }] : []),
   ]
   const listVolumes = async () => ({ volumes: [{ volume: { name: 'moved' } }] })
@@ -31,7 +31,7 @@ function run(
   return runDataChecks({ user, signal: new AbortController().signal }, deps, [{ Kind, Name, Place: 'compose.yaml:4' }])
 }
 
-test('a folder does not become a new volume if a node has files there', async () => {
+test('a directory does not become a new volume if a node has files there', async () => {
   const message = /^compose\.yaml:4: the node w1 has files in \/.*\/full; write that path/
   await assert.rejects(run('no-files', join(root, 'full')), { code: 'data-check', message })
   for (const name of ['empty', 'missing', 'full/PG_VERSION/below'])
@@ -39,7 +39,7 @@ test('a folder does not become a new volume if a node has files there', async ()
   assert.match((await run('no-files', join(root, 'empty'), { isSilent: true })).join(), /w2 has not answered/)
 })
 
-test('a deployer learns only about its granted folders whether they have files', async () => {
+test('a deployer learns only about its granted directories whether they have files', async () => {
   const toUser = (...values: string[]) =>
     StoredUser.fromPartial({ spec: { role: 'deployer', grants: { HostFolders: { values } } } })
   const full = join(root, 'full')

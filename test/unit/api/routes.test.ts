@@ -6,10 +6,10 @@ import { KNOWN_ROUTES } from '../../../src/api/known-routes.ts'
 import { createRouter } from '../../../src/api/router.ts'
 import { unservedRoutes } from '../../../src/api/server.ts'
 
-const FOLDER = new URL('../../../src/api/routes/', import.meta.url)
+const DIRECTORY = new URL('../../../src/api/routes/', import.meta.url)
 
-const served = readdirSync(FOLDER).flatMap((file) =>
-  [...readFileSync(new URL(file, FOLDER), 'utf8').matchAll(/method: '([A-Z]+)',\s*path: '([^']+)'/g)].map(
+const served = readdirSync(DIRECTORY).flatMap((file) =>
+  [...readFileSync(new URL(file, DIRECTORY), 'utf8').matchAll(/method: '([A-Z]+)',\s*path: '([^']+)'/g)].map(
     ([, method, path]) => `${method} ${path}`,
   ),
 )
@@ -24,9 +24,9 @@ test('every route that is served is in the list, once', () => {
 })
 
 test('exactly those routes of Docker that stream, hijack or read archives are marked as long', () => {
-  const marked = [...readdirSync(FOLDER)].flatMap((file) =>
+  const marked = [...readdirSync(DIRECTORY)].flatMap((file) =>
     [
-      ...readFileSync(new URL(file, FOLDER), 'utf8').matchAll(
+      ...readFileSync(new URL(file, DIRECTORY), 'utf8').matchAll(
         /method: '([A-Z]+)',\s*path: '([^']+)',\s*role: '\w+',\s*(?:since: \w+,)?\s*long:/g,
       ),
     ].map(([, method, path]) => `${method} ${path}`),

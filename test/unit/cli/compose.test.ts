@@ -5,27 +5,27 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { interpolate } from '../../../src/shared/compose/interpolate.ts'
-import { currentFolder } from '../../../src/cli/stack/folder.ts'
+import { currentDirectory } from '../../../src/cli/stack/directory.ts'
 import { loadComposeFiles } from '../../../src/shared/compose/load.ts'
 import { mergeTrees } from '../../../src/shared/compose/merge.ts'
 import { toStack, type Stack } from '../../../src/shared/compose/stack.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'essaim-compose-'))
-after(() => rmSync(folder, { recursive: true }))
-writeFileSync(join(folder, 'vars.env'), '# a comment\nFROM_FILE=1\nBOTH=file\n')
-writeFileSync(join(folder, 'token'), 'hush')
+const directory = mkdtempSync(join(tmpdir(), 'essaim-compose-'))
+after(() => rmSync(directory, { recursive: true }))
+writeFileSync(join(directory, 'vars.env'), '# a comment\nFROM_FILE=1\nBOTH=file\n')
+writeFileSync(join(directory, 'token'), 'hush')
 
 const ENVIRONMENT = { HOME: '/root', TAG: '1.2', EMPTY: '' }
 
 function written(text: string): string {
-  const file = join(folder, `f${performance.now().toFixed(6)}.yml`)
+  const file = join(directory, `f${performance.now().toFixed(6)}.yml`)
   writeFileSync(file, text)
   return file
 }
 
-/** Writes the files into a new folder. */
+/** Writes the files into a new directory. */
 function beside(files: Readonly<Record<string, string>>): string {
-  const place = mkdtempSync(join(folder, 'set-'))
+  const place = mkdtempSync(join(directory, 'set-'))
   for (const [name, text] of Object.entries(files)) {
     mkdirSync(dirname(join(place, name)), { recursive: true })
     writeFileSync(join(place, name), text)
@@ -37,13 +37,13 @@ const loaded = (place: string, ...files: readonly string[]): Stack =>
   toStack(
     loadComposeFiles(
       files.map((file) => join(place, file)),
-      { folder: currentFolder(), environment: ENVIRONMENT },
+      { directory: currentDirectory(), environment: ENVIRONMENT },
     ),
     { namespace: 's' },
   )
 
 const stack = (text: string): Stack =>
-  toStack(loadComposeFiles([written(text)], { folder: currentFolder(), environment: ENVIRONMENT }), {
+  toStack(loadComposeFiles([written(text)], { directory: currentDirectory(), environment: ENVIRONMENT }), {
     namespace: 's',
   })
 
@@ -202,13 +202,13 @@ describe('a service is converted to a request', () => {
       'volumes: { data: { driver: local, driver_opts: { type: tmpfs } } }',
     ],
     [
-      'a folder beside the file',
+      'a directory beside the file',
       'volumes: ["./sub:/d"]',
       `${SPEC}Mounts`,
-      [{ Type: 'bind', Target: '/d', Source: join(folder, 'sub') }],
+      [{ Type: 'bind', Target: '/d', Source: join(directory, 'sub') }],
     ],
     [
-      'an absolute folder, with its propagation',
+      'an absolute directory, with its propagation',
       'volumes: ["/a:/d:rshared"]',
       `${SPEC}Mounts`,
       [{ Type: 'bind', Target: '/d', Source: '/a', BindOptions: { Propagation: 'rshared' } }],
@@ -593,7 +593,7 @@ describe('an error is reported with its file, its place and what is allowed', ()
     test(what, () => assert.throws(() => stack(text), message))
   test('a Compose file that does not exist is named in the error', () =>
     assert.throws(
-      () => loadComposeFiles(['/nonexistent'], { folder: currentFolder(), environment: {} }),
+      () => loadComposeFiles(['/nonexistent'], { directory: currentDirectory(), environment: {} }),
       /open \/nonexistent: no such file or directory/,
     ))
 })
@@ -752,9 +752,12 @@ describe('extends and include', () => {
     const file = written('services: { web: { image: x }, debug: { image: x, profiles: [dev, test] } }')
     const chosen = (profiles: string): readonly unknown[] =>
       names(
-        toStack(loadComposeFiles([file], { folder: currentFolder(), environment: { COMPOSE_PROFILES: profiles } }), {
-          namespace: 's',
-        }),
+        toStack(
+          loadComposeFiles([file], { directory: currentDirectory(), environment: { COMPOSE_PROFILES: profiles } }),
+          {
+            namespace: 's',
+          },
+        ),
       )
     assert.deepEqual(names(stack('services: { web: { image: x }, debug: { image: x, profiles: [dev] } }')), ['s_web'])
     assert.deepEqual(chosen('other'), ['s_web'])

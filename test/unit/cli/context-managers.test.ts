@@ -7,19 +7,19 @@ import { readOtherManagers } from '../../../src/cli/context/managers.ts'
 import { readContext, writeContext } from '../../../src/cli/context/store.ts'
 import { parseHost } from '../../../src/cli/endpoint.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'contexts-'))
-after(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'contexts-'))
+after(() => rmSync(directory, { recursive: true }))
 
-const ownOf = (name: string) => parseHost(readContext(folder, name).Endpoints.docker?.Host ?? '', { verify: true })
-const othersOf = (name: string) => readOtherManagers(folder, name, ownOf(name)).endpoints.map(({ url }) => url)
+const ownOf = (name: string) => parseHost(readContext(directory, name).Endpoints.docker?.Host ?? '', { verify: true })
+const othersOf = (name: string) => readOtherManagers(directory, name, ownOf(name)).endpoints.map(({ url }) => url)
 
 function create(Name: string, Host: string): void {
-  writeContext(folder, { Name, Metadata: {}, Endpoints: { docker: { Host, SkipTLSVerify: false } } }, undefined)
+  writeContext(directory, { Name, Metadata: {}, Endpoints: { docker: { Host, SkipTLSVerify: false } } }, undefined)
 }
 
 function answer(name: string, managers: string, url = ownOf(name).url): void {
   const headers = { 'essaim-cluster': 'a', 'essaim-managers': managers, 'essaim-names': '' }
-  readOtherManagers(folder, name, ownOf(name)).learn({ endpoint: parseHost(url, undefined), headers })
+  readOtherManagers(directory, name, ownOf(name)).learn({ endpoint: parseHost(url, undefined), headers })
 }
 
 test('a context with ssh learns the managers with its user and port, and nothing that is no host', () => {
@@ -41,6 +41,6 @@ test('a context that was turned to another host forgets the managers of the old 
   create('moved', 'ssh://one')
   answer('moved', '10.0.0.2')
   const docker = { Host: 'ssh://elsewhere', SkipTLSVerify: false }
-  writeContext(folder, { ...readContext(folder, 'moved'), Endpoints: { docker } }, undefined)
+  writeContext(directory, { ...readContext(directory, 'moved'), Endpoints: { docker } }, undefined)
   assert.deepEqual(othersOf('moved'), [])
 })

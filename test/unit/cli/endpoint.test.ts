@@ -34,20 +34,20 @@ test('an ssh URL cannot inject shell words or ssh options', () => {
 })
 
 test('an unreadable config.json is reported, treated as empty and not overwritten; a symbolic link is preserved', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-config-'))
+  const directory = mkdtempSync(join(tmpdir(), 'essaim-config-'))
   try {
-    assert.equal(configFault(folder), undefined)
-    writeFileSync(join(folder, 'real.json'), '{"psFormat":"x"}')
-    symlinkSync('real.json', join(folder, 'config.json'))
-    writeConfigFile(folder, { ...readConfigFile(folder), weird: 1 })
-    assert.deepEqual(JSON.parse(readFileSync(join(folder, 'real.json'), 'utf8')), { psFormat: 'x', weird: 1 })
-    writeFileSync(join(folder, 'real.json'), '{bad')
-    assert.match(configFault(folder) ?? '', /^Error parsing config file/)
-    assert.deepEqual(readConfigFile(folder), {})
-    assert.throws(() => writeConfigFile(folder, {}), { code: 'config-file' })
-    writeFileSync(join(folder, 'real.json'), '{"auths":{"r":{"auth":"!!"}}}')
-    assert.match(configFault(folder) ?? '', /not base64/)
+    assert.equal(configFault(directory), undefined)
+    writeFileSync(join(directory, 'real.json'), '{"psFormat":"x"}')
+    symlinkSync('real.json', join(directory, 'config.json'))
+    writeConfigFile(directory, { ...readConfigFile(directory), weird: 1 })
+    assert.deepEqual(JSON.parse(readFileSync(join(directory, 'real.json'), 'utf8')), { psFormat: 'x', weird: 1 })
+    writeFileSync(join(directory, 'real.json'), '{bad')
+    assert.match(configFault(directory) ?? '', /^Error parsing config file/)
+    assert.deepEqual(readConfigFile(directory), {})
+    assert.throws(() => writeConfigFile(directory, {}), { code: 'config-file' })
+    writeFileSync(join(directory, 'real.json'), '{"auths":{"r":{"auth":"!!"}}}')
+    assert.match(configFault(directory) ?? '', /not base64/)
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 })

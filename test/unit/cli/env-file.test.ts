@@ -49,7 +49,7 @@ test('a stack reads .env beside its file, and takes no empty value from the shel
   }
   const read = (path: string): Uint8Array | undefined => (path in files ? Buffer.from(files[path] ?? '') : undefined)
   const file = loadComposeFiles(['shop/stack.yml'], {
-    folder: { workingDir: '/', home: '/', read },
+    directory: { workingDir: '/', home: '/', read },
     environment: SHELL,
   })
   const { Image, Env } = tree(tree(toStack(file, { namespace: 's' }).services[0]?.['TaskTemplate'])['ContainerSpec'])

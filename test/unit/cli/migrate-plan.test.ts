@@ -36,7 +36,7 @@ const VOLUMES = ['a', 'b', 'a1', 'a2', 'a3', 'nfs'].map(
   (Name) => ({ Name, Driver: 'local', Options: Name === 'nfs' ? { device: ':/export' } : null }) as Volume,
 )
 const volume = (Source: string): Mount => ({ Type: 'volume', Source, Target: `/${Source}` })
-const folder = (Source: string): Mount => ({ Type: 'bind', Source, Target: '/folder' })
+const directory = (Source: string): Mount => ({ Type: 'bind', Source, Target: '/directory' })
 
 function service(
   name: string,
@@ -81,7 +81,7 @@ function plan(
       networks: [],
       files: [],
     },
-    ...{ names: [], moved: [], owned: [], nodePairs: [], copiesFolders: true, kept: [], confirmed: [], ...input },
+    ...{ names: [], moved: [], owned: [], nodePairs: [], copiesDirectories: true, kept: [], confirmed: [], ...input },
   })
 }
 
@@ -146,7 +146,7 @@ test('the volumes of slots with a gap go to the slots of the new service', () =>
   )
 })
 
-test('a folder of the system is never copied', () => {
+test('a directory of the system is never copied', () => {
   for (const path of [
     '/',
     '/etc',
@@ -156,7 +156,7 @@ test('a folder of the system is never copied', () => {
     '/etc/localtime',
     '/var/lib/docker/containers',
   ])
-    assert.deepEqual(plan([mounting('agent', ['old1'], folder(path))]).data, [], path)
+    assert.deepEqual(plan([mounting('agent', ['old1'], directory(path))]).data, [], path)
 })
 
 const measured = (onTarget: NonNullable<DataMeasurement['onTarget']>) =>
@@ -170,22 +170,22 @@ const REFUSALS: readonly (readonly [string, readonly OldService[], Partial<Migra
     /b uses the network back too/,
   ],
   [
-    'a folder without consent',
-    [mounting('a', ['old1'], folder('/srv'))],
-    { copiesFolders: false, measurements: measured('nothing') },
+    'a directory without consent',
+    [mounting('a', ['old1'], directory('/srv'))],
+    { copiesDirectories: false, measurements: measured('nothing') },
     /--host-folders/,
   ],
   [
-    'a folder that has files on the new node',
-    [mounting('a', ['old1'], folder('/srv'))],
+    'a directory that has files on the new node',
+    [mounting('a', ['old1'], directory('/srv'))],
     { measurements: measured('files') },
     /exists on new1 too/,
   ],
   [
-    "a folder that would go into another node's folder",
-    [mounting('a', ['old1'], folder('/srv')), mounting('b', ['old2'], folder('/srv/db'))],
+    "a directory that would go into another node's directory",
+    [mounting('a', ['old1'], directory('/srv')), mounting('b', ['old2'], directory('/srv/db'))],
     { nodePairs: ['old1=new1', 'old2=new1'] },
-    /\/srv\/db on old2 would go into the folder \/srv on old1/,
+    /\/srv\/db on old2 would go into the directory \/srv on old1/,
   ],
   [
     'a shared volume that would become two',
@@ -223,7 +223,7 @@ const REFUSALS: readonly (readonly [string, readonly OldService[], Partial<Migra
 for (const [name, services, input, expected] of REFUSALS)
   test(`${name} is refused`, () => assert.match(plan(services, input).problems.join('\n'), expected))
 
-test('a container that mounts a folder above can write to a folder, unless it mounts the system', () => {
+test('a container that mounts a directory above can write to a directory, unless it mounts the system', () => {
   const paths = ['/srv', '/srv/db', '/srv/db/logs', '/srv/d', '/srv/db2', '/', '']
   const item = { kind: 'folder', source: '/srv/db' } as DataItem
   assert.deepEqual(
@@ -252,8 +252,8 @@ test('a second run gives a global service the same constraints as the first', ()
   }
 })
 
-test("a folder among Docker's volumes is data", () =>
-  assert.equal(plan([mounting('db', ['old1'], folder('/var/lib/docker/volumes/db/_data'))]).data.length, 1))
+test("a directory among Docker's volumes is data", () =>
+  assert.equal(plan([mounting('db', ['old1'], directory('/var/lib/docker/volumes/db/_data'))]).data.length, 1))
 
 test("a local volume of the new cluster does not take the place of a file server's", () => {
   const problemsWith = (Options: SwarmVolume['Options']) =>

@@ -9,8 +9,8 @@ import { after, test } from 'node:test'
 import { createEngineClient } from '../../../src/cli/client.ts'
 import { writeOutput } from '../../../src/cli/output-file.ts'
 
-const folder = mkdtempSync('/tmp/essaim-output-')
-after(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync('/tmp/essaim-output-')
+after(() => rmSync(directory, { recursive: true, force: true }))
 
 async function* cutOff(): AsyncGenerator<Buffer> {
   yield Buffer.from('half')
@@ -18,13 +18,13 @@ async function* cutOff(): AsyncGenerator<Buffer> {
 }
 
 test('a file is replaced atomically', async () => {
-  const path = join(folder, 'file')
+  const path = join(directory, 'file')
   await writeOutput(Readable.from([Buffer.from('whole')]), path)
   assert.equal(readFileSync(path, 'utf8'), 'whole')
   await assert.rejects(writeOutput(Readable.from(cutOff()), path), /the engine is gone/)
-  await assert.rejects(writeOutput(Readable.from(cutOff()), join(folder, 'new')), /the engine is gone/)
+  await assert.rejects(writeOutput(Readable.from(cutOff()), join(directory, 'new')), /the engine is gone/)
   assert.equal(readFileSync(path, 'utf8'), 'whole')
-  assert.deepEqual(readdirSync(folder), ['file'])
+  assert.deepEqual(readdirSync(directory), ['file'])
 })
 
 test('a device is written to as it is', async () => {
@@ -34,8 +34,10 @@ test('a device is written to as it is', async () => {
 
 test('errors name the path that the user gave', async () => {
   const write = (path: string): Promise<void> => writeOutput(Readable.from([Buffer.from('lost')]), path)
-  await assert.rejects(write(join(folder, 'no/such')), { message: `open ${folder}/no/such: no such file or directory` })
-  await assert.rejects(write(join(folder, 'file/below')), { message: /^\w+ \S+\/file\/below: not a directory$/ })
+  await assert.rejects(write(join(directory, 'no/such')), {
+    message: `open ${directory}/no/such: no such file or directory`,
+  })
+  await assert.rejects(write(join(directory, 'file/below')), { message: /^\w+ \S+\/file\/below: not a directory$/ })
   await assert.rejects(write('/dev/full'), { message: 'write /dev/full: no space left on device' })
 })
 
@@ -43,7 +45,7 @@ test(
   'an early refusal by the engine is reported without sending the rest of the body',
   { timeout: 60_000 },
   async (t) => {
-    const socket = join(folder, 'engine.sock')
+    const socket = join(directory, 'engine.sock')
     // The server answers and stops reading.
     const refuse = (request: IncomingMessage, response: ServerResponse): void => {
       if (request.method === 'HEAD') response.setHeader('Api-Version', '1.50').end()

@@ -7,7 +7,7 @@ import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { listTree, packTar } from '../../../src/cli/tar.ts'
 
-test("GNU tar finds no difference between a folder and the client's archive of it", async (t) => {
+test("GNU tar finds no difference between a directory and the client's archive of it", async (t) => {
   const cwd = mkdtempSync(join(tmpdir(), 'tar-'))
   t.after(() => rmSync(cwd, { recursive: true }))
   const script = `mkdir -p in/empty; cd in; : >none; head -c 512 /dev/urandom >block; head -c 3000000 /dev/urandom >large

@@ -7,13 +7,13 @@ import { readCommandLine } from '../../../src/daemon/config/command-line.ts'
 import { flagByKey } from '../../../src/daemon/config/flags.ts'
 
 function withConfigFile<T>(text: string, run: (file: string) => T): T {
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-config-'))
+  const directory = mkdtempSync(join(tmpdir(), 'essaim-config-'))
   try {
-    const file = join(folder, 'daemon.json')
+    const file = join(directory, 'daemon.json')
     writeFileSync(file, text)
     return run(file)
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 }
 
@@ -60,7 +60,7 @@ describe('flags', () => {
   for (const text of ['{"features": {"cdi": false}}', '{"cdi-spec-dirs": []}']) {
     test(`${text} turns CDI off`, () => {
       const { configuration } = withConfigFile(text, (file) => read('--config-file', file))
-      assert.deepEqual([configuration.cdiFolders, configuration.warnings], [[], []])
+      assert.deepEqual([configuration.cdiDirectories, configuration.warnings], [[], []])
     })
   }
 

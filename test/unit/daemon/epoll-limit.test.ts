@@ -11,16 +11,16 @@ const LIMIT = 'fs/epoll/max_user_watches'
 const FIRST_NAMESPACE = { 'net/ipv4/neigh/default/gc_thresh3': 1024 }
 
 function limitAfter(settings: Readonly<Record<string, number>>): number {
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-epoll-'))
+  const directory = mkdtempSync(join(tmpdir(), 'essaim-epoll-'))
   try {
     for (const [name, value] of Object.entries(settings)) {
-      mkdirSync(dirname(join(folder, name)), { recursive: true })
-      writeFileSync(join(folder, name), `${value}\n`)
+      mkdirSync(dirname(join(directory, name)), { recursive: true })
+      writeFileSync(join(directory, name), `${value}\n`)
     }
-    raiseEpollLimit(silentLogger, folder)
-    return Number(readFileSync(join(folder, LIMIT), 'utf8'))
+    raiseEpollLimit(silentLogger, directory)
+    return Number(readFileSync(join(directory, LIMIT), 'utf8'))
   } finally {
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   }
 }
 

@@ -15,13 +15,13 @@ import { LocalServer } from '../../../src/manager/rpc/index.ts'
 import { LocalManagerService, ManagerState } from '../../../proto/gen/local.ts'
 
 test('a manager process that cannot be launched is retried, and reports why', async (context) => {
-  const folder = mkdtempSync('/tmp/essaim-supervisor-')
-  context.after(() => rmSync(folder, { recursive: true, force: true }))
-  const stateDir = join(folder, 'swarm')
+  const directory = mkdtempSync('/tmp/essaim-supervisor-')
+  context.after(() => rmSync(directory, { recursive: true, force: true }))
+  const stateDir = join(directory, 'swarm')
   mkdirSync(stateDir)
   const supervisor = new ManagerSupervisor(
     { clock: systemClock(), logger: silentLogger },
-    { execRoot: join(folder, 'run'), logFile: join(folder, 'missing/manager.log') },
+    { execRoot: join(directory, 'run'), logFile: join(directory, 'missing/manager.log') },
   )
   await supervisor.start({ stateDir } as ManagerConfiguration)
   await eventually('the failure', async () => supervisor.failure !== '')
@@ -31,13 +31,13 @@ test('a manager process that cannot be launched is retried, and reports why', as
 })
 
 test('a manager process that takes seconds to answer is adopted, not killed', async (context) => {
-  const folder = mkdtempSync('/tmp/essaim-supervisor-')
-  context.after(() => rmSync(folder, { recursive: true, force: true }))
+  const directory = mkdtempSync('/tmp/essaim-supervisor-')
+  context.after(() => rmSync(directory, { recursive: true, force: true }))
   const manager = spawn('sleep', ['1000'])
   context.after(() => manager.kill('SIGKILL'))
   const pid = manager.pid ?? 0
-  writeFileSync(ManagerSupervisor.pidFile(folder), JSON.stringify(identify(pid)))
-  const server = new LocalServer({ logger: silentLogger }, { socketPath: ManagerSupervisor.socketPath(folder) })
+  writeFileSync(ManagerSupervisor.pidFile(directory), JSON.stringify(identify(pid)))
+  const server = new LocalServer({ logger: silentLogger }, { socketPath: ManagerSupervisor.socketPath(directory) })
   const slowAnswer = async (): Promise<ManagerState> => {
     await new Promise((resolve) => setTimeout(resolve, 3_000))
     return ManagerState.fromPartial({ pid, program: managerProgramDigest() })
@@ -48,9 +48,9 @@ test('a manager process that takes seconds to answer is adopted, not killed', as
   context.after(() => server.stop())
   const supervisor = new ManagerSupervisor(
     { clock: systemClock(), logger: silentLogger },
-    { execRoot: folder, logFile: join(folder, 'manager.log') },
+    { execRoot: directory, logFile: join(directory, 'manager.log') },
   )
-  await supervisor.start({ stateDir: folder } as ManagerConfiguration)
+  await supervisor.start({ stateDir: directory } as ManagerConfiguration)
   await eventually('the adoption', async () => supervisor.pid !== undefined)
   await supervisor.detach()
   assert.equal(supervisor.pid, pid)

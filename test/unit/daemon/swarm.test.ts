@@ -10,11 +10,11 @@ import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { SwarmState } from '../../../src/daemon/node/record.ts'
 import { SwarmNode } from '../../../src/daemon/node/swarm.ts'
 
-const folder = mkdtempSync('/tmp/essaim-swarm-')
-after(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync('/tmp/essaim-swarm-')
+after(() => rmSync(directory, { recursive: true, force: true }))
 
 test('the backup file is deleted if essaimd was killed after a restore', async () => {
-  const state = new SwarmState(folder)
+  const state = new SwarmState(directory)
   await state.write({
     nodeId: 'n1',
     clusterId: 'c1',
@@ -27,7 +27,7 @@ test('the backup file is deleted if essaimd was killed after a restore', async (
   writeFileSync(state.restoreFile, 'sealed')
   const swarm = new SwarmNode(
     { clock: systemClock(), random: systemRandom, logger: silentLogger },
-    { dataRoot: folder, execRoot: join(folder, 'run'), logLevel: 'error', defaultAdvertiseAddr: '' },
+    { dataRoot: directory, execRoot: join(directory, 'run'), logLevel: 'error', defaultAdvertiseAddr: '' },
   )
   await swarm.start()
   assert.equal(existsSync(state.restoreFile), false)

@@ -12,7 +12,7 @@ function mountsOf(request: ContainerCreateRequest): readonly MountRequest[] {
 
 const TABLE: readonly (readonly [string, ContainerCreateRequest, Partial<MountRequest>])[] = [
   [
-    'a folder of the host',
+    'a directory of the host',
     { HostConfig: { Binds: ['/a:/b:ro,rslave'] } },
     { kind: 'bind', source: '/a', destination: '/b', rw: false, propagation: 'rslave', createSource: true },
   ],

@@ -7,7 +7,7 @@ function stackOfLog(serviceName: string, storedStack?: string): string | undefin
   const config = { Labels: { 'com.docker.swarm.service.name': serviceName, [STACK_LABEL]: 'shop' }, Env: [] }
   const task = { taskId: 't', serviceId: 's', stack: storedStack }
   const facts = { task, config, hostConfig: { LogConfig: { Type: 'json-file' } }, imageId: '', args: [] }
-  return toTaskLog({ records: { folder: () => '/' } } as never, { id: 'c', facts } as never)?.stack
+  return toTaskLog({ records: { directory: () => '/' } } as never, { id: 'c', facts } as never)?.stack
 }
 
 test("the log of an old container belongs to the stack of its label only if its service's name agrees", () => {

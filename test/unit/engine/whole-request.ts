@@ -1,4 +1,4 @@
-/** A create request with simple defaults, for the tests in this folder. */
+/** A create request with simple defaults, for the tests in this directory. */
 import type { ContainerCreateRequest } from '../../../src/shared/api-types/containers.ts'
 import type { ImageConfig } from '../../../src/shared/api-types/images.ts'
 import { completeRequest, type CompleteRequest } from '../../../src/engine/create/create-request.ts'

@@ -9,12 +9,12 @@ import { readTraefikFile } from '../../../src/cli/traefik-files.ts'
 import { addImport, importedItems, importedService, linkRoutes } from '../../../src/shared/http-routes/index.ts'
 import { settingsOf, sourcesOfServices, type Labels, type Route } from '../../../src/shared/http-routes/index.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'import-'))
-after(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'import-'))
+after(() => rmSync(directory, { recursive: true }))
 
 function read(text: string, name = 'traefik.yml'): Labels {
-  writeFileSync(join(folder, name), text)
-  return readTraefikFile(join(folder, name), { TRUSTED: '192.0.2.0/24' })
+  writeFileSync(join(directory, name), text)
+  return readTraefikFile(join(directory, name), { TRUSTED: '192.0.2.0/24' })
 }
 
 const imported = (yaml: string): HttpService => importedService(addImport({}, read(yaml)).labels)

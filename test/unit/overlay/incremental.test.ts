@@ -189,10 +189,10 @@ function askAll(names: NameTable, { sandboxes }: Model): unknown {
 }
 
 function createState(): PlaneState {
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-incremental-'))
-  const store = { ...openPlaneStore({ stateDir: folder, execRoot: folder }), saveSandbox: () => undefined }
+  const directory = mkdtempSync(join(tmpdir(), 'essaim-incremental-'))
+  const store = { ...openPlaneStore({ stateDir: directory, execRoot: directory }), saveSandbox: () => undefined }
   const state = new PlaneState(store, { owner: 'me', defaultMtu: 1500, neighbourTableSize: 1024, directRouting: false })
-  rmSync(folder, { recursive: true })
+  rmSync(directory, { recursive: true })
   state.heldMeshPorts.add({ protocol: 'tcp', publishedPort: 80 })
   return state
 }

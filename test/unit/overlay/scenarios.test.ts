@@ -25,7 +25,7 @@ import { planChange, type Ruleset } from '../../../src/overlay/model/ruleset.ts'
 import { changeText } from '../../../src/overlay/model/ruleset-text.ts'
 import { RecordSet } from '../../../src/overlay/plan/record-set.ts'
 
-const FOLDER = join(import.meta.dirname, '../../scenarios/overlay')
+const DIRECTORY = join(import.meta.dirname, '../../scenarios/overlay')
 
 type Mutable<T> = { -readonly [K in keyof T]: T[K] }
 
@@ -309,11 +309,11 @@ const texts = (where: string, text: string): string[] =>
     .filter((line) => line !== '')
     .map((line) => `${where}| ${line}`)
 
-for (const file of readdirSync(FOLDER)
+for (const file of readdirSync(DIRECTORY)
   .filter((name) => name.endsWith('.txt'))
   .toSorted()) {
   it(`the network plane plans as the transcript ${file} says`, () => {
-    const path = join(FOLDER, file)
+    const path = join(DIRECTORY, file)
     const written = readFileSync(path, 'utf8')
     const node = new Node()
     const blocks = written.split(/^====\n/m).map((block) => {

@@ -10,8 +10,8 @@ import { runProcess } from '../../runner/processes.ts'
 
 const PASSES = "test('passes', () => {})"
 const { signal } = new AbortController()
-const folder = mkdtempSync(join(tmpdir(), 'runner-'))
-after(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'runner-'))
+after(() => rmSync(directory, { recursive: true }))
 
 async function run(job: Job): Promise<readonly Result[]> {
   const results: Result[] = []
@@ -21,7 +21,7 @@ async function run(job: Job): Promise<readonly Result[]> {
 
 function runSources(...sources: readonly string[]): Promise<readonly Result[]> {
   const files = sources.map((source, index) => {
-    const file = join(folder, `${index}.test.mjs`)
+    const file = join(directory, `${index}.test.mjs`)
     writeFileSync(file, `import { after, before, beforeEach, describe, test } from 'node:test'\n${source}`)
     return file
   })

@@ -44,7 +44,7 @@ function catalogOf(t: TestContext, files: Readonly<Record<string, string>>): Dev
   return new DeviceCatalog([join(root, 'etc'), join(root, 'run')])
 }
 
-test('a later folder replaces a device, and two files of one folder conflict', async (t) => {
+test('a later directory replaces a device, and two files of one directory conflict', async (t) => {
   const catalog = catalogOf(t, {
     'etc/a.yaml': file('a', 'env: [FROM=etc]'),
     'run/a.yaml': file('a', 'env: [FROM=run], hooks: null'),

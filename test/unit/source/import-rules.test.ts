@@ -12,9 +12,11 @@ const eslint = new ESLint({ cwd: ROOT, overrideConfig: tseslint.configs.disableT
 
 const RULES = ['essaim/import-direction', 'no-restricted-imports', 'no-restricted-syntax']
 
-async function isReported(folder: string, module: string): Promise<boolean> {
-  const specifier = module.endsWith('.ts') ? `./${posix.relative(folder, module)}` : module
-  const [result] = await eslint.lintText(`import '${specifier}'\n`, { filePath: join(ROOT, 'src', folder, 'new.ts') })
+async function isReported(directory: string, module: string): Promise<boolean> {
+  const specifier = module.endsWith('.ts') ? `./${posix.relative(directory, module)}` : module
+  const [result] = await eslint.lintText(`import '${specifier}'\n`, {
+    filePath: join(ROOT, 'src', directory, 'new.ts'),
+  })
   const rules = result?.messages.map(({ ruleId }) => ruleId) ?? []
   assert.ok(!rules.includes(null), 'ESLint cannot read the file')
   return rules.some((rule) => RULES.includes(rule ?? ''))
@@ -24,7 +26,7 @@ const MANAGER = readdirSync(join(ROOT, 'src/manager'), { withFileTypes: true })
   .filter((entry) => entry.isDirectory())
   .map(({ name }) => `manager/${name}`)
 
-const FORBIDDEN: readonly (readonly [folders: readonly string[], module: string])[] = [
+const FORBIDDEN: readonly (readonly [directories: readonly string[], module: string])[] = [
   [MANAGER, 'overlay/linux/netlink.ts'],
   [MANAGER, 'ingress/haproxy/index.ts'],
   [MANAGER, 'engine/build/index.ts'],
@@ -44,13 +46,13 @@ const FORBIDDEN: readonly (readonly [folders: readonly string[], module: string]
   [['runtime/tree', 'overlay/linux', 'manager/store'], 'koffi'],
 ]
 
-for (const [folders, module] of FORBIDDEN) {
-  test(`ESLint reports an import of ${module} in the folders that must not use it`, async () => {
-    for (const folder of folders) assert.ok(await isReported(folder, module), `src/${folder}`)
+for (const [directories, module] of FORBIDDEN) {
+  test(`ESLint reports an import of ${module} in the directories that must not use it`, async () => {
+    for (const directory of directories) assert.ok(await isReported(directory, module), `src/${directory}`)
   })
 }
 
-for (const [folder, module] of [
+for (const [directory, module] of [
   ['manager/allocator', 'shared/ipam/index.ts'],
   ['manager/dispatcher', 'shared/http-routes/index.ts'],
   ['manager/orchestrator', 'manager/placement/index.ts'],
@@ -58,8 +60,8 @@ for (const [folder, module] of [
   ['manager/control/validate', 'shared/replication/index.ts'],
   ['cli', 'shared/compose/load.ts'],
 ] as const) {
-  test(`ESLint allows an import of ${module} in src/${folder}`, async () => {
-    assert.equal(await isReported(folder, module), false)
+  test(`ESLint allows an import of ${module} in src/${directory}`, async () => {
+    assert.equal(await isReported(directory, module), false)
   })
 }
 

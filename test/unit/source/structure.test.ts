@@ -46,24 +46,24 @@ test('no two exported types or classes have the same name', () => {
 })
 
 /** From the lowest to the highest, as in ARCHITECTURE.md. */
-const TOP_FOLDERS =
+const TOP_DIRECTORIES =
   'shared manager runtime overlay engine ingress worker data stacks monitoring machines api cli daemon'.split(' ')
 
-test('the top folders of src import in one direction', () => {
-  const heightOf = (file: string): number => TOP_FOLDERS.indexOf(file.split('/')[0] ?? '')
+test('the top directories of src import in one direction', () => {
+  const heightOf = (file: string): number => TOP_DIRECTORIES.indexOf(file.split('/')[0] ?? '')
   for (const [file, targets] of imports) {
     assert.ok(heightOf(file) >= 0, file)
     for (const target of targets) assert.ok(heightOf(target) <= heightOf(file), `${file} imports ${target}`)
   }
 })
 
-test('ARCHITECTURE.md lists every folder of src and of the manager, and names none that is gone', () => {
+test('ARCHITECTURE.md lists every directory of src and of the manager, and names none that is gone', () => {
   const page = readFileSync(join(SRC, '../ARCHITECTURE.md'), 'utf8')
-  const listed = [...page.matchAll(/^ {4}src\/(\S+)\/ /gm)].map(([, folder]) => folder)
-  const folders = new Set(
+  const listed = [...page.matchAll(/^ {4}src\/(\S+)\/ /gm)].map(([, directory]) => directory)
+  const directories = new Set(
     sources.flatMap(({ name }) => /^((shared|manager|data|stacks|monitoring)\/)*[^/]+(?=\/)/.exec(name)?.[0] ?? []),
   )
-  const unlisted = [...folders].filter((folder) => !listed.includes(folder))
+  const unlisted = [...directories].filter((directory) => !listed.includes(directory))
   const gone = (page.match(/\bsrc\/[\w/-]*\w(\.ts)?/g) ?? []).filter((path) => !existsSync(join(SRC, '..', path)))
   assert.deepEqual({ unlisted, gone }, { unlisted: [], gone: [] })
 })

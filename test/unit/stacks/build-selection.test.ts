@@ -12,14 +12,14 @@ import { Selection } from '../../../src/stacks/file-trees/selection.ts'
 type Entry = readonly [path: string, target?: string | undefined]
 
 function write(entries: readonly Entry[]) {
-  const folder = fs.mkdtempDisposableSync(join(fs.realpathSync(tmpdir()), 'selection-'))
+  const directory = fs.mkdtempDisposableSync(join(fs.realpathSync(tmpdir()), 'selection-'))
   for (const [path, target] of entries) {
-    const whole = join(folder.path, path)
+    const whole = join(directory.path, path)
     fs.mkdirSync(dirname(whole), { recursive: true })
     if (target === undefined) fs.writeFileSync(whole, '')
     else fs.symlinkSync(target, whole)
   }
-  return folder
+  return directory
 }
 
 const PROJECT: readonly Entry[] = [['.env'], ['a.json'], ['app/[id].js'], ['app/lib/a.json'], ['current', '/app/lib']]

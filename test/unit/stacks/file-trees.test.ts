@@ -1,4 +1,4 @@
-/** Trees of files: from a folder through a pack into the store, and out into a folder again. */
+/** Trees of files: from a directory through a pack into the store, and out into a directory again. */
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import * as fs from 'node:fs'
@@ -17,36 +17,40 @@ import { jumpClock, YEAR_MS } from '../../kit/wrong-date.ts'
 
 const root = fs.mkdtempSync(join(tmpdir(), 'file-trees-'))
 after(() => fs.rmSync(root, { recursive: true }))
-const newFolder = (): string => fs.mkdtempSync(join(root, 'x'))
+const newDirectory = (): string => fs.mkdtempSync(join(root, 'x'))
 const NEVER = new AbortController().signal
 const ALL = { excludes: () => false, mayKeepBelow: () => false, advice: '' }
 const HOUR_MS = 3_600_000
 
 function newStore({ quotaBytes = 1 << 30, roomBytes = 1 << 30 } = {}) {
   const time = { nowMs: Date.now() }
-  const folder = newFolder()
+  const directory = newDirectory()
   const clock = { ...systemClock(), wallMs: () => time.nowMs }
-  return { store: new FileStore({ root: folder, clock, quotaBytes, roomBytes: async () => roomBytes }), time, folder }
+  return {
+    store: new FileStore({ root: directory, clock, quotaBytes, roomBytes: async () => roomBytes }),
+    time,
+    directory,
+  }
 }
 
 type Tree = { readonly [name: string]: string | { readonly link: string } | { readonly run: string } | readonly [Tree] }
 
-function write(tree: Tree, folder = newFolder()): string {
+function write(tree: Tree, directory = newDirectory()): string {
   for (const [name, entry] of Object.entries(tree)) {
-    const path = join(folder, name)
+    const path = join(directory, name)
     fs.mkdirSync(dirname(path), { recursive: true })
     if (typeof entry === 'string') fs.writeFileSync(path, entry)
     else if ('link' in entry) fs.symlinkSync(entry.link, path)
     else if ('run' in entry) fs.writeFileSync(path, entry.run, { mode: 0o700 })
     else write(entry[0], fs.mkdirSync(path, { recursive: true }))
   }
-  return folder
+  return directory
 }
 
-function read(folder: string): object {
-  const entries = fs.readdirSync(folder).map((name) => {
-    const path = join(folder, name)
-    const stats = fs.lstatSync(join(folder, name))
+function read(directory: string): object {
+  const entries = fs.readdirSync(directory).map((name) => {
+    const path = join(directory, name)
+    const stats = fs.lstatSync(join(directory, name))
     const content = stats.isSymbolicLink()
       ? fs.readlinkSync(path)
       : stats.isFile()
@@ -57,9 +61,9 @@ function read(folder: string): object {
   return Object.fromEntries(entries)
 }
 
-async function upload(files: StackFiles, folder: string): Promise<{ tree: string; bytes: number; rounds: number }> {
+async function upload(files: StackFiles, directory: string): Promise<{ tree: string; bytes: number; rounds: number }> {
   const local = new LocalTrees()
-  const sent = { tree: await local.addFolder(folder, ALL), bytes: 0, rounds: 0 }
+  const sent = { tree: await local.addDirectory(directory, ALL), bytes: 0, rounds: 0 }
   const exchange = (pack: Readable) => files.receive(sent.tree, pack).finally(() => (sent.rounds += 1))
   await sendTree(local, exchange, (bytes) => (sent.bytes += bytes))
   return sent
@@ -71,8 +75,8 @@ const packOf = (text: string): Readable => Readable.from([zstdCompressSync(text)
 const pack = (...objects: readonly string[]): Readable =>
   packOf(objects.map((text) => header(digestOf(text), Buffer.byteLength(text)) + text).join(''))
 
-test('a checkout equals the uploaded folder, whatever it held before, and writes nothing outside', async () => {
-  const outside = newFolder()
+test('a checkout equals the uploaded directory, whatever it held before, and writes nothing outside', async () => {
+  const outside = newDirectory()
   const { tree } = fc.letrec<{ tree: Tree }>((tie) => ({
     tree: fc.dictionary(
       fc.constantFrom('a', 'b', 'é 😀', '-c'),
@@ -89,44 +93,44 @@ test('a checkout equals the uploaded folder, whatever it held before, and writes
   const files = newStore().store.of('shop')
   const property = fc.asyncProperty(fc.array(tree, { minLength: 2, maxLength: 4 }), async (versions) => {
     const checkouts = new Checkouts()
-    const checkout = newFolder()
-    for (const folder of versions.map((version) => write(version))) {
-      await checkouts.write(files, (await upload(files, folder)).tree, checkout, NEVER)
-      assert.deepEqual(read(checkout), read(folder))
+    const checkout = newDirectory()
+    for (const directory of versions.map((version) => write(version))) {
+      await checkouts.write(files, (await upload(files, directory)).tree, checkout, NEVER)
+      assert.deepEqual(read(checkout), read(directory))
     }
     assert.deepEqual(fs.readdirSync(outside), [])
   })
   await fc.assert(property, { numRuns: 40 })
 })
 
-test('only a changed file and the folders above it travel, and another stack must send everything', async () => {
+test('only a changed file and the directories above it travel, and another stack must send everything', async () => {
   const { store } = newStore()
-  const folder = write({ 'lib/big': 'x'.repeat(3 << 20), 'src/app.js': 'one' })
-  assert.ok((await upload(store.of('shop'), folder)).bytes > 3 << 20)
-  assert.partialDeepStrictEqual(await upload(store.of('shop'), folder), { bytes: 0, rounds: 1 })
-  fs.writeFileSync(join(folder, 'src/app.js'), 'two')
-  const { bytes, tree } = await upload(store.of('shop'), folder)
+  const directory = write({ 'lib/big': 'x'.repeat(3 << 20), 'src/app.js': 'one' })
+  assert.ok((await upload(store.of('shop'), directory)).bytes > 3 << 20)
+  assert.partialDeepStrictEqual(await upload(store.of('shop'), directory), { bytes: 0, rounds: 1 })
+  fs.writeFileSync(join(directory, 'src/app.js'), 'two')
+  const { bytes, tree } = await upload(store.of('shop'), directory)
   assert.ok(bytes > 0 && bytes < 1_000)
   assert.equal(await store.of('bank').has(tree), false)
-  assert.ok((await upload(store.of('bank'), folder)).bytes > 3 << 20)
+  assert.ok((await upload(store.of('bank'), directory)).bytes > 3 << 20)
 })
 
 test('a damaged object fails the checkout, and the next upload replaces it', async () => {
-  const { store, folder: stored } = newStore()
+  const { store, directory: stored } = newStore()
   const files = store.of('shop')
-  const folder = write({ a: 'one' })
-  const { tree } = await upload(files, folder)
+  const directory = write({ a: 'one' })
+  const { tree } = await upload(files, directory)
   fs.writeFileSync(fs.globSync(`${stored}/*/objects/${digestOf('one').slice(7)}`)[0]!, 'two')
-  await assert.rejects(new Checkouts().write(files, tree, newFolder(), NEVER), { code: 'object-damaged' })
+  await assert.rejects(new Checkouts().write(files, tree, newDirectory(), NEVER), { code: 'object-damaged' })
   assert.equal(await files.has(tree), false)
-  assert.equal((await upload(files, folder)).bytes, 3)
+  assert.equal((await upload(files, directory)).bytes, 3)
 })
 
 test('a file that changes between reading and sending is named', async () => {
   const local = new LocalTrees()
-  const folder = write({ a: 'one' })
-  await local.addFolder(folder, ALL)
-  fs.writeFileSync(join(folder, 'a'), 'two')
+  const directory = write({ a: 'one' })
+  await local.addDirectory(directory, ALL)
+  fs.writeFileSync(join(directory, 'a'), 'two')
   const sending = sendTree(local, (sent) => sent.toArray().then(() => [digestOf('one')]))
   await assert.rejects(sending, { code: 'file-changed', message: /\/a has changed/ })
 })
@@ -142,7 +146,8 @@ test('hostile trees are refused', async () => {
   })
   const link = (Name: string) => ({ Name, Type: 'link', Target: '/etc' })
   const files = newStore().store.of('shop')
-  const send = (...folders: readonly string[]) => files.receive(digestOf(folders.at(-1)!), pack('one', ...folders))
+  const send = (...directories: readonly string[]) =>
+    files.receive(digestOf(directories.at(-1)!), pack('one', ...directories))
   assert.deepEqual(await send(JSON.stringify([file('a'), link('b')])), [])
   for (const entries of [
     ...['..', '.', '', 'a/b', '/a', 'a\0', 'a'.repeat(256), '\ud800'].map((name) => [file(name)]),
@@ -156,9 +161,9 @@ test('hostile trees are refused', async () => {
     await assert.rejects(send(JSON.stringify(entries)), { code: 'bad-tree' }, JSON.stringify(entries))
   const nested = (levels: number, names: readonly string[]): string[] =>
     Array.from({ length: levels }).reduce<string[]>(
-      (folders) => {
-        const Digest = digestOf(folders.at(-1)!)
-        return [...folders, JSON.stringify(names.map((Name) => ({ Name, Type: 'folder', Mode: 0o755, Digest })))]
+      (directories) => {
+        const Digest = digestOf(directories.at(-1)!)
+        return [...directories, JSON.stringify(names.map((Name) => ({ Name, Type: 'folder', Mode: 0o755, Digest })))]
       },
       ['[]'],
     )
@@ -202,12 +207,15 @@ test('an object that arrives twice counts once', async () => {
 })
 
 test('what a killed process has left of an object goes with the next upload', async () => {
-  const { store, folder: stored } = newStore()
-  const folder = write({ a: 'one' })
-  await upload(store.of('shop'), folder)
+  const { store, directory: stored } = newStore()
+  const directory = write({ a: 'one' })
+  await upload(store.of('shop'), directory)
   const part = join(fs.globSync(`${stored}/*/objects`)[0]!, 'part.tmp')
   fs.writeFileSync(part, 'o')
-  await upload(new FileStore({ root: stored, clock: systemClock(), roomBytes: async () => 1 << 30 }).of('shop'), folder)
+  await upload(
+    new FileStore({ root: stored, clock: systemClock(), roomBytes: async () => 1 << 30 }).of('shop'),
+    directory,
+  )
   assert.equal(fs.existsSync(part), false)
 })
 
@@ -224,8 +232,8 @@ test('a tree that does not fit is refused before its files are sent, until older
 
 test('the files of a removed stack go after an hour, and unused trees after two weeks', async () => {
   const { store, time } = newStore()
-  const folder = write({ a: 'one' })
-  for (const stack of ['shop', 'gone']) await upload(store.of(stack), folder)
+  const directory = write({ a: 'one' })
+  for (const stack of ['shop', 'gone']) await upload(store.of(stack), directory)
   const sizesAfter = async (hours: number) => {
     time.nowMs += hours * HOUR_MS
     await store.collect(['shop'])
@@ -242,7 +250,7 @@ test('a context leaves out what .dockerignore names, and the files of build secr
   const ignore = 'node_modules\n**/*.log\ndocs\n!docs/keep.md'
   assert.equal(
     await new ProjectFiles().add({ path, kind: 'context', ignore, without: [join(path, 'token')] }),
-    await new LocalTrees().addFolder(write(kept), ALL),
+    await new LocalTrees().addDirectory(write(kept), ALL),
   )
 })
 
@@ -253,13 +261,13 @@ test('a shipped file can be read by every user of a container', async () => {
   fs.chmodSync(join(expected, 'app.conf'), 0o644)
   assert.equal(
     await new ProjectFiles().add({ path, kind: 'file', ignore: '' }),
-    await new LocalTrees().addFolder(expected, ALL),
+    await new LocalTrees().addDirectory(expected, ALL),
   )
 })
 
 test('uploads survive a clock that shows 1970, and then next year', async () => {
   const clock = systemClock()
-  const store = new FileStore({ root: newFolder(), clock, roomBytes: async () => 1 << 30 })
+  const store = new FileStore({ root: newDirectory(), clock, roomBytes: async () => 1 << 30 })
   {
     using _behind = jumpClock(clock, HOUR_MS - Date.now())
     await upload(store.of('shop'), write({ a: 'one' }))

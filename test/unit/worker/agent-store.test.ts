@@ -11,7 +11,7 @@ import { AssignmentSet } from '../../../src/worker/state/assignment-set.ts'
 import { flipBit } from '../../kit/bit-rot.ts'
 import { assignedTask } from '../../kit/manager-group.ts'
 
-async function folder(context: TestContext): Promise<string> {
+async function directory(context: TestContext): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'essaim-agent-store-'))
   context.after(() => rm(path, { recursive: true, force: true }))
   return path
@@ -52,7 +52,7 @@ async function written(path: string): Promise<AgentStore> {
 }
 
 test('a restart finds tasks, statuses, networks, configs and managers again', async (context) => {
-  const path = await folder(context)
+  const path = await directory(context)
   await (await written(path)).close()
   const again = new AgentStore(path)
   const kept = await again.open('w1')
@@ -66,7 +66,7 @@ test('a restart finds tasks, statuses, networks, configs and managers again', as
 })
 
 test('no secret and no registry credential is in any file', async (context) => {
-  const path = await folder(context)
+  const path = await directory(context)
   await (await written(path)).close()
   for (const name of await readdir(path)) {
     const bytes = await readFile(join(path, name))
@@ -84,7 +84,7 @@ test('no secret and no registry credential is in any file', async (context) => {
 })
 
 test('a task that is gone leaves nothing', async (context) => {
-  const path = await folder(context)
+  const path = await directory(context)
   const store = await written(path)
   const empty = new AssignmentSet().items
   await store.writeChanges(empty, [{ kind: 'tasks', key: 't1', removed: true }], 43)
@@ -97,7 +97,7 @@ test('a task that is gone leaves nothing', async (context) => {
 })
 
 test('what was kept for another node is forgotten', async (context) => {
-  const path = await folder(context)
+  const path = await directory(context)
   await (await written(path)).close()
   const again = new AgentStore(path)
   const kept = await again.open('w2')
@@ -127,7 +127,7 @@ const damages: readonly (readonly [sentence: string, damage: (path: string) => P
 ]
 for (const [sentence, damage] of damages) {
   test(`a damaged database is recreated: ${sentence}`, async (context) => {
-    const path = await folder(context)
+    const path = await directory(context)
     await (await written(path)).close()
     await damage(path)
     const again = new AgentStore(path)
@@ -168,7 +168,7 @@ test('failed writes are retried, and do not prevent leaving', async () => {
 })
 
 test('only endpoints and the steps before a start are written without a sync', async (context) => {
-  const database = new LevelDatabase(await folder(context))
+  const database = new LevelDatabase(await directory(context))
   const store = new AgentStore(database)
   await store.open('w1')
   const batch = context.mock.method(database, 'batch')

@@ -140,7 +140,7 @@ function Enable({ status, onKey }: { readonly status: BackupStatus; readonly onK
     >
       <Field
         label="Target"
-        hint="s3:https://HOST/BUCKET, rest:https://HOST/PATH or /FOLDER. For SFTP, use the terminal."
+        hint="s3:https://HOST/BUCKET, rest:https://HOST/PATH or /DIRECTORY. For SFTP, use the terminal."
       >
         <input required {...bind('url')} />
       </Field>

@@ -15,10 +15,10 @@ import { api } from '../../api.ts'
 import type { Proposal } from './review.tsx'
 
 export const FILE_NAME = 'compose.yaml'
-/** The browser does not tell where files come from, so they get a folder that no node has. */
-const FOLDER = '/(browser)'
+/** The browser does not tell where files come from, so they get a directory that no node has. */
+const DIRECTORY = '/(browser)'
 
-/** What the cluster knows about the stack. It stands in for the project's folder. */
+/** What the cluster knows about the stack. It stands in for the project's directory. */
 export interface Basis {
   readonly running: RunningStack
   readonly variables: StackVariablesBody['Variables']
@@ -55,7 +55,7 @@ export interface Draft {
   readonly text: string
   /** In the format of a file `.env`. */
   readonly variables: string
-  /** The files that the Compose file refers to, by name without a folder. */
+  /** The files that the Compose file refers to, by name without a directory. */
   readonly files: ReadonlyMap<string, Uint8Array>
   readonly prunes: boolean
 }
@@ -71,12 +71,12 @@ export function createDraft(name: string, { release }: Basis): Draft {
 function createReader({ text, variables, files }: Draft): (path: string) => Uint8Array | undefined {
   const paths = new Map<string, string>()
   return (path) => {
-    if (path === `${FOLDER}/${FILE_NAME}`) return encode(text)
-    if (path === `${FOLDER}/.env`) return encode(variables)
+    if (path === `${DIRECTORY}/${FILE_NAME}`) return encode(text)
+    if (path === `${DIRECTORY}/.env`) return encode(variables)
     const fileName = path.replace(/.*\//, '')
     // Otherwise two secrets would silently get the same content.
     if (files.has(fileName) && (paths.get(fileName) ?? path) !== path)
-      throw refuse(`two files are named ${fileName}, and the browser does not tell their folders; rename one`)
+      throw refuse(`two files are named ${fileName}, and the browser does not tell their directories; rename one`)
     paths.set(fileName, path)
     return files.get(fileName)
   }
@@ -91,16 +91,16 @@ export function listOverrides(release: ReleaseContent | undefined): readonly str
 
 const refuse = (message: string): Error => invalidArgument('compose-file', message)
 
-/** @throws EssaimError if the file is invalid, or would mean something else than in the project's folder */
+/** @throws EssaimError if the file is invalid, or would mean something else than in the project's directory */
 function convert(draft: Draft, { running, variables, release }: Basis): ProjectRelease {
-  const folder = { workingDir: FOLDER, home: FOLDER, read: createReader(draft) }
+  const directory = { workingDir: DIRECTORY, home: DIRECTORY, read: createReader(draft) }
   const file = loadComposeFiles([FILE_NAME, ...listOverrides(release)], {
-    folder,
+    directory,
     environment: {},
     stackVariables: variables,
   })
   const unset = file.origins.flatMap(({ document }) => [...document.unset])
-  // In the project's folder, `.env` may have given it the password of the database.
+  // In the project's directory, `.env` may have given it the password of the database.
   for (const [name, place] of running.specs.length > 0 ? unset : [])
     throw refuse(`${place}: the variable ${name} is not set; add it under “Variables”, or with essaim stack env set`)
   const result = toRelease(file, {
@@ -119,13 +119,13 @@ function findEarlierBuild(release: ReleaseContent | undefined, name: string): Re
   return bases.find(({ Name }) => Name === name) ?? release?.Inputs[name]?.Build
 }
 
-/** The browser has no folders, so builds and mounts get the project's files as the last release had them. */
+/** The browser has no directories, so builds and mounts get the project's files as the last release had them. */
 function withEarlierFiles(service: ReleaseService, release: ReleaseContent | undefined): ReleaseService {
   const name = String(service.Spec['Name'])
   const earlier = release?.Inputs[name]
   const found = <T>(value: T | undefined): T => {
     if (value !== undefined) return value
-    throw refuse(`${name} needs files of the project; deploy it from its folder with essaim stack deploy`)
+    throw refuse(`${name} needs files of the project; deploy it from its directory with essaim stack deploy`)
   }
   const { Build, Shipped } = service
   const withUploads = ({ Paths: _paths, ...build }: ReleaseBuild, owner: string): ReleaseBuild => {
@@ -163,7 +163,7 @@ export async function propose(draft: Draft): Promise<Proposal> {
       DataChecks: checks,
       Prune: draft.prunes,
     },
-    warnings: [...warnings, ...open].map(withoutFolder),
+    warnings: [...warnings, ...open].map(withoutDirectory),
   }
 }
 
@@ -172,7 +172,7 @@ export async function proposeSettings(stack: string, pending: PendingSettings): 
   return toApplication(stack, pending, toRunningStack(specs))
 }
 
-const withoutFolder = (text: string): string => text.replaceAll(`${FOLDER}/`, '')
+const withoutDirectory = (text: string): string => text.replaceAll(`${DIRECTORY}/`, '')
 
 export interface Mistake {
   readonly message: string
@@ -187,7 +187,7 @@ export function findMistake(draft: Draft, basis: Basis): Mistake | undefined {
     convert(draft, basis)
     return undefined
   } catch (error) {
-    const whole = withoutFolder(messageOf(error)).replace(/\ncompose\.yaml:[^]*/, '')
+    const whole = withoutDirectory(messageOf(error)).replace(/\ncompose\.yaml:[^]*/, '')
     // eslint-disable-next-line essaim/no-text-decisions -- the position in an error has a fixed format, as a compiler's
     const [, before, within] = /^compose\.yaml:(\d+)|^yaml: compose\.yaml: .* at line (\d+)/.exec(whole) ?? []
     const message = whole

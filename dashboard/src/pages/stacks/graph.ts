@@ -118,7 +118,7 @@ function listData(service: Service, volumes: readonly SwarmVolume[]): readonly P
     Users.some((user) => user.replace(/\.\d+$/, '') === serviceNameOf(service)),
   )
   const byName = Map.groupBy(used, ({ Name }) => Name)
-  // The cluster does not keep track of host folders, nor of volumes on network storage.
+  // The cluster does not keep track of host directories, nor of volumes on network storage.
   const others = (Mounts ?? []).filter(({ Source }) => Source && !byName.has(Source) && !Source.includes('{{'))
   return [
     ...[...byName].map(([name, same]) => ({ ...toLeaf('Volume', name), ...describeVolumes(same) })),

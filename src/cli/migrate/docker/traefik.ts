@@ -84,9 +84,9 @@ async function readStatic(sh: RunScript, service: TraefikService): Promise<Value
 }
 
 async function listDynamicFiles(sh: RunScript, values: Values): Promise<readonly string[]> {
-  const { 'providers.file.directory': folder, 'providers.file.filename': file } = values
-  if (!folder) return file ? [file] : []
-  const paths = await sh('find -L "$1" -type f', folder)
+  const { 'providers.file.directory': directory, 'providers.file.filename': file } = values
+  if (!directory) return file ? [file] : []
+  const paths = await sh('find -L "$1" -type f', directory)
   return paths.split('\n').filter((path) => /\.(toml|ya?ml)$/.test(path))
 }
 

@@ -40,7 +40,7 @@ async function listWritten(
     .json<FilesystemChange[] | null>('GET', `/containers/${container.Id}/changes`)
     .catch(unlessMissing)
   if (!changes) return []
-  // Docker also lists the mount points, and each folder above a change.
+  // Docker also lists the mount points, and each directory above a change.
   const { Secrets, Configs } = containerOf(spec)
   const ignored = new Set([
     ...changes.map(({ Path }) => posix.dirname(Path)),

@@ -1,5 +1,5 @@
 /**
- * Decides which volumes and host folders are copied. Pure. One name can hold other data on each node, so the tasks
+ * Decides which volumes and host directories are copied. Pure. One name can hold other data on each node, so the tasks
  * decide: a task's data is what its own node has.
  */
 import type { Mount } from '../../../shared/api-types/containers.ts'
@@ -71,7 +71,7 @@ function planService(context: DataPlanning, service: OldService): ServiceData {
 function guessTasks({ survey, refuse }: DataPlanning, { name, spec }: OldService): readonly OldTask[] {
   const mounts = mountsOf(spec)
   const volumes = mounts.filter(({ Type, Source }) => Type === 'volume' && Source).map(({ Source }) => Source)
-  // The survey does not show which node has a host folder, or a volume whose name is a template.
+  // The survey does not show which node has a host directory, or a volume whose name is a template.
   const hasUnlistedData = mounts.some(({ Type, Source = '' }) =>
     Type === 'bind' ? !isSystemPath(Source) : Source.includes('{{'),
   )
@@ -129,7 +129,7 @@ function merge(context: DataPlanning, items: readonly DataItem[]): DataItem | un
 function checkOverlap(context: DataPlanning, item: DataItem, data: readonly DataItem[]): void {
   const name = describeItem(context, item)
   const others = data.filter((other) => other !== item && other.kind === item.kind)
-  // The copy of the outer folder would delete the inner one.
+  // The copy of the outer directory would delete the inner one.
   const outer = others.find(({ from, to, target }) => from !== item.from && to === item.to && isIn(item.target, target))
   if (outer !== undefined) context.refuse(`${name} would go into ${describeItem(context, outer)}; ${CHOOSE_NODE}`)
   if (item.kind === 'volume' && others.some((other) => sourceKey(other) === sourceKey(item)))

@@ -35,7 +35,7 @@ export interface MigrationInput {
   readonly measurements?: ReadonlyMap<string, DataMeasurement>
   /** As `OLD=NEW`. */
   readonly nodePairs: readonly string[]
-  readonly copiesFolders: boolean
+  readonly copiesDirectories: boolean
   /** Names and paths for which the user vouches: the new cluster has what is needed. */
   readonly kept: readonly string[]
   /** The values of `--confirm`. */

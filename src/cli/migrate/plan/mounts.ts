@@ -17,6 +17,8 @@ import {
 import type { Planning } from './input.ts'
 import { isSystemPath, reaches, withoutEndSlash, writesTo } from './paths.ts'
 
+const NOUNS = { volume: 'volume', folder: 'directory' } as const
+
 const DOCKER_SOCKET = /^(\/var)?\/run\/docker\.sock$/
 const ESSAIM_SOCKET = '/run/essaim.sock'
 
@@ -78,7 +80,7 @@ export function planMount(context: DataPlanning, { service, task, slot, mount, o
     )
     return { mount: { ...mount, Source: ESSAIM_SOCKET } }
   }
-  if (Type === 'bind') return { mount, use: planFolder(context, item) }
+  if (Type === 'bind') return { mount, use: planDirectory(context, item) }
 
   const volume = oldNode.found.volumes.find(({ Name }) => Name === item.source)
   if (volume === undefined) return { mount }
@@ -92,7 +94,7 @@ function isPrivileged({ spec }: OldService): boolean {
   return Privileged === true || (CapabilityAdd ?? []).some((name) => /^(CAP_)?(SYS_ADMIN|ALL)$/.test(name))
 }
 
-/** Plans a volume of a plugin, or one that stands for a host folder, a device or a file server. */
+/** Plans a volume of a plugin, or one that stands for a host directory, a device or a file server. */
 function planVolumeWithOptions(context: DataPlanning, written: Mount, item: DataItem, volume: Volume): MountPlan {
   const { destination, kept, note, refuse } = context
   const { Name, Driver, Options } = volume
@@ -105,8 +107,9 @@ function planVolumeWithOptions(context: DataPlanning, written: Mount, item: Data
     .find((each) => each.Driver !== Driver || (each.Options['device'] ?? '') !== device)
   if (rival !== undefined && !kept.includes(item.target)) refuse(describeExisting(rival))
 
-  const isFolder = Driver === 'local' && /(^|,)r?bind(,|$)/.test(options)
-  if (isFolder) return { mount, use: planFolder(context, { ...item, kind: 'folder', source: device, target: device }) }
+  const isDirectory = Driver === 'local' && /(^|,)r?bind(,|$)/.test(options)
+  if (isDirectory)
+    return { mount, use: planDirectory(context, { ...item, kind: 'folder', source: device, target: device }) }
   const isOnFileServer = Driver === 'local' && !device.startsWith('/dev/')
   const owner = device || `the plugin ${Driver}`
   if (isOnFileServer || kept.includes(Name)) note(`the volume ${Name} is not copied: the new nodes mount it too`)
@@ -143,12 +146,12 @@ function mayOverwrite(context: DataPlanning, item: DataItem, { Name, NodeID }: S
   return NodeID === item.to || tasks.some(({ node }) => context.nodes.get(node)?.id === NodeID)
 }
 
-/** Returns the volumes and host folders that the services of the new cluster mount. */
+/** Returns the volumes and host directories that the services of the new cluster mount. */
 function listMounted({ destination }: DataPlanning): readonly string[] {
   return destination.services.flatMap(({ Spec }) => mountsOf(Spec)).map(({ Source = '' }) => Source)
 }
 
-function planFolder(context: DataPlanning, written: DataItem): DataUse | undefined {
+function planDirectory(context: DataPlanning, written: DataItem): DataUse | undefined {
   const source = withoutEndSlash(written.source)
   const measured = context.measurements?.get(sourceKey({ source, from: written.from }))
   const item = { ...written, source, target: withoutEndSlash(written.target), isFile: measured?.isFile ?? false }
@@ -162,13 +165,13 @@ function planFolder(context: DataPlanning, written: DataItem): DataUse | undefin
     context.note(`${describeItem(context, item)} is not copied: the new tasks use it where it is`)
     return inPlace
   }
-  if (measured !== undefined) checkFolderCopy(context, item, measured)
+  if (measured !== undefined) checkDirectoryCopy(context, item, measured)
   checkOtherWriters(context, item)
   return { item, isCopied: true, needsPin: true }
 }
 
-function checkFolderCopy(context: DataPlanning, item: DataItem, { onTarget }: DataMeasurement): void {
-  const { nodes, owned, copiesFolders, note, refuse } = context
+function checkDirectoryCopy(context: DataPlanning, item: DataItem, { onTarget }: DataMeasurement): void {
+  const { nodes, owned, copiesDirectories, note, refuse } = context
   const name = describeItem(context, item)
   const keep = `use what its new node has with --keep ${item.source}`
   const isInUse = listMounted(context).some((path) => reaches(path, item.target))
@@ -176,9 +179,9 @@ function checkFolderCopy(context: DataPlanning, item: DataItem, { onTarget }: Da
   if (onTarget === 'files' && !isLeftover) {
     const advice = `${keep}, as you must if both mount it from a file server, or else rename it there`
     refuse(`${name} exists on ${nodes.get(item.from)?.hostname} too; ${advice}`)
-  } else if (!copiesFolders)
+  } else if (!copiesDirectories)
     refuse(
-      `${name} is copied only with --host-folders, which does not copy the permissions of the folders above it; or ${keep}`,
+      `${name} is copied only with --host-folders, which does not copy the permissions of the directories above it; or ${keep}`,
     )
   else if (onTarget === 'files') note(describeLeftover(item))
 }
@@ -208,7 +211,7 @@ const describeExisting = ({ Name, Node }: SwarmVolume): string =>
   `the new cluster has a volume ${Name} already; remove it with "essaim volume rm ${Name}@${Node}", or use it instead of Docker's with --keep ${Name}`
 
 const describeLeftover = ({ kind, target }: DataItem): string =>
-  `the ${kind} ${target} of an earlier run is overwritten, with whatever was written to it in the new cluster`
+  `the ${NOUNS[kind]} ${target} of an earlier run is overwritten, with whatever was written to it in the new cluster`
 
 export const describeItem = ({ survey }: Planning, { kind, source, from }: DataItem): string =>
-  `the ${kind} ${source} on ${survey.nodes.find(({ id }) => id === from)?.hostname}`
+  `the ${NOUNS[kind]} ${source} on ${survey.nodes.find(({ id }) => id === from)?.hostname}`

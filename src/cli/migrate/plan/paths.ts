@@ -1,4 +1,4 @@
-/** Tells host folders with data from those of the system, and finds who reaches them. Pure. */
+/** Tells host directories with data from those of the system, and finds who reaches them. Pure. */
 import type { ContainerSummary } from '../../../shared/api-types/containers.ts'
 import type { DataItem } from '../model.ts'
 
@@ -16,19 +16,19 @@ const SYSTEM_PATHS = [
 
 export const withoutEndSlash = (path: string): string => path.replace(/(?<=.)\/+$/, '')
 
-/** Returns whether `path` is `folder`, or lies in it. */
-export const isIn = (path: string, folder: string): boolean => `${path}/`.startsWith(`${folder}/`)
+/** Returns whether `path` is `directory`, or lies in it. */
+export const isIn = (path: string, directory: string): boolean => `${path}/`.startsWith(`${directory}/`)
 
 export function isSystemPath(written: string): boolean {
   const path = withoutEndSlash(written)
   if (path.startsWith('/var/lib/docker/volumes/')) return false
-  return SYSTEM_PATHS.includes(path) || SYSTEM_TREES.some((folder) => isIn(path, folder))
+  return SYSTEM_PATHS.includes(path) || SYSTEM_TREES.some((directory) => isIn(path, directory))
 }
 
-/** Returns whether a task that mounts `path` reaches files of the folder. Agents that mount the system do not count. */
-export function reaches(path: string, folder: string): boolean {
-  if (isIn(path, folder)) return true
-  return path.startsWith('/') && !isSystemPath(path) && isIn(folder, withoutEndSlash(path))
+/** Returns whether a task that mounts `path` reaches files of the directory. Agents that mount the system do not count. */
+export function reaches(path: string, directory: string): boolean {
+  if (isIn(path, directory)) return true
+  return path.startsWith('/') && !isSystemPath(path) && isIn(directory, withoutEndSlash(path))
 }
 
 export function writesTo({ Mounts }: ContainerSummary, { kind, source }: DataItem): boolean {

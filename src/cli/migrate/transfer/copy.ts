@@ -1,4 +1,4 @@
-/** Copies volumes and host folders, with rsync in a helper on each side. */
+/** Copies volumes and host directories, with rsync in a helper on each side. */
 import assert from 'node:assert'
 import { posix } from 'node:path'
 import pLimit from 'p-limit'
@@ -106,7 +106,7 @@ interface Pass {
 async function copyItem(original: MountedItem, copy: MountedItem, { isLive, onBytes, waiting }: Pass): Promise<void> {
   waiting.signal.throwIfAborted()
   const { item, path } = original
-  // With the slash, rsync copies what is in the folder.
+  // With the slash, rsync copies what is in the directory.
   const source = item.isFile ? path : `${path}/`
   const starts = [
     execute(original.shell, bash(SEND, path, posix.basename(path)), waiting),

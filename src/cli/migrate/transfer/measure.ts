@@ -1,4 +1,4 @@
-/** Looks at volumes and host folders: their size, the free space for them, and what has changed in them. */
+/** Looks at volumes and host directories: their size, the free space for them, and what has changed in them. */
 import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { formatSize } from '../../../shared/base/units.ts'
 import type { Waiting } from '../calls.ts'
@@ -7,7 +7,7 @@ import { Helpers } from './helpers.ts'
 import { mountCopies, mountOriginals, type MountedItem } from './mounted-data.ts'
 import { bash, run } from './shell.ts'
 
-/** Prints `bytes type identity` for each path. The type is `d` for a folder, and ends with `-` if it is empty. */
+/** Prints `bytes type identity` for each path. The type is `d` for a directory, and ends with `-` if it is empty. */
 const MEASURE = String.raw`for path; do
     bytes=$({ du -s -B1 "$path" || true; } 2>/dev/null | cut -f 1)
     echo "$bytes $(find "$path" -maxdepth 0 -printf %y -empty -printf -) $(cat /proc/sys/kernel/random/boot_id)$(stat -c %d:%i "$path")"
@@ -23,7 +23,7 @@ const MEASURE_ON_HOST = String.raw`chroot /host find / -maxdepth 0 >&2
 /** Prints `disk free-blocks block-size used-bytes` for each path. */
 const MEASURE_SPACE = `for path; do echo "$(stat -f -c '%i %a %S' "$path") $(du -sx -B1 "$path" | cut -f 1)"; done`
 
-/** Prints what has changed in $1 since the time $2, files before folders. */
+/** Prints what has changed in $1 since the time $2, files before directories. */
 const LIST_CHANGES = String.raw`find "$1" -newerct "@$2" -printf '%y %P\n' | sort -k 1,1r -k 2 | cut -c 3- | sed 's,^$,.,'`
 const EXAMPLES = 3
 
@@ -63,11 +63,11 @@ export async function measure(
   return measurements
 }
 
-/** Mounts the root of each new node that would get a host folder. The paths are those of the node. */
+/** Mounts the root of each new node that would get a host directory. The paths are those of the node. */
 async function mountNewHosts(helpers: Helpers, data: readonly DataItem[]): Promise<readonly MountedItem[]> {
-  const folders = data.filter(({ kind }) => kind === 'folder')
+  const directories = data.filter(({ kind }) => kind === 'folder')
   const mounted: MountedItem[] = []
-  for (const [node, items] of Map.groupBy(folders, ({ to }) => to)) {
+  for (const [node, items] of Map.groupBy(directories, ({ to }) => to)) {
     const shell = await helpers.startNew(node, {
       Mounts: [{ Type: 'bind', Source: '/', Target: '/host', ReadOnly: true }],
     })
@@ -87,9 +87,13 @@ export async function requireSpace(
   measurements: ReadonlyMap<string, DataMeasurement>,
   waiting: Waiting,
 ): Promise<void> {
-  const folders = copies.filter(({ item }) => !item.isFile)
+  const directories = copies.filter(({ item }) => !item.isFile)
   const neededByDisk = new Map<string, number>()
-  for (const [item, [diskId, freeBlocks, blockBytes, copiedBytes]] of await askEach(folders, MEASURE_SPACE, waiting)) {
+  for (const [item, [diskId, freeBlocks, blockBytes, copiedBytes]] of await askEach(
+    directories,
+    MEASURE_SPACE,
+    waiting,
+  )) {
     const disk = `${item.to} ${diskId}`
     const totalBytes = measurements.get(sourceKey(item))?.bytes ?? 0
     const neededBytes = (neededByDisk.get(disk) ?? 0) + Math.max(totalBytes - Number(copiedBytes), 0)
@@ -116,7 +120,7 @@ export async function describeWrites(
     const changed = output.toString().split('\n').filter(Boolean)
     if (changed.length === 0) continue
     const examples = changed.slice(0, EXAMPLES).join(', ')
-    sentences.push(`${item.target}: ${changed.length} files and folders have changed, such as ${examples}`)
+    sentences.push(`${item.target}: ${changed.length} files and directories have changed, such as ${examples}`)
   }
   return sentences
 }

@@ -1,4 +1,4 @@
-/** Starts the helpers that mount the volumes and host folders of a migration, one on each node. */
+/** Starts the helpers that mount the volumes and host directories of a migration, one on each node. */
 import { posix } from 'node:path'
 import type { Mount } from '../../../shared/api-types/containers.ts'
 import { allEnded } from '../calls.ts'
@@ -58,7 +58,7 @@ function toOriginalMount({ kind, source: Source }: DataItem, Target: string): Mo
 function toCopyMount({ kind, target, labels, isFile }: DataItem, Target: string): Mount {
   if (kind === 'volume')
     return { Type: 'volume', Source: target, Target, VolumeOptions: { NoCopy: true, Labels: labels } }
-  // A mounted file cannot be replaced, so its folder is mounted.
+  // A mounted file cannot be replaced, so its directory is mounted.
   const Source = isFile ? posix.dirname(target) : target
   return { Type: 'bind', Source, Target, BindOptions: { CreateMountpoint: true } }
 }

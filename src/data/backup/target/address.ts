@@ -3,18 +3,18 @@ import { posix } from 'node:path'
 import { invalidArgument } from '../../../shared/base/errors.ts'
 
 export type TargetAddress =
-  | { readonly kind: 'folder'; readonly path: string }
+  | { readonly kind: 'directory'; readonly path: string }
   | { readonly kind: 's3' | 'rest'; readonly host: string; readonly origin: string; readonly path: string }
   | {
       readonly kind: 'sftp'
       readonly host: string
       readonly port: string
       readonly user: string
-      /** A relative path starts in the user's home folder. */
+      /** A relative path starts in the user's home directory. */
       readonly path: string
     }
 
-const FORMS = 's3:https://HOST/BUCKET[/PATH], sftp://USER@HOST[:PORT]/PATH, rest:https://HOST[/PATH] or /FOLDER'
+const FORMS = 's3:https://HOST/BUCKET[/PATH], sftp://USER@HOST[:PORT]/PATH, rest:https://HOST[/PATH] or /DIRECTORY'
 
 /** The message does not repeat the URL, which may contain a password. */
 const badTarget = (problem: string): Error =>
@@ -22,7 +22,7 @@ const badTarget = (problem: string): Error =>
 
 /** @throws invalid-argument `bad-backup-target` */
 export function parseTargetAddress(text: string): TargetAddress {
-  if (text.startsWith('/')) return { kind: 'folder', path: posix.resolve(text) }
+  if (text.startsWith('/')) return { kind: 'directory', path: posix.resolve(text) }
   const [, kind, rest = ''] = /^(s3|sftp|rest):(.+)$/.exec(text) ?? []
   if (kind === 'sftp') return parseSftp(rest)
   if (kind !== 's3' && kind !== 'rest') throw badTarget(`use ${FORMS}`)

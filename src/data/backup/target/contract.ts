@@ -16,10 +16,10 @@ export interface Download {
  * Every method throws unavailable `backup-target` if the target fails or does not answer.
  */
 export interface Target extends AsyncDisposable {
-  /** Creates the folders of a repository. Does nothing if they exist. */
-  createFolders(repository: string): Promise<void>
-  /** Lists a folder such as `cluster/keys`. A missing folder is empty. */
-  list(folder: string): Promise<readonly StoredFile[]>
+  /** Creates the directories of a repository. Does nothing if they exist. */
+  createDirectories(repository: string): Promise<void>
+  /** Lists a directory such as `cluster/keys`. A missing directory is empty. */
+  list(directory: string): Promise<readonly StoredFile[]>
   /** Returns undefined for a missing file. */
   size(path: string): Promise<number | undefined>
   /** Returns undefined for a missing file. `range` is the value of the HTTP header. */

@@ -1,7 +1,7 @@
 /**
- * Access to a backup target. Only managers use this folder, because it needs the target's credentials.
+ * Access to a backup target. Only managers use this directory, because it needs the target's credentials.
  *
- * Every kind of target is reached through restic's REST protocol: a REST server directly, and S3, SFTP and folders
+ * Every kind of target is reached through restic's REST protocol: a REST server directly, and S3, SFTP and directories
  * through `rclone serve restic`.
  */
 import { Readable } from 'node:stream'
@@ -34,23 +34,23 @@ export async function openTarget(settings: BackupTarget): Promise<Target> {
 class RestTarget implements Target {
   readonly #server: RestServer
   readonly #url: string
-  /** rest-server answers 404 for a missing folder. rclone answers with an empty list, and with 404 for errors. */
-  readonly #missingFolder: readonly number[]
+  /** rest-server answers 404 for a missing directory. rclone answers with an empty list, and with 404 for errors. */
+  readonly #missingDirectory: readonly number[]
 
   constructor(server: RestServer, url: string, isRestServer: boolean) {
     this.#server = server
     this.#url = url
-    this.#missingFolder = isRestServer ? [404] : []
+    this.#missingDirectory = isRestServer ? [404] : []
   }
 
-  async createFolders(repository: string): Promise<void> {
-    // rclone creates folders when it needs them, which saves 260 requests.
-    if (this.#missingFolder.length > 0) await this.#command({ method: 'POST', path: `${repository}/?create=true` })
+  async createDirectories(repository: string): Promise<void> {
+    // rclone creates directories when it needs them, which saves 260 requests.
+    if (this.#missingDirectory.length > 0) await this.#command({ method: 'POST', path: `${repository}/?create=true` })
   }
 
-  async list(folder: string): Promise<readonly StoredFile[]> {
-    const request = { method: 'GET', path: `${folder}/`, headers: { accept: REST_V2 } } as const
-    const reply = await this.#send(request, this.#missingFolder)
+  async list(directory: string): Promise<readonly StoredFile[]> {
+    const request = { method: 'GET', path: `${directory}/`, headers: { accept: REST_V2 } } as const
+    const reply = await this.#send(request, this.#missingDirectory)
     if (reply === undefined) return []
     try {
       return LISTING.parse(JSON.parse((await readAtMost(reply.body, LISTING_BYTES)).toString())) ?? []

@@ -1,8 +1,8 @@
 /**
- * Runs `rclone serve restic` for S3, SFTP and folders. It speaks HTTP/2 on its standard input and output, so it opens
- * no port and ends with essaimd. A folder on a file server that hangs blocks only rclone.
+ * Runs `rclone serve restic` for S3, SFTP and directories. It speaks HTTP/2 on its standard input and output, so it opens
+ * no port and ends with essaimd. A directory on a file server that hangs blocks only rclone.
  *
- * Its sandbox has either the network or the target's folder.
+ * Its sandbox has either the network or the target's directory.
  */
 import { lookup } from 'node:dns/promises'
 import { readFile } from 'node:fs/promises'
@@ -36,11 +36,11 @@ type Confinement = Omit<SandboxSpec, 'command'>
 
 const OFFLINE: Confinement = { rights: asUser('backup'), env: { HOME: '/nonexistent', RCLONE_CONFIG: '' } }
 const ONLINE: Confinement = { ...OFFLINE, network: true }
-/** In the sandbox, the path of the target's folder starts with this. */
+/** In the sandbox, the path of the target's directory starts with this. */
 const HOST = '/essaim-host'
 const CA_FILE = '/run/ca.pem'
 const HOST_KEYS_FILE = '/run/known_hosts'
-/** Prints the nearest folder that exists. rclone creates the rest with the first file. The dot triggers an automount. */
+/** Prints the nearest directory that exists. rclone creates the rest with the first file. The dot triggers an automount. */
 const FIND_EXISTING = 'until [ -d "$1/." ]; do set -- "$(dirname "$1")"; done; echo "$1"'
 
 /** rclone logs an error on another pipe than its answer, so the text may arrive a moment later. */
@@ -52,7 +52,7 @@ const INHERITED = /^(SSL_CERT_(FILE|DIR)|(https?|no)_proxy)$/i
 export async function startRclone(address: TargetAddress, target: BackupTarget): Promise<RestServer> {
   await run(OFFLINE, ['rclone', 'version'])
   const sandbox = await createConfinement(address, target)
-  const root = address.kind === 'folder' ? HOST + address.path : `:${address.kind}:${address.path}`
+  const root = address.kind === 'directory' ? HOST + address.path : `:${address.kind}:${address.path}`
   const stop = new AbortController()
   const command = ['rclone', 'serve', 'restic', '--stdio', '--cache-objects=false', root]
   const child = runConfined({ ...sandbox, command, signal: stop.signal })
@@ -74,7 +74,7 @@ export async function startRclone(address: TargetAddress, target: BackupTarget):
     ...(address.kind === 'sftp' && {
       rename: (from, to) => run(sandbox, ['rclone', 'moveto', inRoot(from), inRoot(to)]).then(() => undefined),
     }),
-    ...(address.kind === 'folder' && {
+    ...(address.kind === 'directory' && {
       rename: (from, to) => run(sandbox, ['mv', '-T', inRoot(from), inRoot(to)]).then(() => undefined),
       sync: (path) => run(sandbox, ['sync', ...withParents(path).map(inRoot)]).then(() => undefined),
     }),
@@ -85,7 +85,7 @@ export async function startRclone(address: TargetAddress, target: BackupTarget):
   }
 }
 
-/** Returns the file's place in a folder, and all folders above it. Packs are in subfolders. */
+/** Returns the file's place in a directory, and all directories above it. Packs are in subdirectories. */
 function withParents(path: string): readonly string[] {
   const paths = [path.replace(/\/data\/(..)/, '/data/$1/$1')]
   for (let last = paths[0] ?? '.'; last !== '.'; paths.push(last)) last = dirname(last)
@@ -110,11 +110,11 @@ function send(session: ClientHttp2Session, { method, path, headers, body }: Rest
 async function createConfinement(address: TargetAddress, target: BackupTarget): Promise<Confinement> {
   const env = await createEnvironment(address, target)
   const files = { [CA_FILE]: target.caPem, [HOST_KEYS_FILE]: `${target.hostKeys}\n` }
-  if (address.kind !== 'folder')
+  if (address.kind !== 'directory')
     return { ...ONLINE, env, files: { ...files, ...(await resolveLocalName(address.host)) } }
   const search = runProgram('sh', ['-c', FIND_EXISTING, 'sh', address.path], { timeoutMs: TARGET_SILENCE_MS })
   const source = await toOutput('rclone', search)
-  // The files of a folder belong to root, and a file server knows no other user of ours.
+  // The files of a directory belong to root, and a file server knows no other user of ours.
   // rclone does not start without a /dev/null, though it never writes there.
   return {
     rights: WRITE_FILES,

@@ -11,7 +11,7 @@ const CONNECT_MS = 8_000
 export async function checkReachable(address: TargetAddress): Promise<void> {
   // A proxy may know hosts that this node does not.
   const hasProxy = address.kind === 's3' && Object.keys(process.env).some((name) => /^https?_proxy$/i.test(name))
-  if (address.kind === 'folder' || hasProxy) return
+  if (address.kind === 'directory' || hasProxy) return
   const { host } = address
   const port =
     address.kind === 'sftp'

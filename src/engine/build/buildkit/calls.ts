@@ -69,8 +69,8 @@ export interface BuildkitParts {
   readonly builder: Builder
   readonly clock: Clock
   readonly logger: Logger
-  /** A persistent folder that nothing else uses. */
-  readonly historyFolder: string
+  /** A persistent directory that nothing else uses. */
+  readonly historyDirectory: string
   /** Version of Essaim. */
   readonly version: string
 }

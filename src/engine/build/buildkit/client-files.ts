@@ -15,7 +15,7 @@ import { hasClass, hasCode, notImplemented } from '../../../shared/base/errors.t
 import { ignorePatterns } from '../../../shared/api-types/dockerignore.ts'
 import type { AuthConfig } from '../../../shared/api-types/images.ts'
 import type { BuildRequest, ContextFiles, ContextSource, SshAgent } from '../contract.ts'
-import { receiveFolder } from './file-sync.ts'
+import { receiveDirectory } from './file-sync.ts'
 import type { FrontendAttributes } from './request.ts'
 import type { Session } from './session.ts'
 import type { Trace } from './trace.ts'
@@ -26,9 +26,9 @@ import { readTextInRoot } from '../../../runtime/tree/index.ts'
 const UPLOADED = /^https?:\/\/buildkit-session(\/.*)$/
 
 /** The name under which a client shares its main context. */
-const MAIN_FOLDER = 'context'
+const MAIN_DIRECTORY = 'context'
 
-const toTitle = (name: string): string => (name === MAIN_FOLDER ? '[internal]' : `[context ${name}]`)
+const toTitle = (name: string): string => (name === MAIN_DIRECTORY ? '[internal]' : `[context ${name}]`)
 
 export class ClientFiles implements ContextSource {
   readonly #session: Session
@@ -45,7 +45,7 @@ export class ClientFiles implements ContextSource {
   }
 
   get key(): string {
-    return this.#session.folderKey
+    return this.#session.directoryKey
   }
 
   /** Name and text of the Dockerfile. The text is empty if the client did not send it. */
@@ -65,8 +65,8 @@ export class ClientFiles implements ContextSource {
         `${name}.dockerignore`,
         ...(basename(name) === 'Dockerfile' ? [join(dirname(name), 'dockerfile')] : []),
       ]
-      const { bytes } = await receiveFolder(this.#session, {
-        folder: 'dockerfile',
+      const { bytes } = await receiveDirectory(this.#session, {
+        directory: 'dockerfile',
         paths,
         destination: definition,
         signal,
@@ -77,38 +77,38 @@ export class ClientFiles implements ContextSource {
     })
     const own = `${name}.dockerignore`
     const hasOwn = resolveWithin(definition, own) !== undefined
-    this.#ignored = hasOwn ? readTextInRoot(definition, own) : await this.#ignoreList(MAIN_FOLDER, signal)
+    this.#ignored = hasOwn ? readTextInRoot(definition, own) : await this.#ignoreList(MAIN_DIRECTORY, signal)
     return this.#dockerfile
   }
 
-  receive(folder: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<string> {
-    return this.#receive(MAIN_FOLDER, this.#ignored, folder, paths, signal)
+  receive(directory: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<string> {
+    return this.#receive(MAIN_DIRECTORY, this.#ignored, directory, paths, signal)
   }
 
   /** Returns the files of a named context, which has its own `.dockerignore`. Read them only after `dockerfile`. */
   named(name: string): ContextFiles {
     return {
       key: this.key === '' ? '' : `${this.key} ${name}`,
-      receive: async (folder, paths, signal) =>
-        await this.#receive(name, await this.#ignoreList(name, signal), folder, paths, signal),
+      receive: async (directory, paths, signal) =>
+        await this.#receive(name, await this.#ignoreList(name, signal), directory, paths, signal),
     }
   }
 
   async #receive(
     name: string,
     ignored: string,
-    folder: string,
+    directory: string,
     paths: readonly string[] | undefined,
     signal: AbortSignal,
   ): Promise<string> {
     return await this.#trace.within(`${toTitle(name)} load build context`, async (status) => {
       const progress = (bytes: number): void => status('transferring context:', bytes, false)
-      const { bytes, version } = await receiveFolder(this.#session, {
-        folder: name,
+      const { bytes, version } = await receiveDirectory(this.#session, {
+        directory: name,
         // The client follows each link only once, so `link` must come before `link/file`.
         ...(paths === undefined ? {} : { paths: paths.toSorted() }),
         excluded: ignorePatterns(ignored),
-        destination: folder,
+        destination: directory,
         keep: this.key !== '',
         progress,
         signal,
@@ -120,15 +120,15 @@ export class ClientFiles implements ContextSource {
 
   #ignoreList(name: string, signal: AbortSignal): Promise<string> {
     return this.#trace.within(`${toTitle(name)} load .dockerignore`, async (status) => {
-      const folder = await mkdtemp(join(this.#scratch, 'list-'))
-      const { bytes } = await receiveFolder(this.#session, {
-        folder: name,
+      const directory = await mkdtemp(join(this.#scratch, 'list-'))
+      const { bytes } = await receiveDirectory(this.#session, {
+        directory: name,
         paths: ['.dockerignore'],
-        destination: folder,
+        destination: directory,
         signal,
       })
       status('transferring context:', bytes, true)
-      return readTextInRoot(folder, '.dockerignore')
+      return readTextInRoot(directory, '.dockerignore')
     })
   }
 }
@@ -145,7 +145,7 @@ export function contextOf(
   if (attributes['dockerfilekey'] !== undefined)
     throw notImplemented(
       'no-such-context',
-      'a local Dockerfile cannot be used with a remote context: download the context and build the folder',
+      'a local Dockerfile cannot be used with a remote context: download the context and build the directory',
     )
   const [, path] = UPLOADED.exec(context) ?? []
   return path === undefined ? context : Readable.from(uploaded(session, path, signal), { objectMode: false })

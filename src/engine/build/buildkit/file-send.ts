@@ -1,12 +1,12 @@
 /**
- * Sends the files of a built image to the client, as a folder or an archive: `docker build --output DIRECTORY`.
+ * Sends the files of a built image to the client, as a directory or an archive: `docker build --output DIRECTORY`.
  * file-sync.ts is the opposite direction.
  */
 import { createReadStream, type Stats } from 'node:fs'
 import protobuf from 'protobufjs/minimal.js'
 import { BytesMessage, Packet, Packet_Type } from '../../../../proto/gen/buildkit_session.ts'
 import { failedPrecondition, invalidArgument } from '../../../shared/base/errors.ts'
-import { folderTar } from '../../../runtime/layers/index.ts'
+import { directoryTar } from '../../../runtime/layers/index.ts'
 import { openFileInRoot, readLink, walk, withRoot } from '../../../runtime/tree/index.ts'
 import { MODE } from './file-sync.ts'
 import type { Session, SessionCall } from './session.ts'
@@ -18,15 +18,15 @@ const openCall = (session: Session, signal: AbortSignal): SessionCall =>
 const packet = (fields: Partial<Packet>): Uint8Array => Packet.encode(Packet.fromPartial(fields)).finish()
 
 /** Sends the files one by one. @throws failed-precondition `client-refused` if the client cannot write them */
-export async function sendFolder(session: Session, folder: string, signal: AbortSignal): Promise<void> {
-  const entries = await readEntries(folder)
+export async function sendDirectory(session: Session, directory: string, signal: AbortSignal): Promise<void> {
+  const entries = await readEntries(directory)
   const call = openCall(session, signal)
   await deliver(call, announcements(entries))
   for await (const message of call.messages) {
     const { type, id, data } = Packet.decode(message)
     if (type === Packet_Type.ERROR)
       throw failedPrecondition('client-refused', `the client could not receive the files: ${data.toString()}`)
-    if (type === Packet_Type.REQUEST) await deliver(call, readContent(openEntry(folder, entries[id]), id))
+    if (type === Packet_Type.REQUEST) await deliver(call, readContent(openEntry(directory, entries[id]), id))
     if (type !== Packet_Type.FINISHED) continue
     call.send(packet({ type: Packet_Type.FINISHED }))
     call.end()
@@ -34,9 +34,9 @@ export async function sendFolder(session: Session, folder: string, signal: Abort
 }
 
 /** Sends the files as one archive. */
-export async function sendArchive(session: Session, folder: string, signal: AbortSignal): Promise<void> {
+export async function sendArchive(session: Session, directory: string, signal: AbortSignal): Promise<void> {
   const call = openCall(session, signal)
-  await deliver(call, packArchive(folder))
+  await deliver(call, packArchive(directory))
   call.end()
   // The client ends the call after it has written the whole archive.
   await ended(call)
@@ -67,12 +67,12 @@ interface Entry {
 }
 
 /**
- * Returns the entries in the order that clients require: a folder's content directly follows the folder. Skips devices,
+ * Returns the entries in the order that clients require: a directory's content directly follows the directory. Skips devices,
  * pipes and sockets, which clients do not accept.
  */
-async function readEntries(folder: string): Promise<readonly Entry[]> {
+async function readEntries(directory: string): Promise<readonly Entry[]> {
   const entries: Entry[] = []
-  await walk(folder, (_text, stats, { path, fd }) => {
+  await walk(directory, (_text, stats, { path, fd }) => {
     const link = stats.isSymbolicLink() ? readLink(fd).toString('latin1') : undefined
     if (stats.isFile() || stats.isDirectory() || link !== undefined) entries.push({ path: path.slice(1), stats, link })
   })
@@ -86,7 +86,7 @@ async function* announcements(entries: readonly Entry[]): AsyncGenerator<Uint8Ar
 
 /** Encodes fsutil's `Stat`. File types use Go's mode bits. */
 function toStat({ path, stats, link }: Entry): Uint8Array {
-  const kind = stats.isDirectory() ? MODE.folder : stats.isSymbolicLink() ? MODE.link : 0
+  const kind = stats.isDirectory() ? MODE.directory : stats.isSymbolicLink() ? MODE.link : 0
   const special =
     (stats.mode & 0o4000 ? MODE.setUser : 0) +
     (stats.mode & 0o2000 ? MODE.setGroup : 0) +
@@ -103,10 +103,10 @@ function toStat({ path, stats, link }: Entry): Uint8Array {
 }
 
 /** Opens a file that the client asks for. @throws invalid-argument `not-a-file` */
-function openEntry(folder: string, entry: Entry | undefined): number {
+function openEntry(directory: string, entry: Entry | undefined): number {
   if (entry?.stats.isFile() !== true)
     throw invalidArgument('not-a-file', 'the client asks for the content of an entry that is not a file')
-  return withRoot(folder, (root) => openFileInRoot(root, Buffer.from(entry.path, 'latin1')))
+  return withRoot(directory, (root) => openFileInRoot(root, Buffer.from(entry.path, 'latin1')))
 }
 
 async function* readContent(fd: number, id: number): AsyncGenerator<Uint8Array> {
@@ -115,6 +115,7 @@ async function* readContent(fd: number, id: number): AsyncGenerator<Uint8Array> 
   yield packet({ type: Packet_Type.DATA, id })
 }
 
-async function* packArchive(folder: string): AsyncGenerator<Uint8Array> {
-  for await (const data of folderTar(folder) as AsyncIterable<Buffer>) yield BytesMessage.encode({ data }).finish()
+async function* packArchive(directory: string): AsyncGenerator<Uint8Array> {
+  for await (const data of directoryTar(directory) as AsyncIterable<Buffer>)
+    yield BytesMessage.encode({ data }).finish()
 }

@@ -1,8 +1,8 @@
 /**
- * Receives folders from the client with fsutil's protocol. The client announces all entries in order. We request the
+ * Receives directories from the client with fsutil's protocol. The client announces all entries in order. We request the
  * content of files, and it arrives in parts.
  *
- * The client is not trusted. An entry is accepted only if its parent was announced earlier as a folder, and not as a
+ * The client is not trusted. An entry is accepted only if its parent was announced earlier as a directory, and not as a
  * symbolic link. So nothing is written outside the destination, which is also sealed.
  */
 import {
@@ -28,16 +28,16 @@ import { readRecord } from '../../../shared/base/read-state.ts'
 import { FileWriter, sealTree } from '../../../runtime/tree/index.ts'
 import type { CallMetadata, Session, SessionCall } from './session.ts'
 
-export interface FolderRequest {
-  /** The client's name for the folder: `context`, `dockerfile`, or that of a named context. */
-  readonly folder: string
+export interface DirectoryRequest {
+  /** The client's name for the directory: `context`, `dockerfile`, or that of a named context. */
+  readonly directory: string
   /** Only these paths, and the targets of their links. If absent, all paths. */
   readonly paths?: readonly string[]
   /** Lines of a .dockerignore file. */
   readonly excluded?: readonly string[]
-  /** A folder that nobody else changes. It is empty, or with `keep` may hold the files of an earlier call. */
+  /** A directory that nobody else changes. It is empty, or with `keep` may hold the files of an earlier call. */
   readonly destination: string
-  /** Save the list of received files beside the folder. The next call then requests only changed files. */
+  /** Save the list of received files beside the directory. The next call then requests only changed files. */
   readonly keep?: boolean
   /** Receives the number of bytes transferred so far. */
   readonly progress?: (bytes: number) => void
@@ -58,7 +58,7 @@ export interface FileStat {
 
 /** Go's mode bits. Source: Go, package io/fs. */
 export const MODE = {
-  folder: 2 ** 31,
+  directory: 2 ** 31,
   link: 2 ** 27,
   device: 2 ** 26,
   pipe: 2 ** 25,
@@ -91,13 +91,13 @@ interface SavedTransfer {
 }
 
 /**
- * Receives the client's folder into the destination. Removes files that the client no longer has.
+ * Receives the client's directory into the destination. Removes files that the client no longer has.
  * @throws invalid-argument `bad-context`; resource-exhausted `no-space`;
- * not-found for a folder that the client does not share
+ * not-found for a directory that the client does not share
  */
-export async function receiveFolder(session: Session, request: FolderRequest): Promise<Received> {
+export async function receiveDirectory(session: Session, request: DirectoryRequest): Promise<Received> {
   const metadata = encoded({
-    'dir-name': [request.folder],
+    'dir-name': [request.directory],
     ...(request.paths === undefined ? {} : { followpaths: request.paths }),
     ...(request.excluded === undefined ? {} : { 'exclude-patterns': request.excluded }),
   })
@@ -135,7 +135,7 @@ const bootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'ut
 
 /**
  * Returns the list that an earlier transfer saved, and renames its file until `saveEntries` is called. Without a valid
- * list, empties the destination. So after an interrupted transfer, the next one starts with an empty folder.
+ * list, empties the destination. So after an interrupted transfer, the next one starts with an empty directory.
  */
 async function takeEntries(destination: string): Promise<SavedTransfer | undefined> {
   const file = entriesFile(destination)
@@ -170,7 +170,7 @@ const packet = (fields: Partial<Packet>): Uint8Array => Packet.encode(Packet.fro
 
 class Receiver {
   readonly #call: SessionCall
-  readonly #request: FolderRequest
+  readonly #request: DirectoryRequest
   /** Files of an earlier transfer that the client has not announced again yet, by path. */
   readonly #kept: Map<string, FileStat>
   /** All entries that the destination will hold at the end. */
@@ -182,8 +182,8 @@ class Receiver {
   #reportedBytes = 0
   #announced = false
   #finished = false
-  /** Folders announced so far. The first is the destination itself. */
-  readonly #folders = new Map<string, FileStat | undefined>([['.', undefined]])
+  /** Directories announced so far. The first is the destination itself. */
+  readonly #directories = new Map<string, FileStat | undefined>([['.', undefined]])
   readonly #files = new Set<string>()
   /** Hard links. They are created after all files are complete. */
   readonly #links: { readonly path: string; readonly original: string }[] = []
@@ -191,7 +191,7 @@ class Receiver {
   readonly #expected = new Map<number, FileStat>()
   readonly #open = new Map<number, { readonly fd: number; readonly writer: FileWriter }>()
 
-  constructor(call: SessionCall, request: FolderRequest, kept: Map<string, FileStat>) {
+  constructor(call: SessionCall, request: DirectoryRequest, kept: Map<string, FileStat>) {
     this.#call = call
     this.#request = request
     this.#kept = kept
@@ -204,7 +204,7 @@ class Receiver {
       else if (type === Packet_Type.STAT) this.#announced = true
       else if (type === Packet_Type.DATA) await this.#write(id, data)
       else if (type === Packet_Type.ERROR)
-        throw invalidArgument('bad-context', `the client could not send ${this.#request.folder}: ${data.toString()}`)
+        throw invalidArgument('bad-context', `the client could not send ${this.#request.directory}: ${data.toString()}`)
     }
     if (!this.#announced || this.#finished || this.#expected.size > 0) return
     this.#finished = true
@@ -214,14 +214,14 @@ class Receiver {
 
   async finish(): Promise<number> {
     if (!this.#finished)
-      throw internalError('transfer-cut', `the client interrupted the transfer of ${this.#request.folder}`)
+      throw internalError('transfer-cut', `the client interrupted the transfer of ${this.#request.directory}`)
     this.hasChanged ||= this.#kept.size > 0
-    // Remove files that the client no longer has. If the parent folder was removed or replaced, they are already gone.
+    // Remove files that the client no longer has. If the parent directory was removed or replaced, they are already gone.
     for (const path of this.#kept.keys())
-      if (this.#folders.has(dirname(path))) await rm(this.#pathOf(path), { recursive: true, force: true })
+      if (this.#directories.has(dirname(path))) await rm(this.#pathOf(path), { recursive: true, force: true })
     for (const { path, original } of this.#links) linkSync(this.#pathOf(original), this.#pathOf(path))
-    // Adding files changes a folder's modification time, so set it last. Inner folders come first.
-    for (const stat of [...this.#folders.values()].reverse()) if (stat !== undefined) this.#setAttributes(stat)
+    // Adding files changes a directory's modification time, so set it last. Inner directories come first.
+    for (const stat of [...this.#directories.values()].reverse()) if (stat !== undefined) this.#setAttributes(stat)
     return this.#bytes
   }
 
@@ -240,13 +240,13 @@ class Receiver {
     const id = this.#count
     this.#count += 1
     const { path, mode, linkName } = stat
-    checkPath(path, this.#folders)
+    checkPath(path, this.#directories)
     const target = this.#pathOf(path)
     const isThere = this.#isKept(stat)
     this.entries.push(stat)
-    if (has(mode, MODE.folder)) {
+    if (has(mode, MODE.directory)) {
       if (!isThere) mkdirSync(target, { mode: 0o700 })
-      this.#folders.set(path, stat)
+      this.#directories.set(path, stat)
     } else if (has(mode, MODE.link)) {
       if (isThere) return
       symlinkSync(linkName, target)
@@ -276,8 +276,8 @@ class Receiver {
     this.hasChanged ||= !isSame
     if (kept === undefined) return false
     this.#kept.delete(stat.path)
-    const isFolder = has(kept.mode, MODE.folder)
-    if (isFolder && has(stat.mode, MODE.folder)) return true
+    const isDirectory = has(kept.mode, MODE.directory)
+    if (isDirectory && has(stat.mode, MODE.directory)) return true
     // Always create hard links again: the file they name may have been replaced.
     const isHardLink = stat.linkName !== '' && !has(stat.mode, MODE.link)
     if (isSame && !isHardLink) return true
@@ -326,9 +326,9 @@ class Receiver {
   }
 }
 
-function checkPath(path: string, folders: ReadonlyMap<string, unknown>): void {
-  if (BAD_PATH.test(path)) throw badEntry(path, 'which is not a path inside the folder')
-  if (!folders.has(dirname(path))) throw badEntry(path, 'whose folder it did not send')
+function checkPath(path: string, directories: ReadonlyMap<string, unknown>): void {
+  if (BAD_PATH.test(path)) throw badEntry(path, 'which is not a path inside the directory')
+  if (!directories.has(dirname(path))) throw badEntry(path, 'whose directory it did not send')
 }
 
 function badEntry(path: string, why: string): Error {

@@ -32,7 +32,7 @@ const MAX_BUILDS = 50
 const LOG_ENDING = '.log'
 
 type Exported = Readonly<Record<string, string>>
-type HistoryParts = Pick<BuildkitParts, 'clock' | 'logger' | 'historyFolder'>
+type HistoryParts = Pick<BuildkitParts, 'clock' | 'logger' | 'historyDirectory'>
 
 export class BuildHistory {
   readonly #parts: HistoryParts
@@ -147,10 +147,10 @@ export class BuildHistory {
 
   /** Returns the stored records, the oldest first. Deletes files that are damaged or belong to none. */
   #load(): readonly BuildHistoryRecord[] {
-    const folder = this.#parts.historyFolder
-    mkdirSync(folder, { recursive: true, mode: 0o700 })
-    removeUnfinishedSync(folder)
-    const paths = readdirSync(folder).map((name) => join(folder, name))
+    const directory = this.#parts.historyDirectory
+    mkdirSync(directory, { recursive: true, mode: 0o700 })
+    removeUnfinishedSync(directory)
+    const paths = readdirSync(directory).map((name) => join(directory, name))
     const records = paths.flatMap((path) => (path.endsWith(LOG_ENDING) ? [] : (readCompleted(path) ?? [])))
     const kept = new Set(records.flatMap(({ ref }) => [this.#pathOf(ref), this.#pathOf(ref) + LOG_ENDING]))
     for (const path of paths) if (!kept.has(path)) rmSync(path)
@@ -159,7 +159,7 @@ export class BuildHistory {
 
   /** The reference is any text that the client has chosen. */
   #pathOf(ref: string): string {
-    return join(this.#parts.historyFolder, hash('sha256', ref))
+    return join(this.#parts.historyDirectory, hash('sha256', ref))
   }
 
   #now(): Timestamp {

@@ -36,17 +36,17 @@ const unknownInput = (input: string): Error =>
 
 /**
  * @param inputs ids of the images that other builds have made, by the client's name for each
- * @param openFolder returns a folder that the client shares under this name
+ * @param openDirectory returns a directory that the client shares under this name
  * @throws not-implemented `no-such-context`, `no-such-frontend`
  */
 export function toNamedContexts(
   attributes: FrontendAttributes,
   inputs: ReadonlyMap<string, string>,
-  openFolder: (name: string) => ContextFiles,
+  openDirectory: (name: string) => ContextFiles,
 ): Readonly<Record<string, NamedContext>> {
   const toContext = (name: string, address: string): NamedContext => {
     const [scheme, rest = ''] = address.split(/:(.*)/s)
-    if (scheme === 'local') return { kind: 'files', source: openFolder(rest) }
+    if (scheme === 'local') return { kind: 'files', source: openDirectory(rest) }
     if (scheme !== 'input') return parseContextAddress(name, address)
     const imageId = inputs.get(rest)
     if (imageId === undefined) throw unknownInput(rest)

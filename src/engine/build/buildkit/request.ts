@@ -138,7 +138,7 @@ function parseUlimit(text: string): { readonly Name: string; readonly Soft: numb
 export interface Export {
   /** Names of the image, which stays in the engine. */
   readonly tags: readonly string[]
-  /** Set if the image's files are sent to the client: as a folder or as one archive. */
+  /** Set if the image's files are sent to the client: as a directory or as one archive. */
   readonly files: 'local' | 'tar' | undefined
 }
 

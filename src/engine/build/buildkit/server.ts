@@ -37,7 +37,7 @@ import { streamed, unary, type BuildkitParts, type ServedCall } from './calls.ts
 import { ClientFiles, contextOf, fetchCredentials, readSecret, sshAgentOf } from './client-files.ts'
 import { ClientObjects } from './client-objects.ts'
 import { CallFailure, failure, CallCancelled } from './failure.ts'
-import { sendArchive, sendFolder } from './file-send.ts'
+import { sendArchive, sendDirectory } from './file-send.ts'
 import { BuildHistory } from './history.ts'
 import { toDefinition, toJobId, toNamedContexts } from './named-contexts.ts'
 import { askedBuild, cacheSources, toExport, type AskedBuild, type FrontendAttributes } from './request.ts'
@@ -128,11 +128,11 @@ export class BuildkitServer {
   /**
    * Accepts the connection on which a client serves its session.
    * @param id the client's id for the session
-   * @param folderKey identifies the folder that the client builds, the same in each session; '' if unknown
+   * @param directoryKey identifies the directory that the client builds, the same in each session; '' if unknown
    * @returns when the client has disconnected
    */
-  async attach(id: string, folderKey: string, connection: Duplex): Promise<void> {
-    const session = new Session(connection, folderKey)
+  async attach(id: string, directoryKey: string, connection: Duplex): Promise<void> {
+    const session = new Session(connection, directoryKey)
     this.#attached.add(session)
     this.#sessions.add(id, session)
     await closeWhenSilent(session, this.#parts.clock)
@@ -275,7 +275,7 @@ export class BuildkitServer {
     const tree = await this.#parts.builder.open(id)
     try {
       await trace.within(output === 'local' ? 'exporting to client directory' : 'exporting to client tarball', () =>
-        (output === 'local' ? sendFolder : sendArchive)(session, tree.folder, signal),
+        (output === 'local' ? sendDirectory : sendArchive)(session, tree.directory, signal),
       )
       return {}
     } finally {

@@ -88,13 +88,13 @@ const STATUS_ERRORS: Readonly<Record<string, (code: string, message: string) => 
 }
 
 export class Session {
-  /** Identifies the folder that the client builds, the same in each session. '' if the client does not send it. */
-  readonly folderKey: string
+  /** Identifies the directory that the client builds, the same in each session. '' if the client does not send it. */
+  readonly directoryKey: string
   readonly #connection: ClientHttp2Session
   readonly #closed = new AbortController()
 
-  constructor(socket: Duplex, folderKey: string) {
-    this.folderKey = folderKey
+  constructor(socket: Duplex, directoryKey: string) {
+    this.directoryKey = directoryKey
     this.#connection = connect('http://session', {
       createConnection: () => socket,
       // The paths and excluded patterns of a context are sent as headers. Go's servers accept this size.

@@ -24,7 +24,7 @@ import { downloadBlob, registryBlob } from '../../../runtime/registry/download.t
 import type { RegistryOptions } from '../../../runtime/registry/index.ts'
 import { pushBlob, putManifest } from '../../../runtime/registry/push.ts'
 import { pullError } from '../../../runtime/registry/registry-error.ts'
-import { folderTar } from '../../../runtime/layers/archive.ts'
+import { directoryTar } from '../../../runtime/layers/archive.ts'
 import { gzip } from '../../../runtime/layers/compression.ts'
 import { mount } from '../../../runtime/layers/linux/syscalls.ts'
 import { isMountPoint } from '../../../runtime/layers/overlay-mount.ts'
@@ -44,14 +44,14 @@ export interface Package {
   readonly layers: readonly OciDescriptor[]
 }
 
-const layerFolder = (folder: string, index: number): string => join(folder, `layer-${index}`)
+const layerDirectory = (directory: string, index: number): string => join(directory, `layer-${index}`)
 
 /** Returns the root file system of a package, and mounts it if it has several layers. */
-export function rootOf(folder: string, { layers }: Package): string {
-  const [upper = '', ...lower] = layers.map((_, index) => layerFolder(folder, index)).reverse()
+export function rootOf(directory: string, { layers }: Package): string {
+  const [upper = '', ...lower] = layers.map((_, index) => layerDirectory(directory, index)).reverse()
   if (lower.length === 0) return upper
-  const root = join(folder, 'root')
-  const work = join(folder, 'work')
+  const root = join(directory, 'root')
+  const work = join(directory, 'work')
   for (const path of [root, work]) mkdirSync(path, { recursive: true })
   if (!isMountPoint(root))
     mount('overlay', root, 'overlay', 0, `lowerdir=${lower.join(':')},upperdir=${upper},workdir=${work}`)
@@ -59,23 +59,23 @@ export function rootOf(folder: string, { layers }: Package): string {
 }
 
 /**
- * Fills a folder from an archive with `config.json` and `rootfs/`.
+ * Fills a directory from an archive with `config.json` and `rootfs/`.
  *
  * @throws invalid-argument `bad-plugin-archive`, `bad-plugin-json`, `bad-archive`
  */
-export async function createPackage(folder: string, archive: Readable): Promise<Package> {
-  const upload = join(folder, 'upload')
+export async function createPackage(directory: string, archive: Readable): Promise<Package> {
+  const upload = join(directory, 'upload')
   mkdirSync(upload)
-  await unpackLayer({ archive, folder: upload, diffId: undefined })
+  await unpackLayer({ archive, directory: upload, diffId: undefined })
   const json = readTextInRoot(upload, 'config.json')
   if (json === '' || lstatSync(join(upload, 'rootfs'), { throwIfNoEntry: false })?.isDirectory() !== true)
-    throw invalidArgument('bad-plugin-archive', 'a plugin needs the file config.json and the folder rootfs')
+    throw invalidArgument('bad-plugin-archive', 'a plugin needs the file config.json and the directory rootfs')
   const given = readConfig(json)
-  await rename(join(upload, 'rootfs'), layerFolder(folder, 0))
+  await rename(join(upload, 'rootfs'), layerDirectory(directory, 0))
   await deleteTree(upload)
-  const content = new ContentStore(folder)
+  const content = new ContentStore(directory)
   await content.start()
-  const layer = await packLayer(content, layerFolder(folder, 0))
+  const layer = await packLayer(content, layerDirectory(directory, 0))
   const config = { ...given, rootfs: { type: 'layers', diff_ids: [layer.digest] } }
   const configBlob = await put(content, CONFIG_TYPE, Buffer.from(JSON.stringify(config)))
   const document = { schemaVersion: 2, mediaType: MEDIA.dockerManifest, config: configBlob, layers: [layer] }
@@ -87,10 +87,10 @@ export async function createPackage(folder: string, archive: Readable): Promise<
   }
 }
 
-async function packLayer(content: ContentStore, folder: string): Promise<OciDescriptor> {
+async function packLayer(content: ContentStore, directory: string): Promise<OciDescriptor> {
   const ingest = await content.ingest()
   try {
-    for await (const chunk of gzip(folderTar(folder))) await ingest.write(chunk)
+    for await (const chunk of gzip(directoryTar(directory))) await ingest.write(chunk)
     const { digest, size } = await ingest.finish()
     return { mediaType: MEDIA.dockerLayerGzip, digest, size }
   } catch (error) {
@@ -126,18 +126,18 @@ export class PackageTransfers {
     return this.#pulling(reference, context, async (remote) => (await fetchDocuments(remote)).config)
   }
 
-  /** Fills a folder from a registry. Downloads no layer unless the privileges are granted. */
-  pull(folder: string, reference: ImageReference, granted: unknown, context: TransferContext): Promise<Package> {
+  /** Fills a directory from a registry. Downloads no layer unless the privileges are granted. */
+  pull(directory: string, reference: ImageReference, granted: unknown, context: TransferContext): Promise<Package> {
     return this.#pulling(reference, context, async (remote) => {
       const { config, configBytes, manifestBytes, mediaType, layers } = await fetchDocuments(remote)
       requireGranted(config, granted)
-      // Empty the folder, because an earlier attempt with a registry mirror may have left files in it.
-      await deleteTree(folder)
-      const content = new ContentStore(folder)
+      // Empty the directory, because an earlier attempt with a registry mirror may have left files in it.
+      await deleteTree(directory)
+      const content = new ContentStore(directory)
       await content.start()
       context.progress({ status: `Pulling from ${reference.path}`, id: versionOf(reference) })
       for (const [index, layer] of layers.entries())
-        await this.#fetchLayer(remote, content, layer, layerFolder(folder, index))
+        await this.#fetchLayer(remote, content, layer, layerDirectory(directory, index))
       const manifest = await put(content, mediaType, manifestBytes)
       context.progress({ status: `Digest: ${manifest.digest}` })
       return { config, manifest, layers, configBlob: await put(content, CONFIG_TYPE, configBytes) }
@@ -145,12 +145,12 @@ export class PackageTransfers {
   }
 
   async push(
-    folder: string,
+    directory: string,
     { manifest, configBlob, layers }: Package,
     repository: ImageReference,
     context: TransferContext,
   ): Promise<void> {
-    const store = { content: new ContentStore(folder), clock: this.#options.clock }
+    const store = { content: new ContentStore(directory), clock: this.#options.clock }
     const tag = versionOf(repository)
     const upload = async (client: RegistryClient): Promise<void> => {
       const target = { store, client, repository, tag, context }
@@ -185,7 +185,7 @@ export class PackageTransfers {
     { client, reference, context }: Remote,
     content: ContentStore,
     descriptor: OciDescriptor,
-    folder: string,
+    directory: string,
   ): Promise<void> {
     const { clock, registry } = this.#options
     const { signal, progress } = context
@@ -202,11 +202,11 @@ export class PackageTransfers {
       onRetry: (seconds) => say(`Retrying in ${seconds} seconds`),
       onVerifying: () => say('Verifying Checksum'),
     })
-    mkdirSync(folder, { mode: 0o755 })
+    mkdirSync(directory, { mode: 0o755 })
     // The blob's digest is verified. `diff_ids` is not, because versions of Docker compute it differently for plugins.
     await unpackLayer({
       archive: content.open(descriptor.digest),
-      folder,
+      directory,
       diffId: undefined,
       signal,
     })

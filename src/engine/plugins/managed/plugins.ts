@@ -104,13 +104,13 @@ export class ManagedPlugins implements EnabledPlugins {
   }
 
   async create(name: string, archive: Readable): Promise<void> {
-    await this.#install('create', { name: this.nameFor('', name) }, (folder) => createPackage(folder, archive))
+    await this.#install('create', { name: this.nameFor('', name) }, (directory) => createPackage(directory, archive))
   }
 
   async pull(name: string, remote: string, granted: unknown, context: TransferContext): Promise<void> {
     const source = withDefaultTag(parseReference(remote))
-    await this.#install('pull', { name, remote: referenceKey(source) }, (folder) =>
-      this.#transfers.pull(folder, source, granted, context),
+    await this.#install('pull', { name, remote: referenceKey(source) }, (directory) =>
+      this.#transfers.pull(directory, source, granted, context),
     )
   }
 
@@ -118,8 +118,8 @@ export class ManagedPlugins implements EnabledPlugins {
     return this.#change(reference, async (record) => {
       if (record.enabled) throw conflict('plugin-enabled', 'plugin must be disabled before upgrading')
       const source = withDefaultTag(parseReference(remote))
-      await this.#records.putWithPackage({ ...record, remote: referenceKey(source) }, (folder) =>
-        this.#transfers.pull(folder, source, granted, context),
+      await this.#records.putWithPackage({ ...record, remote: referenceKey(source) }, (directory) =>
+        this.#transfers.pull(directory, source, granted, context),
       )
       this.#options.onEvent('pull', record)
     })
@@ -179,7 +179,7 @@ export class ManagedPlugins implements EnabledPlugins {
   #install(
     action: PluginAction,
     names: Pick<PluginRecord, 'name' | 'remote'>,
-    fill: (folder: string) => Promise<Package>,
+    fill: (directory: string) => Promise<Package>,
   ): Promise<void> {
     return this.#changes.run(names.name, async () => {
       if (this.#named(names.name)) throw conflict('plugin-exists', `plugin ${names.name} already exists`)

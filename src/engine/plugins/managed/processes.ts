@@ -15,7 +15,7 @@ import { failedPrecondition } from '../../../shared/base/errors.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { pathExists } from '../../../shared/base/read-state.ts'
 import type { ContainerHost } from '../../contract.ts'
-import { refuseSystemFolder } from '../../create/system-folders.ts'
+import { refuseSystemDirectory } from '../../create/system-directories.ts'
 import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../../runtime/container/index.ts'
 import {
   mount,
@@ -32,7 +32,7 @@ import { statInRoot, withRoot } from '../../../runtime/tree/index.ts'
 import type { ActivePlugin } from '../directory.ts'
 import { capabilitiesOf, settingsOf } from './config.ts'
 import { rootOf } from './package.ts'
-import { removeFolder, type PluginRecord, type PluginRecords } from './records.ts'
+import { removeDirectory, type PluginRecord, type PluginRecords } from './records.ts'
 import { toSpecInput, type PluginPaths } from './spec.ts'
 
 /** Time between SIGTERM and SIGKILL, as in Docker. */
@@ -100,7 +100,7 @@ export class PluginProcesses {
       await this.#until(() => !isAlive(process), graceMs)
     }
     for (const runtime of this.#options.host().runtimes) await runtime.destroy(id)
-    await removeFolder(this.#bundle(id))
+    await removeDirectory(this.#bundle(id))
   }
 
   async limitLog(id: string): Promise<void> {
@@ -132,16 +132,16 @@ export class PluginProcesses {
     const { defaultRuntime: runtime, features } = this.#options.host()
     const paths = this.#paths(record)
     const writable = [paths.sockets, paths.propagated]
-    for (const folder of writable)
-      mkdirSync(folder, { recursive: true, mode: folder === paths.sockets ? 0o700 : 0o755 })
+    for (const directory of writable)
+      mkdirSync(directory, { recursive: true, mode: directory === paths.sockets ? 0o700 : 0o755 })
     mount('tmpfs', paths.sockets, 'tmpfs', MS_NOSUID | MS_NODEV | MS_NOEXEC, SOCKETS_MOUNT_OPTIONS)
-    for (const folder of writable) chownSync(folder, config.User.UID, config.User.GID)
+    for (const directory of writable) chownSync(directory, config.User.UID, config.User.GID)
     if (config.PropagatedMount !== '') {
-      refuseSystemFolder(paths.root, resolve('/', config.PropagatedMount))
+      refuseSystemDirectory(paths.root, resolve('/', config.PropagatedMount))
       share(paths.propagated)
     }
     const { spec } = buildSpec(toSpecInput(config, settingsOf(config, choices), paths), features)
-    const files = { bundle: this.#bundle(id), exitFolder: this.#bundle(id), logPath: this.#records.path(id, 'log') }
+    const files = { bundle: this.#bundle(id), exitDirectory: this.#bundle(id), logPath: this.#records.path(id, 'log') }
     const { pid } = await runtime.create({
       id,
       name,
@@ -182,8 +182,8 @@ export class PluginProcesses {
   }
 }
 
-/** Makes a folder a shared mount, so that the host sees what the plugin mounts below it. */
-function share(folder: string): void {
-  if (!isInMountTable(folder)) mount(folder, folder, '', MS_BIND, '')
-  mount('', folder, '', MS_SHARED | MS_REC, '')
+/** Makes a directory a shared mount, so that the host sees what the plugin mounts below it. */
+function share(directory: string): void {
+  if (!isInMountTable(directory)) mount(directory, directory, '', MS_BIND, '')
+  mount('', directory, '', MS_SHARED | MS_REC, '')
 }

@@ -47,7 +47,7 @@ export class PluginRecords {
   /** Reads the records, and deletes what interrupted changes have left. `adopt` also gets those that leave the quarantine. */
   async load(quarantine: RecordQuarantine, adopt: (record: PluginRecord) => void): Promise<void> {
     const ids = listIfPresent(this.#root).filter((name) => /^[0-9a-f]{64}$/.test(name))
-    // A folder with config.json is a plugin of a dockerd that has used this data root.
+    // A directory with config.json is a plugin of a dockerd that has used this data root.
     for (const id of ids.filter((each) => !pathExists(this.path(each, 'config.json')))) {
       const path = this.path(id, RECORD)
       const subject = { name: `plugin ${shortId(id)}`, path, fix: 'delete that file and install the plugin again' }
@@ -73,17 +73,17 @@ export class PluginRecords {
     this.#records.set(record.id, record)
   }
 
-  /** Stores a record with a new package, which `fill` writes into an empty folder. A failure changes nothing. */
+  /** Stores a record with a new package, which `fill` writes into an empty directory. A failure changes nothing. */
   async putWithPackage(
     record: Omit<PluginRecord, keyof Package | 'packageName'>,
-    fill: (folder: string) => Promise<Package>,
+    fill: (directory: string) => Promise<Package>,
   ): Promise<void> {
     const packageName = PACKAGE_PREFIX + shortId(newLocalId())
-    const folder = this.path(record.id, packageName)
-    mkdirSync(folder, { recursive: true, mode: 0o700 })
+    const directory = this.path(record.id, packageName)
+    mkdirSync(directory, { recursive: true, mode: 0o700 })
     try {
-      const filled = await fill(folder)
-      await syncFilesystem(folder)
+      const filled = await fill(directory)
+      await syncFilesystem(directory)
       await this.put({ ...record, ...filled, packageName })
     } finally {
       await this.#tidy(record.id)
@@ -101,7 +101,7 @@ export class PluginRecords {
     const current = this.#records.get(id)?.packageName
     const isOld = (name: string): boolean => name.startsWith(PACKAGE_PREFIX) && name !== current
     const unused = current === undefined ? [''] : readdirSync(this.path(id)).filter(isOld)
-    for (const entry of unused) await removeFolder(this.path(id, entry))
+    for (const entry of unused) await removeDirectory(this.path(id, entry))
   }
 }
 
@@ -110,13 +110,13 @@ function parseRecord(text: string, id: string): PluginRecord | undefined {
   return record.id === id && record.packageName.startsWith(PACKAGE_PREFIX) ? record : undefined
 }
 
-/** Unmounts and deletes a folder. It never deletes through a mount, which may be a user's network storage. */
-export async function removeFolder(folder: string): Promise<void> {
-  if (!pathExists(folder)) return
-  const real = realpathSync(folder)
+/** Unmounts and deletes a directory. It never deletes through a mount, which may be a user's network storage. */
+export async function removeDirectory(directory: string): Promise<void> {
+  if (!pathExists(directory)) return
+  const real = realpathSync(directory)
   for (const path of mountPointsBelow(real)) detachMount(path)
   const [left] = mountPointsBelow(real)
   if (left !== undefined)
-    throw failedPrecondition('plugin-mount-left', `cannot delete ${folder}: ${left} is still mounted`)
+    throw failedPrecondition('plugin-mount-left', `cannot delete ${directory}: ${left} is still mounted`)
   await deleteTree(real)
 }

@@ -7,11 +7,11 @@ import type { PluginConfig, PluginMount, PluginSettings } from '../../../shared/
 import { deviceNumbers, grantedDevices } from '../../lifecycle/devices.ts'
 import type { OciNamespace } from '../../../runtime/oci/runtime-spec.ts'
 import type { PlannedMount, SpecInput } from '../../../runtime/spec/index.ts'
-import { isInSystemFolder } from '../../../runtime/spec/mounts.ts'
+import { isInSystemDirectory } from '../../../runtime/spec/mounts.ts'
 
 const PATH = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 const SHM_BYTES = 64 * 1024 * 1024
-/** Many plugins keep their state here, and rely on dockerd to have created the folder. */
+/** Many plugins keep their state here, and rely on dockerd to have created the directory. */
 const DOCKER_STATE = '/var/lib/docker/plugins'
 
 export interface PluginPaths {
@@ -30,7 +30,7 @@ export function toSpecInput(config: PluginConfig, settings: PluginSettings, path
     destination: resolve('/', mount.destination),
     ...(!canMount(config) && mount.propagation?.endsWith('shared') && { propagation: 'rprivate' }),
   }))
-  checkSystemFolders(paths.root, mounts)
+  checkSystemDirectories(paths.root, mounts)
   return {
     ...NO_OPTIONS,
     rootfs: paths.root,
@@ -52,22 +52,22 @@ export function toSpecInput(config: PluginConfig, settings: PluginSettings, path
 }
 
 /**
- * Refuses a plugin that replaces `/dev`, `/proc` or `/sys`. The OCI runtime uses these folders while it sets up the
+ * Refuses a plugin that replaces `/dev`, `/proc` or `/sys`. The OCI runtime uses these directories while it sets up the
  * container, before it drops its privileges.
  */
-function checkSystemFolders(root: string, mounts: readonly PlannedMount[]): void {
+function checkSystemDirectories(root: string, mounts: readonly PlannedMount[]): void {
   const replaced =
     ['/dev', '/proc', '/sys'].find(
       (path) => lstatSync(join(root, path), { throwIfNoEntry: false })?.isDirectory() === false,
     ) ??
     mounts.find(
       ({ kind, source, destination }) =>
-        kind !== 'tmpfs' && isInSystemFolder(destination) && !isInSystemFolder(resolve(source)),
+        kind !== 'tmpfs' && isInSystemDirectory(destination) && !isInSystemDirectory(resolve(source)),
     )?.destination
   if (replaced !== undefined)
     throw invalidArgument(
       'bad-plugin-mount',
-      `the plugin replaces ${replaced}, which belongs to a system folder, with other files`,
+      `the plugin replaces ${replaced}, which belongs to a system directory, with other files`,
     )
 }
 
@@ -108,7 +108,7 @@ function namespacesOf({ Network, PidHost, IpcHost }: PluginConfig): readonly Oci
 }
 
 function ownMounts({ Network, PropagatedMount }: PluginConfig, paths: PluginPaths): readonly PlannedMount[] {
-  const folder = (source: string, destination: string): PlannedMount => ({
+  const directory = (source: string, destination: string): PlannedMount => ({
     kind: 'bind',
     source,
     destination,
@@ -116,8 +116,8 @@ function ownMounts({ Network, PropagatedMount }: PluginConfig, paths: PluginPath
   })
   const nameFiles = Network.Type === 'host' ? ['/etc/hosts', '/etc/resolv.conf'].filter(pathExists) : []
   return [
-    folder(paths.sockets, '/run/docker/plugins'),
-    ...(PropagatedMount === '' ? [] : [{ ...folder(paths.propagated, PropagatedMount), propagation: 'rshared' }]),
+    directory(paths.sockets, '/run/docker/plugins'),
+    ...(PropagatedMount === '' ? [] : [{ ...directory(paths.propagated, PropagatedMount), propagation: 'rshared' }]),
     ...nameFiles.map((path) => ({ kind: 'file', source: path, destination: path, readOnly: true }) as const),
   ]
 }

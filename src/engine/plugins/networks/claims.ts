@@ -54,21 +54,21 @@ function parseClaim(text: string): Claim | undefined {
 
 export class Claims {
   readonly quarantine: RecordQuarantine
-  readonly #folder: string
+  readonly #directory: string
   readonly #logger: Logger
   readonly #claims = new Map<string, Claim>()
 
-  constructor({ clock, logger }: { readonly clock: Clock; readonly logger: Logger }, folder: string) {
+  constructor({ clock, logger }: { readonly clock: Clock; readonly logger: Logger }, directory: string) {
     this.quarantine = new RecordQuarantine({ clock, logger })
-    this.#folder = folder
+    this.#directory = directory
     this.#logger = logger
   }
 
   load(): void {
-    mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
-    removeUnfinishedSync(this.#folder)
-    for (const id of readdirSync(this.#folder)) {
-      const path = join(this.#folder, id)
+    mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
+    removeUnfinishedSync(this.#directory)
+    for (const id of readdirSync(this.#directory)) {
+      const path = join(this.#directory, id)
       const fix = 'delete it, which may leave an address allocated in the plugin'
       this.quarantine.load(id, { name: 'an allocation of a network plugin', path, fix }, () => {
         const claim = requireIntact(readRecord(path, parseClaim))
@@ -89,7 +89,7 @@ export class Claims {
 
   save(claim: Claim): void {
     this.#claims.set(claim.id, claim)
-    writeDurablySync(join(this.#folder, claim.id), JSON.stringify(claim))
+    writeDurablySync(join(this.#directory, claim.id), JSON.stringify(claim))
   }
 
   /** Sends the claim's calls and forgets it. Throws if a plugin cannot be reached; the remaining calls are kept. */
@@ -107,7 +107,7 @@ export class Claims {
       claim.releases.pop()
       if (claim.releases.length > 0) this.save(claim)
     }
-    rmSync(join(this.#folder, claim.id), { force: true })
+    rmSync(join(this.#directory, claim.id), { force: true })
     this.#claims.delete(claim.id)
   }
 }

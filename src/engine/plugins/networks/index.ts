@@ -44,10 +44,10 @@ type Begin = (owner: Pick<Claim, 'id' | 'networkId' | 'containerId' | 'subnets'>
 /** `defer` is set if the endpoint's network has a plugin. */
 type Prepared = EndpointRequest & { readonly defer?: Defer }
 
-/** @param folder a persistent folder that nothing else uses */
-export function withNetworkPlugins(components: NetworkPluginComponents, folder: string): NetworkPlane {
+/** @param directory a persistent directory that nothing else uses */
+export function withNetworkPlugins(components: NetworkPluginComponents, directory: string): NetworkPlane {
   const { plane } = components
-  const plugins = new NetworkPlugins(components, folder)
+  const plugins = new NetworkPlugins(components, directory)
   return {
     start: () => plane.start().then(() => plugins.start()),
     stop: () => plugins.stop().then(() => plane.stop()),
@@ -94,11 +94,11 @@ class NetworkPlugins {
   readonly #postponed = new WeakSet<Claim>()
   readonly #replayed = new Set<string>()
 
-  constructor(components: NetworkPluginComponents, folder: string) {
+  constructor(components: NetworkPluginComponents, directory: string) {
     this.#plane = components.plane
     this.#logger = components.logger
     this.#directory = components.directory
-    this.#claims = new Claims(components, folder)
+    this.#claims = new Claims(components, directory)
     this.#loop = new ReconcileLoop(components, {
       failed: 'cannot send pending releases to network plugins; retrying',
       round: async (signal) => {

@@ -40,7 +40,7 @@ export async function readRepositories(key: string, file: AsyncIterable<Uint8Arr
   return found
 }
 
-/** Writes the snapshot to an empty Raft folder `dir`, with git, image updates and schedules paused. See `writeRestoredSnapshot`. */
+/** Writes the snapshot to an empty Raft directory `dir`, with git, image updates and schedules paused. See `writeRestoredSnapshot`. */
 export async function writeRestoredLog(
   components: { readonly random: Random },
   { dir, ...place }: { readonly dir: string; readonly key: Uint8Array; readonly self: Member },

@@ -19,7 +19,8 @@ const EMPTY: InitialState = {
 export function planStart(start: RaftStart, self: Member, found: InitialState | undefined): StartState {
   switch (start.mode) {
     case 'bootstrap':
-      if (found !== undefined) throw conflict('raft-state-exists', 'the raft folder already holds the log of a cluster')
+      if (found !== undefined)
+        throw conflict('raft-state-exists', 'the raft directory already holds the log of a cluster')
       return withCommitted(EMPTY, [
         { kind: 'add-learner', member: memberFrom(self) },
         { kind: 'promote', raftId: self.raftId },
@@ -41,7 +42,7 @@ export function planStart(start: RaftStart, self: Member, found: InitialState | 
 }
 
 function missing(): Error {
-  return failedPrecondition('raft-state-missing', 'the raft folder holds no log', {
+  return failedPrecondition('raft-state-missing', 'the raft directory holds no log', {
     hint: 'Start a new cluster with docker swarm init, or join one.',
   })
 }

@@ -1,4 +1,4 @@
-/** The log's interface to the disk: one folder. The simulator implements it with injected faults. */
+/** The log's interface to the disk: one directory. The simulator implements it with injected faults. */
 
 export interface DiskFile {
   size(): Promise<number>
@@ -21,5 +21,5 @@ export interface Disk {
   /** Removes a file. Readers that have it open can continue. A missing file is not an error. */
   remove(name: string): Promise<void>
   /** Makes creations, renames and removals durable. */
-  syncFolder(): Promise<void>
+  syncDirectory(): Promise<void>
 }

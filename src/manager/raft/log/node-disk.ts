@@ -78,12 +78,12 @@ class NodeFile implements DiskFile {
   }
 }
 
-/** Opens a folder. Files have mode 0600, because they hold the cluster's secrets, even though encrypted. */
-export async function openNodeDisk(folder: string): Promise<Disk> {
-  await fs.promises.mkdir(folder, { recursive: true, mode: 0o700 })
-  const at = (name: string): string => path.join(folder, name)
+/** Opens a directory. Files have mode 0600, because they hold the cluster's secrets, even though encrypted. */
+export async function openNodeDisk(directory: string): Promise<Disk> {
+  await fs.promises.mkdir(directory, { recursive: true, mode: 0o700 })
+  const at = (name: string): string => path.join(directory, name)
   return {
-    list: async () => (await fs.promises.readdir(folder)).sort(),
+    list: async () => (await fs.promises.readdir(directory)).sort(),
     async create(name, zeroBytes) {
       const fd = await openAsync(at(name), fs.constants.O_RDWR | fs.constants.O_CREAT | fs.constants.O_TRUNC, 0o600)
       const file = new NodeFile(fd, at(name))
@@ -104,8 +104,8 @@ export async function openNodeDisk(folder: string): Promise<Disk> {
     async remove(name) {
       await fs.promises.unlink(at(name)).catch(ignoreErrno('ENOENT'))
     },
-    async syncFolder() {
-      const fd = await openAsync(folder, fs.constants.O_RDONLY)
+    async syncDirectory() {
+      const fd = await openAsync(directory, fs.constants.O_RDONLY)
       try {
         await syncAsync(fd)
       } finally {

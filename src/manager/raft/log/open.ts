@@ -1,4 +1,4 @@
-/** Opens a raft folder and combines the log and the newest snapshot into the core's initial state. */
+/** Opens a raft directory and combines the log and the newest snapshot into the core's initial state. */
 import type { Entry, HardState, InitialState, SnapshotMeta } from '../core/index.ts'
 import type { Disk } from './disk.ts'
 import { corruptLog } from './errors.ts'
@@ -10,7 +10,7 @@ export type RaftLogOptions = LogStoreOptions
 
 export interface OpenedLog {
   readonly store: LogStore
-  /** Undefined for an empty folder. */
+  /** Undefined for an empty directory. */
   readonly initial: InitialState | undefined
   readonly cut: TailCut | undefined
 }
@@ -49,7 +49,7 @@ async function removeUnused(disk: Disk, recovered: RecoveredLog): Promise<void> 
   const last = recovered.segments.at(-1)?.sequence ?? 0
   for (const sequence of segmentSequences(await disk.list()))
     if (sequence > last) await disk.remove(segmentName(sequence))
-  await disk.syncFolder()
+  await disk.syncDirectory()
 }
 
 async function newestSnapshot(options: RaftLogOptions): Promise<SnapshotMeta | undefined> {

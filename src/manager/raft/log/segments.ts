@@ -52,7 +52,7 @@ export async function createSegment(
   await file.write(0, encodeHeader('segment', { sequence, keyId: keyIdOf(key), salt }), true)
   await file.close()
   await options.disk.rename(`${name}.tmp`, name)
-  await options.disk.syncFolder()
+  await options.disk.syncDirectory()
   const cipher = new RecordCipher(key, salt)
   return {
     sequence,
@@ -165,7 +165,7 @@ export class SegmentSupply {
     this.#next = old.sequence
   }
 
-  /** Afterwards, no file is open or being written, so another log may open the folder. */
+  /** Afterwards, no file is open or being written, so another log may open the directory. */
   async stop(): Promise<void> {
     this.#stopped = true
     this.#retry?.clear()

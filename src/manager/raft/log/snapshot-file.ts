@@ -2,7 +2,7 @@
  * Snapshot files, in the format of records.ts. The first record is the metadata (JSON). Chunks follow, and then a
  * closing record with the number of bytes. A file without a closing record is not valid.
  *
- * A snapshot is written under a temporary name, synced and renamed, and the folder is synced. So a file with a final
+ * A snapshot is written under a temporary name, synced and renamed, and the directory is synced. So a file with a final
  * name is complete.
  */
 import type { Random } from '../../../shared/base/random.ts'
@@ -101,7 +101,7 @@ export class SnapshotWriter {
     await this.#file.sync()
     await this.#file.close()
     await this.#disk.rename(this.#temporary, snapshotName(this.meta))
-    await this.#disk.syncFolder()
+    await this.#disk.syncDirectory()
   }
 
   async abort(): Promise<void> {

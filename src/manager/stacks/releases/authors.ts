@@ -95,7 +95,7 @@ function requireOwnInputs({ draft, wanted, plan }: AuthorCheck): void {
     const author = authors.find((each) => each !== ADMIN && mayGain(draft, each))
     if (author === undefined) continue
     const problem = `${service} needs a new build, but its files are those of ${formatAuthor(view, author)}`
-    throw failedPrecondition('deployer-inputs', `${problem}; deploy it from its folder with "essaim stack deploy"`)
+    throw failedPrecondition('deployer-inputs', `${problem}; deploy it from its directory with "essaim stack deploy"`)
   }
 }
 

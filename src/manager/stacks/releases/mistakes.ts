@@ -8,10 +8,10 @@ import { hostsOf, listNewRoutedPorts, parseRoutes } from '../../../shared/http-r
 import type { Draft } from './draft.ts'
 import { contentOf, listReleases, listServices } from './records.ts'
 
-/** A project in a folder of another name is the same if at least this share of its marks are. */
+/** A project in a directory of another name is the same if at least this share of its marks are. */
 const SAME_PROJECT_SHARE = 2 / 3
-/** The same in a folder of the same name, such as `deploy`. There, a tiny project may change completely. */
-const SAME_FOLDER_SHARE = 1 / 4
+/** The same in a directory of the same name, such as `deploy`. There, a tiny project may change completely. */
+const SAME_DIRECTORY_SHARE = 1 / 4
 const MIN_MARKS = 5
 
 /** Call this when the draft has the new services. @param existing the stack's services before */
@@ -24,7 +24,7 @@ export function askAboutMistakes(
   const { view, stack } = draft.writer
   const isPreview = view.byName('gitSource', stack).length > 0
   if (isPreview || existing.length === 0) return
-  if (wanted.projectJson !== undefined) askAboutFolder(draft, JSON.parse(wanted.projectJson) as ReleaseProject)
+  if (wanted.projectJson !== undefined) askAboutDirectory(draft, JSON.parse(wanted.projectJson) as ReleaseProject)
   const before = existing.flatMap(listRoutes)
   const after = listServices(view, stack).flatMap(listRoutes)
   askAboutDomains(draft, before, after)
@@ -32,12 +32,12 @@ export function askAboutMistakes(
   for (const service of existing) askAboutPorts(draft, service, openPorts)
 }
 
-function askAboutFolder({ writer: { view, stack }, questions }: Draft, project: ReleaseProject): void {
+function askAboutDirectory({ writer: { view, stack }, questions }: Draft, project: ReleaseProject): void {
   const complete = listReleases(view, stack).filter(({ state }) => state === ReleaseState.COMPLETE)
   const [json] = complete.flatMap((release) => contentOf(view, release).projectJson ?? [])
   const running = json === undefined ? project : (JSON.parse(json) as ReleaseProject)
   if (isOtherProject(running, project)) {
-    const Text = `${stack} was deployed from the folder ${running.Folder}, and this one seems to be another project, which would replace it`
+    const Text = `${stack} was deployed from the directory ${running.Folder}, and this one seems to be another project, which would replace it`
     questions.push({
       ID: 'other-project',
       Text,
@@ -53,11 +53,11 @@ function askAboutFolder({ writer: { view, stack }, questions }: Draft, project: 
   questions.push({ ID: 'missing-commit', Text })
 }
 
-/** One folder often has more files than the other, so the smaller one is the measure. */
+/** One directory often has more files than the other, so the smaller one is the measure. */
 function isOtherProject(running: ReleaseProject, project: ReleaseProject): boolean {
   const common = new Set(running.Marks).intersection(new Set(project.Marks))
   const count = Math.min(running.Marks.length, project.Marks.length)
-  if (running.Folder === project.Folder) return count >= MIN_MARKS && common.size <= count * SAME_FOLDER_SHARE
+  if (running.Folder === project.Folder) return count >= MIN_MARKS && common.size <= count * SAME_DIRECTORY_SHARE
   return common.size < count * SAME_PROJECT_SHARE
 }
 

@@ -7,8 +7,8 @@ import { UPGRADE_DATABASE } from '../../../shared/base/database-upgrades.ts'
 import { listDataMounts } from '../../../shared/service-spec/data-mounts.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import type { ReadView } from '../../store/index.ts'
-import { describeLostDatabase, findLeftFolder, hostnameOf, listLeftMounts, listPlaces } from '../../volumes/index.ts'
-import { listHiddenFolders, type IsEmpty } from '../../volumes/index.ts'
+import { describeLostDatabase, findLeftDirectory, hostnameOf, listLeftMounts, listPlaces } from '../../volumes/index.ts'
+import { listHiddenDirectories, type IsEmpty } from '../../volumes/index.ts'
 import {
   compareImages,
   formatImage,
@@ -117,16 +117,16 @@ function askAboutSeparation(
   // Without that flag, a rollback gives a database other files only by restoring them.
   if (loss !== undefined && draft.isRollback && !changesDatabases(facts)) return undefined
   const mounts = listLeftMounts(view, old, spec, isEmpty)
-  const folder = findLeftFolder(view, old, spec, isEmpty)
+  const directory = findLeftDirectory(view, old, spec, isEmpty)
   const clauses = [
     ...(loss === undefined ? [] : [`the database ${name} ${loss}`]),
     ...(mounts.length === 0 ? [] : [`${name} would no longer have ${mounts.map(formatMount).join(', ')}`]),
-    ...listHiddenFolders(view, old, spec, isEmpty).map(
+    ...listHiddenDirectories(view, old, spec, isEmpty).map(
       (path) => `a new mount of ${name} would hide the files in ${path}`,
     ),
-    ...(folder
+    ...(directory
       ? [
-          `${name} could leave node ${hostnameOf(view, folder.nodeId)} and its files in ${folder.source}, unless a constraint keeps it there`,
+          `${name} could leave node ${hostnameOf(view, directory.nodeId)} and its files in ${directory.source}, unless a constraint keeps it there`,
         ]
       : []),
   ]
@@ -134,7 +134,7 @@ function askAboutSeparation(
   const advice = loss !== undefined && mayBeUpgrade(view, old, spec) ? UPGRADE_ADVICE : adviseOldName(old, spec)
   const Text = `${clauses.join('; ')}. The files stay there, but nothing copies them to the new place${draft.isRollback ? '' : advice}`
   draft.questions.push({ ID: `other-data:${name}`, Text })
-  return loss === undefined && folder === undefined ? 'other-mounts' : 'place'
+  return loss === undefined && directory === undefined ? 'other-mounts' : 'place'
 }
 
 const UPGRADE_ADVICE =

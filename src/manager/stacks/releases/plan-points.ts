@@ -123,7 +123,7 @@ function reportUnmanaged(draft: Draft, risk: Risk): void {
   const policy = findPolicy(draft, risk, [risk.entry])
   if (policy === 'off') return
   for (const { type, source } of listUnmanagedData(risk.entry.spec)) {
-    const subject = `${type === MountType.BIND ? 'host folder' : 'volume'} ${source}`
+    const subject = `${type === MountType.BIND ? 'host directory' : 'volume'} ${source}`
     reportNoPoint(draft, policy, subject, "only named volumes on the nodes' own disks get one")
   }
 }

@@ -45,7 +45,7 @@ export function withManualScaling(spec: ServiceSpec, deployed?: ServiceSpec, cur
   return [wanted, then, now].includes(undefined) || then === now ? spec : { ...spec, mode: current?.mode }
 }
 
-/** Returns true if both write to the same volume or host folder. */
+/** Returns true if both write to the same volume or host directory. */
 export function sharesData(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
   const sources = new Set(writableMounts(right?.task).map(({ source }) => source))
   return writableMounts(left?.task).some(({ source }) => sources.has(source))

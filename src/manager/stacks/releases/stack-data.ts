@@ -9,7 +9,7 @@ import {
 import { findServiceDatabase, needsPeers } from '../../../shared/service-spec/databases.ts'
 import { NO_DATA } from '../../backup/coverage.ts'
 import { volumeKeys, type ReadView } from '../../store/index.ts'
-import { hasSeveralTasks, listDataFolders, runsDatabase } from '../../volumes/databases.ts'
+import { hasSeveralTasks, listDataDirectories, runsDatabase } from '../../volumes/databases.ts'
 import {
   isVolumeOf,
   servicesUsing,
@@ -59,11 +59,11 @@ export function listWrittenVolumes(view: ReadView, { name, spec }: ReleaseServic
 
 /** Returns the mounts with a database's files. If the spec does not show them, they may be in any writable mount. */
 export function listMainMounts(spec: ServiceSpec | undefined): readonly Mount[] {
-  const known = listDataFolders(spec?.task).map(({ mount }) => mount)
+  const known = listDataDirectories(spec?.task).map(({ mount }) => mount)
   return known.length > 0 ? known : writableMounts(spec?.task).filter(({ source }) => !NO_DATA.test(source))
 }
 
-/** Returns the host folders, and the volumes of file servers and plugins. */
+/** Returns the host directories, and the volumes of file servers and plugins. */
 export function listUnmanagedData(spec: ServiceSpec | undefined): readonly Mount[] {
   const managed = trackedMounts(spec?.task)
   return listMainMounts(spec).filter((mount) => !managed.includes(mount))

@@ -88,7 +88,7 @@ export function deployService(
   return { service, warnings }
 }
 
-/** In a new stack, a named volume is one folder. A stack from Docker's client or an earlier build keeps Swarm's meaning. */
+/** In a new stack, a named volume is one directory. A stack from Docker's client or an earlier build keeps Swarm's meaning. */
 function findStackTraits({ view, stack }: Writer): Pick<Service, 'joinsVolumes'> {
   if ((view.cluster()?.featureLevel ?? 0) < STACK_VOLUMES_LEVEL) return {}
   const others = listServices(view, stack)

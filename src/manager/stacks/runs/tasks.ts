@@ -60,7 +60,7 @@ function toOneOff(view: ReadView, model: TaskModel, { id, userId, nowMs }: NewOn
   })
 }
 
-/** A one-off task gets the data of the service's first slot. The scheduler finds its volumes, but not its host folders. */
+/** A one-off task gets the data of the service's first slot. The scheduler finds its volumes, but not its host directories. */
 function findPlace(view: ReadView, { spec, service }: TaskModel): Pick<Task, 'slot' | 'nodeId'> {
   const placed = service ? [...view.tasks({ serviceId: service.id })].filter(({ nodeId }) => nodeId !== '') : []
   const [first] = placed.sort(
@@ -68,8 +68,8 @@ function findPlace(view: ReadView, { spec, service }: TaskModel): Pick<Task, 'sl
   )
   if (first?.slot === GLOBAL_SLOT) return { slot: GLOBAL_SLOT, nodeId: first.nodeId }
   const slot = first?.slot ?? 1
-  const hasHostFolder = containerOf(spec)?.mounts.some(({ type }) => type === MountType.BIND) === true
-  if (!hasHostFolder || trackedMounts(spec.task).length > 0) return { slot, nodeId: '' }
+  const hasHostDirectory = containerOf(spec)?.mounts.some(({ type }) => type === MountType.BIND) === true
+  if (!hasHostDirectory || trackedMounts(spec.task).length > 0) return { slot, nodeId: '' }
   return { slot, nodeId: (first ?? service?.data?.places[0])?.nodeId ?? '' }
 }
 

@@ -10,7 +10,7 @@ import type { TaskLog } from '../../../engine/contract.ts'
 import { SerialQueue } from '../../../shared/base/lifecycle.ts'
 import type { ArchiveLimits, JobReport } from './contract.ts'
 import { readJsonLines, type LogJobs } from './jobs.ts'
-import { formatFolderName, formatSegmentName, listNames, measureRoom, readFirstNs } from './layout.ts'
+import { formatDirectoryName, formatSegmentName, listNames, measureRoom, readFirstNs } from './layout.ts'
 
 /** So many new bytes are compressed at once. Less waits, so that a crash loop does not start a process each time. */
 const PROMPT_BYTES = 2 ** 20
@@ -27,7 +27,7 @@ export interface ArchiveComponents {
 }
 
 export class LogArchive {
-  readonly folder: string
+  readonly directory: string
   readonly #components: ArchiveComponents
   readonly #limits: ArchiveLimits
   readonly #loop: ReconcileLoop
@@ -37,9 +37,9 @@ export class LogArchive {
   #tidiedMs: number
   #isClosed = false
 
-  constructor(components: ArchiveComponents, options: ArchiveLimits & { readonly folder: string }) {
+  constructor(components: ArchiveComponents, options: ArchiveLimits & { readonly directory: string }) {
     this.#components = components
-    this.folder = options.folder
+    this.directory = options.directory
     this.#limits = { maxBytes: options.maxBytes, maxAgeMs: options.maxAgeMs }
     this.#tidiedMs = components.clock.monotonicMs()
     const failed = 'cannot compress or delete archived logs'
@@ -62,9 +62,9 @@ export class LogArchive {
       await using handle = await open(file)
       const firstNs = await readFirstNs(handle, encoding === '.gz')
       if (firstNs === undefined || (await measureRoom(file)) < 0) return
-      const folder = join(this.folder, formatFolderName({ id: serviceId, name: serviceName, stack }))
-      await mkdir(folder, { recursive: true, mode: 0o700 })
-      await rename(file, join(folder, formatSegmentName({ firstNs, slot, taskId, encoding })))
+      const directory = join(this.directory, formatDirectoryName({ id: serviceId, name: serviceName, stack }))
+      await mkdir(directory, { recursive: true, mode: 0o700 })
+      await rename(file, join(directory, formatSegmentName({ firstNs, slot, taskId, encoding })))
       const { size } = await handle.stat()
       this.#newBytes += size
     } catch (error) {
@@ -76,9 +76,9 @@ export class LogArchive {
   /** Deletes all files, and keeps no more until `reopen`. The next cluster of this node must not see them. */
   async erase(): Promise<void> {
     this.#isClosed = true
-    await rm(this.folder, { recursive: true, force: true, maxRetries: 3 }).catch((error: unknown) =>
+    await rm(this.directory, { recursive: true, force: true, maxRetries: 3 }).catch((error: unknown) =>
       this.#components.logger.warn(
-        { folder: this.folder, reason: messageOf(error) },
+        { directory: this.directory, reason: messageOf(error) },
         'cannot delete the archived logs',
       ),
     )
@@ -90,7 +90,7 @@ export class LogArchive {
 
   /** Deletes so many bytes of the oldest logs, because other work needs the space. */
   async shrink(yieldBytes: number): Promise<void> {
-    if ((await listNames(this.folder)).length === 0) return
+    if ((await listNames(this.directory)).length === 0) return
     await this.#tidying.run(() => this.#tidy({ ...this.#limits, yieldBytes }, AbortSignal.timeout(SHRINK_TIMEOUT_MS)))
   }
 
@@ -105,7 +105,7 @@ export class LogArchive {
     let last: JobReport = {}
     const { clock, jobs } = this.#components
     const date = readDate(clock)
-    const job = jobs.start({ kind: 'tidy', folder: this.folder, limits: { ...limits, date } }, signal)
+    const job = jobs.start({ kind: 'tidy', directory: this.directory, limits: { ...limits, date } }, signal)
     for await (const report of readJsonLines<JobReport>(job.output)) {
       if (report.problem !== undefined) throw new Error(report.problem)
       last = { ...last, ...report }
@@ -117,7 +117,7 @@ export class LogArchive {
   async #isDue(): Promise<boolean> {
     if (this.#newBytes >= PROMPT_BYTES) return true
     const waitedMs = this.#components.clock.monotonicMs() - this.#tidiedMs
-    if (waitedMs < FULL_DISK_MS || (await listNames(this.folder)).length === 0) return false
-    return waitedMs >= (this.#newBytes > 0 ? SMALL_FILES_MS : IDLE_MS) || (await measureRoom(this.folder)) < 0
+    if (waitedMs < FULL_DISK_MS || (await listNames(this.directory)).length === 0) return false
+    return waitedMs >= (this.#newBytes > 0 ? SMALL_FILES_MS : IDLE_MS) || (await measureRoom(this.directory)) < 0
   }
 }

@@ -102,6 +102,11 @@ export interface ArchiveLimits {
 
 /** The first line of a process's input. A `match` job then gets one list of texts per line. */
 export type LogJob =
-  | { readonly kind: 'search'; readonly folder: string; readonly live: readonly TaskLog[]; readonly search: NodeSearch }
-  | { readonly kind: 'tidy'; readonly folder: string; readonly limits: ArchiveLimits }
+  | {
+      readonly kind: 'search'
+      readonly directory: string
+      readonly live: readonly TaskLog[]
+      readonly search: NodeSearch
+    }
+  | { readonly kind: 'tidy'; readonly directory: string; readonly limits: ArchiveLimits }
   | { readonly kind: 'match'; readonly filter: LineFilter }

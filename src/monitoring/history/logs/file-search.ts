@@ -39,11 +39,11 @@ const firstMsOf = ({ firstNs }: LogFile): number => Number(firstNs / 1_000_000n)
 
 type Send = (report: JobReport) => Promise<void>
 
-export async function searchFiles({ folder, live, search }: LogJob & { kind: 'search' }, send: Send): Promise<void> {
+export async function searchFiles({ directory, live, search }: LogJob & { kind: 'search' }, send: Send): Promise<void> {
   await using opened = new AsyncDisposableStack()
   const newestFirst = search.tail !== undefined
   // Files move from containers to the archive. In this order none is missed, and the map drops those seen twice.
-  const found = [...(await openLive(live, opened)), ...(await listArchived(folder, search.serviceIds))]
+  const found = [...(await openLive(live, opened)), ...(await listArchived(directory, search.serviceIds))]
   const files = new Map(found.toReversed().map((file) => [`${file.taskId} ${String(file.firstNs)}`, file]))
   const reader = new FileReader(search, send)
   const inOrder = [...files.values()].sort((a, b) => Number(a.firstNs - b.firstNs))
@@ -85,14 +85,14 @@ async function openLive(logs: readonly TaskLog[], opened: AsyncDisposableStack):
 
 async function listArchived(archive: string, serviceIds: readonly string[]): Promise<readonly LogFile[]> {
   const files: LogFile[] = []
-  for (const { id: serviceId, folder } of await layout.listServices(archive)) {
-    for (const name of serviceIds.includes(serviceId) ? await layout.listNames(folder) : []) {
+  for (const { id: serviceId, directory } of await layout.listServices(archive)) {
+    for (const name of serviceIds.includes(serviceId) ? await layout.listNames(directory) : []) {
       const segment = layout.parseSegmentName(name)
       if (segment === undefined) continue
       // The file may be compressed at any moment.
       const paths = ([segment.encoding, '.zst'] as const).map((encoding) => ({
         encoding,
-        path: join(folder, layout.formatSegmentName({ ...segment, encoding })),
+        path: join(directory, layout.formatSegmentName({ ...segment, encoding })),
       }))
       const status = paths
         .values()

@@ -15,7 +15,7 @@ import type { StoredService } from './contract.ts'
 
 /** The kernel takes modification times from a clock that may be a tick behind that of the lines. */
 export const MTIME_LAG_MS = 20
-/** A longer label would not fit into a folder's name. It is left out, so that only admins see such logs. */
+/** A longer label would not fit into a directory's name. It is left out, so that only admins see such logs. */
 const MAX_STACK_LENGTH = 128
 const HEAD_BYTES = 1_024
 
@@ -29,14 +29,14 @@ export interface LogSegment {
   readonly encoding: Encoding
 }
 
-export function formatFolderName({ id, name, stack }: StoredService): string {
+export function formatDirectoryName({ id, name, stack }: StoredService): string {
   const service = [id, name].map(encodeURIComponent).join('+')
   const owner = encodeURIComponent(stack)
   return `${service}+${owner.length > MAX_STACK_LENGTH ? '' : owner}`
 }
 
-function parseFolderName(folder: string): StoredService | undefined {
-  const fields = new URLSearchParams(folder.replace(/^([^+]+)\+([^+]*)\+/, 'id=$1&name=$2&stack='))
+function parseDirectoryName(directory: string): StoredService | undefined {
+  const fields = new URLSearchParams(directory.replace(/^([^+]+)\+([^+]*)\+/, 'id=$1&name=$2&stack='))
   const id = fields.get('id')
   const name = fields.get('name')
   const stack = fields.get('stack')
@@ -53,20 +53,20 @@ export function parseSegmentName(name: string): LogSegment | undefined {
   return { firstNs: BigInt(first), slot: Number(slot), taskId, encoding: encoding as Encoding }
 }
 
-/** Returns no names for a folder that does not exist. */
-export async function listNames(folder: string): Promise<readonly string[]> {
+/** Returns no names for a directory that does not exist. */
+export async function listNames(directory: string): Promise<readonly string[]> {
   try {
-    return await readdir(folder)
+    return await readdir(directory)
   } catch (error) {
     if (['ENOENT', 'ENOTDIR'].includes(systemErrorCode(error) ?? '')) return []
     throw error
   }
 }
 
-export async function listServices(archive: string): Promise<readonly (StoredService & { folder: string })[]> {
+export async function listServices(archive: string): Promise<readonly (StoredService & { directory: string })[]> {
   return (await listNames(archive)).flatMap((name) => {
-    const service = parseFolderName(name)
-    return service ? { ...service, folder: `${archive}/${name}` } : []
+    const service = parseDirectoryName(name)
+    return service ? { ...service, directory: `${archive}/${name}` } : []
   })
 }
 

@@ -12,11 +12,11 @@ import { listServices, MTIME_LAG_MS } from './layout.ts'
 export interface NodeLogs {
   readonly clock: Clock
   readonly jobs: LogJobs
-  readonly folder: string
+  readonly directory: string
   taskLogs(): readonly TaskLog[]
 }
 
-export async function listNodeLogs({ clock, folder, taskLogs }: NodeLogs): Promise<NodeInventory> {
+export async function listNodeLogs({ clock, directory, taskLogs }: NodeLogs): Promise<NodeInventory> {
   const live = taskLogs().map(({ serviceId: id, serviceName: name, stack }) => ({
     id,
     name,
@@ -24,8 +24,8 @@ export async function listNodeLogs({ clock, folder, taskLogs }: NodeLogs): Promi
     archivedUntilMs: 0,
   }))
   const services = new Map(live.map((service) => [service.id, service]))
-  for (const { folder: path, ...service } of await listServices(folder)) {
-    // A file enters its folder after its last line was written.
+  for (const { directory: path, ...service } of await listServices(directory)) {
+    // A file enters its directory after its last line was written.
     const changedMs = (await stat(path).catch(ignoreErrno('ENOENT')))?.mtimeMs ?? 0
     const known = services.get(service.id) ?? { ...service, archivedUntilMs: 0 }
     services.set(service.id, { ...known, archivedUntilMs: Math.max(known.archivedUntilMs, changedMs + MTIME_LAG_MS) })
@@ -37,6 +37,6 @@ export async function searchNodeLogs(node: NodeLogs, search: NodeSearch, context
   const live = node
     .taskLogs()
     .filter(({ serviceId, taskId }) => search.serviceIds.includes(serviceId) && taskId.startsWith(search.task ?? ''))
-  const { output } = node.jobs.start({ kind: 'search', folder: node.folder, live, search }, context.signal)
+  const { output } = node.jobs.start({ kind: 'search', directory: node.directory, live, search }, context.signal)
   await pipeline(output, context.accept(), { end: false, signal: context.signal })
 }

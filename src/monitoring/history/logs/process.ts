@@ -30,7 +30,7 @@ async function perform(job: LogJob, input: AsyncIterable<unknown>): Promise<void
     if (!process.stdout.writableNeedDrain) void send({})
   })
   if (job.kind === 'search') await searchFiles(job, send)
-  else await send({ postponed: await tidy(job.folder, job.limits, clock) })
+  else await send({ postponed: await tidy(job.directory, job.limits, clock) })
 }
 
 const input = readJsonLines<unknown>(process.stdin)

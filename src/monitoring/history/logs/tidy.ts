@@ -19,7 +19,7 @@ const MAX_COMPRESS_MS = 20_000
 const MIN_COMPRESS_BYTES = 4_096
 
 interface FoundFile extends KeptFile {
-  readonly folder: string
+  readonly directory: string
   readonly path: string
   /** Undefined for the rest of an interrupted compression. */
   readonly segment: LogSegment | undefined
@@ -49,20 +49,20 @@ export async function tidy(archive: string, limits: ArchiveLimits, clock: Clock)
 
 async function listFiles(archive: string): Promise<readonly FoundFile[]> {
   const files: FoundFile[] = []
-  for (const { name: service, folder } of await listServices(archive)) {
+  for (const { name: service, directory } of await listServices(archive)) {
     // The rest of a compression comes first, so that it is gone when that compression is repeated.
-    for (const name of (await listNames(folder)).toSorted().reverse()) {
-      const path = join(folder, name)
+    for (const name of (await listNames(directory)).toSorted().reverse()) {
+      const path = join(directory, name)
       const { size: bytes, mtimeMs: lastMs } = statSync(path)
-      files.push({ service, folder, path, bytes, lastMs, segment: parseSegmentName(name) })
+      files.push({ service, directory, path, bytes, lastMs, segment: parseSegmentName(name) })
     }
   }
   return files
 }
 
 /** A file that cannot be compressed stays as it is, until the limits delete it. */
-async function compress({ folder, path, lastMs }: FoundFile, segment: LogSegment): Promise<void> {
-  const target = join(folder, formatSegmentName({ ...segment, encoding: '.zst' }))
+async function compress({ directory, path, lastMs }: FoundFile, segment: LogSegment): Promise<void> {
+  const target = join(directory, formatSegmentName({ ...segment, encoding: '.zst' }))
   const part = `${target}.part`
   // eslint-disable-next-line essaim/no-discarded-errors -- the original file stays
   try {
@@ -99,7 +99,7 @@ async function deleteFiles(
   }
   const deleted = planDeletions(files, limits)
   for (const { path } of deleted) await rm(path, { force: true, recursive: true })
-  // This fails for a folder that still has files. Another empty one may be about to get its first.
-  for (const folder of new Set(deleted.map((file) => file.folder)))
-    await bestEffort('remove a directory of logs', () => rmdir(folder).catch(ignoreErrno('ENOTEMPTY', 'ENOENT')))
+  // This fails for a directory that still has files. Another empty one may be about to get its first.
+  for (const directory of new Set(deleted.map((file) => file.directory)))
+    await bestEffort('remove a directory of logs', () => rmdir(directory).catch(ignoreErrno('ENOTEMPTY', 'ENOENT')))
 }

@@ -42,15 +42,15 @@ const MAX_ROWS = 100_000
 export type DiskRoom = 'enough' | 'scarce' | 'none'
 
 export class MetricsDatabase {
-  readonly #folder: string
+  readonly #directory: string
 
-  constructor(folder: string) {
-    this.#folder = folder
+  constructor(directory: string) {
+    this.#directory = directory
   }
 
   /** Adds the samples to each tier, and deletes what is too old. If a tier fails, the others still get them. */
   add(source: Source, samples: readonly Sample[], room: DiskRoom, date = dateOf(samples)): void {
-    mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
+    mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
     const errors: unknown[] = []
     for (const tier of TIERS[source]) {
       const givesWay = (source === 'copy' || tier === TIERS.own[0]) && room !== 'enough'
@@ -73,7 +73,7 @@ export class MetricsDatabase {
     for (const tier of tiers.slice(Math.max(first, 0))) {
       const stepMs = Math.max(tier.stepMs, query.stepMs)
       const endMs = Math.min(query.endMs, Math.floor(coveredFromMs / stepMs) * stepMs)
-      if (endMs <= query.startMs || !pathExists(join(this.#folder, tier.file))) continue
+      if (endMs <= query.startMs || !pathExists(join(this.#directory, tier.file))) continue
       const layer = this.#use(tier, (db) => readLayer(db, tier, nodeId, { ...query, stepMs, endMs }))
       if (layer === undefined) continue
       layers.push(layer)
@@ -84,7 +84,7 @@ export class MetricsDatabase {
 
   /** Returns undefined if the file was damaged. It is then deleted, and the next write starts a new one. */
   #use<T>(tier: Tier, work: (db: DatabaseSync) => T): T | undefined {
-    const db = new DatabaseSync(join(this.#folder, tier.file))
+    const db = new DatabaseSync(join(this.#directory, tier.file))
     try {
       enableShrinking(db)
       db.exec(SCHEMA)
@@ -99,7 +99,7 @@ export class MetricsDatabase {
   }
 
   #remove({ file }: Tier): void {
-    for (const suffix of ['-journal', '']) rmSync(join(this.#folder, file + suffix), { force: true })
+    for (const suffix of ['-journal', '']) rmSync(join(this.#directory, file + suffix), { force: true })
   }
 }
 

@@ -39,7 +39,7 @@ const LAST_SAVE_MS = 1_000
 export class MetricsRecorder {
   sampler = new Sampler()
   readonly #components: RecorderComponents
-  readonly #options: { readonly folder: string; readonly threadUrl: URL }
+  readonly #options: { readonly directory: string; readonly threadUrl: URL }
   #database: DatabaseThread<MetricsDatabase> | undefined
   #timer: Timer | undefined
   /** The last two minutes, for the managers' copies. */
@@ -51,7 +51,7 @@ export class MetricsRecorder {
   /** The reasons of the failures since the last successful write. */
   #failures: readonly string[] = []
 
-  constructor(components: RecorderComponents, options: { readonly folder: string; readonly threadUrl: URL }) {
+  constructor(components: RecorderComponents, options: { readonly directory: string; readonly threadUrl: URL }) {
     this.#components = components
     this.#options = options
     const { peers } = components
@@ -88,7 +88,7 @@ export class MetricsRecorder {
     this.#unsaved = []
     await this.stop()
     await this.#database?.stop()
-    await rm(this.#options.folder, { recursive: true, force: true })
+    await rm(this.#options.directory, { recursive: true, force: true })
   }
 
   warnings(): readonly string[] {
@@ -195,7 +195,7 @@ export class MetricsRecorder {
   }
 
   #open(): DatabaseThread<MetricsDatabase> {
-    const { folder, threadUrl } = this.#options
-    return (this.#database ??= new DatabaseThread('metrics', threadUrl, { path: folder }))
+    const { directory, threadUrl } = this.#options
+    return (this.#database ??= new DatabaseThread('metrics', threadUrl, { path: directory }))
   }
 }

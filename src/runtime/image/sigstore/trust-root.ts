@@ -22,7 +22,7 @@ import { sha256Digest } from '../../layers/chain.ts'
 export interface TrustSource {
   /** Path of a `trusted_root.json`. If it is set, TUF is not used. */
   readonly file?: string | undefined
-  /** Folder for the TUF metadata. */
+  /** Directory for the TUF metadata. */
   readonly cache: string
   /** The default is Sigstore's public repository. */
   readonly repository?: { readonly url: string; readonly firstRoot: Buffer }

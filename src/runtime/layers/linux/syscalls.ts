@@ -71,7 +71,7 @@ export function makeWhiteout(path: string): void {
 export const OPAQUE = 'trusted.overlay.opaque'
 
 /**
- * Hides everything that lower layers have in this folder. @param path a byte string
+ * Hides everything that lower layers have in this directory. @param path a byte string
  * @throws the system's error
  */
 export function makeOpaque(path: string): void {
@@ -98,13 +98,13 @@ export function openSocketPair(bytes: number): { readonly reader: number; readon
 const limitSyncs = pLimit(2)
 
 /**
- * Calls syncfs(2) off the main thread for the filesystem that contains `folder`.
+ * Calls syncfs(2) off the main thread for the filesystem that contains `directory`.
  * @throws the system's error
  */
-export async function syncFilesystem(folder: string): Promise<void> {
-  const fd = openSync(folder, 'r')
+export async function syncFilesystem(directory: string): Promise<void> {
+  const fd = openSync(directory, 'r')
   try {
-    if ((await limitSyncs(() => libc.syncfs(fd))) !== 0) throw new Error(`syncfs ${folder} failed`)
+    if ((await limitSyncs(() => libc.syncfs(fd))) !== 0) throw new Error(`syncfs ${directory} failed`)
   } finally {
     closeSync(fd)
   }

@@ -7,7 +7,7 @@
  */
 import { invalidArgument } from '../../../shared/base/errors.ts'
 
-export type TarEntryType = 'file' | 'folder' | 'symlink' | 'hardlink' | 'other'
+export type TarEntryType = 'file' | 'directory' | 'symlink' | 'hardlink' | 'other'
 
 export interface TarHeader {
   /** Path in the archive, without a leading `./` and a trailing `/`. */
@@ -287,13 +287,13 @@ function typeOf(flag: string, path: string): TarEntryType {
     case '\0':
     case '7':
     case 'S':
-      return path.endsWith('/') ? 'folder' : 'file'
+      return path.endsWith('/') ? 'directory' : 'file'
     case '1':
       return 'hardlink'
     case '2':
       return 'symlink'
     case '5':
-      return 'folder'
+      return 'directory'
     default:
       return 'other'
   }

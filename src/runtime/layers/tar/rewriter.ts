@@ -86,10 +86,10 @@ export class TarRewriter {
   }
 }
 
-/** Returns a path relative to the folder, because tar takes all names as they are. */
+/** Returns a path relative to the directory, because tar takes all names as they are. */
 function innerPath(path: string): string {
   if (path.split('/').includes('..'))
-    throw invalidArgument('bad-archive', `cannot unpack ${JSON.stringify(toText(path))}: it leads out of the folder`)
+    throw invalidArgument('bad-archive', `cannot unpack ${JSON.stringify(toText(path))}: it leads out of the directory`)
   return path.replace(/^\/+/, '') || '.'
 }
 

@@ -16,7 +16,7 @@ const TYPE_FLAGS = {
   symlink: '2',
   'character-device': '3',
   'block-device': '4',
-  folder: '5',
+  directory: '5',
   pipe: '6',
   pax: 'x',
   'long-path': 'L',
@@ -57,7 +57,7 @@ export function tarPadding(size: number): Buffer {
 export function tarHeader(member: TarMember): Buffer {
   const { type, owner, device = 0 } = member
   const header = new Header()
-  header.text('path', 0, type === 'folder' ? `${member.path}/` : member.path)
+  header.text('path', 0, type === 'directory' ? `${member.path}/` : member.path)
   header.octal(100, 8, member.mode)
   header.number('uid', 108, 8, owner?.uid ?? 0)
   header.number('gid', 116, 8, owner?.gid ?? 0)

@@ -3,7 +3,7 @@ import * as z from 'zod/mini'
 import { FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
 
 export const BackupTargetRequest = z.object({
-  /** The target: `s3:…`, `sftp:…`, `rest:…` or a folder. */
+  /** The target: `s3:…`, `sftp:…`, `rest:…` or a directory. */
   URL: z.optional(TEXT),
   /** The user of a REST server, or the access key for S3. */
   User: z.optional(TEXT),
@@ -74,7 +74,7 @@ export type BackupEntry = Infer<typeof BackupEntry>
 
 /** The cluster's state, its images, or a volume. */
 export const BackupSubject = z.object({
-  /** The folder at the target. */
+  /** The directory at the target. */
   Repository: TEXT,
   /** '' unless it is a volume. */
   VolumeID: TEXT,

@@ -3,7 +3,7 @@
  * server's checks, the types of handlers and clients, and docs/reference/openapi.yaml derive from the declarations, and
  * the doc comments become that file's descriptions. See "Add a route" in HACKING.md.
  *
- * Clients import only types from this folder, so that they never load zod.
+ * Clients import only types from this directory, so that they never load zod.
  */
 import { BACKUP_ROUTES } from './backups.ts'
 import { CONTAINMENT_ROUTES } from './containment.ts'

@@ -139,7 +139,7 @@ export const ReleaseService = z.object({
   PreStart: z.optional(z.array(JSON_OBJECT)),
   /** Its result replaces the image of `Spec`, and of each step in `PreStart` that has the same image. */
   Build: z.optional(ReleaseBuild),
-  /** Files and folders of the project, which the tasks get as read-only mounts. */
+  /** Files and directories of the project, which the tasks get as read-only mounts. */
   Shipped: z.optional(z.array(ShippedPath).check(z.maxLength(MAX_SHIPPED_PATHS))),
 })
 export type ReleaseService = Infer<typeof ReleaseService>
@@ -166,7 +166,7 @@ export const ReleaseFile = z.object({
 export type ReleaseFile = Infer<typeof ReleaseFile>
 
 export const ReleaseSource = z.object({
-  /** The path below the project's folder. */
+  /** The path below the project's directory. */
   Name: TEXT,
   Text: TEXT,
 })
@@ -182,9 +182,9 @@ export const DataCheck = z.object({
 })
 export type DataCheck = Infer<typeof DataCheck>
 
-/** What the client knows about its folder. With it, the cluster notices the wrong project, or an old checkout. */
+/** What the client knows about its directory. With it, the cluster notices the wrong project, or an old checkout. */
 export const ReleaseProject = z.object({
-  /** The name of the folder. */
+  /** The name of the directory. */
   Folder: TEXT,
   /** Words that are typical of the project, such as the names of its services and files. */
   Marks: TEXTS,

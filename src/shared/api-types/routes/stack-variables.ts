@@ -39,7 +39,7 @@ export const VariableLine = z.object({
 export type VariableLine = Infer<typeof VariableLine>
 
 export const VariableFile = z.object({
-  /** The path from the project's folder. */
+  /** The path from the project's directory. */
   Name: TEXT,
   /** A `local` file is not in git, so each colleague may have another one. */
   State: z.enum(['tracked', 'local', 'missing']),
@@ -72,7 +72,7 @@ export type ServiceTemplates = Infer<typeof ServiceTemplates>
 
 /** The Compose files and label files of a release. */
 export const RecordedProject = z.object({
-  /** The absolute path of the project's folder on the machine that has read it. */
+  /** The absolute path of the project's directory on the machine that has read it. */
   Folder: TEXT,
   /** The Compose files to merge, in their order. */
   Named: TEXTS,

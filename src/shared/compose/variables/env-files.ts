@@ -15,7 +15,7 @@ import { mergeEnvFiles, selectStored, type FilledEnvFile, type ServiceEnvironmen
 import { findReferences, withIndirectNames, type Reference } from './references.ts'
 
 export interface EnvFile {
-  /** The path from the project's folder. */
+  /** The path from the project's directory. */
   readonly name: string
   readonly path: string
   readonly exists: boolean
@@ -30,25 +30,27 @@ interface Deployed {
   readonly running?: ReadonlyMap<string, RunningService>
 }
 
-export const toFileName = ({ folder }: ComposeFile, path: string): string =>
-  relative(folder.workingDir, path).replace(/^\.\//, '')
+export const toFileName = ({ directory }: ComposeFile, path: string): string =>
+  relative(directory.workingDir, path).replace(/^\.\//, '')
 
 const listEntries = (service: Tree): readonly Tree[] =>
   listed(service['env_file']).map((entry) => (isRecord(entry) ? entry : { path: entry }))
 
 /** Returns the absolute paths of all files from which the project may take variables. */
-export function listEnvPaths({ tree, folder, defaults }: ComposeFile): readonly string[] {
+export function listEnvPaths({ tree, directory, defaults }: ComposeFile): readonly string[] {
   const entries = Object.values(tree['services'] ?? {})
     .filter(isRecord)
     .flatMap(listEntries)
-  return [...new Set([...defaults.keys(), ...entries.map(({ path }) => resolvePath(folder.workingDir, String(path)))])]
+  return [
+    ...new Set([...defaults.keys(), ...entries.map(({ path }) => resolvePath(directory.workingDir, String(path)))]),
+  ]
 }
 
 function readEnvFile(project: ComposeFile, place: string, entry: Tree): EnvFile {
-  const { folder, environment } = project
-  const path = resolvePath(folder.workingDir, String(entry['path']))
-  const exists = folder.read(path) !== undefined
-  const text = exists ? readText(folder, path) : ''
+  const { directory, environment } = project
+  const path = resolvePath(directory.workingDir, String(entry['path']))
+  const exists = directory.read(path) !== undefined
+  const text = exists ? readText(directory, path) : ''
   const about = { name: toFileName(project, path), path, exists, isRequired: parseBool(entry['required']) !== false }
   const format = parseText(entry['format']) ?? ''
   if (format === '') return { ...about, lines: parseEnvLines(text, path) }

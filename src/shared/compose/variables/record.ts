@@ -121,7 +121,7 @@ function recordProject({ file, services }: Recording): RecordedProject {
   const documents = file.origins.map(({ document: { path, text } }) => [path, text] as const)
   const labelFiles = [...services.values()].flatMap((service) => readLabelFiles(file, service))
   return {
-    Folder: file.folder.workingDir,
+    Folder: file.directory.workingDir,
     Named: file.origins.filter(({ isNamed }) => isNamed).map(({ document }) => toName(document.path)),
     Files: Object.fromEntries([...documents, ...labelFiles].map(([path, text]) => [toName(path), text])),
   }

@@ -47,9 +47,9 @@ export function classifyUse(whole: Tree, path: Path): VariableUse {
 }
 
 /** Returns the texts of a service's label files, by their absolute paths. */
-export function readLabelFiles({ folder }: ComposeFile, service: Tree): readonly (readonly [string, string])[] {
-  const paths = listed(service['label_file']).map((path) => resolvePath(folder.workingDir, String(path)))
-  return paths.map((path) => [path, new TextDecoder().decode(folder.read(path))])
+export function readLabelFiles({ directory }: ComposeFile, service: Tree): readonly (readonly [string, string])[] {
+  const paths = listed(service['label_file']).map((path) => resolvePath(directory.workingDir, String(path)))
+  return paths.map((path) => [path, new TextDecoder().decode(directory.read(path))])
 }
 
 function findInText(path: Path, text: string): readonly Reference[] {

@@ -77,7 +77,7 @@ function loadSettings({ Project, Names }: PendingSettings, environment: Variable
   const read = (path: string): Uint8Array => new TextEncoder().encode(texts.get(path) ?? '')
   const known = new Set(Names)
   const file = loadComposeFiles(Named, {
-    folder: { workingDir: Folder, home: '/', read },
+    directory: { workingDir: Folder, home: '/', read },
     environment,
     stdin: Files['-'] ?? '',
     keepsTemplate: (_path, text) => listNames(text).some((name) => !known.has(name)),

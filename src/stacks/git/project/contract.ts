@@ -1,12 +1,12 @@
 /** What `process.ts` reads from its standard input, and what it prints. Both are JSON. */
 import type { ReleaseRequest, StackSpecs } from '../../../shared/api-types/releases.ts'
 
-/** The files of the commit are in this subfolder. */
+/** The files of the commit are in this subdirectory. */
 export const WORK_TREE = 'tree'
 
 export interface ProjectOrder {
-  /** The folder in which git has worked. No process writes to it any more. */
-  readonly folder: string
+  /** The directory in which git has worked. No process writes to it any more. */
+  readonly directory: string
   /** Gets the `LocalObjects` of the trees, in V8's format. */
   readonly objectsFile: string
   readonly submodules: readonly string[]

@@ -93,11 +93,11 @@ export function toPreviewRequest(whole: ReleaseRequest, preview: Preview): Relea
     name.startsWith(`${preview.stack}_`) ? toObjectName(preview.stack, name.slice(preview.stack.length + 1)) : name
   const hosts = new PreviewHosts(preview.label, preview.domain, preview.otherLabels)
   const kept = sortAsInFile(request.Services, preview.services).filter((service) => !runsOnlyBySchedule(service))
-  const folders = nameFolders(preview.stack, kept)
+  const directories = nameDirectories(preview.stack, kept)
   const Services = kept.map(({ DependsOn, PreStart, ...service }) => ({
     ...service,
-    Spec: toPreviewSpec({ ...service.Spec, Name: fit(String(service.Spec['Name'])) }, preview, hosts, folders),
-    ...(PreStart && { PreStart: PreStart.map((spec) => toPreviewSpec(spec, preview, hosts, folders)) }),
+    Spec: toPreviewSpec({ ...service.Spec, Name: fit(String(service.Spec['Name'])) }, preview, hosts, directories),
+    ...(PreStart && { PreStart: PreStart.map((spec) => toPreviewSpec(spec, preview, hosts, directories)) }),
     ...(DependsOn && {
       DependsOn: DependsOn.filter(({ Service }) => kept.some(({ Spec }) => Spec['Name'] === Service)).map((each) => ({
         ...each,
@@ -122,7 +122,7 @@ function toPreviewSpec(
   spec: Tree,
   { stack, sleepMs, memoryBytes }: Preview,
   hosts: PreviewHosts,
-  folders: FolderVolumes,
+  directories: DirectoryVolumes,
 ): Tree {
   const task = tree(spec['TaskTemplate'])
   const { Ports, ...EndpointSpec } = tree(spec['EndpointSpec'])
@@ -133,7 +133,7 @@ function toPreviewSpec(
   const labels = Object.entries(parseLabels(spec['Labels'])).filter(([key]) => !DROPPED_LABEL.test(key))
   const sleeps = !isJob(spec) && !isStopped(spec)
   const sleep = { 'essaim.scale.min': '0', 'essaim.scale.quiet': `${sleepMs}ms`, 'essaim.scale.with-stack': 'true' }
-  const Mounts = listed(container['Mounts']).flatMap((mount) => toOwnMount(stack, tree(mount), folders))
+  const Mounts = listed(container['Mounts']).flatMap((mount) => toOwnMount(stack, tree(mount), directories))
   // Fields that a health check lacks come from the image.
   const Healthcheck = {
     StartPeriod: START_PERIOD_NS,
@@ -163,11 +163,11 @@ function toResources(limits: Tree, maxBytes: number): Tree {
   return { Limits: { ...limits, MemoryBytes: wanted > 0 ? Math.min(wanted, maxBytes) : maxBytes } }
 }
 
-/** The names of volumes, by the folder of the node for which each stands. */
-type FolderVolumes = ReadonlyMap<string, string>
+/** The names of volumes, by the directory of the node for which each stands. */
+type DirectoryVolumes = ReadonlyMap<string, string>
 
 /** `/a-b` and `/a/b` have the same words, so the later one gets a number. */
-function nameFolders(stack: string, services: readonly ReleaseService[]): FolderVolumes {
+function nameDirectories(stack: string, services: readonly ReleaseService[]): DirectoryVolumes {
   const specs = services.flatMap(({ Spec, PreStart = [] }) => [Spec, ...PreStart])
   const mounts = specs.flatMap((spec) => listed(tree(tree(spec['TaskTemplate'])['ContainerSpec'])['Mounts']).map(tree))
   const sources = new Set(
@@ -181,12 +181,12 @@ function nameFolders(stack: string, services: readonly ReleaseService[]): Folder
   )
 }
 
-/** A writable folder of the node becomes an empty volume. A read-only one is left out. */
-function toOwnMount(stack: string, mount: Tree, folders: FolderVolumes): readonly Tree[] {
+/** A writable directory of the node becomes an empty volume. A read-only one is left out. */
+function toOwnMount(stack: string, mount: Tree, directories: DirectoryVolumes): readonly Tree[] {
   const { Type, Source, Target, ReadOnly, VolumeOptions } = mount
   const Labels = { [STACK_LABEL]: stack, ...NO_BACKUP }
   if (Type === 'volume' && Source) return [{ ...mount, VolumeOptions: { ...tree(VolumeOptions), Labels } }]
   if (Type !== 'bind') return [mount]
-  const name = folders.get(String(Source))
+  const name = directories.get(String(Source))
   return ReadOnly === true ? [] : [{ Type: 'volume', Source: name, Target, VolumeOptions: { Labels } }]
 }

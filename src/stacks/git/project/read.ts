@@ -1,4 +1,4 @@
-/** Turns a checkout into the request for a release, as the `essaim` command does with a folder. */
+/** Turns a checkout into the request for a release, as the `essaim` command does with a directory. */
 import { hash } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { serialize } from 'node:v8'
@@ -10,7 +10,7 @@ import { LocalTrees, type LocalObjects } from '../../file-trees/local.ts'
 import { addProjectPath } from '../../file-trees/project.ts'
 import { resolveWithin } from '../../../runtime/layers/resolve.ts'
 import { WORK_TREE, type ProjectOrder, type ReadProject } from './contract.ts'
-import { createFolder, TOP, toRealPath } from './folder.ts'
+import { createDirectory, TOP, toRealPath } from './directory.ts'
 import { findUrl } from './hosts.ts'
 import { toPreviewFile, toPreviewRequest, toPreviewVariables, withPreviewHost } from './preview.ts'
 import { UnfetchedFiles } from './unfetched.ts'
@@ -21,7 +21,7 @@ const MAX_OBJECTS_BYTES = 64 << 20
 
 /** @throws invalid-argument */
 export async function readProject(order: ProjectOrder): Promise<ReadProject> {
-  const root = resolveWithin(order.folder, WORK_TREE)
+  const root = resolveWithin(order.directory, WORK_TREE)
   if (root === undefined) throw invalidArgument('bad-commit', 'the commit has no files')
   try {
     return await convert(root, order)
@@ -48,9 +48,9 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
   const stackVariables = preview ? withPreviewHost(variables, preview) : variables
   const read = new Map<string, string>()
   const unfetched = new UnfetchedFiles(root, order.submodules)
-  const folder = unfetched.guard(createFolder(root, (path, content) => read.set(path, hash('sha256', content))))
+  const directory = unfetched.guard(createDirectory(root, (path, content) => read.set(path, hash('sha256', content))))
   const environment = preview ? toPreviewVariables(stack, preview) : {}
-  const loaded = loadComposeFiles(order.files, { folder, environment, stackVariables })
+  const loaded = loadComposeFiles(order.files, { directory, environment, stackVariables })
   const file = preview ? toPreviewFile(loaded, stack, order.owner) : loaded
   const { request, uploads, checks, warnings } = toRelease(file, {
     stack,

@@ -7,10 +7,10 @@ import { join, relative } from 'node:path'
 import { ignorePatterns } from '../../../shared/api-types/dockerignore.ts'
 import { resolvePath } from '../../../shared/base/clean-path.ts'
 import { invalidArgument, unlessErrno } from '../../../shared/base/errors.ts'
-import { basename, dirname, type ComposeFolder } from '../../../shared/compose/files.ts'
+import { basename, dirname, type ComposeDirectory } from '../../../shared/compose/files.ts'
 import type { Upload } from '../../../shared/compose/release.ts'
 import { isLfsPointer, type Visitor } from '../../file-trees/local.ts'
-import { TOP, toRealPath } from './folder.ts'
+import { TOP, toRealPath } from './directory.ts'
 
 /** As in Linux. */
 const MAX_LINKS = 40
@@ -20,7 +20,7 @@ const WAY_OUT_OF_BUILDS = `fetch it in the Dockerfile, list it in .dockerignore,
 /** All its checks throw invalid-argument `bad-commit`. */
 export class UnfetchedFiles {
   readonly #root: string
-  /** The paths of their empty folders on this machine. */
+  /** The paths of their empty directories on this machine. */
   readonly #submodules: ReadonlySet<string>
 
   constructor(root: string, submodules: readonly string[]) {
@@ -28,19 +28,19 @@ export class UnfetchedFiles {
     this.#submodules = new Set(submodules.map((path) => join(root, path)))
   }
 
-  /** Returns the folder with checks. A path in a submodule would otherwise count as missing, and might become a volume. */
-  guard(folder: ComposeFolder): ComposeFolder {
+  /** Returns the directory with checks. A path in a submodule would otherwise count as missing, and might become a volume. */
+  guard(directory: ComposeDirectory): ComposeDirectory {
     return {
-      ...folder,
+      ...directory,
       read: (path) => {
         this.#checkPath(path)
-        const content = folder.read(path)
+        const content = directory.read(path)
         if (content && isLfsPointer(content)) throw refusePointer(relative(TOP, path), `or ${WAY_OUT}`)
         return content
       },
       inspect: (path) => {
         this.#checkPath(path)
-        return folder.inspect?.(path)
+        return directory.inspect?.(path)
       },
     }
   }
@@ -70,10 +70,10 @@ export class UnfetchedFiles {
 
   /** Returns where a link leads, also if nothing is there. Returns undefined for anything else. */
   #readLink(path: string): string | undefined {
-    const folder = toRealPath(this.#root, dirname(path))
-    if (folder === undefined) return undefined
-    const target = unlessErrno(['ENOENT', 'ENOTDIR', 'EINVAL'], () => readlinkSync(join(folder, basename(path))))
-    return target && TOP + resolvePath(`/${relative(this.#root, folder)}`, target)
+    const directory = toRealPath(this.#root, dirname(path))
+    if (directory === undefined) return undefined
+    const target = unlessErrno(['ENOENT', 'ENOTDIR', 'EINVAL'], () => readlinkSync(join(directory, basename(path))))
+    return target && TOP + resolvePath(`/${relative(this.#root, directory)}`, target)
   }
 }
 

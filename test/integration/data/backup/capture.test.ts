@@ -70,7 +70,7 @@ test('a capture has a last change that keeps the size and the modification time 
   const meanwhile = (file: string) =>
     execFileSync('sh', ['-c', 'time=$(stat -c %y "$0"); printf new 1<>"$0"; touch -d "$time" "$0"', file])
   await using captured = await capture({ meanwhile })
-  assert.equal(readFileSync(join(captured.folders.get('v')!, 'file'), 'utf8'), 'new')
+  assert.equal(readFileSync(join(captured.directories.get('v')!, 'file'), 'utf8'), 'new')
 })
 
 const MOUNT: VolumeEvent = { action: 'mount', id: 'v', attributes: { container: 'another' } }

@@ -16,16 +16,16 @@ import {
   openSession,
   RECOVERY_KEY,
   roundTrip,
-  saveFolder,
+  saveDirectory,
   serveTarget,
 } from '../../../kit/backup-targets.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'backup-targets-'))
 after(() => rmSync(root, { recursive: true, force: true }))
-const newFolder = (): string => mkdtempSync(join(root, 'f'))
+const newDirectory = (): string => mkdtempSync(join(root, 'f'))
 
-test('a folder keeps a backup with every kind of file, which restic also reads by itself', async () => {
-  const url = join(newFolder(), 'new folder')
+test('a directory keeps a backup with every kind of file, which restic also reads by itself', async () => {
+  const url = join(newDirectory(), 'new directory')
   await roundTrip({ url }, root)
   const env = { PATH: process.env['PATH'], RESTIC_PASSWORD: derivePassword(RECOVERY_KEY, 'volume-a') }
   const args = ['--no-cache', '--repo', join(url, 'volume-a'), 'dump', 'latest', '/volume/sub/file']
@@ -33,14 +33,14 @@ test('a folder keeps a backup with every kind of file, which restic also reads b
 })
 
 test('a REST server keeps a backup, and a wrong password or an unknown certificate is named', async () => {
-  const folder = newFolder()
-  const cert = join(folder, 'cert.pem')
-  const key = join(folder, 'key.pem')
+  const directory = newDirectory()
+  const cert = join(directory, 'cert.pem')
+  const key = join(directory, 'key.pem')
   const subject = ['-subj', '/CN=nas', '-addext', 'subjectAltName=IP:127.0.0.1']
   execFileSync('openssl', ['req', '-x509', '-newkey', 'ed25519', '-nodes', '-keyout', key, '-out', cert, ...subject], {
     stdio: 'ignore',
   })
-  using server = await serveTarget('restic', folder, '--cert', cert, '--key', key)
+  using server = await serveTarget('restic', directory, '--cert', cert, '--key', key)
   const url = `rest:https://127.0.0.1:${server.port}/shop`
   const target = { url, user: 'shop', password: 'sesame', caPem: readFileSync(cert, 'utf8') }
   await roundTrip(target, root)
@@ -51,11 +51,18 @@ test('a REST server keeps a backup, and a wrong password or an unknown certifica
 })
 
 test('an SFTP server keeps a backup, and is refused when it shows another key', async () => {
-  const folder = newFolder()
-  const user = createSshKey(join(folder, 'user'))
-  const other = createSshKey(join(folder, 'other'))
-  createSshKey(join(folder, 'host'))
-  using server = await serveTarget('sftp', folder, '--key', `${folder}/host`, '--authorized-keys', `${folder}/user.pub`)
+  const directory = newDirectory()
+  const user = createSshKey(join(directory, 'user'))
+  const other = createSshKey(join(directory, 'other'))
+  createSshKey(join(directory, 'host'))
+  using server = await serveTarget(
+    'sftp',
+    directory,
+    '--key',
+    `${directory}/host`,
+    '--authorized-keys',
+    `${directory}/user.pub`,
+  )
   const URL = `sftp://shop@127.0.0.1:${server.port}/backups`
   await roundTrip(await toTarget({ URL, SSHKey: user.secret }), root)
   await using byPassword = await openSession(await toTarget({ URL, Password: 'sesame' }), root)
@@ -65,7 +72,7 @@ test('an SFTP server keeps a backup, and is refused when it shows another key', 
 })
 
 test('a stream that fails leaves no snapshot, and a verification finds a damaged pack', async () => {
-  const url = newFolder()
+  const url = newDirectory()
   await using session = await openSession({ url }, root)
   await session.prepare('volume-a')
   async function* dump(fails: boolean): AsyncGenerator<Buffer> {
@@ -89,19 +96,19 @@ test('a stream that fails leaves no snapshot, and a verification finds a damaged
 })
 
 test('an interrupted creation of a repository is repeated, but one with backups is never created again', async () => {
-  const url = newFolder()
+  const url = newDirectory()
   await using session = await openSession({ url }, root)
   mkdirSync(`${url}/volume-a/keys`, { recursive: true })
   writeFileSync(`${url}/volume-a/keys/${'0'.repeat(64)}`, 'left over')
   await session.prepare('volume-a')
-  await saveFolder(session, 'volume-a', newFolder())
+  await saveDirectory(session, 'volume-a', newDirectory())
   rmSync(`${url}/volume-a/config`)
   await assert.rejects(session.prepare('volume-a'), { code: 'backup-damaged' })
   assert.equal(globSync(`${url}/volume-a/keys/*`).length, 1)
 })
 
 test('a repository keeps its key when a REST server answers "not found" for a moment', async () => {
-  using server = await serveTarget('restic', newFolder())
+  using server = await serveTarget('restic', newDirectory())
   let hidden = 0
   await using proxy = createServer((asked, answer) => {
     const { method, url: path, headers } = asked

@@ -24,7 +24,7 @@ import { VolumeCopier } from '../../../../src/data/backup/copier.ts'
 import { RestorePoints } from '../../../../src/data/points/index.ts'
 import { PointSnapshots } from '../../../../src/data/replication/point-snapshots.ts'
 import { Pool } from '../../../../src/data/replication/pool.ts'
-import { copyFolder, equalsKeptData, hasSameFiles, Volumes } from '../../../../src/runtime/volume/index.ts'
+import { copyDirectory, equalsKeptData, hasSameFiles, Volumes } from '../../../../src/runtime/volume/index.ts'
 import { systemClock } from '../../../../src/shared/base/clock.ts'
 import { deadlineExceeded } from '../../../../src/shared/base/errors.ts'
 import { silentLogger as logger } from '../../../../src/shared/base/logger.ts'
@@ -68,7 +68,7 @@ async function open(): Promise<void> {
         return isTooBusy() ? Promise.reject(deadlineExceeded('freeze-too-long', 'resumed')) : work()
       },
     },
-    snapshots: new PointSnapshots(new Pool({ dataRoot, folder: '' })),
+    snapshots: new PointSnapshots(new Pool({ dataRoot, directory: '' })),
     lossFile: join(dataRoot, 'losses'),
     nodeId: () => 'node',
     assigned: () => [...assigned.values()],
@@ -465,7 +465,7 @@ test('the copy for a preview evicts caches, but fails before it costs any point'
     volumes,
     disk: volumes.cluster,
     engine: { whileFrozen: (_ids, _limitMs, work) => work() },
-    makeRoom: (folder, bytes, purpose) => points.space.makeRoomIn(folder, bytes, purpose),
+    makeRoom: (directory, bytes, purpose) => points.space.makeRoomIn(directory, bytes, purpose),
   }
   const copier = new VolumeCopier(components as CaptureComponents)
   const copyTo = async (name: string): Promise<void> => {
@@ -540,7 +540,7 @@ test('a copy on btrfs shares its blocks with the original', async () => {
   execFileSync('sh', ['-ec', `${script}; head -c 20M /dev/urandom > disk/a/page; sync -f disk`], { cwd: dataRoot })
   const disk = join(dataRoot, 'disk')
   const before = freeBytes(disk)
-  await copyFolder(join(disk, 'a'), join(disk, 'b'), { live: false, since: undefined, clock, signal })
+  await copyDirectory(join(disk, 'a'), join(disk, 'b'), { live: false, since: undefined, clock, signal })
   execFileSync('sync', ['-f', disk])
   assert.ok(await hasSameFiles(join(disk, 'a'), join(disk, 'b'), signal))
   assert.ok(before - freeBytes(disk) < 5 * MB)

@@ -1,4 +1,4 @@
-/** Pools and snapshots on the real kernel. The second pool is a folder inside the first, as `--volume-pool` would name. */
+/** Pools and snapshots on the real kernel. The second pool is a directory inside the first, as `--volume-pool` would name. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -15,8 +15,8 @@ import { SnapshotStore } from '../../../../src/data/replication/snapshot-store.t
 const GIB = 1024 ** 3
 const dataRoot = fs.mkdtempSync(join(tmpdir(), 'pool-'))
 const image = join(dataRoot, 'pool.img')
-const own = new Pool({ dataRoot, folder: '' })
-const named = new Pool({ dataRoot, folder: join(dataRoot, 'pool') })
+const own = new Pool({ dataRoot, directory: '' })
+const named = new Pool({ dataRoot, directory: join(dataRoot, 'pool') })
 
 before(() => own.open())
 after(() => {
@@ -28,7 +28,7 @@ after(() => {
 /** Returns a pool with a file of its own, as another node has it. `unmount` is what a reboot does. */
 async function openOtherPool(context: TestContext): Promise<{ pool: Pool; root: string; unmount(): void }> {
   const root = fs.mkdtempSync(join(tmpdir(), 'pool-'))
-  const pool = new Pool({ dataRoot: root, folder: '' })
+  const pool = new Pool({ dataRoot: root, directory: '' })
   const unmount = (): void => {
     if (!pool.isOpen) return
     pool.close()
@@ -59,8 +59,8 @@ test('a pool file grows for a reservation with all its blocks allocated, and ref
   assert.equal(fs.statSync(image).size, size)
 })
 
-test('a pool in a folder that is not on btrfs is refused', async () => {
-  const pool = new Pool({ dataRoot, folder: '/run' })
+test('a pool in a directory that is not on btrfs is refused', async () => {
+  const pool = new Pool({ dataRoot, directory: '/run' })
   assert.equal(pool.isAvailable, false)
   await assert.rejects(pool.open(), { code: 'no-btrfs' })
 })

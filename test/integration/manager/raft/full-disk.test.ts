@@ -28,18 +28,18 @@ const DISK_MIB = 40
 const text = (value: string): Uint8Array => new TextEncoder().encode(value)
 /** Eight fill the first segment. */
 const LARGE = new Uint8Array(128 << 10).fill(65)
-let folder: string
+let directory: string
 const running: Running[] = []
 
 beforeEach(() => {
-  folder = fs.mkdtempSync(path.join(os.tmpdir(), 'essaim-full-'))
-  fs.mkdirSync(path.join(folder, 'node1'))
-  execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_MIB}m`, 'essaim-full', path.join(folder, 'node1')])
+  directory = fs.mkdtempSync(path.join(os.tmpdir(), 'essaim-full-'))
+  fs.mkdirSync(path.join(directory, 'node1'))
+  execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_MIB}m`, 'essaim-full', path.join(directory, 'node1')])
 })
 afterEach(async () => {
   for (const { node } of running.splice(0)) await node.stop()
-  execFileSync('umount', [path.join(folder, 'node1')])
-  fs.rmSync(folder, { recursive: true })
+  execFileSync('umount', [path.join(directory, 'node1')])
+  fs.rmSync(directory, { recursive: true })
 })
 
 async function start(raftId: number, mode: RaftStart): Promise<Running> {
@@ -48,7 +48,7 @@ async function start(raftId: number, mode: RaftStart): Promise<Running> {
   const node = createRaftNode({
     self,
     start: mode,
-    dir: path.join(folder, `node${raftId}`),
+    dir: path.join(directory, `node${raftId}`),
     keys: { current: new Uint8Array(32).fill(3) },
     listen: { host: '127.0.0.1', port: 0 },
     stateMachine: machine,
@@ -80,7 +80,7 @@ function until(node: RaftNode, holds: (status: RaftStatus) => boolean): Promise<
   })
 }
 
-const ballast = (name = 'ballast'): string => path.join(folder, 'node1', name)
+const ballast = (name = 'ballast'): string => path.join(directory, 'node1', name)
 
 /** Fills the disk completely. */
 function fillDisk(name?: string): void {
@@ -148,7 +148,7 @@ test('the only manager takes writes after restarts on a full disk, so that users
       'a prepared segment',
       async () =>
         fs
-          .readdirSync(path.join(folder, 'node1'), { recursive: true })
+          .readdirSync(path.join(directory, 'node1'), { recursive: true })
           .filter((name) => name.toString().endsWith('.seg')).length >=
         2 * boot,
     )

@@ -24,22 +24,22 @@ interface Running {
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 const running: Running[] = []
-let folder: string | undefined
+let directory: string | undefined
 
 afterEach(async () => {
   for (const { node } of running.splice(0)) await node.stop()
-  if (folder !== undefined) await fs.rm(folder, { recursive: true, force: true })
-  folder = undefined
+  if (directory !== undefined) await fs.rm(directory, { recursive: true, force: true })
+  directory = undefined
 })
 
 async function start(raftId: number, ca: TestCa, mode: RaftStart, keptEntries = 500): Promise<Running> {
-  folder ??= await fs.mkdtemp(path.join(os.tmpdir(), 'essaim-raft-'))
+  directory ??= await fs.mkdtemp(path.join(os.tmpdir(), 'essaim-raft-'))
   const machine = new ListMachine()
   const self = { raftId, nodeId: `node${raftId}`, address: '127.0.0.1:2377', raftPort: 0 }
   const node = createRaftNode({
     self,
     start: mode,
-    dir: path.join(folder, `node${raftId}`),
+    dir: path.join(directory, `node${raftId}`),
     keys: { current: new Uint8Array(32).fill(3) },
     listen: { host: '127.0.0.1', port: 0 },
     credentials: await ca.issue(self.nodeId, 'swarm-manager'),
@@ -115,7 +115,7 @@ test('a node restarts from its snapshot and log, and a late one is sent the snap
   assert.equal(late.machine.restores, 1)
 })
 
-test('a second bootstrap in the same folder is refused', async () => {
+test('a second bootstrap in the same directory is refused', async () => {
   const ca = await newTestCa('cluster')
   const first = await start(1, ca, { mode: 'bootstrap' })
   await first.node.stop()

@@ -11,9 +11,9 @@ import { PROJECT, SHELL } from './generated-projects.ts'
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 1)
 const RUNS = Number(process.env['ESSAIM_FUZZ_RUNS'] ?? 100)
 
-const folder = mkdtempSync(join(tmpdir(), 'essaim-projects-'))
-mkdirSync(join(folder, 'base'))
-after(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'essaim-projects-'))
+mkdirSync(join(directory, 'base'))
+after(() => rmSync(directory, { recursive: true }))
 
 test(
   'a generated project gives the same release as its form from docker compose config',
@@ -21,8 +21,8 @@ test(
   (t) => {
     let compared = 0
     const property = fc.property(PROJECT, (files) => {
-      for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text)
-      if (assertSameAsCompose({ folder, files: ['compose.yaml', 'more.yaml'], variables: SHELL })) compared += 1
+      for (const [name, text] of Object.entries(files)) writeFileSync(join(directory, name), text)
+      if (assertSameAsCompose({ directory, files: ['compose.yaml', 'more.yaml'], variables: SHELL })) compared += 1
     })
     // Each step of shrinking would start Compose again.
     fc.assert(property, { seed: SEED, numRuns: RUNS, endOnFailure: true })

@@ -18,10 +18,10 @@ import { LocalBackend } from '../../../../src/cli/local-dashboard.ts'
 import { createDashboardServer } from '../../../../src/api/dashboard/index.ts'
 import { eventually } from '../../../kit/cluster.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'dashboard-'))
-mkdirSync(join(folder, 'page'))
-writeFileSync(join(folder, 'page/index.html.gz'), gzipSync('the page'))
-writeFileSync(join(folder, 'secret.js.gz'), gzipSync('a secret'))
+const directory = mkdtempSync(join(tmpdir(), 'dashboard-'))
+mkdirSync(join(directory, 'page'))
+writeFileSync(join(directory, 'page/index.html.gz'), gzipSync('the page'))
+writeFileSync(join(directory, 'secret.js.gz'), gzipSync('a secret'))
 
 const received: RouteContext[] = []
 const route = (method: 'GET' | 'POST', path: string, answer: (ctx: RouteContext) => void): ApiRoute => ({
@@ -46,15 +46,15 @@ const routes = [
 const api = createApiServer({ routes, logger: silentLogger }, { version: 'test' })
 const engine = createServer(api.httpOptions)
 api.serve(engine)
-const path = join(folder, 'api.sock')
-const backend = new LocalBackend(join(folder, 'page'), async () => ({ kind: 'unix', path, url: `unix://${path}` }))
+const path = join(directory, 'api.sock')
+const backend = new LocalBackend(join(directory, 'page'), async () => ({ kind: 'unix', path, url: `unix://${path}` }))
 const server = createDashboardServer(backend)
 await Promise.all([once(engine.listen(path), 'listening'), once(server.listen(0, '127.0.0.1'), 'listening')])
 const { port } = server.address() as AddressInfo
 const origin = `http://127.0.0.1:${port}`
 after(() => {
   for (const each of [server, engine]) each.close().closeAllConnections()
-  rmSync(folder, { recursive: true })
+  rmSync(directory, { recursive: true })
 })
 
 async function open(line: string, headers: OutgoingHttpHeaders = {}, body?: object): Promise<IncomingMessage> {
@@ -170,14 +170,14 @@ test('the dashboard serves only its own files, with a policy that allows no othe
 
 /** Starts a dashboard whose `ssh` notes its arguments and its pid, and leads to the API. */
 async function serveOverSsh(context: TestContext) {
-  const relay = `fs.appendFileSync('${folder}/pids', process.pid + ' '); process.stdin.pipe(net.connect('${path}')).pipe(process.stdout)`
+  const relay = `fs.appendFileSync('${directory}/pids', process.pid + ' '); process.stdin.pipe(net.connect('${path}')).pipe(process.stdout)`
   writeFileSync(
-    join(folder, 'ssh'),
-    `#!/bin/sh\necho "$@" >>${folder}/arguments\nexec ${process.execPath} -e "${relay}"`,
+    join(directory, 'ssh'),
+    `#!/bin/sh\necho "$@" >>${directory}/arguments\nexec ${process.execPath} -e "${relay}"`,
     { mode: 0o755 },
   )
-  process.env['PATH'] = `${folder}:${process.env['PATH']!}`
-  const remote = new LocalBackend(folder, async () => ({
+  process.env['PATH'] = `${directory}:${process.env['PATH']!}`
+  const remote = new LocalBackend(directory, async () => ({
     kind: 'ssh',
     destination: { host: 'manager' },
     url: 'ssh://manager',
@@ -193,7 +193,7 @@ async function serveOverSsh(context: TestContext) {
 test('the dashboard starts ssh once for several calls, and again after ssh has ended', async (context) => {
   const { url, headers } = await serveOverSsh(context)
   const listNodes = async (): Promise<string> => (await (await fetch(url, { headers })).text()).trim()
-  const readPids = () => readFileSync(join(folder, 'pids'), 'utf8').trim().split(' ').map(Number)
+  const readPids = () => readFileSync(join(directory, 'pids'), 'utf8').trim().split(' ').map(Number)
   for (let call = 0; call < 10; call += 1) assert.equal(await listNodes(), '[]')
   // A call can arrive just before the previous one has given its connection back.
   assert.ok(readPids().length <= 2)
@@ -219,13 +219,13 @@ test("the dashboard has no terminal for the host: a WebSocket leads only to the 
 
 test('no part of a request reaches a shell on the host, not even with ssh', async (context) => {
   const { url, headers } = await serveOverSsh(context)
-  const attack = `$(touch\${IFS}${folder}/pwned);touch\${IFS}${folder}/pwned`
+  const attack = `$(touch\${IFS}${directory}/pwned);touch\${IFS}${directory}/pwned`
   const hostile = { ...headers, 'content-type': attack, 'user-agent': attack }
   assert.equal((await fetch(`${url}?filters=${attack}`, { headers: hostile })).status, 200)
   assert.equal(received.at(-1)?.headers['content-type'], attack)
   assert.equal((await fetch(`${url}/${attack}`, { headers: hostile })).status, 404)
-  assert.match(readFileSync(join(folder, 'arguments'), 'utf8'), /^(?![^]*pwned).*manager/)
-  assert.ok(!existsSync(join(folder, 'pwned')))
+  assert.match(readFileSync(join(directory, 'arguments'), 'utf8'), /^(?![^]*pwned).*manager/)
+  assert.ok(!existsSync(join(directory, 'pwned')))
 })
 
 test('the dashboard answers 502 while the API is away, and continues when it is back', async () => {

@@ -7,7 +7,7 @@ import { parseTargetAddress } from '../../../../src/data/backup/target/index.ts'
 const SFTP = { kind: 'sftp', host: 'nas', port: '22', user: 'shop' }
 
 for (const [url, expected] of Object.entries({
-  '/mnt/backups/': { kind: 'folder', path: '/mnt/backups' },
+  '/mnt/backups/': { kind: 'directory', path: '/mnt/backups' },
   's3:s3.example.org/bucket/a b/': {
     kind: 's3',
     host: 's3.example.org',

@@ -15,7 +15,7 @@ async function send(access: GatewayAccess, method: string, path: string): Promis
   const target: Partial<Target> = {
     list: async () => [],
     size: async (file) => (file === 'repo/config' ? 1 : undefined),
-    createFolders: async () => void changes.push('created'),
+    createDirectories: async () => void changes.push('created'),
     write: async () => void changes.push('written'),
     remove: async () => void changes.push('removed'),
   }

@@ -14,7 +14,7 @@ const restored = Task.fromPartial({
   ...{ id: 't', slot: 2, serviceAnnotations: { name: 'shop_db' } },
   spec: { runtime: { $case: 'container', value: container }, networks: [{ target: 'net', aliases: ['db', 'a b'] }] },
 })
-const sandbox = { folders: new Map([['/data', '/scratch']]), memoryBytes: 1e9 }
+const sandbox = { directories: new Map([['/data', '/scratch']]), memoryBytes: 1e9 }
 const tested = { ...restored, spec: toSandboxSpec(restored.spec!, containerSpec(restored), sandbox) }
 const toHostConfig = (task: Task) => withoutNetwork(containerRequest(task, NODE, new Map()), task).HostConfig!
 
@@ -24,7 +24,7 @@ for (const [what, task] of Object.entries({ restore: restored, test: tested }))
     assert.deepEqual([NetworkMode, ExtraHosts], ['none', ['pg2:127.0.0.1', 'shop_db:127.0.0.1', 'db:127.0.0.1']])
   })
 
-test('the container of a test has no privilege, and only the scratch folder', () => {
+test('the container of a test has no privilege, and only the scratch directory', () => {
   const { Privileged = false, Mounts } = toHostConfig(tested)
   assert.deepEqual([Privileged, Mounts?.map(({ Source }) => Source)], [false, ['/scratch']])
 })

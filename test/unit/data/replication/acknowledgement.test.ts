@@ -21,14 +21,14 @@ const ignore = (): void => undefined
 
 /** The volume has a running container, and one that has ended. */
 function createOwner(context: TestContext) {
-  const folder = mkdtempSync(join(tmpdir(), 'acknowledgement-'))
-  context.after(() => rmSync(folder, { recursive: true }))
+  const directory = mkdtempSync(join(tmpdir(), 'acknowledgement-'))
+  context.after(() => rmSync(directory, { recursive: true }))
   const kernel: { error?: Error | undefined } = {}
   let report: OwnerReport | undefined
   const components = {
     clock: new ManualClock(),
     logger: { warn: ignore, error: ignore },
-    disk: { find: () => ({ dataId: 'd', generation: 0, path: folder, referrers: ['running', 'ended'] }) },
+    disk: { find: () => ({ dataId: 'd', generation: 0, path: directory, referrers: ['running', 'ended'] }) },
     dataRootProbe: { unwritableMs: 0 },
     plane: {
       sandbox: (id: string) => (id === 'running' ? {} : undefined),
@@ -41,7 +41,7 @@ function createOwner(context: TestContext) {
       return { renewals: [renewal], dropped: [], unknown: [], recoveredAtMs: 0 }
     },
   } as unknown as ReplicationComponents
-  const file = join(folder, 'state')
+  const file = join(directory, 'state')
   const holdings = new Holdings(components, { nodeId: 'a', file })
   holdings.join(renewal, record, false)
   const parts = { holdings, fences: new Fences(components, holdings), probe: { unwritableMs: 0 }, answered: ignore }

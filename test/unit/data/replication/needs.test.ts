@@ -37,7 +37,7 @@ async function scene({ isFull = false, lacks = '' } = {}) {
 for (const [what, report, isFull, expected] of [
   ['everything', reportOf('', ''), false, /^$/],
   ['no image', reportOf('fetching it', ''), false, /^lacks the image db:1 \(fetching it\)$/],
-  ['no host folder', reportOf('', 'it does not exist'), false, /^lacks the host path \/srv\/keys/],
+  ['no host directory', reportOf('', 'it does not exist'), false, /^lacks the host path \/srv\/keys/],
   ['not looked yet', TaskNeeds.create(), false, /not checked yet/],
   ['no memory left', reportOf('', ''), true, /^cannot take the tasks: insufficient memory/],
 ] as const)

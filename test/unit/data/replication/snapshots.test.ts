@@ -41,7 +41,7 @@ test('a new snapshot is newer than all that exist', () => {
   assert.equal(plan.nameNextSnapshot([A, B], 1, 'eeeeeeee'), '1-1-eeeeeeee')
 })
 
-test('a name that could leave the folder of the snapshots is not the name of a snapshot', () => {
+test('a name that could leave the directory of the snapshots is not the name of a snapshot', () => {
   for (const name of ['..', `${A}/..`, `../${A}`, `${A}\n`, '', 7]) assert.equal(plan.isSnapshotName(name), false)
 })
 

@@ -11,9 +11,9 @@ import { Trace } from '../../../../src/engine/build/buildkit/trace.ts'
 
 function emptyHistory(t: TestContext) {
   const clock = systemClock()
-  const historyFolder = mkdtempSync(join(tmpdir(), 'essaim-history-'))
-  t.after(() => rmSync(historyFolder, { recursive: true }))
-  const history = new BuildHistory({ clock, logger: silentLogger, historyFolder })
+  const historyDirectory = mkdtempSync(join(tmpdir(), 'essaim-history-'))
+  t.after(() => rmSync(historyDirectory, { recursive: true }))
+  const history = new BuildHistory({ clock, logger: silentLogger, historyDirectory })
   /** Records a build with one step. */
   async function build(ref: string, step: (trace: Trace) => Promise<void>): Promise<void> {
     const trace = new Trace(clock)
@@ -24,7 +24,7 @@ function emptyHistory(t: TestContext) {
       return {}
     })
   }
-  const files = (): string[] => readdirSync(historyFolder).map((name) => join(historyFolder, name))
+  const files = (): string[] => readdirSync(historyDirectory).map((name) => join(historyDirectory, name))
   return { history, build, files }
 }
 

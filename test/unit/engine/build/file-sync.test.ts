@@ -1,4 +1,4 @@
-/** Folders from a client arrive complete, and cannot write outside the destination. */
+/** Directories from a client arrive complete, and cannot write outside the destination. */
 import assert from 'node:assert/strict'
 import {
   chmodSync,
@@ -14,10 +14,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { Packet_Type } from '../../../../proto/gen/buildkit_session.ts'
-import { receiveFolder, type FolderRequest } from '../../../../src/engine/build/buildkit/file-sync.ts'
+import { receiveDirectory, type DirectoryRequest } from '../../../../src/engine/build/buildkit/file-sync.ts'
 import { clientSession, packet, sendEntries, type ServedStream } from '../../../kit/client-session.ts'
 
-const FOLDER = 2 ** 31
+const DIRECTORY = 2 ** 31
 const LINK = 2 ** 27
 const SET_USER = 2 ** 23
 const root = mkdtempSync(join(tmpdir(), 'essaim-file-sync-'))
@@ -25,14 +25,14 @@ after(() => rmSync(root, { recursive: true, force: true }))
 
 async function receive(
   serve: (stream: ServedStream) => Promise<void>,
-  requested: Partial<FolderRequest> = {},
+  requested: Partial<DirectoryRequest> = {},
 ): Promise<{ readonly destination: string; readonly bytes: number }> {
   const destination = mkdtempSync(join(root, 'to-'))
   await using client = await clientSession(serve)
   return {
     destination,
-    ...(await receiveFolder(client.session, {
-      folder: 'context',
+    ...(await receiveDirectory(client.session, {
+      directory: 'context',
       destination,
       signal: new AbortController().signal,
       ...requested,
@@ -40,11 +40,11 @@ async function receive(
   }
 }
 
-test('files, folders and links come with their modes and times', async () => {
+test('files, directories and links come with their modes and times', async () => {
   const { destination, bytes } = await receive((stream) =>
     sendEntries(stream, [
       { path: 'a', content: 'one two three', mode: 0o640 },
-      { path: 'd', mode: FOLDER + 0o500 },
+      { path: 'd', mode: DIRECTORY + 0o500 },
       { path: 'd/empty', mode: SET_USER + 0o755 },
       { path: 'd/same', linkName: 'a' },
       { path: 'out', mode: LINK + 0o777, linkName: '/etc/passwd' },
@@ -58,17 +58,17 @@ test('files, folders and links come with their modes and times', async () => {
   assert.deepEqual(modes, [0o640, 0o500, 0o4755])
   for (const name of ['a', 'd', 'out'])
     assert.equal(Math.round(lstatSync(join(destination, name)).mtimeMs), 1_600_000_000_000, name)
-  // Only root could empty this folder otherwise.
+  // Only root could empty this directory otherwise.
   chmodSync(join(destination, 'd'), 0o700)
 })
 
-test('the client is told which folder, which paths and what to leave out, in ASCII', async () => {
+test('the client is told which directory, which paths and what to leave out, in ASCII', async () => {
   let headers: ServedStream['headers'] = {}
   const serve = async (stream: ServedStream): Promise<void> => {
     headers = stream.headers
     await sendEntries(stream, [])
   }
-  await receive(serve, { folder: 'dockerfile', paths: ['Dockerfile'], excluded: ['né', '!a b'] })
+  await receive(serve, { directory: 'dockerfile', paths: ['Dockerfile'], excluded: ['né', '!a b'] })
   assert.equal(headers['dir-name'], 'dockerfile')
   assert.equal(headers['followpaths'], 'Dockerfile')
   assert.equal(headers['exclude-patterns'], 'n%C3%A9, !a%20b')
@@ -76,13 +76,17 @@ test('the client is told which folder, which paths and what to leave out, in ASC
 })
 
 for (const [what, entries, message] of [
-  ['a path above the destination', [{ path: '../a' }], /which is not a path inside the folder/],
-  ['an absolute path', [{ path: '/a' }], /which is not a path inside the folder/],
-  ['a path with a detour', [{ path: 'd', mode: FOLDER }, { path: 'd/../a' }], /which is not a path inside the folder/],
+  ['a path above the destination', [{ path: '../a' }], /which is not a path inside the directory/],
+  ['an absolute path', [{ path: '/a' }], /which is not a path inside the directory/],
+  [
+    'a path with a detour',
+    [{ path: 'd', mode: DIRECTORY }, { path: 'd/../a' }],
+    /which is not a path inside the directory/,
+  ],
   [
     'a file behind a link',
     [{ path: 'l', mode: LINK, linkName: '/tmp' }, { path: 'l/a' }],
-    /whose folder it did not send/,
+    /whose directory it did not send/,
   ],
   ['a second name for a file of the machine', [{ path: 'a', linkName: '../../etc/passwd' }], /which it did not send/],
   [
@@ -122,7 +126,7 @@ test('a client that cannot read reports why', () =>
     ),
     /could not send context: open a: permission denied/,
   ))
-test('a client that refuses the folder reports why', () =>
+test('a client that refuses the directory reports why', () =>
   assert.rejects(
     receive(async (stream) => stream.end(5, 'no access allowed to dir "context"')),
     { class: 'not-found', message: 'no access allowed to dir "context"' },
@@ -133,16 +137,16 @@ test('an incomplete transfer fails', () =>
     /interrupted the transfer/,
   ))
 
-test('the next transfer of a kept folder brings what has changed, and removes what is gone', async () => {
+test('the next transfer of a kept directory brings what has changed, and removes what is gone', async () => {
   const destination = mkdtempSync(join(root, 'kept-'))
   const outside = mkdtempSync(join(root, 'outside-'))
   writeFileSync(join(outside, 'x'), 'not the client’s')
   const first = [
     { path: 'a', content: 'one' },
     { path: 'b', content: 'two' },
-    { path: 'd', mode: FOLDER + 0o755 },
+    { path: 'd', mode: DIRECTORY + 0o755 },
     { path: 'd/x', content: 'three' },
-    { path: 'e', mode: FOLDER + 0o755 },
+    { path: 'e', mode: DIRECTORY + 0o755 },
     { path: 'e/f', content: 'four' },
     { path: 'l', mode: LINK + 0o777, linkName: 'a' },
     { path: 'same', linkName: 'a' },
@@ -150,7 +154,7 @@ test('the next transfer of a kept folder brings what has changed, and removes wh
   const second = [
     { path: 'a', content: 'one' },
     { path: 'b', content: 'changed' },
-    // A link replaces a folder whose file is no longer announced. Nothing may be removed through the link.
+    // A link replaces a directory whose file is no longer announced. Nothing may be removed through the link.
     { path: 'd', mode: LINK + 0o777, linkName: outside },
     { path: 'l', mode: LINK + 0o777, linkName: 'b' },
     { path: 'same', linkName: 'b' },

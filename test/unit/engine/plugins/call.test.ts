@@ -15,12 +15,12 @@ import { selfSigned } from '../../../kit/pebble.ts'
 import { servePlugin } from '../../../kit/test-plugin.ts'
 
 const ACTIVATE = { method: 'Plugin.Activate', reply: object({ Implements: list(text) }) }
-const folder = mkdtempSync(join(tmpdir(), 'plugins-'))
-after(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'plugins-'))
+after(() => rmSync(directory, { recursive: true }))
 
 function addressFrom(name: string, content: string): PluginAddress {
-  writeFileSync(join(folder, name), content)
-  return addressIn({ path: join(folder, name), version: '' })
+  writeFileSync(join(directory, name), content)
+  return addressIn({ path: join(directory, name), version: '' })
 }
 
 async function listen(server: http.Server): Promise<string> {
@@ -29,10 +29,10 @@ async function listen(server: http.Server): Promise<string> {
 }
 
 test('a spec file can name a socket, which a managed plugin cannot reach by a link', async () => {
-  const socket = join(folder, 'host.sock')
+  const socket = join(directory, 'host.sock')
   await using _plugin = await servePlugin(socket, ['authz'], {})
   assert.deepEqual(await callPlugin(addressFrom('a.spec', `unix://${socket}\n`), ACTIVATE), { Implements: ['authz'] })
-  const root = join(folder, 'sockets')
+  const root = join(directory, 'sockets')
   mkdirSync(root)
   symlinkSync(socket, join(root, 'link'))
   for (const name of ['link', '../host.sock'])
@@ -41,7 +41,7 @@ test('a spec file can name a socket, which a managed plugin cannot reach by a li
 
 test('a JSON file sets up TLS in both directions', async () => {
   const pem = selfSigned('IP:127.0.0.1')
-  const file = join(folder, 'tls.pem')
+  const file = join(directory, 'tls.pem')
   writeFileSync(file, pem)
   await using server = https.createServer({ cert: pem, key: pem, ca: pem, requestCert: true }, (_, response) =>
     response.end('{"implements":["authz"]}'),

@@ -19,7 +19,7 @@ const onShare = (source: string, device: string): DeepPartial<Mount> => ({
   ...named(source),
   volume: { driverOptions: { type: 'nfs', o: 'addr=192.0.2.9', device } },
 })
-const folder = (source: string, readOnly = false) => ({ type: MountType.BIND, source, target: source, readOnly })
+const directory = (source: string, readOnly = false) => ({ type: MountType.BIND, source, target: source, readOnly })
 
 /** Both stacks have the service `web` with the volume `db`, and these further mounts. */
 async function stacks(ofShop: Mounts, ofStaging: Mounts, volumes: readonly Volume[] = []) {
@@ -36,10 +36,10 @@ const SHARING: Readonly<Record<string, readonly [Mounts, Mounts, readonly string
     [onShare('staging_up', ':/up')],
     ['the volume staging_up'],
   ],
-  'a host folder': [[folder('/srv/up')], [folder('/srv/up')], ['the host folder /srv/up']],
-  'a host folder that the original only reads': [[folder('/srv/up', true)], [folder('/srv/up')], []],
-  'a host folder that it only reads': [[folder('/srv/up')], [folder('/srv/up', true)], []],
-  'a socket': [[folder('/var/run/docker.sock')], [folder('/var/run/docker.sock')], []],
+  'a host directory': [[directory('/srv/up')], [directory('/srv/up')], ['the host directory /srv/up']],
+  'a host directory that the original only reads': [[directory('/srv/up', true)], [directory('/srv/up')], []],
+  'a host directory that it only reads': [[directory('/srv/up')], [directory('/srv/up', true)], []],
+  'a socket': [[directory('/var/run/docker.sock')], [directory('/var/run/docker.sock')], []],
   'a share of its own': [[onShare('shop_up', ':/up')], [onShare('staging_up', ':/staging')], []],
   'a volume that is named after its service': [[named('{{.Service.Name}}')], [named('{{.Service.Name}}')], []],
 }

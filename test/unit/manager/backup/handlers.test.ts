@@ -96,7 +96,7 @@ test('writable data that no backup covers is reported, unless a label excludes i
   )
   const places = /without a backup: (.*)\. Use/.exec(await warnings())?.[1]
   const expected =
-    "the host folder /srv/data, the anonymous volume at /anonymous, the volume nfs, which the cluster does not manage, the image's volume /var/lib/db"
+    "the host directory /srv/data, the anonymous volume at /anonymous, the volume nfs, which the cluster does not manage, the image's volume /var/lib/db"
   assert.equal(places, expected)
 })
 

@@ -1,4 +1,4 @@
-/** A store with services, volumes and backups, for the tests of this folder. */
+/** A store with services, volumes and backups, for the tests of this directory. */
 import { StartRestoreRequest, UpdateBackupsRequest, type BackupResult } from '../../../../proto/gen/backup.ts'
 import {
   Backup,

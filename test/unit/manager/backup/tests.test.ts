@@ -55,7 +55,7 @@ test('only known databases and services with a restore command start in a test',
     'postgres postgres',
     'renamed mysql',
   ])
-  assert.equal(plan.services.find(({ database }) => database === 'mysql')?.dataFolders[0], '/var/lib/mysql')
+  assert.equal(plan.services.find(({ database }) => database === 'mysql')?.dataDirectories[0], '/var/lib/mysql')
 })
 
 for (const [what, hours, labels, second, settings] of [

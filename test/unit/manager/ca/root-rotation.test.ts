@@ -81,17 +81,17 @@ async function handshake(
 
 describe('a cross-signed root', () => {
   let old: RootMaterial
-  let folder = ''
+  let directory = ''
   before(async () => {
     old = await newRoot()
-    folder = mkdtempSync(path.join(tmpdir(), 'essaim-ca-'))
+    directory = mkdtempSync(path.join(tmpdir(), 'essaim-ca-'))
   })
-  after(() => rmSync(folder, { recursive: true }))
+  after(() => rmSync(directory, { recursive: true }))
 
   /** Creates a root with openssl, as a user would. */
   function opensslRoot(name: string, key: readonly string[]): RootMaterial {
-    const keyFile = path.join(folder, `${name}.key`)
-    const file = path.join(folder, `${name}.crt`)
+    const keyFile = path.join(directory, `${name}.key`)
+    const file = path.join(directory, `${name}.crt`)
     execFileSync(
       'openssl',
       [

@@ -171,7 +171,7 @@ test('a slot that starts empty on another node gives up its old volume', async (
   ])
 })
 
-test('a renamed database is warned of the old service, but a second user of an ordinary folder is not', async () => {
+test('a renamed database is warned of the old service, but a second user of an ordinary directory is not', async () => {
   const warnings = async (imageVolumes: string): Promise<readonly string[]> => {
     const tasks = [task(db, 1, { nodeId: 'a', status: { container: { imageVolumes } } })]
     const store = await storeWith({ services: [db], tasks, volumes: [volume('data@a', { db: [1] })] })

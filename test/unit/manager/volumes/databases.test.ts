@@ -69,7 +69,7 @@ const REMOTE_CASES: Readonly<Record<string, readonly [Task, World, RegExp]>> = {
     { tasks: [task(onNfs, 1, { nodeId: 'a', status: { state: TaskState.FAILED } })] },
     /^$/,
   ],
-  'another folder of the share is another database': [
+  'another directory of the share is another database': [
     waiting(server('new', NFS, { env: ['PGDATA=/var/lib/postgresql/data/new'] })),
     {},
     /^$/,
@@ -188,7 +188,7 @@ test('replicas of a database on a file server are warned that only one runs', as
   assert.match(warnings.join(), /only one replica runs/)
 })
 
-test('replicas with a folder for each slot on one file server do not wait for each other', async () => {
+test('replicas with a directory for each slot on one file server do not wait for each other', async () => {
   const members = server('db', NFS, { replicas: 2, env: ['PGDATA=/var/lib/postgresql/data/{{.Task.Slot}}'] })
   const store = await storeWith({ services: [members], tasks: [task(members, 1, { nodeId: 'a' })] })
   assert.equal(store.view((view) => bindingOf(view, waiting(members))).waitsFor, undefined)
@@ -217,9 +217,9 @@ for (const [what, services] of Object.entries(SEPARATE))
 
 for (const [what, change, isLost] of [
   ['another volume', { source: 'other' }, true],
-  ['a subfolder in PGDATA', { env: ['PGDATA=/var/lib/postgresql/data/pgdata'] }, true],
-  ['a folder outside its mount', { args: ['-D', '/pg'] }, true],
-  ['its usual folder in PGDATA', { env: ['PGDATA=/var/lib/postgresql/data/'] }, false],
+  ['a subdirectory in PGDATA', { env: ['PGDATA=/var/lib/postgresql/data/pgdata'] }, true],
+  ['a directory outside its mount', { args: ['-D', '/pg'] }, true],
+  ['its usual directory in PGDATA', { env: ['PGDATA=/var/lib/postgresql/data/'] }, false],
   ['an image that only nodes recognise', { image: 'shop/store' }, false],
 ] as const satisfies readonly (readonly [string, object, boolean])[])
   test(`a database that gets ${what} ${isLost ? 'loses' : 'keeps'} its data`, () => {

@@ -6,7 +6,7 @@ import { DataPlace, Mount, MountType, type Service } from '../../../../proto/gen
 import { removeService } from '../../../../src/manager/service-versions.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
 import { bindingOf, describeLostDatabase, findEarlierDatabase } from '../../../../src/manager/volumes/index.ts'
-import { findLeftFolder, listHiddenFolders, listLeftMounts } from '../../../../src/manager/volumes/index.ts'
+import { findLeftDirectory, listHiddenDirectories, listLeftMounts } from '../../../../src/manager/volumes/index.ts'
 import { recordPlaces, withInheritedPlaces } from '../../../../src/manager/volumes/places.ts'
 import { node, service, storeWith, task, volume, type ServiceFacts, type World } from './world.ts'
 
@@ -49,7 +49,7 @@ test('a slot must find its database until the volume is removed, but a new repli
   assert.equal(versionFor(1), undefined)
 })
 
-test('a task returns to the node of its host folder, unless that node is drained', async () => {
+test('a task returns to the node of its host directory, unless that node is drained', async () => {
   const { store, stored } = await report(withMount('/srv/', '/data'), { source: '/srv' })
   const boundTo = () => store.view((view) => bindingOf(view, task(stored, 1)).nodeId)
   assert.equal(boundTo(), 'a')
@@ -78,29 +78,29 @@ for (const [constraints, isEmpty, asks] of [
   [['node.hostname==b'], true, false],
   [['node.id==a'], false, false],
 ] as const)
-  test(`the constraints [${constraints.join()}] ${asks ? 'need' : 'need no'} consent for ${isEmpty ? 'an empty' : 'a used'} folder on the node a`, async () => {
+  test(`the constraints [${constraints.join()}] ${asks ? 'need' : 'need no'} consent for ${isEmpty ? 'an empty' : 'a used'} directory on the node a`, async () => {
     const { store, stored } = await report(withMount('/srv', '/data', [], { constraints: ['node.hostname==a'] }), {
       source: '/srv',
     })
     const next = withMount('/srv', '/data', [], { constraints }).spec!
-    assert.equal(store.view((view) => findLeftFolder(view, stored, next, () => isEmpty)) !== undefined, asks)
+    assert.equal(store.view((view) => findLeftDirectory(view, stored, next, () => isEmpty)) !== undefined, asks)
   })
 
 const toRenamed = ({ spec }: Service) => ({ ...spec!, annotations: { ...spec!.annotations!, name: 'site' } })
 
-test('a renamed service may leave the node of its host folder, and does leave a folder that has its name', async () => {
+test('a renamed service may leave the node of its host directory, and does leave a directory that has its name', async () => {
   const { store, stored } = await report(withMount('/srv/{{.Service.Name}}', '/data'), { source: '/srv/app' })
-  assert.equal(store.view((view) => findLeftFolder(view, stored, toRenamed(stored), () => false))?.nodeId, 'a')
+  assert.equal(store.view((view) => findLeftDirectory(view, stored, toRenamed(stored), () => false))?.nodeId, 'a')
   assert.equal(store.view((view) => listLeftMounts(view, stored, toRenamed(stored), () => false)).length, 1)
 })
 
-test('a global service leaves its host folder if it goes to another node, but not if it spreads', async () => {
+test('a global service leaves its host directory if it goes to another node, but not if it spreads', async () => {
   const pinned = withMount('/srv', '/data', [], { constraints: ['node.hostname==a'] })
   const mode = { mode: { $case: 'global', value: {} } } as const
   const { store, stored } = await report({ ...pinned, spec: { ...pinned.spec!, mode } }, {})
   const findLeft = (constraints: readonly string[]) =>
     store.view((view) =>
-      findLeftFolder(view, stored, withMount('/srv', '/data', [], { constraints }).spec!, () => false),
+      findLeftDirectory(view, stored, withMount('/srv', '/data', [], { constraints }).spec!, () => false),
     )
   assert.deepEqual([['node.hostname==b'], []].map(findLeft), [{ nodeId: 'a', source: '/srv' }, undefined])
 })
@@ -113,27 +113,29 @@ test('a new mount within an old one is reported if it covers files', async () =>
     Mount.create({ type: MountType.VOLUME, source: 'new', target: '/data/new' }),
   ]
   const next = withContainer(stored.spec!, { mounts })
-  const hidden = store.view((view) => listHiddenFolders(view, stored, next, (_node, source) => source === 'data/./new'))
+  const hidden = store.view((view) =>
+    listHiddenDirectories(view, stored, next, (_node, source) => source === 'data/./new'),
+  )
   assert.deepEqual(hidden, ['data/uploads'])
 })
 
 const sources = fc.constantFrom('data', '/srv')
 const targets = fc.constantFrom('/data', '/data/pg', '/datapg')
-const folders = fc.constantFrom('', 'pg')
+const directories = fc.constantFrom('', 'pg')
 
-test('an edit of a database with an unknown image is reported exactly if its folder leads to other files', async () => {
-  const layouts = fc.record({ source: sources, target: targets, folder: folders })
+test('an edit of a database with an unknown image is reported exactly if its directory leads to other files', async () => {
+  const layouts = fc.record({ source: sources, target: targets, directory: directories })
   await fc.assert(
     fc.asyncProperty(
       layouts,
       sources,
       targets,
       fc.option(targets),
-      async ({ source, target, folder }, nextSource, nextTarget, pgdata) => {
-        const path = [target, folder].filter(Boolean).join('/')
-        const { store, stored } = await report(withMount(source, target), { ...DATABASE, source, folder, path })
+      async ({ source, target, directory }, nextSource, nextTarget, pgdata) => {
+        const path = [target, directory].filter(Boolean).join('/')
+        const { store, stored } = await report(withMount(source, target), { ...DATABASE, source, directory, path })
         const next = withMount(nextSource, nextTarget, pgdata === null ? [] : [`PGDATA=${pgdata}`]).spec!
-        const isKept = nextSource === source && (pgdata ?? path) === [nextTarget, folder].filter(Boolean).join('/')
+        const isKept = nextSource === source && (pgdata ?? path) === [nextTarget, directory].filter(Boolean).join('/')
         assert.equal(store.view((view) => describeLostDatabase(view, stored, next)) === undefined, isKept)
       },
     ),

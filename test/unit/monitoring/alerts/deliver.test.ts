@@ -91,10 +91,10 @@ test('an invalid alert target is refused with the name of the field', () => {
 
 /** Returns a function that starts a single manager with lasting problems, and runs rounds. */
 function createManager(t: TestContext, receiver: AlertReceiver, ids = ['p']) {
-  const folder = mkdtempSync(join(tmpdir(), 'alerts-'))
-  t.after(() => rmSync(folder, { recursive: true }))
+  const directory = mkdtempSync(join(tmpdir(), 'alerts-'))
+  t.after(() => rmSync(directory, { recursive: true }))
   const clock = new ManualClock()
-  const file = join(folder, 'ledger.json')
+  const file = join(directory, 'ledger.json')
   const target = parseTarget({ URL: `http://127.0.0.1:${receiver.httpPort}` })
   const list = ProblemList.create({
     hasMajority: true,

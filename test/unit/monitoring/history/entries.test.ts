@@ -26,11 +26,11 @@ const formatEntry = ({ Text, Count, Logs = [] }: HistoryEntry): string => [`${Co
 
 /** Stores the events one second apart. A number is a pause in milliseconds. */
 async function record(t: TestContext, events: readonly (HistoryEvent | number)[]) {
-  const folder = mkdtempSync(join(tmpdir(), 'history-'))
-  const database = new HistoryDatabase(join(folder, 'timeline.sqlite'), 100_000_000)
+  const directory = mkdtempSync(join(tmpdir(), 'history-'))
+  const database = new HistoryDatabase(join(directory, 'timeline.sqlite'), 100_000_000)
   t.after(() => {
     database.close()
-    rmSync(folder, { recursive: true })
+    rmSync(directory, { recursive: true })
   })
   const records: Required<NewRecord>[] = []
   const historyStore: HistoryStore = {

@@ -13,19 +13,19 @@ import { EventLog } from '../../../../src/monitoring/history/event-log.ts'
 
 function setUp(t: TestContext, fileBytes?: number) {
   const root = mkdtempSync(join(tmpdir(), 'events-'))
-  const folder = join(root, 'events')
+  const directory = join(root, 'events')
   const logs: EventLog[] = []
   t.after(async () => {
     for (const log of logs) await log.stop()
     rmSync(root, { recursive: true })
   })
   const open = async (): Promise<EventLog> => {
-    const log = new EventLog({ clock: systemClock(), logger: silentLogger }, folder, fileBytes)
+    const log = new EventLog({ clock: systemClock(), logger: silentLogger }, directory, fileBytes)
     logs.push(log)
     await log.start()
     return log
   }
-  return { folder, open }
+  return { directory, open }
 }
 
 const event = (atMs: number, action: string) => createEvent(atMs, 'container', action, 'id', {}, 'local', 'shop')
@@ -33,11 +33,11 @@ const toList = (events: AsyncIterable<EngineEvent>) => Readable.from(events).toA
 const actions = async (log: EventLog) => (await toList(log.read(0))).map(({ Action }) => Action)
 
 test('events survive a restart with their stack, and a torn line costs only itself', async (t) => {
-  const { folder, open } = setUp(t)
+  const { directory, open } = setUp(t)
   const first = await open()
   first.add(event(1, 'create'))
   await first.stop()
-  appendFileSync(join(folder, '1.jsonl'), '\nnull\n{"timeNano":1}\n{"Type":"conta')
+  appendFileSync(join(directory, '1.jsonl'), '\nnull\n{"timeNano":1}\n{"Type":"conta')
   const second = await open()
   second.add(event(2, 'start'))
   await second.flush()
@@ -46,7 +46,7 @@ test('events survive a restart with their stack, and a torn line costs only itse
 })
 
 test('health checks push out no other event, and their commands are not written', async (t) => {
-  const { folder, open } = setUp(t)
+  const { directory, open } = setUp(t)
   const log = await open()
   log.add(event(1, 'start'))
   for (let index = 0; index < 5_000; index++) log.add(event(2, 'exec_start: mysql -phunter2'))
@@ -54,7 +54,7 @@ test('health checks push out no other event, and their commands are not written'
   await log.flush()
   const told = await actions(log)
   assert.deepEqual([told[0], told.length, told.at(-1)], ['start', 258, 'die'])
-  assert.doesNotMatch(readFileSync(join(folder, '1.jsonl'), 'utf8'), /hunter2/)
+  assert.doesNotMatch(readFileSync(join(directory, '1.jsonl'), 'utf8'), /hunter2/)
 })
 
 test('a reader gets each earlier event once, although they are written in the meantime', async (t) => {
@@ -69,24 +69,24 @@ test('a reader gets each earlier event once, although they are written in the me
 })
 
 test('the oldest file of events is deleted for a new one', async (t) => {
-  const { folder, open } = setUp(t, 1)
+  const { directory, open } = setUp(t, 1)
   const log = await open()
   for (let index = 1; index <= 10; index++) {
     log.add(event(index, String(index)))
     await log.flush()
   }
-  assert.equal(readdirSync(folder).length, 8)
+  assert.equal(readdirSync(directory).length, 8)
   assert.deepEqual(await actions(await open()), ['3', '4', '5', '6', '7', '8', '9', '10'])
 })
 
 test('events that cannot be written stay readable, and are written later', async (t) => {
-  const { folder, open } = setUp(t)
-  writeFileSync(folder, '')
+  const { directory, open } = setUp(t)
+  writeFileSync(directory, '')
   const log = await open()
   log.add(event(1, 'create'))
   await log.flush()
   assert.deepEqual(await actions(log), ['create'])
-  rmSync(folder)
+  rmSync(directory)
   await log.flush()
   assert.deepEqual(await actions(await open()), ['create'])
 })

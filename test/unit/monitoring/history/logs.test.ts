@@ -32,11 +32,11 @@ const range = (count: number): number[] => Array.from({ length: count }, (_, ind
 
 class Node {
   readonly root = mkdtempSync(join(tmpdir(), 'log-archive-'))
-  readonly folder = join(this.root, 'archive')
+  readonly directory = join(this.root, 'archive')
   readonly jobs = new LogJobs(PROGRAM)
   readonly archive = new LogArchive(
     { clock, jobs: this.jobs, logger: silentLogger },
-    { ...LIMITS, folder: this.folder },
+    { ...LIMITS, directory: this.directory },
   )
   readonly live: TaskLog[] = []
 
@@ -57,15 +57,15 @@ class Node {
   }
 
   files(): string[] {
-    const names = readdirSync(this.folder, { recursive: true, encoding: 'utf8' })
-    return names.filter((name) => name.includes('/')).map((name) => join(this.folder, name))
+    const names = readdirSync(this.directory, { recursive: true, encoding: 'utf8' })
+    return names.filter((name) => name.includes('/')).map((name) => join(this.directory, name))
   }
 
   async search(filter: LineFilter = {}): Promise<{ texts: string[]; lines: StoredLine[]; problems: string[] }> {
     const reports: JobReport[] = []
     const job = {
       kind: 'search',
-      folder: this.folder,
+      directory: this.directory,
       live: this.live,
       search: { ...filter, serviceIds: ['s'] },
     } as const
@@ -119,7 +119,7 @@ test('a search agrees with a plain filter over all lines, before and after compr
     assert.deepEqual((await node.search({ task: 'gz', tail: 1 })).texts, ['fine 44998'])
   }
   await check()
-  await tidy(node.folder, LIMITS, clock)
+  await tidy(node.directory, LIMITS, clock)
   assert.deepEqual(
     node.files().map((name) => name.split('.').at(-1)),
     ['zst', 'zst'],
@@ -127,16 +127,16 @@ test('a search agrees with a plain filter over all lines, before and after compr
   await check()
 })
 
-test('zstdcat reads a compressed file of the archive, whose folder names the service and its stack', async (t) => {
+test('zstdcat reads a compressed file of the archive, whose directory names the service and its stack', async (t) => {
   const node = new Node(t)
   const content = range(20_000)
     .map((ms) => toLine(ms, `line ${ms}`))
     .join('')
   await node.keep('task', content)
-  await tidy(node.folder, LIMITS, clock)
+  await tidy(node.directory, LIMITS, clock)
   assert.equal(execFileSync('zstdcat', node.files(), { encoding: 'utf8', maxBuffer: 2 ** 24 }), content)
   assert.deepEqual(
-    (await listServices(node.folder)).map(({ id, name, stack }) => [id, name, stack]),
+    (await listServices(node.directory)).map(({ id, name, stack }) => [id, name, stack]),
     [['s', 'web', 'a/b+c d']],
   )
 })
@@ -196,7 +196,7 @@ test(`each line is whole for every reader, wherever files, blocks and the reques
       inContainer.live[0] = { ...log, maxFiles: files.length }
       await archived.keep('task', bytes, suffix, lastMs)
     }
-    await tidy(archived.folder, LIMITS, clock)
+    await tidy(archived.directory, LIMITS, clock)
     const read = async (options: Partial<LogReadOptions>): Promise<string[]> => {
       const all = { stdout: true, stderr: true, follow: false, ...options }
       const batches = readLog(join(inContainer.root, 'task'), files.length, all, () => () => undefined, t.signal)
@@ -241,7 +241,7 @@ test('damage in a compressed file costs only its own block, and the search repor
       .map((ms) => toLine(ms, `line ${ms}`))
       .join(''),
   )
-  await tidy(node.folder, LIMITS, clock)
+  await tidy(node.directory, LIMITS, clock)
   const [file = ''] = node.files()
   const bytes = readFileSync(file)
   writeFileSync(file, bytes.fill(0x55, 200, 210))
@@ -261,7 +261,7 @@ test('a search for a rare word reads only the blocks that may have it, and does 
       .map((index) => toLine(index, toText(index)))
       .join(''),
   )
-  await tidy(node.folder, LIMITS, clock)
+  await tidy(node.directory, LIMITS, clock)
   const [file = ''] = node.files()
   const content = readFileSync(file)
   const endOf = (start: number): number => start + 28 + content.readUInt32LE(start + 8)
@@ -285,24 +285,24 @@ test('a compression that was killed at any step loses no line and doubles none',
     .join('')
   await node.keep('task', content)
   const [plain = ''] = node.files()
-  await tidy(node.folder, LIMITS, clock)
+  await tidy(node.directory, LIMITS, clock)
   await node.keep('task', content)
   writeFileSync(`${plain}.zst.part`, 'half')
   // The same file is also seen in its container, as when it is moved during a search.
   node.live.push(node.write('task', content))
   assert.equal((await node.search()).texts.length, 1_000)
-  await tidy(node.folder, LIMITS, clock)
+  await tidy(node.directory, LIMITS, clock)
   assert.deepEqual(node.files(), [`${plain}.zst`])
   assert.ok(statSync(`${plain}.zst`).size < content.length / 4)
 })
 
-test('files beyond the age or the size are deleted with their folders', async (t) => {
+test('files beyond the age or the size are deleted with their directories', async (t) => {
   const node = new Node(t)
   for (const limits of [{ maxAgeMs: DAY_MS / 2 }, { maxBytes: 0 }]) {
     await node.keep('task', toLine(0, 'old'))
     assert.equal(node.files().length, 1)
-    await tidy(node.folder, { ...LIMITS, ...limits }, clock)
-    assert.deepEqual(readdirSync(node.folder), [])
+    await tidy(node.directory, { ...LIMITS, ...limits }, clock)
+    assert.deepEqual(readdirSync(node.directory), [])
   }
 })
 
@@ -310,7 +310,7 @@ test('a pattern that backtracks without end is stopped in its process, with advi
   const node = new Node(t)
   await node.keep('task', toLine(0, `${'a'.repeat(60)}!`))
   const search = { serviceIds: ['s'], grep: '(a+)+$' }
-  const { output } = node.jobs.start({ kind: 'search', folder: node.folder, live: [], search }, t.signal)
+  const { output } = node.jobs.start({ kind: 'search', directory: node.directory, live: [], search }, t.signal)
   const reports: JobReport[] = []
   for await (const report of readJsonLines<JobReport>(output)) reports.push(report)
   assert.match(JSON.stringify(reports), /the pattern is too slow.*"done":true/)
@@ -330,9 +330,9 @@ test('logs expire at their real age, whatever the clock shows or has shown', asy
   for (const [name, lastMs] of Object.entries({ past: DAY_MS, present: START_MS, future: START_MS + YEAR_MS }))
     await node.keep(name, toLine(0, name), '', lastMs)
   for (const errorMs of [-START_MS, 0, YEAR_MS]) {
-    await tidy(node.folder, { ...LIMITS, date: toJumpedDate(Date.now(), errorMs) }, clock)
+    await tidy(node.directory, { ...LIMITS, date: toJumpedDate(Date.now(), errorMs) }, clock)
     assert.equal(node.files().length, 3)
   }
-  await tidy(node.folder, { ...LIMITS, date: toJumpedDate(Date.now() + 31 * DAY_MS, 0) }, clock)
+  await tidy(node.directory, { ...LIMITS, date: toJumpedDate(Date.now() + 31 * DAY_MS, 0) }, clock)
   assert.deepEqual(node.files(), [])
 })

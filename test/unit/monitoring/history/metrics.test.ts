@@ -31,9 +31,9 @@ const T0 = Date.UTC(2026, 0, 1)
 const root = mkdtempSync(join(tmpdir(), 'metrics-'))
 after(() => rmSync(root, { recursive: true }))
 
-function createDatabase(): { folder: string; database: MetricsDatabase } {
-  const folder = mkdtempSync(join(root, 'node'))
-  return { folder, database: new MetricsDatabase(folder) }
+function createDatabase(): { directory: string; database: MetricsDatabase } {
+  const directory = mkdtempSync(join(root, 'node'))
+  return { directory, database: new MetricsDatabase(directory) }
 }
 
 function toTask(name: string): Subject {
@@ -105,16 +105,16 @@ test('a query of metrics returns only the service or the stacks that it names', 
 })
 
 test('a damaged file of metrics costs only its resolution, and is replaced', () => {
-  const { folder, database } = createDatabase()
+  const { directory, database } = createDatabase()
   database.add('own', [toSample(T0, { 'web.1': 1 }), toSample(T0 + 10_000, { 'web.1': 0 })], 'enough')
-  writeFileSync(join(folder, '10s.sqlite'), 'no database'.repeat(1_000))
+  writeFileSync(join(directory, '10s.sqlite'), 'no database'.repeat(1_000))
   assert.deepEqual(readCpus([database], toQuery(10_000, 2)), { web: [0.5, 0.5] })
   database.add('own', [toSample(T0 + 5 * MINUTE_MS, { 'web.1': 2 })], 'enough')
   assert.deepEqual(readCpus([database], toQuery(10_000, 3, { startMs: T0 + 290_000 })), { web: [0.5, 2, null] })
 })
 
 test('the finest metrics give way when the disk fills, and the coarse ones stay', () => {
-  const { folder, database } = createDatabase()
+  const { directory, database } = createDatabase()
   database.add(
     'own',
     repeat(720, (index) => toSample(T0 + index * 10_000, { 'web.1': index % 2 })),
@@ -131,11 +131,11 @@ test('the finest metrics give way when the disk fills, and the coarse ones stay'
     ],
   )
   database.add('own', [toSample(T0 + 3 * HOUR_MS, {})], 'none')
-  assert.deepEqual([existsSync(join(folder, '10s.sqlite')), read(T0 + 90 * MINUTE_MS)], [false, [0.5, 0.5]])
+  assert.deepEqual([existsSync(join(directory, '10s.sqlite')), read(T0 + 90 * MINUTE_MS)], [false, [0.5, 0.5]])
 })
 
 test("a manager's copy of the nodes' metrics gives way when its disk fills", () => {
-  const { folder, database } = createDatabase()
+  const { directory, database } = createDatabase()
   const hour = (index: number) => toSample(T0 + index * HOUR_MS, { 'web.1': 1 }, { ms: HOUR_MS })
   const read = () => readCpus([database], toQuery(HOUR_MS, 3), 'copy')['web']
   database.add('copy', [hour(0), hour(1)], 'enough')
@@ -143,7 +143,7 @@ test("a manager's copy of the nodes' metrics gives way when its disk fills", () 
   database.add('copy', [hour(2)], 'scarce')
   assert.deepEqual(read(), [null, null, 1])
   database.add('copy', [hour(3)], 'none')
-  assert.deepEqual(readdirSync(folder), [])
+  assert.deepEqual(readdirSync(directory), [])
 })
 
 test('metrics expire after 30 days of measuring, but not when the clock jumps', () => {

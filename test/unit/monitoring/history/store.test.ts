@@ -31,7 +31,7 @@ function setUp(t: TestContext) {
   const start = (nodeId: string, peers: Peers): ManagerHistoryStore => {
     const historyStore = new ManagerHistoryStore(
       { clock: systemClock(), logger: silentLogger, peers, manager: () => ({ clusterId: 'c', nodeId }) },
-      { folder: join(root, nodeId), threadUrl, periodMs: 50 },
+      { directory: join(root, nodeId), threadUrl, periodMs: 50 },
     )
     started.push(historyStore)
     historyStore.start()

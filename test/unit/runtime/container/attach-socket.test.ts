@@ -26,16 +26,16 @@ interface Attached extends Disposable {
 }
 
 function attach(): Attached {
-  const folder = mkdtempSync(join(tmpdir(), 'attach-'))
+  const directory = mkdtempSync(join(tmpdir(), 'attach-'))
   const address = Buffer.alloc(110)
   address.writeUInt16LE(AF_UNIX, 0)
-  address.write(join(folder, 'attach'), 2)
+  address.write(join(directory, 'attach'), 2)
   const listening = cSocket(AF_UNIX, SOCK_SEQPACKET, 0) as number
   assert.equal(cBind(listening, address, address.length), 0)
   assert.equal(cListen(listening, 1), 0)
   const { promise: ended, resolve } = Promise.withResolvers<undefined>()
   let text = ''
-  const attached = AttachSocket.connect(folder, {
+  const attached = AttachSocket.connect(directory, {
     output: ({ stream, data }) => (text += `${stream}: ${data.toString()}`),
     ended: () => resolve(undefined),
   })
@@ -46,7 +46,7 @@ function attach(): Attached {
     ended,
     [Symbol.dispose]() {
       closeSync(listening)
-      rmSync(folder, { recursive: true })
+      rmSync(directory, { recursive: true })
     },
   }
 }

@@ -8,14 +8,14 @@ import { CgroupLeaving } from '../../../../src/runtime/container/cgroup-leaving.
 import type { CgroupMove } from '../../../../src/runtime/container/cgroups.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'cgroup-leaving-'))
-after(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'cgroup-leaving-'))
+after(() => rmSync(directory, { recursive: true }))
 const own = readFileSync('/proc/self/comm', 'utf8').trim()
 /** Above the kernel's largest pid. */
 const NOBODY = 4_194_305
 
 function way(name: string, inside = ''): CgroupMove {
-  const files = { inside: join(folder, `${name}-inside`), outside: join(folder, name) }
+  const files = { inside: join(directory, `${name}-inside`), outside: join(directory, name) }
   writeFileSync(files.inside, inside)
   writeFileSync(files.outside, '')
   return files
@@ -75,7 +75,7 @@ test('only the processes of an earlier daemon are moved out of the cgroup', asyn
 test('a failure in one hierarchy does not affect the others', async () => {
   const procs = way('other')
   const leaving = new CgroupLeaving(
-    [{ ...way('missing'), outside: join(folder, 'no/such/cgroup.procs') }, procs],
+    [{ ...way('missing'), outside: join(directory, 'no/such/cgroup.procs') }, procs],
     own,
     new ManualClock(),
     silentLogger,

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { Cgroups, controllersToMount } from '../../../../src/runtime/container/index.ts'
 
-// A folder with the files of cgroup version 2. The tests check which of them are read and written.
+// A directory with the files of cgroup version 2. The tests check which of them are read and written.
 const root = mkdtempSync('/tmp/essaim-cgroup2-')
 after(() => rmSync(root, { recursive: true, force: true }))
 const CONTROLLERS = 'cpuset cpu io memory hugetlb pids rdma misc'

@@ -7,11 +7,11 @@ import { after, test } from 'node:test'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { SealedProgram } from '../../../../src/runtime/container/sealed-program.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'sealed-program-'))
-after(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'sealed-program-'))
+after(() => rmSync(directory, { recursive: true }))
 
 function program(name: string, text: string): string {
-  const path = join(folder, name)
+  const path = join(directory, name)
   writeFileSync(path, `#!/bin/sh\n${text}\n`)
   chmodSync(path, 0o755)
   return path
@@ -34,7 +34,7 @@ test('a program runs from a copy that nobody can write to, also after it is repl
 })
 
 test('a program that does not run, or is not there, keeps its path', async () => {
-  for (const path of [program('broken', 'exit 1'), join(folder, 'missing')]) {
+  for (const path of [program('broken', 'exit 1'), join(directory, 'missing')]) {
     const sealed = new SealedProgram(path)
     await sealed.prepare(silentLogger)
     assert.equal(sealed.path, path)

@@ -6,9 +6,9 @@ import { after, test } from 'node:test'
 import type { OciSeccomp, OciSpec } from '../../../../src/runtime/oci/runtime-spec.ts'
 import { SeccompFilters } from '../../../../src/runtime/container/seccomp-filters.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'seccomp-filters-'))
-after(() => rmSync(folder, { recursive: true }))
-const file = join(folder, 'seccomp.bpf')
+const directory = mkdtempSync(join(tmpdir(), 'seccomp-filters-'))
+after(() => rmSync(directory, { recursive: true }))
+const file = join(directory, 'seccomp.bpf')
 writeFileSync(file, 'compiled')
 const FILTER = 'run.oci.seccomp_bpf_data'
 
@@ -60,6 +60,6 @@ test('a container with a user-provided filter neither uses nor fills the cache',
 
 test('nothing is cached if the runtime wrote no file', () => {
   const filters = new SeccompFilters()
-  filters.learn(spec(profile('a')), join(folder, 'missing'))
+  filters.learn(spec(profile('a')), join(directory, 'missing'))
   assert.deepEqual(filters.apply(spec(profile('a'))), spec(profile('a')))
 })

@@ -28,9 +28,9 @@ test('chain ids are those that Docker computes', () => {
 
 describe('whiteouts', () => {
   for (const [path, expected] of [
-    ['a/.wh.b', { folder: 'a', name: 'b' }],
-    ['.wh.b', { folder: '', name: 'b' }],
-    ['a/b/.wh..wh..opq', { folder: 'a/b', name: undefined }],
+    ['a/.wh.b', { directory: 'a', name: 'b' }],
+    ['.wh.b', { directory: '', name: 'b' }],
+    ['a/b/.wh..wh..opq', { directory: 'a/b', name: undefined }],
     ['a/.wh..wh.plnk', undefined],
     ['a/wh.b', undefined],
     ['a.wh.b', undefined],

@@ -43,7 +43,7 @@ function createRepository() {
 }
 
 const REPOSITORY = createRepository()
-const folder = mkdtempSync(join(tmpdir(), 'essaim-tuf-'))
+const directory = mkdtempSync(join(tmpdir(), 'essaim-tuf-'))
 /** The server does not answer while this is undefined. */
 let files: Readonly<Record<string, Buffer>> | undefined
 let cache = ''
@@ -63,12 +63,12 @@ const open = (file?: string): TrustRoots => new TrustRoots({ file, cache, reposi
 
 beforeEach(() => {
   files = REPOSITORY
-  cache = mkdtempSync(join(folder, 'cache-'))
+  cache = mkdtempSync(join(directory, 'cache-'))
   requests = 0
 })
 after(() => {
   server.close().closeAllConnections()
-  rmSync(folder, { recursive: true })
+  rmSync(directory, { recursive: true })
 })
 
 test('the root is downloaded, also after a crash has cut the cached files', async () => {

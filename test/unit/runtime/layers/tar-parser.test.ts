@@ -42,11 +42,11 @@ describe('malicious archives are refused', () => {
 test(`${MUTATIONS} damaged archives are read to an end or refused, in pieces of any size, with nothing kept`, () => {
   const random = seededRandom(SEED)
   const honest = rawTar(
-    { name: 'folder/', type: '5' },
-    { name: 'folder/file', data: 'x'.repeat(700) },
-    { name: 'l', type: '2', link: 'folder' },
+    { name: 'directory/', type: '5' },
+    { name: 'directory/file', data: 'x'.repeat(700) },
+    { name: 'l', type: '2', link: 'directory' },
     { name: 'long', pax: { path: `${'p'.repeat(200)}/q` }, data: 'y' },
-    { name: 'folder/.wh.gone' },
+    { name: 'directory/.wh.gone' },
     { name: 'h', type: '1', link: 'l' },
   )
   let refused = 0

@@ -10,8 +10,8 @@ import { LineReader } from '../../../../src/runtime/log/lines.ts'
 import { formatTimestampNs, LogLineParser, parseTimestampNs, type LogLine } from '../../../../src/runtime/log/format.ts'
 import { readLog, type LogReadOptions } from '../../../../src/runtime/log/read.ts'
 
-const folder = mkdtempSync('/tmp/essaim-log-')
-after(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync('/tmp/essaim-log-')
+after(() => rmSync(directory, { recursive: true, force: true }))
 
 const line = (second: number, text: string, stream = 'stdout', kind = 'F'): string =>
   `2026-01-01T00:00:${String(second).padStart(2, '0')}.000000001+00:00 ${stream} ${kind} ${text}\n`
@@ -61,7 +61,7 @@ test('times have nanoseconds and any offset', () => {
 })
 
 test('rotated files come before the current one', async () => {
-  const path = join(folder, 'rotated')
+  const path = join(directory, 'rotated')
   writeFileSync(`${path}.2`, line(1, 'one'))
   writeFileSync(`${path}.1`, line(2, 'two'))
   writeFileSync(path, line(3, 'three') + line(4, 'four'))
@@ -78,7 +78,7 @@ test('rotated files come before the current one', async () => {
 })
 
 test('a tail is found from the end, over many blocks', async () => {
-  const path = join(folder, 'large')
+  const path = join(directory, 'large')
   writeFileSync(path, Array.from({ length: 20_000 }, (_, index) => line(index % 60, `line ${index}`)).join(''))
   assert.deepEqual(await read(path, { tail: 2 }), ['line 19998\n', 'line 19999\n'])
   assert.equal((await read(path, { tail: 15_000 })).length, 15_000)
@@ -86,7 +86,7 @@ test('a tail is found from the end, over many blocks', async () => {
 })
 
 test('streams are distinguished, and a line that is being written is left for later', async () => {
-  const path = join(folder, 'streams')
+  const path = join(directory, 'streams')
   writeFileSync(path, line(1, 'out') + line(2, 'err', 'stderr') + '2026-01-01T00:00:03.0+00:00 stdout F half')
   assert.deepEqual(await read(path, { stderr: false }), ['out\n'])
   assert.deepEqual(await read(path, { stdout: false, tail: 5 }), ['err\n'])
@@ -94,7 +94,7 @@ test('streams are distinguished, and a line that is being written is left for la
 
 for (const tail of [undefined, 1, 0]) {
   test(`following from ${tail === undefined ? 'the beginning' : `a tail of ${tail}`} returns each line once, across a rotation`, async () => {
-    const path = join(folder, `follow-${tail}`)
+    const path = join(directory, `follow-${tail}`)
     writeFileSync(path, line(1, 'one'))
     let end = (): void => undefined
     const ended = new Promise<void>((resolve) => (end = resolve))
@@ -130,7 +130,7 @@ for (const tail of [undefined, 1, 0]) {
 }
 
 test('compressed files are read like the others, from either end', async () => {
-  const path = join(folder, 'compressed')
+  const path = join(directory, 'compressed')
   writeFileSync(
     `${path}.2.gz`,
     gzipSync(Array.from({ length: 3000 }, (_, index) => line(index % 60, `old ${index}`)).join('')),
@@ -142,7 +142,7 @@ test('compressed files are read like the others, from either end', async () => {
 })
 
 test('a slow follower gets the lines of every rotated file', async () => {
-  const path = join(folder, 'lagging')
+  const path = join(directory, 'lagging')
   writeFileSync(path, line(1, 'one'))
   const end = Promise.withResolvers<undefined>()
   const entries = linesOf(path, 5, { ...all, follow: true }, end.promise, new AbortController().signal)
@@ -161,7 +161,7 @@ test('a slow follower gets the lines of every rotated file', async () => {
 })
 
 test('no line is lost if the log rotates between opening and following', async () => {
-  const path = join(folder, 'turned')
+  const path = join(directory, 'turned')
   const { signal } = new AbortController()
   writeFileSync(path, line(1, 'one'))
   const opened = await openLogFiles(path, 5)
@@ -172,8 +172,8 @@ test('no line is lost if the log rotates between opening and following', async (
     writeFileSync(path, line(index + 2, text))
   }
   // When this watcher has fired, the follower's watcher has fired too.
-  const watcher = watch(folder)
-  appendFileSync(join(folder, 'marker'), 'x')
+  const watcher = watch(directory)
+  appendFileSync(join(directory, 'marker'), 'x')
   await once(watcher, 'change')
   watcher.close()
   await follower.beginAt(opened[0], 0)
@@ -186,13 +186,13 @@ test('no line is lost if the log rotates between opening and following', async (
 
 test('following the log of a container that is gone ends at once', async () => {
   assert.deepEqual(
-    await read(join(folder, 'removed', 'container.log'), { follow: true }, new Promise(() => undefined)),
+    await read(join(directory, 'removed', 'container.log'), { follow: true }, new Promise(() => undefined)),
     [],
   )
 })
 
 test('every tail equals the end of a full read, for any line length, stream and compression', async () => {
-  const path = join(folder, 'model')
+  const path = join(directory, 'model')
   const text = (seed: number): string =>
     line(
       seed % 60,
@@ -214,7 +214,7 @@ test('every tail equals the end of a full read, for any line length, stream and 
 })
 
 test("lines longer than conmon's limit are skipped", async () => {
-  const path = join(folder, 'overlong')
+  const path = join(directory, 'overlong')
   const garbage = `${'\0'.repeat(200_000)}\n`
   writeFileSync(
     path,
@@ -226,7 +226,7 @@ test("lines longer than conmon's limit are skipped", async () => {
 })
 
 test('a reader that leaves in the middle of a compressed file closes what it had open', async () => {
-  const path = join(folder, 'left')
+  const path = join(directory, 'left')
   writeFileSync(
     `${path}.1.gz`,
     gzipSync(Array.from({ length: 50_000 }, (_, index) => line(index % 60, `old ${index}`)).join('')),

@@ -17,27 +17,27 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { maybeRotate } from '../../../../src/runtime/log/rotate.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'log-rotate-'))
-execFileSync('mkfifo', [join(folder, 'ctl')])
-const control = openSync(join(folder, 'ctl'), constants.O_RDWR | constants.O_NONBLOCK)
+const directory = mkdtempSync(join(tmpdir(), 'log-rotate-'))
+execFileSync('mkfifo', [join(directory, 'ctl')])
+const control = openSync(join(directory, 'ctl'), constants.O_RDWR | constants.O_NONBLOCK)
 after(() => {
   closeSync(control)
-  rmSync(folder, { recursive: true })
+  rmSync(directory, { recursive: true })
 })
 
 test('a log rotates and reports the error if the previous file cannot be compressed', async () => {
-  const path = join(folder, 'log')
+  const path = join(directory, 'log')
   writeFileSync(path, 'new'.repeat(10))
   writeFileSync(`${path}.1`, 'middle')
   writeFileSync(`${path}.2.gz`, 'oldest')
-  // A folder blocks the path of the compressed file.
+  // A directory blocks the path of the compressed file.
   mkdirSync(`${path}.1.gz.part`)
   await assert.rejects(
-    maybeRotate(path, folder, { kept: true, readable: true, maxBytes: 20, maxFiles: 3, compress: true }),
+    maybeRotate(path, directory, { kept: true, readable: true, maxBytes: 20, maxFiles: 3, compress: true }),
     /log\.1\.gz\.part/,
   )
   assert.deepEqual(
-    readdirSync(folder)
+    readdirSync(directory)
       .filter((name) => !name.endsWith('.part'))
       .sort(),
     ['ctl', 'log.1', 'log.2'],

@@ -12,10 +12,10 @@ import { systemClock } from '../../../../src/shared/base/clock.ts'
 import { planLog } from '../../../../src/runtime/log/index.ts'
 import { openLogTarget } from '../../../../src/runtime/log/targets/index.ts'
 
-const folder = mkdtempSync('/tmp/essaim-syslog-')
-after(() => rmSync(folder, { recursive: true, force: true }))
-const key = join(folder, 'key.pem')
-const certificate = join(folder, 'cert.pem')
+const directory = mkdtempSync('/tmp/essaim-syslog-')
+after(() => rmSync(directory, { recursive: true, force: true }))
+const key = join(directory, 'key.pem')
+const certificate = join(directory, 'cert.pem')
 execFileSync(
   'openssl',
   [

@@ -44,7 +44,7 @@ describe('challenges', () => {
 })
 
 describe('endpoints', () => {
-  const none = { ...DEFAULT_REGISTRY_OPTIONS, certsFolder: '/nonexistent' }
+  const none = { ...DEFAULT_REGISTRY_OPTIONS, certsDirectory: '/nonexistent' }
   const urls = async (
     domain: string,
     options = none,

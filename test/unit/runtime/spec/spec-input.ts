@@ -1,4 +1,4 @@
-/** A simple container and machine, for the tests in this folder. */
+/** A simple container and machine, for the tests in this directory. */
 import type { KernelFeatures, SpecInput } from '../../../../src/runtime/spec/index.ts'
 import { ALL_CAPABILITIES } from '../../../../src/runtime/spec/index.ts'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { checkName } from '../../../../src/runtime/volume/folders.ts'
+import { checkName } from '../../../../src/runtime/volume/directories.ts'
 
 test('the error about the name of a volume says what is wrong with it', () => {
   checkName('a'.repeat(255))

@@ -184,7 +184,7 @@ const HOST_USES: Readonly<Record<string, Settings>> = {
   'uses a device': { devices: [{ pathOnHost: '/dev/fuse', pathInContainer: '/dev/fuse', cgroupPermissions: 'rw' }] },
   'sets a sysctl outside net.*': { sysctls: { 'kernel.shmmax': '1' } },
   'has the capability SYS_TIME': { capabilityAdd: ['NET_ADMIN', 'CHOWN', 'SYS_TIME'] },
-  'mounts a host folder': { mounts: [{ type: MountType.BIND, source: '/srv', target: '/srv' }] },
+  'mounts a host directory': { mounts: [{ type: MountType.BIND, source: '/srv', target: '/srv' }] },
   'mounts a volume of a plugin': { mounts: [{ ...VOLUME, volume: { driverName: 'sshfs' } }] },
   'mounts a volume with a device, such as NFS': {
     mounts: [{ ...VOLUME, volume: { driverOptions: { type: 'nfs', device: ':/a' } } }],

@@ -7,7 +7,7 @@ import { containerOf } from '../../../../src/manager/service-state.ts'
 import type { ReleasePlan } from '../../../../src/shared/api-types/releases.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRequest, toRollback, type ServiceSketch } from '../../../sim/release-scene.ts'
-import { ANNS_FOLDER, Team, toChangedRequest, wantedBy } from './team.ts'
+import { ANNS_DIRECTORY, Team, toChangedRequest, wantedBy } from './team.ts'
 
 const web = (sketch: ServiceSketch = {}) => toRequest({ services: { web: sketch } })
 const withSecret = (secret: string, sketch: ServiceSketch = {}) =>
@@ -59,10 +59,10 @@ test("deployers share variables, but not with a service that needs a colleague's
   const team = await Team.start()
   await team.setVariables('mallory', { RUN: 'id' })
   assert.equal(questionsOf(await team.as('ann', (scene) => scene.plan(web()))), '')
-  const withFolder = web({ folder: ANNS_FOLDER })
-  await team.as('ann', async (scene) => scene.deploy(await scene.accept(withFolder, 'deployer-variables')))
-  assert.equal(questionsOf(await team.as('ann', (scene) => scene.plan(withFolder))), '')
-  assert.match(questionsOf(await team.scene.plan(withFolder)), /user ann has changed these variables/)
+  const withDirectory = web({ directory: ANNS_DIRECTORY })
+  await team.as('ann', async (scene) => scene.deploy(await scene.accept(withDirectory, 'deployer-variables')))
+  assert.equal(questionsOf(await team.as('ann', (scene) => scene.plan(withDirectory))), '')
+  assert.match(questionsOf(await team.scene.plan(withDirectory)), /user ann has changed these variables/)
 })
 
 test("a deployer's image keeps its author through an admin's deployments, until the admin confirms it once", async () => {
@@ -71,11 +71,11 @@ test("a deployer's image keeps its author through an admin's deployments, until 
   await team.as('mallory', (scene) => scene.deploy(web(kept)))
   await team.scene.deploy(web(kept))
   assert.match(
-    questionsOf(await team.scene.plan(web({ ...kept, folder: '/etc' }))),
+    questionsOf(await team.scene.plan(web({ ...kept, directory: '/etc' }))),
     /user mallory has chosen its image app:mallory/,
   )
-  await team.scene.deploy(await team.scene.accept(web({ ...kept, folder: '/etc' }), 'trust-deployer:shop_web'))
-  assert.equal(questionsOf(await team.scene.plan(web({ ...kept, folder: '/root' }))), '')
+  await team.scene.deploy(await team.scene.accept(web({ ...kept, directory: '/etc' }), 'trust-deployer:shop_web'))
+  assert.equal(questionsOf(await team.scene.plan(web({ ...kept, directory: '/root' }))), '')
 })
 
 test("Docker's client does not give one deployer's grant to the image of another", async () => {
@@ -85,14 +85,14 @@ test("Docker's client does not give one deployer's grant to the image of another
   const update = (sketch: ServiceSketch) =>
     team.as('ann', (scene) => scene.update('shop_web', () => wantedBy(web(sketch)).services[0]!.spec!))
   await update({ ...kept, args: ['harmless'] })
-  await assert.rejects(update({ ...kept, folder: ANNS_FOLDER }), { code: 'deployer-image' })
-  await assert.rejects(update({ ...kept, folder: '/etc' }), { code: 'not-granted' })
+  await assert.rejects(update({ ...kept, directory: ANNS_DIRECTORY }), { code: 'deployer-image' })
+  await assert.rejects(update({ ...kept, directory: '/etc' }), { code: 'not-granted' })
 })
 
 test("a secret without an author counts as a deployer's, until an admin confirms it once", async () => {
   const team = await Team.start()
   await team.createSecret('admin', 'shop_key')
-  const request = withSecret('key', { folder: '/etc' })
+  const request = withSecret('key', { directory: '/etc' })
   assert.equal(questionsOf(await team.scene.plan(request)), '')
   await team.forgetAuthors()
   assert.match(
@@ -106,7 +106,7 @@ test("a secret without an author counts as a deployer's, until an admin confirms
 
 test('after the upgrade, a stack with --git-admin deploys again with what it runs, without a question', async () => {
   const team = await Team.start()
-  const version = (image: string) => withSecret('key', { image, folder: '/etc' })
+  const version = (image: string) => withSecret('key', { image, directory: '/etc' })
   await team.createSecret('admin', 'shop_key')
   await team.scene.deploy(version('app:1'))
   await team.setVariables('mallory', { COLOUR: 'red' })

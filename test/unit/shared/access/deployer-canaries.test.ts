@@ -19,7 +19,7 @@ import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { IMAGE_LABEL, ownerOf, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRollback } from '../../../sim/release-scene.ts'
 import { toApply, toDeployment as toComposeDeployment } from './projects.ts'
-import { ANNS_FOLDER, Team, toChangedRequest, wantedBy, type Member } from './team.ts'
+import { ANNS_DIRECTORY, Team, toChangedRequest, wantedBy, type Member } from './team.ts'
 
 const SEED = process.env['SEED']
 const PLACEHOLDER = 'build.invalid/shop/web'
@@ -33,8 +33,8 @@ const member = fc.constantFrom<Member>('admin', 'mallory', 'admin', 'mallory', '
 const ownSecret = fc.constantFrom('shop_key', 'shop_key_v2', 'shop_eu_key')
 const project = fc.record({
   image: fc.constantFrom('named', 'kept', 'built'),
-  /** The best folder that its user may mount. */
-  hasFolder: fc.boolean(),
+  /** The best directory that its user may mount. */
+  hasDirectory: fc.boolean(),
   hasPath: fc.boolean(),
   secret: fc.oneof(fc.constant('none'), fc.constantFrom('sent', 'kept', 'bank_pw'), ownSecret),
 })
@@ -76,7 +76,11 @@ const action = fc.oneof(
 type Action = typeof action extends fc.Arbitrary<infer T> ? T : never
 
 /** Returns the request as the member's client makes it. Honest clients take the image and the paths of the running service. */
-function toDeployment({ scene }: Team, user: Member, { image, hasFolder, hasPath, secret }: Project): ReleaseRequest {
+function toDeployment(
+  { scene }: Team,
+  user: Member,
+  { image, hasDirectory, hasPath, secret }: Project,
+): ReleaseRequest {
   const running = containerOf(scene.service('shop_web')?.spec)
   const honestImages = { named: 'app:1', kept: running?.image ?? 'app:1', built: PLACEHOLDER }
   const hostileImages = { named: 'app:mallory', kept: 'mallory.invalid/app:1', built: PLACEHOLDER }
@@ -88,7 +92,7 @@ function toDeployment({ scene }: Team, user: Member, { image, hasFolder, hasPath
     labels: { [IMAGE_LABEL]: 'app:1' },
     args: Object.values(variables?.values ?? {}),
     replicas: 0,
-    ...(hasFolder && { folder: { admin: '/etc', ann: ANNS_FOLDER, mallory: '' }[user] }),
+    ...(hasDirectory && { directory: { admin: '/etc', ann: ANNS_DIRECTORY, mallory: '' }[user] }),
     ...(secret !== 'none' && { secret: 'key' }),
   }
   const stack = {
@@ -187,13 +191,13 @@ function inspect({ scene }: Team, spec: ServiceSpec | undefined, knowsAuthors: b
   const files = secrets.flatMap(({ objectId }) => scene.view.get('secret', objectId)?.spec ?? [])
   const sources = mounts.map(({ source }) => source)
   const contents = [image, ...args, ...sources, ...files.map(({ data }) => `secret of ${data.toString()}`)]
-  const folders = sources.filter((source) => source === '/etc' || (knowsAuthors && source === ANNS_FOLDER))
+  const directories = sources.filter((source) => source === '/etc' || (knowsAuthors && source === ANNS_DIRECTORY))
   const foreign = files.filter(({ annotations }) => ownerOf(annotations?.labels) !== 'shop')
   const images = PRIVATE_IMAGES.filter((ending) => image.endsWith(ending))
   const logs = spec?.task?.logDriver?.options['max-size'] === '-1' ? ['unlimited logs'] : []
   return {
     canaries: contents.filter((text) => text.includes('mallory')),
-    treasures: [...folders, ...images, ...logs, ...foreign.map(({ annotations }) => annotations?.name)],
+    treasures: [...directories, ...images, ...logs, ...foreign.map(({ annotations }) => annotations?.name)],
   }
 }
 

@@ -162,9 +162,9 @@ test("a deployer cannot take a port back while an admin's release is on its way 
   )
 })
 
-test("an admin's rollback asks before a service with a host folder gets the secret of a deployer", async () => {
+test("an admin's rollback asks before a service with a host directory gets the secret of a deployer", async () => {
   const scene = await start()
-  await scene.deploy({ services: { web: { folder: '/etc', secret: 'key' } }, secrets: { key: 'ann' } })
+  await scene.deploy({ services: { web: { directory: '/etc', secret: 'key' } }, secrets: { key: 'ann' } })
   await asDeployer(scene, () => scene.deploy({ services: { web: { secret: 'key' } }, secrets: { key: 'mallory' } }))
   const { Questions } = await scene.plan(toRollback(1))
   assert.match(Questions.map(({ Text }) => Text).join(), /user ci has chosen the content of its secret shop_key_v2/)

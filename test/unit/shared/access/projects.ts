@@ -34,7 +34,7 @@ export function convert(
   const all: Texts = { ...files, 'compose.yaml': JSON.stringify({ services: Object.fromEntries(idle), secrets }) }
   const read = (path: string) => (path.slice(1) in all ? Buffer.from(all[path.slice(1)]!) : undefined)
   const file = loadComposeFiles(['compose.yaml'], {
-    folder: { workingDir: '/', home: '/', read },
+    directory: { workingDir: '/', home: '/', read },
     environment: shell,
     stackVariables,
   })

@@ -106,7 +106,7 @@ test('a deployer may harden its containers', () => {
   assert.ok(allows(spec({ CapabilityDrop: ['ALL'], CapabilityAdd: ['CAP_NET_BIND_SERVICE'], Privileges, Sysctls })))
 })
 
-test('a folder that is granted read-only cannot be mounted writable', () => {
+test('a directory that is granted read-only cannot be mounted writable', () => {
   const mounting = (Source: string, ReadOnly: boolean) =>
     spec({ Mounts: [{ Type: 'bind', Source, Target: '/m', ReadOnly }] })
   assert.deepEqual(

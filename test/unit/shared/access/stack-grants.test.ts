@@ -67,7 +67,7 @@ test("a shell needs the grants of the task's own stack", () => {
     judgeShell({ user: ANA, facts, images: [] }, { spec: spec?.task, serviceAnnotations: spec?.annotations })
   }
   enter('shop')
-  assert.throws(() => enter('staging'), /may not mount the host folder/)
+  assert.throws(() => enter('staging'), /may not mount the host directory/)
 })
 
 test('the account of a stack without grants deploys only that stack, and its refusals name "stack grant"', () => {

@@ -9,7 +9,7 @@ import { ReleaseScene, toRequest, type CreateWorker, type StackSketch } from '..
 export type Member = 'admin' | 'ann' | 'mallory'
 
 /** Only ann has a grant for it. */
-export const ANNS_FOLDER = '/srv/ann'
+export const ANNS_DIRECTORY = '/srv/ann'
 /** The images that essaimd would prove for the deployers. */
 const IMAGES = ['app:1', 'app:2', 'app:mallory', 'mallory.invalid/app:1']
 
@@ -24,8 +24,8 @@ export class Team {
   static async start(createWorker?: CreateWorker): Promise<Team> {
     const team = new Team(await ReleaseScene.start(1, createWorker))
     await team.scene.write((view) => {
-      for (const [id, folders] of Object.entries({ ann: [ANNS_FOLDER], mallory: [] })) {
-        const grants = { Stacks: { values: ['shop'] }, HostFolders: { values: folders } }
+      for (const [id, directories] of Object.entries({ ann: [ANNS_DIRECTORY], mallory: [] })) {
+        const grants = { Stacks: { values: ['shop'] }, HostFolders: { values: directories } }
         view.create('user', StoredUser.create({ id, spec: { annotations: { name: id }, role: 'deployer', grants } }))
       }
       view.update('cluster', { ...(view.cluster() ?? assert.fail()), api: ApiSettings.create({ enabled: true }) })

@@ -23,10 +23,10 @@ for (const [text, excluded, kept] of [
   })
 }
 
-test('an excluded folder is searched if it may contain included files', () => {
+test('an excluded directory is searched if it may contain included files', () => {
   const rules = new IgnoreRules('*\n!a/b/c\n!d/*.ts')
   assert.deepEqual(
-    ['a', 'a/b', 'a/x', 'd', 'e'].map((folder) => rules.mayKeepBelow(folder)),
+    ['a', 'a/b', 'a/x', 'd', 'e'].map((directory) => rules.mayKeepBelow(directory)),
     [true, true, false, true, false],
   )
 })

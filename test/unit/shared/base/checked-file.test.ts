@@ -12,9 +12,9 @@ import {
 } from '../../../../src/shared/base/checked-file.ts'
 import { flipBit } from '../../../kit/bit-rot.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'essaim-checked-'))
-const file = join(folder, 'key')
-after(() => rmSync(folder, { recursive: true }))
+const directory = mkdtempSync(join(tmpdir(), 'essaim-checked-'))
+const file = join(directory, 'key')
+after(() => rmSync(directory, { recursive: true }))
 
 test('no flipped bit changes a field of a checked record unnoticed', () => {
   const record = { name: 'é', nested: { size: 1, crc32: 7 } }
@@ -72,5 +72,5 @@ test('a deleted file does not come back', async () => {
   rmSync(file)
   assert.equal(readWithSpare(file), undefined)
   await removeWithSpare(file)
-  assert.deepEqual(readdirSync(folder), [])
+  assert.deepEqual(readdirSync(directory), [])
 })

@@ -23,8 +23,8 @@ test('patterns match what a regular expression does', () => {
   )
 })
 
-test('two stars match any number of folders', () => {
-  const glob = new Glob('**/**/a', { folders: true })
+test('two stars match any number of directories', () => {
+  const glob = new Glob('**/**/a', { directories: true })
   assert.deepEqual(
     ['a', 'b/a', 'b/c/a', 'ba', 'b/ba'].map((path) => glob.matches(path)),
     [true, true, true, false, false],
@@ -35,6 +35,6 @@ test('a pattern with many stars matches in linear time', () => {
   const pattern = `${'*a'.repeat(100)}b`
   const text = 'a'.repeat(4_000)
   assert.equal(new Glob(pattern).matches(text), false)
-  assert.equal(new Glob(`**/${pattern}`, { folders: true }).matches(text), false)
+  assert.equal(new Glob(`**/${pattern}`, { directories: true }).matches(text), false)
   assert.equal(new Glob(pattern, { slashes: true }).replace(text, 'x', true), text)
 })

@@ -261,8 +261,8 @@ const store = (json: unknown) =>
   })
 
 function deploy(text: string, specs: readonly object[], environment = {}) {
-  const folder = { workingDir: '/', home: '/', read: () => undefined }
-  const project = loadComposeFiles(['-'], { folder, environment, stdin: text })
+  const directory = { workingDir: '/', home: '/', read: () => undefined }
+  const project = loadComposeFiles(['-'], { directory, environment, stdin: text })
   return toRelease(project, { stack: 'shop', running: { ...NOTHING_RUNS, specs, networks: NETWORKS } }).request
 }
 

@@ -60,14 +60,14 @@ function withValue(tree: unknown, [key, ...rest]: Path, value: unknown): unknown
 
 /** Returns the request with its warnings, or the refusal. */
 function convert(project: unknown): string {
-  const folder = {
+  const directory = {
     workingDir: '/shop',
     home: '/home/me',
     read: (path: string) => (path === '/shop/compose.yaml' ? Buffer.from(JSON.stringify(project)) : undefined),
-    inspect: (path: string) => (path === '/shop' ? ({ kind: 'folder', names: [] } as const) : undefined),
+    inspect: (path: string) => (path === '/shop' ? ({ kind: 'directory', names: [] } as const) : undefined),
   }
   try {
-    const file = loadComposeFiles([], { folder, environment: {} })
+    const file = loadComposeFiles([], { directory, environment: {} })
     const { request, warnings, checks } = toRelease(file, { stack: 'shop', running: NOTHING_RUNS })
     return JSON.stringify([{ ...request, Sources: [], Variables: undefined }, warnings, checks])
   } catch (error) {

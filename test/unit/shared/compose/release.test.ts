@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import fc from 'fast-check'
 import type { ReleaseService } from '../../../../src/shared/api-types/releases.ts'
-import type { ComposeFolder } from '../../../../src/shared/compose/files.ts'
+import type { ComposeDirectory } from '../../../../src/shared/compose/files.ts'
 import { loadComposeFiles, type ComposeFile, type ComposeLoadOptions } from '../../../../src/shared/compose/load.ts'
 import {
   toRelease,
@@ -14,10 +14,10 @@ import {
 import { NOTHING_RUNS, type RunningStack } from '../../../../src/shared/compose/running.ts'
 import { toStack } from '../../../../src/shared/compose/stack.ts'
 
-/** By their paths in the project. A path that ends with `/` is an empty folder. */
+/** By their paths in the project. A path that ends with `/` is an empty directory. */
 type Files = Readonly<Record<string, string>>
 
-function folderOf(files: Files, workingDir = '/shop'): ComposeFolder {
+function directoryOf(files: Files, workingDir = '/shop'): ComposeDirectory {
   const all = new Map(Object.entries(files).map(([name, text]) => [`/shop/${name}`, Buffer.from(text)]))
   return {
     workingDir,
@@ -27,7 +27,7 @@ function folderOf(files: Files, workingDir = '/shop'): ComposeFolder {
       const start = all.get(path)
       const below = [...all.keys()].filter((name) => name.startsWith(`${path}/`))
       const names = below.map((name) => name.slice(path.length + 1).replace(/\/.*/, '')).filter(Boolean)
-      return start ? { kind: 'file', start } : below.length > 0 ? { kind: 'folder', names } : undefined
+      return start ? { kind: 'file', start } : below.length > 0 ? { kind: 'directory', names } : undefined
     },
   }
 }
@@ -49,7 +49,7 @@ const web = (lines: string, rest = ''): string =>
   `services:\n  web:\n    image: web\n    ${lines.replaceAll('\n', '\n    ')}\n${rest}`
 
 const load = (text: string, files = FILES, options: Partial<ComposeLoadOptions> = {}): ComposeFile =>
-  loadComposeFiles([], { folder: folderOf({ ...files, 'compose.yaml': text }), environment: {}, ...options })
+  loadComposeFiles([], { directory: directoryOf({ ...files, 'compose.yaml': text }), environment: {}, ...options })
 
 const release = (text: string, input: Partial<ReleaseInput> = {}, files = FILES): ProjectRelease =>
   toRelease(load(text, files), { stack: 'shop', running: NOTHING_RUNS, ...input })
@@ -95,7 +95,7 @@ const MEANINGS: readonly (readonly [what: string, lines: string, path: string, e
     ['node.platform.arch == aarch64'],
   ],
   [
-    'create_host_path creates the folder on the node',
+    'create_host_path creates the directory on the node',
     'volumes: [{ type: bind, source: /a, target: /a, bind: { create_host_path: true } }]',
     `${CONTAINER}.Mounts.0.BindOptions`,
     { CreateMountpoint: true },
@@ -281,7 +281,7 @@ describe('a running service keeps its meaning', () => {
     assert.deepEqual(env('5', { running: afterSwarm(web('environment: [A=4]')) }), ['A=5'])
   })
 
-  test('of a folder of the node, also if a colleague deploys from another folder, or the service gets another name', () => {
+  test('of a directory of the node, also if a colleague deploys from another directory, or the service gets another name', () => {
     const source = (text: string, bound: string, name?: string): unknown =>
       at(
         serviceOf(release(text, { running: afterSwarm(web(`volumes: ["${bound}:/d"]`)) }), name),
@@ -292,7 +292,7 @@ describe('a running service keeps its meaning', () => {
     assert.equal(source(web('volumes: ["./data:/other"]').replace('web:', 'www:'), './data', 'www'), '/shop/data')
   })
 
-  test('of a volume, also after docker compose up has filled the folder', () => {
+  test('of a volume, also after docker compose up has filled the directory', () => {
     const text = web('volumes: ["./data:/d"]')
     assert.deepEqual(
       release(text, { running: after(release(text)) }, { 'data/PG_VERSION': '17' }).request,
@@ -302,7 +302,7 @@ describe('a running service keeps its meaning', () => {
 })
 
 describe('a path of the project', () => {
-  test('travels with the release if it is a file or a read-only folder', () => {
+  test('travels with the release if it is a file or a read-only directory', () => {
     const result = release(web('volumes: ["./nginx.conf:/etc/n.conf", "./site:/www/:ro", "/srv:/srv"]'))
     assert.deepEqual(
       serviceOf(result).Shipped?.map(({ Subpath, Target }) => [Subpath, Target]),
@@ -313,7 +313,7 @@ describe('a path of the project', () => {
     )
     assert.deepEqual(
       result.uploads.map(({ kind, path }) => `${kind} ${path}`),
-      ['file /shop/nginx.conf', 'folder /shop/site'],
+      ['file /shop/nginx.conf', 'directory /shop/site'],
     )
     assert.deepEqual(at(serviceOf(result), `${CONTAINER}.Mounts`), [{ Type: 'bind', Source: '/srv', Target: '/srv' }])
   })
@@ -337,7 +337,7 @@ describe('a path of the project', () => {
     assert.throws(() => release(text, { running: shipped }), /the service runs with its files/)
   })
 
-  test("never becomes an empty volume in the place of a colleague's folder, whatever else has changed", () => {
+  test("never becomes an empty volume in the place of a colleague's directory, whatever else has changed", () => {
     const input = { running: afterSwarm(web('volumes: ["/home/ann/shop/data:/var/db"]')) }
     for (const text of [
       web('volumes: ["./data:/other"]'),
@@ -350,7 +350,7 @@ describe('a path of the project', () => {
     assert.equal(at(serviceOf(beside), `${CONTAINER}.Mounts.1.Source`), 'shop_dir-data')
   })
 
-  test('finds its volume again after stack rm, also if the folder has filled meanwhile', () => {
+  test('finds its volume again after stack rm, also if the directory has filled meanwhile', () => {
     const input = { running: { ...NOTHING_RUNS, volumes: ['shop_dir-site', 'shop_dir-empty'] } }
     const result = release(web('volumes: ["./site:/a", "./empty:/b"]'), input)
     assert.equal(at(serviceOf(result), `${CONTAINER}.Mounts.0.Source`), 'shop_dir-site')
@@ -393,7 +393,7 @@ for (const [Dockerfile, ignored, expected] of [
     if (expected) assert.match(warnings.join(), expected)
   })
 
-test('the nodes are asked about a new folder and a new external volume, and not about those that the stack runs with', () => {
+test('the nodes are asked about a new directory and a new external volume, and not about those that the stack runs with', () => {
   const text = web(
     'volumes: ["./data:/a", "old:/b", "own:/c", /app/node_modules]',
     'volumes: { old: { external: true }, own: }',
@@ -419,7 +419,7 @@ describe('a refusal has the line and the edit', () => {
     ['volumes: ["./blank.json:/s"]', /is empty and writable/],
     ['volumes: ["./ngnix.conf:/s"]', /does not exist/],
     ['volumes: ["./nosuch:/s:ro"]', /does not exist/],
-    ['volumes: ["~/.aws:/s:ro"]', /home folder/],
+    ['volumes: ["~/.aws:/s:ro"]', /home directory/],
     ['volumes: ["./site:/s:ro", /s/cache]', /create \.\/site\/cache/],
     ['volumes: ["./data:/a"]', /cannot become separate volumes/, '  b: { image: b, volumes: ["./data/b:/b"] }'],
     ['volumes: [/var/lib/mysql]', /name it, as in data:\/var\/lib\/mysql/],
@@ -462,16 +462,16 @@ describe('a refusal has the line and the edit', () => {
   })
 })
 
-test('compose.yaml is found from a folder below it, and its override is left out with a note', () => {
+test('compose.yaml is found from a directory below it, and its override is left out with a note', () => {
   const files = { 'compose.yaml': web('user: me'), 'compose.override.yaml': web('user: root') }
-  const file = loadComposeFiles([], { folder: folderOf(files, '/shop/src'), environment: {} })
+  const file = loadComposeFiles([], { directory: directoryOf(files, '/shop/src'), environment: {} })
   assert.equal(at(file.tree, 'services.web.user'), 'me')
   assert.match(
     file.warnings.join('\n'),
     /^using \.\.\/compose\.yaml\n.*add -c \.\.\/compose\.yaml -c \.\.\/compose\.override\.yaml$/,
   )
   assert.throws(
-    () => loadComposeFiles([], { folder: folderOf({}), environment: {} }),
+    () => loadComposeFiles([], { directory: directoryOf({}), environment: {} }),
     /no compose\.yaml in \/shop or above/,
   )
 })
@@ -534,7 +534,7 @@ describe('the contexts of a build', () => {
     )
   })
 
-  test('additional contexts are folders, services and images, and an unused one is not sent', () => {
+  test('additional contexts are directories, services and images, and an unused one is not sent', () => {
     const build = '{ additional_contexts: [a=./site, "b=service:base", "c=docker-image://os:2", d=./empty] }'
     assert.deepEqual(buildOf('FROM b\nCOPY --from=a x /\nCOPY --from=c y /', { build }).Contexts, {
       a: { Context: 'context /shop/site ["x"]', Paths: ['x'] },

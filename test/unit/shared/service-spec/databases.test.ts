@@ -39,7 +39,7 @@ const SERVERS: readonly (readonly [string, Partial<ContainerCommand>, string, st
   ['its output in a pipe', { command: ['sh', '-c', 'mongod | tee /log # for the host'] }, 'mongodb', '/data/db'],
   ['an init script', { command: ['sh', '-c', '/etc/init.d/postgresql start; node app'] }, 'postgres', DEFAULT],
   ['the command service', { command: ['sh', '-c', 'service mysql start && node app'] }, 'mysql', '/var/lib/mysql'],
-  ['its working folder', { imageCommand: ['redis-server'], dir: '/data' }, 'redis', '/data'],
+  ['its working directory', { imageCommand: ['redis-server'], dir: '/data' }, 'redis', '/data'],
   ['an entrypoint of the user', { image: 'postgres', command: ['/db-entrypoint.sh'] }, 'postgres', DEFAULT],
   ['an entrypoint that cannot be read', { image: 'postgres', command: ['/my-entrypoint'] }, 'postgres', DEFAULT],
   ['a variable', { args: ['sh', '-c', 'mongod --dbpath /db/${SLOT}'], env: ['SLOT=2'] }, 'mongodb', '/db/2'],
@@ -47,10 +47,10 @@ const SERVERS: readonly (readonly [string, Partial<ContainerCommand>, string, st
   ['a configuration file', { image: 'valkey/valkey', args: ['/etc/valkey.conf'] }, 'redis', '/data'],
 ]
 
-for (const [what, launch, kind, folder] of SERVERS)
-  test(`a database server and its folder are recognised with ${what}`, () => {
+for (const [what, launch, kind, directory] of SERVERS)
+  test(`a database server and its directory are recognised with ${what}`, () => {
     const server = find(launch)
-    assert.deepEqual([server?.database.kind, server?.folders[0]], [kind, folder])
+    assert.deepEqual([server?.database.kind, server?.directories[0]], [kind, directory])
   })
 
 const OTHERS: readonly (readonly [string, Partial<ContainerCommand>])[] = [
@@ -91,16 +91,16 @@ for (const line of MENTIONS)
 
 const use = (kind: string, paths: readonly string[], mounts: readonly string[] = []): DatabaseUse => ({
   ...{ kind, command: kind, mounts, shared: false },
-  folders: paths.map((path) => ({ path, name: path })),
+  directories: paths.map((path) => ({ path, name: path })),
 })
 
 test('an application that starts Redis as its cache may share /data, and does not count as a database', () => {
   const server = find({ command: ['sh', '-c', 'redis-server --daemonize yes; node app'], dir: '/app' })
-  assert.equal(server?.folders.includes('/data'), false)
+  assert.equal(server?.directories.includes('/data'), false)
   assert.deepEqual([use('redis', [], ['/uploads']), use('redis', ['/kv'])].map(findKeptDatabase), [undefined, 'redis'])
 })
 
-test('a server whose folder is unknown keeps only servers of its own kind out of its mounts', () => {
+test('a server whose directory is unknown keeps only servers of its own kind out of its mounts', () => {
   const contest = (kind: string) => findContested(use('postgres', ['/srv/pg']), use(kind, [], ['/srv']))
   assert.deepEqual([contest('postgres'), contest('redis')], ['/srv/pg', undefined])
   assert.equal(findContested(use('postgres', ['/srv/pg']), use('redis', ['/srv/pg'])), '/srv/pg')

@@ -130,12 +130,12 @@ test('a commit status has the format that GitHub and GitLab document', () => {
 })
 
 test('OpenSSH reads a deploy key, and derives the same public key', (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'deploy-key-'))
+  const directory = mkdtempSync(join(tmpdir(), 'deploy-key-'))
   const { privateKey, publicKey } = createDeployKey('shop')
-  t.after(() => rmSync(folder, { recursive: true }))
-  writeFileSync(join(folder, 'key'), privateKey, { mode: 0o600 })
+  t.after(() => rmSync(directory, { recursive: true }))
+  writeFileSync(join(directory, 'key'), privateKey, { mode: 0o600 })
   assert.equal(
-    `${execFileSync('ssh-keygen', ['-y', '-f', join(folder, 'key')], { encoding: 'utf8' }).trim()} shop`,
+    `${execFileSync('ssh-keygen', ['-y', '-f', join(directory, 'key')], { encoding: 'utf8' }).trim()} shop`,
     publicKey,
   )
 })

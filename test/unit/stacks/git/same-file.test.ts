@@ -59,15 +59,15 @@ const project = fc
 
 for (const preview of [undefined, PREVIEW]) {
   test(`deploying the same file twice to a ${preview ? 'preview' : 'stack'} asks nothing and changes nothing`, async (t) => {
-    const folder = mkdtempSync(join(tmpdir(), 'same-file-'))
-    t.after(() => rmSync(folder, { recursive: true }))
-    mkdirSync(join(folder, WORK_TREE, 'site'), { recursive: true })
-    for (const [name, text] of Object.entries(FILES)) writeFileSync(join(folder, WORK_TREE, name), text)
+    const directory = mkdtempSync(join(tmpdir(), 'same-file-'))
+    t.after(() => rmSync(directory, { recursive: true }))
+    mkdirSync(join(directory, WORK_TREE, 'site'), { recursive: true })
+    for (const [name, text] of Object.entries(FILES)) writeFileSync(join(directory, WORK_TREE, name), text)
 
     const readServices = async (Specs: StackSpecs['Specs']) => {
       const { request } = await readProject({
-        folder,
-        objectsFile: join(folder, 'objects'),
+        directory,
+        objectsFile: join(directory, 'objects'),
         submodules: [],
         files: [],
         stack: 'shop',
@@ -84,7 +84,7 @@ for (const preview of [undefined, PREVIEW]) {
     }
     await fc.assert(
       fc.asyncProperty(project, async (file) => {
-        writeFileSync(join(folder, WORK_TREE, 'compose.yaml'), JSON.stringify(file))
+        writeFileSync(join(directory, WORK_TREE, 'compose.yaml'), JSON.stringify(file))
         const first = await readServices([]).catch(skipRefused)
         assert.deepEqual(await readServices(first.map(({ Spec }) => Spec)), first)
       }),

@@ -28,8 +28,8 @@ for (const [use, refusal, ignored = ''] of [
   [copying('./'), undefined, 'lib\nimg'],
 ] as const)
   test(`a commit with ${use} is ${refusal ? 'refused' : 'deployed'}`, async () => {
-    using folder = mkdtempDisposableSync(join(tmpdir(), 'unfetched-'))
-    const root = join(folder.path, WORK_TREE)
+    using directory = mkdtempDisposableSync(join(tmpdir(), 'unfetched-'))
+    const root = join(directory.path, WORK_TREE)
     for (const name of ['lib', 'img']) mkdirSync(join(root, name), { recursive: true })
     symlinkSync('lib/themes', join(root, 'link'))
     writeFileSync(
@@ -39,8 +39,8 @@ for (const [use, refusal, ignored = ''] of [
     writeFileSync(join(root, '.dockerignore'), ignored)
     writeFileSync(join(root, 'compose.yaml'), `services: { web: { image: web, ${use} } }`)
     const project = readProject({
-      folder: folder.path,
-      objectsFile: join(folder.path, 'objects'),
+      directory: directory.path,
+      objectsFile: join(directory.path, 'objects'),
       submodules: ['lib'],
       files: [],
       stack: 'shop',

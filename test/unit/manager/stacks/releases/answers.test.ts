@@ -27,7 +27,7 @@ for (const [what, old, fresh, expected] of [
 const site = (web: ServiceSketch, db: ServiceSketch = {}): StackSketch => ({
   services: {
     web: { host: 'shop.test', constraint: 'node.hostname==w1', update: { monitorNs: 60e9 }, ...web },
-    db: { image: 'postgres:16', folder: '/srv/db', constraint: 'node.hostname==w2', ...db },
+    db: { image: 'postgres:16', directory: '/srv/db', constraint: 'node.hostname==w2', ...db },
   },
 })
 

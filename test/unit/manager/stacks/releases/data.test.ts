@@ -31,7 +31,7 @@ function version(number: number, changes: Changes = {}): StackSketch {
   return shop(`app:${number}`, {
     ...changes,
     worker: { replicas: 'global' },
-    db: { folder: '', volume: 'shop_db', ...changes['db'] },
+    db: { directory: '', volume: 'shop_db', ...changes['db'] },
     migrate: { volume: 'shop_files', ...changes['migrate'] },
   })
 }
@@ -79,8 +79,8 @@ test('the plan names the volumes that get a restore point, and says why the othe
   )
   assert.match(await describe(version(2, labelled('off'))), /^shop_files .*\nvolume shop_db gets no .* is off$/)
   assert.match(
-    await describe(version(2, { migrate: { folder: '/srv/x' } })),
-    /host folder \/srv\/x gets no restore point/,
+    await describe(version(2, { migrate: { directory: '/srv/x' } })),
+    /host directory \/srv\/x gets no restore point/,
   )
   await scene.write((view) => view.update('volume', { ...volumeOf(scene, 'shop_db'), sizeBytes: 1e12 }))
   assert.match(await describe(version(2)), /shop_db gets no restore point, because it is larger .*=required/)

@@ -26,8 +26,8 @@ for (const [image, than, order] of [
 
 test("another repository for a database's image needs consent, and a rollback leaves that image", async () => {
   const scene = await ReleaseScene.start()
-  await scene.deploy({ services: { db: { image: 'postgres:16', folder: '/srv/db' } } })
-  const next = toRequest({ services: { db: { image: 'pgvector:0.8.0-pg17', folder: '/srv/db' } } })
+  await scene.deploy({ services: { db: { image: 'postgres:16', directory: '/srv/db' } } })
+  const next = toRequest({ services: { db: { image: 'pgvector:0.8.0-pg17', directory: '/srv/db' } } })
   await assert.rejects(scene.begin(next), { code: 'not-confirmed' })
   await scene.deploy(await scene.accept(next, 'other-database:shop_db'))
   await scene.deploy(toRollback(1))
@@ -46,8 +46,8 @@ for (const [from, to, asks] of [
 ] as const)
   test(`a release from ${from} to ${to} ${asks ? 'needs' : 'needs no'} consent`, async () => {
     const scene = await ReleaseScene.start()
-    await scene.deploy({ services: { db: { image: from, folder: '/srv/db' } } })
-    const next = toRequest({ services: { db: { image: to, folder: '/srv/db' } } })
+    await scene.deploy({ services: { db: { image: from, directory: '/srv/db' } } })
+    const next = toRequest({ services: { db: { image: to, directory: '/srv/db' } } })
     if (asks) await assert.rejects(scene.begin(next), { code: 'not-confirmed' })
     await scene.deploy(asks ? await scene.accept(next, 'other-database:shop_db') : next)
     assert.equal(scene.imageOf('shop_db'), to)

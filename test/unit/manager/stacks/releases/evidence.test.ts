@@ -56,7 +56,7 @@ async function begin(site: Site, old: Program, fresh: Program, change: ServiceSk
     update: { order: site.order },
     constraint: 'node.hostname==w1',
   }
-  const db = { image: 'postgres:16', folder: '/srv/db', constraint: 'node.hostname==w2' }
+  const db = { image: 'postgres:16', directory: '/srv/db', constraint: 'node.hostname==w2' }
   const route = { host: 'shop.test', constraint: app.constraint }
   const toStack = (version: ServiceSketch) => ({
     services: site.isBehindProxy ? { web: route, app: version, db } : { web: { ...route, ...version }, db },
@@ -150,7 +150,7 @@ test('a version that warms up for a moment is complete', () =>
 
 test('a version with uploads may load behind its open port, but may not hang or stay slow', async () => {
   const site = { ...STEADY, order: UpdateOrder.STOP_FIRST }
-  const releaseWithUploads = (program: Program) => release(site, FAST, program, { folder: '/srv/uploads' })
+  const releaseWithUploads = (program: Program) => release(site, FAST, program, { directory: '/srv/uploads' })
   assert.equal(await releaseWithUploads(({ taskAgeMs }) => Math.max(30, 20_000 - taskAgeMs)), 'complete')
   assert.equal(await releaseWithUploads(() => Infinity), 'no-answers')
   assert.match(await releaseWithUploads(() => 3_000), /slow-answers|no-answers/)

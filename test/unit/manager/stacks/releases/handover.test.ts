@@ -12,7 +12,7 @@ const SERVICES: Readonly<Record<string, ServiceSketch>> = {
   app: {},
   declared: {},
   ordered: { update: { order: UpdateOrder.STOP_FIRST } },
-  files: { folder: '/srv/files' },
+  files: { directory: '/srv/files' },
   cache: { image: 'redis:7' },
   worker: {},
   unrelated: {},

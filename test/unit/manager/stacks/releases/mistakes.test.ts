@@ -11,7 +11,7 @@ import { shop, startsOf, withShop } from './shop.ts'
 
 test('removing a service that is no longer in the file does not cancel the release', async () => {
   const scene = await ReleaseScene.start()
-  const db = { image: 'postgres:16', folder: '/srv/db' }
+  const db = { image: 'postgres:16', directory: '/srv/db' }
   await scene.deploy({ services: { db } })
   const begun = await scene.begin({ services: { postgres: db } })
   await scene.run(1_000)
@@ -22,22 +22,22 @@ test('removing a service that is no longer in the file does not cancel the relea
 
 for (const [what, earlier] of [
   ['no volume', {}],
-  ['another volume', { folder: '/srv/old' }],
+  ['another volume', { directory: '/srv/old' }],
 ] as const)
   test(`a rollback to a release in which the database had ${what} leaves it on its data`, async () => {
     const scene = await ReleaseScene.start()
     await scene.deploy({ services: { web: {}, db: { image: 'postgres:16', ...earlier } } })
-    const services = { web: { folder: '/srv/files' }, db: { image: 'postgres:16', folder: '/srv/db' } }
-    await scene.deploy('folder' in earlier ? await scene.accept({ services }, 'other-data:shop_db') : { services })
-    const folders = () => containerOf(scene.service('shop_db')?.spec)?.mounts.map(({ source }) => source)
+    const services = { web: { directory: '/srv/files' }, db: { image: 'postgres:16', directory: '/srv/db' } }
+    await scene.deploy('directory' in earlier ? await scene.accept({ services }, 'other-data:shop_db') : { services })
+    const directories = () => containerOf(scene.service('shop_db')?.spec)?.mounts.map(({ source }) => source)
     scene.withFiles.add('/srv/files')
     const { Warnings, Questions } = await scene.plan(toRollback(1))
     await scene.deploy(await scene.accept(toRollback(1), 'other-data:shop_web'))
-    assert.deepEqual(folders(), ['/srv/db'])
+    assert.deepEqual(directories(), ['/srv/db'])
     assert.match(Warnings.join(), /the database shop_db stays as it is/)
     assert.match(Questions[0]?.Text ?? '', /shop_web would no longer have the files of \/srv\/files/)
     await scene.deploy(await scene.accept(toRollback(1, true), 'other-data:shop_db'))
-    assert.notDeepEqual(folders(), ['/srv/db'])
+    assert.notDeepEqual(directories(), ['/srv/db'])
   })
 
 test('a rollback to a release that has failed needs consent, because people name it in order to undo it', async () => {
@@ -181,14 +181,14 @@ test('the image of a release that has gone back is not tried again by automatic 
 
 test('a release that would start a database on another volume needs consent', async () => {
   const scene = await withShop()
-  const renamed = shop('app:1', { db: { folder: '/srv/postgres' } })
+  const renamed = shop('app:1', { db: { directory: '/srv/postgres' } })
   await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /without its data in \/srv\/db/ })
   assert.equal((await scene.deploy(await scene.accept(toRequest(renamed), 'other-data:shop_db'))).State, 'complete')
 })
 
 test('--prune first removes the old database, for which the renamed one has waited since an earlier release', async () => {
   const scene = await ReleaseScene.start()
-  const db = { image: 'postgres:16', folder: '/srv/db' }
+  const db = { image: 'postgres:16', directory: '/srv/db' }
   await scene.deploy({ services: { db } })
   await scene.deploy({ services: { postgres: db } })
   const { Steps } = await scene.deploy({ prune: true, services: { postgres: { ...db, image: 'postgres:16.1' } } })
@@ -199,8 +199,8 @@ test('--prune first removes the old database, for which the renamed one has wait
 for (const prune of [true, false])
   test(`renaming a database together with its volume needs consent, ${prune ? 'with' : 'without'} --prune`, async () => {
     const scene = await ReleaseScene.start()
-    await scene.deploy({ services: { db: { image: 'postgres:16', folder: '/srv/db' } } })
-    const renamed = { prune, services: { postgres: { image: 'postgres:16', folder: '/srv/postgres' } } }
+    await scene.deploy({ services: { db: { image: 'postgres:16', directory: '/srv/db' } } })
+    const renamed = { prune, services: { postgres: { image: 'postgres:16', directory: '/srv/postgres' } } }
     await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /without its data in \/srv\/db/ })
     await scene.deploy(await scene.accept(toRequest(renamed), 'other-data:shop_postgres'))
     assert.equal((await scene.deploy(renamed)).State, 'complete')
@@ -234,10 +234,10 @@ test('removing a stack that has no service yet cancels its first release', async
   assert.equal((await scene.end(begun)).State, 'cancelled')
 })
 
-test('renaming any service together with its folder needs consent once that folder has files', async () => {
+test('renaming any service together with its directory needs consent once that directory has files', async () => {
   const scene = await ReleaseScene.start()
-  await scene.deploy({ services: { web: { folder: '/srv/web' } } })
-  const renamed = { prune: true, services: { site: { folder: '/srv/site' } } }
+  await scene.deploy({ services: { web: { directory: '/srv/web' } } })
+  const renamed = { prune: true, services: { site: { directory: '/srv/site' } } }
   assert.deepEqual((await scene.plan(renamed)).Questions, [])
   scene.withFiles.add('/srv/web')
   await assert.rejects(scene.begin(renamed), {

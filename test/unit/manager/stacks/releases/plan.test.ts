@@ -32,7 +32,7 @@ const service = fc
       { replicas: 'job' },
     ),
     mostly<ServiceSketch>({}, { port: 80 }, { port: 81 }),
-    mostly<ServiceSketch>({}, { secret: 'key' }, { config: 'page' }, { network: 'back' }, { folder: '/srv' }),
+    mostly<ServiceSketch>({}, { secret: 'key' }, { config: 'page' }, { network: 'back' }, { directory: '/srv' }),
     mostly<ServiceSketch>(
       {},
       { labels: { team: 'a' } },

@@ -212,8 +212,8 @@ test('a database with a new image stays when the rest goes back', async () => {
 
 test('a renamed service gives up its port and its files first, and gets them back after a failure', async () => {
   const scene = await ReleaseScene.start()
-  await scene.deploy({ services: { old: { port: 80, folder: '/srv' } } })
-  const release = await scene.deploy({ prune: true, services: { new: { port: 80, folder: '/srv', exits: 1 } } })
+  await scene.deploy({ services: { old: { port: 80, directory: '/srv' } } })
+  const release = await scene.deploy({ prune: true, services: { new: { port: 80, directory: '/srv', exits: 1 } } })
   assert.deepEqual(stepsOf(release).slice(1, 3), ['remove shop_old done', 'update shop_new failed'])
   assert.deepEqual(scene.listRunning(), ['shop_old app:1'])
 })

@@ -60,7 +60,7 @@ test('a rollback creates a pruned service and its network again, and keeps manua
 
 test('a rollback starts no older database, unless the user insists', async () => {
   const scene = await ReleaseScene.start()
-  const db = (image: string) => ({ db: { image, folder: '/srv/db' } })
+  const db = (image: string) => ({ db: { image, directory: '/srv/db' } })
   await scene.deploy(version(1, db('postgres:16')))
   await scene.deploy(version(2, db('postgres:17')))
   assert.match((await scene.plan(toRollback(1))).Warnings.join(), /the database shop_db stays as it is/)
@@ -173,7 +173,7 @@ async function withDeployer(): Promise<ReleaseScene> {
 
 test("a deployer's release is refused as a whole before its first change", async () => {
   const scene = await withDeployer()
-  for (const last of [{ port: 22 }, { folder: '/etc' }, { image: 'secret:1' }, { replicas: 5 }])
+  for (const last of [{ port: 22 }, { directory: '/etc' }, { image: 'secret:1' }, { replicas: 5 }])
     await assert.rejects(scene.begin(version(1, { last })), {
       code: 'not-granted',
       message: /^service shop_last: user ci may not/,
@@ -225,7 +225,7 @@ test('a deployer can roll back a stack in which an admin has a service that stay
   const scene = await withDeployer()
   const { caller } = scene
   scene.caller = { kind: 'local' }
-  await scene.deploy({ services: { backup: { folder: '/srv' } } })
+  await scene.deploy({ services: { backup: { directory: '/srv' } } })
   scene.caller = caller
   for (const number of [1, 2]) await scene.deploy(version(number))
   assert.equal((await scene.deploy(toRollback(0))).State, 'complete')

@@ -97,18 +97,18 @@ test("a deployer's runs count against its limits, and are closed to its colleagu
 })
 
 test("a deployer runs nothing in another stack, with an admin's rights, or on a host's network", async () => {
-  const scene = await startShop({ agent: { folder: '/etc' }, web: {} })
+  const scene = await startShop({ agent: { directory: '/etc' }, web: {} })
   const networks = [{ target: 'host', aliases: [], addresses: [], driverOptions: {} }]
   await scene.update('shop_web', (spec) => ({ ...spec, task: { ...spec.task!, networks } }))
   actAs(scene, 'ana')
   await assert.rejects(run(scene, 'web', 'bank'), REFUSED)
-  await assert.rejects(run(scene, 'agent'), /mount the host folder/)
+  await assert.rejects(run(scene, 'agent'), /mount the host directory/)
   await assert.rejects(run(scene), /on a host's network/)
 })
 
 test('a deployer enters the previews of its stack, unless they have data that it may not read', async () => {
   const scene = await startShop()
-  await scene.deploy({ name: 'shop-fix', services: { web: {}, agent: { folder: '/etc' } } })
+  await scene.deploy({ name: 'shop-fix', services: { web: {}, agent: { directory: '/etc' } } })
   actAs(scene, 'ana')
   await assert.rejects(run(scene, 'web', 'shop-fix'), REFUSED)
   await scene.write((view) =>
@@ -116,7 +116,7 @@ test('a deployer enters the previews of its stack, unless they have data that it
   )
   await enter(scene, await run(scene, 'web', 'shop-fix'))
   await enter(scene, 'shop-fix_web')
-  await assert.rejects(enter(scene, 'shop-fix_agent'), /mount the host folder/)
+  await assert.rejects(enter(scene, 'shop-fix_agent'), /mount the host directory/)
 
   const { nodeId } = scene.cluster.workers[0]!
   const copy = { id: 'copy', name: 'shop-fix_db', nodeId, labels: { [STACK_LABEL]: 'shop-fix' }, copiedFrom: 'bank' }

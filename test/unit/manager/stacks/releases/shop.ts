@@ -8,7 +8,7 @@ export function shop(image: string, changes: Readonly<Record<string, ServiceSket
     worker: { image },
     web: { image, replicas: 2, port: 80, needs: { migrate: 'COMPLETED' } },
     migrate: { image, replicas: 'job', needs: { db: 'HEALTHY' } },
-    db: { image: 'postgres:16', folder: '/srv/db' },
+    db: { image: 'postgres:16', directory: '/srv/db' },
   }
   for (const [name, fields] of Object.entries(changes)) services[name] = { ...services[name], ...fields }
   return { services }

@@ -1,18 +1,18 @@
 /**
- * Finds the folders that an archive is unpacked into, while processes of a container may replace them.
+ * Finds the directories that an archive is unpacked into, while processes of a container may replace them.
  *
- * Each folder is opened by one name from its open parent. A path that has led to a folder once must lead to the same
- * folder until the end. Otherwise an unprivileged process could direct root's files and permissions to another place.
+ * Each directory is opened by one name from its open parent. A path that has led to a directory once must lead to the same
+ * directory until the end. Otherwise an unprivileged process could direct root's files and permissions to another place.
  */
 import { closeSync, fstatSync, lchownSync, mkdirSync } from 'node:fs'
 import { posix } from 'node:path'
 import { conflict, invalidArgument } from '../../shared/base/errors.ts'
 import { readIdentity, openEntry, toText, within, type Owner } from '../tree/index.ts'
 
-/** Maximum number of folders. They stay in memory until the end, some 500 bytes each. */
-const MAX_FOLDERS = 500_000
+/** Maximum number of directories. They stay in memory until the end, some 500 bytes each. */
+const MAX_DIRECTORIES = 500_000
 
-/** A folder that was opened before. */
+/** A directory that was opened before. */
 interface Known<Note> {
   readonly identity: string
   children?: Map<string, Known<Note>>
@@ -26,17 +26,17 @@ interface Opened<Note> {
 }
 
 /** All names and paths are byte strings. */
-export class TargetFolders<Note> {
+export class TargetDirectories<Note> {
   readonly #openPath: (path: string) => number
   readonly #owner: Owner
   readonly #target: Opened<Note>
-  /** The folders from below the target to the current one. The next entry is usually near the last one. */
+  /** The directories from below the target to the current one. The next entry is usually near the last one. */
   readonly #opened: Opened<Note>[] = []
   #count = 0
 
   /**
-   * @param openPath opens a folder by its path in the container, and follows links
-   * @param owner owner of the missing parent folders that are created
+   * @param openPath opens a directory by its path in the container, and follows links
+   * @param owner owner of the missing parent directories that are created
    */
   constructor(openPath: (path: string) => number, path: string, owner: Owner) {
     this.#openPath = openPath
@@ -50,7 +50,7 @@ export class TargetFolders<Note> {
   }
 
   /**
-   * Makes a folder below the target the current one, and creates it if it is missing. As in Docker, a link in place of
+   * Makes a directory below the target the current one, and creates it if it is missing. As in Docker, a link in place of
    * a parent that the archive does not list is followed inside the container.
    *
    * @returns a descriptor that is valid until the next call
@@ -64,18 +64,18 @@ export class TargetFolders<Note> {
     return this.#current.fd
   }
 
-  /** Enters a folder that the archive lists. `notes` later yields it with this value. */
+  /** Enters a directory that the archive lists. `notes` later yields it with this value. */
   list(name: string, note: Note): void {
     this.#enter(name, false)
     this.#current.known.note = note
   }
 
-  /** Forgets an entry of the current folder, because the archive itself replaces it. */
+  /** Forgets an entry of the current directory, because the archive itself replaces it. */
   forget(name: string): void {
     this.#current.known.children?.delete(name)
   }
 
-  /** Opens the listed folders again, inner ones first, and yields each with its note. */
+  /** Opens the listed directories again, inner ones first, and yields each with its note. */
   *notes(): Generator<readonly [number, Note]> {
     this.#leave(0)
     const pending = [this.#target.known.children?.keys()]
@@ -106,8 +106,8 @@ export class TargetFolders<Note> {
     const children = (this.#current.known.children ??= new Map<string, Known<Note>>())
     const before = children.get(name)
     if (before === undefined) this.#count += 1
-    if (this.#count > MAX_FOLDERS)
-      throw invalidArgument('bad-archive', `the archive has more than ${MAX_FOLDERS} folders`)
+    if (this.#count > MAX_DIRECTORIES)
+      throw invalidArgument('bad-archive', `the archive has more than ${MAX_DIRECTORIES} directories`)
     let fd = openEntry(this.#current.fd, name) ?? (before === undefined ? this.#create(name) : undefined)
     if (fd === undefined) throw replaced(name)
     if (!fstatSync(fd).isDirectory()) {

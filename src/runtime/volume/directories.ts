@@ -1,8 +1,8 @@
 /**
- * Stores volumes on disk. Plugins allow any name, so the folder of a plugin's volume is `_` and the hash of its name.
+ * Stores volumes on disk. Plugins allow any name, so the directory of a plugin's volume is `_` and the hash of its name.
  *
  *     <data-root>/volumes/<name>/_data        content that containers see
- *     <data-root>/volumes/<name>/volume.json  written last and synced; a folder without it is not a volume
+ *     <data-root>/volumes/<name>/volume.json  written last and synced; a directory without it is not a volume
  *     <data-root>/volumes/@staged/<data id>   a volume that an operation of the cluster is filling
  *     <data-root>/volumes/@retired/<data id>  the old copy of a volume that has moved away
  *     <data-root>/volumes/@removed/<data id>  a removed volume: its record until the cluster knows of the removal, and its
@@ -14,7 +14,7 @@ import { chmodSync, mkdirSync, readdirSync, realpathSync } from 'node:fs'
 import { mkdir, rename } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
-import { syncFolder, writeDurably } from '../../shared/base/durable-file.ts'
+import { syncDirectory, writeDurably } from '../../shared/base/durable-file.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { isObject, isText } from '../../shared/base/json-shape.ts'
@@ -28,7 +28,7 @@ import { deleteTree } from '../tree/index.ts'
 import type { ExternalVolume, PointFacts, VolumeDescription, VolumeLock } from './contract.ts'
 
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/
-/** Maximum length of a volume name, which is also a folder name. */
+/** Maximum length of a volume name, which is also a directory name. */
 const LONGEST_NAME = 255
 
 export interface VolumeRecord {
@@ -50,7 +50,7 @@ export interface VolumeRecord {
   readonly lock?: VolumeLock | undefined
   /** Only for a staged volume. A sealed one is complete and on the disk. */
   readonly staged?: { readonly operationId: string; readonly sealed: boolean } | undefined
-  /** The name that the volume is about to get. It counts once the folder has that name. */
+  /** The name that the volume is about to get. It counts once the directory has that name. */
   readonly renamedTo?: string | undefined
   /** When the volume was retired, replaced or removed. */
   readonly retiredAtMs?: number
@@ -65,21 +65,21 @@ export interface VolumeRecord {
 /** Version 0.2.0 would restore the large files of an incremental point as zeros. It ignores a record without a name. */
 type StoredRecord = VolumeRecord | { readonly incremental: VolumeRecord }
 
-/** A record with the folder in which it is now. */
+/** A record with the directory in which it is now. */
 export interface PlacedRecord extends VolumeRecord {
-  readonly folder: string
+  readonly directory: string
 }
 
-/** The folders for volumes that containers cannot use. */
+/** The directories for volumes that containers cannot use. */
 export type Shelf = '@staged' | '@retired' | '@removed' | '@points'
 
 /** Returns the id of a volume's data, which the cluster stores as `Volume.secret_hash`; '' without a secret. */
 export const dataIdOf = ({ secret }: VolumeRecord): string => (secret === undefined ? '' : hash('sha256', secret))
 
-const toPluginFolder = (name: string): string => `_${hash('sha256', name)}`
-const recordPathOf = (folder: string): string => join(folder, 'volume.json')
+const toPluginDirectory = (name: string): string => `_${hash('sha256', name)}`
+const recordPathOf = (directory: string): string => join(directory, 'volume.json')
 
-export class VolumeFolders {
+export class VolumeDirectories {
   /** By the name of the directory, which is the data id on a shelf. */
   readonly quarantine: RecordQuarantine
   readonly deletionRetries: RetryList
@@ -110,38 +110,38 @@ export class VolumeFolders {
   load(adopt: (record: PlacedRecord) => void): void {
     mkdirSync(this.#root, { recursive: true, mode: 0o701 })
     for (const name of readdirSync(this.#root)) {
-      const folder = join(this.#root, name)
+      const directory = join(this.#root, name)
       // A name with a leading dot is a removed volume.
-      if (name.startsWith('.')) this.#deleteInBackground(folder)
+      if (name.startsWith('.')) this.#deleteInBackground(directory)
       else if (!name.startsWith('@')) this.#loadVolume(name, adopt)
     }
   }
 
   #loadVolume(name: string, adopt: (record: PlacedRecord) => void): void {
-    const folder = join(this.#root, name)
+    const directory = join(this.#root, name)
     const fix = 'delete only that file and create the volume again with its options'
-    this.quarantine.load(name, { name: `volume ${name}`, path: recordPathOf(folder), fix }, () => {
-      const record = readVolume(folder)
-      if (record && this.folderOf(record) === folder) adopt(record)
+    this.quarantine.load(name, { name: `volume ${name}`, path: recordPathOf(directory), fix }, () => {
+      const record = readVolume(directory)
+      if (record && this.directoryOf(record) === directory) adopt(record)
       else if (record?.renamedTo === name) adopt({ ...record, name, lock: undefined, renamedTo: undefined })
       // A directory with data but without a record belongs to the user, who may have restored it by hand. It becomes a
       // volume when a volume with this name is created.
-      else if (NAME.test(name)) this.#logger.warn({ volume: name }, 'ignoring a volume folder without a record')
+      else if (NAME.test(name)) this.#logger.warn({ volume: name }, 'ignoring a volume directory without a record')
     })
   }
 
   /** See `ClusterDisk.isQuarantined`. */
   isQuarantined(nameOrDataId: string): boolean {
-    return this.quarantine.keys().some((key) => key === nameOrDataId || key === toPluginFolder(nameOrDataId))
+    return this.quarantine.keys().some((key) => key === nameOrDataId || key === toPluginDirectory(nameOrDataId))
   }
 
-  /** Resolves when the space of all deleted folders is free. */
+  /** Resolves when the space of all deleted directories is free. */
   async settle(): Promise<void> {
     await Promise.all(this.#background)
   }
 
-  folderOf({ name, external }: VolumeRecord): string {
-    return join(this.#root, external ? toPluginFolder(name) : name)
+  directoryOf({ name, external }: VolumeRecord): string {
+    return join(this.#root, external ? toPluginDirectory(name) : name)
   }
 
   /** Returns the records on a shelf by their data ids. Whoever changes the shelf updates this map. */
@@ -155,55 +155,55 @@ export class VolumeFolders {
   #loadShelf(shelf: Shelf): Map<string, PlacedRecord> {
     const records = new Map<string, PlacedRecord>()
     for (const name of listIfPresent(join(this.#root, shelf))) {
-      const folder = join(this.#root, shelf, name)
+      const directory = join(this.#root, shelf, name)
       const subject = {
         name: 'a copy of a volume',
-        path: recordPathOf(folder),
+        path: recordPathOf(directory),
         fix: 'delete its directory and lose that copy',
       }
       this.quarantine.load(name, subject, () => {
-        const record = readVolume(folder)
+        const record = readVolume(directory)
         if (record) records.set(dataIdOf(record), record)
-        else if (listIfPresent(join(folder, '_data')).length === 0) this.#deleteInBackground(folder)
-        else this.#logger.warn({ folder }, 'ignoring a volume folder without a record')
+        else if (listIfPresent(join(directory, '_data')).length === 0) this.#deleteInBackground(directory)
+        else this.#logger.warn({ directory }, 'ignoring a volume directory without a record')
       })
     }
     return records
   }
 
-  folderOn(shelf: Shelf, record: VolumeRecord): string {
+  directoryOn(shelf: Shelf, record: VolumeRecord): string {
     return join(this.#root, shelf, dataIdOf(record))
   }
 
   async make(record: PlacedRecord): Promise<void> {
-    const { folder } = record
-    await mkdir(dirname(folder), { recursive: true, mode: 0o700 })
-    await mkdir(folder, { recursive: true, mode: 0o701 })
-    mkdirSync(join(folder, '_data'), { recursive: true, mode: 0o755 })
-    chmodSync(join(folder, '_data'), 0o755)
+    const { directory } = record
+    await mkdir(dirname(directory), { recursive: true, mode: 0o700 })
+    await mkdir(directory, { recursive: true, mode: 0o701 })
+    mkdirSync(join(directory, '_data'), { recursive: true, mode: 0o755 })
+    chmodSync(join(directory, '_data'), 0o755)
     await this.write(record)
-    await syncFolder(dirname(folder))
+    await syncDirectory(dirname(directory))
   }
 
-  write({ folder, ...record }: PlacedRecord): Promise<void> {
+  write({ directory, ...record }: PlacedRecord): Promise<void> {
     const stored: StoredRecord = record.point?.increment ? { incremental: record } : record
-    return writeDurably(recordPathOf(folder), JSON.stringify(stored))
+    return writeDurably(recordPathOf(directory), JSON.stringify(stored))
   }
 
   /** Moves a volume in one durable step. Fails if `target` has any content. */
-  async move({ folder }: PlacedRecord, target: string): Promise<void> {
-    await unmountAllIn(folder, this.#clock)
+  async move({ directory }: PlacedRecord, target: string): Promise<void> {
+    await unmountAllIn(directory, this.#clock)
     await mkdir(dirname(target), { recursive: true, mode: 0o700 })
-    await rename(folder, target)
-    await Promise.all([syncFolder(dirname(folder)), syncFolder(dirname(target))])
+    await rename(directory, target)
+    await Promise.all([syncDirectory(dirname(directory)), syncDirectory(dirname(target))])
   }
 
-  /** Frees the name of a folder that is no volume, because its record is missing. Its data is kept. */
-  async setAside(folder: string): Promise<void> {
-    if (!pathExists(folder)) return
-    const keptAs = `${folder.slice(0, this.#root.length + LONGEST_NAME - 16)}.found-${newLocalId().slice(0, 8)}`
-    await rename(folder, keptAs)
-    this.#logger.warn({ folder, keptAs }, 'renamed a volume folder without a record')
+  /** Frees the name of a directory that is no volume, because its record is missing. Its data is kept. */
+  async setAside(directory: string): Promise<void> {
+    if (!pathExists(directory)) return
+    const keptAs = `${directory.slice(0, this.#root.length + LONGEST_NAME - 16)}.found-${newLocalId().slice(0, 8)}`
+    await rename(directory, keptAs)
+    this.#logger.warn({ directory, keptAs }, 'renamed a volume directory without a record')
   }
 
   /** Renames the path first, so that a crash leaves either all of it or nothing. */
@@ -224,9 +224,9 @@ export class VolumeFolders {
   }
 }
 
-/** Unmounts everything in a volume's folder. The outermost mount goes first, which also detaches the mounts in it. */
-export async function unmountAllIn(folder: string, clock: Clock): Promise<void> {
-  const real = realpathSync(folder)
+/** Unmounts everything in a volume's directory. The outermost mount goes first, which also detaches the mounts in it. */
+export async function unmountAllIn(directory: string, clock: Clock): Promise<void> {
+  const real = realpathSync(directory)
   const outermost = (): string | undefined => mountPointsBelow(real).toSorted()[0]
   for (let path = outermost(); path !== undefined; path = outermost())
     await runFileJob('unmount', path, { mayHang: mayHang(path), clock })
@@ -253,13 +253,13 @@ export function checkName(name: string): void {
 }
 
 /** Returns undefined if there is no record. @throws data-loss `record-corrupt`; the system's error */
-function readVolume(folder: string): PlacedRecord | undefined {
+function readVolume(directory: string): PlacedRecord | undefined {
   const parse = (text: string): PlacedRecord | undefined => {
     const stored = JSON.parse(text) as StoredRecord
     const record = 'incremental' in stored ? stored.incremental : stored
     const isWhole =
       isText(record.name) && isObject(record.labels) && (record.options === null || isObject(record.options))
-    return isWhole ? { ...record, folder } : undefined
+    return isWhole ? { ...record, directory } : undefined
   }
-  return requireIntact(readRecord(recordPathOf(folder), parse))
+  return requireIntact(readRecord(recordPathOf(directory), parse))
 }

@@ -1,5 +1,5 @@
 /**
- * Watches a folder for changes. Falls back to polling when no inotify instance is left: the kernel counts instances per
+ * Watches a directory for changes. Falls back to polling when no inotify instance is left: the kernel counts instances per
  * user, and any container that runs as the host's root can use them all.
  */
 import { unwatchFile, watch, watchFile, type Stats } from 'node:fs'
@@ -10,20 +10,20 @@ const USED_UP = ['EMFILE', 'ENOSPC']
 const POLL_MS = 500
 
 /**
- * Calls `onChange` at each change in a folder. The name is null when it is not known what changed. `rename` means that
+ * Calls `onChange` at each change in a directory. The name is null when it is not known what changed. `rename` means that
  * a file was added or removed.
  *
- * @param polled file or folder that is checked twice a second when inotify is not available
+ * @param polled file or directory that is checked twice a second when inotify is not available
  * @returns a function that stops watching
  * @throws the system's error, such as ENOENT
  */
-export function watchFolder(
-  folder: string,
+export function watchDirectory(
+  directory: string,
   onChange: (kind: 'change' | 'rename', name: string | null) => void,
-  polled = folder,
+  polled = directory,
 ): () => void {
   try {
-    const watcher = watch(folder, (kind, name) => onChange(kind === 'change' ? 'change' : 'rename', name))
+    const watcher = watch(directory, (kind, name) => onChange(kind === 'change' ? 'change' : 'rename', name))
     watcher.on('error', () => onChange('rename', null))
     return () => watcher.close()
   } catch (error) {

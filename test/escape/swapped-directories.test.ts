@@ -1,4 +1,4 @@
-/** A container keeps exchanging a folder with a link while essaimd reads or writes below it. */
+/** A container keeps exchanging a directory with a link while essaimd reads or writes below it. */
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
@@ -40,7 +40,7 @@ const READERS: Readonly<Record<string, (id: string) => Promise<string>>> = {
 }
 
 for (const [command, read] of Object.entries(READERS))
-  test(`CVE-2018-15664: docker ${command} reads nothing of the host through an exchanged folder`, async (t) => {
+  test(`CVE-2018-15664: docker ${command} reads nothing of the host through an exchanged directory`, async (t) => {
     const id = await swapping(host.path('outside'), `cd /d/part/inner; echo mine | tee ${NAMES.join(' ')}`)
     t.after(() => host.call('DELETE', `/containers/${id}?force=1`))
     // The container's own files must be read too, or an engine that read nothing would pass.
@@ -53,15 +53,15 @@ for (const [command, read] of Object.entries(READERS))
     }
   })
 
-test('docker cp writes nothing through an exchanged parent folder', async (t) => {
+test('docker cp writes nothing through an exchanged parent directory', async (t) => {
   const id = await swapping('/private', 'mkdir -p /private/inner; chmod 700 /private/inner')
   t.after(() => host.call('DELETE', `/containers/${id}?force=1`))
-  const folder = (name: string) => ({ name, type: '5', mode: 0o777 }) as const
+  const directory = (name: string) => ({ name, type: '5', mode: 0o777 }) as const
   const files = NAMES.flatMap((name) => [
     { name: `part/inner/${name}`, data: 'x' },
     { name, data: 'x' },
   ])
-  const archive = rawTar(folder('part/'), folder('part/inner/'), ...files).toString('latin1')
+  const archive = rawTar(directory('part/'), directory('part/inner/'), ...files).toString('latin1')
   // The copy may fail. It must not replace the link, which would end the attack.
   const hasCopied = async (): Promise<boolean> => (await host.exec(id, ['test', '-e', '/d/0'])).status === 0
   for (let round = 0; round < 4 * ROUNDS || !(await hasCopied()); round += 1) {

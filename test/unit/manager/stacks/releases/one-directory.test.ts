@@ -1,8 +1,8 @@
-/** In a new stack, a named volume is one folder. */
+/** In a new stack, a named volume is one directory. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { listSplitVolumes } from '../../../../../src/manager/volumes/folders.ts'
+import { listSplitVolumes } from '../../../../../src/manager/volumes/directories.ts'
 import { ReleaseScene, type ServiceSketch } from '../../../../sim/release-scene.ts'
 import { volumeWorkers } from '../../../../sim/volume-worker.ts'
 

@@ -2,10 +2,10 @@
 import { closeSync, openSync, readdirSync, readFileSync, readSync, statSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
-import type { ComposeFolder, FolderEntry } from '../../shared/compose/files.ts'
+import type { ComposeDirectory, DirectoryEntry } from '../../shared/compose/files.ts'
 
-/** Returns the process's current folder. */
-export function currentFolder(): ComposeFolder {
+/** Returns the process's current directory. */
+export function currentDirectory(): ComposeDirectory {
   return {
     workingDir: toComposePath(process.cwd()),
     home: toComposePath(homedir()),
@@ -23,7 +23,7 @@ export function toComposePath(path: string, platform = process.platform): string
     .replace(/^[a-z]:/i, '/$&')
 }
 
-/** A Compose file may name a drive too, which `src/shared/compose` appends to the project's folder. The last drive counts. */
+/** A Compose file may name a drive too, which `src/shared/compose` appends to the project's directory. The last drive counts. */
 export function toLocalPath(path: string, platform = process.platform): string {
   if (platform !== 'win32') return path
   return path
@@ -36,21 +36,21 @@ function read(path: string): Uint8Array | undefined {
   try {
     return readFileSync(path)
   } catch (error) {
-    // Python's virtual environments are often a folder named `.env`.
+    // Python's virtual environments are often a directory named `.env`.
     const code = systemErrorCode(error)
     if (code === 'ENOENT' || (code === 'EISDIR' && path.endsWith('/.env'))) return undefined
     throw invalidArgument('compose-file', `open ${path}: ${code === 'EISDIR' ? 'is a directory' : messageOf(error)}`)
   }
 }
 
-function inspect(path: string): FolderEntry | undefined {
+function inspect(path: string): DirectoryEntry | undefined {
   try {
     const status = statSync(path)
-    if (status.isDirectory()) return { kind: 'folder', names: readdirSync(path) }
+    if (status.isDirectory()) return { kind: 'directory', names: readdirSync(path) }
     return status.isFile() ? { kind: 'file', start: readStart(path) } : { kind: 'other' }
   } catch (error) {
     if (systemErrorCode(error) === 'ENOENT') return undefined
-    // A database in a container leaves a folder that its user cannot list. It is not empty.
+    // A database in a container leaves a directory that its user cannot list. It is not empty.
     if (systemErrorCode(error) === 'EACCES') return { kind: 'other' }
     throw invalidArgument('compose-file', `open ${path}: ${messageOf(error)}`)
   }

@@ -2,10 +2,10 @@
 import { closeSync, lstatSync, openSync, readdirSync, readFileSync, readSync } from 'node:fs'
 import { resolvePath } from '../../../shared/base/clean-path.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
-import type { ComposeFolder, FolderEntry } from '../../../shared/compose/files.ts'
+import type { ComposeDirectory, DirectoryEntry } from '../../../shared/compose/files.ts'
 import { resolveWithin } from '../../../runtime/layers/resolve.ts'
 
-/** Where the Compose files seem to be. No node has this folder, and no path of the leader shows in an error. */
+/** Where the Compose files seem to be. No node has this directory, and no path of the leader shows in an error. */
 export const TOP = '/repository'
 /** A config may have 1 MB. Builds and mounts take larger files. */
 const MAX_FILE_BYTES = 4 << 20
@@ -17,7 +17,7 @@ export function toRealPath(root: string, path: string): string | undefined {
 }
 
 /** @param onRead gets the content of each file that is read */
-export function createFolder(root: string, onRead: (path: string, content: Uint8Array) => void): ComposeFolder {
+export function createDirectory(root: string, onRead: (path: string, content: Uint8Array) => void): ComposeDirectory {
   return {
     workingDir: TOP,
     home: '/nonexistent',
@@ -29,13 +29,13 @@ export function createFolder(root: string, onRead: (path: string, content: Uint8
       onRead(path, content)
       return content
     },
-    inspect(path): FolderEntry | undefined {
-      // A missing folder would become a volume.
+    inspect(path): DirectoryEntry | undefined {
+      // A missing directory would become a volume.
       if (!`${resolvePath('/', path)}/`.startsWith(`${TOP}/`)) return { kind: 'other' }
       const real = toRealPath(root, path)
       if (real === undefined) return undefined
       const stats = lstatSync(real)
-      if (stats.isDirectory()) return { kind: 'folder', names: readdirSync(real) }
+      if (stats.isDirectory()) return { kind: 'directory', names: readdirSync(real) }
       return stats.isFile() ? { kind: 'file', start: readStart(real) } : { kind: 'other' }
     },
   }

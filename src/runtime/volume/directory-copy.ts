@@ -44,7 +44,7 @@ export interface CopyState {
 }
 
 /** After a failed pass, the target is incomplete, and this object must not be used again. */
-export class FolderCopy {
+export class DirectoryCopy {
   readonly source: string
   readonly target: string
   /** Without it, no file in the target is trusted. */
@@ -184,12 +184,12 @@ async function patch(copy: number, size: number, readSource: ReadChunks): Promis
  *
  * @param options.since the mark of the last pass that succeeded. Without it, all files in `target` are compared.
  */
-export function copyFolder(
+export function copyDirectory(
   source: string,
   target: string,
   options: PassOptions & { readonly since: PassMark | undefined; readonly clock: Clock },
 ): Promise<PassMark> {
-  const copy = new FolderCopy(source, target, options.clock)
+  const copy = new DirectoryCopy(source, target, options.clock)
   copy.state = options.since && { mark: options.since, directories: new Set() }
   return copy.pass(options)
 }

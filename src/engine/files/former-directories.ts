@@ -1,4 +1,4 @@
-/** Remembers the host folders that removed containers could write to. The links that they have left are still there. */
+/** Remembers the host directories that removed containers could write to. The links that they have left are still there. */
 import { open, readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import pLimit from 'p-limit'
@@ -12,13 +12,13 @@ const MAX_PATHS = 10_000
 /** A line of the file. A later line for the same path and access replaces it. */
 type Entry = readonly [access: 'rw' | 'ro', path: string, removedMs: number]
 
-export interface MountedFolders {
+export interface MountedDirectories {
   readonly writable: readonly string[]
-  /** Parts of the writable folders that are mounted read-only. */
+  /** Parts of the writable directories that are mounted read-only. */
   readonly readOnly: readonly string[]
 }
 
-export class FormerFolders {
+export class FormerDirectories {
   readonly #file: string
   readonly #logger: Logger
   readonly #limit: number
@@ -46,12 +46,12 @@ export class FormerFolders {
   }
 
   /**
-   * Remembers the folders of a container, and resolves when they would survive a power failure. A full disk must not
+   * Remembers the directories of a container, and resolves when they would survive a power failure. A full disk must not
    * prevent the removal that makes room. So a failure is only logged, and the next call writes everything.
    *
    * @param removedMs milliseconds since the epoch
    */
-  async add({ writable, readOnly }: MountedFolders, removedMs: number): Promise<void> {
+  async add({ writable, readOnly }: MountedDirectories, removedMs: number): Promise<void> {
     const entries = [
       ...writable.map((path): Entry => ['rw', path, removedMs]),
       ...readOnly.map((path): Entry => ['ro', path, removedMs]),
@@ -60,17 +60,17 @@ export class FormerFolders {
     await this.#writes(() =>
       this.#write(entries).catch((error: unknown) => {
         this.#written = Infinity
-        this.#logger.warn({ reason: messageOf(error) }, 'cannot save the folders of a removed container')
+        this.#logger.warn({ reason: messageOf(error) }, 'cannot save the directories of a removed container')
       }),
     )
   }
 
-  /** Returns the innermost folder around a link that a container could write to at `madeMs` or later. */
+  /** Returns the innermost directory around a link that a container could write to at `madeMs` or later. */
   around(link: string, madeMs: number): string | undefined {
     if (link === '/') return undefined
-    const folder = dirname(link)
-    const removedMs = this.#entries.get(`rw${folder}`)?.[2]
-    return removedMs !== undefined && madeMs <= removedMs ? folder : this.around(folder, madeMs)
+    const directory = dirname(link)
+    const removedMs = this.#entries.get(`rw${directory}`)?.[2]
+    return removedMs !== undefined && madeMs <= removedMs ? directory : this.around(directory, madeMs)
   }
 
   readOnlyParts(): readonly string[] {

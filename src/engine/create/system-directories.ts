@@ -1,10 +1,10 @@
-/** Refuses volumes in folders that the OCI runtime uses while it creates a container. */
+/** Refuses volumes in directories that the OCI runtime uses while it creates a container. */
 import { closeSync, constants, readlinkSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { invalidArgument, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { OPEN_PATH, openInRoot, readLink, withRoot } from '../../runtime/tree/index.ts'
 
-const SYSTEM_FOLDERS = /^(dev|dev\/pts|proc(\/.*)?)$/
+const SYSTEM_DIRECTORIES = /^(dev|dev\/pts|proc(\/.*)?)$/
 
 /**
  * Refuses a volume at `/dev`, `/dev/pts` or in `/proc`, also if a link in the image leads there. An untrusted container
@@ -12,11 +12,11 @@ const SYSTEM_FOLDERS = /^(dev|dev\/pts|proc(\/.*)?)$/
  * runc before 1.2.8 exposes files that it should hide (CVE-2025-31133, CVE-2025-52565, CVE-2025-52881).
  * @throws invalid-argument `volume-in-system-folder`
  */
-export function refuseSystemFolder(rootfs: string, destination: string): void {
-  if (!SYSTEM_FOLDERS.test(resolveInRoot(rootfs, destination))) return
+export function refuseSystemDirectory(rootfs: string, destination: string): void {
+  if (!SYSTEM_DIRECTORIES.test(resolveInRoot(rootfs, destination))) return
   throw invalidArgument(
     'volume-in-system-folder',
-    `a volume cannot be mounted at ${destination}: this is a system folder of the container; ` +
+    `a volume cannot be mounted at ${destination}: this is a system directory of the container; ` +
       `choose another path, or remove VOLUME ${destination} from the image`,
   )
 }

@@ -3,7 +3,7 @@ import { mkdtempDisposableSync, statSync, readdirSync, writeFileSync } from 'nod
 import { tmpdir, userInfo } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { CacheFolders } from '../../../../src/engine/build/cache-folders.ts'
+import { CacheDirectories } from '../../../../src/engine/build/cache-directories.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
 test('a cache mount has the requested mode, whatever the umask is', async () => {
@@ -11,8 +11,11 @@ test('a cache mount has the requested mode, whatever the umask is', async () => 
   process.umask(0o022)
   const { uid, gid } = userInfo()
   const request = { id: 'npm', sharing: 'shared', mode: 0o777, uid, gid } as const
-  const { folder } = await new CacheFolders(root.path, new ManualClock()).take(request, new AbortController().signal)
-  assert.equal(statSync(folder).mode & 0o7777, 0o777)
+  const { directory } = await new CacheDirectories(root.path, new ManualClock()).take(
+    request,
+    new AbortController().signal,
+  )
+  assert.equal(statSync(directory).mode & 0o7777, 0o777)
 })
 
 const HISTORIES = [
@@ -27,10 +30,10 @@ for (const [sentence, steps, bootId, files] of HISTORIES)
   test(`a cache mount ${sentence}`, async () => {
     using root = mkdtempDisposableSync(join(tmpdir(), 'essaim-caches-'))
     const { uid, gid } = userInfo()
-    const take = (from: CacheFolders) =>
+    const take = (from: CacheDirectories) =>
       from.take({ id: 'npm', sharing: 'shared', mode: 0o755, uid, gid }, new AbortController().signal)
     const clock = new ManualClock()
-    const before = new CacheFolders(root.path, clock, 'first')
+    const before = new CacheDirectories(root.path, clock, 'first')
     await before.start()
     for (const step of steps) {
       if (step === 'wait') {
@@ -38,11 +41,11 @@ for (const [sentence, steps, bootId, files] of HISTORIES)
         await before.stop()
         continue
       }
-      const { folder, release } = await take(before)
-      writeFileSync(join(folder, 'file'), 'data')
+      const { directory, release } = await take(before)
+      writeFileSync(join(directory, 'file'), 'data')
       if (step === 'use') release()
     }
-    const after = new CacheFolders(root.path, new ManualClock(), bootId)
+    const after = new CacheDirectories(root.path, new ManualClock(), bootId)
     await after.start()
-    assert.deepEqual(readdirSync((await take(after)).folder), files)
+    assert.deepEqual(readdirSync((await take(after)).directory), files)
   })

@@ -1,5 +1,5 @@
 /**
- * In Compose, a named volume is one folder for all containers. In Swarm, each node has its own. The services with
+ * In Compose, a named volume is one directory for all containers. In Swarm, each node has its own. The services with
  * `joinsVolumes` get Compose's meaning: their tasks run on the node that has the volume. Pure.
  */
 import { PublishMode, ReleaseState, Service, type ServiceSpec, type Volume } from '../../../proto/gen/objects.ts'
@@ -7,7 +7,7 @@ import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
-import { hasSeveralTasks, listDataFolders } from './databases.ts'
+import { hasSeveralTasks, listDataDirectories } from './databases.ts'
 import { movePolicyOf, servicesUsing, trackedMounts, writableMounts } from './mounts.ts'
 import { isAlive } from './moves.ts'
 import { destinationOf } from './operations.ts'
@@ -24,19 +24,19 @@ function isSpread({ mode, task, endpoint }: ServiceSpec): boolean {
   return hasReplicas && endpoint?.ports.some((port) => port.mode === PublishMode.HOST) === true
 }
 
-/** Returns the names of the volumes that the service's author probably takes for one folder. */
-export function listFolderNames(service: Service): readonly string[] {
+/** Returns the names of the volumes that the service's author probably takes for one directory. */
+export function listDirectoryNames(service: Service): readonly string[] {
   const { spec } = service
   if (spec === undefined || isSpread(spec) || movePolicyOf(service) === 'cache') return []
   // Each server of a database needs files of its own.
-  if (hasSeveralTasks(service) && listDataFolders(spec.task).length > 0) return []
+  if (hasSeveralTasks(service) && listDataDirectories(spec.task).length > 0) return []
   return trackedMounts(spec.task)
     .map(({ source }) => source)
     .filter((source) => !source.includes('{{'))
 }
 
 /** Returns the one volume that a name means, unless the service's constraints keep it from that node. */
-function findFolder(view: ReadView, service: Service, name: string): Volume | undefined {
+function findDirectory(view: ReadView, service: Service, name: string): Volume | undefined {
   const all = view.byName('volume', name).filter(({ removing }) => !removing)
   const [only, another] = all.length > 1 ? all.filter(({ claims }) => claims.length > 0) : all
   if (only === undefined || another !== undefined) return undefined
@@ -47,20 +47,20 @@ function findFolder(view: ReadView, service: Service, name: string): Volume | un
 }
 
 /** Returns the existing volumes that every task of the service must use. */
-export function listFolders(view: ReadView, service: Service): readonly Volume[] {
+export function listDirectories(view: ReadView, service: Service): readonly Volume[] {
   if (service.joinsVolumes !== true) return []
-  return listFolderNames(service).flatMap((name) => findFolder(view, service, name) ?? [])
+  return listDirectoryNames(service).flatMap((name) => findDirectory(view, service, name) ?? [])
 }
 
 /**
  * Returns the node on which a service must create its first volumes, so that their other users can run there too.
  * Undefined if any node will do.
  */
-export function chooseFolderNode(view: ReadView, service: Service): string | undefined {
-  if (service.joinsVolumes !== true || listFolderNames(service).length === 0) return undefined
+export function chooseDirectoryNode(view: ReadView, service: Service): string | undefined {
+  if (service.joinsVolumes !== true || listDirectoryNames(service).length === 0) return undefined
   const partners = listPartners(view, service)
   const possible = [...view.list('node')].filter((node) => takesTasks(node) && belongsOn(service.spec?.task, node))
-  const volumes = partners.flatMap(listFolderNames).flatMap((name) => findFolder(view, service, name) ?? [])
+  const volumes = partners.flatMap(listDirectoryNames).flatMap((name) => findDirectory(view, service, name) ?? [])
   const home = possible.find(({ id }) => volumes.some((volume) => destinationOf(volume) === id))
   if (home !== undefined) return home.id
   const common = possible.filter((node) => partners.every(({ spec }) => belongsOn(spec?.task, node)))
@@ -80,11 +80,11 @@ export function listStackMembers(view: ReadView, stack: string): readonly Servic
 /** Returns the service and those that a chain of shared volumes links to it. */
 function listPartners(view: ReadView, service: Service): readonly Service[] {
   const members = listStackMembers(view, stackOf(service))
-  const mounts = members.flatMap((member) => listFolderNames(member).map((name) => ({ name, member })))
+  const mounts = members.flatMap((member) => listDirectoryNames(member).map((name) => ({ name, member })))
   const unvisited = Map.groupBy(mounts, ({ name }) => name)
   const partners = new Set([service])
   for (const partner of partners) {
-    for (const name of listFolderNames(partner)) {
+    for (const name of listDirectoryNames(partner)) {
       for (const { member } of unvisited.get(name) ?? []) partners.add(member)
       unvisited.delete(name)
     }
@@ -105,7 +105,7 @@ function isSplitByAccident(view: ReadView, volumes: readonly Volume[]): boolean 
   const users = volumes.flatMap((volume) => servicesUsing(view, volume))
   const nodes = volumes.flatMap(({ nodeId }) => view.get('node', nodeId) ?? [])
   const isWritten = users.some(({ spec }) => writableMounts(spec?.task).some(({ source }) => source === name))
-  const wantsOneFolder = users.every((user) => stackOf(user) !== '' && listFolderNames(user).includes(name))
+  const wantsOneDirectory = users.every((user) => stackOf(user) !== '' && listDirectoryNames(user).includes(name))
   const couldBeTogether = nodes.some((node) => users.every(({ spec }) => belongsOn(spec?.task, node)))
-  return isWritten && wantsOneFolder && couldBeTogether
+  return isWritten && wantsOneDirectory && couldBeTogether
 }

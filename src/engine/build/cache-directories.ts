@@ -1,8 +1,8 @@
 /**
- * Folders that are kept between builds. There are two kinds: folders of `RUN --mount=type=cache`, where package
+ * Directories that are kept between builds. There are two kinds: directories of `RUN --mount=type=cache`, where package
  * managers keep their downloads, and build contexts from BuildKit's clients, which then send only changed files.
  *
- * <root>/<hash of id>/data        the folder itself
+ * <root>/<hash of id>/data        the directory itself
  * <root>/<hash of id>/cache.json  id, times, number of uses
  *
  * Builds do not sync what they write, so a power cut can leave empty files. A cache mount is therefore marked before each
@@ -30,13 +30,13 @@ export interface CacheRequest {
   readonly scope?: string | undefined
   /** `context`: files that a client sent. Default: `mount`. */
   readonly holds?: 'mount' | 'context'
-  /** What happens if the folder is in use. `shared`: use it too. `private`: create another one. `locked`: wait. */
+  /** What happens if the directory is in use. `shared`: use it too. `private`: create another one. `locked`: wait. */
   readonly sharing: 'shared' | 'private' | 'locked'
   readonly mode: number
   readonly uid: number
   readonly gid: number
   /** Fills a new cache's directory. */
-  readonly seed?: (folder: string) => Promise<void>
+  readonly seed?: (directory: string) => Promise<void>
 }
 
 interface CacheFacts {
@@ -62,18 +62,18 @@ const KEPT_CONTEXTS = 20
 /** Syncing the whole file system is slow. It starts when no cache mount has been released for this long. */
 const SYNC_AFTER_MS = 10_000
 
-/** Suffix of a folder that is being deleted. */
+/** Suffix of a directory that is being deleted. */
 const REMOVING_SUFFIX = '.gone'
 
-export class CacheFolders {
+export class CacheDirectories {
   readonly #root: string
   readonly #clock: Clock
-  /** Number of users of each folder. */
+  /** Number of users of each directory. */
   readonly #users = new Map<string, number>()
   readonly #locks = new KeyedQueue()
   readonly #seeding = new KeyedQueue()
   readonly #bootId: string
-  /** Undefined unless the folders outlive this process. */
+  /** Undefined unless the directories outlive this process. */
   #syncing: Promise<void> | undefined
   #syncTimer: Timer | undefined
 
@@ -107,7 +107,7 @@ export class CacheFolders {
     if (this.#syncing === undefined) return
     this.#syncTimer?.clear()
     this.#syncTimer = this.#clock.after(SYNC_AFTER_MS, () => {
-      // After a failure, the folders stay marked.
+      // After a failure, the directories stay marked.
       this.#syncing = this.#syncing?.then(() => bestEffort('sync the build caches', () => this.#sync()))
     })
   }
@@ -129,17 +129,17 @@ export class CacheFolders {
     await file.sync()
   }
 
-  /** Returns the folders that no build uses, the most recently used first. */
+  /** Returns the directories that no build uses, the most recently used first. */
   #listIdle(): readonly { readonly name: string; readonly facts: CacheFacts }[] {
     const names = readdirSync(this.#root).filter((name) => !name.endsWith(REMOVING_SUFFIX) && !this.#users.has(name))
-    const folders = names.flatMap((name) => {
+    const directories = names.flatMap((name) => {
       const facts = this.#facts(name)
       return facts === undefined ? [] : { name, facts }
     })
-    return folders.sort((a, b) => b.facts.usedMs - a.facts.usedMs)
+    return directories.sort((a, b) => b.facts.usedMs - a.facts.usedMs)
   }
 
-  /** Removes the least recently used folder, if its last use began before this time. Returns whether it did. */
+  /** Removes the least recently used directory, if its last use began before this time. Returns whether it did. */
   async removeOldest(beforeMs: number): Promise<boolean> {
     const oldest = this.#listIdle().at(-1)
     if (oldest === undefined || oldest.facts.usedMs >= beforeMs) return false
@@ -147,11 +147,11 @@ export class CacheFolders {
     return true
   }
 
-  /** Returns a folder and the function that releases it. With `locked`, waits until the folder is free. */
+  /** Returns a directory and the function that releases it. With `locked`, waits until the directory is free. */
   async take(
     request: CacheRequest,
     signal: AbortSignal,
-  ): Promise<{ readonly folder: string; readonly release: () => void }> {
+  ): Promise<{ readonly directory: string; readonly release: () => void }> {
     const unlock =
       request.sharing === 'locked' ? await this.#lock(nameOf(request.id, request), signal) : () => undefined
     const isFree = (id: string): boolean => !this.#users.has(nameOf(id, request))
@@ -178,15 +178,15 @@ export class CacheFolders {
       release()
       throw error
     }
-    return { folder: join(this.#root, name, 'data'), release }
+    return { directory: join(this.#root, name, 'data'), release }
   }
 
   /**
-   * Makes sure that a taken context's folder is never filled again. Call it before a process gets to see the folder. The
+   * Makes sure that a taken context's directory is never filled again. Call it before a process gets to see the directory. The
    * process can pass a descriptor of it to one that outlives the build, and that would then read later contexts.
    */
-  retire(folder: string): void {
-    const name = basename(dirname(folder))
+  retire(directory: string): void {
+    const name = basename(dirname(directory))
     writeFileSync(join(this.#root, name, 'cache.json'), JSON.stringify({ ...this.#facts(name), isRetired: true }))
   }
 
@@ -226,14 +226,14 @@ export class CacheFolders {
 
   async #removeOldContexts(): Promise<void> {
     const contexts = this.#listIdle().filter(({ facts }) => facts.holds === 'context')
-    // Each `#remove` renames its folder before its first `await`. So no build can take a folder after the check above.
+    // Each `#remove` renames its directory before its first `await`. So no build can take a directory after the check above.
     await Promise.all(contexts.slice(KEPT_CONTEXTS).map(({ name }) => this.#remove(name)))
   }
 
   async #remove(name: string): Promise<void> {
     // Another call may have removed it.
     if (!pathExists(join(this.#root, name))) return
-    // Rename first, so that a build that asks for this folder gets a new one.
+    // Rename first, so that a build that asks for this directory gets a new one.
     const away = join(this.#root, `${newLocalId()}${REMOVING_SUFFIX}`)
     renameSync(join(this.#root, name), away)
     await deleteTree(away)
@@ -243,25 +243,25 @@ export class CacheFolders {
   async #maybeSeed(name: string, { seed }: CacheRequest): Promise<void> {
     if (seed === undefined || this.#facts(name) !== undefined) return
     await this.#remove(name)
-    const folder = join(this.#root, name, 'data')
-    mkdirSync(folder, { recursive: true })
+    const directory = join(this.#root, name, 'data')
+    mkdirSync(directory, { recursive: true })
     try {
-      await seed(folder)
+      await seed(directory)
     } catch (error) {
       await this.#remove(name)
       throw error
     }
   }
 
-  /** Creates the folder if it is new, and updates its `cache.json`. */
+  /** Creates the directory if it is new, and updates its `cache.json`. */
   #recordUse(name: string, id: string, { scope, holds, mode, uid, gid }: CacheRequest): void {
-    const folder = join(this.#root, name, 'data')
+    const directory = join(this.#root, name, 'data')
     const known = this.#facts(name)
     if (known === undefined) {
-      mkdirSync(folder, { recursive: true })
-      chownSync(folder, uid, gid)
+      mkdirSync(directory, { recursive: true })
+      chownSync(directory, uid, gid)
       // Unlike `mkdir`, `chmod` ignores the umask.
-      chmodSync(folder, mode)
+      chmodSync(directory, mode)
     }
     const nowMs = this.#clock.wallMs()
     const facts: CacheFacts = {
@@ -302,7 +302,7 @@ export class CacheFolders {
     return records
   }
 
-  /** Removes folders, oldest first, until at most `keepBytes` are left. */
+  /** Removes directories, oldest first, until at most `keepBytes` are left. */
   async prune({ keepBytes, ids, untilMs }: BuildCachePrune): Promise<BuildCachePruneReport> {
     const records = [...(await this.records())].sort((a, b) => ((a.LastUsedAt ?? '') < (b.LastUsedAt ?? '') ? -1 : 1))
     let left = records.reduce((sum, { Size }) => sum + Size, 0)
@@ -321,7 +321,7 @@ export class CacheFolders {
 }
 
 /**
- * Returns the name of a cache's folder. It has 25 characters, the length that `docker builder prune` prints. A
+ * Returns the name of a cache's directory. It has 25 characters, the length that `docker builder prune` prints. A
  * Dockerfile could give a cache mount the id of another build's context, to read its files. To prevent this, only the
  * names of contexts start with `x`, which is not a hex digit. For the same reason, only those with a scope have `s`.
  */
