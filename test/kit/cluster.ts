@@ -114,6 +114,20 @@ export class TestHost {
 
   /** Starts essaimd, with further flags for this start, and waits until it answers. */
   async startDaemon(flags: readonly string[] = []): Promise<void> {
+    this.spawnDaemon(flags)
+    await eventually(
+      `essaimd on ${this.name} (log: ${this.log().slice(-2_000)})`,
+      async () => {
+        if (this.daemon?.exitCode !== null)
+          throw new Error(`essaimd on ${this.name} ended: ${this.log().slice(-3_000)}`)
+        return this.ping()
+      },
+      DAEMON_DEADLINE_MS,
+    )
+  }
+
+  /** Starts essaimd without waiting for it. */
+  spawnDaemon(flags: readonly string[] = []): void {
     const { host } = this
     // The programs that enter the host must not load the library: libfaketime would create its semaphore outside.
     const { LD_PRELOAD: library, ...environment } = this.environment
@@ -136,15 +150,6 @@ export class TestHost {
         ...flags,
       ],
       { logFile: this.logFile, env: { ...process.env, ...environment } },
-    )
-    await eventually(
-      `essaimd on ${this.name} (log: ${this.log().slice(-2_000)})`,
-      async () => {
-        if (this.daemon?.exitCode !== null)
-          throw new Error(`essaimd on ${this.name} ended: ${this.log().slice(-3_000)}`)
-        return this.ping()
-      },
-      DAEMON_DEADLINE_MS,
     )
   }
 

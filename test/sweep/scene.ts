@@ -110,11 +110,14 @@ export class Scene implements AsyncDisposable {
   /** Does not wait until essaimd responds. */
   startDaemon(host: TestHost): void {
     this.#starting.add(host)
-    host.startDaemon().then(
-      () => this.#starting.delete(host),
+    host.spawnDaemon()
+    const { daemon } = host
+    // Many starts in a row may be refused. Each has its own timeout.
+    const isReplaced = (): boolean => host.daemon !== daemon
+    eventually('essaimd to respond', async () => isReplaced() || (await host.ping())).then(
+      () => isReplaced() || this.#starting.delete(host),
       () => this.violations.add(`essaimd of ${host.name} does not start`),
     )
-    const { daemon } = host
     const killIfStuck = (): void => {
       if (/^Threads:\t[12]$/m.test(readProc(daemon?.pid ?? 0, 'status'))) daemon?.kill('SIGKILL')
     }
