@@ -3,12 +3,13 @@
  * request is hostile. Source: https://restic.readthedocs.io/en/stable/100_references.html#rest-backend
  */
 import { performServerHandshake, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2'
-import { duplexPair, type Duplex } from 'node:stream'
+import type { Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { hasCode, unavailable } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
+import { toHttp2Transport } from './http2-transport.ts'
 import { bodyOf, REST_V2, type Target } from './target/index.ts'
 
 /**
@@ -63,12 +64,8 @@ export class Gateway implements AsyncDisposable {
     this.#connections.clear()
     this.#connections.add(connection)
     const settings = { maxConcurrentStreams: REQUESTS_AT_ONCE, initialWindowSize: WINDOW_BYTES }
-    // Given a socket, Node takes over its handle, and crashes if a write is still pending on it.
-    const [outer, inner] = duplexPair()
-    connection.on('error', () => undefined).once('close', () => inner.destroy())
-    connection.pipe(outer).pipe(connection)
-    for (const side of [connection, outer]) side.on('data', (chunk: Buffer) => (this.bytes += chunk.length))
-    const session = performServerHandshake(inner, { settings }).once('close', () => connection.destroy())
+    const transport = toHttp2Transport(connection, (bytes) => (this.bytes += bytes))
+    const session = performServerHandshake(transport, { settings }).once('close', () => connection.destroy())
     session.on('error', () => undefined).once('connect', () => session.setLocalWindowSize(4 * WINDOW_BYTES))
     let active = 0
     session.on('stream', (stream, headers) => {

@@ -28,6 +28,7 @@ import {
   WRITE_FILES,
   type SandboxSpec,
 } from '../../../runtime/confined/index.ts'
+import { toHttp2Transport } from '../http2-transport.ts'
 import type { TargetAddress } from './address.ts'
 import { TARGET_SILENCE_MS, type RestReply, type RestRequest, type RestServer } from './contract.ts'
 import { bodyOf } from './http2-body.ts'
@@ -58,8 +59,8 @@ export async function startRclone(address: TargetAddress, target: BackupTarget):
   const child = runConfined({ ...sandbox, command, signal: stop.signal })
   let log = ''
   child.stderr.on('data', (text: string) => (log = (log + text).slice(-LOG_BYTES)))
-  const pipes = Duplex.from({ readable: child.stdout, writable: child.stdin }).on('error', () => undefined)
-  const session = connect('http://rclone', { createConnection: () => pipes })
+  const pipes = Duplex.from({ readable: child.stdout, writable: child.stdin })
+  const session = connect('http://rclone', { createConnection: () => toHttp2Transport(pipes) })
   // Each request gets the error too.
   session.on('error', () => undefined)
   const inRoot = (path: string): string => (root.endsWith(':') ? root + path : `${root}/${path}`)
