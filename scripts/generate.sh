@@ -1,6 +1,10 @@
 #!/usr/bin/env bash
 # Generates proto/gen/*.ts from proto/*.proto. With --check, fails if the files in the checkout are out of date.
 # Needs protoc (Debian package protobuf-compiler) and the npm packages.
+#
+# ts-proto stays at version 1, the last one for protobufjs, although that needs the patches below. Version 2.23 uses
+# @bufbuild/protobuf: for a transaction of 200 tasks, it took 1.7 to 2.2 times the CPU time to decode, and 1.1 to 1.2
+# times to encode.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 out=proto/gen
