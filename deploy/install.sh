@@ -56,11 +56,9 @@ if [ -z "$package" ]; then
   trap 'rm -rf "$directory"' EXIT
   # apt reads the package as its own user.
   chmod 755 "$directory"
-  command -v npm >/dev/null || { step 'installing npm'; apt-get update -qq || true; DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends npm binutils >/dev/null; }
-  scripts/install-modules.sh
+  command -v npm >/dev/null || { step 'installing npm'; apt-get update -qq || true; DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends npm >/dev/null; }
   step 'building the package'
-  node_modules/node/bin/node scripts/build.ts
-  node_modules/node/bin/node deploy/package/main.ts --compression none --out "$directory"
+  scripts/package.sh --compression none --out "$directory"
   package=$(echo "$directory"/essaim_*.deb)
 fi
 

@@ -95,7 +95,7 @@ writeFileSync(join(staged, 'build.json'), `${JSON.stringify(buildFacts())}\n`)
 rmSync(dist, { recursive: true, force: true })
 renameSync(staged, dist)
 warmClient()
-warmDaemons()
+if (process.platform === 'linux') warmDaemons()
 console.log(`built dist/ in ${Math.round(performance.now() - started)} ms`)
 
 async function buildDaemons(): Promise<Metafile> {

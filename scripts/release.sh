@@ -51,8 +51,8 @@ import_key() {
 }
 
 build_packages() {
-  local architecture compression=xz
-  [ $draft = no ] || compression=zstd
+  local architecture compression=best
+  [ $draft = no ] || compression=fast
   $node scripts/build.ts
   for architecture in "${ARCHITECTURES[@]}"; do
     $node deploy/package/main.ts --arch "$architecture" --compression $compression --out "$work/new/pool"

@@ -37,7 +37,10 @@ test('with --encrypt, every overlay is encrypted unless it says otherwise, also 
 })
 
 test('an upgrade needs a package or a repository, whose address cannot add to the list of apt', async () => {
-  assert.match(await essaim('swarm upgrade', 1), /m1 needs a package for \w+: give --package or --repository/)
+  assert.match(
+    await essaim('swarm upgrade --version 9.0', 1),
+    /m1 needs a package for \w+: give --package or --repository/,
+  )
   assert.match(await essaim('swarm upgrade --package /etc/hostname', 1), /is not a Debian package/)
   assert.match(await essaim('swarm upgrade --repository http://192.0.2.1', 1), /give its essaim.asc with --key/)
   for (const URL of ['http://a/ stable main\ndeb [trusted=yes] http://b/', 'file:///tmp', 'https://user:password@a/'])

@@ -4,6 +4,7 @@ import { hostname } from 'node:os'
 import type { Readable } from 'node:stream'
 import { Maintenance, NodeAvailability, NodeState, type Node, type Upgrade } from '../../../proto/gen/objects.ts'
 import {
+  DEBIAN_ARCHITECTURES,
   isOpen,
   PACKAGE_VERSION,
   type MaintenanceState,
@@ -46,7 +47,6 @@ const MAX_TIMEOUT_MS = 24 * 3_600_000
 /** A slow node needs a minute to pack its files. */
 const PACK_TIMEOUT_MS = 5 * 60_000
 const MAX_PROBED_PORTS = 16
-const DEBIAN_ARCHITECTURES: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 
 export function maintenanceRoutes(deps: MaintenanceRouteDeps): readonly ApiRoute[] {
   const change = (action: 'finish' | 'undo' | 'cancel'): ApiRoute =>

@@ -1,14 +1,20 @@
 /** `swarm upgrade` and `node reboot`. The cluster does the work, and these commands only start and follow it. */
 import { createReadStream } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
-import { isOpen, type MaintenanceStatus, type PackageFile } from '../../shared/api-types/maintenance.ts'
+import {
+  DEBIAN_ARCHITECTURES,
+  isOpen,
+  type MaintenanceStatus,
+  type PackageFile,
+} from '../../shared/api-types/maintenance.ts'
 import { canceled, conflict, EssaimError, invalidArgument, withSubject } from '../../shared/base/errors.ts'
 import type { Cli, ExitStatus, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'
 import { parseDuration } from '../values.ts'
 import { Flags } from '../parse/given-flags.ts'
-import { readSource } from './packages.ts'
+import { buildPackage, runsFromCheckout } from './checkout.ts'
+import { isGiven, readSource } from './packages.ts'
 
 const POLL_MS = 1_000
 const POLL_TIMEOUT_MS = 30_000
@@ -44,18 +50,45 @@ export async function upgrade(cli: Cli, options: OptionValues): Promise<ExitStat
     return follow(cli, options, current, 'done')
   }
   const Timeout = timeoutOf(options)
-  const { files, repository } = await readSource(cli, options, (await client.call('GET /swarm')).Spec.Repository)
+  const Version = new Flags(options).text('version')
+  const known = (await client.call('GET /swarm')).Spec.Repository
+  const source = await readSource(cli, options, known)
+  const hasSource = isGiven(source) || known !== undefined || Version !== undefined
+  const files = !hasSource && runsFromCheckout() ? await buildForNodes(cli) : source.files
   const Files: PackageFile[] = []
   for (const file of files) Files.push(await upload(cli, file, Files))
   const body = {
     Files,
-    Repository: repository,
-    Version: new Flags(options).text('version'),
+    Repository: source.repository,
+    Version,
     Trial: options['trial'] === true,
     Timeout,
   }
   const started = await client.call('POST /swarm/upgrade', { body })
   return follow(cli, options, started, options['trial'] === true ? 'trial' : 'done')
+}
+
+/**
+ * Builds a package for each architecture in the cluster, and returns the files.
+ * @throws conflict `checkout-outdated`
+ */
+async function buildForNodes(cli: Cli): Promise<readonly string[]> {
+  const nodes = await cli.client().call('GET /nodes')
+  const running = await cli.client().call('GET /version')
+  const files: string[] = []
+  for (const [reported, architecture] of Object.entries(DEBIAN_ARCHITECTURES)) {
+    if (!nodes.some(({ Description }) => Description.Platform?.Architecture === reported)) continue
+    const { file, builtAt } = await buildPackage(cli, architecture)
+    // Many commits share a version number, so the nodes would not notice this downgrade.
+    if (Date.parse(builtAt) < Date.parse(running.BuildTime))
+      throw conflict(
+        'checkout-outdated',
+        `the cluster runs commit ${running.GitCommit}, which is newer than this checkout: ` +
+          `run "git pull", or give --package ${file} to install the older commit`,
+      )
+    files.push(file)
+  }
+  return files
 }
 
 async function upload(cli: Cli, file: string, others: readonly PackageFile[]): Promise<PackageFile> {

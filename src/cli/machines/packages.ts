@@ -5,7 +5,6 @@ import { checkRepository } from '../../shared/api-types/maintenance.ts'
 import { invalidArgument, messageOf, unavailable } from '../../shared/base/errors.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { pemFile } from '../swarm-spec.ts'
-import { VERSION } from '../version.ts'
 
 export interface Repository {
   readonly URL: string
@@ -51,16 +50,13 @@ async function fetchKey({ signal }: Cli, url: string): Promise<string> {
   }
 }
 
-/**
- * Returns the repository of the release that this client is from, or what `npm run package` has built in its checkout.
- * The working directory does not count: it may be somebody else's project, and a package runs as root.
- */
+export const isGiven = ({ files, repository }: PackageSource): boolean => files.length > 0 || repository !== undefined
+
+/** Returns the repository of the release that this client is from, if it names one. */
 export function readOwnSource(): PackageSource {
   const released = join(import.meta.dirname, 'repository.json')
-  if (existsSync(released)) return { files: [], repository: JSON.parse(readFileSync(released, 'utf8')) as Repository }
-  if (!existsSync(join(import.meta.dirname, '../deploy/package/main.ts'))) return { files: [] }
-  const built = ['amd64', 'arm64'].map((each) => join(import.meta.dirname, `../out/essaim_${VERSION}_${each}.deb`))
-  return { files: built.filter((file) => existsSync(file)) }
+  if (!existsSync(released)) return { files: [] }
+  return { files: [], repository: JSON.parse(readFileSync(released, 'utf8')) as Repository }
 }
 
 /** Goes by the files' names. The machine checks the content. */

@@ -6,15 +6,15 @@ import { isOpen } from '../../shared/api-types/maintenance.ts'
 import { DEFAULT_CONTROL_PORT } from '../../shared/base/cluster-defaults.ts'
 import { conflict, deadlineExceeded, EssaimError, invalidArgument, withSubject } from '../../shared/base/errors.ts'
 import { warnOfPlainOverlays } from '../../shared/base/public-address.ts'
-import type { EngineClient } from '../client.ts'
 import type { Cli, ExitStatus, OptionValues } from '../command.ts'
 import { forEach } from '../each.ts'
 import { EMPTY_SPEC, initSwarm, joinSwarm, specWithFlags, unlockKeyHint } from '../swarm-spec.ts'
 import type { NodeObject, SwarmObject } from '../swarm-types.ts'
 import { addApiName, chooseContextName, createContext } from './admin-context.ts'
+import { buildPackage, runsFromCheckout } from './checkout.ts'
 import { encryptsByDefault } from './encryption.ts'
 import { install, report, type Delivery } from './install.ts'
-import { findFile, readOwnSource, readSource, type PackageSource } from './packages.ts'
+import { findFile, isGiven, readOwnSource, readSource, type PackageSource } from './packages.ts'
 import { checkPorts } from './ports.ts'
 import { SshMachine } from './ssh.ts'
 
@@ -49,11 +49,13 @@ async function readMembership(machine: SshMachine): Promise<Membership | undefin
   return Swarm.LocalNodeState === 'inactive' ? undefined : Swarm
 }
 
-function toDelivery(source: PackageSource, { facts }: SshMachine, version = ''): Delivery {
+/** @param version the version of the cluster, or '' for a new one */
+async function toDelivery(cli: Cli, source: PackageSource, { facts }: SshMachine, version = ''): Promise<Delivery> {
   const { repository } = source
   const file = findFile(source, facts.architecture)
   if (repository) return { from: repository.URL, repository, version }
   if (file !== undefined) return { from: file, stream: createReadStream(file) }
+  if (!isGiven(source) && runsFromCheckout()) return await buildDelivery(cli, facts.architecture, version)
   throw invalidArgument(
     'no-package',
     `there is no package for ${facts.architecture}: give --package essaim_VERSION_${facts.architecture}.deb, or --repository URL. ` +
@@ -61,7 +63,16 @@ function toDelivery(source: PackageSource, { facts }: SshMachine, version = ''):
   )
 }
 
-const isGiven = ({ files, repository }: PackageSource): boolean => files.length > 0 || repository !== undefined
+async function buildDelivery(cli: Cli, architecture: string, clusterVersion: string): Promise<Delivery> {
+  const { file, version } = await buildPackage(cli, architecture)
+  if (clusterVersion !== '' && version !== clusterVersion)
+    throw invalidArgument(
+      'no-package',
+      `the cluster runs version ${clusterVersion}, but this checkout has ${version}: ` +
+        'check out that version, upgrade the cluster first, or give --package',
+    )
+  return { from: file, stream: createReadStream(file) }
+}
 
 export async function initOverSsh(cli: Cli, target: string, options: OptionValues): Promise<ExitStatus> {
   if (options['forceNewCluster'] === true)
@@ -105,7 +116,8 @@ async function installAndInit(
 ): Promise<void> {
   const source = isGiven(given) ? given : readOwnSource()
   const { address, version } = machine.facts
-  const delivery = version === '' || isGiven(given) ? toDelivery(source, machine) : undefined
+  const delivery = version === '' || isGiven(given) ? await toDelivery(cli, source, machine) : undefined
+  if (delivery === undefined) report(cli, machine, `keeps its installed version ${version}`)
   const abilities = await install(cli, machine, { delivery, needsWireGuard: options['encrypt'] === true })
   const advertiseAddr = options['advertiseAddr'] ?? (isIPv4(address) && !address.startsWith('127.') ? address : '')
   const dataPath = String(options['dataPathAddr'] ?? advertiseAddr)
@@ -210,7 +222,7 @@ async function installAndJoin(cli: Cli, machine: SshMachine, addition: Addition)
       `${machine.name}: WARNING: another node has the name ${machine.facts.hostname}; remove that one, or rename a machine\n`,
     )
   await install(cli, machine, {
-    delivery: await chooseDelivery(client, machine, addition, managers[0]?.Description.Engine?.EngineVersion ?? ''),
+    delivery: await chooseDelivery(cli, machine, addition, managers[0]?.Description.Engine?.EngineVersion ?? ''),
     needsWireGuard,
     checkMore: async (node) => (options['skipPortCheck'] === true ? undefined : checkPorts(cli, machine, node, needs)),
   })
@@ -221,20 +233,21 @@ async function installAndJoin(cli: Cli, machine: SshMachine, addition: Addition)
   return (await own.call('GET /info')).Swarm
 }
 
-/** Without flags, the machine gets the very package of a manager, or else that version from the cluster's repository. */
+/** Without flags, uses a manager's package, or else that version from the cluster's repository or this checkout. */
 async function chooseDelivery(
-  client: EngineClient,
+  cli: Cli,
   machine: SshMachine,
   { swarm, source }: Addition,
   version: string,
 ): Promise<Delivery> {
-  if (isGiven(source)) return toDelivery(source, machine, version)
-  const stream = await client
+  if (isGiven(source)) return toDelivery(cli, source, machine, version)
+  const stream = await cli
+    .client()
     .download('GET /swarm/packages/{architecture}', { params: { architecture: machine.facts.architecture } })
     .catch(orMissing)
   return stream
     ? { from: 'a manager', stream }
-    : toDelivery({ files: [], repository: swarm.Spec.Repository }, machine, version)
+    : toDelivery(cli, { files: [], repository: swarm.Spec.Repository }, machine, version)
 }
 
 function warnIfExposed(cli: Cli, spec: SwarmObject['Spec'], nodes: readonly NodeObject[]): void {

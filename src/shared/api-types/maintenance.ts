@@ -9,6 +9,8 @@ export const isOpen = (state: string | undefined): boolean => ![undefined, 'done
 export const ORDERS = ['report', 'prepare', 'install', 'keep', 'seal', 'undo', 'clean', 'reboot'] as const
 export type Order = (typeof ORDERS)[number]
 
+/** Maps the architectures that nodes report to Debian's names. */
+export const DEBIAN_ARCHITECTURES: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 /** A version of a Debian package. */
 export const PACKAGE_VERSION = /^\d[\w.+~:-]{0,63}$/
 /** It becomes a word in apt's list. It has no login, because viewers can read it. */

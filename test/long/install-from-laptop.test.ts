@@ -1,0 +1,54 @@
+/** Installs and upgrades machines with systemd from an unbuilt checkout, on a laptop without dpkg and GNU tools. */
+import assert from 'node:assert/strict'
+import { after, before, test } from 'node:test'
+import { eventually } from '../kit/cluster.ts'
+import { createFreshCheckout, type FreshCheckout } from '../kit/fresh-checkout.ts'
+import { SystemdMachines, TIMEOUT_MS } from '../kit/systemd-machine.ts'
+
+let all: SystemdMachines
+let checkout: FreshCheckout
+
+const laptop = (line: string): Promise<string> => all.run(`PATH=$PWD/bin:${checkout.commands}; ${line}`)
+
+/** Adds a commit with the date of that year, and returns its short id. */
+const commit = (year: number): Promise<string> =>
+  all.run(`cd '${checkout.root}'; export GIT_COMMITTER_DATE=${year}-01-01T00:00:00Z
+    git -c user.name=Test -c user.email=test@example.org commit --quiet --allow-empty --message ${year}
+    git rev-parse --short HEAD`)
+
+before(async () => {
+  all = await SystemdMachines.start('laptop', 2)
+  checkout = createFreshCheckout(all.directory)
+  await all.run(`ln -s "$(command -v git)" bin/; git init --quiet '${checkout.root}'`)
+  await commit(2021)
+})
+after(() => all[Symbol.asyncDispose]())
+
+test('swarm init --ssh builds the package, and node add takes it from the manager', async () => {
+  assert.match(await laptop('essaim swarm init --ssh root@192.0.2.11'), /Building the package[^]*is the first manager/)
+  assert.match(await laptop('essaim node add root@192.0.2.12'), /from a manager[^]*is the worker m2/)
+})
+
+test('swarm upgrade refuses a checkout that is older than the cluster', async () => {
+  await commit(2020)
+  await assert.rejects(laptop('essaim swarm upgrade'), /newer than this checkout/)
+})
+
+test('swarm upgrade installs a new commit of the same version on all nodes', async () => {
+  const id = await commit(2022)
+  await laptop('essaim swarm upgrade')
+  for (const machine of all.machines)
+    assert.equal(await machine.run('essaim version --format {{.Server.GitCommit}}'), id)
+})
+
+test('systemd starts essaimd again after many failed starts', async () => {
+  const worker = all.machines[1]!
+  const show = (property: string) => worker.run(`systemctl show --value --property ${property} essaimd`)
+  // The failure must be immediate, or systemd's default limit of five starts in 10 s would not be reached.
+  await worker.run(`mkdir /run/systemd/system/essaimd.service.d; cd /run/systemd/system/essaimd.service.d
+    printf '[Service]\\nRestartSec=0.2\\nExecStartPre=test ! -e /run/fault\\n' >fault.conf
+    touch /run/fault; systemctl daemon-reload; systemctl restart --no-block essaimd`)
+  await eventually('ten failed starts', async () => Number(await show('NRestarts')) >= 10, TIMEOUT_MS)
+  await worker.run('rm /run/fault')
+  await eventually('essaimd to run', async () => (await show('ActiveState')) === 'active', TIMEOUT_MS)
+})
