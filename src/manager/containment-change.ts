@@ -7,8 +7,8 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Service, Task } from '../../proto/gen/objects.ts'
 import { findTaskContainment } from '../shared/access/index.ts'
+import { listOwned } from './stack-index.ts'
 import { nextSpecVersion } from './service-state.ts'
-import { listOwnedServices } from './stack-settings.ts'
 import { batch, type ReadView, type Store, type WriteView } from './store/index.ts'
 import { withChosenOrder } from './task-rules/start-first.ts'
 import { isWanted } from './task-rules/task-life.ts'
@@ -35,7 +35,7 @@ export function lacksProtection(view: ReadView, task: Task): boolean {
 export function markOutdatedServices(view: WriteView, stack: string): void {
   const settings = view.get('stackSettings', stack)
   if (settings === undefined) return
-  const outdated = listOwnedServices(view, stack).filter((service) => hasOutdatedTasks(view, service))
+  const outdated = listOwned(view, 'service', stack).filter((service) => hasOutdatedTasks(view, service))
   view.update('stackSettings', { ...settings, outdatedServiceIds: outdated.map(({ id }) => id) })
 }
 

@@ -18,8 +18,10 @@ import {
   type Labels,
 } from '../shared/http-routes/index.ts'
 import { CONFINED_LABEL } from '../shared/http-routes/index.ts'
-import type { ReadView } from './store/contract.ts'
+import { defineSelection, type ReadView } from './store/index.ts'
 import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
+import { listPublishers } from './published-ports.ts'
+import { listServices } from './stack-index.ts'
 import { writableMounts } from './volumes/mounts.ts'
 
 const labelsOf = (service: Service): Labels => service.spec?.annotations?.labels ?? {}
@@ -41,16 +43,23 @@ export function loginHostsOf(service: Service): readonly string[] {
   return hosts
 }
 
+const listRouted = defineSelection('service', (service) => wantsRoutes(labelsOf(service)))
+const listWithLogins = defineSelection('service', (service) => loginHostsOf(service).length > 0)
+
+const toMember = (service: Service) => ({
+  ...toServiceMember(service.spec?.annotations?.name ?? '', stackOf(service)),
+  id: service.id,
+})
+
 /** Returns the ids of the services that the proxies ask about logins. They need no labels of their own. */
 export function findLoginServices(view: ReadView): ReadonlySet<string> {
-  const all = [...view.list('service')].map((service) => ({
-    ...toServiceMember(service.spec?.annotations?.name ?? '', stackOf(service)),
-    id: service.id,
-    hosts: loginHostsOf(service),
-  }))
+  const ofLabels = listWithLogins(view).flatMap((service) =>
+    loginMembers(loginHostsOf(service), toMember(service), listServices(view, stackOf(service)).map(toMember)),
+  )
   const hosts = loginHosts(view.cluster()?.http?.imported ?? {})
-  const file = { kind: 'file', name: '', stack: '', shortName: '', hosts } as const
-  return new Set([file, ...all].flatMap((from) => loginMembers(from.hosts, from, all)).map(({ id }) => id))
+  const file = { kind: 'file', name: '', stack: '', shortName: '' } as const
+  const ofImport = hosts.length === 0 ? [] : loginMembers(hosts, file, [...view.list('service')].map(toMember))
+  return new Set([...ofImport, ...ofLabels].map(({ id }) => id))
 }
 
 /** Returns whether the tasks use the host's network. They cannot be on the ingress network then. */
@@ -65,7 +74,7 @@ export function publishes(service: Service | undefined, tcpPort: number): boolea
 }
 
 export function findPublisher(view: ReadView, tcpPort: number): Service | undefined {
-  return [...view.list('service')].find((service) => publishes(service, tcpPort))
+  return listPublishers(view, { protocol: PortProtocol.TCP, publishedPort: tcpPort })[0]
 }
 
 /** Returns undefined while the HTTP ingress is disabled. */
@@ -73,7 +82,7 @@ export function httpListeners(view: ReadView): HttpListeners | undefined {
   const settings = view.cluster()?.http
   if (settings?.enabled !== true) return undefined
   const unlessPublished = (port: number): number => (findPublisher(view, port) === undefined ? port : 0)
-  const traefik = settingsOf(imported(view))
+  const traefik = settingsOf(importedServices(view))
   const ofImport = new Set([...trustedBy(traefik, 'http'), ...trustedBy(traefik, 'https')])
   const ranges = [...ofImport.difference(new Set(settings.trustedProxies))]
   return {
@@ -90,7 +99,7 @@ export function httpListeners(view: ReadView): HttpListeners | undefined {
 const importCache = new WeakMap<Labels, HttpService>()
 
 /** Returns the imported configuration as a service, or nothing. */
-function imported(view: ReadView): readonly HttpService[] {
+export function importedServices(view: ReadView): readonly HttpService[] {
   const labels = view.cluster()?.http?.imported ?? {}
   if (Object.keys(labels).length === 0) return []
   const known = importCache.get(labels) ?? importedService(labels)
@@ -119,12 +128,16 @@ export const httpServices = (view: ReadView, planned: readonly Service[] = []): 
 
 /** Returns what the proxies would get if the HTTP ingress were enabled. */
 export function declaredHttpServices(view: ReadView, planned: readonly Service[] = []): readonly HttpService[] {
-  const logins = findLoginServices(view)
-  const services = [...view.list('service'), ...planned]
-    .filter((service) => logins.has(service.id) || wantsRoutes(labelsOf(service)))
-    .map((service) => cache.get(service) ?? toHttpService(service, view))
+  const logins = [...findLoginServices(view)].flatMap((id) => view.get('service', id) ?? [])
+  const unrouted = logins.filter((service) => !wantsRoutes(labelsOf(service)))
+  const coming = planned.filter((service) => wantsRoutes(labelsOf(service)))
+  return [...importedServices(view), ...toHttpServices(view, [...listRouted(view), ...unrouted, ...coming])]
+}
+
+/** Converts services that have routes, or are login services. */
+export function toHttpServices(view: ReadView, services: readonly Service[]): readonly HttpService[] {
   const grantsOfStack = listDomainGrants(view.list('user'))
-  return [...imported(view), ...services.map((service) => withGrants(service, grantsOfStack))]
+  return services.map((service) => withGrants(cache.get(service) ?? toHttpService(service, view), grantsOfStack))
 }
 
 const grantedCache = new WeakMap<HttpService, HttpService>()

@@ -1,6 +1,6 @@
 /** Finds services of different stacks that compete for the same requests. Pure. */
 import type { Service } from '../../proto/gen/objects.ts'
-import { HostClaims, hostsOf, sourcesOfServices } from '../shared/http-routes/index.ts'
+import { HostClaims, hostsOf, listRivals, sourcesOfServices } from '../shared/http-routes/index.ts'
 import type { Router, RouteSource, Term } from '../shared/http-routes/index.ts'
 import type { Competitor, RouteConflict } from '../shared/problems/index.ts'
 import { httpServices } from './http-services.ts'
@@ -29,14 +29,21 @@ interface ComparedClaim extends Claim {
  * other, or a share of them. A more specific rule, such as for one path of the other's host, is no conflict.
  *
  * @param planned further services, which are not in the store
+ * @param stack allows leaving out the conflicts in which this stack has no part
  */
-export function findRouteConflicts(view: ReadView, planned: readonly Service[] = []): readonly RouteConflict[] {
+export function findRouteConflicts(
+  view: ReadView,
+  planned: readonly Service[] = [],
+  stack?: string,
+): readonly RouteConflict[] {
   const services = httpServices(view, planned)
+  const all = sourcesOfServices(services)
+  const own = all.filter((source) => source.stack === stack)
   const allowed = services
     .filter(({ labels }) => /^(t|true|1)$/i.test(labels[SHARED_ROUTE_LABEL] ?? ''))
     .map(({ id }) => id)
-  const all = sourcesOfServices(services)
-  const sources = all.filter(({ id, kind }) => kind === 'service' && !allowed.includes(id))
+  const compared = stack === undefined ? all : listRivals(all, own)
+  const sources = compared.filter(({ id, kind }) => kind === 'service' && !allowed.includes(id))
   const byHost = Map.groupBy(sources.flatMap(listClaims), ({ host }) => host)
   const ofAnyHost = toCompared(byHost.get('') ?? [])
   const conflicts = new Map<string, readonly [Claim, Claim]>()
@@ -51,6 +58,7 @@ export function findRouteConflicts(view: ReadView, planned: readonly Service[] =
       }
     }
   }
+  if (conflicts.size === 0) return []
   const owners = new HostClaims(all, [])
   return [...conflicts.values()].map(([a, b]) => ({ services: [toCompetitor(a, owners), toCompetitor(b, owners)] }))
 }

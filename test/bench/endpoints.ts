@@ -10,12 +10,12 @@
  * CPU time is that of the worker's essaimd, with all threads, in the 1.1 s after a change.
  * The median leaves out the audit, which runs every 30 s.
  */
-import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import type { Service } from '../../src/shared/api-types/swarm.ts'
 import { eventually, TestCluster } from '../kit/cluster.ts'
 import { AgentProcesses } from './kit/agent-processes.ts'
+import { preciseCpuMsOf } from './kit/managers.ts'
 import { median, print, row, type Row } from './kit/rows.ts'
 
 const { values: options } = parseArgs({
@@ -71,19 +71,13 @@ async function awaitEndpoints(count: number): Promise<void> {
   })
 }
 
-/** Reads the scheduler's counters, because those of the process count in steps of 10 ms. */
-function readCpuMs(): number {
-  const counters = readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}/schedstat`)
-  return counters.reduce((sum, file) => sum + parseInt(readFileSync(file, 'utf8')), 0) / 1e6
-}
-
 /** Returns the median CPU time of periods that begin with `action`. */
 async function measureCpuMs(periods: number, action?: (period: number) => Promise<void>): Promise<number> {
   const used: number[] = []
   for (let period = 0; period < periods; period += 1) {
-    const before = readCpuMs()
+    const before = preciseCpuMsOf(pid)
     await Promise.all([action?.(period), sleep(PERIOD_MS)])
-    used.push(readCpuMs() - before)
+    used.push(preciseCpuMsOf(pid) - before)
   }
   return median(used)
 }

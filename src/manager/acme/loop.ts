@@ -1,8 +1,11 @@
 /** The leader's loop for certificates. It plans whenever the store changes or a step is due, and runs the steps. */
+import { isDeepStrictEqual } from 'node:util'
 import { sleepUnlessAborted } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { messageOf } from '../../shared/base/errors.ts'
-import { AcmeSettings, type Node } from '../../../proto/gen/objects.ts'
+import { AcmeSettings, type Node, type Service } from '../../../proto/gen/objects.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { routeLabels } from '../../shared/http-routes/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/contract.ts'
 import type { AcmeComponents } from './orders.ts'
@@ -94,7 +97,15 @@ class AcmeLoop extends RoundLoop {
   }
 }
 
+/** Returns the parts of a service that decide which names it needs certificates for. */
+function routingOf({ spec }: Service): unknown {
+  const { name, labels = {} } = spec?.annotations ?? {}
+  return [name, ownerOf(labels), routeLabels(labels), spec?.endpoint]
+}
+
 function affectsPlan({ kind, object, previous }: Change): boolean {
+  if (kind === 'service' && previous !== undefined)
+    return !isDeepStrictEqual(routingOf(object as Service), routingOf(previous as Service))
   if (kind !== 'node') return kind === 'cluster' || kind === 'service' || kind === 'secret'
   return [object, previous].some((node) => ((node as Node | undefined)?.description?.httpDomains.length ?? 0) > 0)
 }

@@ -7,7 +7,7 @@ import { createSecureContext } from 'node:tls'
 import type { SecretSpec } from '../../../proto/gen/objects.ts'
 import { parseCertificates, normalPem } from '../../shared/base/certificate-chain.ts'
 import { EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
-import type { ReadView } from '../store/contract.ts'
+import { defineSelection, type ReadView } from '../store/index.ts'
 import { isDomain, wildcardOf } from './names.ts'
 
 const LABEL = 'essaim.certificate'
@@ -74,6 +74,8 @@ const badCertificate = (why: string): EssaimError =>
 const isLabelled = (spec: SecretSpec | undefined): spec is SecretSpec =>
   (spec?.annotations?.labels[LABEL] ?? 'false') !== 'false'
 
+const listLabelled = defineSelection('secret', ({ spec }) => isLabelled(spec))
+
 /** @throws invalid-argument `bad-certificate` if the secret has the label, but no usable certificate */
 export function validateOwnCertificate(spec: SecretSpec | undefined): void {
   if (isLabelled(spec)) readKeyedChain(spec.data.toString())
@@ -98,8 +100,8 @@ export class OwnCertificates {
   readonly byDomain = new Map<string, OwnCertificate>()
 
   constructor(view: ReadView) {
-    const all = [...view.list('secret')].flatMap(({ id, spec }) => {
-      const chain = isLabelled(spec) ? chainOf(spec) : undefined
+    const all = listLabelled(view).flatMap(({ id, spec }) => {
+      const chain = spec && chainOf(spec)
       const { name: secretName = '', labels = {} } = spec?.annotations ?? {}
       return chain ? [{ ...chain, secretId: id, secretName, isTemporary: labels[LABEL] === 'temporary' }] : []
     })

@@ -15,7 +15,7 @@ import {
   type AddressPoolDefinition,
   type Cidr,
 } from '../../shared/ipam/index.ts'
-import type { ReadView } from '../store/contract.ts'
+import { defineSelection, type ReadView } from '../store/index.ts'
 import { FIRST_VNI, LAST_VNI } from './allocations.ts'
 
 /** Marks networks of the nodes (bridge, host) that services can use. Users cannot set this label. */
@@ -30,6 +30,8 @@ export const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list'
  */
 const INGRESS_PREFIX = 16
 
+const listIngressNetworks = defineSelection('network', ({ spec }) => spec?.ingress === true)
+
 export function isAllocated(network: Network): boolean {
   return network.nodeLocal || network.vni !== 0 || (network.spec?.globalPlugin === true && network.ipam !== undefined)
 }
@@ -39,8 +41,7 @@ export const awaitsPlugin = ({ spec, driverState }: Network): boolean =>
   spec?.globalPlugin === true && driverState === undefined
 
 export function findIngress(view: ReadView): Network | undefined {
-  for (const network of view.list('network')) if (network.spec?.ingress === true) return network
-  return undefined
+  return listIngressNetworks(view)[0]
 }
 
 /** Returns the networks of a new cluster. */

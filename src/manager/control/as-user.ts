@@ -128,6 +128,7 @@ function visibleView(view: ReadView, stored: StoredUser): ReadView {
     count: (kind) => only(kind, view.list(kind)).length,
     countTasksIn: (state) => only('task', view.list('task')).filter(({ status }) => status?.state === state).length,
     byName: (kind, name) => only(kind, view.byName(kind, name)),
+    byKey: (index, key) => only(index.kind, view.byKey(index, key)),
     byIdPrefix: (kind, prefix, limit) => only(kind, view.byIdPrefix(kind, prefix, Infinity)).slice(0, limit),
     tasks: (query) => only('task', view.tasks(query)),
     servicesUsing: (kind, id) => only('service', view.servicesUsing(kind, id)),
@@ -151,6 +152,7 @@ function judgedView(view: WriteView, deployer: Deployer): WriteView {
       return (isOwnVersions || kind === 'estimate' ? view : visible).get(kind, id)
     },
     list: (kind) => view.list(kind),
+    byKey: (index, key) => view.byKey(index, key),
     tasks: (query) => view.tasks(query),
     servicesUsing: (kind, id) => view.servicesUsing(kind, id),
     create(kind, after) {

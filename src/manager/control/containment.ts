@@ -9,8 +9,9 @@ import { conflict, notFound } from '../../shared/base/errors.ts'
 import { CONTAINMENT_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { hasOutdatedTasks, markOutdatedServices, updateOutdatedServices } from '../containment-change.ts'
 import type { CallContext } from '../rpc/contract.ts'
-import { listOwnedServices, setContained } from '../stack-settings.ts'
+import { setContained } from '../stack-settings.ts'
 import type { ReadView } from '../store/index.ts'
+import { listOwned } from '../stack-index.ts'
 import type { ControlParts } from './parts.ts'
 
 export function containmentHandlers({ store, wholeStore = store }: ControlParts) {
@@ -58,7 +59,7 @@ export function requireChangeable(view: ReadView, stack: string): void {
 }
 
 function describeStack(view: ReadView, stack: string): StackContainment {
-  const services = listOwnedServices(view, stack).map((service) => {
+  const services = listOwned(view, 'service', stack).map((service) => {
     const containment = findTaskContainment(view, service.spec)
     const HostUse = findHostUse(view, service.spec?.task)
     return {

@@ -4,11 +4,11 @@ import {
   type FileReference,
   type NetworkAttachmentConfig,
   type PortConfig,
-  type Service,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ReadView } from '../store/contract.ts'
+import { listPublishers, publishedBy } from '../published-ports.ts'
 import { find } from './references.ts'
 import { badField } from './refusals.ts'
 
@@ -49,7 +49,7 @@ export function checkReferences(view: ReadView, task: TaskSpec): void {
 
 /**
  * Checks that no other service publishes the same ports. Several services may use the same host-mode port, because the
- * scheduler places them on different nodes. This needs a pass over all services, but only for specs with fixed ports.
+ * scheduler places them on different nodes.
  */
 export function checkPorts(view: ReadView, ports: readonly PortConfig[], serviceId: string): void {
   const wanted = new Map(
@@ -57,8 +57,7 @@ export function checkPorts(view: ReadView, ports: readonly PortConfig[], service
       .filter((port) => port.publishedPort !== 0)
       .map((port) => [`${port.protocol}/${port.publishedPort}`, port.mode]),
   )
-  if (wanted.size === 0) return
-  for (const service of view.list('service')) {
+  for (const service of new Set(ports.flatMap((port) => listPublishers(view, port)))) {
     if (service.id === serviceId) continue
     for (const port of publishedBy(service)) {
       const mode = wanted.get(`${port.protocol}/${port.publishedPort}`)
@@ -77,10 +76,4 @@ export function checkPorts(view: ReadView, ports: readonly PortConfig[], service
       )
     }
   }
-}
-
-function publishedBy(service: Service): readonly PortConfig[] {
-  return [...(service.spec?.endpoint?.ports ?? []), ...(service.endpoint?.ports ?? [])].filter(
-    (port) => port.publishedPort !== 0,
-  )
 }

@@ -14,6 +14,7 @@ import { addImport, importedItems, itemOf } from '../../shared/http-routes/index
 import {
   isAddressRange,
   linkRoutes,
+  listRivals,
   sourcesOfServices,
   wantsRoutes,
   warningsOf,
@@ -162,7 +163,7 @@ export function routeWarnings(view: ReadView, ...serviceIds: readonly string[]):
   if (routed.length === 0) return ofSpecs
   const sources = sourcesOfServices(httpServices(view))
   const own = sources.filter(({ id }) => routed.includes(id))
-  const routes = linkRoutes(sources, view.cluster()?.api?.dashboardDomain)
+  const routes = linkRoutes(sources, view.cluster()?.api?.dashboardDomain, listRivals(sources, own))
   const ofLabels = own.flatMap((source) => warningsOf(source, routes).map((text) => `${source.name}: ${text}`))
   const ownRoutes = routes.filter(({ source }) => routed.includes(source.id))
   return [...ofLabels, ...warnOfAllowedNodes(view, ownRoutes), ...ofSpecs]

@@ -94,7 +94,8 @@ class Names {
     const claim = `${kind}/${name}`
     if (this.#claimed.has(claim)) return false
     this.#claimed.set(claim, object.id)
-    for (const id of this.#tables.table(kind).idsNamed(name)) if (!this.#rewritten.has(`${kind}/${id}`)) return false
+    for (const id of this.#tables.idsWithKey({ kind, keysOf: names }, name))
+      if (!this.#rewritten.has(`${kind}/${id}`)) return false
     return true
   }
 }

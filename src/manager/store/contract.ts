@@ -69,6 +69,16 @@ export interface TaskQuery {
   readonly networkId?: string
 }
 
+/**
+ * A secondary index, which the code that needs it defines. The store builds it at the first lookup, and then keeps it up
+ * to date. It identifies an index by its function, so define it at the top level of a module.
+ */
+export interface StoreIndex<K extends ObjectKind> {
+  readonly kind: K
+  /** Runs for each change of an object. It must depend only on the object, and must not throw. */
+  readonly keysOf: (object: ObjectKinds[K]) => readonly string[]
+}
+
 export interface ReadView {
   /** Raft index of the last applied entry. */
   readonly index: number
@@ -80,6 +90,8 @@ export interface ReadView {
   countTasksIn(state: TaskState): number
   /** Finds objects by exact name. Nodes are found by name or hostname, and several may share one. */
   byName<K extends Exclude<ObjectKind, 'task'>>(kind: K, name: string): readonly ObjectKinds[K][]
+  /** Returns the objects of `list` that have this key in the index. */
+  byKey<K extends ObjectKind>(index: StoreIndex<K>, key: string): readonly ObjectKinds[K][]
   /** Finds objects by the beginning of their id, at most `limit`. */
   byIdPrefix<K extends ObjectKind>(kind: K, prefix: string, limit: number): readonly ObjectKinds[K][]
   /** Finds tasks with the index that has the fewest candidates, ordered by id. */

@@ -1,6 +1,6 @@
 /** The kinds of objects in the store, and the names by which each can be found. */
 import type { Service } from '../../../proto/gen/objects.ts'
-import type { ObjectKind, ObjectKinds } from './contract.ts'
+import type { ObjectKind, ObjectKinds, StoreIndex } from './contract.ts'
 
 export interface Kind<K extends ObjectKind> {
   readonly kind: K
@@ -99,7 +99,7 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
 export const KIND_ORDER: readonly ObjectKind[] = Object.values(KINDS).map(({ kind }) => kind)
 
 /** Returns the keys of all objects that the current spec uses: `network/<id>`, `secret/<id>`, `config/<id>`. */
-export function serviceReferences(service: Service): ReadonlySet<string> {
+function serviceReferences(service: Service): readonly string[] {
   const keys = new Set<string>()
   const spec = service.spec
   for (const network of spec?.task?.networks ?? []) keys.add(`network/${network.target}`)
@@ -108,5 +108,7 @@ export function serviceReferences(service: Service): ReadonlySet<string> {
     for (const secret of spec.task.runtime.value.secrets) keys.add(`secret/${secret.objectId}`)
     for (const config of spec.task.runtime.value.configs) keys.add(`config/${config.objectId}`)
   }
-  return keys
+  return [...keys]
 }
+
+export const SERVICES_BY_REFERENCE: StoreIndex<'service'> = { kind: 'service', keysOf: serviceReferences }

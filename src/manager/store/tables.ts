@@ -1,8 +1,9 @@
 /** The committed objects and their indexes. Callers must check changes before they apply them. */
+import assert from 'node:assert/strict'
 import type { Cluster, Service, Task, TaskState } from '../../../proto/gen/objects.ts'
-import type { Change, ObjectKind, ObjectKinds, ReadView, TaskQuery } from './contract.ts'
+import type { Change, ObjectKind, ObjectKinds, ReadView, StoreIndex, TaskQuery } from './contract.ts'
 import { IdIndex, IdSet } from './id-set.ts'
-import { KINDS, KIND_ORDER, serviceReferences, type Kind, type StoredObject } from './kinds.ts'
+import { KINDS, KIND_ORDER, SERVICES_BY_REFERENCE, type StoredObject } from './kinds.ts'
 import { matchesQuery, TaskIndexes } from './task-indexes.ts'
 
 /** Holds an object. An update replaces only the object here, without a search in the map or the sorted list. */
@@ -10,15 +11,15 @@ interface Row<T> {
   object: T
 }
 
+type KeysOf<T> = (object: T) => readonly string[]
+
+/** For one kind. More would mean that some code defines a new index for each lookup. */
+const MAX_INDEXES = 100
+
 class Table<T extends StoredObject> {
   readonly ids = new IdSet<Row<T>>()
   readonly #rows = new Map<string, Row<T>>()
-  readonly #byName = new IdIndex()
-  readonly #namesOf: (object: T) => readonly string[]
-
-  constructor(namesOf: (object: T) => readonly string[]) {
-    this.#namesOf = namesOf
-  }
+  readonly #indexes = new Map<KeysOf<T>, IdIndex>()
 
   get size(): number {
     return this.#rows.size
@@ -35,20 +36,35 @@ class Table<T extends StoredObject> {
 
   put(previous: T | undefined, next: T): void {
     this.#place(next)
-    const before = previous === undefined ? NO_NAMES : this.#namesOf(previous)
-    const after = this.#namesOf(next)
-    for (const name of before) if (!after.includes(name)) this.#byName.delete(name, next.id)
-    for (const name of after) if (!before.includes(name)) this.#byName.add(name, next.id)
+    this.#reindex(next.id, previous, next)
   }
 
   remove(previous: T): void {
     this.#rows.delete(previous.id)
     this.ids.delete(previous.id)
-    for (const name of this.#namesOf(previous)) this.#byName.delete(name, previous.id)
+    this.#reindex(previous.id, previous, undefined)
   }
 
-  idsNamed(name: string): Iterable<string> {
-    return this.#byName.get(name) ?? []
+  /** Returns the sorted ids of the objects with this key. The first call with `keysOf` builds its index. */
+  idsWithKey(keysOf: KeysOf<T>, key: string): Iterable<string> {
+    return (this.#indexes.get(keysOf) ?? this.#buildIndex(keysOf)).get(key) ?? []
+  }
+
+  #buildIndex(keysOf: KeysOf<T>): IdIndex {
+    assert(this.#indexes.size < MAX_INDEXES, 'an index must be defined only once')
+    const index = new IdIndex()
+    for (const object of this.objects()) for (const key of new Set(keysOf(object))) index.add(key, object.id)
+    this.#indexes.set(keysOf, index)
+    return index
+  }
+
+  #reindex(id: string, previous: T | undefined, next: T | undefined): void {
+    for (const [keysOf, index] of this.#indexes) {
+      const before = new Set(previous && keysOf(previous))
+      const after = new Set(next && keysOf(next))
+      for (const key of before) if (!after.has(key)) index.delete(key, id)
+      for (const key of after) if (!before.has(key)) index.add(key, id)
+    }
   }
 
   #place(object: T): void {
@@ -63,19 +79,15 @@ class Table<T extends StoredObject> {
   }
 }
 
-const NO_NAMES: readonly string[] = []
-
 export class Tables implements ReadView {
   index = 0
   /** Time of the latest change, by the clock of the leader that wrote it. */
   latestMs = 0
   readonly taskIndexes = new TaskIndexes()
   readonly #tables: Record<ObjectKind, Table<StoredObject>>
-  readonly #references = new IdIndex()
 
   constructor() {
-    const table = (kind: ObjectKind): Table<StoredObject> => new Table((KINDS[kind] as Kind<ObjectKind>).names)
-    this.#tables = Object.fromEntries(KIND_ORDER.map((kind) => [kind, table(kind)])) as Record<
+    this.#tables = Object.fromEntries(KIND_ORDER.map((kind) => [kind, new Table()])) as Record<
       ObjectKind,
       Table<StoredObject>
     >
@@ -93,7 +105,6 @@ export class Tables implements ReadView {
     if (next === undefined) table.remove(change.object)
     else table.put(previous, next)
     if (change.kind === 'task') this.taskIndexes.put(previous as Task | undefined, next as Task | undefined)
-    if (change.kind === 'service') this.#putReferences(previous as Service | undefined, next as Service | undefined)
   }
 
   get<K extends ObjectKind>(kind: K, id: string): ObjectKinds[K] | undefined {
@@ -113,7 +124,15 @@ export class Tables implements ReadView {
   }
 
   byName<K extends Exclude<ObjectKind, 'task'>>(kind: K, name: string): readonly ObjectKinds[K][] {
-    return [...this.#objects<ObjectKinds[K]>(kind, this.#tables[kind].idsNamed(name))]
+    return this.byKey({ kind, keysOf: KINDS[kind].names }, name)
+  }
+
+  byKey<K extends ObjectKind>(index: StoreIndex<K>, key: string): readonly ObjectKinds[K][] {
+    return [...this.#objects<ObjectKinds[K]>(index.kind, this.idsWithKey(index, key))]
+  }
+
+  idsWithKey<K extends ObjectKind>({ kind, keysOf }: StoreIndex<K>, key: string): Iterable<string> {
+    return this.#tables[kind].idsWithKey(keysOf as KeysOf<StoredObject>, key)
   }
 
   byIdPrefix<K extends ObjectKind>(kind: K, prefix: string, limit: number): readonly ObjectKinds[K][] {
@@ -135,7 +154,7 @@ export class Tables implements ReadView {
   }
 
   servicesUsing(kind: 'network' | 'secret' | 'config', id: string): Iterable<Service> {
-    return this.#objects<Service>('service', this.#references.get(`${kind}/${id}`) ?? [])
+    return this.byKey(SERVICES_BY_REFERENCE, `${kind}/${id}`)
   }
 
   cluster(): Cluster | undefined {
@@ -146,14 +165,5 @@ export class Tables implements ReadView {
   *#objects<T>(kind: ObjectKind, ids: Iterable<string>): Generator<T, void> {
     const table = this.#tables[kind]
     for (const id of ids) yield table.get(id) as T
-  }
-
-  #putReferences(previous: Service | undefined, next: Service | undefined): void {
-    if (previous?.spec === next?.spec) return
-    const before = previous === undefined ? new Set<string>() : serviceReferences(previous)
-    const after = next === undefined ? new Set<string>() : serviceReferences(next)
-    const id = (next ?? previous)?.id ?? ''
-    for (const key of before.difference(after)) this.#references.delete(key, id)
-    for (const key of after.difference(before)) this.#references.add(key, id)
   }
 }

@@ -9,8 +9,8 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { isInFuture, readDate } from '../../shared/base/dates.ts'
 import { alreadyExists, notFound } from '../../shared/base/errors.ts'
 import { OBJECT_DATES_LEVEL } from '../../shared/base/feature-level.ts'
-import type { ObjectKind, ObjectKinds, TaskQuery, WriteView } from './contract.ts'
-import { KINDS, KIND_ORDER, serviceReferences, type Kind, type StoredObject } from './kinds.ts'
+import type { ObjectKind, ObjectKinds, StoreIndex, TaskQuery, WriteView } from './contract.ts'
+import { KINDS, KIND_ORDER, SERVICES_BY_REFERENCE, type Kind, type StoredObject } from './kinds.ts'
 import { outOfSequence } from './spec-lock.ts'
 import { matchesQuery, observedState } from './task-indexes.ts'
 import type { Tables } from './tables.ts'
@@ -180,8 +180,14 @@ export class Overlay implements WriteView {
   }
 
   byName<K extends Exclude<ObjectKind, 'task'>>(kind: K, name: string): readonly ObjectKinds[K][] {
-    const named = (object: ObjectKinds[K]): boolean => (KINDS[kind] as unknown as Kind<K>).names(object).includes(name)
-    return [...this.#merged(kind, this.#tables.table(kind).idsNamed(name), named)]
+    return this.byKey({ kind, keysOf: KINDS[kind].names }, name)
+  }
+
+  byKey<K extends ObjectKind>(index: StoreIndex<K>, key: string): readonly ObjectKinds[K][] {
+    const pending = this.#pending[index.kind]
+    // An object that the batch has not changed comes from the committed index, so it has the key.
+    const hasKey = (object: ObjectKinds[K]): boolean => !pending.has(object.id) || index.keysOf(object).includes(key)
+    return [...this.#merged(index.kind, this.#tables.idsWithKey(index, key), hasKey)]
   }
 
   byIdPrefix<K extends ObjectKind>(kind: K, prefix: string, limit: number): readonly ObjectKinds[K][] {
@@ -199,10 +205,8 @@ export class Overlay implements WriteView {
     return this.#merged('task', this.#tables.taskIds(query), (task) => matchesQuery(task, query))
   }
 
-  *servicesUsing(kind: 'network' | 'secret' | 'config', id: string): Generator<Service, void> {
-    const uses = (service: Service): boolean => serviceReferences(service).has(`${kind}/${id}`)
-    const committed = [...this.#tables.servicesUsing(kind, id)].map((service) => service.id)
-    yield* this.#merged('service', committed, uses)
+  servicesUsing(kind: 'network' | 'secret' | 'config', id: string): Iterable<Service> {
+    return this.byKey(SERVICES_BY_REFERENCE, `${kind}/${id}`)
   }
 
   cluster(): Cluster | undefined {

@@ -7,13 +7,10 @@ import { nameOf } from '../../shared/access/index.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { hasRoutes } from '../http-services.ts'
 import type { ReadView } from '../store/index.ts'
+import { listServices } from '../stack-index.ts'
 import { newestFirst } from './task-life.ts'
 
 const stackOf = ({ spec }: Service): string => spec?.annotations?.labels[STACK_LABEL] ?? ''
-
-function listStackServices(view: ReadView, member: Service): readonly Service[] {
-  return [...view.list('service')].filter((service) => stackOf(service) === stackOf(member))
-}
 
 /** Returns what the Compose files of the service's stack say. Empty if only Docker's client has deployed it. */
 function listDeclaredServices(view: ReadView, member: Service): readonly ReleaseService[] {
@@ -24,7 +21,7 @@ function listDeclaredServices(view: ReadView, member: Service): readonly Release
 
 /** Returns the services of the member's stack, and a check whether one of them needs another directly. */
 function readGraph(view: ReadView, member: Service) {
-  const services = listStackServices(view, member).map((each) => (each.id === member.id ? member : each))
+  const services = listServices(view, stackOf(member)).map((each) => (each.id === member.id ? member : each))
   const declared = new Map(
     listDeclaredServices(view, member).map(({ name, dependsOn }) => [
       name,

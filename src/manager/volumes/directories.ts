@@ -6,6 +6,7 @@ import { PublishMode, ReleaseState, Service, type ServiceSpec, type Volume } fro
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
+import { listOwned } from '../stack-index.ts'
 import type { ReadView } from '../store/index.ts'
 import { hasSeveralTasks, listDataDirectories } from './databases.ts'
 import { movePolicyOf, servicesUsing, trackedMounts, writableMounts } from './mounts.ts'
@@ -74,7 +75,7 @@ export function listStackMembers(view: ReadView, stack: string): readonly Servic
   const planned = view
     .get('releaseContent', release?.id ?? '')
     ?.services.map(({ spec }) => ({ ...Service.create(), spec }))
-  return planned ?? [...view.list('service')].filter((each) => stackOf(each) === stack)
+  return planned ?? listOwned(view, 'service', stack)
 }
 
 /** Returns the service and those that a chain of shared volumes links to it. */

@@ -6,7 +6,8 @@ import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import { volumeKeys, type Change, type ReadView, type Store, type WriteView } from '../store/index.ts'
+import { defineSelection, volumeKeys, type Change, type ReadView, type Store, type WriteView } from '../store/index.ts'
+import { VOLUMES_BY_STACK } from './migrations.ts'
 import { findNeedingService, GLOBAL_SLOT, listVolumeNames, serviceNameOf } from './mounts.ts'
 import { groupOf, needsMove, planMove, startMove } from './moves.ts'
 import { abortOperation, commitOperation, enterPhase, volumesOfOperation } from './operations.ts'
@@ -138,6 +139,9 @@ function findUnclaimedNamesakes(view: ReadView, volume: Volume, previous: Volume
   return view.byName('volume', volume.name).filter(({ claims }) => claims.length === 0)
 }
 
+const listUpgrading = defineSelection('volume', ({ operation }) => operation?.kind?.$case === 'upgrade')
+const listWithPointOrder = defineSelection('volume', ({ pointOrder }) => pointOrder !== undefined)
+
 function concernedVolumes(view: ReadView, { kind, object, previous }: Change): readonly Pick<Volume, 'id'>[] {
   // A service that claims this volume no longer looks for others of its name.
   if (kind === 'volume')
@@ -148,12 +152,11 @@ function concernedVolumes(view: ReadView, { kind, object, previous }: Change): r
       ? []
       : [...view.list('volume')]
   if (kind === 'release')
-    return [...view.list('volume')].filter(
-      ({ origin, pointOrder, operation }) =>
-        operation?.kind?.$case === 'upgrade' ||
-        origin?.stack === (object as Release).stack ||
-        pointOrder?.releaseId === object.id,
-    )
+    return [
+      ...listUpgrading(view),
+      ...view.byKey(VOLUMES_BY_STACK, (object as Release).stack),
+      ...listWithPointOrder(view).filter(({ pointOrder }) => pointOrder?.releaseId === object.id),
+    ]
   if (kind === 'service') {
     const claimed = volumeKeys.service((object as Service).spec?.annotations?.name ?? '')
     const mounted = [object, previous ?? object].flatMap((service) => [...listVolumeNames(service as Service)])

@@ -2,7 +2,7 @@
 import { DependencyCondition, ReleaseState, StepKind, StepState } from '../../../proto/gen/objects.ts'
 import type { DataOrigin, DataOrigin_Migration, Release, Volume } from '../../../proto/gen/objects.ts'
 import type { ReleaseDependency, ReleaseService } from '../../../proto/gen/objects.ts'
-import type { ReadView } from '../store/index.ts'
+import type { ReadView, StoreIndex } from '../store/index.ts'
 import { runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'
 
@@ -67,8 +67,13 @@ export function mayWriteTo(view: ReadView, { name }: MigrationRun, volume: Volum
   return volume.database !== undefined || servicesUsing(view, volume).some((service) => runsDatabase(view, service))
 }
 
+export const VOLUMES_BY_STACK: StoreIndex<'volume'> = {
+  kind: 'volume',
+  keysOf: ({ origin }) => (origin ? [origin.stack] : []),
+}
+
 export const listStackVolumes = (view: ReadView, stack: string): readonly Volume[] =>
-  [...view.list('volume')].filter(({ origin, removing }) => origin?.stack === stack && !removing)
+  view.byKey(VOLUMES_BY_STACK, stack).filter(({ removing }) => !removing)
 
 /** Returns the runs that the code of a release expects, and the volume lacks. @param number default: what runs now */
 export function listMissingRuns(view: ReadView, volume: Volume, number = Infinity): readonly MigrationRun[] {

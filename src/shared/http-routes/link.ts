@@ -30,13 +30,19 @@ const KINDS: readonly RouteSource['kind'][] = ['service', 'file', 'container']
  * Returns the routes. If two routes have the same priority, the first one wins.
  *
  * @param dashboardDomain deployers lose this host too
+ * @param linked the sources whose routes are returned. They must include the rivals of each source that matters
  */
-export function linkRoutes(sources: readonly RouteSource[], dashboardDomain?: string): readonly Route[] {
+export function linkRoutes(
+  sources: readonly RouteSource[],
+  dashboardDomain?: string,
+  linked = sources,
+): readonly Route[] {
   const isBefore = (a: RouteSource, b: RouteSource): boolean =>
     a.kind === b.kind ? a.name < b.name : KINDS.indexOf(a.kind) < KINDS.indexOf(b.kind)
   const ordered = sources.toSorted((a, b) => (isBefore(a, b) ? -1 : 1))
   const linker = new Linker(ordered, new HostClaims(sources, dashboardDomain ? [dashboardDomain] : []))
-  const declared = ordered.flatMap((source) => linker.routes(source))
+  const chosen = new Set(linked)
+  const declared = ordered.filter((source) => chosen.has(source)).flatMap((source) => linker.routes(source))
   const routes = guardHttps(declared, linker.copiesForHttps)
   const byRule = Map.groupBy(routes, ({ router }) => `${router.name} ${router.rule}`)
   return [...byRule.values().flatMap(mergeReplicas), ...linker.internalRoutes.values()]

@@ -160,6 +160,8 @@ class SimulatedNode implements AgentWorker {
   }
 
   async #take(task: Task): Promise<void> {
+    if (task.desiredState > TaskState.RUNNING && this.#known.delete(task.id))
+      this.#report(task, TaskState.SHUTDOWN, 'shutdown')
     if (this.#known.has(task.id) || task.desiredState > TaskState.RUNNING) return
     this.#known.add(task.id)
     this.#report(task, TaskState.PREPARING, 'preparing')

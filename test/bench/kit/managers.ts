@@ -1,7 +1,7 @@
 /** Runs manager processes from dist/ on loopback, with mutual TLS and logs on disk. It starts no agents. */
 import { execFile, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, readFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync } from 'node:fs'
 import { readFile, rm } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
@@ -237,4 +237,10 @@ export function cpuSecondsOf(pid: number): number {
     .replace(/^.*\) /s, '')
     .split(' ')
   return (Number(fields[11]) + Number(fields[12])) / TICKS_PER_SECOND
+}
+
+/** Returns the CPU time of a process's current threads. `cpuSecondsOf` counts only in steps of 10 ms. */
+export function preciseCpuMsOf(pid: number): number {
+  const counters = readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}/schedstat`)
+  return counters.reduce((sum, file) => sum + parseInt(readFileSync(file, 'utf8')), 0) / 1e6
 }

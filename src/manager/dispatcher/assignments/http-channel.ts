@@ -1,24 +1,36 @@
 /**
  * The items of the HTTP ingress, which are the same for all nodes, except for the dashboard's certificate. They are read
- * from the store again after each change that may concern them, and compared with the previous ones.
+ * from the store again after each change that may concern them, and compared with the previous ones. A change of a service
+ * or a release concerns only a few items.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { HttpCertificate, type AssignmentChange, type HttpService } from '../../../../proto/gen/dispatcher.ts'
-import type { Task } from '../../../../proto/gen/objects.ts'
+import type { Release, Task } from '../../../../proto/gen/objects.ts'
 import { WHOLE_STACK_LEVEL } from '../../../shared/base/feature-level.ts'
 import { pendingChallenges, servedCertificates } from '../../acme/served.ts'
-import { httpListeners, httpServices } from '../../http-services.ts'
+import { findLoginServices, hasRoutes, httpListeners, httpServices, toHttpServices } from '../../http-services.ts'
 import { findStage } from '../../release-stages.ts'
-import type { Change, ReadView } from '../../store/contract.ts'
+import { listServices } from '../../stack-index.ts'
+import type { Change, ObjectKind, ReadView } from '../../store/contract.ts'
 import { Handovers } from './handovers.ts'
 
 type Item = NonNullable<AssignmentChange['item']>
 export type KeyedChange = readonly [key: string, change: AssignmentChange]
+type Entry = readonly [key: string, item: Item]
+type Needs = ReturnType<Handovers['refresh']>
 
 const LISTENERS_KEY = 'http'
+/** A change of such an object can affect any item. */
+const GLOBAL_KINDS: readonly ObjectKind[] = ['cluster', 'user', 'secret', 'acmeCertificate']
+
+const toServiceKey = (serviceId: string): string => `http-service:${serviceId}`
 
 export class HttpChannel {
-  #items: ReadonlyMap<string, Item> = new Map()
+  readonly #items = new Map<string, Item>()
+  /** What has changed since the last refresh. Undefined if all items must be read again. */
+  #changed: { readonly serviceIds: Set<string>; readonly stacks: Set<string> } | undefined
+  /** The services whose items also depend on other services: login services, and routes that wait for a handover. */
+  #dependentIds: readonly string[] = []
   #dashboardDomain = ''
   readonly #handovers = new Handovers()
 
@@ -33,7 +45,11 @@ export class HttpChannel {
     const relevant = changes.filter(({ kind, object }) => {
       // A route's own tasks reach the proxies as endpoints of the ingress network, and not through this channel.
       if (kind === 'task') return this.#handovers.follow(object as Task)
-      return kind !== 'node' && kind !== 'network' && kind !== 'config'
+      if (kind === 'service') this.#changed?.serviceIds.add(object.id)
+      else if (kind === 'release') this.#changed?.stacks.add((object as Release).stack)
+      else if (GLOBAL_KINDS.includes(kind)) this.#changed = undefined
+      else return false
+      return true
     })
     return relevant.length > 0
   }
@@ -60,29 +76,58 @@ export class HttpChannel {
 
   /** Reads the store, and returns what has changed. */
   refresh(view: ReadView): readonly KeyedChange[] {
-    const before = this.#items
+    const changed = this.#changed
+    this.#changed = { serviceIds: new Set(), stacks: new Set() }
+    const needs = this.#handovers.refresh(view)
+    const listeners = httpListeners(view)
+    if (listeners === undefined) return this.#replace(view, [...this.#items.keys()], [])
+
+    const listenersEntry: Entry = [LISTENERS_KEY, { $case: 'httpListeners', value: listeners }]
+    const logins = findLoginServices(view)
+    const earlierDependentIds = this.#dependentIds
+    this.#dependentIds = [...logins, ...needs.keys()]
+    if (changed === undefined) {
+      const entries = [listenersEntry, ...toServiceEntries(view, httpServices(view), needs), ...listTlsEntries(view)]
+      return this.#replace(view, [...this.#items.keys()], entries)
+    }
+
+    const ofStacks = [...changed.stacks].flatMap((stack) => listServices(view, stack)).map(({ id }) => id)
+    const ids = [...new Set([...changed.serviceIds, ...ofStacks, ...earlierDependentIds, ...this.#dependentIds])]
+    const services = ids
+      .flatMap((id) => view.get('service', id) ?? [])
+      .filter((service) => logins.has(service.id) || hasRoutes(service, view))
+    const entries = [listenersEntry, ...toServiceEntries(view, toHttpServices(view, services), needs)]
+    return this.#replace(view, ids.map(toServiceKey), entries)
+  }
+
+  /** Stores the entries, and removes the other items of `keys`. Returns the differences. */
+  #replace(view: ReadView, keys: readonly string[], entries: readonly Entry[]): readonly KeyedChange[] {
     const domainBefore = this.#dashboardDomain
-    this.#items = new Map(itemsOf(view, this.#handovers.refresh(view)))
     this.#dashboardDomain = view.cluster()?.api?.dashboardDomain ?? ''
-    const isChanged = ([key, { item }]: KeyedChange): boolean =>
-      domainBefore !== this.#dashboardDomain || !isDeepStrictEqual(item?.value, before.get(key)?.value)
-    const removed = [...before].filter(([key]) => !this.#items.has(key))
-    return [
-      ...removed.map(([key, item]): KeyedChange => [key, { removed: true, item }]),
-      ...this.items().filter(isChanged),
-    ]
+    const next = new Map(entries)
+    const changes: KeyedChange[] = []
+    for (const key of keys.filter((each) => !next.has(each))) {
+      const item = this.#items.get(key)
+      if (this.#items.delete(key)) changes.push([key, { removed: true, item }])
+    }
+    for (const [key, item] of next) {
+      if (domainBefore !== this.#dashboardDomain || !isDeepStrictEqual(item.value, this.#items.get(key)?.value))
+        changes.push([key, { removed: false, item }])
+      this.#items.set(key, item)
+    }
+    return changes
   }
 }
 
-function* itemsOf(view: ReadView, needs: ReturnType<Handovers['refresh']>): Iterable<readonly [string, Item]> {
-  const listeners = httpListeners(view)
-  if (listeners === undefined) return
-  yield [LISTENERS_KEY, { $case: 'httpListeners', value: listeners }]
-  for (const service of httpServices(view)) {
+function toServiceEntries(view: ReadView, all: readonly HttpService[], needs: Needs): readonly Entry[] {
+  return all.map((service) => {
     const services = needs.get(service.id)
     const value = withStage(view, services ? { ...service, needs: { services } } : service)
-    yield [`http-service:${service.id}`, { $case: 'httpService', value }]
-  }
+    return [toServiceKey(service.id), { $case: 'httpService', value }]
+  })
+}
+
+function* listTlsEntries(view: ReadView): Iterable<Entry> {
   for (const value of servedCertificates(view))
     yield [`http-certificate:${value.id}`, { $case: 'httpCertificate', value }]
   for (const value of pendingChallenges(view))

@@ -10,6 +10,7 @@ import { removeVolume } from '../../control/volumes.ts'
 import { listReleases, removeRelease } from '../releases/records.ts'
 import { removeService } from '../../service-versions.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
+import { listOwned } from '../../stack-index.ts'
 
 const MAX_TASKS = 20
 /** Each takes up to three of a transaction's 200 changes. */
@@ -68,10 +69,6 @@ export function removeSome(view: WriteView, stack: string): RemovalProgress {
   if (view.get('stackSettings', stack) !== undefined) view.remove('stackSettings', stack)
   putStackAccount(view, stack, undefined)
   return 'gone'
-}
-
-function listOwned<K extends 'service' | 'network' | 'secret' | 'config'>(view: ReadView, kind: K, stack: string) {
-  return [...view.list(kind)].filter(({ spec }) => ownerOf(spec?.annotations?.labels) === stack)
 }
 
 /** A file stays if an admin has given it to a service of another stack. */

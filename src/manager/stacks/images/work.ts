@@ -19,7 +19,7 @@ import {
   BUILD_CONTEXTS_LEVEL,
 } from '../../../shared/base/feature-level.ts'
 import { listAddressesOf } from '../../node-addresses.ts'
-import type { ReadView, WriteView } from '../../store/index.ts'
+import { defineSelection, type ReadView, type WriteView } from '../../store/index.ts'
 import { chooseBuildNode, type BuildPlace } from './builders.ts'
 import { planDelivery } from './delivery.ts'
 import { endImages, imagesOfStack, listParents } from './images.ts'
@@ -29,9 +29,10 @@ import { architectureOf, listKeepingManagers, listKeepingWorkers } from './nodes
 export const toWorkKey = ({ id, meta }: ReleaseImages): string =>
   hash('sha256', `${id} ${meta?.createdAtMs ?? 0}`).slice(0, 32)
 
+const listOpenImages = defineSelection('releaseImages', ({ ended }) => !ended)
+
 export function findOpenWork(view: ReadView): OpenImageWork {
-  const open = [...view.list('releaseImages')].filter(({ ended }) => !ended)
-  return { works: open.map((images) => ({ releaseId: images.id, key: toWorkKey(images) })) }
+  return { works: listOpenImages(view).map((images) => ({ releaseId: images.id, key: toWorkKey(images) })) }
 }
 
 function findOpenImages(view: ReadView, { releaseId, key }: ImageWork): ReleaseImages | undefined {

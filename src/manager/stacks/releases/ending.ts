@@ -12,6 +12,7 @@ import { isPaused } from '../../task-rules/update-status.ts'
 import { removeService } from '../../service-versions.ts'
 import { listOneOffTasks } from '../../service-state.ts'
 import type { WriteView } from '../../store/index.ts'
+import { listServices } from '../../stack-index.ts'
 import {
   adviseDataRollback,
   adviseFurtherBack,
@@ -25,18 +26,9 @@ import { formatImage, isOtherServer } from './databases.ts'
 import { isMissing } from './interference.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf } from './judge.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
-import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
+import { FILE_KINDS, isFileNeeded } from './plan-files.ts'
 import { isHeldByPoint } from './point-steps.ts'
-import {
-  hasEnded,
-  isChange,
-  isSameVersion,
-  listServices,
-  newStep,
-  contentOf,
-  listReleases,
-  removeRelease,
-} from './records.ts'
+import { hasEnded, isChange, isSameVersion, newStep, contentOf, listReleases, removeRelease } from './records.ts'
 import { awaitsRecovery } from './recovery.ts'
 import type { Run } from './run.ts'
 import { runsOnce, sharesData, withManualScaling } from './specs.ts'
@@ -359,8 +351,7 @@ export function removeUnused(view: WriteView, stack: string, candidates: Run['co
   const objects = candidates.slice(0, MAX_REMOVALS)
   for (const kind of FILE_KINDS) {
     const files = objects.filter((each) => each.kind === kind && view.get(kind, each.id) !== undefined)
-    const needed = files.length === 0 ? undefined : listNeededFiles(view, stack, kind)
-    for (const { id } of files) if (needed?.has(id) === false) view.remove(kind, id)
+    for (const { id } of files) if (!isFileNeeded(view, stack, { kind, id })) view.remove(kind, id)
   }
   for (const network of objects.flatMap(({ kind, id }) => (kind === 'network' ? (view.get(kind, id) ?? []) : []))) {
     if (listOneOffTasks(view).some(({ spec }) => spec?.networks.some(({ target }) => target === network.id))) continue

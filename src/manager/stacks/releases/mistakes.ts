@@ -5,8 +5,9 @@ import { nameOf } from '../../../shared/access/index.ts'
 import { shortCommit } from '../../../shared/api-types/git.ts'
 import type { ReleaseProject } from '../../../shared/api-types/releases.ts'
 import { hostsOf, listNewRoutedPorts, parseRoutes } from '../../../shared/http-routes/index.ts'
+import { listServices } from '../../stack-index.ts'
 import type { Draft } from './draft.ts'
-import { contentOf, listReleases, listServices } from './records.ts'
+import { contentOf, listReleases } from './records.ts'
 
 /** A project in a directory of another name is the same if at least this share of its marks are. */
 const SAME_PROJECT_SHARE = 2 / 3

@@ -16,7 +16,8 @@ import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { secretsUsedBy, validateOwnCertificate } from '../../acme/index.ts'
 import { addConfig, addSecret } from '../../control/payloads.ts'
 import { containerOf } from '../../service-state.ts'
-import type { ReadView } from '../../store/index.ts'
+import type { ReadView, StoreIndex } from '../../store/index.ts'
+import { listOwned } from '../../stack-index.ts'
 import type { Draft } from './draft.ts'
 import { listKeptSpecs, listReleases, stackOfSpec } from './records.ts'
 import { withContainer } from './specs.ts'
@@ -83,10 +84,13 @@ function versionOf(file: Config, base: string): number {
   return baseNameOf(file) === base ? parseVersion(name) : 0
 }
 
+const listFileNames = (file: Config): readonly string[] => [nameOf(file), baseNameOf(file)]
+
 /** Returns the versions of a file that the user sees, newest first. */
 function listVersions({ writer }: Draft, kind: PayloadKind, base: string): readonly Config[] {
   const { view } = actorOf(writer)
-  return [...writer.view.list(kind)]
+  return writer.view
+    .byKey<PayloadKind>({ kind, keysOf: listFileNames }, base)
     .filter((file) => versionOf(file, base) > 0 && view.get(kind, file.id) !== undefined)
     .sort((a, b) => versionOf(b, base) - versionOf(a, base))
 }
@@ -183,13 +187,12 @@ export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolea
   const { view, stack } = draft.writer
   for (const kind of FILE_KINDS) {
     const chosen = new Set([...files[kind].values()].map(({ objectId }) => objectId))
-    const needed = listNeededFiles(view, stack, kind)
-    for (const file of view.list(kind)) {
+    for (const file of listOwned(view, kind, stack)) {
       if (stackOfSpec(file.spec) !== stack || chosen.has(file.id)) continue
       const Name = nameOf(file)
       const isOldVersion = files[kind].has(baseNameOf(file))
       if (!isOldVersion && !prunes) draft.reportLeftover(kind, Name)
-      else if (!needed.has(file.id)) {
+      else if (!isFileNeeded(view, stack, { kind, id: file.id })) {
         draft.obsolete.push({ kind, id: file.id })
         // An old version is housekeeping, and no change of the stack.
         if (!isOldVersion) draft.changes.push({ Action: 'remove', Kind: kind, Name })
@@ -199,13 +202,21 @@ export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolea
   }
 }
 
-/** Returns the ids of the files that a service uses, or that a rollback needs. A rollback needs no old secrets. */
-export function listNeededFiles(view: ReadView, stack: string, kind: PayloadKind): ReadonlySet<string> {
-  const ofServices = [...view.list('service')].flatMap(({ spec, previousSpec }) => [spec, previousSpec])
-  const ofReleases = kind === 'config' ? listKeptSpecs(view, listReleases(view, stack)) : []
-  const forCertificates = kind === 'secret' ? secretsUsedBy(view).flatMap((name) => view.byName(kind, name)) : []
-  return new Set([
-    ...[...ofServices, ...ofReleases].flatMap((spec) => referencesOf(kind, spec).map(({ objectId }) => objectId)),
-    ...forCertificates.map(({ id }) => id),
-  ])
+const SERVICES_BY_PREVIOUS_FILE: StoreIndex<'service'> = {
+  kind: 'service',
+  keysOf: ({ previousSpec }) =>
+    FILE_KINDS.flatMap((kind) => referencesOf(kind, previousSpec)).map(({ objectId }) => objectId),
+}
+
+/** Returns true if a service uses the file, or a rollback needs it. The rollback of a stack needs no old secrets. */
+export function isFileNeeded(
+  view: ReadView,
+  stack: string,
+  { kind, id }: { readonly kind: PayloadKind; readonly id: string },
+): boolean {
+  const services = [...view.servicesUsing(kind, id), ...view.byKey(SERVICES_BY_PREVIOUS_FILE, id)]
+  if (services.length > 0) return true
+  if (kind === 'secret') return secretsUsedBy(view).some((name) => view.byName(kind, name)[0]?.id === id)
+  const references = listKeptSpecs(view, listReleases(view, stack)).flatMap((spec) => referencesOf(kind, spec))
+  return references.some(({ objectId }) => objectId === id)
 }

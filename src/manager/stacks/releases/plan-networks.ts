@@ -8,6 +8,7 @@ import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { OWNER_LABEL } from '../../../shared/base/stack-labels.ts'
 import { addNetwork, withEncryption } from '../../control/networks.ts'
 import { find } from '../../control/references.ts'
+import { listOwned } from '../../stack-index.ts'
 import type { Draft } from './draft.ts'
 import { stackOfSpec } from './records.ts'
 import { actorOf } from './writes.ts'
@@ -36,7 +37,7 @@ export function planNetworks(draft: Draft, wanted: WantedStack): void {
 export function planUnusedNetworks(draft: Draft, wanted: WantedStack): void {
   const { view, stack } = draft.writer
   const names = [...wanted.externalNetworks, ...wanted.networks.map((spec) => nameOf({ spec }))]
-  for (const network of view.list('network')) {
+  for (const network of listOwned(view, 'network', stack)) {
     const Name = nameOf(network)
     if (stackOfSpec(network.spec) !== stack || names.includes(Name)) continue
     const isUsed = [...view.servicesUsing('network', network.id)].length > 0

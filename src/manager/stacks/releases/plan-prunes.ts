@@ -5,8 +5,8 @@ import { hasRoutes } from '../../http-services.ts'
 import type { ReadView } from '../../store/index.ts'
 import { findLinks, listNeededServices } from '../../task-rules/route-needs.ts'
 import { isServing } from '../../task-rules/task-life.ts'
+import { listServices } from '../../stack-index.ts'
 import type { Draft } from './draft.ts'
-import { listServices } from './records.ts'
 import { runsOnce } from './specs.ts'
 
 /**

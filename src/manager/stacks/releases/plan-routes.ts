@@ -6,7 +6,7 @@ import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { wantsRoutes } from '../../../shared/http-routes/index.ts'
 import type { RouteConflict } from '../../../shared/problems/index.ts'
 import { findRouteConflicts, SHARED_ROUTE_LABEL } from '../../route-conflicts.ts'
-import type { ReadView } from '../../store/index.ts'
+import { defineSelection, type ReadView } from '../../store/index.ts'
 import { contentOf, findService, isCarriedOut } from './records.ts'
 import { actorOf, type Writer } from './writes.ts'
 
@@ -19,7 +19,7 @@ const keyOf = ({ services }: RouteConflict): string => services.map(({ name, rul
  */
 export function watchRoutes(writer: Writer): () => readonly string[] {
   const { view, stack } = writer
-  const find = (): readonly RouteConflict[] => findRouteConflicts(view, listComingRoutes(view))
+  const find = (): readonly RouteConflict[] => findRouteConflicts(view, listComingRoutes(view), stack)
   const known = new Set(find().map(keyOf))
   return () =>
     find().flatMap((conflict) => {
@@ -38,9 +38,11 @@ export function watchRoutes(writer: Writer): () => readonly string[] {
     })
 }
 
+const listCarriedOut = defineSelection('release', isCarriedOut)
+
 /** Returns the versions of services with routes that releases in progress have yet to write, or may go back to. */
 function listComingRoutes(view: ReadView): readonly Service[] {
-  return [...view.list('release')].filter(isCarriedOut).flatMap((release) =>
+  return listCarriedOut(view).flatMap((release) =>
     contentOf(view, release).services.flatMap(({ name, spec, before }) => {
       const current = findService(view, release.stack, name)?.spec?.annotations
       return [before, spec]

@@ -23,6 +23,7 @@ import {
   listStackVolumes,
   runsDatabase,
 } from '../../volumes/index.ts'
+import { listServices } from '../../stack-index.ts'
 import { isDeployment } from './data-history.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
@@ -30,7 +31,7 @@ import { after, listDeclaredNeeds, sortByNeeds, toWriteSteps, withJointStarts, w
 import { withoutNeedlessUserns } from './plan-containment.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
 import { askAboutUsedServices, listPossibleBackends } from './plan-prunes.ts'
-import { findService, listReleases, listServices, newStep, releaseId, stackOfSpec } from './records.ts'
+import { findService, listReleases, newStep, releaseId, stackOfSpec } from './records.ts'
 import {
   isScheduled,
   listFieldChanges,
@@ -212,7 +213,6 @@ function tryAll(
   files: ChosenFiles,
 ): readonly Outcome[] {
   const { view, stack, number } = draft.writer
-  const networks = new Map([...view.list('network')].map((network) => [network.id, nameOf(network)]))
   // The user needs no proof for what the cluster builds from the stack's files.
   const images = [...draft.images, ...provenImages(view, releaseId(stack, number)), ...builds.map(({ name }) => name)]
   return all.map((entry) => {
@@ -221,7 +221,7 @@ function tryAll(
     const sent = { ...entry, spec, lacksMemory: undefined }
     return checkMemory(
       draft,
-      naming(`service ${entry.name}`, () => tryOne(draft, sent, { networks, images })),
+      naming(`service ${entry.name}`, () => tryOne(draft, sent, images)),
     )
   })
 }
@@ -237,13 +237,7 @@ function checkMemory(draft: Draft, outcome: Outcome): Outcome {
   return { ...outcome, entry: { ...entry, lacksMemory: true } }
 }
 
-interface Facts {
-  /** Names by id. */
-  readonly networks: ReadonlyMap<string, string>
-  readonly images: readonly string[]
-}
-
-function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcome {
+function tryOne(draft: Draft, sent: Wanted, images: readonly string[]): Outcome {
   const { view, stack } = draft.writer
   const current = findService(view, stack, sent.name)
   const task = sent.spec.task && {
@@ -269,7 +263,7 @@ function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcom
     const startsTasks = !isScheduled(service)
     return { entry, current, differs: true, replacesTasks: startsTasks, startsTasks, change: about }
   }
-  const Fields = listFieldChanges(current.spec, entry.spec, networks, listSecretValues(view, stack)).map((field) =>
+  const Fields = listFieldChanges(view, current.spec, entry.spec, listSecretValues(view, stack)).map((field) =>
     isPlaceholder(field.After ?? '') ? { ...field, After: '(a new build)' } : field,
   )
   if (entry.wasDatabase) draft.warnings.push(...listIgnoredPasswords(entry.name, Fields))

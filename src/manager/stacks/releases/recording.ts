@@ -174,9 +174,7 @@ function toChange(view: ReadView, { name: Name, spec, before }: ReleaseService):
     ? ({ Action: 'run', Kind: 'job' } as const)
     : ({ Action: before ? 'update' : 'create', Kind: 'service' } as const)
   if (before === undefined) return { ...about, Name }
-  const ids = [before, spec].flatMap(({ task }) => task?.networks.map(({ target }) => target) ?? [])
-  const networks = new Map(ids.map((id) => [id, nameOf(view.get('network', id) ?? {}) || id]))
-  const Fields = listFieldChanges(before, spec, networks, listSecretValues(view, stackOfSpec(spec)))
+  const Fields = listFieldChanges(view, before, spec, listSecretValues(view, stackOfSpec(spec)))
   return {
     ...about,
     Name,

@@ -53,10 +53,6 @@ export function contentOf(view: ReadView, { id }: Pick<Release, 'id'>): ReleaseC
 
 export const sizeOf = (content: ReleaseContent): number => ReleaseContent.encode(content).finish().length
 
-export function listServices(view: ReadView, stack: string): readonly Service[] {
-  return [...view.list('service')].filter(({ spec }) => stackOfSpec(spec) === stack)
-}
-
 export function findService(view: ReadView, stack: string, name: string): Service | undefined {
   return view.byName('service', name).find(({ spec }) => stackOfSpec(spec) === stack)
 }

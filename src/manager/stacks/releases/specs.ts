@@ -1,5 +1,6 @@
 /** Reads and changes parts of service specs. Pure. */
 import type { ContainerSpec, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
 import type { ReleaseFieldChange } from '../../../shared/api-types/releases.ts'
 import { IMAGE_LABEL } from '../../../shared/base/stack-labels.ts'
 import { compareSpecs, type SpecDifference } from '../../../shared/compose/spec-changes.ts'
@@ -64,16 +65,15 @@ export function listSecretValues(view: ReadView, stack: string): readonly string
   )
 }
 
-/**
- * @param networks names by id
- * @param secrets a field that contains one shows neither of its values: the other one has the previous password
- */
+/** @param secrets a field that contains one shows neither of its values: the other one has the previous password */
 export function listFieldChanges(
+  view: ReadView,
   before: ServiceSpec,
   after: ServiceSpec,
-  networks: ReadonlyMap<string, string>,
   secrets: readonly string[],
 ): readonly ReleaseFieldChange[] {
+  const ids = [before, after].flatMap(({ task }) => task?.networks.map(({ target }) => target) ?? [])
+  const networks = new Map(ids.map((id) => [id, nameOf(view.get('network', id) ?? {}) || id]))
   const toJson = (spec: ServiceSpec): object => SERVICE.write(withDefaults(spec)) as object
   const [old = '', image = ''] = [before, after].map((spec) => containerOf(spec)?.image)
   // A deployer's copy of an image has another name.

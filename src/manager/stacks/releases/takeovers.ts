@@ -6,6 +6,7 @@ import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { nextSpecVersion } from '../../service-state.ts'
 import { removeService, writeService } from '../../service-versions.ts'
 import type { WriteView } from '../../store/index.ts'
+import { listPublishers } from '../../published-ports.ts'
 import type { Draft } from './draft.ts'
 
 /**
@@ -42,7 +43,11 @@ function takeFromServices(draft: Draft, wanted: readonly ReleaseService[]): void
         each.publishedPort === publishedPort &&
         (each.mode !== PublishMode.HOST || mode !== PublishMode.HOST),
     )
-  for (const { id, spec } of [...view.list('service')]) {
+  const holders = new Set([
+    ...wanted.flatMap(({ name }) => view.byName('service', name)),
+    ...ports.flatMap((port) => listPublishers(view, port)),
+  ])
+  for (const { id, spec } of holders) {
     const Name = nameOf({ spec })
     const owner = ownerOf(spec?.annotations?.labels)
     const hasName = wanted.some(({ name }) => name === Name)

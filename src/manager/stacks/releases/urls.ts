@@ -1,8 +1,8 @@
 /** Finds the addresses at which visitors reach a stack. Pure. */
 import { hostsOf, sourcesOfServices, wantsRoutes } from '../../../shared/http-routes/index.ts'
-import { httpServices } from '../../http-services.ts'
+import { hasRoutes, importedServices, toHttpServices } from '../../http-services.ts'
 import type { ReadView } from '../../store/index.ts'
-import { listServices } from './records.ts'
+import { listServices } from '../../stack-index.ts'
 
 /** "essaim http ls" shows the others. */
 const MAX_URLS = 10
@@ -11,7 +11,8 @@ const MAX_URLS = 10
 export function listUrls(view: ReadView, stack: string): readonly string[] {
   const http = view.cluster()?.http
   if (http?.enabled !== true) return []
-  const routers = sourcesOfServices(httpServices(view))
+  const routed = listServices(view, stack).filter((service) => hasRoutes(service, view))
+  const routers = sourcesOfServices([...importedServices(view), ...toHttpServices(view, routed)])
     .filter((source) => source.stack === stack)
     .flatMap(({ declarations }) => declarations.routers)
   const entrances = routers.flatMap(({ terms, certificates, schemes }) => {
@@ -33,8 +34,8 @@ export function listUrls(view: ReadView, stack: string): readonly string[] {
 /** Returns a note if the stack has routes, and the cluster does not serve them. */
 export function noteUnservedRoutes(view: ReadView, stack: string): readonly string[] {
   if (view.cluster()?.http?.enabled === true) return []
-  const hasRoutes = listServices(view, stack).some(({ spec }) => wantsRoutes(spec?.annotations?.labels ?? {}))
-  return hasRoutes ? ['the HTTP ingress is off; to serve the routes, run "essaim http enable --email ADDRESS"'] : []
+  const isRouted = listServices(view, stack).some(({ spec }) => wantsRoutes(spec?.annotations?.labels ?? {}))
+  return isRouted ? ['the HTTP ingress is off; to serve the routes, run "essaim http enable --email ADDRESS"'] : []
 }
 
 const formatPort = (port: number, usual: number): string => (port === usual ? '' : `:${port}`)

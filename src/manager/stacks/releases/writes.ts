@@ -28,7 +28,8 @@ import type { WriteView } from '../../store/index.ts'
 import { mayStartFirst } from '../../task-rules/start-first.ts'
 import { withPermissionToLeave } from '../../volumes/index.ts'
 import { STACK_VOLUMES_LEVEL } from '../../../shared/base/feature-level.ts'
-import { findService, listServices } from './records.ts'
+import { listServices } from '../../stack-index.ts'
+import { findService } from './records.ts'
 import { runsOnce } from './specs.ts'
 
 export interface Writer {

@@ -10,7 +10,7 @@ import type { DataSource } from '../../backup/restores.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { isVolumeOf, trackedMounts, writableMounts } from '../../volumes/mounts.ts'
-import { listServices } from '../releases/records.ts'
+import { listServices } from '../../stack-index.ts'
 import type { TaskModel } from './model.ts'
 import { toCommandTask, type NewOneOff } from './tasks.ts'
 

@@ -13,7 +13,8 @@ import type { ReadView } from '../../store/index.ts'
 import { createdAtMs, isDead, isDrained, isLost, isStuck, stateOf } from '../../task-rules/task-life.ts'
 import { hostnameOf, standingOf } from '../../volumes/index.ts'
 import { serviceNameOf } from '../../volumes/mounts.ts'
-import { findService, listReleases, listServices, stackOfSpec } from '../releases/records.ts'
+import { findService, listReleases, stackOfSpec } from '../releases/records.ts'
+import { listServices } from '../../stack-index.ts'
 
 /** A task that has found no node in this time ends, with the scheduler's reason. */
 const PLACEMENT_LIMIT_MS = 30_000

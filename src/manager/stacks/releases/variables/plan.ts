@@ -11,7 +11,8 @@ import {
 import type { ReleaseVariables } from '../../../../shared/api-types/stack-variables.ts'
 import { LOCAL_VARIABLES } from '../../../../shared/base/consent.ts'
 import type { Draft } from '../draft.ts'
-import { listServices, MAX_CONTENT_BYTES } from '../records.ts'
+import { MAX_CONTENT_BYTES } from '../records.ts'
+import { listServices } from '../../../stack-index.ts'
 import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
 
 /** The leader compares each env file with all names. A larger record is not kept. */

@@ -5,7 +5,7 @@ import { parseKey, type PendingSettings, type RecordedSettings } from '../../../
 import { Expander } from '../../../../shared/compose/variables/expand.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { readVariableAuthors } from '../../../control/variables.ts'
-import { listServices } from '../records.ts'
+import { listServices } from '../../../stack-index.ts'
 import { createExpansion } from './change.ts'
 import { findRunningContent, readRecord, readStored, type VariableRecord } from './record.ts'
 
