@@ -2,6 +2,7 @@
  * The agents' sessions at this manager. Assignments come from the local store. Statuses and heartbeats are sent to the
  * leader through the relay.
  */
+import { isDeepStrictEqual } from 'node:util'
 import type {
   AgentFrame,
   AgentHello,
@@ -63,7 +64,7 @@ import { isPlausible, MeasuredSet, UsageTable } from './usage.ts'
  */
 const SILENT_PERIODS = 5
 /** Interval of the search for sessions without heartbeats. */
-const SILENT_CHECK_MS = 500
+const SILENT_CHECK_TICKS = 5
 
 type Resolved = DispatcherOptions & Required<Omit<DispatcherOptions, keyof HeartbeatTimings>>
 
@@ -131,7 +132,7 @@ class ManagerDispatcher implements Dispatcher {
 
   start(): Promise<void> {
     if (this.#timer !== undefined) return Promise.resolve()
-    const { store, leadership, clock } = this.#components
+    const { store, leadership } = this.#components
     this.#abort = new AbortController()
     this.#board = new AssignmentBoard(
       store,
@@ -146,10 +147,16 @@ class ManagerDispatcher implements Dispatcher {
       store.onCommit((commit) => this.#committed(commit)),
       leadership.onChange(() => this.#link.follow()),
     ]
-    this.#timer = clock.every(SILENT_CHECK_MS, () => this.#dropSilent())
-    this.#outbox.start()
+    this.#startTimers()
     this.#link.follow()
     return Promise.resolve()
+  }
+
+  #startTimers(): void {
+    const { tickMs } = this.#timings
+    this.#timer?.clear()
+    this.#timer = this.#components.clock.every(SILENT_CHECK_TICKS * tickMs, () => this.#dropSilent())
+    this.#outbox.start(tickMs)
   }
 
   stop(): Promise<void> {
@@ -238,8 +245,9 @@ class ManagerDispatcher implements Dispatcher {
   /** Sends a new heartbeat period to the agents at once, because their next heartbeat may be seconds away. */
   #retime(): void {
     const timings = this.#timingsNow()
-    if (timings.heartbeatMs === this.#timings.heartbeatMs) return
+    if (isDeepStrictEqual(timings, this.#timings)) return
     this.#timings = timings
+    this.#startTimers()
     this.#link.hub?.retime(timings)
     for (const stream of this.#heartbeatStreams) this.#answer(stream, this.#problem())
   }
@@ -248,6 +256,7 @@ class ManagerDispatcher implements Dispatcher {
     const pace = this.#components.store.view((view) => ({
       periodNs: view.cluster()?.spec?.heartbeatPeriodNs ?? 0,
       nodes: view.count('node'),
+      isAlone: view.count('node') === 1 && view.get('node', this.#options.nodeId) !== undefined,
     }))
     return heartbeatTimings(pace, this.#options)
   }
@@ -329,7 +338,11 @@ class ManagerDispatcher implements Dispatcher {
     this.#byNode.set(nodeId, session)
     channel.onDrain(() => this.#drained(session))
     store.view((view) => {
-      const known = { sessionId: session.id, managers: this.#managers, heartbeatPeriodMs: this.#timings.heartbeatMs }
+      const known = {
+        sessionId: session.id,
+        managers: this.#managers,
+        heartbeatPeriodMs: this.#timings.urgentHeartbeatMs,
+      }
       session.send({ $case: 'welcome', value: { ...known, ...describeCluster(view, nodeId) } })
       const node = view.get('node', nodeId)
       // The renewal was requested while the node had no session.
@@ -450,7 +463,9 @@ class ManagerDispatcher implements Dispatcher {
   #answer(stream: Channel<HeartbeatRequest, HeartbeatReply>, reason: string): void {
     // Answers for an agent that does not read them would fill the memory.
     if (!stream.writable) return
-    stream.send({ periodMs: Math.round(this.#timings.heartbeatMs), healthy: reason === '', reason })
+    const { heartbeatMs, urgentHeartbeatMs } = this.#timings
+    const healthy = reason === ''
+    stream.send({ periodMs: Math.round(healthy ? heartbeatMs : urgentHeartbeatMs), healthy, reason })
   }
 
   /** Records a heartbeat. Returns why the agent should choose another manager; '' if there is no reason. */

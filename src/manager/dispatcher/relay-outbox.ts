@@ -17,6 +17,7 @@ import type { NodeDescription } from '../../../proto/gen/objects.ts'
 import { UsageReport } from '../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import type { Channel } from './channel.ts'
+import { TICK_MS } from './timings.ts'
 
 export interface RelayedSession {
   readonly id: string
@@ -47,8 +48,8 @@ interface NodeStatuses {
 }
 type StatusSet = Map<string, NodeStatuses>
 
-/** The leader considers a relay silent after one second. */
-const LIVENESS_MS = 200
+/** Interval of the regular messages. The leader considers a relay silent after ten ticks. */
+const LIVENESS_TICKS = 2
 /** If no batch is unacknowledged, the next one is sent after only this delay. */
 const FIRST_MS = 2
 /** Limit of unacknowledged batches. Further statuses wait and are merged. */
@@ -81,6 +82,8 @@ export class RelayOutbox {
   #flushTimer: Timer | undefined
   #livenessTimer: Timer | undefined
   #ticker: Timer | undefined
+  /** The regular messages are so rare that heartbeats and usage reports do not wait for them. */
+  #isSlow = false
   #lastTickMs = 0
   #stallMs = 0
 
@@ -90,11 +93,15 @@ export class RelayOutbox {
     this.#callbacks = callbacks
   }
 
-  start(): void {
+  /** Starts the regular messages, or changes their interval. */
+  start(tickMs = TICK_MS): void {
+    const intervalMs = LIVENESS_TICKS * tickMs
+    this.#isSlow = tickMs > TICK_MS
+    this.#ticker?.clear()
     this.#lastTickMs = this.#clock.monotonicMs()
-    this.#ticker = this.#clock.every(LIVENESS_MS, () => {
+    this.#ticker = this.#clock.every(intervalMs, () => {
       const nowMs = this.#clock.monotonicMs()
-      this.#stallMs = Math.max(this.#stallMs, nowMs - this.#lastTickMs - LIVENESS_MS)
+      this.#stallMs = Math.max(this.#stallMs, nowMs - this.#lastTickMs - intervalMs)
       this.#lastTickMs = nowMs
       this.#sendLiveness()
       this.#sendUsage()
@@ -179,6 +186,7 @@ export class RelayOutbox {
 
   beat({ nodeId, id: sessionId }: RelayedSession, health?: HealthReport): void {
     this.#beats.set(nodeId, { ...this.#beats.get(nodeId), nodeId, sessionId, ...(health && { health }) })
+    if (this.#isSlow) this.#sendLiveness()
   }
 
   statuses(session: RelayedSession, batch: StatusBatch): void {
@@ -198,7 +206,7 @@ export class RelayOutbox {
   usage(session: RelayedSession, report: UsageReport): void {
     const sample = report.sample ?? this.#usage.get(session.nodeId)?.sample
     this.#usage.set(session.nodeId, { ...report, sample })
-    if (report.traffic.some(({ waiting }) => waiting > 0)) this.#sendUsage()
+    if (this.#isSlow || report.traffic.some(({ waiting }) => waiting > 0)) this.#sendUsage()
   }
 
   /** While the leader does not read, reports wait here, so that they do not queue up in front of heartbeats. */

@@ -2,6 +2,13 @@
 
 export interface HeartbeatTimings {
   readonly heartbeatMs: number
+  /** The period while a session is new or its manager has a problem. It is shorter than `heartbeatMs` for a single node. */
+  readonly urgentHeartbeatMs: number
+  /**
+   * Interval of the failure detection, and so the precision of the limits below. The dispatcher's other timers are
+   * multiples of it.
+   */
+  readonly tickMs: number
   /** Time without a heartbeat after which a node is down. */
   readonly downAfterMs: number
   /**
@@ -35,20 +42,32 @@ const HEARTBEATS_PER_SECOND = 500
 /** The longest period, regardless of the number of nodes. The same as swarm's period. */
 const SLOWEST_PACE_MS = 5_000
 
+export const TICK_MS = 100
+const ALONE_TICK_MS = SLOWEST_PACE_MS / 2
+
 export interface ClusterPace {
   /** `--dispatcher-heartbeat` in the cluster's spec; 0 if not set. */
   readonly periodNs: number
   readonly nodes: number
+  /** This manager runs on the only node. Its tasks have nowhere to fail over to, so fast detection would only cost CPU. */
+  readonly isAlone?: boolean
 }
 
 /**
- * Returns the timings for the cluster's period, or for a longer one if there are many nodes. Values in `fixed` are used
- * unchanged.
+ * Returns the timings for the cluster's period, or for a longer one if there are many nodes or only one. Values in
+ * `fixed` are used unchanged.
  */
-export function heartbeatTimings({ periodNs, nodes }: ClusterPace, fixed: Partial<HeartbeatTimings>): HeartbeatTimings {
-  const heartbeatMs = fixed.heartbeatMs ?? Math.max(periodNs > 0 ? periodNs / 1e6 : DEFAULT_HEARTBEAT_MS, paceOf(nodes))
+export function heartbeatTimings(
+  { periodNs, nodes, isAlone = false }: ClusterPace,
+  fixed: Partial<HeartbeatTimings>,
+): HeartbeatTimings {
+  const pacedMs = fixed.heartbeatMs ?? Math.max(periodNs > 0 ? periodNs / 1e6 : DEFAULT_HEARTBEAT_MS, paceOf(nodes))
+  const isSlow = isAlone && fixed.heartbeatMs === undefined
+  const heartbeatMs = Math.max(pacedMs, isSlow ? SLOWEST_PACE_MS : 0)
   return {
     heartbeatMs,
+    urgentHeartbeatMs: fixed.urgentHeartbeatMs ?? pacedMs,
+    tickMs: fixed.tickMs ?? (isSlow ? ALONE_TICK_MS : TICK_MS),
     downAfterMs: fixed.downAfterMs ?? Math.max(DOWN_AFTER_MS, DOWN_PERIODS * heartbeatMs),
     massDownAfterMs: fixed.massDownAfterMs ?? Math.max(MASS_DOWN_AFTER_MS, MASS_DOWN_PERIODS * heartbeatMs),
     unknownAfterMs: fixed.unknownAfterMs ?? Math.max(UNKNOWN_AFTER_MS, UNKNOWN_PERIODS * heartbeatMs),

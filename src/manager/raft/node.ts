@@ -54,6 +54,8 @@ function defaultThreadUrl(): URL {
 
 /** Interval between checks whether the node makes progress. */
 const STALL_TICK_MS = 250
+/** The agents of a single manager have no other one to move to. */
+const ALONE_STALL_TICK_MS = 1_000
 
 interface Waiting {
   resolve(value: unknown): void
@@ -124,9 +126,15 @@ class ThreadedRaftNode implements RaftNode {
       await worker.terminate()
       throw error
     }
-    this.#stallTimer = systemClock().every(STALL_TICK_MS, () =>
-      this.#stall.tick(STALL_TICK_MS, this.#status.commitIndex, this.#applied),
-    )
+    this.#watchProgress()
+  }
+
+  #watchProgress(): void {
+    const tickMs = this.#status.members.length === 1 ? ALONE_STALL_TICK_MS : STALL_TICK_MS
+    this.#stallTimer = systemClock().after(tickMs, () => {
+      this.#stall.tick(tickMs, this.#status.commitIndex, this.#applied)
+      this.#watchProgress()
+    })
   }
 
   async stop(): Promise<void> {

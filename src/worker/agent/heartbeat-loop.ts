@@ -5,6 +5,7 @@
  * It reports problems but makes no decisions: a manager that does not answer for a second, has no leader, or does not
  * know the session. The agent chooses the next manager.
  */
+import { isDeepStrictEqual } from 'node:util'
 import type { ClientDuplexStream } from '@grpc/grpc-js'
 import type { HeartbeatReply, HeartbeatRequest, HealthReport } from '../../../proto/gen/dispatcher.ts'
 import type { NodeCondition } from '../../../proto/gen/objects.ts'
@@ -31,11 +32,20 @@ export interface HeartbeatReport {
   readonly roundTripMs?: number
 }
 
+interface Session {
+  readonly sessionId: string
+  readonly stream: ClientDuplexStream<HeartbeatRequest, HeartbeatReply>
+  periodMs: number
+  timeoutMs: number
+  /** When the last response arrived, on the monotonic clock. Pauses of this thread move it forward. */
+  answeredMs: number
+}
+
 /** After this time without an answer, the agent changes to another manager. */
 const SILENCE_MS = 1_000
 /** A distant manager gets this many round trips more: enough for TCP to send a lost packet again. */
 const SILENCE_ROUND_TRIPS = 5
-/** Interval between checks for an answer. It wakes an idle node rarely, and is still short compared with SILENCE_MS. */
+/** Interval between checks for an answer. It is short compared with SILENCE_MS. */
 const CHECK_MS = 250
 /** If a check is later than this, this thread itself was delayed. */
 const LATE_MS = 200
@@ -53,8 +63,10 @@ export class HeartbeatLoop {
   /** The last answer that was reported for this target. */
   #reported: HeartbeatReport | undefined
   #client: DispatcherLink | undefined
-  #timers: Timer[] = []
-  #target: HeartbeatTarget | undefined
+  #session: Session | undefined
+  #beats: Timer | undefined
+  /** Runs only while a heartbeat is unanswered, so it does not wake an idle node. */
+  #checks: Timer | undefined
   #health: { readonly conditions: readonly NodeCondition[]; readonly checkedMs: number } | undefined
   #healthSentMs = -Infinity
 
@@ -74,78 +86,90 @@ export class HeartbeatLoop {
   /** Sends heartbeats for this session from now on. */
   follow(target: HeartbeatTarget): void {
     this.stop()
-    this.#target = target
     this.#sentMs = []
     this.#healthSentMs = -Infinity
     this.#reported = undefined
-    const client = this.#connect(target.address, target.credentials)
-    this.#client = client
-    const stream = client.heartbeat()
-    let answeredMs = this.#clock.monotonicMs()
-    let silenceMs = target.timeoutMs
-    let { periodMs } = target
-    let beats: Timer | undefined
-    /** Sends a heartbeat at once, and then at the current interval. */
-    const pace = (): void => {
-      beats?.clear()
-      this.#beat(stream, target)
-      beats = this.#clock.every(periodMs, () => this.#beat(stream, target))
+    this.#client = this.#connect(target.address, target.credentials)
+    const stream = this.#client.heartbeat()
+    const { sessionId, periodMs, timeoutMs } = target
+    const session = { sessionId, stream, periodMs, timeoutMs, answeredMs: this.#clock.monotonicMs() }
+    this.#session = session
+    stream.on('data', (reply: HeartbeatReply) => this.#receive(session, reply))
+    stream.on('error', (error: Error) => this.#lose(session, messageOf(error)))
+    stream.on('end', () => this.#lose(session, 'the stream ended'))
+    this.#startBeats(session)
+  }
+
+  /** Sends a heartbeat immediately, and then at the session's interval. */
+  #startBeats(session: Session): void {
+    this.#beats?.clear()
+    this.#beats = this.#clock.every(session.periodMs, () => this.#beat(session))
+    this.#beat(session)
+  }
+
+  #receive(session: Session, reply: HeartbeatReply): void {
+    if (session !== this.#session) return
+    session.answeredMs = this.#clock.monotonicMs()
+    const sentMs = this.#sentMs.shift()
+    if (sentMs !== undefined) this.#roundTrip.add(session.answeredMs - sentMs)
+    if (this.#sentMs.length === 0) this.#stopChecks()
+    session.timeoutMs = SILENCE_MS + SILENCE_ROUND_TRIPS * this.#roundTrip.ms
+    if (reply.periodMs > 0 && reply.periodMs !== session.periodMs) {
+      session.periodMs = reply.periodMs
+      this.#startBeats(session)
     }
-    const current = (): boolean => this.#target === target
-    const lost = (reason: string): void => {
-      if (!current()) return
-      this.stop()
-      this.#report({ sessionId: target.sessionId, kind: 'lost', reason })
-    }
-    stream.on('data', (reply: HeartbeatReply) => {
-      answeredMs = this.#clock.monotonicMs()
-      const sentMs = current() ? this.#sentMs.shift() : undefined
-      if (sentMs !== undefined) this.#roundTrip.add(answeredMs - sentMs)
-      silenceMs = SILENCE_MS + SILENCE_ROUND_TRIPS * this.#roundTrip.ms
-      if (current() && reply.periodMs > 0 && reply.periodMs !== periodMs) {
-        periodMs = reply.periodMs
-        pace()
-      }
-      if (current()) this.#reportAnswer(target, reply)
+    this.#reportAnswer(session, reply)
+  }
+
+  /** Watches for a timeout. Time in which this thread did not run, for example on a suspended machine, does not count. */
+  #startChecks(session: Session): Timer {
+    let checkedMs = this.#clock.monotonicMs()
+    session.answeredMs = Math.max(session.answeredMs, checkedMs - session.periodMs)
+    return this.#clock.every(CHECK_MS, () => {
+      const nowMs = this.#clock.monotonicMs()
+      if (nowMs - checkedMs > CHECK_MS + LATE_MS) session.answeredMs += nowMs - checkedMs
+      checkedMs = nowMs
+      const silenceMs = nowMs - session.answeredMs
+      if (silenceMs > Math.max(session.timeoutMs, 2 * session.periodMs))
+        this.#lose(session, `no answer for ${Math.round(silenceMs)} ms`)
     })
-    stream.on('error', (error: Error) => lost(messageOf(error)))
-    stream.on('end', () => lost('the stream ended'))
-    pace()
-    let checkedMs = answeredMs
-    this.#timers = [
-      { clear: () => beats?.clear() },
-      this.#clock.every(CHECK_MS, () => {
-        const nowMs = this.#clock.monotonicMs()
-        // Do not count time in which this thread itself did not run, for example on a suspended machine.
-        if (nowMs - checkedMs > CHECK_MS + LATE_MS) answeredMs += nowMs - checkedMs
-        checkedMs = nowMs
-        if (nowMs - answeredMs > Math.max(silenceMs, 2 * periodMs))
-          lost(`no answer for ${Math.round(nowMs - answeredMs)} ms`)
-      }),
-    ]
+  }
+
+  #stopChecks(): void {
+    this.#checks?.clear()
+    this.#checks = undefined
+  }
+
+  #lose(session: Session, reason: string): void {
+    if (session !== this.#session) return
+    this.stop()
+    this.#report({ sessionId: session.sessionId, kind: 'lost', reason })
   }
 
   /** Each report wakes the main thread, so good news is not repeated. Bad news is: the agent then looks for a leader again. */
-  #reportAnswer({ sessionId }: HeartbeatTarget, { healthy, reason }: HeartbeatReply): void {
+  #reportAnswer({ sessionId }: Session, { healthy, reason }: HeartbeatReply): void {
     const roundTripMs = this.#roundTrip.ms
     if (healthy && this.#reported?.kind === 'healthy' && this.#reported.roundTripMs === roundTripMs) return
     this.#reported = { sessionId, kind: healthy ? 'healthy' : 'unhealthy', reason, roundTripMs }
     this.#report(this.#reported)
   }
 
-  #beat(stream: ClientDuplexStream<HeartbeatRequest, HeartbeatReply>, target: HeartbeatTarget): void {
+  #beat(session: Session): void {
+    this.#checks ??= this.#startChecks(session)
     this.#sentMs.push(this.#clock.monotonicMs())
-    stream.write({
-      sessionId: target.sessionId,
+    session.stream.write({
+      sessionId: session.sessionId,
       programmedSequence: this.#programmedSequence(),
       health: this.#takeHealth(),
     })
   }
 
-  /** Sends the result of a check with the next heartbeat. */
+  /** Sends the result of a check with the next heartbeat, or immediately if it has changed. */
   setConditions(conditions: readonly NodeCondition[]): void {
+    const hasChanged = !isDeepStrictEqual(conditions, this.#health?.conditions)
     this.#health = { conditions, checkedMs: this.#clock.monotonicMs() }
     this.#healthSentMs = -Infinity
+    if (hasChanged && this.#session !== undefined) this.#beat(this.#session)
   }
 
   /** Returns undefined unless a report is due. */
@@ -158,9 +182,9 @@ export class HeartbeatLoop {
   }
 
   stop(): void {
-    this.#target = undefined
-    for (const timer of this.#timers) timer.clear()
-    this.#timers = []
+    this.#session = undefined
+    this.#beats?.clear()
+    this.#stopChecks()
     this.#client?.close()
     this.#client = undefined
   }

@@ -145,10 +145,13 @@ export class UsageReporter {
     this.#unsentSample = undefined
     if (sample || !isEmpty || !this.#wasEmpty) this.#components.send({ ...report, sample })
     this.#wasEmpty = isEmpty
-    this.#components.clock.after(MIN_PAUSE_MS, () => {
-      this.#isReporting = false
-      if (this.#isReportDue) void this.#report()
-    })
+    if (isEmpty) this.#endPause()
+    else this.#components.clock.after(MIN_PAUSE_MS, () => this.#endPause())
+  }
+
+  #endPause(): void {
+    this.#isReporting = false
+    if (this.#isReportDue) void this.#report()
   }
 
   /** Failures are normal while a container ends or the proxy restarts. */

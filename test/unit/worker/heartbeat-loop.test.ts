@@ -92,3 +92,14 @@ test('a long period does not cause a timeout between heartbeats', async () => {
   assert.equal(reports.at(-1)?.kind, 'lost')
   loop.stop()
 })
+
+test('a changed condition is sent immediately, and an unchanged one waits for the next heartbeat', () => {
+  const { wire, loop } = beating(5_000)
+  const full = [{ kind: 'disk-full', detail: '' }]
+  const beats = [[], [], full, full, []].map((conditions) => {
+    loop.setConditions(conditions)
+    return wire.beats
+  })
+  assert.deepEqual(beats, [2, 2, 3, 3, 4])
+  loop.stop()
+})

@@ -38,13 +38,8 @@ interface NumberedSession {
   readonly relay: Relay
 }
 
-/**
- * Interval of the failure detection. It is also the precision of `downAfterMs`. A gap of more than two ticks counts as
- * a pause of the leader, and at most two ticks of it count as silence of the nodes.
- */
-const TICK_MS = 100
-/** A relay sends at least every 200 ms: see RelayOutbox. */
-const RELAY_SILENCE_MS = 1_000
+/** A relay sends at least every second tick: see RelayOutbox. */
+const RELAY_SILENCE_TICKS = 10
 /**
  * Limit for an announced restart, whatever the agent requests. If the machine fails during the restart, it is detected
  * only afterwards.
@@ -79,7 +74,7 @@ export class LeaderHub implements ProgrammedTracker {
   /** Managers that have announced a restart and are still away. Their nodes must move to another manager. */
   readonly #restartingManagers = new Set<string>()
   readonly #programmedListeners = new Set<() => void>()
-  readonly #timer: Timer
+  #timer: Timer
   #usageListener: ((nodeId: string, report: UsageReport) => void) | undefined
   #nextNumber = 1
   /** Undefined means that it must be counted again. */
@@ -93,9 +88,7 @@ export class LeaderHub implements ProgrammedTracker {
   ) {
     this.#components = components
     this.#timings = timings
-    this.#liveness = new Liveness({ ...timings, tickMs: TICK_MS }, (nodeId) =>
-      distanceAllowanceMs(this.#roundTripMs(nodeId)),
-    )
+    this.#liveness = new Liveness(timings, (nodeId) => distanceAllowanceMs(this.#roundTripMs(nodeId)))
     this.#health = new HealthTracker(components.clock)
     this.#writes = new WriteQueue(components)
     this.#liveness.advance(components.clock.monotonicMs())
@@ -107,7 +100,7 @@ export class LeaderHub implements ProgrammedTracker {
         else this.#liveness.restartDetection(id, isAfterOutage)
       }
     })
-    this.#timer = components.clock.every(TICK_MS, () => this.#tick())
+    this.#timer = components.clock.every(timings.tickMs, () => this.#tick())
   }
 
   stop(): void {
@@ -119,8 +112,13 @@ export class LeaderHub implements ProgrammedTracker {
 
   /** Applies a new heartbeat period of the cluster. */
   retime(timings: HeartbeatTimings): void {
+    const { clock } = this.#components
     this.#timings = timings
-    this.#liveness.retime({ ...timings, tickMs: TICK_MS })
+    this.#liveness.advance(clock.monotonicMs())
+    this.#liveness.retime(timings)
+    for (const relay of this.#relays) relay.heardMs = this.#liveness.nowMs
+    this.#timer.clear()
+    this.#timer = clock.every(timings.tickMs, () => this.#tick())
   }
 
   /** Connects a manager's relay. */
@@ -284,7 +282,7 @@ export class LeaderHub implements ProgrammedTracker {
   #tick(): void {
     this.#liveness.advance(this.#components.clock.monotonicMs())
     for (const relay of this.#relays) {
-      if (relay.silent || this.#liveness.nowMs - relay.heardMs < RELAY_SILENCE_MS) continue
+      if (relay.silent || this.#liveness.nowMs - relay.heardMs < RELAY_SILENCE_TICKS * this.#timings.tickMs) continue
       relay.silent = true
       this.#suspectSessions(relay)
       this.#programmedChanged()
@@ -321,6 +319,8 @@ export class LeaderHub implements ProgrammedTracker {
   }
 
   silenceMs(nodeId: string): number {
+    // The only node runs this manager, so it is up. A rollback must not wait for its slow heartbeats.
+    if (this.#isOnlyNode(nodeId) && this.#sessions.has(nodeId)) return 0
     return this.#components.clock.monotonicMs() - (this.#beatsMs.get(nodeId) ?? -Infinity)
   }
 

@@ -6,7 +6,7 @@
  */
 import type { HeartbeatTimings } from '../timings.ts'
 
-export interface LivenessTimings extends Omit<HeartbeatTimings, 'heartbeatMs'> {
+export interface LivenessTimings extends Omit<HeartbeatTimings, 'heartbeatMs' | 'urgentHeartbeatMs'> {
   /** Time between two calls of `advance`. A gap of more than twice this time counts as a pause of the leader. */
   readonly tickMs: number
 }

@@ -419,6 +419,53 @@ test('a new heartbeat period reaches all agents at once and sets the timeout', a
   await group.close()
 })
 
+/** Returns a cluster whose only node is that of its manager, after a minute of slow heartbeats. */
+async function startAlone(): Promise<{ readonly group: Group; readonly own: TestSession }> {
+  const group = await setUp(1)
+  await group.write((view) => {
+    for (const { id } of [...view.list('node')]) view.remove('node', id)
+    view.create('node', Node.fromPartial({ id: '0', role: NodeRole.MANAGER }))
+  })
+  const own = connect(group.managers[0], '0')
+  await settle()
+  for (let beat = 0; beat < 12; beat += 1) {
+    own.beat()
+    await group.clock.advance(5_000)
+    assert.equal(nodeState(group, '0'), NodeState.READY)
+  }
+  return { group, own }
+}
+
+test('the only node sends slow heartbeats, except in a new session and while its manager has a problem', async () => {
+  const { group, own } = await startAlone()
+  const [welcome] = own.frames
+  assert.equal(welcome?.$case === 'welcome' && welcome.value.heartbeatPeriodMs, 500)
+  assert.equal(own.heard()?.periodMs, 5_000)
+  assert.equal(group.managers[0]?.dispatcher.silenceMs('0'), 0)
+  group.managers[0].stall(3_000)
+  await live(group, 500, [own])
+  assert.equal(own.heard()?.periodMs, 500)
+  await group.close()
+})
+
+for (const [failed, survivor] of [
+  ['0', 'second'],
+  ['second', '0'],
+] as const) {
+  test(`node "${failed}" is down 3 s after its last heartbeat, also just after the second node has joined`, async () => {
+    const { group, own } = await startAlone()
+    await group.write((view) => view.create('node', Node.fromPartial({ id: 'second' })))
+    const sessions = { '0': own, second: connect(group.managers[0], 'second') }
+    await settle()
+    assert.equal(own.heard()?.periodMs, 500)
+    await live(group, 2_500, [sessions[survivor]])
+    assert.equal(nodeState(group, failed), NodeState.READY)
+    await live(group, 1_000, [sessions[survivor]])
+    assert.deepEqual([nodeState(group, failed), nodeState(group, survivor)], [NodeState.DOWN, NodeState.READY])
+    await group.close()
+  })
+}
+
 async function setHeartbeat(group: Group, seconds: number): Promise<void> {
   await group.write((view) => {
     const cluster = view.cluster()
