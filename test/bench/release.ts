@@ -69,16 +69,16 @@ async function untilAnswered(nodes: readonly BenchEngine[], answer: string): Pro
 }
 
 if (!['dockerd', 'uncontained'].includes(options.peer)) throw new Error('--peer is one of: dockerd, uncontained')
-const isDockerd = options.peer === 'dockerd'
+const isUncontained = options.peer === 'uncontained'
 await using pair = await startPair({ peer: false })
 const project = join(pair.directory, 'project')
 const ours = [pair.ours, await pair.addEssaimd(), await pair.addEssaimd()]
-const addPeer = (): Promise<BenchEngine> => (isDockerd ? pair.addDockerd() : pair.addEssaimd())
+const addPeer = (): Promise<BenchEngine> => (isUncontained ? pair.addEssaimd() : pair.addPeer())
 const peers = [await addPeer(), await addPeer(), await addPeer()]
 writeProject(project, pair.image)
-if (isDockerd) startRegistries(peers, pair.directory)
+if (peers[0]!.kind === 'dockerd') startRegistries(peers, pair.directory)
 await Promise.all([formSwarm(ours), formSwarm(peers)])
-if (!isDockerd) await peers[0]!.essaim('stack', 'contain', '--off', 'app')
+if (isUncontained) await peers[0]!.essaim('stack', 'contain', '--off', 'app')
 
 const deployWithEssaim = (manager: BenchEngine): Promise<void> =>
   manager.essaim('stack', 'deploy', '-c', join(project, 'compose.yaml'), 'app')
@@ -95,7 +95,7 @@ async function release(manager: BenchEngine, answer: string): ReturnType<typeof 
   const deployed = manager.kind === 'dockerd' ? deployWithDocker(manager) : deployWithEssaim(manager)
   const [measured] = await Promise.all([timed(manager, () => untilAnswered(isOurs ? ours : peers, answer)), deployed])
   process.stderr.write(
-    `${isOurs ? manager.kind : options.peer}, ${answer}: ${measured.seconds.toFixed(1)} s, ${measured.cpuSeconds.toFixed(1)} s of CPU on the manager\n`,
+    `${isOurs ? 'ours' : 'peer'}, ${answer}: ${measured.seconds.toFixed(1)} s, ${measured.cpuSeconds.toFixed(1)} s of CPU on the manager\n`,
   )
   return measured
 }

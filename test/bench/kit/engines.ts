@@ -31,6 +31,7 @@ export const DOCKERD_26 = '/usr/local/lib/essaim-tests/dockerd-26/usr'
 
 /** Another checkout of Essaim, already built. If it is set, its essaimd is the peer instead of dockerd. */
 const OTHER_BUILD = process.env['ESSAIM_PEER']
+const PEER_KIND = OTHER_BUILD === undefined ? 'dockerd' : 'other'
 
 const COMMANDS = {
   essaimd: [join(ROOT, 'bin/essaimd')],
@@ -109,8 +110,9 @@ export class BenchEngine {
   }
 
   async essaim(...args: readonly string[]): Promise<void> {
+    const checkout = this.kind === 'other' ? (OTHER_BUILD ?? '') : ROOT
     const command = ['-H', `unix://${this.socket}`, ...args]
-    const { status, stderr } = await runCommand(join(ROOT, 'bin/essaim'), command, { timeoutMs: 600_000 })
+    const { status, stderr } = await runCommand(join(checkout, 'bin/essaim'), command, { timeoutMs: 600_000 })
     if (status !== 0) throw new Error(`essaim ${args.join(' ')} ended with ${status}: ${stderr}`)
   }
 
@@ -166,8 +168,8 @@ export interface BenchPair extends AsyncDisposable {
   readonly directory: string
   /** Starts another essaimd on its own host, and imports the image. */
   addEssaimd(): Promise<BenchEngine>
-  /** Starts dockerd 26.1 on its own host, and imports the image. */
-  addDockerd(): Promise<BenchEngine>
+  /** Starts another engine of the peer's kind on its own host, and imports the image. */
+  addPeer(): Promise<BenchEngine>
 }
 
 /** Starts both engines and imports the image. Disposing the result removes everything. */
@@ -209,14 +211,14 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
     const archive = await busyboxArchive(directory)
     const ours = await add('essaimd', archive)
     // Callers that pass `peer: false` do not use the peer.
-    const peer = options.peer === false ? ours : await add(OTHER_BUILD === undefined ? 'dockerd' : 'other', archive)
+    const peer = options.peer === false ? ours : await add(PEER_KIND, archive)
     return {
       ours,
       peer,
       image: IMAGE,
       directory,
       addEssaimd: () => add('essaimd', archive),
-      addDockerd: () => add('dockerd', archive),
+      addPeer: () => add(PEER_KIND, archive),
       [Symbol.asyncDispose]: dispose,
     }
   } catch (error) {
