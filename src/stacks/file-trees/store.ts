@@ -27,6 +27,7 @@ import {
 import { newLocalId } from '../../shared/base/ids.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
+import { countMoved } from '../../shared/base/streams.ts'
 import { badTree, MAX_DIRECTORY_BYTES, parseDirectory, type TreeMember } from './format.ts'
 import { Survey, type StoredObjects, type Totals } from './survey.ts'
 import { MAX_PACK_OBJECTS, readPack, type ObjectSource, type TreeObject } from './transfer.ts'
@@ -297,6 +298,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
       for await (const chunk of content) {
         // Other uploads may have taken the room.
         if (size > SMALL_BYTES && chunk.length > (await this.#options.roomBytes())) throw noSpace()
+        countMoved(chunk.length)
         sum.update(chunk)
         writeFileSync(fd, chunk)
       }
@@ -321,6 +323,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
     const chunks = size <= SMALL_BYTES ? [readFileSync(path)] : createReadStream(path, { highWaterMark: SMALL_BYTES })
     const sum = createHash('sha256')
     for await (const chunk of chunks as AsyncIterable<Buffer>) {
+      countMoved(chunk.length)
       sum.update(chunk)
       yield chunk
     }
