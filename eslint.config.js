@@ -1,13 +1,15 @@
 // Checks the direction of imports, the purity of decision code, and safe access to files of containers.
 import { globSync } from 'node:fs'
 import tseslint from 'typescript-eslint'
-import { noDiscardedErrors, noExistsSync } from './scripts/error-rules.js'
+import { documentedThrows, noDiscardedErrors, noExistsSync } from './scripts/error-rules.js'
 import { importDirection } from './scripts/import-rules.js'
 import { noTextDecisions } from './scripts/text-rules.js'
 
 /** Code without clock, randomness or I/O. */
 const PURE = [
-  'src/shared/{access,causes,compose,disk,dockerfile,eviction,ipam,syntax}/*.ts',
+  'src/shared/{access,causes,compose,disk,dockerfile,eviction,ipam,syntax,volumes}/*.ts',
+  'src/shared/networks/!(public-address).ts',
+  'src/shared/releases/!(consent).ts',
   'src/shared/compose/variables/*.ts',
   'src/shared/syntax/template/*.ts',
   'src/monitoring/alerts/{ledger,messages,targets}.ts',
@@ -29,7 +31,9 @@ const PURE = [
 for (const pattern of PURE)
   if (globSync(pattern, { cwd: import.meta.dirname }).length === 0) throw new Error(`PURE: no file matches ${pattern}`)
 
-/** This code handles files that containers, images or builds write. A symbolic link among them can point to the host. */
+/**
+ * This code handles files that containers, images or builds write. A symbolic link among them can point to the host.
+ */
 const HOSTILE_TREES = {
   files: ['src/{engine,runtime}/**/*.ts'],
   // These implement the safe access, or extract into directories that no other process can write.
@@ -86,9 +90,8 @@ const PAGE = {
       {
         patterns: [
           {
-            regex: '\\.\\./(proto/|src/(?!shared/(api-types|base|causes|compose|syntax)/))',
-            message:
-              'The page may import src/shared/api-types, src/shared/base, src/shared/causes, src/shared/compose and src/shared/syntax.',
+            regex: '\\.\\./(proto/|src/(?!shared/(api-types|base|causes|compose|releases|syntax)/))',
+            message: 'The page may import only api-types, base, causes, compose, releases and syntax from src/shared.',
           },
         ],
       },
@@ -103,7 +106,10 @@ const PAGE = {
   },
 }
 
-/** Reports `const [a, b] = [x, y]`. It is a rule of its own, because each `no-restricted-syntax` replaces the one before. */
+/**
+ * Reports `const [a, b] = [x, y]`. It is a rule of its own, because each `no-restricted-syntax` replaces the one
+ * before.
+ */
 const oneAssignment = {
   create(context) {
     const check = (pattern, value) => {
@@ -177,6 +183,7 @@ export default tseslint.config(
           'no-text-decisions': noTextDecisions,
           'no-discarded-errors': noDiscardedErrors,
           'no-exists-sync': noExistsSync,
+          'documented-throws': documentedThrows,
         },
       },
     },
@@ -210,6 +217,7 @@ export default tseslint.config(
   PAGE,
   NO_TEXT_DECISIONS,
   NO_UNKNOWN_ERRORS,
+  { files: ['src/**/*.ts'], rules: { 'essaim/documented-throws': 'error' } },
   {
     files: PURE,
     rules: {

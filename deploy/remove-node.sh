@@ -1,5 +1,5 @@
 #!/bin/sh
-# Ends all processes of a node, and removes its networks, firewall rules, mounts and cgroups. Stop the daemon first.
+# Stops all processes of a node, and removes its networks, firewall rules, mounts and cgroups. Stop the daemon first.
 # With --data, also deletes images, volumes and the state of the cluster. A node that will be used again must leave its
 # swarm before.
 set -euf

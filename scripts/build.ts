@@ -63,7 +63,7 @@ const NO_WS_ADDONS = { 'process.env.WS_NO_BUFFER_UTIL': '"1"', 'process.env.WS_N
 
 const started = performance.now()
 const dist = join(root, 'dist')
-// Build into a separate directory, so that a failed build does not damage the last successful one.
+// Build into a separate directory, so that a failed build does not break the last successful one.
 const staged = join(root, `dist.${process.pid}`)
 const missing = [...Object.values(ENTRIES), CLIENT].filter((source) => !existsSync(join(root, source)))
 if (missing.length > 0) throw new Error(`no such entry: ${missing.join(', ')}`)

@@ -4,7 +4,9 @@ import type { Metafile } from 'esbuild'
 
 const ROOT = join(import.meta.dirname, '..')
 
-/** The content of dist/bundled.json: the directories of the npm packages in each bundle, such as `node_modules/yaml`. */
+/**
+ * The content of dist/bundled.json: the directories of the npm packages in each bundle, such as `node_modules/yaml`.
+ */
 export type BundledPackages = Readonly<Record<'daemons' | 'client' | 'dashboard', readonly string[]>>
 
 /** Returns the directories of the npm packages that esbuild has read, from the root of the repository. */

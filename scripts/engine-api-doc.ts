@@ -1,4 +1,7 @@
-/** Writes docs/reference/engine-api.md from the tables of routes and fields. With `--check`, fails if the file is out of date. */
+/**
+ * Writes docs/reference/engine-api.md from the tables of routes and fields. With `--check`, fails if the file is out of
+ * date.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { REQUESTS, type RequestTable } from '../src/api/fields/index.ts'
@@ -14,14 +17,14 @@ const INTRODUCTION = `# The Engine API
 Written by \`scripts/engine-api-doc.ts\` from the tables in \`src/api\`; do not edit it by hand.
 
 essaimd serves the Docker Engine API, versions 1.${String(OLDEST_API_VERSION)} to 1.${String(NEWEST_API_VERSION)}, on every socket that it listens on. A path without a version means the
-newest. An error is \`{"message": …}\` with the status of its class. A route that is known but not served answers 501 and names
-itself; any other path answers 404.
+newest. An error is \`{"message": …}\` with the status of its class. A route that is known but not served responds with 501 and names
+itself; any other path responds with 404.
 
 This page lists Docker's routes. [openapi.yaml](openapi.yaml) describes those that only Essaim has, such as releases and backups, with their
 roles, requests and replies. Open it in a viewer for OpenAPI 3.1, or generate a client from it.
 
 A client has 60 s to send the headers, and 60 s for a JSON body. After that it gets 408. An archive may pause for 10 minutes.
-Attached streams, followed logs, events and idle connections have no time limit.
+Attached streams, followed logs, events and idle connections have no timeout.
 
 All sockets together accept 4,096 connections. At this limit, a new connection replaces the longest idle one, or gets 503 if all are busy.
 Streams (attach, exec, wait, events, logs, stats, archives, images) cannot use the last 64 connections, so \`ps\` and \`stop\` still work.

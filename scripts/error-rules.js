@@ -1,6 +1,7 @@
 /**
- * The ESLint rules against treating an unknown error as a known state. Any system call can fail with EIO, EMFILE or ENOMEM,
- * and a handler that does not look at its error takes that for "absent" or "corrupt" (docs/design/failed-calls.md).
+ * The ESLint rules against treating an unknown error as a known state. Any system call can fail with EIO, EMFILE or
+ * ENOMEM, and a handler that does not look at its error takes that for "absent" or "corrupt"
+ * (docs/design/failed-calls.md).
  */
 
 const DISCARDED =
@@ -41,6 +42,29 @@ export const noDiscardedErrors = {
       CatchClause: (node) => check(node, node),
       'CallExpression[callee.property.name="catch"]': (call) => checkArgument(call.arguments[0]),
       'CallExpression[callee.property.name="then"]': (call) => checkArgument(call.arguments[1]),
+    }
+  },
+}
+
+/** Returns the `export` statement that declares a function, or undefined if the function is not exported. */
+function findExport({ parent }) {
+  const statement = parent.type === 'VariableDeclarator' ? parent.parent.parent : parent
+  return statement.type === 'ExportNamedDeclaration' ? statement : undefined
+}
+
+/**
+ * Requires `@throws` on an exported function whose own body throws a new error. Rethrows and callbacks do not count.
+ */
+export const documentedThrows = {
+  create(context) {
+    const { sourceCode } = context
+    const message = 'Document this error with @throws: its class, its code, and when it is thrown.'
+    return {
+      ':function ThrowStatement[argument.type=/^(Call|New|Conditional)Expression$/]'(node) {
+        const statement = findExport(sourceCode.getAncestors(node).findLast(({ params }) => params))
+        if (statement && !sourceCode.getCommentsBefore(statement).some(({ value }) => value.includes('@throws')))
+          context.report({ node, message })
+      },
     }
   },
 }

@@ -1,19 +1,21 @@
-/** Which directory of src may import which, and the rule of ESLint that checks it. ARCHITECTURE.md explains the order. */
+/**
+ * Which directory of src may import which, and the rule of ESLint that checks it. ARCHITECTURE.md explains the order.
+ */
 import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 
 const SRC = join(import.meta.dirname, '../src')
 
 /**
- * For each directory, what its children may import of each other. An import is judged in the innermost directory that
+ * For each directory, what its children may import of each other. An import is checked in the innermost directory that
  * contains both files. A directory without a table has no rules, and a child without a row may import all its siblings.
  */
 const SIBLINGS = {
   '': {
     shared: [],
     manager: ['shared'],
-    runtime: ['shared/base', 'shared/api-types', 'shared/dockerfile'],
-    overlay: ['shared/base', 'shared/ipam'],
+    runtime: ['shared/base', 'shared/api-types', 'shared/dockerfile', 'shared/releases/built-images.ts'],
+    overlay: ['shared/base', 'shared/ipam', 'shared/networks'],
     engine: [
       'shared/base',
       'shared/api-types',
@@ -21,11 +23,12 @@ const SIBLINGS = {
       'shared/causes',
       'shared/eviction',
       'shared/ipam',
+      'shared/volumes',
       'shared/service-spec/databases.ts',
       'runtime',
       'overlay',
     ],
-    ingress: ['shared/base', 'shared/api-types', 'shared/http-routes', 'engine/contract.ts'],
+    ingress: ['shared/base', 'shared/api-types', 'shared/http-routes', 'shared/networks', 'engine/contract.ts'],
     worker: ['shared', 'runtime', 'overlay/contract.ts', 'engine/contract.ts', 'ingress/contract.ts'],
     data: ['shared', 'runtime', 'overlay/contract.ts', 'engine/contract.ts', 'engine/index.ts', 'worker'],
     stacks: ['shared', 'runtime', 'engine/build'],
@@ -50,6 +53,9 @@ const SIBLINGS = {
       'shared/compose',
       'shared/dockerfile',
       'shared/http-routes',
+      'shared/networks',
+      'shared/releases',
+      'shared/volumes',
       'stacks/file-trees',
       'machines/scripts.ts',
       'machines/preflight',
@@ -78,14 +84,17 @@ const SIBLINGS = {
     eviction: ['causes'],
     ipam: ['base'],
     disk: ['base'],
-    replication: ['base'],
+    networks: ['base'],
+    releases: [],
+    volumes: [],
+    replication: ['base', 'volumes'],
     'http-routes': ['base', 'api-types'],
-    peer: ['base', 'api-types'],
+    peer: ['base', 'api-types', 'volumes'],
     dockerfile: ['base', 'api-types', 'syntax'],
-    compose: ['base', 'api-types', 'dockerfile', 'syntax'],
+    compose: ['base', 'api-types', 'dockerfile', 'releases', 'syntax'],
     'service-spec': ['base', 'api-types', 'causes', 'syntax'],
-    access: ['base', 'api-types', 'causes', 'http-routes', 'service-spec', 'syntax'],
-    problems: ['base', 'api-types', 'causes', 'ipam', 'service-spec/databases.ts'],
+    access: ['base', 'api-types', 'causes', 'http-routes', 'service-spec', 'syntax', 'volumes'],
+    problems: ['base', 'api-types', 'causes', 'ipam', 'releases', 'service-spec/databases.ts', 'volumes'],
   },
   // Loops never import each other: they communicate through the store.
   manager: {
@@ -162,7 +171,9 @@ const SIBLINGS = {
 /** Directories that are built on top of their parent. The rest of the parent does not know them. */
 const ON_TOP = ['engine/build', 'engine/plugins', 'api/dashboard']
 
-/** Directories that the client loads too, with all that they may import. They must not bring the daemon's code along. */
+/**
+ * Directories that the client loads too, with all that they may import. They must not bring the daemon's code along.
+ */
 const IN_CLIENT = {
   'api/dashboard': ['shared/base', 'shared/api-types', 'api/status.ts', 'api/web-socket.ts'],
   'stacks/file-trees': ['shared/base', 'shared/api-types', 'shared/dockerfile'],

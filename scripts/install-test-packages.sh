@@ -84,7 +84,7 @@ if [ "${1:-}" = only ]; then
 fi
 # Debian 12 has no packages for buildx and Compose 2.
 [ "${1:-}" = vagrant ] || for name in docker-buildx docker-compose; do from_debian_13 usr/libexec/docker/cli-plugins/$name cli-plugins/$name $name; done
-# dockerd 26.1 judges builds, and is the peer of `npm run bench`.
+# dockerd 26.1 is the reference for builds, and the peer of `npm run bench`.
 [ "${1:-}" = vagrant ] || from_debian_13 usr dockerd-26/usr docker.io containerd
 # Tests have no network, so their images of real applications are built here. A recipe with `long=true` is only for test/long and test/apps.
 [ "${1:-long}" != long ] || for recipe in "$(dirname "$0")"/../test/apps/images/*/recipe.sh; do

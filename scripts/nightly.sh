@@ -3,7 +3,7 @@
 # Each step can run alone. `--list` prints their names.
 #
 # SEED repeats a night. MINUTES (default 10) sets the length of the steps that could run for ever.
-# At the end, it prints the command that repeats each failure. docs/design/testing.md describes the steps.
+# At the end, it prints the command that repeats each failure. docs/design/testing.md describes the suites.
 set -uo pipefail
 shopt -s extglob
 cd "$(dirname "$(readlink -f "$0")")/.."

@@ -1,4 +1,6 @@
-/** Writes docs/reference/openapi.yaml from the declarations of routes. With `--check`, fails if the file is out of date. */
+/**
+ * Writes docs/reference/openapi.yaml from the declarations of routes. With `--check`, fails if the file is out of date.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { stringify } from 'yaml'

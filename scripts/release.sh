@@ -14,8 +14,8 @@ usage() {
 usage: ESSAIM_SIGNING_KEY=$(gpg --armor --export-secret-keys ID) npm run release -- [--out DIRECTORY] [--url URL] [--draft]
 
   --out DIRECTORY  the repository (default: out/release); packages of earlier releases in it stay available
-  --url URL     where the directory will be served; the client then installs from there, unless the user names a package
-  --draft       allow changed files, and a version without a tag or a section in CHANGELOG.md; compress less
+  --url URL        where the directory will be served; the client then installs from there, unless the user names a package
+  --draft          allow changed files, and a version without a tag or a section in CHANGELOG.md; compress less
 USAGE
 }
 fail() { printf 'release: %s\n' "$*" >&2; exit 1; }

@@ -1,6 +1,6 @@
 /**
- * The rule of ESLint that keeps decisions away from sentences. A sentence changes when somebody improves it, and may quote
- * hostile input. So code decides by the `code` and the facts of an error or a cause (src/shared/causes).
+ * The rule of ESLint that keeps decisions away from sentences. A sentence changes when somebody improves it, and may
+ * quote hostile input. So code decides by the `code` and the facts of an error or a cause (src/shared/causes).
  */
 
 /** The names of variables, fields and functions that hold a sentence. */

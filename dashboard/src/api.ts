@@ -1,5 +1,5 @@
 /**
- * The page's client of the Engine API. It has the rights of the user who has logged in.
+ * The page's client of the Engine API. It has the permissions of the user who has logged in.
  *
  * A route's name gives a call its types: `api.call('GET /services/{id}', { params: { id } })`.
  * A browser opens only six connections to `essaim dashboard`, for all tabs together, so end streams in a hidden tab.
@@ -23,16 +23,16 @@ export class ApiError extends Error {
 
 export interface CallOptions {
   readonly signal?: AbortSignal | undefined
-  /** Asks the leader, and fails without one. By default, the manager that gets a read answers it. */
+  /** Asks the leader, and fails without one. By default, the manager that gets a read serves it. */
   readonly fromLeader?: boolean
   /** `lines` calls it when the stream has begun. */
   readonly onOpen?: () => void
 }
 
-/** All calls reject with an `ApiError`, or with the reason of their signal. An empty answer is undefined. */
+/** All calls reject with an `ApiError`, or with the reason of their signal. An empty response is undefined. */
 export const api = { call, lines, download, startShell }
 
-/** Resolves when the headers of a successful answer have arrived. */
+/** Resolves when the headers of a successful response have arrived. */
 async function send(name: RouteName, request: unknown = {}): Promise<Response> {
   const { params, query, body, signal, fromLeader } = request as AnyRequest & CallOptions
   const { method, path } = fillRoute(name, params)
@@ -51,12 +51,12 @@ async function send(name: RouteName, request: unknown = {}): Promise<Response> {
   const { message } = (await response.json().catch(() => ({}))) as { readonly message?: string }
   // A registry's refusal also has the status 401, but not this header.
   if (response.headers.has('WWW-Authenticate')) endSession(token, message ?? '')
-  // The status 502, and an answer without a message, come from a proxy.
+  // The status 502, and a response without a message, come from a proxy.
   if (message === undefined || response.status === 502) throw new ApiError(0, message ?? NO_CONNECTION)
   throw new ApiError(response.status, message)
 }
 
-/** Returns the answer of a route that sends no JSON. */
+/** Returns the response of a route that sends no JSON. */
 function download<Name extends DownloadRoute | 'GET /_ping'>(
   name: Name,
   ...[options]: RequestArgument<Name, CallOptions>
@@ -72,7 +72,7 @@ async function call<Name extends keyof Replies>(
   return (text.trim() === '' ? undefined : JSON.parse(text)) as Replies[Name]
 }
 
-/** Yields the JSON lines of a streamed answer, such as events or logs. */
+/** Yields the JSON lines of a streamed response, such as events or logs. */
 async function* lines<Name extends keyof Lines>(
   name: Name,
   ...[options]: RequestArgument<Name, CallOptions>
@@ -105,7 +105,7 @@ function startShell(execId: string): WebSocket {
   return socket
 }
 
-const NO_CONNECTION = 'the cluster does not answer'
+const NO_CONNECTION = 'the cluster does not respond'
 
 function failConnection(signal: AbortSignal | undefined): never {
   signal?.throwIfAborted()

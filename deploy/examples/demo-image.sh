@@ -27,7 +27,7 @@ write_tar() {
 printf 'Content-Type: text/plain\r\n\r\n'
 # The server's socket accepts IPv4 and IPv6. Show an IPv4 client's address in its usual form.
 client=${REMOTE_ADDR#[[]::ffff:}
-echo "task $TASK on node $NODE answers client ${client%]}${GREETING:+, $GREETING}"
+echo "task $TASK on node $NODE serves client ${client%]}${GREETING:+, $GREETING}"
 CGI
   # A second site counts its visits in /data.
   cat >"$root/counter/cgi-bin/index.cgi" <<'CGI'

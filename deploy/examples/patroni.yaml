@@ -26,7 +26,7 @@ services:
     configs: [{ source: settings, target: /etc/patroni.yaml }]
     volumes: ['data:/var/lib/postgresql/data']
     networks: [members]
-    # A new member copies the whole database before it answers.
+    # A new member copies the whole database before it responds.
     healthcheck:
       test: [CMD, pg_isready, --host, 127.0.0.1]
       interval: 5s

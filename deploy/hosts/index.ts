@@ -17,7 +17,7 @@ import { deadlineExceeded, internalError } from '../../src/shared/base/errors.ts
 
 const run = promisify(execFile)
 
-/** Time limit for a host's processes to end after SIGKILL. A process that needs longer hangs in the kernel. */
+/** Timeout for a host's processes to exit after SIGKILL. A process that needs longer hangs in the kernel. */
 const KILL_DEADLINE_MS = 10_000
 /** Mount point of the cgroup hierarchies, for version 1 and 2. */
 const CGROUP_ROOT = '/sys/fs/cgroup'
@@ -135,7 +135,7 @@ export class HostNetwork {
     }).unref()
   }
 
-  /** Ends all processes of a host, which another process may have added. Its state directory stays. */
+  /** Kills all processes of a host, which another process may have added. Its state directory stays. */
   async killHost(name: string, lastOctet: number): Promise<void> {
     await killCgroup(`/${this.options.name}/${name}`)
     // The kernel removes the interface of a deleted namespace with a delay. Delete it now, because the host may be
@@ -144,7 +144,7 @@ export class HostNetwork {
     this.hosts.delete(name)
   }
 
-  /** Ends all processes of all hosts, and removes their resources. */
+  /** Kills all processes of all hosts, and removes their resources. */
   async stop(): Promise<void> {
     await Promise.all([...this.hosts.values()].map((host) => host.kill()))
     this.hosts.clear()
@@ -178,7 +178,7 @@ export class HostNetwork {
     mkdirSync(etc, { recursive: true })
     writeFileSync(join(etc, 'hostname'), `${host.name}\n`)
     writeFileSync(join(etc, 'hosts'), `127.0.0.1 localhost\n${host.address} ${host.name}\n`)
-    // No name server runs at this address. The time-out must be short, because the kernel limits how often it reports a
+    // No name server runs at this address. The timeout must be short, because the kernel limits how often it reports a
     // closed port.
     const unreachable = `nameserver ${this.gateway}\noptions timeout:1 attempts:1\n`
     const resolver =
@@ -271,7 +271,7 @@ function everyHierarchy(): readonly string[] {
     : readdirSync(CGROUP_ROOT).map((entry) => join(CGROUP_ROOT, entry))
 }
 
-/** Returns a file's text, or '' when its process has ended. */
+/** Returns a file's text, or '' when its process has exited. */
 function readOrEmpty(path: string): string {
   try {
     return readFileSync(path, 'utf8')
@@ -368,7 +368,7 @@ async function killCgroup(cgroup: string): Promise<void> {
   )
 }
 
-/** In cgroup version 1, SIGKILL ends a frozen process only when it is thawed. */
+/** In cgroup version 1, SIGKILL kills a frozen process only when it is thawed. */
 function thaw(cgroup: string): void {
   for (const directory of directoriesBelow(`${CGROUP_ROOT}/freezer${cgroup}`)) {
     try {

@@ -3,7 +3,8 @@
  *
  *     node deploy/package/sbom.ts DIRECTORY
  *
- * `npm sbom` cannot tell what a package contains: the dashboard bundles development dependencies, and the client only a few of the others.
+ * `npm sbom` cannot tell what a package contains: the dashboard bundles development dependencies, and the client only a
+ * few of the others.
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

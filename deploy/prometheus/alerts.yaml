@@ -15,7 +15,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: The node {{ $labels.node }} does not answer.
+          summary: The node {{ $labels.node }} does not respond.
 
       - alert: EssaimDiskFilling
         expr: max by (node) (essaim_node_disk_used_bytes / essaim_node_disk_size_bytes) > 0.9

@@ -15,7 +15,7 @@ const LINK_DEADLINE_MS = 60_000
 export async function requestLink(network: HostNetwork, essaim: readonly string[]): Promise<string> {
   const keys = join(network.options.stateDir, 'dashboard.in')
   const output = join(network.options.stateDir, 'dashboard.out')
-  // A link gives the rights of root. The command appends, so this also removes the earlier links.
+  // A link gives the privileges of root. The command appends, so this also removes the earlier links.
   writeFileSync(output, '', { mode: 0o600 })
   if (!pressEnter(keys)) {
     rmSync(keys, { force: true })

@@ -39,8 +39,8 @@ const STACKS = ['demo', 'counter', 'visitors']
 /** This file is created when everything has started. If it is missing, an earlier start did not finish. */
 const FINISHED = join(STATE_DIR, 'finished')
 /**
- * Time limit for starting the daemons. Five start at once, possibly on a small and busy machine. A daemon that exits is
- * reported immediately.
+ * Timeout for starting the daemons. Five start concurrently, possibly on a small and busy machine. A daemon that exits
+ * is reported immediately.
  */
 const DAEMON_DEADLINE_MS = 180_000
 const JOIN_DEADLINE_MS = 120_000
@@ -75,7 +75,7 @@ async function up(): Promise<void> {
     throw new Error(
       missing.map(({ name, purpose, detail, remedy }) => `${name} (for ${purpose}): ${detail}; ${remedy}`).join('\n'),
     )
-  if (existsSync(FINISHED) && (await answeringManager()) !== undefined) {
+  if (existsSync(FINISHED) && (await respondingManager()) !== undefined) {
     step('the cluster is already running')
     await show()
     return
@@ -144,9 +144,9 @@ async function startDaemon(host: Host): Promise<void> {
   )
   daemon.unref()
   const deadline = performance.now() + DAEMON_DEADLINE_MS
-  while (!(await answers(host.name))) {
+  while (!(await responds(host.name))) {
     if (daemon.exitCode !== null || performance.now() > deadline)
-      throw new Error(`essaimd on ${host.name} does not answer; its log is ${logFile}:\n${tail(logFile)}`)
+      throw new Error(`essaimd on ${host.name} does not respond; its log is ${logFile}:\n${tail(logFile)}`)
     await delay(50)
   }
 }
@@ -154,7 +154,7 @@ async function startDaemon(host: Host): Promise<void> {
 const tail = (file: string): string =>
   existsSync(file) ? readFileSync(file, 'utf8').split('\n').slice(-15).join('\n') : ''
 
-const answers = async (host: string): Promise<boolean> =>
+const responds = async (host: string): Promise<boolean> =>
   (await get({ socketPath: socketOf(host), path: '/_ping', timeout: 1_000 })) !== undefined
 
 /** Sends one request on a new connection. Returns undefined when it fails. */
@@ -246,7 +246,7 @@ async function waitForService(): Promise<void> {
   }
   for (const [name, octet] of HOSTS) {
     while ((await ask(`${PREFIX}.${octet}`)) === undefined) {
-      if (performance.now() > deadline) throw new Error(`port ${PORT} of ${name} does not answer`)
+      if (performance.now() > deadline) throw new Error(`port ${PORT} of ${name} does not respond`)
       await delay(50)
     }
   }
@@ -254,19 +254,19 @@ async function waitForService(): Promise<void> {
 
 const ask = (address: string): Promise<string | undefined> => get({ host: address, port: PORT, timeout: 2_000 })
 
-async function answeringManager(): Promise<string | undefined> {
-  for (const [name] of HOSTS) if (name.startsWith('manager') && (await answers(name))) return name
+async function respondingManager(): Promise<string | undefined> {
+  for (const [name] of HOSTS) if (name.startsWith('manager') && (await responds(name))) return name
   return undefined
 }
 
 async function show(): Promise<void> {
-  const manager = (await answeringManager()) ?? 'manager1'
+  const manager = (await respondingManager()) ?? 'manager1'
   for (const command of ['node ls', 'stack ps demo', 'volume ls'])
     say(`\n$ essaim ${command}\n${await essaim(manager, ...command.split(' '))}`)
   say('\nThe port is open on every host, and the task sees the client’s real address:')
   for (const [name, octet] of HOSTS)
     say(
-      `  curl http://${PREFIX}.${octet}:${PORT}/  # ${name.padEnd(8)} → ${(await ask(`${PREFIX}.${octet}`)) ?? 'no answer'}`,
+      `  curl http://${PREFIX}.${octet}:${PORT}/  # ${name.padEnd(8)} → ${(await ask(`${PREFIX}.${octet}`)) ?? 'no response'}`,
     )
   const link = await requestLink(network, [join(ROOT, 'bin/essaim'), '-H', `unix://${socketOf(manager)}`])
   say(`
@@ -327,7 +327,7 @@ async function stop(): Promise<void> {
 
 async function start(): Promise<void> {
   const [name, octet] = namedHost()
-  if (!(await answers(name))) {
+  if (!(await responds(name))) {
     await network.killHost(name, octet)
     await startDaemon(await network.addHost(name, octet))
   }

@@ -56,7 +56,7 @@ class EssaimSwarm
     wait_for_first(machine, managers)
     @turn.synchronize do
       others = managers.select { |manager| member?(manager) }
-      others.empty? ? start(machine) : join(machine, answering(machine, others))
+      others.empty? ? start(machine) : join(machine, responding_manager(machine, others))
       File.write(machine.data_dir.join(MARK), '')
     end
   end
@@ -72,8 +72,8 @@ class EssaimSwarm
   end
 
   # Returns a manager that responds and has a quorum.
-  def answering(machine, managers)
-    await(machine, "none of #{managers.map(&:name).join(', ')} answers, or they have no quorum: vagrant up #{managers.map(&:name).join(' ')}") do
+  def responding_manager(machine, managers)
+    await(machine, "none of #{managers.map(&:name).join(', ')} responds, or they have no quorum: vagrant up #{managers.map(&:name).join(' ')}") do
       # `manager.state` would lock the machine's entry in Vagrant's index, and fail while another thread has that lock.
       managers.find { |manager| manager.provider.state.id == :running && manager.communicate.ready? && essaim(manager, 'node', 'ls', '--quiet') }
     end

@@ -452,7 +452,7 @@ paths:
       operationId: postBackupsVerify
       tags:
         - backups
-      description: Reads backups to find damage.
+      description: Reads backups to find corruption.
       x-role: admin
       parameters:
         - name: volume
@@ -631,7 +631,7 @@ paths:
       operationId: getHistory
       tags:
         - history
-      description: Returns what happened, without control characters. Every manager answers, even without a majority.
+      description: Returns what happened, without control characters. Every manager responds, even without a majority.
       x-role: viewer
       parameters:
         - name: since
@@ -907,7 +907,7 @@ paths:
       operationId: postImagesCheck
       tags:
         - images
-      description: Checks the layers of this node's images, and repairs damaged ones.
+      description: Checks the layers of this node's images, and repairs corrupt ones.
       x-role: admin
       responses:
         "200":
@@ -1088,7 +1088,7 @@ paths:
             type: string
         - name: until
           in: query
-          description: As `since`. Lines of exactly this time are left out. Lines that were written at once have the same time.
+          description: As `since`. Lines of exactly this time are left out. Lines that were written together have the same time.
           schema:
             type: string
         - name: grep
@@ -1925,7 +1925,7 @@ paths:
       operationId: getStatus
       tags:
         - status
-      description: Says what is wrong with the cluster. Every manager answers, even without a majority.
+      description: Says what is wrong with the cluster. Every manager responds, even without a majority.
       x-role: viewer
       responses:
         "200":
@@ -2193,7 +2193,7 @@ paths:
               type: object
               properties:
                 Files:
-                  description: Answers of `POST /swarm/packages`. Without them, the packages come from the repository.
+                  description: Responses of `POST /swarm/packages`. Without them, the packages come from the repository.
                   type: array
                   items:
                     $ref: "#/components/schemas/PackageFile"
@@ -2283,7 +2283,7 @@ paths:
       operationId: deleteSwarmVolumesById
       tags:
         - swarm
-      description: Removes a volume, and answers when its name is free.
+      description: Removes a volume, and responds when its name is free.
       x-role: deployer
       parameters:
         - name: id
@@ -2306,7 +2306,7 @@ paths:
       operationId: postSwarmVolumesByIdFailover
       tags:
         - swarm
-      description: Tells a copy of a replicated volume to take over. The newest changes may be lost.
+      description: Tells a replica of a replicated volume to take over. The newest changes may be lost.
       x-role: admin
       parameters:
         - name: id
@@ -2814,7 +2814,7 @@ components:
                 type: string
               Task:
                 type: string
-                description: "`address:port`, or '' if the proxy has answered by itself."
+                description: "`address:port`, or '' if the proxy has responded by itself."
               Node:
                 type: string
             required:
@@ -2963,10 +2963,10 @@ components:
             - refused
             - failed
             - unknown
-          description: "`unknown` if the client has left before the answer."
+          description: "`unknown` if the client has left before the response."
         Detail:
           type: string
-          description: "Such as the image, and the rights that were given or taken: `+host-directory /etc, -port 80`."
+          description: "Such as the image, and the permissions that were granted or revoked: `+host-directory /etc, -port 80`."
       required:
         - Time
         - User
@@ -3142,7 +3142,8 @@ components:
           type: string
         State:
           type: string
-          description: ok, off, waiting, overdue, failed, damaged, test-failed, incomplete, excluded, unused or removed.
+          description: "`ok`, `off`, `waiting`, `overdue`, `failed`, `damaged`, `test-failed`, `incomplete`, `excluded`, `unused`
+            or `removed`."
         Problem:
           type: string
         Next:
@@ -3373,7 +3374,7 @@ components:
           type: array
           items:
             type: string
-          description: A sentence for each node that did not answer.
+          description: A sentence for each node that did not respond.
       required:
         - Nodes
         - Services
@@ -4059,14 +4060,14 @@ components:
           type: array
           items:
             type: string
-          description: Ids of the running containers that see the damaged files until they restart.
+          description: Ids of the running containers that see the corrupt files until they restart.
       required:
         - Layer
         - State
         - Detail
         - Images
         - Containers
-      description: A layer that `POST /images/check` found damaged, or could not check.
+      description: A layer that `POST /images/check` found corrupt, or could not check.
     LogLineJson:
       type: object
       properties:
@@ -4117,7 +4118,7 @@ components:
         Missing:
           $ref: "#/components/schemas/MissingLogs"
         Searched:
-          description: All stored lines have been sent. Without `follow`, this is the last message of a complete answer.
+          description: All stored lines have been sent. Without `follow`, this is the last message of a complete response.
           type: boolean
           const: true
       description: Has one of its fields. Lines come oldest first.
@@ -4265,7 +4266,7 @@ components:
           type: array
           items:
             type: string
-          description: A sentence for each node that did not answer. The managers' coarser copy stands in for it.
+          description: A sentence for each node that did not respond. The managers' coarser copy stands in for it.
       required:
         - StartMs
         - StepMs
@@ -4372,7 +4373,7 @@ components:
         Name:
           type: string
         Used:
-          description: The whole machine. Empty if the node did not answer.
+          description: The whole machine. Empty if the node did not respond.
           $ref: "#/components/schemas/Usage"
         Reserved:
           description: The sum of the reservations of its tasks.
@@ -4893,7 +4894,7 @@ components:
           description: The task that made it fail. Its log has the details.
           type: string
         LastLines:
-          description: The end of that log. It is kept here, because going back may remove the task.
+          description: The end of that log. It is kept here, because a rollback may remove the task.
           type: array
           items:
             type: string
@@ -4911,7 +4912,7 @@ components:
           type: array
           items:
             type: string
-          description: "Sentences about the result: a database that stays, migrations that have run, too few requests to judge by."
+          description: "Sentences about the result: a database that stays, migrations that have run, too few requests to evaluate."
         Changes:
           type: array
           items:
@@ -4920,7 +4921,7 @@ components:
           type: array
           items:
             $ref: "#/components/schemas/ReleaseStep"
-          description: In their order. Going back adds steps.
+          description: In their order. A rollback adds steps.
       required:
         - Stack
         - Number
@@ -5187,7 +5188,7 @@ components:
         - Changes
         - Warnings
         - Questions
-      description: "What a release would do. A release that would be refused has no plan: the route answers with the refusal."
+      description: "What a release would do. A release that would be refused has no plan: the route responds with the refusal."
     ReleaseProject:
       type: object
       properties:
@@ -5399,7 +5400,7 @@ components:
       required:
         - Cpu
         - Memory
-      description: Processors, and bytes of memory.
+      description: CPUs, and bytes of memory.
     RestoreTestResult:
       type: object
       properties:
@@ -5433,7 +5434,7 @@ components:
           type: string
           description: The stack that owns the volume, or ''.
         Warning:
-          description: Set if the data is older than a migration that the stack's code expects. It names the ways out.
+          description: Set if the data is older than a migration that the stack's code expects. It names the possible fixes.
           type: string
         UndoPoint:
           description: The id of the replaced data in the volume's history. Restoring it undoes this restore.
@@ -5464,7 +5465,7 @@ components:
           type: string
           description: The stack that owns the volume, or ''.
         Warning:
-          description: Set if the data is older than a migration that the stack's code expects. It names the ways out.
+          description: Set if the data is older than a migration that the stack's code expects. It names the possible fixes.
           type: string
         UndoPoint:
           description: The id of the replaced data in the volume's history. Restoring it undoes this restore.
@@ -5510,7 +5511,7 @@ components:
           description: The `Digest` of the plan that the user has reviewed. The release is refused if its plan is another.
           type: string
         TimeoutMs:
-          description: "After this time the release fails, and goes back. Default: 30 minutes."
+          description: "After this time the release fails, and rolls back. Default: 30 minutes."
           type: integer
           format: int64
         Services:
@@ -5915,7 +5916,7 @@ components:
           description: The repository's page, if commit statuses cannot go to the host of `URL`.
           type: string
         AdminRights:
-          description: Releases get an admin's rights. So does whoever can push to the branch.
+          description: Releases get an admin's permissions. So does whoever can push to the branch.
           type: boolean
         Previews:
           description: An empty `Pattern` removes all previews.
@@ -5946,7 +5947,7 @@ components:
               format: int64
           additionalProperties: false
         Redeploy:
-          description: Deploys the newest commit of the stack or preview, also if it was deployed before.
+          description: Deploys the newest commit of the stack or preview, even if it was deployed before.
           type: boolean
         Confirmed:
           description: As in the request for a release, but for the next release only.
@@ -6203,7 +6204,7 @@ components:
             - moves
             - waits
             - ends
-          description: "`waits`: the service lacks this replica until something changes. `ends`: no replacement is wanted."
+          description: "`waits`: the service lacks this replica until something changes. `ends`: no replacement is needed."
         Node:
           type: string
           description: The hostname of the node that it moves to; otherwise ''.
@@ -6718,7 +6719,7 @@ components:
             - moves
             - fails-over
             - stays
-          description: "`fails-over`: a copy takes over, and the newest changes may be lost."
+          description: "`fails-over`: a replica takes over, and the newest changes may be lost."
         Node:
           type: string
           description: The hostname of its next owner; '' if it stays.
@@ -6743,7 +6744,7 @@ components:
           type: array
           items:
             type: string
-          description: The hostnames of nodes that may have further points, and have not answered.
+          description: The hostnames of nodes that may have further points, and have not responded.
       required:
         - Entries
         - SilentNodes
@@ -6854,7 +6855,7 @@ components:
                 description: It is at most `max-lag` behind.
               LagSeconds:
                 type: integer
-                description: How far it is behind. -1 if that is unknown, also in a stale read that a follower answers.
+                description: How far it is behind. -1 if that is unknown, also in a stale read that a follower serves.
                 format: int64
               MayTakeOver:
                 type: boolean

@@ -12,8 +12,8 @@ export const protobufPackage = "moby.filesync.v1";
 export interface Packet {
   readonly type: Packet_Type;
   /**
-   * A `Stat` of fsutil. src/engine/build/buildkit/file-sync.ts decodes it, because its times in nanoseconds need more than 53
-   * bits.
+   * A `Stat` of fsutil. src/engine/build/buildkit/file-sync.ts decodes it, because its times in nanoseconds need more
+   * than 53 bits.
    */
   readonly stat: Buffer;
   /** Position of the file among those announced, from 0. */

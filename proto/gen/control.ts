@@ -152,9 +152,9 @@ export interface VolumeDetails {
   readonly hasBackup?:
     | boolean
     | undefined;
-  /** Of the nodes with copies, by id. */
+  /** Of the nodes with replicas, by id. */
   readonly hostnames: { [key: string]: string };
-  /** How far each copy is behind, by node id. Only the leader knows it, and only while the owner reports. */
+  /** How far each replica is behind, by node id. Only the leader knows it, and only while the owner reports. */
   readonly lagsMs: { [key: string]: number };
 }
 
@@ -225,7 +225,7 @@ export interface UpdateServiceRequest {
   readonly spec:
     | ServiceSpec
     | undefined;
-  /** Go back to the previous spec; `spec` is ignored. */
+  /** Roll back to the previous spec; `spec` is ignored. */
   readonly rollback: boolean;
   /** Where registry_auth comes from when the spec has none: "spec" (default) or "previous-spec". */
   readonly registryAuthFrom: string;
@@ -253,7 +253,7 @@ export interface HistoryEvents {
 
 export interface HistoryEvents_Item {
   readonly atMs: number;
-  /** How often it happened at once. */
+  /** How often it happened at the same time. */
   readonly count: number;
   /** `HistoryEvent` of src/shared/api-types/history.ts. */
   readonly json: string;
@@ -6315,7 +6315,7 @@ export const ControlService = {
     responseSerialize: (value: Maintenance) => Buffer.from(Maintenance.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Maintenance.decode(value),
   },
-  /** Makes the next step, and returns what essaimd must tell the nodes. Their answers go into the next call. */
+  /** Makes the next step, and returns what essaimd must tell the nodes. Their responses go into the next call. */
   advanceMaintenance: {
     path: "/essaim.v1.Control/AdvanceMaintenance",
     requestStream: false,
@@ -6676,7 +6676,7 @@ export const ControlService = {
     responseSerialize: (value: RunStatus) => Buffer.from(RunStatus.encode(value).finish()),
     responseDeserialize: (value: Buffer) => RunStatus.decode(value),
   },
-  /** Answers when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
+  /** Responds when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
   followRun: {
     path: "/essaim.v1.Control/FollowRun",
     requestStream: false,
@@ -6749,7 +6749,7 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
-  /** Stores the answer of a network's plugin. Only the first successful answer counts. */
+  /** Stores the response of a network's plugin. Only the first successful response counts. */
   reportNetworkDriver: {
     path: "/essaim.v1.Control/ReportNetworkDriver",
     requestStream: false,
@@ -6914,7 +6914,7 @@ export const ControlService = {
     responseSerialize: (value: VolumeDetails) => Buffer.from(VolumeDetails.encode(value).finish()),
     responseDeserialize: (value: Buffer) => VolumeDetails.decode(value),
   },
-  /** Makes a copy take over from an owner that is lost, whatever the copy lacks. */
+  /** Makes a replica take over from an owner that is lost, whatever the replica lacks. */
   forceTakeover: {
     path: "/essaim.v1.Control/ForceTakeover",
     requestStream: false,
@@ -7268,7 +7268,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   getCapacity: handleUnaryCall<CapacityRequest, Capacity>;
   startMaintenance: handleUnaryCall<Maintenance, Maintenance>;
   changeMaintenance: handleUnaryCall<MaintenanceChange, Maintenance>;
-  /** Makes the next step, and returns what essaimd must tell the nodes. Their answers go into the next call. */
+  /** Makes the next step, and returns what essaimd must tell the nodes. Their responses go into the next call. */
   advanceMaintenance: handleUnaryCall<MachineReports, MachineOrders>;
   forecastReboot: handleUnaryCall<RebootForecastRequest, RebootForecast>;
   createService: handleUnaryCall<CreateServiceRequest, ServiceReply>;
@@ -7317,7 +7317,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   listTasks: handleUnaryCall<ListRequest, TaskList>;
   getTask: handleUnaryCall<GetRequest, Task>;
   createRun: handleUnaryCall<CreateRunRequest, RunStatus>;
-  /** Answers when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
+  /** Responds when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
   followRun: handleUnaryCall<RunStatus, RunStatus>;
   startRun: handleUnaryCall<GetRequest, Empty>;
   removeRun: handleUnaryCall<GetRequest, Empty>;
@@ -7326,7 +7326,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   getNetwork: handleUnaryCall<GetRequest, Network>;
   getNetworkUsage: handleUnaryCall<GetRequest, NetworkUsage>;
   removeNetwork: handleUnaryCall<RemoveRequest, Empty>;
-  /** Stores the answer of a network's plugin. Only the first successful answer counts. */
+  /** Stores the response of a network's plugin. Only the first successful response counts. */
   reportNetworkDriver: handleUnaryCall<NetworkDriverReport, Empty>;
   /** Only for the essaimd of this manager's machine. */
   watchIpamQueries: handleServerStreamingCall<Empty, IpamQuery>;
@@ -7347,7 +7347,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   moveVolume: handleUnaryCall<MoveVolumeRequest, VolumeDetails>;
   /** Changes the driver of a volume, or its options. */
   updateVolume: handleUnaryCall<UpdateVolumeRequest, VolumeDetails>;
-  /** Makes a copy take over from an owner that is lost, whatever the copy lacks. */
+  /** Makes a replica take over from an owner that is lost, whatever the replica lacks. */
   forceTakeover: handleUnaryCall<ForceTakeoverRequest, VolumeDetails>;
   getHttp: handleUnaryCall<Empty, HttpState>;
   updateHttp: handleUnaryCall<UpdateHttpRequest, HttpState>;
@@ -7533,7 +7533,7 @@ export interface ControlClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Maintenance) => void,
   ): ClientUnaryCall;
-  /** Makes the next step, and returns what essaimd must tell the nodes. Their answers go into the next call. */
+  /** Makes the next step, and returns what essaimd must tell the nodes. Their responses go into the next call. */
   advanceMaintenance(
     request: MachineReports,
     callback: (error: ServiceError | null, response: MachineOrders) => void,
@@ -8079,7 +8079,7 @@ export interface ControlClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RunStatus) => void,
   ): ClientUnaryCall;
-  /** Answers when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
+  /** Responds when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
   followRun(request: RunStatus, callback: (error: ServiceError | null, response: RunStatus) => void): ClientUnaryCall;
   followRun(
     request: RunStatus,
@@ -8188,7 +8188,7 @@ export interface ControlClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
-  /** Stores the answer of a network's plugin. Only the first successful answer counts. */
+  /** Stores the response of a network's plugin. Only the first successful response counts. */
   reportNetworkDriver(
     request: NetworkDriverReport,
     callback: (error: ServiceError | null, response: Empty) => void,
@@ -8446,7 +8446,7 @@ export interface ControlClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: VolumeDetails) => void,
   ): ClientUnaryCall;
-  /** Makes a copy take over from an owner that is lost, whatever the copy lacks. */
+  /** Makes a replica take over from an owner that is lost, whatever the replica lacks. */
   forceTakeover(
     request: ForceTakeoverRequest,
     callback: (error: ServiceError | null, response: VolumeDetails) => void,

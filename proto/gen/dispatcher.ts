@@ -201,7 +201,10 @@ export interface HttpListeners {
   readonly dashboardDomain?:
     | string
     | undefined;
-  /** The part of `trusted_proxies` that only the imported configuration names. Nodes below feature level 7 need it there. */
+  /**
+   * The part of `trusted_proxies` that only the imported configuration names. Nodes below feature level 7 need it
+   * there.
+   */
   readonly onlyImported?:
     | HttpListeners_Subnets
     | undefined;
@@ -295,7 +298,7 @@ export interface HttpCertificate {
   readonly keyPem: string;
 }
 
-/** The answer to an HTTP-01 challenge (RFC 8555, section 8.3). */
+/** The response to an HTTP-01 challenge (RFC 8555, section 8.3). */
 export interface HttpChallenge {
   readonly token: string;
   readonly keyAuthorization: string;
@@ -359,7 +362,10 @@ export interface TaskEndpoint {
   readonly confined?:
     | boolean
     | undefined;
-  /** On the ingress network: the subnets of the task's other networks. The task must not see visitors with these addresses. */
+  /**
+   * On the ingress network: the subnets of the task's other networks. The task must not see visitors with these
+   * addresses.
+   */
   readonly otherSubnets: readonly string[];
   /** The task stops according to a plan, and another one will take its place. */
   readonly isReplaced?: boolean | undefined;

@@ -31,7 +31,7 @@ export interface TaskFate {
   readonly hostname: string;
   /** Why there is no such node. */
   readonly reason: string;
-  /** No replacement is wanted. */
+  /** No replacement is needed. */
   readonly ends: boolean;
 }
 

@@ -1128,7 +1128,7 @@ export const LocalManagerService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
-  /** Answers before the process ends. */
+  /** Responds before the process exits. */
   stop: {
     path: "/essaim.v1.LocalManager/Stop",
     requestStream: false,
@@ -1179,7 +1179,7 @@ export interface LocalManagerServer extends UntypedServiceImplementation {
   getUnlockKey: handleUnaryCall<Empty, UnlockKeyReply>;
   getIdentity: handleUnaryCall<Empty, NodeCredentials>;
   renewCertificate: handleUnaryCall<Empty, Empty>;
-  /** Answers before the process ends. */
+  /** Responds before the process exits. */
   stop: handleUnaryCall<StopRequest, Empty>;
   /** Reads all tasks, so call it only when metrics are scraped. */
   getMetrics: handleUnaryCall<Empty, ManagerMetrics>;
@@ -1260,7 +1260,7 @@ export interface LocalManagerClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
-  /** Answers before the process ends. */
+  /** Responds before the process exits. */
   stop(request: StopRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
   stop(
     request: StopRequest,

@@ -11,7 +11,7 @@ export const protobufPackage = "essaim.v1";
 
 /** Upgrades and reboots. See docs/design/machines.md. */
 
-/** What a node answers to each order. src/shared/peer/calls/machines.ts describes the fields. */
+/** A node's response to each order. src/shared/peer/calls/machines.ts describes the fields. */
 export interface MachineReport {
   readonly nodeId: string;
   readonly id: string;

@@ -189,7 +189,7 @@ export const JoinReply = {
 /** Role of the caller: manager, about itself. Served by the leader. */
 export type MembershipService = typeof MembershipService;
 export const MembershipService = {
-  /** Idempotent. The answer comes once the caller is a learner; the leader makes it a voter when it has caught up. */
+  /** Idempotent. The response comes once the caller is a learner; the leader makes it a voter when it has caught up. */
   join: {
     path: "/essaim.v1.Membership/Join",
     requestStream: false,
@@ -211,13 +211,13 @@ export const MembershipService = {
 } as const;
 
 export interface MembershipServer extends UntypedServiceImplementation {
-  /** Idempotent. The answer comes once the caller is a learner; the leader makes it a voter when it has caught up. */
+  /** Idempotent. The response comes once the caller is a learner; the leader makes it a voter when it has caught up. */
   join: handleUnaryCall<JoinRequest, JoinReply>;
   leave: handleUnaryCall<Empty, Empty>;
 }
 
 export interface MembershipClient extends Client {
-  /** Idempotent. The answer comes once the caller is a learner; the leader makes it a voter when it has caught up. */
+  /** Idempotent. The response comes once the caller is a learner; the leader makes it a voter when it has caught up. */
   join(request: JoinRequest, callback: (error: ServiceError | null, response: JoinReply) => void): ClientUnaryCall;
   join(
     request: JoinRequest,

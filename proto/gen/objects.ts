@@ -417,7 +417,7 @@ export namespace StoreActionKind {
 export interface Meta {
   /** Raft index of the entry that wrote the object last: the optimistic lock that the API calls Version.Index. */
   readonly version: number;
-  /** By the store's clock, which never goes back. */
+  /** By the store's clock, which never moves backwards. */
   readonly createdAtMs: number;
   readonly updatedAtMs: number;
   /**
@@ -740,7 +740,7 @@ export interface Endpoint_VirtualIp {
 }
 
 export interface UpdateConfig {
-  /** 0: all at once. */
+  /** 0: all at the same time. */
   readonly parallelism: number;
   readonly delayNs: number;
   readonly failureAction: FailureAction;
@@ -792,7 +792,10 @@ export interface ServiceSpec {
   readonly authors?: SpecAuthors | undefined;
 }
 
-/** The deployers who have chosen those parts of a spec that clients take over into the next one (src/shared/access/authors.ts). */
+/**
+ * The deployers who have chosen those parts of a spec that clients take over into the next one
+ * (src/shared/access/authors.ts).
+ */
 export interface SpecAuthors {
   readonly image: readonly string[];
   /** Of the mounts that a relative path of a Compose file can stand for. */
@@ -890,7 +893,10 @@ export interface Service {
   readonly keepsSharing?:
     | boolean
     | undefined;
-  /** The update to this version of the spec starts new tasks first, although the spec does not say so. A release sets it. */
+  /**
+   * The update to this version of the spec starts new tasks first, although the spec does not say so. A release sets
+   * it.
+   */
   readonly startFirstVersion?:
     | number
     | undefined;
@@ -995,18 +1001,18 @@ export interface Release {
   readonly rollbackTo: number;
   /** "" for the local socket. */
   readonly user: string;
-  /** Set if the user is a deployer. Each change is judged by the rights that it has at that moment. */
+  /** Set if the user is a deployer. Each change is checked against the user's current permissions. */
   readonly deployerId: string;
   readonly commit: string;
   readonly commitSubject?: string | undefined;
   readonly commitAuthor?: string | undefined;
   readonly state: ReleaseState;
-  /** The time limit of the current state, by the store's clock. */
+  /** The deadline of the current state, by the store's clock. */
   readonly deadlineMs: number;
   /** By the leader's own clock, for people. */
   readonly createdAtMs: number;
   readonly endedAtMs: number;
-  /** Why it goes back, or has failed. */
+  /** Why it rolls back, or has failed. */
   readonly error: string;
   readonly cancelled: boolean;
   readonly failedTaskId: string;
@@ -1072,9 +1078,9 @@ export interface ReleaseStep {
   readonly serviceId: string;
   /** It starts when these services fulfil their conditions. */
   readonly needs: readonly ReleaseDependency[];
-  /** It starts tasks, by which the release is judged. */
+  /** The step starts tasks, which the release verifies. */
   readonly watched: boolean;
-  /** A service that it needs has lost a node, so the answers of its tasks are no longer judged. */
+  /** A service that it needs has lost a node, so the responses of its tasks are no longer evaluated. */
   readonly lostDependency?:
     | boolean
     | undefined;
@@ -1085,7 +1091,7 @@ export interface ReleaseStep {
   /** Only for COPY: the stack that has the data, and the volumes that the step has created. */
   readonly dataFrom: string;
   readonly volumeIds: readonly string[];
-  /** Only for COPY: the earlier `secret_hash` of each existing volume that gets a copy, by the volume's id. */
+  /** Only for COPY: the earlier `data_id` of each existing volume that gets a copy, by the volume's id. */
   readonly replacedData: { [key: string]: string };
 }
 
@@ -1181,7 +1187,7 @@ export interface ReleaseService {
 
 /** How the cluster makes an image from files of a project. See docs/design/builds.md. */
 export interface BuildSpec {
-  /** The placeholder in the specs of services, which the result replaces (src/shared/base/built-images.ts). */
+  /** The placeholder in the specs of services, which the result replaces (src/shared/releases/built-images.ts). */
   readonly name: string;
   /** The first service that uses the image. */
   readonly service: string;
@@ -1287,7 +1293,7 @@ export interface ImageBuild {
   readonly author?:
     | string
     | undefined;
-  /** The image has yielded on all nodes, so no release can use it again. */
+  /** The image has been evicted on all nodes, so no release can use it again. */
   readonly lost?:
     | boolean
     | undefined;
@@ -1461,7 +1467,10 @@ export interface TaskStatus {
 
 /** What a node has observed of a task's connections. */
 export interface TaskLinks {
-  /** The number of its TCP ports and Unix sockets that other containers can reach. Unset while it may still open the first. */
+  /**
+   * The number of its TCP ports and Unix sockets that other containers can reach. Unset while it may still open the
+   * first.
+   */
   readonly sockets?:
     | number
     | undefined;
@@ -1624,7 +1633,10 @@ export interface Task_EarlierData_VolumesEntry {
   readonly value: Volume | undefined;
 }
 
-/** The settings of a stack. Like its grants and variables, they outlast its services. Stacks of earlier builds have none. */
+/**
+ * The settings of a stack. Like its grants and variables, they outlast its services. Stacks of earlier builds have
+ * none.
+ */
 export interface StackSettings {
   /** The name of the stack. */
   readonly id: string;
@@ -1720,7 +1732,10 @@ export interface NodeDescription {
   readonly addresses?:
     | NodeDescription_Addresses
     | undefined;
-  /** Its volumes with a device or a plugin, such as a bind of a host directory. Absent if there are none, and before feature level 9. */
+  /**
+   * Its volumes with a device or a plugin, such as a bind of a host directory. Absent if there are none, and before
+   * feature level 9.
+   */
   readonly deviceVolumes?: NodeDescription_VolumeNames | undefined;
 }
 
@@ -1846,7 +1861,10 @@ export interface NetworkSpec {
     | undefined;
   /** For drivers other than overlay: name of a configuration network, from which each node takes its own settings. */
   readonly configFrom: string;
-  /** True if the driver is a plugin with the scope `global`. It connects the nodes, and the cluster assigns the addresses. */
+  /**
+   * True if the driver is a plugin with the scope `global`. It connects the nodes, and the cluster assigns the
+   * addresses.
+   */
   readonly globalPlugin: boolean;
 }
 
@@ -1887,7 +1905,7 @@ export interface Volume {
    * SHA-256 of the secret that is stored with the data, in hexadecimal. It identifies the current data: each operation
    * creates a new one. "" until the owner has created the volume.
    */
-  readonly secretHash: string;
+  readonly dataId: string;
   /** Number of completed operations. */
   readonly epoch: number;
   /** The slots whose data this is. They are kept when a service is scaled down or removed. */
@@ -1912,8 +1930,8 @@ export interface Volume {
   /** An existing service claims and mounts it. Its node does not prune it, even while it has no container. */
   readonly needed: boolean;
   /**
-   * The highest generation that the owner has reported for the current data. The owner raises the one on its disk when the
-   * files have changed. So data with the right secret and a lower generation is from a disk that was set back.
+   * The highest generation that the owner has reported for the current data. The owner raises the one on its disk when
+   * the files have changed. So data with the right secret and a lower generation is from a disk that was set back.
    */
   readonly generation: number;
   /** With `missing`: the owner has only such older data. */
@@ -1976,7 +1994,7 @@ export interface VolumeOperation {
   readonly done: boolean;
   readonly copiedBytes: number;
   /** The hash of the staged volume's secret. Set at the end of FINISHING. */
-  readonly secretHash: string;
+  readonly dataId: string;
   /** The driver that the volume has afterwards. */
   readonly driver:
     | Driver
@@ -2001,7 +2019,7 @@ export interface VolumeOperation {
 
 /** Fills a new volume from another one on the working node, which stays in use. */
 export interface VolumeOperation_Copy {
-  /** The source, with its `secret_hash` and its `generation`. */
+  /** The source, with its `data_id` and its `generation`. */
   readonly name: string;
   readonly dataId: string;
   readonly generation: number;
@@ -2010,7 +2028,10 @@ export interface VolumeOperation_Copy {
   readonly maxPauseMs: number;
 }
 
-/** Takes the files of PostgreSQL to the version of the image that a release gives to the service. The release commits it. */
+/**
+ * Takes the files of PostgreSQL to the version of the image that a release gives to the service. The release commits
+ * it.
+ */
 export interface VolumeOperation_Upgrade {
   readonly releaseId: string;
   readonly serviceName: string;
@@ -2030,7 +2051,7 @@ export interface VolumeOperation_Move {
 
 export interface FormerData {
   readonly nodeId: string;
-  readonly secretHash: string;
+  readonly dataId: string;
   /** As in VolumeOperation. */
   readonly keepAs: string;
   /** False until the new owner has reported the new data. The old data stays in place and locked for so long. */
@@ -2043,7 +2064,7 @@ export interface VolumeFailure {
   readonly nodeId: string;
   readonly reason: string;
   readonly atMs: number;
-  /** It was no longer wanted. This says nothing about the node. */
+  /** It was no longer needed. This says nothing about the node. */
   readonly cancelled: boolean;
   /** The working node or the owner, if it was down. Absent before feature level 8. */
   readonly lostHostname?: string | undefined;
@@ -2105,7 +2126,7 @@ export interface RestorePoint {
   readonly lackingBytes?: number | undefined;
 }
 
-/** A release's request for a restore point, and the answer of the volume's node. */
+/** A release's request for a restore point, and the response of the volume's node. */
 export interface PointOrder {
   /** The id of the point. */
   readonly id: string;
@@ -2119,7 +2140,7 @@ export interface PointOrder {
   /** Limits for volumes without snapshots. */
   readonly maxBytes: number;
   readonly maxPauseMs: number;
-  /** The node and the `secret_hash` that the volume had when the point was ordered. */
+  /** The node and the `data_id` that the volume had when the point was ordered. */
   readonly nodeId: string;
   readonly dataId: string;
   readonly result:
@@ -2250,7 +2271,7 @@ export interface Backup {
   readonly origin?: DataOrigin | undefined;
 }
 
-/** See `StrayData` in src/shared/base/volume-notices.ts. */
+/** See `StrayData` in src/shared/volumes/volume-notices.ts. */
 export interface Backup_Stray {
   readonly path: string;
   readonly mount: string;
@@ -2269,14 +2290,14 @@ export interface BackupChoice {
   readonly backup: Backup | undefined;
 }
 
-/** The copies of a replicated volume, and which of them may take over. See docs/design/replication.md. */
+/** The replicas of a replicated volume, and which of them may take over. See docs/design/replication.md. */
 export interface Replication {
-  /** Rises with each change that concerns the nodes. A node never goes back to an earlier version. */
+  /** Rises with each change that concerns the nodes. A node never returns to an earlier version. */
   readonly version: number;
   /** The volume's epoch and owner, for which `copies` is valid. */
   readonly epoch: number;
   readonly ownerId: string;
-  readonly copies: readonly VolumeCopy[];
+  readonly copies: readonly VolumeReplica[];
   readonly terms:
     | ReplicationTerms
     | undefined;
@@ -2291,13 +2312,13 @@ export interface Replication {
   readonly recoveredAtMs: number;
   /** The node that a user has told to take over, whatever may be lost. */
   readonly forcedNodeId: string;
-  /** What the user should know, such as why there are too few copies. "" if all is well. */
+  /** What the user should know, such as why there are too few replicas. "" if all is well. */
   readonly notice: string;
   /** The last takeover, or the one in progress. */
   readonly takeover: Takeover | undefined;
 }
 
-/** Volumes that one task uses form a group. They have the same terms, copies and snapshots. */
+/** Volumes that one task uses form a group. They have the same terms, replicas and snapshots. */
 export interface ReplicationTerms {
   /** The smallest id of the group's volumes. */
   readonly group: string;
@@ -2310,11 +2331,11 @@ export interface ReplicationTerms {
   readonly automatic: boolean;
 }
 
-export interface VolumeCopy {
+export interface VolumeReplica {
   readonly nodeId: string;
   /** It is at most `max_lag_ms` behind the owner. */
   readonly current: boolean;
-  /** The version from which the copy is a standby: the owner needs its promise. 0 if it is none. */
+  /** The version from which the replica is a standby: the owner needs its promise. 0 if it is none. */
   readonly standbySince: number;
   /** The owner's kernel enforces that. Only then may the standby take over. */
   readonly acknowledged: boolean;
@@ -2322,7 +2343,10 @@ export interface VolumeCopy {
   readonly lacks?:
     | string
     | undefined;
-  /** The constraints of the volume's services exclude the node. It gets no more data, and keeps what it has until it is replaced. */
+  /**
+   * The constraints of the volume's services exclude the node. It gets no more data, and keeps what it has until it is
+   * replaced.
+   */
   readonly excluded?: boolean | undefined;
 }
 
@@ -2497,7 +2521,7 @@ export interface AcmeSettings {
   readonly dnsResolver: string;
   /** "http" (or empty) or "dns". Wildcards always use DNS. */
   readonly challenge: string;
-  /** Counts how often the user has applied the settings. A new revision ends all back-offs. */
+  /** Counts how often the user has applied the settings. A new revision ends all backoffs. */
   readonly revision: number;
 }
 
@@ -2556,7 +2580,7 @@ export interface AcmeCertificate_Order {
   readonly url: string;
   /** Key of the future certificate. */
   readonly keyPem: string;
-  /** The HTTP-01 challenge that the nodes answer. */
+  /** The HTTP-01 challenge that the nodes serve. */
   readonly httpToken: string;
   readonly httpKeyAuthorization: string;
   /** The TXT record of a DNS-01 challenge, which has to be removed when the order ends. */
@@ -2766,7 +2790,10 @@ export interface StoredUser {
   readonly meta:
     | Meta
     | undefined;
-  /** Stored only for the account of a stack: the stack's name, by the names of its previews. A preview's account has its own entry. */
+  /**
+   * Stored only for the account of a stack: the stack's name, by the names of its previews. A preview's account has its
+   * own entry.
+   */
   readonly previews: { [key: string]: string };
   readonly spec:
     | UserSpec
@@ -15181,7 +15208,7 @@ function createBaseVolume(): Volume {
     driver: undefined,
     nodeId: "",
     hostname: "",
-    secretHash: "",
+    dataId: "",
     epoch: 0,
     claims: [],
     sizeBytes: 0,
@@ -15229,8 +15256,8 @@ export const Volume = {
     if (message.hostname !== "") {
       writer.uint32(58).string(message.hostname);
     }
-    if (message.secretHash !== "") {
-      writer.uint32(66).string(message.secretHash);
+    if (message.dataId !== "") {
+      writer.uint32(66).string(message.dataId);
     }
     if (message.epoch !== 0) {
       writer.uint32(72).int64(message.epoch);
@@ -15362,7 +15389,7 @@ export const Volume = {
             break;
           }
 
-          message.secretHash = reader.string();
+          message.dataId = reader.string();
           continue;
         case 9:
           if (tag !== 72) {
@@ -15539,7 +15566,7 @@ export const Volume = {
       : undefined;
     message.nodeId = object.nodeId ?? "";
     message.hostname = object.hostname ?? "";
-    message.secretHash = object.secretHash ?? "";
+    message.dataId = object.dataId ?? "";
     message.epoch = object.epoch ?? 0;
     message.claims = object.claims?.map((e) => VolumeClaim.fromPartial(e)) || [];
     message.sizeBytes = object.sizeBytes ?? 0;
@@ -15777,7 +15804,7 @@ function createBaseVolumeOperation(): VolumeOperation {
     phase: 0,
     done: false,
     copiedBytes: 0,
-    secretHash: "",
+    dataId: "",
     driver: undefined,
     keepAs: "",
     fenced: false,
@@ -15804,8 +15831,8 @@ export const VolumeOperation = {
     if (message.copiedBytes !== 0) {
       writer.uint32(40).int64(message.copiedBytes);
     }
-    if (message.secretHash !== "") {
-      writer.uint32(50).string(message.secretHash);
+    if (message.dataId !== "") {
+      writer.uint32(50).string(message.dataId);
     }
     if (message.driver !== undefined) {
       Driver.encode(message.driver, writer.uint32(58).fork()).ldelim();
@@ -15895,7 +15922,7 @@ export const VolumeOperation = {
             break;
           }
 
-          message.secretHash = reader.string();
+          message.dataId = reader.string();
           continue;
         case 7:
           if (tag !== 58) {
@@ -16000,7 +16027,7 @@ export const VolumeOperation = {
     message.phase = object.phase ?? 0;
     message.done = object.done ?? false;
     message.copiedBytes = object.copiedBytes ?? 0;
-    message.secretHash = object.secretHash ?? "";
+    message.dataId = object.dataId ?? "";
     message.driver = (object.driver !== undefined && object.driver !== null)
       ? Driver.fromPartial(object.driver)
       : undefined;
@@ -16280,7 +16307,7 @@ export const VolumeOperation_Move = {
 };
 
 function createBaseFormerData(): FormerData {
-  return { nodeId: "", secretHash: "", keepAs: "", released: false };
+  return { nodeId: "", dataId: "", keepAs: "", released: false };
 }
 
 export const FormerData = {
@@ -16288,8 +16315,8 @@ export const FormerData = {
     if (message.nodeId !== "") {
       writer.uint32(10).string(message.nodeId);
     }
-    if (message.secretHash !== "") {
-      writer.uint32(18).string(message.secretHash);
+    if (message.dataId !== "") {
+      writer.uint32(18).string(message.dataId);
     }
     if (message.keepAs !== "") {
       writer.uint32(26).string(message.keepAs);
@@ -16319,7 +16346,7 @@ export const FormerData = {
             break;
           }
 
-          message.secretHash = reader.string();
+          message.dataId = reader.string();
           continue;
         case 3:
           if (tag !== 26) {
@@ -16350,7 +16377,7 @@ export const FormerData = {
   fromPartial(object: DeepPartial<FormerData>): FormerData {
     const message = createBaseFormerData() as any;
     message.nodeId = object.nodeId ?? "";
-    message.secretHash = object.secretHash ?? "";
+    message.dataId = object.dataId ?? "";
     message.keepAs = object.keepAs ?? "";
     message.released = object.released ?? false;
     return message;
@@ -18052,7 +18079,7 @@ export const Replication = {
       writer.uint32(26).string(message.ownerId);
     }
     for (const v of message.copies) {
-      VolumeCopy.encode(v!, writer.uint32(34).fork()).ldelim();
+      VolumeReplica.encode(v!, writer.uint32(34).fork()).ldelim();
     }
     if (message.terms !== undefined) {
       ReplicationTerms.encode(message.terms, writer.uint32(42).fork()).ldelim();
@@ -18111,7 +18138,7 @@ export const Replication = {
             break;
           }
 
-          message.copies.push(VolumeCopy.decode(reader, reader.uint32()));
+          message.copies.push(VolumeReplica.decode(reader, reader.uint32()));
           continue;
         case 5:
           if (tag !== 42) {
@@ -18179,7 +18206,7 @@ export const Replication = {
     message.version = object.version ?? 0;
     message.epoch = object.epoch ?? 0;
     message.ownerId = object.ownerId ?? "";
-    message.copies = object.copies?.map((e) => VolumeCopy.fromPartial(e)) || [];
+    message.copies = object.copies?.map((e) => VolumeReplica.fromPartial(e)) || [];
     message.terms = (object.terms !== undefined && object.terms !== null)
       ? ReplicationTerms.fromPartial(object.terms)
       : undefined;
@@ -18295,12 +18322,12 @@ export const ReplicationTerms = {
   },
 };
 
-function createBaseVolumeCopy(): VolumeCopy {
+function createBaseVolumeReplica(): VolumeReplica {
   return { nodeId: "", current: false, standbySince: 0, acknowledged: false, lacks: undefined, excluded: undefined };
 }
 
-export const VolumeCopy = {
-  encode(message: VolumeCopy, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+export const VolumeReplica = {
+  encode(message: VolumeReplica, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.nodeId !== "") {
       writer.uint32(10).string(message.nodeId);
     }
@@ -18322,10 +18349,10 @@ export const VolumeCopy = {
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeCopy {
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeReplica {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseVolumeCopy() as any;
+    const message = createBaseVolumeReplica() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -18380,11 +18407,11 @@ export const VolumeCopy = {
     return message;
   },
 
-  create(base?: DeepPartial<VolumeCopy>): VolumeCopy {
-    return VolumeCopy.fromPartial(base ?? {});
+  create(base?: DeepPartial<VolumeReplica>): VolumeReplica {
+    return VolumeReplica.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<VolumeCopy>): VolumeCopy {
-    const message = createBaseVolumeCopy() as any;
+  fromPartial(object: DeepPartial<VolumeReplica>): VolumeReplica {
+    const message = createBaseVolumeReplica() as any;
     message.nodeId = object.nodeId ?? "";
     message.current = object.current ?? false;
     message.standbySince = object.standbySince ?? 0;

@@ -122,7 +122,7 @@ export interface RaftFrame {
 }
 
 /**
- * Each snapshot uses its own connection. The sender starts with the metadata, and the receiver answers with the offset
+ * Each snapshot uses its own connection. The sender starts with the metadata, and the receiver responds with the offset
  * that it needs. Chunks follow. The receiver sends `done` when everything is on its disk.
  */
 export interface SnapshotFrame {

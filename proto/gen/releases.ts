@@ -23,7 +23,7 @@ export const protobufPackage = "essaim.v1";
 export interface ReleaseRequest {
   readonly stack: string;
   readonly target?:
-    | { readonly $case: "wanted"; readonly value: WantedStack }
+    | { readonly $case: "desired"; readonly value: DesiredStack }
     | { readonly $case: "rollback"; readonly value: RollbackTarget }
     | { readonly $case: "variables"; readonly value: VariablesTarget }
     | undefined;
@@ -63,7 +63,7 @@ export interface GitCommit {
   readonly branch: GitBranch | undefined;
 }
 
-export interface WantedStack {
+export interface DesiredStack {
   /** Their specs name networks, secrets and configs without ids. */
   readonly services: readonly ReleaseService[];
   readonly networks: readonly NetworkSpec[];
@@ -96,10 +96,10 @@ export interface WantedStack {
     | string
     | undefined;
   /** The risks that the client has found in the Compose files. */
-  readonly questions: readonly WantedStack_Question[];
+  readonly questions: readonly DesiredStack_Question[];
 }
 
-export interface WantedStack_Question {
+export interface DesiredStack_Question {
   readonly id: string;
   readonly text: string;
 }
@@ -107,7 +107,7 @@ export interface WantedStack_Question {
 export interface VariablesTarget {
   /** The services whose settings get new values, and the objects that are new to them. */
   readonly changed:
-    | WantedStack
+    | DesiredStack
     | undefined;
   /** See `SettingsDigest` of the Engine API's request. */
   readonly settingsDigest: string;
@@ -170,8 +170,8 @@ export const ReleaseRequest = {
       writer.uint32(10).string(message.stack);
     }
     switch (message.target?.$case) {
-      case "wanted":
-        WantedStack.encode(message.target.value, writer.uint32(18).fork()).ldelim();
+      case "desired":
+        DesiredStack.encode(message.target.value, writer.uint32(18).fork()).ldelim();
         break;
       case "rollback":
         RollbackTarget.encode(message.target.value, writer.uint32(26).fork()).ldelim();
@@ -226,7 +226,7 @@ export const ReleaseRequest = {
             break;
           }
 
-          message.target = { $case: "wanted", value: WantedStack.decode(reader, reader.uint32()) };
+          message.target = { $case: "desired", value: DesiredStack.decode(reader, reader.uint32()) };
           continue;
         case 3:
           if (tag !== 26) {
@@ -313,8 +313,8 @@ export const ReleaseRequest = {
   fromPartial(object: DeepPartial<ReleaseRequest>): ReleaseRequest {
     const message = createBaseReleaseRequest() as any;
     message.stack = object.stack ?? "";
-    if (object.target?.$case === "wanted" && object.target?.value !== undefined && object.target?.value !== null) {
-      message.target = { $case: "wanted", value: WantedStack.fromPartial(object.target.value) };
+    if (object.target?.$case === "desired" && object.target?.value !== undefined && object.target?.value !== null) {
+      message.target = { $case: "desired", value: DesiredStack.fromPartial(object.target.value) };
     }
     if (object.target?.$case === "rollback" && object.target?.value !== undefined && object.target?.value !== null) {
       message.target = { $case: "rollback", value: RollbackTarget.fromPartial(object.target.value) };
@@ -527,7 +527,7 @@ export const GitCommit = {
   },
 };
 
-function createBaseWantedStack(): WantedStack {
+function createBaseDesiredStack(): DesiredStack {
   return {
     services: [],
     networks: [],
@@ -554,8 +554,8 @@ function createBaseWantedStack(): WantedStack {
   };
 }
 
-export const WantedStack = {
-  encode(message: WantedStack, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+export const DesiredStack = {
+  encode(message: DesiredStack, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     for (const v of message.services) {
       ReleaseService.encode(v!, writer.uint32(10).fork()).ldelim();
     }
@@ -620,15 +620,15 @@ export const WantedStack = {
       writer.uint32(906).string(message.commitAuthor);
     }
     for (const v of message.questions) {
-      WantedStack_Question.encode(v!, writer.uint32(1282).fork()).ldelim();
+      DesiredStack_Question.encode(v!, writer.uint32(1282).fork()).ldelim();
     }
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): WantedStack {
+  decode(input: _m0.Reader | Uint8Array, length?: number): DesiredStack {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseWantedStack() as any;
+    const message = createBaseDesiredStack() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -784,7 +784,7 @@ export const WantedStack = {
             break;
           }
 
-          message.questions.push(WantedStack_Question.decode(reader, reader.uint32()));
+          message.questions.push(DesiredStack_Question.decode(reader, reader.uint32()));
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -795,11 +795,11 @@ export const WantedStack = {
     return message;
   },
 
-  create(base?: DeepPartial<WantedStack>): WantedStack {
-    return WantedStack.fromPartial(base ?? {});
+  create(base?: DeepPartial<DesiredStack>): DesiredStack {
+    return DesiredStack.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<WantedStack>): WantedStack {
-    const message = createBaseWantedStack() as any;
+  fromPartial(object: DeepPartial<DesiredStack>): DesiredStack {
+    const message = createBaseDesiredStack() as any;
     message.services = object.services?.map((e) => ReleaseService.fromPartial(e)) || [];
     message.networks = object.networks?.map((e) => NetworkSpec.fromPartial(e)) || [];
     message.secrets = object.secrets?.map((e) => SecretSpec.fromPartial(e)) || [];
@@ -821,17 +821,17 @@ export const WantedStack = {
     message.projectJson = object.projectJson ?? undefined;
     message.commitSubject = object.commitSubject ?? undefined;
     message.commitAuthor = object.commitAuthor ?? undefined;
-    message.questions = object.questions?.map((e) => WantedStack_Question.fromPartial(e)) || [];
+    message.questions = object.questions?.map((e) => DesiredStack_Question.fromPartial(e)) || [];
     return message;
   },
 };
 
-function createBaseWantedStack_Question(): WantedStack_Question {
+function createBaseDesiredStack_Question(): DesiredStack_Question {
   return { id: "", text: "" };
 }
 
-export const WantedStack_Question = {
-  encode(message: WantedStack_Question, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+export const DesiredStack_Question = {
+  encode(message: DesiredStack_Question, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.id !== "") {
       writer.uint32(10).string(message.id);
     }
@@ -841,10 +841,10 @@ export const WantedStack_Question = {
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): WantedStack_Question {
+  decode(input: _m0.Reader | Uint8Array, length?: number): DesiredStack_Question {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseWantedStack_Question() as any;
+    const message = createBaseDesiredStack_Question() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -871,11 +871,11 @@ export const WantedStack_Question = {
     return message;
   },
 
-  create(base?: DeepPartial<WantedStack_Question>): WantedStack_Question {
-    return WantedStack_Question.fromPartial(base ?? {});
+  create(base?: DeepPartial<DesiredStack_Question>): DesiredStack_Question {
+    return DesiredStack_Question.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<WantedStack_Question>): WantedStack_Question {
-    const message = createBaseWantedStack_Question() as any;
+  fromPartial(object: DeepPartial<DesiredStack_Question>): DesiredStack_Question {
+    const message = createBaseDesiredStack_Question() as any;
     message.id = object.id ?? "";
     message.text = object.text ?? "";
     return message;
@@ -889,7 +889,7 @@ function createBaseVariablesTarget(): VariablesTarget {
 export const VariablesTarget = {
   encode(message: VariablesTarget, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.changed !== undefined) {
-      WantedStack.encode(message.changed, writer.uint32(10).fork()).ldelim();
+      DesiredStack.encode(message.changed, writer.uint32(10).fork()).ldelim();
     }
     if (message.settingsDigest !== "") {
       writer.uint32(18).string(message.settingsDigest);
@@ -912,7 +912,7 @@ export const VariablesTarget = {
             break;
           }
 
-          message.changed = WantedStack.decode(reader, reader.uint32());
+          message.changed = DesiredStack.decode(reader, reader.uint32());
           continue;
         case 2:
           if (tag !== 18) {
@@ -943,7 +943,7 @@ export const VariablesTarget = {
   fromPartial(object: DeepPartial<VariablesTarget>): VariablesTarget {
     const message = createBaseVariablesTarget() as any;
     message.changed = (object.changed !== undefined && object.changed !== null)
-      ? WantedStack.fromPartial(object.changed)
+      ? DesiredStack.fromPartial(object.changed)
       : undefined;
     message.settingsDigest = object.settingsDigest ?? "";
     message.proofs = object.proofs?.map((e) => VariablesTarget_ImageProof.fromPartial(e)) || [];

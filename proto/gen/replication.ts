@@ -26,7 +26,7 @@ export const protobufPackage = "essaim.v1";
 
 export interface RenewRequest {
   readonly owned: readonly OwnerReport[];
-  readonly copies: readonly CopyReport[];
+  readonly copies: readonly ReplicaReport[];
   /** essaimd is about to restart, and asks for long leases. */
   readonly restarting: boolean;
   /** The ids of all volumes that the node knows, also of those without a report. */
@@ -35,7 +35,7 @@ export interface RenewRequest {
   readonly needs?: TaskNeeds | undefined;
 }
 
-/** What the tasks of a node's copies would need there after a failover. */
+/** What the tasks of a node's replicas would need there after a failover. */
 export interface TaskNeeds {
   readonly items: readonly TaskNeed[];
 }
@@ -56,9 +56,9 @@ export interface OwnerReport {
   readonly epoch: number;
   /** The version that the owner has on its disk, and that its kernel enforces. 0 if there is none. */
   readonly enforcedVersion: number;
-  /** By node id: how long ago the copy was equal to the volume. A node is absent if that is unknown. */
+  /** By node id: how long ago the replica was equal to the volume. A node is absent if that is unknown. */
   readonly lagsMs: { [key: string]: number };
-  /** The copies in the owner's own record whose promise it does not have now. */
+  /** The replicas in the owner's own record whose promise it does not have now. */
   readonly silentCopies: readonly string[];
   /** The owner's own record says that a takeover has begun. */
   readonly revoked: boolean;
@@ -72,7 +72,7 @@ export interface OwnerReport_LagsMsEntry {
   readonly value: number;
 }
 
-export interface CopyReport {
+export interface ReplicaReport {
   readonly volumeId: string;
   /** The version that the node has on its disk. */
   readonly version: number;
@@ -82,7 +82,7 @@ export interface CopyReport {
   readonly frozen: boolean;
   /** It was more than `max_lag_ms` behind when it made its last promise. */
   readonly stale: boolean;
-  /** How long ago the copy was equal to the volume; -1 if that is unknown. */
+  /** How long ago the replica was equal to the volume; -1 if that is unknown. */
   readonly ageMs: number;
   /** The version of the record with which the owner has shut down, after it had sent everything. 0 if it has not. */
   readonly closedVersion: number;
@@ -90,7 +90,7 @@ export interface CopyReport {
 }
 
 export interface RenewResponse {
-  /** All volumes of which the node is the owner or has to keep a copy. */
+  /** All volumes of which the node is the owner or has to keep a replica. */
   readonly renewals: readonly Renewal[];
   /** Held volumes that exist, and that the node no longer needs. */
   readonly dropped: readonly string[];
@@ -107,7 +107,7 @@ export interface Renewal {
     | undefined;
   /** Counted from when the owner sent its request. 0 if there is no lease. */
   readonly leaseMs: number;
-  /** `Volume.name`, `Volume.secret_hash` and `Volume.generation` in the record's epoch. With them, the owner finds its data. */
+  /** `Volume.name`, `Volume.data_id` and `Volume.generation` in the record's epoch. With them, the owner finds its data. */
   readonly name: string;
   readonly dataId: string;
   readonly generation: number;
@@ -146,7 +146,7 @@ export const RenewRequest = {
       OwnerReport.encode(v!, writer.uint32(10).fork()).ldelim();
     }
     for (const v of message.copies) {
-      CopyReport.encode(v!, writer.uint32(18).fork()).ldelim();
+      ReplicaReport.encode(v!, writer.uint32(18).fork()).ldelim();
     }
     if (message.restarting !== false) {
       writer.uint32(24).bool(message.restarting);
@@ -179,7 +179,7 @@ export const RenewRequest = {
             break;
           }
 
-          message.copies.push(CopyReport.decode(reader, reader.uint32()));
+          message.copies.push(ReplicaReport.decode(reader, reader.uint32()));
           continue;
         case 3:
           if (tag !== 24) {
@@ -217,7 +217,7 @@ export const RenewRequest = {
   fromPartial(object: DeepPartial<RenewRequest>): RenewRequest {
     const message = createBaseRenewRequest() as any;
     message.owned = object.owned?.map((e) => OwnerReport.fromPartial(e)) || [];
-    message.copies = object.copies?.map((e) => CopyReport.fromPartial(e)) || [];
+    message.copies = object.copies?.map((e) => ReplicaReport.fromPartial(e)) || [];
     message.restarting = object.restarting ?? false;
     message.held = object.held?.map((e) => e) || [];
     message.needs = (object.needs !== undefined && object.needs !== null)
@@ -556,7 +556,7 @@ export const OwnerReport_LagsMsEntry = {
   },
 };
 
-function createBaseCopyReport(): CopyReport {
+function createBaseReplicaReport(): ReplicaReport {
   return {
     volumeId: "",
     version: 0,
@@ -569,8 +569,8 @@ function createBaseCopyReport(): CopyReport {
   };
 }
 
-export const CopyReport = {
-  encode(message: CopyReport, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+export const ReplicaReport = {
+  encode(message: ReplicaReport, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.volumeId !== "") {
       writer.uint32(10).string(message.volumeId);
     }
@@ -598,10 +598,10 @@ export const CopyReport = {
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): CopyReport {
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReplicaReport {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseCopyReport() as any;
+    const message = createBaseReplicaReport() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -670,11 +670,11 @@ export const CopyReport = {
     return message;
   },
 
-  create(base?: DeepPartial<CopyReport>): CopyReport {
-    return CopyReport.fromPartial(base ?? {});
+  create(base?: DeepPartial<ReplicaReport>): ReplicaReport {
+    return ReplicaReport.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<CopyReport>): CopyReport {
-    const message = createBaseCopyReport() as any;
+  fromPartial(object: DeepPartial<ReplicaReport>): ReplicaReport {
+    const message = createBaseReplicaReport() as any;
     message.volumeId = object.volumeId ?? "";
     message.version = object.version ?? 0;
     message.snapshots = object.snapshots?.map((e) => e) || [];
@@ -1080,7 +1080,10 @@ export const ForceTakeoverRequest = {
 
 export type LeasesService = typeof LeasesService;
 export const LeasesService = {
-  /** Role of the caller: worker or manager. Each node with a replicated volume or a copy calls this every few seconds. */
+  /**
+   * Role of the caller: worker or manager. Each node with a replicated volume or a replica calls this every few
+   * seconds.
+   */
   renew: {
     path: "/essaim.v1.Leases/Renew",
     requestStream: false,
@@ -1093,12 +1096,18 @@ export const LeasesService = {
 } as const;
 
 export interface LeasesServer extends UntypedServiceImplementation {
-  /** Role of the caller: worker or manager. Each node with a replicated volume or a copy calls this every few seconds. */
+  /**
+   * Role of the caller: worker or manager. Each node with a replicated volume or a replica calls this every few
+   * seconds.
+   */
   renew: handleUnaryCall<RenewRequest, RenewResponse>;
 }
 
 export interface LeasesClient extends Client {
-  /** Role of the caller: worker or manager. Each node with a replicated volume or a copy calls this every few seconds. */
+  /**
+   * Role of the caller: worker or manager. Each node with a replicated volume or a replica calls this every few
+   * seconds.
+   */
   renew(
     request: RenewRequest,
     callback: (error: ServiceError | null, response: RenewResponse) => void,

@@ -25,7 +25,7 @@ export interface ProblemsRequest_UndeliveredEntry {
 
 export interface NodeReport {
   readonly nodeId: string;
-  /** Why the node has not answered. Then the other fields are empty. */
+  /** Why the node has not responded. Then the other fields are empty. */
   readonly error: string;
   /** Of the data root's file system. */
   readonly freeBytes: number;
@@ -64,7 +64,7 @@ export interface ContainerTrouble {
   readonly name: string;
   /** "" for a plain container. */
   readonly taskId: string;
-  /** Only for a plain container: its restart policy starts it again and again. */
+  /** Only for a plain container: its restart policy starts it repeatedly. */
   readonly looping: boolean;
   readonly exitCode: number;
   /** The kernel has recently killed one of its processes. */
@@ -92,7 +92,7 @@ export interface VolumeGrowth {
   readonly files: number;
 }
 
-/** See `StrayData` in src/shared/base/volume-notices.ts. */
+/** See `StrayData` in src/shared/volumes/volume-notices.ts. */
 export interface StrayReport {
   readonly taskId: string;
   readonly path: string;
@@ -141,7 +141,10 @@ export interface Problem {
   readonly services: readonly Problem_Subject[];
   /** The ids of problems that follow from this one, or that cannot be checked while it lasts. */
   readonly covers: readonly string[];
-  /** The code of the cause of the task or release that shows the problem, and the part of `message` that is made from it. */
+  /**
+   * The code of the cause of the task or release that shows the problem, and the part of `message` that is made from
+   * it.
+   */
   readonly causeCode?: string | undefined;
   readonly reason?:
     | string

@@ -15,7 +15,7 @@ export const protobufPackage = "essaim.v1";
 export interface UsageReport {
   readonly tasks: readonly TaskUsage[];
   readonly traffic: readonly ServiceTraffic[];
-  readonly answers: readonly TaskAnswers[];
+  readonly responses: readonly TaskResponses[];
   /** Sent once, every 10 s and when a session starts. A report without a sample does not replace the previous sample. */
   readonly sample?: NodeSample | undefined;
 }
@@ -47,10 +47,11 @@ export interface TaskSample {
 }
 
 /**
- * How one task has answered the requests of one node's proxy in the last two minutes. Reported only for services whose
- * tasks have changed in that time or whose stack has a release in progress, so that a release can compare new tasks with old ones.
+ * How one task has responded to the requests of one node's proxy in the last two minutes. Reported only for services
+ * whose tasks have changed in that time or whose stack has a release in progress, so that a release can compare new
+ * tasks with old ones.
  */
-export interface TaskAnswers {
+export interface TaskResponses {
   readonly serviceId: string;
   /** The task may have ended, and may no longer be in the store. */
   readonly taskId: string;
@@ -74,29 +75,29 @@ export interface TaskAnswers {
  * The numbers are estimates for all requests, and no sample.
  */
 export interface RequestWaits {
-  /** Answered within 0.5 s. */
+  /** Responded within 0.5 s. */
   readonly fast: number;
-  /** Answered within 2 s. */
+  /** Responded within 2 s. */
   readonly medium: number;
-  /** Answered later. */
+  /** Responded later. */
   readonly slow: number;
   /** The client has left after more than 0.5 s. */
   readonly abandoned: number;
-  /** Those of `abandoned` since the task's last answer. */
-  readonly abandonedSinceAnswer: number;
+  /** Those of `abandoned` since the task's last response. */
+  readonly abandonedSinceResponse: number;
   /** Have waited for more than 0.5 s, and ended after the task had left the route. These are typically long polls. */
   readonly held: number;
   /** Are waiting now. */
   readonly waiting: number;
-  /** Answered in the last 2 s. */
-  readonly justAnswered: number;
+  /** Responded in the last 2 s. */
+  readonly recentResponses: number;
 }
 
 export interface TaskUsage {
   readonly taskId: string;
-  /** Average number of busy processors in the last seconds. */
+  /** Average number of busy CPUs in the last seconds. */
   readonly cpus: number;
-  /** Without the page cache that the kernel can free at once, as in `docker stats`. */
+  /** Without the page cache that the kernel can free immediately, as in `docker stats`. */
   readonly memoryBytes: number;
 }
 
@@ -104,7 +105,7 @@ export interface TaskUsage {
 export interface ServiceTraffic {
   readonly serviceId: string;
   readonly requestsPerSecond: number;
-  /** Requests that a task is answering now, including open WebSockets. */
+  /** Requests that a task is serving now, including open WebSockets. */
   readonly active: number;
   /** Requests that wait for a task. */
   readonly waiting: number;
@@ -126,7 +127,7 @@ export interface RelayUsage_ReportsEntry {
 }
 
 function createBaseUsageReport(): UsageReport {
-  return { tasks: [], traffic: [], answers: [], sample: undefined };
+  return { tasks: [], traffic: [], responses: [], sample: undefined };
 }
 
 export const UsageReport = {
@@ -137,8 +138,8 @@ export const UsageReport = {
     for (const v of message.traffic) {
       ServiceTraffic.encode(v!, writer.uint32(18).fork()).ldelim();
     }
-    for (const v of message.answers) {
-      TaskAnswers.encode(v!, writer.uint32(26).fork()).ldelim();
+    for (const v of message.responses) {
+      TaskResponses.encode(v!, writer.uint32(26).fork()).ldelim();
     }
     if (message.sample !== undefined) {
       NodeSample.encode(message.sample, writer.uint32(34).fork()).ldelim();
@@ -172,7 +173,7 @@ export const UsageReport = {
             break;
           }
 
-          message.answers.push(TaskAnswers.decode(reader, reader.uint32()));
+          message.responses.push(TaskResponses.decode(reader, reader.uint32()));
           continue;
         case 4:
           if (tag !== 34) {
@@ -197,7 +198,7 @@ export const UsageReport = {
     const message = createBaseUsageReport() as any;
     message.tasks = object.tasks?.map((e) => TaskUsage.fromPartial(e)) || [];
     message.traffic = object.traffic?.map((e) => ServiceTraffic.fromPartial(e)) || [];
-    message.answers = object.answers?.map((e) => TaskAnswers.fromPartial(e)) || [];
+    message.responses = object.responses?.map((e) => TaskResponses.fromPartial(e)) || [];
     message.sample = (object.sample !== undefined && object.sample !== null)
       ? NodeSample.fromPartial(object.sample)
       : undefined;
@@ -372,12 +373,12 @@ export const TaskSample = {
   },
 };
 
-function createBaseTaskAnswers(): TaskAnswers {
+function createBaseTaskResponses(): TaskResponses {
   return { serviceId: "", taskId: "", requests: 0, errors: 0, waits: undefined, stage: undefined };
 }
 
-export const TaskAnswers = {
-  encode(message: TaskAnswers, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+export const TaskResponses = {
+  encode(message: TaskResponses, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.serviceId !== "") {
       writer.uint32(10).string(message.serviceId);
     }
@@ -399,10 +400,10 @@ export const TaskAnswers = {
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): TaskAnswers {
+  decode(input: _m0.Reader | Uint8Array, length?: number): TaskResponses {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseTaskAnswers() as any;
+    const message = createBaseTaskResponses() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -457,11 +458,11 @@ export const TaskAnswers = {
     return message;
   },
 
-  create(base?: DeepPartial<TaskAnswers>): TaskAnswers {
-    return TaskAnswers.fromPartial(base ?? {});
+  create(base?: DeepPartial<TaskResponses>): TaskResponses {
+    return TaskResponses.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<TaskAnswers>): TaskAnswers {
-    const message = createBaseTaskAnswers() as any;
+  fromPartial(object: DeepPartial<TaskResponses>): TaskResponses {
+    const message = createBaseTaskResponses() as any;
     message.serviceId = object.serviceId ?? "";
     message.taskId = object.taskId ?? "";
     message.requests = object.requests ?? 0;
@@ -475,7 +476,16 @@ export const TaskAnswers = {
 };
 
 function createBaseRequestWaits(): RequestWaits {
-  return { fast: 0, medium: 0, slow: 0, abandoned: 0, abandonedSinceAnswer: 0, held: 0, waiting: 0, justAnswered: 0 };
+  return {
+    fast: 0,
+    medium: 0,
+    slow: 0,
+    abandoned: 0,
+    abandonedSinceResponse: 0,
+    held: 0,
+    waiting: 0,
+    recentResponses: 0,
+  };
 }
 
 export const RequestWaits = {
@@ -492,8 +502,8 @@ export const RequestWaits = {
     if (message.abandoned !== 0) {
       writer.uint32(32).uint32(message.abandoned);
     }
-    if (message.abandonedSinceAnswer !== 0) {
-      writer.uint32(40).uint32(message.abandonedSinceAnswer);
+    if (message.abandonedSinceResponse !== 0) {
+      writer.uint32(40).uint32(message.abandonedSinceResponse);
     }
     if (message.held !== 0) {
       writer.uint32(48).uint32(message.held);
@@ -501,8 +511,8 @@ export const RequestWaits = {
     if (message.waiting !== 0) {
       writer.uint32(56).uint32(message.waiting);
     }
-    if (message.justAnswered !== 0) {
-      writer.uint32(64).uint32(message.justAnswered);
+    if (message.recentResponses !== 0) {
+      writer.uint32(64).uint32(message.recentResponses);
     }
     return writer;
   },
@@ -547,7 +557,7 @@ export const RequestWaits = {
             break;
           }
 
-          message.abandonedSinceAnswer = reader.uint32();
+          message.abandonedSinceResponse = reader.uint32();
           continue;
         case 6:
           if (tag !== 48) {
@@ -568,7 +578,7 @@ export const RequestWaits = {
             break;
           }
 
-          message.justAnswered = reader.uint32();
+          message.recentResponses = reader.uint32();
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -588,10 +598,10 @@ export const RequestWaits = {
     message.medium = object.medium ?? 0;
     message.slow = object.slow ?? 0;
     message.abandoned = object.abandoned ?? 0;
-    message.abandonedSinceAnswer = object.abandonedSinceAnswer ?? 0;
+    message.abandonedSinceResponse = object.abandonedSinceResponse ?? 0;
     message.held = object.held ?? 0;
     message.waiting = object.waiting ?? 0;
-    message.justAnswered = object.justAnswered ?? 0;
+    message.recentResponses = object.recentResponses ?? 0;
     return message;
   },
 };

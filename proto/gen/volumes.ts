@@ -73,7 +73,7 @@ export interface FoundVolume_LabelsEntry {
 /** Data that the store expects on the node, and that is not there. */
 export interface AbsentVolume {
   readonly volumeId: string;
-  readonly secretHash: string;
+  readonly dataId: string;
   /** A user has removed it. */
   readonly removed: boolean;
   /** The node was to create it, but has a volume of that name whose data is elsewhere, as with NFS or a plugin. */
@@ -88,12 +88,12 @@ export interface OperationReport {
   readonly phase: OperationPhase;
   readonly done: boolean;
   readonly copiedBytes: number;
-  readonly secretHash: string;
+  readonly dataId: string;
   /** Ends the operation without a change. */
   readonly error: string;
 }
 
-/** The answer to a `PointOrder`. */
+/** The response to a `PointOrder`. */
 export interface PointReport {
   readonly volumeId: string;
   readonly pointId: string;
@@ -527,7 +527,7 @@ export const FoundVolume_LabelsEntry = {
 };
 
 function createBaseAbsentVolume(): AbsentVolume {
-  return { volumeId: "", secretHash: "", removed: false, foreign: false, lackedGeneration: 0 };
+  return { volumeId: "", dataId: "", removed: false, foreign: false, lackedGeneration: 0 };
 }
 
 export const AbsentVolume = {
@@ -535,8 +535,8 @@ export const AbsentVolume = {
     if (message.volumeId !== "") {
       writer.uint32(10).string(message.volumeId);
     }
-    if (message.secretHash !== "") {
-      writer.uint32(18).string(message.secretHash);
+    if (message.dataId !== "") {
+      writer.uint32(18).string(message.dataId);
     }
     if (message.removed !== false) {
       writer.uint32(24).bool(message.removed);
@@ -569,7 +569,7 @@ export const AbsentVolume = {
             break;
           }
 
-          message.secretHash = reader.string();
+          message.dataId = reader.string();
           continue;
         case 3:
           if (tag !== 24) {
@@ -607,7 +607,7 @@ export const AbsentVolume = {
   fromPartial(object: DeepPartial<AbsentVolume>): AbsentVolume {
     const message = createBaseAbsentVolume() as any;
     message.volumeId = object.volumeId ?? "";
-    message.secretHash = object.secretHash ?? "";
+    message.dataId = object.dataId ?? "";
     message.removed = object.removed ?? false;
     message.foreign = object.foreign ?? false;
     message.lackedGeneration = object.lackedGeneration ?? 0;
@@ -616,7 +616,7 @@ export const AbsentVolume = {
 };
 
 function createBaseOperationReport(): OperationReport {
-  return { volumeId: "", operationId: "", phase: 0, done: false, copiedBytes: 0, secretHash: "", error: "" };
+  return { volumeId: "", operationId: "", phase: 0, done: false, copiedBytes: 0, dataId: "", error: "" };
 }
 
 export const OperationReport = {
@@ -636,8 +636,8 @@ export const OperationReport = {
     if (message.copiedBytes !== 0) {
       writer.uint32(40).int64(message.copiedBytes);
     }
-    if (message.secretHash !== "") {
-      writer.uint32(50).string(message.secretHash);
+    if (message.dataId !== "") {
+      writer.uint32(50).string(message.dataId);
     }
     if (message.error !== "") {
       writer.uint32(58).string(message.error);
@@ -692,7 +692,7 @@ export const OperationReport = {
             break;
           }
 
-          message.secretHash = reader.string();
+          message.dataId = reader.string();
           continue;
         case 7:
           if (tag !== 58) {
@@ -720,7 +720,7 @@ export const OperationReport = {
     message.phase = object.phase ?? 0;
     message.done = object.done ?? false;
     message.copiedBytes = object.copiedBytes ?? 0;
-    message.secretHash = object.secretHash ?? "";
+    message.dataId = object.dataId ?? "";
     message.error = object.error ?? "";
     return message;
   },

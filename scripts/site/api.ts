@@ -86,7 +86,7 @@ function formatOverview(description: string, routes: readonly Route[]): string {
   return joinBlocks(
     '# API reference',
     description,
-    "Every route may answer with an [Error](types.md#error). [Engine API](../docs/reference/engine-api.md) covers Docker's routes.",
+    "Every route may respond with an [Error](types.md#error). [Engine API](../docs/reference/engine-api.md) covers Docker's routes.",
     'These pages are made from <a href="/openapi.yaml" download>openapi.yaml</a>.',
     formatTable(['Route', 'Role'], rows),
   )

@@ -1,4 +1,6 @@
-/** Makes the site's pages and navigation from the repository. It needs no generator, so that every test run checks them. */
+/**
+ * Makes the site's pages and navigation from the repository. It needs no generator, so that every test run checks them.
+ */
 import { globSync, readFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
 import { formatApiPages } from './api.ts'
@@ -48,7 +50,7 @@ export function createPages(): Pages {
 export function createSidebar(pages: Pages): readonly SidebarGroup[] {
   const toLink = (path: string): Link => ({ text: listHeadings(pages.get(path) ?? '')[0] ?? path, link: `/${path}` })
   const listDirectory = (directory: string): string[] => [...pages.keys()].filter((path) => path.startsWith(directory))
-  const start = ['index.md', 'docs/tutorial.md', 'docs/concepts.md', 'docs/index.md']
+  const start = ['index.md', 'docs/tutorial.md', 'docs/concepts.md', 'docs/comparison.md', 'docs/index.md']
   const inside = ['ARCHITECTURE.md', 'HACKING.md', ...listDirectory('docs/design/')]
   const sections = read(INDEX).split(/^## /m).slice(1)
   return [

@@ -19,7 +19,7 @@ export interface ControlClientComponents {
    * Returns the channel to this node's manager, or undefined while the node is not a manager. Called for each request.
    */
   channel(): Client | undefined
-  /** Resolves when the manager can answer. Each call waits for this, because a manager may have just started. */
+  /** Resolves when the manager can respond. Each call waits for this, because a manager may have just started. */
   ready?(signal?: AbortSignal): Promise<void>
   /** Converts a gRPC error to the error that the manager threw (`fromServiceError` in the manager's rpc directory). */
   errorOf(error: unknown): EssaimError
@@ -29,7 +29,7 @@ export interface ControlClientComponents {
 }
 
 export interface ControlClientOptions {
-  /** Time limit for calls with a single response. It must be longer than the election of a new leader. */
+  /** Timeout for calls with a single response. It must be longer than the election of a new leader. */
   readonly timeoutMs: number
 }
 
@@ -37,7 +37,7 @@ const DEFAULT_CONTROL_TIMEOUT_MS = 20_000
 
 const allowingStale = new WeakSet<AbortSignal>()
 
-/** Lets this node's manager answer the reads that are made with a request's signal, also without a majority. */
+/** Lets this node's manager serve the reads that are made with a request's signal, also without a majority. */
 export function allowStaleReads(signal: AbortSignal): void {
   allowingStale.add(signal)
 }

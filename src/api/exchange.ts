@@ -74,7 +74,7 @@ export class Exchange implements RouteContext {
   /** The body, once `text` has read it. */
   #bytes: Buffer | undefined
   #bodyStream: Readable | undefined
-  #answered: 'no' | 'whole' | 'json-stream' | 'stream' | 'hijacked' = 'no'
+  #responseKind: 'none' | 'whole' | 'json-stream' | 'stream' | 'hijacked' = 'none'
 
   constructor(input: ExchangeInput) {
     this.#input = input
@@ -100,12 +100,12 @@ export class Exchange implements RouteContext {
     return this.#bodyStream
   }
 
-  /** Ends the body if the client sends nothing for `stallMs`. The whole transfer has no time limit. */
+  /** Ends the body if the client sends nothing for `stallMs`. The whole transfer has no timeout. */
   #withStallLimit(body: Readable): Readable {
     const { request, limits } = this.#input
     request.setTimeout(limits.stallMs, () => {
       if (request.readableEnded) return
-      // Data is waiting to be read, so the delay is ours and not the client's. Start the time limit again.
+      // Data is waiting to be read, so the delay is ours and not the client's. Start the timeout again.
       if (body.readableLength > 0) request.setTimeout(limits.stallMs)
       else body.destroy(deadlineExceeded('body-stalled', 'timed out waiting for more of the request body'))
     })
@@ -113,6 +113,7 @@ export class Exchange implements RouteContext {
     return body
   }
 
+  /** @throws resource-exhausted `body-too-large`; unavailable `body-cut` if the client disconnects early */
   async body(): Promise<unknown> {
     return (this.received = parseJsonBody(await this.text(), this.headers['content-type']))
   }
@@ -120,6 +121,8 @@ export class Exchange implements RouteContext {
   /**
    * Reads the body. Can be called several times. When a route takes over the connection, its stream starts after the
    * body.
+   *
+   * @throws resource-exhausted `body-too-large`; unavailable `body-cut` if the client disconnects early
    */
   text(): Promise<string> {
     return (this.#text ??= this.#readInTime())
@@ -170,6 +173,7 @@ export class Exchange implements RouteContext {
     this.#input.response.setHeader(name, value)
   }
 
+  /** @throws Error if the response has already begun */
   json(status: number, value: unknown): void {
     // An authorisation plugin gets the whole body.
     if (Array.isArray(value) && value.length > LIST_PART_ITEMS && !this.review)
@@ -181,12 +185,13 @@ export class Exchange implements RouteContext {
     else this.#respond(jsonResponse(status, value))
   }
 
+  /** @throws Error if the response has already begun */
   empty(status: number): void {
     this.#respond({ status, contentType: '', body: '' })
   }
 
   #respond(whole: ResponseSummary): void {
-    this.#answer('whole')
+    this.#beginResponse('whole')
     const refuse = (error: unknown): void => {
       const { status, message } = replyOfError(error)
       this.#send(jsonResponse(status, { message }))
@@ -208,8 +213,9 @@ export class Exchange implements RouteContext {
     this.review?.({ status, contentType, body: '' }).catch(() => (socket ?? response).destroy())
   }
 
+  /** @throws Error if the response has already begun */
   stream(status: number, contentType: string, headers: Readonly<Record<string, string>> = {}): Writable {
-    this.#answer('stream')
+    this.#beginResponse('stream')
     this.#reviewStream(status, contentType)
     const { response } = this.#input
     response.writeHead(status, { 'Content-Type': contentType, ...headers })
@@ -218,8 +224,9 @@ export class Exchange implements RouteContext {
     return response
   }
 
+  /** @throws Error if the response has already begun */
   jsonStream(status = 200, contentType = 'application/json'): JsonStream {
-    this.#answer('json-stream')
+    this.#beginResponse('json-stream')
     this.#reviewStream(status, 'application/json')
     const { response } = this.#input
     response.writeHead(status, { 'Content-Type': contentType })
@@ -238,8 +245,9 @@ export class Exchange implements RouteContext {
     }
   }
 
+  /** @throws Error if the response has already begun */
   hijack(contentType: string): Duplex {
-    this.#answer('hijacked')
+    this.#beginResponse('hijacked')
     const { request, response, socket } = this.#input
     const protocol = request.headers.upgrade
     this.#reviewStream(socket === undefined || protocol === undefined ? 200 : 101, contentType)
@@ -265,6 +273,7 @@ export class Exchange implements RouteContext {
     })
   }
 
+  /** @throws invalid-argument `not-websocket` unless the request asks for an upgrade */
   async webSocket(): Promise<Duplex> {
     const { request, response, socket } = this.#input
     if (socket === undefined) throw invalidArgument('not-websocket', 'not websocket protocol')
@@ -273,7 +282,7 @@ export class Exchange implements RouteContext {
     response.detachSocket(socket)
     try {
       const connection = upgradeToWebSocket(request, socket, { text: this.version < 28 })
-      this.#answer('hijacked')
+      this.#beginResponse('hijacked')
       this.#reviewStream(101, '')
       return ignoringErrors(connection)
     } catch (error) {
@@ -286,17 +295,17 @@ export class Exchange implements RouteContext {
   fail(thrown: unknown): void {
     const { request, response, socket } = this.#input
     const { status, message } = replyOfError(thrown)
-    if (this.#answered === 'no') {
+    if (this.#responseKind === 'none') {
       // The code may come from another node.
       if (thrown instanceof EssaimError && status !== 404 && /^[a-z\d-]{1,64}$/.test(thrown.code))
         response.setHeader(ERROR_CODE_HEADER, thrown.code)
       if (status === 304) this.empty(304)
       else if (socket === undefined && !request.complete) this.#refuseEarly(status, { message })
       else this.json(status, { message })
-    } else if (this.#answered === 'json-stream') {
+    } else if (this.#responseKind === 'json-stream') {
       if (response.writableEnded) return
       response.end(`${JSON.stringify({ errorDetail: { ...exitCodeOf(thrown), message }, error: message })}\r\n`)
-    } else if (this.#answered === 'stream') {
+    } else if (this.#responseKind === 'stream') {
       // The status has already been sent. Only a broken connection can show that the response is incomplete.
       response.destroy()
     } else {
@@ -310,7 +319,7 @@ export class Exchange implements RouteContext {
    * connection is closed, so that no part of the body is read as another request.
    */
   #refuseEarly(status: number, value: unknown): void {
-    this.#answer('whole')
+    this.#beginResponse('whole')
     const { request, response, clock, limits } = this.#input
     const text = `${JSON.stringify(value)}\n`
     response.writeHead(status, {
@@ -327,9 +336,9 @@ export class Exchange implements RouteContext {
     request.unpipe().once('end', end).once('close', end).resume()
   }
 
-  #answer(kind: 'whole' | 'json-stream' | 'stream' | 'hijacked'): void {
-    if (this.#answered !== 'no') throw new Error(`a route answered twice: ${this.method} ${this.path}`)
-    this.#answered = kind
+  #beginResponse(kind: 'whole' | 'json-stream' | 'stream' | 'hijacked'): void {
+    if (this.#responseKind !== 'none') throw new Error(`a route responded twice: ${this.method} ${this.path}`)
+    this.#responseKind = kind
   }
 }
 

@@ -1,4 +1,7 @@
-/** Serves the routes that `src/shared/api-types/routes` declares. A handler gets a checked request, and returns its reply. */
+/**
+ * Serves the routes that `src/shared/api-types/routes` declares. A handler gets a checked request, and returns its
+ * reply.
+ */
 import { Readable, type Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type * as z from 'zod/mini'
@@ -25,7 +28,7 @@ export type RouteCall<Name extends OwnRoute> = Caller & {
 
 type Download = string | Uint8Array | AsyncIterable<Uint8Array>
 
-type Answer<Route> = Route extends { reply: infer Schema }
+type RouteResponse<Route> = Route extends { reply: infer Schema }
   ? Promise<Infer<Schema>>
   : Route extends { lines: infer Schema }
     ? AsyncIterable<Infer<Schema>>
@@ -41,7 +44,7 @@ type Answer<Route> = Route extends { reply: infer Schema }
  */
 export function ownRoute<Name extends OwnRoute>(
   name: Name,
-  handler: NoInfer<(call: RouteCall<Name>) => Answer<OwnRoutes[Name]>>,
+  handler: NoInfer<(call: RouteCall<Name>) => RouteResponse<OwnRoutes[Name]>>,
 ): ApiRoute {
   const declaration: RouteDeclaration = OWN_ROUTES[name]
   return {
@@ -96,12 +99,12 @@ function decodeParameter(query: Query, name: string, schema: z.core.$ZodType): u
 async function send(
   ctx: RouteContext,
   { status, reply, lines, download }: RouteDeclaration,
-  answer: unknown,
+  response: unknown,
 ): Promise<void> {
-  if (reply !== undefined) ctx.json(status ?? 200, answer)
-  else if (lines !== undefined) await sendLines(ctx, answer as AsyncIterable<unknown>)
-  else if (download !== undefined) await sendDownload(ctx, download, answer as Download)
-  else if (status === 101) await joinConnections(ctx.hijack('application/vnd.docker.raw-stream'), answer as Duplex)
+  if (reply !== undefined) ctx.json(status ?? 200, response)
+  else if (lines !== undefined) await sendLines(ctx, response as AsyncIterable<unknown>)
+  else if (download !== undefined) await sendDownload(ctx, download, response as Download)
+  else if (status === 101) await joinConnections(ctx.hijack('application/vnd.docker.raw-stream'), response as Duplex)
   else ctx.empty(status ?? 200)
 }
 

@@ -90,7 +90,7 @@ export interface ApiRoute {
   /** Minor number of the first API version with this route. Defaults to 24. */
   readonly since?: ApiVersion
   /**
-   * True for requests without a time limit, such as following logs or transferring images. They may not use the last
+   * True for requests without a timeout, such as following logs or transferring images. They may not use the last
    * free connections, so that `ps` and `stop` always work. Defaults to false.
    */
   readonly long?: boolean | ((query: Query) => boolean)
@@ -135,7 +135,11 @@ export class Query {
     return !['', '0', 'no', 'false', 'none'].includes(value.trim().toLowerCase())
   }
 
-  /** Returns an integer, or undefined when the parameter is absent or empty. */
+  /**
+   * Returns an integer, or undefined when the parameter is absent or empty.
+   *
+   * @throws invalid-argument `bad-parameter` if the value is not an integer
+   */
   integer(name: string): number | undefined {
     const value = this.#params.get(name)
     if (value === null || value === '') return undefined
@@ -168,7 +172,11 @@ function parseFilters(text: string): ReadonlyMap<string, readonly string[]> {
   )
 }
 
-/** Refuses filters that the route does not know, with Docker's message. */
+/**
+ * Refuses filters that the route does not know, with Docker's message.
+ *
+ * @throws invalid-argument `bad-filter` for an unknown filter
+ */
 export function checkFilterKeys(filters: ReadonlyMap<string, readonly string[]>, known: readonly string[]): void {
   for (const key of filters.keys()) {
     if (!known.includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)

@@ -122,7 +122,7 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
   const connections = new ConnectionLimit(limits.connections, clock, logger)
   const serving = { ...options, limits, connections, clock, logger, authorization, observe }
   const router = createRouter([...components.routes, ...unservedRoutes(components.routes)])
-  const answer = (request: IncomingMessage, response: ServerResponse, share?: ServerShare, socket?: Socket): void => {
+  const respond = (request: IncomingMessage, response: ServerResponse, share?: ServerShare, socket?: Socket): void => {
     handle(router, request, response, { ...serving, socket, share }).catch((error: unknown) => {
       logger.error({ error, url: request.url }, 'request failed with an unexpected error')
       response.destroy()
@@ -136,10 +136,10 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
       // As in Docker, idle connections are not closed, because a client could be sending a request at that moment. They
       // are only closed when the limit for connections is reached.
       server.keepAliveTimeout = 0
-      // The transfer of an archive and an attached stream have no time limit.
+      // The transfer of an archive and an attached stream have no timeout.
       server.requestTimeout = 0
       server.on('request', (request: IncomingMessage, response: ServerResponse) => {
-        if (share?.takes?.(request) !== false) answer(request, response, share)
+        if (share?.takes?.(request) !== false) respond(request, response, share)
       })
       server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) => {
         // A client can close its connection at any time. The exchange handles this in `close`.
@@ -162,7 +162,7 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
         // This was a normal HTTP response. Close the connection, even if the client keeps its side open.
         response.on('finish', () => socket.destroySoon())
         if (head.length > 0) socket.unshift(head)
-        answer(request, response, share, socket)
+        respond(request, response, share, socket)
       })
       server.on('clientError', (error: Error, socket: Duplex) => {
         if (takeOverHttp2(server, socket, error)) return

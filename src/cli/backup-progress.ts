@@ -10,7 +10,7 @@ const REPEAT_MS = 10_000
 
 const ACTIVITIES: Readonly<Record<BackupActivity['Kind'], string>> = {
   save: 'backup',
-  prune: 'clean-up',
+  prune: 'cleanup',
   verify: 'verification',
   test: 'test',
   restore: 'restore',

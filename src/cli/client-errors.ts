@@ -28,14 +28,14 @@ const CLASS_OF_STATUS: Readonly<Record<number, ErrorClass>> = {
   503: 'unavailable',
 }
 
-const NO_ANSWER = 'Is the machine up, and does its firewall allow this port?'
+const NO_RESPONSE = 'Is the machine up, and does its firewall allow this port?'
 const NETWORK_ADVICE: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'Is essaimd running, and has an admin run "essaim api enable"?',
   ECONNRESET: 'It has closed the connection. Is this the port of the API, and does the context have a valid key?',
   EAI_AGAIN: 'The host name cannot be looked up. Is this machine online?',
   ENETUNREACH: 'Is this machine online?',
-  EHOSTUNREACH: NO_ANSWER,
-  ETIMEDOUT: NO_ANSWER,
+  EHOSTUNREACH: NO_RESPONSE,
+  ETIMEDOUT: NO_RESPONSE,
 }
 
 export function toConnectionError(error: unknown, endpoint: EngineEndpoint): Error {
@@ -124,7 +124,7 @@ export function warnOfExpiry(endpoint: EngineEndpoint, nowMs: number): string | 
     if (!issuer.includes('essaim-users') || leftMs <= 0 || leftMs > KEY_WARNING_MS) return undefined
     return `your key expires on ${validToDate.toISOString().slice(0, 10)}; run "essaim key renew"`
   } catch {
-    // The connection reports a damaged certificate.
+    // The connection reports a corrupt certificate.
     return undefined
   }
 }

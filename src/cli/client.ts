@@ -94,10 +94,10 @@ export function createEngineClient(endpoint: EngineEndpoint, settings: ClientOpt
       const text = await readText(response).catch((error: unknown) => {
         throw options?.signal?.aborted === true ? error : brokenOff(method, error)
       })
-      return (text.trim() === '' ? undefined : parseAnswer(text, endpoint)) as T
+      return (text.trim() === '' ? undefined : parseResponse(text, endpoint)) as T
     },
     async *messages<T>(method: string, path: string, options?: ApiCallOptions) {
-      for await (const line of readLines(await raw(method, path, options))) yield parseAnswer(line, endpoint) as T
+      for await (const line of readLines(await raw(method, path, options))) yield parseResponse(line, endpoint) as T
     },
     hijack(path, options = {}) {
       const headers = { ...options.headers, Connection: 'Upgrade', Upgrade: 'tcp' }
@@ -125,10 +125,10 @@ const isRead = (method: string): boolean => method === 'GET' || method === 'HEAD
 
 function brokenOff(method: string, cause: unknown): Error {
   const doubt = isRead(method) ? '' : '. The change may have been made: check that before you run the command again'
-  return unavailable('connection-lost', `the connection to the engine broke before its answer${doubt}`, { cause })
+  return unavailable('connection-lost', `the connection to the engine broke before its response${doubt}`, { cause })
 }
 
-function parseAnswer(text: string, { url }: EngineEndpoint): unknown {
+function parseResponse(text: string, { url }: EngineEndpoint): unknown {
   try {
     return JSON.parse(text)
   } catch (cause) {
@@ -190,7 +190,7 @@ class Calls {
     method: string,
     path: string,
     options: ApiCallOptions,
-    awaitAnswer: (request: ClientRequest) => Promise<T>,
+    waitForResponse: (request: ClientRequest) => Promise<T>,
     mayRepeat = this.#mayFailOver && options.stream === undefined,
   ): Promise<T> {
     const contact = await this.contact()
@@ -207,14 +207,14 @@ class Calls {
     if (options.stream !== undefined) sendStream(options.stream, request)
     else request.end(options.body === undefined ? undefined : JSON.stringify(options.body))
     try {
-      return await awaitAnswer(request)
+      return await waitForResponse(request)
     } catch (cause) {
       const error = toConnectionError(cause, endpoint)
       if (!hasCode(error, 'no-engine') && !hasCode(error, 'ssh')) throw error
       if (this.#mayFailOver) this.#contact = undefined
       if (wasConnected() && !isRead(method)) throw brokenOff(method, cause)
       if (!mayRepeat) throw error
-      return await this.make(method, path, options, awaitAnswer, false)
+      return await this.make(method, path, options, waitForResponse, false)
     }
   }
 }

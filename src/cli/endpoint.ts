@@ -81,6 +81,7 @@ function defaultSocket(): string {
   return existing ?? DEFAULT_SOCKETS[0]
 }
 
+/** @throws invalid-argument `host` if the text is malformed */
 export function parseHost(text: string, tls: TlsFiles | undefined): EngineEndpoint {
   const full = text.includes('://') ? text : `tcp://${text}`
   if (full.startsWith('unix://')) return { kind: 'unix', path: full.slice('unix://'.length), url: full }

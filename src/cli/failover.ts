@@ -11,15 +11,15 @@ import { open } from './transport.ts'
 /** The other managers that a context knows. */
 export interface KnownManagers {
   readonly endpoints: readonly EngineEndpoint[]
-  /** '' until the context's engine has answered once. */
+  /** '' until the context's engine has responded once. */
   readonly clusterId: string
   /** False for a command that acts on one machine, such as `rm` or `swarm leave`. */
   readonly mayReplace: boolean
-  /** Gets the answer of the manager in use. */
+  /** Gets the response of the manager in use. */
   learn(contact: Contact): void
 }
 
-/** An engine that has answered a ping. */
+/** An engine that has responded to a ping. */
 export interface Contact {
   readonly endpoint: EngineEndpoint
   readonly headers: IncomingHttpHeaders
@@ -42,8 +42,8 @@ async function ping(endpoint: EngineEndpoint, signal?: AbortSignal): Promise<Con
 }
 
 /**
- * Returns the context's own engine if it is a manager that hears the leader. Otherwise returns such a manager of the same
- * cluster, or else whichever answers.
+ * Returns the context's own engine if it is a manager that hears the leader. Otherwise returns such a manager of the
+ * same cluster, or else whichever responds.
  *
  * @throws the error of the context's own engine
  */
@@ -90,7 +90,7 @@ async function race(own: EngineEndpoint, { endpoints, clusterId }: KnownManagers
   if (found !== undefined) return found
   const [cause] = results
   const { name, message } = cause as Error
-  const first = name === 'AbortError' ? `${own.url} does not answer.` : message
+  const first = name === 'AbortError' ? `${own.url} does not respond.` : message
   const hosts = endpoints.map(({ url }) => url).join(', ')
   throw unavailable('no-engine', `${first} The other managers cannot be reached either: ${hosts}`, { cause })
 }

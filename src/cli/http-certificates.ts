@@ -22,7 +22,11 @@ export const CERTIFICATE_OPTIONS = [
   { flags: '--email <string>', help: 'Your address for the certificate authority; setting it accepts the terms' },
 ]
 
-/** Returns the fields of `POST /http/enable` for these options. */
+/**
+ * Returns the fields of `POST /http/enable` for these options.
+ *
+ * @throws invalid-argument `bad-option` if the file given to `--acme-ca` is unusable
+ */
 export function certificateSettings(options: OptionValues): object {
   const caFile = options['acmeCa'] as string | undefined
   return {

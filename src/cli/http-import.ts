@@ -11,7 +11,7 @@ const stateOf = ({ Problem, Warnings }: ImportedItem): string =>
 function printItems(cli: Cli, items: readonly ImportedItem[]): void {
   cli.stdout.write(renderTable([['NAME', 'STATE'], ...items.map((item) => [item.Name, stateOf(item)])]))
   for (const { Name, Problem, Warnings } of items) {
-    if (Problem !== '') cli.stderr.write(`ERROR: ${Name}: its routes answer 503: ${Problem}\n`)
+    if (Problem !== '') cli.stderr.write(`ERROR: ${Name}: its routes respond with 503: ${Problem}\n`)
     for (const warning of Warnings) cli.stderr.write(`WARNING: ${Name}: ${warning}\n`)
   }
 }

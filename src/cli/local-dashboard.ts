@@ -1,4 +1,4 @@
-/** Serves the dashboard on this machine's loopback, with the rights of the current context. */
+/** Serves the dashboard on this machine's loopback, with the permissions of the current context. */
 import { once } from 'node:events'
 import type { AddressInfo, Socket } from 'node:net'
 import { join } from 'node:path'
@@ -40,6 +40,7 @@ export class LocalBackend implements DashboardBackend {
     return /^(127\.0\.0\.1|localhost|\[::1\])(:\d+)?$/.test(host)
   }
 
+  /** @throws unauthenticated `link-used` if the code is unknown or already used */
   async logIn(login: LoginRequest): Promise<string> {
     if (!('Code' in login) || !this.#codes.delete(hashSecret(login.Code)))
       throw unauthenticated('link-used', 'this link was already used')
@@ -52,6 +53,7 @@ export class LocalBackend implements DashboardBackend {
     this.#tokens.delete(hashSecret(token))
   }
 
+  /** @throws unauthenticated `session-unknown` for an unknown token */
   identify(token: string) {
     if (!this.#tokens.has(hashSecret(token))) throw unauthenticated('session-unknown', 'your session has ended')
     return {}
@@ -62,7 +64,11 @@ export class LocalBackend implements DashboardBackend {
   }
 }
 
-/** Runs until the command is interrupted. The port 0 means any free one. */
+/**
+ * Runs until the command is interrupted. The port 0 means any free one.
+ *
+ * @throws failed-precondition `not-manager` unless the engine is a manager
+ */
 export async function serveLocalDashboard(cli: Cli, port: number): Promise<void> {
   const client = cli.client()
   const { Swarm } = await client.call('GET /info', { signal: cli.signal })

@@ -71,10 +71,10 @@ function fromHelper(helper: string, registry: string): Record<string, string> {
   const { fault, out } = runHelper(helper, 'get', registry)
   if (fault !== undefined && out.includes(NOT_FOUND)) return {}
   if (fault !== undefined) throw helperFailed('getting', fault, out)
-  const answer = JSON.parse(out) as { readonly Username: string; readonly Secret: string }
-  return answer.Username === '<token>'
-    ? { identitytoken: answer.Secret, serveraddress: registry }
-    : { username: answer.Username, password: answer.Secret, serveraddress: registry }
+  const response = JSON.parse(out) as { readonly Username: string; readonly Secret: string }
+  return response.Username === '<token>'
+    ? { identitytoken: response.Secret, serveraddress: registry }
+    : { username: response.Username, password: response.Secret, serveraddress: registry }
 }
 
 interface Stored {
@@ -116,6 +116,8 @@ function helperFailed(doing: 'getting' | 'storing' | 'erasing', fault: string, o
 /**
  * Stores credentials with the credential helper, if one is configured. Otherwise stores them unencrypted in
  * config.json, and returns its path.
+ *
+ * @throws failed-precondition `credential-helper` if the helper fails
  */
 export function storeCredentials(
   configDir: string,

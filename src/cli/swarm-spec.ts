@@ -39,6 +39,7 @@ export const EMPTY_SPEC: SwarmSpecObject = {
   EncryptionConfig: {},
 }
 
+/** @throws invalid-argument `flag` unless the value is active, pause or drain */
 export function checkAvailability({ availability }: OptionValues): void {
   if (!['active', 'pause', 'drain'].includes(String(availability).toLowerCase()))
     throw invalidArgument(
@@ -54,7 +55,12 @@ const addressFields = (options: OptionValues): object => ({
   ...(options['availability'] !== 'active' && { Availability: options['availability'] }),
 })
 
-/** Returns the node's id. */
+/**
+ * Returns the node's id.
+ *
+ * @throws invalid-argument `flag` for `--encrypt` with `--force-new-cluster`
+ * @throws failed-precondition `not-encrypted` if the engine ignored `--encrypt`
+ */
 export async function initSwarm(
   client: EngineClient,
   options: OptionValues,
@@ -152,7 +158,11 @@ function parseExternalCa(text: string): Record<string, unknown> {
   return { Protocol: protocol, URL: url, ...(cacert !== undefined && { CACert: pemFile(cacert) }), Options: options }
 }
 
-/** Returns the content of a file that a flag names. */
+/**
+ * Returns the content of a file that a flag names.
+ *
+ * @throws invalid-argument `flag` if the file cannot be read
+ */
 export function pemFile(file: string): string {
   try {
     return readFileSync(file, 'utf8')

@@ -19,8 +19,8 @@ export function listSwarmVolumes(
 }
 
 /**
- * Returns the result of `ask`, or undefined if the engine has to answer for itself: it is no manager, or the swarm does not
- * know the volume. A manager without a leader is an error.
+ * Returns the result of `ask`, or undefined if the engine has to respond for itself: it is no manager, or the swarm
+ * does not know the volume. A manager without a leader is an error.
  */
 export async function fromSwarm<T>(ask: () => Promise<T>): Promise<T | undefined> {
   try {

@@ -50,7 +50,12 @@ export function readTraefikFile(file: string, environment: Environment): Values 
   })
 }
 
-/** Reads a static or dynamic configuration. @param file its name decides between TOML and YAML */
+/**
+ * Reads a static or dynamic configuration.
+ *
+ * @param file its name decides between TOML and YAML
+ * @throws invalid-argument `traefik-file` if the text is malformed or has conflicting values
+ */
 export const readTraefikText = (file: string, text: string): Values => combine(file, flatten(parseFile(file, text), ''))
 
 function parseFile(file: string, given?: string): Readonly<Record<string, unknown>> {

@@ -10,8 +10,8 @@ import type { EngineEndpoint, SshDestination, TlsFiles } from './endpoint.ts'
 
 /** Creates a request. Its headers are not sent yet. */
 export async function open(endpoint: EngineEndpoint, options: RequestOptions): Promise<ClientRequest> {
-  // Errors before the answer reach the caller's own listener. Later ones reach the response, or do not matter: ssh exits
-  // after the last byte, and a TLS port resets the connection after it has refused plain HTTP.
+  // Errors before the response reach the caller's own listener. Later ones reach the response, or do not matter: ssh
+  // exits after the last byte, and a TLS port resets the connection after it has refused plain HTTP.
   return (await createRequest(endpoint, options)).on('error', () => undefined)
 }
 
@@ -76,7 +76,7 @@ function tlsOptions({ ca, cert, key, verify }: TlsFiles): {
   return { ...(ca && { ca }), ...(cert && { cert }), ...(key && { key }), rejectUnauthorized: verify }
 }
 
-/** Time limit for connecting, as in Docker's client. It overrides the user's ssh configuration. */
+/** Timeout for connecting, as in Docker's client. It overrides the user's ssh configuration. */
 const SSH_CONNECT_SECONDS = 30
 
 /**

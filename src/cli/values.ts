@@ -2,7 +2,11 @@
 import { invalidArgument } from '../shared/base/errors.ts'
 import { ageNs, durationNs, sizeBytes } from '../shared/base/units.ts'
 
-/** Parses a duration of Go's form `1m30s`. Returns nanoseconds. */
+/**
+ * Parses a duration of Go's form `1m30s`. Returns nanoseconds.
+ *
+ * @throws invalid-argument `flag-value` if the text is malformed
+ */
 export function parseDuration(flag: string, text: string): number {
   const nanoseconds = durationNs(text)
   if (nanoseconds === undefined)
@@ -13,7 +17,11 @@ export function parseDuration(flag: string, text: string): number {
   return nanoseconds
 }
 
-/** Parses a size such as `64m` or `1.5GiB`, in powers of 1024. Returns bytes. */
+/**
+ * Parses a size such as `64m` or `1.5GiB`, in powers of 1024. Returns bytes.
+ *
+ * @throws invalid-argument `flag-value` if the text is malformed
+ */
 export function parseSize(flag: string, text: string): number {
   const bytes = sizeBytes(text)
   if (bytes === undefined)
@@ -28,7 +36,11 @@ export function parsePairs(pairs: readonly string[] | undefined): Record<string,
   )
 }
 
-/** Converts the values of `--filter key=value` to the API's format. */
+/**
+ * Converts the values of `--filter key=value` to the API's format.
+ *
+ * @throws invalid-argument `flag-value` for a malformed filter
+ */
 export function parseFilters(filters: readonly string[] | undefined): Record<string, readonly string[]> {
   const parsed: Record<string, string[]> = {}
   for (const filter of filters ?? []) {
@@ -61,17 +73,20 @@ function findTimeOfDay(text: string, nowMs: number, since: string | undefined): 
   return isLater ? date.getTime() : date.setDate(date.getDate() + 1)
 }
 
-/** Converts a time of day to RFC 3339, because only the client knows its time zone. Returns any other text unchanged. */
+/**
+ * Converts a time of day to RFC 3339, because only the client knows its time zone. Returns any other text unchanged.
+ */
 export function resolveTimeOfDay(text: string | undefined, nowMs: number): string | undefined {
   if (text === undefined || !TIME_OF_DAY.test(text)) return text
   return new Date(findTimeOfDay(text, nowMs, undefined)).toISOString().replace('.000', '')
 }
 
 /**
- * Converts a time to the engine's format (seconds.nanoseconds). Accepts an age (`42m`, `3d`), an RFC 3339 time, a date, a
- * time of day, or seconds since the epoch.
+ * Converts a time to the engine's format (seconds.nanoseconds). Accepts an age (`42m`, `3d`), an RFC 3339 time, a date,
+ * a time of day, or seconds since the epoch.
  *
  * @param since for the end of a period: its beginning, in the engine's format
+ * @throws invalid-argument `time` if the text is malformed
  */
 export function parseInstant(text: string | undefined, nowMs: number, since?: string): string | undefined {
   if (text === undefined || text === '' || text === '0') return undefined

@@ -1,4 +1,6 @@
-/** What `essaim volume restore` and `essaim backup restore` have in common: the question, the restore, and its report. */
+/**
+ * What `essaim volume restore` and `essaim backup restore` have in common: the question, the restore, and its report.
+ */
 import type { RestoredVolume } from '../shared/api-types/backups.ts'
 import { describeEntry, type HistoryRestoreRequest } from '../shared/api-types/volume-history.ts'
 import { invalidArgument } from '../shared/base/errors.ts'
@@ -26,7 +28,11 @@ export const inSeconds = (time: string): string => time.replace(/\.\d+Z$/, 'Z')
 export const formatAge = (time: string, nowMs: number): string =>
   `${humanDuration(Math.max(0, nowMs - Date.parse(time)) / 1_000).toLowerCase()} ago`
 
-/** Asks only at a terminal, and not for `--as`, which replaces nothing. */
+/**
+ * Asks only at a terminal, and not for `--as`, which replaces nothing.
+ *
+ * @throws invalid-argument `bad-restore` if a flag has an empty value
+ */
 export async function restoreVolumes(
   cli: Cli,
   chosen: Pick<HistoryRestoreRequest, 'Volumes' | 'Points' | 'OnlyBackups'>,
@@ -36,7 +42,7 @@ export async function restoreVolumes(
   // With an unset shell variable, `--as` would replace the live data.
   const empty = ['as', 'at', 'point'].find((flag) => [options[flag]].flat().includes(''))
   if (empty !== undefined) throw invalidArgument('bad-restore', `--${empty} must not be empty`)
-  const wanted = {
+  const requested = {
     ...chosen,
     At: resolveTimeOfDay(at, cli.now()),
     As: as,
@@ -45,7 +51,7 @@ export async function restoreVolumes(
     Keep: options['keep'] as string[] | undefined,
   }
   const asks = cli.stdin.isTTY && options['yes'] !== true && as === undefined
-  const body = asks ? await askAbout(cli, wanted) : wanted
+  const body = asks ? await askAbout(cli, requested) : requested
   if (body === undefined) {
     cli.stderr.write('Nothing was changed.\n')
     return 1
@@ -62,8 +68,8 @@ export async function restoreVolumes(
 }
 
 /** Returns a request for exactly the data that the user has agreed to; undefined after a no. */
-async function askAbout(cli: Cli, wanted: HistoryRestoreRequest): Promise<HistoryRestoreRequest | undefined> {
-  const plan = await cli.client().call('POST /volume-history/restore', { body: { ...wanted, DryRun: true } })
+async function askAbout(cli: Cli, requested: HistoryRestoreRequest): Promise<HistoryRestoreRequest | undefined> {
+  const plan = await cli.client().call('POST /volume-history/restore', { body: { ...requested, DryRun: true } })
   for (const volume of plan) {
     const { Time, Source, Warning } = volume
     cli.stdout.write(
@@ -76,7 +82,7 @@ async function askAbout(cli: Cli, wanted: HistoryRestoreRequest): Promise<Histor
       'The tasks that use it restart without the later changes. The current data is kept, so you can undo this.\n',
     )
   if (!(await confirmed(cli, 'Restore?'))) return undefined
-  return { ...wanted, At: undefined, Points: plan.map(({ Source }) => Source.ID) }
+  return { ...requested, At: undefined, Points: plan.map(({ Source }) => Source.ID) }
 }
 
 function report(

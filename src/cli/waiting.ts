@@ -62,21 +62,21 @@ export function withWaitingLines(client: EngineClient, terminal: Terminal): Engi
   return withRoutes({
     ...client,
     json<T>(method: string, path: string, options?: ApiCallOptions) {
-      const answer = client.json<T>(method, path, options)
+      const pending = client.json<T>(method, path, options)
       const activity = method === 'POST' ? findText(ACTIVITIES, path) : undefined
       return SILENT.test(path)
-        ? answer
-        : announceWait(terminal, activity ?? `Waiting for ${client.endpoint.url}`, answer)
+        ? pending
+        : announceWait(terminal, activity ?? `Waiting for ${client.endpoint.url}`, pending)
     },
     raw(method, path, options) {
-      const answer = client.raw(method, path, options)
+      const pending = client.raw(method, path, options)
       const text = findText(STREAMS, path)
       if (text !== undefined && method !== 'HEAD') {
-        const received = answer.then((response) => once(response, 'close'))
+        const received = pending.then((response) => once(response, 'close'))
         // The caller gets each error.
         announceWait(terminal, text, received).catch(() => undefined)
       }
-      return answer
+      return pending
     },
     async *messages<T>(method: string, path: string, options?: ApiCallOptions) {
       const messages = client.messages<T>(method, path, options)

@@ -131,7 +131,7 @@ function reloadAttributes(configuration: Configuration, hostname: string): Reado
   }
 }
 
-/** A failed system call in a periodic check must not end the daemon. The next period repeats the check. */
+/** A failed system call in a periodic check must not crash the daemon. The next period repeats the check. */
 function createDaemonClock(logger: Logger): Clock {
   const clock = systemClock()
   const attempt = (action: () => void): void => {

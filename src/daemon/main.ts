@@ -17,7 +17,7 @@ import { PRODUCT_ROOT } from './paths.ts'
 import { isMachineShuttingDown, notifySystemd } from './process/systemd.ts'
 
 /**
- * Time limit for stopping. SIGTERM must end the daemon within 5 seconds. If the machine shuts down,
+ * Timeout for stopping. SIGTERM must stop the daemon within 5 seconds. If the machine shuts down,
  * `--shutdown-timeout` is added for stopping the containers, and some time for a load balancer and replicated volumes.
  */
 const STOP_DEADLINE_MS = 4_500
@@ -67,7 +67,7 @@ async function main(): Promise<void> {
     process.exit(0)
   }
   for (const signal of ['SIGTERM', 'SIGINT'] as const) process.on(signal, () => void stop(signal).catch(fail))
-  // Writing to a disconnected client must not end the daemon.
+  // Writing to a disconnected client must not crash the daemon.
   process.on('SIGPIPE', () => undefined)
   process.on('SIGHUP', () => {
     try {
@@ -78,7 +78,7 @@ async function main(): Promise<void> {
       logger.error({ reason: messageOf(error) }, 'cannot reload the configuration')
     }
   })
-  // An error in one call must not end the daemon, which serves the API, DNS and published ports of all containers.
+  // An error in one call must not crash the daemon, which serves the API, DNS and published ports of all containers.
   process.on('unhandledRejection', (error) =>
     logger.error(
       { error: error instanceof Error ? (error.stack ?? error.message) : String(error) },

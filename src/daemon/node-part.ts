@@ -20,7 +20,7 @@ export interface DaemonStop {
 }
 
 export interface NodePart {
-  /** Continues with what an earlier process has left. A rejection ends the daemon. */
+  /** Continues with what an earlier process has left. A rejection stops the daemon. */
   start?(): Promise<void> | void
   stop?(options: DaemonStop): Promise<void> | void
   /** Routes that the part adds to the Engine API. One that is open to other roles than admin must check `ctx.user`. */

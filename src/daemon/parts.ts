@@ -30,10 +30,10 @@ import { createLogPart } from './wiring/logs.ts'
 import type { MachineFacts } from './wiring/machine.ts'
 import { createMachinesPart } from './wiring/machines.ts'
 import { createDependentsPart } from './wiring/node-dependents.ts'
-import { createPortAnswers } from './wiring/open-ports.ts'
+import { createPortResponder } from './wiring/open-ports.ts'
 import { createReleaseImagesPart } from './wiring/release-images.ts'
 import { createUsagePart } from './wiring/metrics.ts'
-import { createDataAnswers, createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
+import { createDataResponder, createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
 import { createReplicator, FAILOVER_USER, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
 import { createRestorePoints } from './wiring/restore-points.ts'
 import { createVolumeHistory } from './wiring/volume-history.ts'
@@ -212,8 +212,8 @@ function createFeatures(basics: Basics, parts: MemberParts) {
       ...parts,
       makeRoom: (directory, bytes) => points.space.makeRoomIn(directory, bytes, 'move'),
     }),
-    createDataAnswers(basics, parts),
-    createPortAnswers(parts),
+    createDataResponder(basics, parts),
+    createPortResponder(parts),
     createDependentsPart({ ...parts, clock }),
     createDatabaseUpgrades(basics, {
       ...parts,
@@ -229,8 +229,8 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     { workerFeature: httpRoutes(proxy) },
     { start: () => devices.watch(clock, parts.describe), stop: () => devices.stop() },
     { stop: () => parts.globalNetworks.stop() },
-    loopPart(cluster.createTagAnswers(basics, parts)),
-    loopPart(cluster.createIpamAnswers(basics, parts)),
+    loopPart(cluster.createTagQueryLoop(basics, parts)),
+    loopPart(cluster.createIpamQueryLoop(basics, parts)),
   ]
   return { features, metrics, historyStore, logs, releaseImages, points }
 }

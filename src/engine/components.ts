@@ -18,9 +18,9 @@ export interface ClusterNetworks {
    * `network-not-attachable`
    */
   attach(request: AttachmentRequest): Promise<Attachment>
-  /** Releases the address, or does so later if no manager answers. Never rejects. */
+  /** Releases the address, or does so later if no manager responds. Never rejects. */
   detach(attachment: Attachment): Promise<void>
-  /** Gives the address another name in DNS, or does so later if no manager answers. Never rejects. */
+  /** Gives the address another name in DNS, or does so later if no manager responds. Never rejects. */
   rename(taskId: string, containerName: string): Promise<void>
 }
 
@@ -60,7 +60,10 @@ export interface EngineOptions {
   readonly devices: DeviceCatalog
   /** Called when a container has its network and its volumes, before its program runs. A rejection fails the start. */
   beforeStart?(containerId: string): Promise<void>
-  /** Returns true if the node itself cannot write or start a process now, or with `doubtsRuntime`, a container. Must not reject. */
+  /**
+   * Returns true if the node itself cannot write or start a process now, or with `doubtsRuntime`, a container. Must not
+   * reject.
+   */
   isNodeImpaired?(options: { readonly doubtsRuntime: boolean }): Promise<boolean>
   /** Called before a file of a task's log is deleted, by rotation or with its container. It may move the file away. */
   keepLog?(log: TaskLog, file: string): Promise<void>
@@ -118,5 +121,5 @@ export const DEFAULT_LOG_DRIVER = 'json-file'
 export const DEFAULT_CONMON = '/usr/bin/conmon'
 export const DEFAULT_CGROUP_PARENT = '/essaim'
 export const DEFAULT_SHM_BYTES = 64 * 1024 * 1024
-/** This many keep two processors busy with crun. More would only wait in the kernel. */
+/** This many keep two CPUs busy with crun. More would only wait in the kernel. */
 export const DEFAULT_LAUNCH_LIMIT = 4

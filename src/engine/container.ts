@@ -14,8 +14,8 @@ export class Container {
   readonly queue = new SerialQueue()
   readonly execIds = new Set<string>()
   /**
-   * Secrets and configs of a task, which must never reach a disk. They are lost when this process ends, but the mounted
-   * copies stay.
+   * Secrets and configs of a task, which must never reach a disk. They are lost when this process exits, but the
+   * mounted copies stay.
    */
   memoryFiles: readonly MemoryFile[] = []
   /** See `CreateOptions.secretEnv`. */
@@ -90,13 +90,14 @@ export class Container {
     return this.facts.mounts
   }
 
-  /** Resolves when the current run has ended and is recorded. Resolves at once if the container is not running. */
+  /** Resolves when the current run has ended and is recorded. Resolves immediately if the container is not running. */
   get ended(): Promise<void> {
     return this.#ended.promise
   }
 
   /**
-   * Calls the listener once when the current run has ended and is recorded, or at once if the container is not running.
+   * Calls the listener once when the current run has ended and is recorded, or immediately if the container is not
+   * running.
    * @returns a function that removes the listener
    */
   onEnd(listener: () => void): () => void {

@@ -9,16 +9,16 @@ import type { UserNamespaces } from '../runtime/userns/index.ts'
 import type { CgroupLeaving, Cgroups, ExitWatch, OciRuntime } from '../runtime/container/index.ts'
 import { DEFAULT_CGROUP_PARENT, type EngineAction, type EngineOptions } from './components.ts'
 import type { Container } from './container.ts'
-import type { ContainerDirectory } from './directory.ts'
+import type { ContainerIndex } from './container-index.ts'
 import type { EventHub } from './event-hub.ts'
 import type { FormerDirectories } from './files/former-directories.ts'
 import type { RecordStore } from './record.ts'
 
 export interface EngineContext {
   readonly options: EngineOptions
-  readonly directory: ContainerDirectory
+  readonly containerIndex: ContainerIndex
   readonly records: RecordStore
-  /** The containers whose records cannot be read, by id. They are not in `directory`. */
+  /** The containers whose records cannot be read, by id. They are not in `containerIndex`. */
   readonly quarantine: RecordQuarantine
   /** Cleanups and recoveries that have failed. */
   readonly retries: RetryList
@@ -75,8 +75,8 @@ export function shortDigest(text: string): string {
 }
 
 /**
- * Resolves when the container's record would survive a power failure. Call this before a change is acknowledged. Tasks and
- * containers that remove themselves do not wait, because they do not start again after a boot.
+ * Resolves when the container's record would survive a power failure. Call this before a change is acknowledged. Tasks
+ * and containers that remove themselves do not wait, because they do not start again after a boot.
  */
 export async function syncRecord({ records }: EngineContext, { facts }: Container): Promise<void> {
   const outlivesBoot = facts.task === undefined && !facts.hostConfig.AutoRemove && facts.temporary !== true

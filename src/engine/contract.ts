@@ -21,7 +21,7 @@ import type { EngineEvent } from '../shared/api-types/events.ts'
 import type { TaskEviction } from '../shared/causes/task-codes.ts'
 import type { ContainerUsage } from '../shared/base/resource-counters.ts'
 import type { Restriction } from '../shared/causes/restrictions.ts'
-import type { StrayData } from '../shared/base/volume-notices.ts'
+import type { StrayData } from '../shared/volumes/volume-notices.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
@@ -165,7 +165,7 @@ export interface CreateOptions {
   /** Variables with secrets, as `NAME=value`. They are kept like `memoryFiles`, and `inspect` does not show them. */
   readonly secretEnv?: readonly string[]
   /**
-   * The caller removes the container. If the daemon ends before that, it removes the container at its next start.
+   * The caller removes the container. If the daemon exits before that, it removes the container at its next start.
    * Its files are not synced until `keep` turns it into a normal container. It gets none of its image's volumes.
    */
   readonly temporary?: boolean
@@ -225,7 +225,10 @@ export interface EngineProcess {
    * @throws resource-exhausted `no-free-ids`; failed-precondition `cannot-remap`
    */
   holdRemapping(userNamespace: string | undefined): Promise<HeldRemapping>
-  /** Returns the mapping that gives directories the sandbox's shifted owners, or undefined if this node cannot map layers. */
+  /**
+   * Returns the mapping that gives directories the sandbox's shifted owners, or undefined if this node cannot map
+   * layers.
+   */
   sandboxMapping(): DirectoryMapping | undefined
   /** Describes quarantined records and failed cleanups. */
   warnings(): readonly string[]
@@ -236,8 +239,8 @@ export interface EngineProcess {
   /** Stops the engine. The containers keep running. */
   stop(): Promise<void>
   /**
-   * Ends all running containers. Call this before `stop` when the machine shuts down. They do not count as stopped by a
-   * user, so their restart policies apply at the next boot.
+   * Stops all running containers. Call this before `stop` when the machine shuts down. They do not count as stopped by
+   * a user, so their restart policies apply at the next boot.
    */
   endContainers(withinMs: number): Promise<void>
 }
@@ -272,9 +275,9 @@ export interface ContainerControl {
   /** Sets whether tasks and builds are evicted when memory runs out. This lasts until the machine restarts. */
   allowEvictions(isAllowed: boolean): void
   /**
-   * Runs `work` while the containers cannot write: running ones are frozen, and stopped ones cannot start. Health checks
-   * and `exec` wait. The containers resume after `limitMs`, also if the daemon hangs, and at once if it is killed. `work`
-   * must not call the engine for these containers. Unknown ids are ignored.
+   * Runs `work` while the containers cannot write: running ones are frozen, and stopped ones cannot start. Health
+   * checks and `exec` wait. The containers resume after `limitMs`, even if the daemon hangs, and immediately if it is
+   * killed. `work` must not call the engine for these containers. Unknown ids are ignored.
    *
    * @throws conflict `pause-interrupted` if a signal has resumed a container; the result of `work` is then invalid
    * @throws deadline-exceeded `freeze-too-long`; `work` may then still run
@@ -343,7 +346,10 @@ export interface ContainerFiles {
     signal?: AbortSignal,
   ): Promise<{ readonly stat: PathStat; readonly archive: Readable }>
   statArchive(reference: string, path: string, signal?: AbortSignal): Promise<PathStat>
-  /** Looks for files that the container has written to an anonymous volume above one of its mounts, and for a database that misses its mount. */
+  /**
+   * Looks for files that the container has written to an anonymous volume above one of its mounts, and for a database
+   * that misses its mount.
+   */
   findStrayData(reference: string): Promise<StrayData | undefined>
   /** Returns where the container keeps its data, or would if it started. Mounts its volumes for a moment. */
   findData(reference: string): Promise<ContainerData>
@@ -360,14 +366,19 @@ export interface ContainerFiles {
 
 /** Connects containers to networks, and disconnects them. */
 export interface ContainerNetworks {
-  /** Connects to a TCP port of the container. @throws conflict `container-not-running`, `shared-network`, `port-closed` */
+  /**
+   * Connects to a TCP port of the container.
+   * @throws conflict `container-not-running`, `shared-network`, `port-closed`
+   */
   dial(reference: string, port: number): Promise<Duplex>
   connectNetwork(reference: string, network: NetworkName, settings: EndpointSettings): Promise<void>
   /** Disconnects the containers of users from the cluster's networks. Only logs failures. */
   leaveClusterNetworks(): Promise<void>
   /** With `force`, the reference can also name the endpoint of a container that no longer exists. */
   disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void>
-  /** Returns the name of the container, if it holds the attachment with this `taskId` or is waiting for any attachment. */
+  /**
+   * Returns the name of the container, if it holds the attachment with this `taskId` or is waiting for any attachment.
+   */
   findAttachedName(containerId: string, taskId: string): string | undefined
 }
 

@@ -14,7 +14,7 @@ import {
   type EngineOptions,
 } from './components.ts'
 import type { EngineContext } from './context.ts'
-import { ContainerDirectory } from './directory.ts'
+import { ContainerIndex } from './container-index.ts'
 import { EventHub } from './event-hub.ts'
 import { FormerDirectories } from './files/former-directories.ts'
 import { readKernelFeatures } from './create/kernel-features.ts'
@@ -37,7 +37,7 @@ export function createContext(options: EngineOptions, onExit: (id: string, exitC
       new OciRuntime(path, conmon, join(execRoot, 'runtime'), leaving, clock),
     ]),
   )
-  const directory = new ContainerDirectory()
+  const containerIndex = new ContainerIndex()
   const kernel = readKernelFeatures(cgroups, options.apparmor ?? false)
   const retries = new RetryList(options)
   const userNamespaces = new UserNamespaces({
@@ -46,11 +46,11 @@ export function createContext(options: EngineOptions, onExit: (id: string, exitC
     execRoot,
     maySetLimits: kernel.capabilities.includes('CAP_SYS_RESOURCE'),
     sharedIds: options.remappedIds,
-    listUsers: () => listNamespaceUsers(directory.all()),
+    listUsers: () => listNamespaceUsers(containerIndex.all()),
   })
   return {
     options,
-    directory,
+    containerIndex,
     userNamespaces,
     records: new RecordStore(options),
     quarantine: new RecordQuarantine(options),

@@ -1,12 +1,12 @@
 /**
  * The node's container engine. It combines runtime and data plane for the Engine API and the worker's executor.
  *
- * Guarantees: containers keep running when this process ends. After a start, even after a SIGKILL, all running
+ * Guarantees: containers keep running when this process exits. After a start, even after a SIGKILL, all running
  * containers are found again, ended ones have their exit code, and incomplete ones are removed. Every field of a create
  * request has an effect or is refused (`create/fields.ts`).
  *
- * `operations/` has one file for each interface of `contract.ts`. Each finds the container, and calls the directory that
- * does the work.
+ * `operations/` has one file for each interface of `contract.ts`. Each finds the container, and calls the directory
+ * that does the work.
  *
  * Callers must first start images, snapshots, volumes and the network plane, and then the engine. They must stop them
  * in the opposite order.

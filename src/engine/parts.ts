@@ -29,7 +29,7 @@ export interface EngineParts {
 
 export function createEngineParts(options: EngineOptions): EngineParts {
   const context = createContext(options, (id, exitCode) => {
-    const container = context.directory.find(id)
+    const container = context.containerIndex.find(id)
     if (container) lifecycle.reportEnd(container, exitCode)
     else if (!context.quarantine.has(id)) context.exits.discard(id)
   })
@@ -44,7 +44,7 @@ export function createEngineParts(options: EngineOptions): EngineParts {
   const get = (reference: string): Container => {
     // The name of a task stays unknown, so that its service can replace it.
     if (findQuarantined(context, reference)?.startsWith(reference) === true) throw quarantined(`container ${reference}`)
-    return findLink(context.directory, reference)?.target ?? context.directory.get(reference)
+    return findLink(context.containerIndex, reference)?.target ?? context.containerIndex.get(reference)
   }
   return { context, execs, health, forwarding, eraser, lifecycle, ending, memory, get }
 }

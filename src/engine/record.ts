@@ -113,8 +113,8 @@ export interface ContainerProgress {
   /** Host ids that the current run uses. Absent if its root is root on the host. */
   remapped?: IdRanges
   /**
-   * Host directories that the container could write to, but that are not the `source` of one of its mounts: the real path
-   * of a source with symbolic links, or the `device` of a volume. See `files/host-sources.ts`.
+   * Host directories that the container could write to, but that are not the `source` of one of its mounts: the real
+   * path of a source with symbolic links, or the `device` of a volume. See `files/host-sources.ts`.
    */
   writableFolders?: readonly string[]
   /** Addresses on the cluster's networks that the current run holds. */
@@ -142,13 +142,13 @@ const FILE_LIMIT_BYTES = 256 * 1024
  * Each fsync blocks one of libuv's threads, which other work needs too. Waiting costs little: the next journal
  * commit of the file system covers all records that were written meanwhile.
  */
-const SYNCS_AT_ONCE = 2
+const MAX_CONCURRENT_SYNCS = 2
 
 export class RecordStore {
   readonly #dataRoot: string
   readonly #root: string
   readonly #bundles: string
-  readonly #syncs = pLimit(SYNCS_AT_ONCE)
+  readonly #syncs = pLimit(MAX_CONCURRENT_SYNCS)
   readonly #logger: Logger
   /** Size of each container's file in bytes. */
   readonly #sizes = new Map<string, number>()
@@ -262,7 +262,7 @@ export class RecordStore {
     try {
       appendFileSync(path, line, { mode: 0o600 })
     } catch (error) {
-      // Remove the incomplete line. Otherwise it would damage the next one.
+      // Remove the incomplete line. Otherwise it would corrupt the next one.
       const size = this.#sizes.get(id)
       if (size !== undefined) truncateSync(path, size)
       throw error
@@ -287,7 +287,8 @@ export class RecordStore {
   /**
    * Resolves when the last `save` would survive a power failure.
    *
-   * On the file systems that overlayfs can write to (ext4, xfs, btrfs), syncing a file also syncs its parent directories.
+   * On the file systems that overlayfs can write to (ext4, xfs, btrfs), syncing a file also syncs its parent
+   * directories.
    */
   sync(id: string): Promise<void> {
     return this.#syncs(() => this.#sync(id))

@@ -7,7 +7,7 @@ import type { Container } from './container.ts'
 import { cgroupOf, parentCgroup, shortDigest, type EngineContext } from './context.ts'
 import type { ContainerStrain, TaskExtras } from './contract.ts'
 
-/** Shares of the process ids that all containers may use. One bug can be in several previews at once. */
+/** Shares of the process ids that all containers may use. One bug can be in several previews at the same time. */
 const STACK_SHARE = 1 / 4
 const PREVIEWS_SHARE = 1 / 2
 /** A tenth of the default, by the version of cgroups. */
@@ -51,14 +51,16 @@ export function limitStackCgroups(context: EngineContext, container: Container):
 /** Removes the cgroups that only a deleted container has used. */
 export function removeStackCgroups(context: EngineContext, deleted: Container): void {
   for (const cgroup of listSharedCgroups(context, deleted)) {
-    const isUsed = context.directory.all().some(({ facts }) => facts.hostConfig.CgroupParent.startsWith(cgroup))
+    const isUsed = context.containerIndex.all().some(({ facts }) => facts.hostConfig.CgroupParent.startsWith(cgroup))
     if (!isUsed) context.cgroups.removeIfEmpty(cgroup)
   }
 }
 
-/** Returns the container with the most processes and threads, for the node and each stack that has no process ids left. */
+/**
+ * Returns the container with the most processes and threads, for the node and each stack that has no process ids left.
+ */
 export function listProcessStrains(context: EngineContext): readonly ContainerStrain[] {
-  const running = context.directory.all().filter((container) => container.running)
+  const running = context.containerIndex.all().filter((container) => container.running)
   const check = (kind: ContainerStrain['kind'], cgroup: string, members: readonly Container[]): ContainerStrain[] => {
     const isFull = readPids(context, cgroup, 'current') >= readPids(context, cgroup, 'max') * NEARLY_ALL
     if (!isFull) return []

@@ -19,7 +19,9 @@ export interface StartProbeComponents {
   readonly plane: Pick<NetworkPlane, 'network'>
 }
 
-/** Returns a function that rejects with the reason if no container can start. Calls at the same time share one probe. */
+/**
+ * Returns a function that rejects with the reason if no container can start. Calls at the same time share one probe.
+ */
 export function createStartProbe(components: StartProbeComponents): () => Promise<void> {
   let running: Promise<void> | undefined
   return () => {

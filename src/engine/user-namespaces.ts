@@ -14,7 +14,7 @@ import {
 } from '../runtime/userns/index.ts'
 import type { Volume } from '../shared/api-types/volumes.ts'
 import { messageOf, throwIfTransient } from '../shared/base/errors.ts'
-import { isTimeZonePath, isTmpfsVolume } from '../shared/base/harmless-mounts.ts'
+import { isTimeZonePath, isTmpfsVolume } from '../shared/volumes/harmless-mounts.ts'
 import { isKernelAtLeast } from '../runtime/spec/index.ts'
 import type { Container } from './container.ts'
 import type { EngineContext } from './context.ts'
@@ -97,8 +97,8 @@ export function hostIdsOf({ userNamespaces }: EngineContext, container: Containe
 }
 
 /**
- * Decides the rights of the helper that copies a container's files. With `--userns-remap`, a container may have directories
- * of the host, which `docker cp` reaches as in Docker.
+ * Decides the privileges of the helper that copies a container's files. With `--userns-remap`, a container may have
+ * directories of the host, which `docker cp` reaches as in Docker.
  *
  * @param ids the container's ids on the host
  */
@@ -136,7 +136,9 @@ export async function probeSandbox({ options, retries }: EngineContext): Promise
   return undefined
 }
 
-/** Converts the paths of a container's files to paths that have its host ids. They are valid until this is disposed of. */
+/**
+ * Converts the paths of a container's files to paths that have its host ids. They are valid until this is disposed of.
+ */
 export interface ContainerMapping extends Disposable {
   /** Undefined if the container has the host's ids. All paths then stay the same. */
   readonly remapping: Remapping | undefined
@@ -162,7 +164,9 @@ export async function openMapping(context: EngineContext, container: Container):
   }
 }
 
-/** Builds, restore tests and database upgrades bind directories of essaimd. Directories of the host are never mapped. */
+/**
+ * Builds, restore tests and database upgrades bind directories of essaimd. Directories of the host are never mapped.
+ */
 function isDaemonDirectory({ options }: EngineContext, { facts }: Container, path: string): boolean {
   // A database's upgrade also has the bind mounts of its service.
   if (facts.userNamespace !== undefined) return facts.temporary === true && !isTimeZonePath(path)

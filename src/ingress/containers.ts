@@ -57,7 +57,10 @@ export async function readContainers({
   return [...new Set([...routed, ...logins])].map((candidate) => toRoutedContainer(candidate, isOverlay))
 }
 
-/** Labels that a container inherits from its image do not count: otherwise the author of an image could take any host name. */
+/**
+ * Labels that a container inherits from its image do not count: otherwise the author of an image could take any host
+ * name.
+ */
 function toCandidate(container: ContainerSummary, imageLabels: Labels): Candidate {
   const isOwn = (key: string): boolean => imageLabels[key] !== container.Labels[key]
   // Keep `middlewares` and `entrypoints` of a router whose rule the user has set. Otherwise an image with the same

@@ -14,7 +14,7 @@ export interface HttpEndpoint {
   readonly port?: number
 }
 
-/** The complete wanted state. Objects that have not changed keep their identity, so that results can be cached. */
+/** The complete desired state. Objects that have not changed keep their identity, so that results can be cached. */
 export interface HttpAssignment {
   readonly listeners: HttpListeners
   readonly services: readonly HttpService[]
@@ -28,8 +28,8 @@ export interface HttpAssignment {
 
 export interface AssignedProxy {
   /**
-   * Sets the wanted state. Undefined ends the proxy. Resolves when the proxy has this state or a newer one, or when the
-   * first attempt has failed; it is then retried. Never rejects.
+   * Sets the desired state. Undefined ends the proxy. Resolves when the proxy has this state or a newer one, or when
+   * the first attempt has failed; it is then retried. Never rejects.
    */
   assign(assignment: HttpAssignment | undefined): Promise<void>
   /** Resolves when the tasks that the assignment lists as finishing may stop. Call it after `assign`. Never rejects. */

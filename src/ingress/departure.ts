@@ -36,7 +36,9 @@ export class Departure {
     this.#checkedAtMs = this.#components.clock.monotonicMs()
   }
 
-  /** Resolves when the visitors have left, or after `DEPARTURE_LIMIT_MS`. Without a balancer, it resolves at once. */
+  /**
+   * Resolves when the visitors have left, or after `DEPARTURE_LIMIT_MS`. Without a balancer, it resolves immediately.
+   */
   async announce(): Promise<void> {
     const { clock, logger } = this.#components
     if (clock.monotonicMs() - this.#checkedAtMs > WATCHED_MS) return

@@ -11,7 +11,7 @@ import { once } from 'node:events'
 import { rmSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { join } from 'node:path'
-import type { ServiceTraffic, TaskAnswers } from '../../proto/gen/usage.ts'
+import type { ServiceTraffic, TaskResponses } from '../../proto/gen/usage.ts'
 import { PROXY_NOT_STARTED } from '../shared/api-types/errors.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import { readDate } from '../shared/base/dates.ts'
@@ -107,7 +107,7 @@ export class HttpProxy implements AssignedProxy {
       request: (route: Route, request: LoggedRequest) => this.#record(route, request),
       waiting: () => this.#onWaiting?.(),
       healthChecked: () => this.departure.recordHealthCheck(),
-      // After a failure, the loop's back-off decides when to try again.
+      // After a failure, the loop's backoff decides when to try again.
       lost: () => {
         if (this.#loop.failure === '') this.#checkNow()
       },
@@ -173,10 +173,10 @@ export class HttpProxy implements AssignedProxy {
     return this.#serviceMeter.traffic(loads, this.#components.clock.monotonicMs())
   }
 
-  /** Returns how the tasks of recently changed services have answered. Call it once a second. */
-  async answers(): Promise<readonly TaskAnswers[]> {
+  /** Returns how the tasks of recently changed services have responded. Call it once a second. */
+  async responses(): Promise<readonly TaskResponses[]> {
     await this.#readCounters()
-    return this.#taskMeter.answers(this.#components.clock.monotonicMs())
+    return this.#taskMeter.responses(this.#components.clock.monotonicMs())
   }
 
   async #readCounters(): Promise<void> {
@@ -190,7 +190,7 @@ export class HttpProxy implements AssignedProxy {
     if (server === this.#dashboard) return
     this.#dashboard?.close().closeAllConnections()
     this.#dashboard = server
-    // Without an assignment, a round would end the HAProxy of an earlier essaimd.
+    // Without an assignment, a round would stop the HAProxy of an earlier essaimd.
     if (this.#assignment === undefined) return
     this.#isStale = true
     this.#loop.kick()

@@ -6,11 +6,11 @@ import { messageOf } from '../shared/base/errors.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import { ReconcileLoop } from '../shared/base/reconcile-loop.ts'
 
-/** getaddrinfo(3) does not tell how long an answer is valid. */
+/** getaddrinfo(3) does not tell how long a response is valid. */
 const LOOKUP_PERIOD_MS = 30_000
 
 interface Host {
-  /** The last answer. It stays while lookups fail, so that a broken DNS server stops no route. */
+  /** The last response. It stays while lookups fail, so that a broken DNS server stops no route. */
   addresses: readonly string[]
   /** Why the last lookup failed, or ''. */
   failure: string

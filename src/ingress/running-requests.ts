@@ -1,7 +1,7 @@
 /** Lets the running requests of a route finish before a task that it needs is stopped. */
 import type { HttpService } from '../../proto/gen/dispatcher.ts'
 import { sleep, type Clock } from '../shared/base/clock.ts'
-import { FINISH_TIMEOUT_MS } from '../shared/base/running-requests.ts'
+import { FINISH_TIMEOUT_MS } from '../shared/http-routes/running-requests.ts'
 import type { Haproxy } from './haproxy/index.ts'
 
 const POLL_MS = 25

@@ -1,17 +1,19 @@
 /**
- * Counts how each task answers, and each service in each stage of its stack. A release compares its new tasks with the
+ * Counts how each task responds, and each service in each stage of its stack. A release compares its new tasks with the
  * old ones, and its own stage with the previous one. Times are monotonic.
  */
-import type { TaskAnswers } from '../../proto/gen/usage.ts'
+import type { TaskResponses } from '../../proto/gen/usage.ts'
 import type { HttpAssignment } from './contract.ts'
 import { CONNECT_TIMEOUT_MS } from './haproxy/files.ts'
 import type { LoggedRequest, ServerCounters } from './haproxy/index.ts'
 import { SLICE_MS, SlidingWindow } from './meters.ts'
 
-/** Two minutes: the old tasks' answers are still known when the new ones have started. */
+/** Two minutes: the old tasks' responses are still known when the new ones have started. */
 const WINDOW_SLICES = 12
 const WINDOW_MS = WINDOW_SLICES * SLICE_MS
-/** These limits are a factor of four apart, so that a small change of speed cannot turn fast answers into slow ones. */
+/**
+ * These limits are a factor of four apart, so that a small change of speed cannot turn fast responses into slow ones.
+ */
 const FAST_MS = 500
 export const SLOW_MS = 2_000
 /** The counters are read every second, so this many readings span two seconds. */
@@ -19,7 +21,7 @@ const KEPT_READINGS = 3
 
 type EndedRequest = Pick<LoggedRequest, 'server' | 'status' | 'latencyMs' | 'durationMs' | 'weight'>
 
-/** See `TaskAnswers` and `RequestWaits`. */
+/** See `TaskResponses` and `RequestWaits`. */
 type Tally = Record<'requests' | 'errors' | 'fast' | 'medium' | 'slow' | 'abandoned' | 'held', number>
 
 const NO_REQUESTS: Readonly<Tally> = { requests: 0, errors: 0, fast: 0, medium: 0, slow: 0, abandoned: 0, held: 0 }
@@ -27,18 +29,18 @@ const NO_REQUESTS: Readonly<Tally> = { requests: 0, errors: 0, fast: 0, medium: 
 /** A task, or a service during one stage. */
 interface Subject {
   readonly key: string
-  readonly identity: Pick<TaskAnswers, 'serviceId' | 'taskId' | 'stage'>
+  readonly identity: Pick<TaskResponses, 'serviceId' | 'taskId' | 'stage'>
   readonly sinceMs: number
   /** Set when it gets no further requests. */
   leftAtMs: number | undefined
   waiting: number
-  abandonedSinceAnswer: number
-  /** The last readings of `ServerCounters.answered`, oldest first. */
-  answered: readonly number[]
+  abandonedSinceResponse: number
+  /** The last readings of `ServerCounters.responses`, oldest first. */
+  responses: readonly number[]
 }
 
 function createSubject(key: string, identity: Subject['identity'], sinceMs: number): Subject {
-  return { key, identity, sinceMs, leftAtMs: undefined, waiting: 0, abandonedSinceAnswer: 0, answered: [0] }
+  return { key, identity, sinceMs, leftAtMs: undefined, waiting: 0, abandonedSinceResponse: 0, responses: [0] }
 }
 
 const toAddress = (server: string): string => server.slice(0, server.lastIndexOf(':'))
@@ -97,14 +99,14 @@ export class TaskMeter {
     if (previous !== undefined) {
       previous.leftAtMs = nowMs
       previous.waiting = 0
-      next.answered = previous.answered
+      next.responses = previous.responses
       this.#justEnded.add(previous)
     }
     const kept = earlier.filter((each) => each.key !== next.key && !isExpired(each, nowMs))
     this.#stages.set(serviceId, [next, ...kept])
   }
 
-  /** Returns true while a release may need the answers of the service. Only then are its counters worth reading. */
+  /** Returns true while a release may need the responses of the service. Only then are its counters worth reading. */
   isReported(serviceId: string): boolean {
     return this.#reportedUntilMs.has(serviceId) || this.#watched.has(serviceId)
   }
@@ -112,7 +114,8 @@ export class TaskMeter {
   /** Counts a line of the proxy's log. */
   record(request: EndedRequest, nowMs: number): void {
     const { server, status, latencyMs, durationMs, weight } = request
-    // A kernel accepts or refuses a connection at once. Silence comes from a dead node, and says nothing about the program.
+    // A kernel accepts or refuses a connection immediately. Silence comes from a dead node, and says nothing about the
+    // program.
     if (status === 503 && latencyMs < 0 && durationMs >= CONNECT_TIMEOUT_MS) return
     const task = this.#byAddress.get(toAddress(server))
     if (task === undefined) return
@@ -137,7 +140,7 @@ export class TaskMeter {
     else if (latencyMs >= 0) tally[toSpeed(latencyMs)] += weight
     else if (toWaitedMs(request) > FAST_MS) {
       tally.abandoned += weight
-      subject.abandonedSinceAnswer += weight
+      subject.abandonedSinceResponse += weight
     }
   }
 
@@ -166,14 +169,14 @@ export class TaskMeter {
   }
 
   /** Returns the counts of the tasks and stages that have had requests, for the services that are reported. */
-  answers(nowMs: number): readonly TaskAnswers[] {
+  responses(nowMs: number): readonly TaskResponses[] {
     this.#expire(nowMs)
     const slices = this.#window.all(nowMs)
     return this.#listReported().flatMap((subject) => {
       // Until then, its fast requests may still count as long polls.
       if (subject.identity.stage !== undefined && nowMs - (subject.leftAtMs ?? -Infinity) <= FAST_MS) return []
       const tallies = slices.flatMap((slice) => slice.get(subject.key) ?? [])
-      return tallies.length > 0 || subject.waiting > 0 ? toAnswers(subject, tallies) : []
+      return tallies.length > 0 || subject.waiting > 0 ? toResponses(subject, tallies) : []
     })
   }
 
@@ -200,9 +203,9 @@ const countWaiting = (servers: readonly ServerCounters[]): number =>
   servers.reduce((sum, { waiting }) => sum + waiting, 0)
 
 function applyReading(subject: Subject, servers: readonly ServerCounters[]): void {
-  const answered = servers.reduce((sum, server) => sum + server.answered, 0)
-  if (answered !== subject.answered.at(-1)) subject.abandonedSinceAnswer = 0
-  subject.answered = [...subject.answered, answered].slice(-KEPT_READINGS)
+  const responses = servers.reduce((sum, server) => sum + server.responses, 0)
+  if (responses !== subject.responses.at(-1)) subject.abandonedSinceResponse = 0
+  subject.responses = [...subject.responses, responses].slice(-KEPT_READINGS)
   subject.waiting = countWaiting(servers)
 }
 
@@ -211,18 +214,18 @@ function toSpeed(waitedMs: number): 'fast' | 'medium' | 'slow' {
   return waitedMs <= SLOW_MS ? 'medium' : 'slow'
 }
 
-function toAnswers(subject: Subject, tallies: readonly Tally[]): TaskAnswers {
+function toResponses(subject: Subject, tallies: readonly Tally[]): TaskResponses {
   const sum = (key: keyof Tally): number => Math.round(tallies.reduce((total, tally) => total + tally[key], 0))
   const waits = {
     fast: sum('fast'),
     medium: sum('medium'),
     slow: sum('slow'),
     abandoned: sum('abandoned'),
-    abandonedSinceAnswer: Math.round(subject.abandonedSinceAnswer),
+    abandonedSinceResponse: Math.round(subject.abandonedSinceResponse),
     held: Math.max(0, sum('held')),
     waiting: subject.waiting,
     // The counter falls when a replaced process of the proxy ends.
-    justAnswered: (subject.answered.at(-1) ?? 0) - Math.min(...subject.answered),
+    recentResponses: (subject.responses.at(-1) ?? 0) - Math.min(...subject.responses),
   }
   return { ...subject.identity, requests: sum('requests'), errors: sum('errors'), waits }
 }

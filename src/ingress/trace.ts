@@ -1,7 +1,7 @@
 /** Explains step by step how this node's proxy would handle a request. No application gets the request. */
 import { connect, type TcpNetConnectOpts } from 'node:net'
 import type { TraceStep } from '../shared/api-types/http.ts'
-import { OVERLAY_SOURCE } from '../shared/base/overlay-source.ts'
+import { OVERLAY_SOURCE } from '../shared/networks/overlay-source.ts'
 import type { HttpAssignment, HttpEndpoint } from './contract.ts'
 import type { Haproxy, Probe } from './haproxy/index.ts'
 import { hostsOf, mayRedirect, type Middleware, type Route } from '../shared/http-routes/index.ts'
@@ -50,7 +50,7 @@ export async function trace(
   const redirects = scheme === 'http' && redirectsToHttps && httpsPort !== 0 && mayRedirect(route)
   if (redirects && certificateStep(proxy, url.hostname).Result === 'ok')
     return [...entry, router, step('redirect', 'ok', 'redirects to HTTPS, because the host has a certificate')]
-  if (route.problem !== '') return [...entry, router, step('labels', 'failed', `answers 503: ${route.problem}`)]
+  if (route.problem !== '') return [...entry, router, step('labels', 'failed', `responds with 503: ${route.problem}`)]
   const middlewares = await Promise.all(
     route.middlewares.map((middleware) => middlewareSteps(proxy, middleware, isShown)),
   )
@@ -100,7 +100,7 @@ async function unroutedSteps(
   )
   const hint = near.length === 0 ? `, and none names ${host}; "essaim http status" lists labels without effect` : ''
   return [
-    step('router', 'failed', `answers 404: no router matches${hint}`),
+    step('router', 'failed', `responds with 404: no router matches${hint}`),
     ...near.slice(0, LISTED_LIMIT).map(({ route: { id, router } }) => {
       const schemes = router.schemes.join(' and ') || 'no entry point'
       return step('router', 'warning', `${id} takes only ${router.rule}, on ${schemes}`)
@@ -115,7 +115,13 @@ async function taskSteps(proxy: TracedProxy, route: Route): Promise<readonly Tra
   if (endpoints.length === 0) {
     return targets.some(({ scalesToZero }) => scalesToZero)
       ? [step('task', 'ok', 'the service is idle; the request starts a task and waits for it')]
-      : [step('task', 'failed', `answers 503: ${targets.map(({ name }) => name).join(', ')} has no task that is ready`)]
+      : [
+          step(
+            'task',
+            'failed',
+            `responds with 503: ${targets.map(({ name }) => name).join(', ')} has no task that is ready`,
+          ),
+        ]
   }
   const unhealthy = (await proxy.haproxy.routes()).find((each) => each.route.id === route.id)?.unhealthy ?? []
   return Promise.all(
@@ -131,7 +137,7 @@ async function taskSteps(proxy: TracedProxy, route: Route): Promise<readonly Tra
 function whyUnreachable(target: TcpNetConnectOpts): Promise<string | undefined> {
   const socket = connect({ ...target, signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) })
   const refused = 'refuses connections; check the label of the port, and that the application listens on 0.0.0.0'
-  const silent = 'does not answer; check that the firewalls allow the data path port (4789/udp) between the nodes'
+  const silent = 'does not respond; check that the firewalls allow the data path port (4789/udp) between the nodes'
   return new Promise<string | undefined>((resolve) => {
     socket.on('connect', () => resolve(undefined))
     socket.on('error', (error: NodeJS.ErrnoException) => resolve(error.code === 'ECONNREFUSED' ? refused : silent))
@@ -147,17 +153,17 @@ function describe(middleware: Middleware): string {
     case 'cors':
       return `allows cross-origin requests from ${middleware.origins.join(', ')}`
     case 'basicAuth':
-      return 'answers 401 without a valid user and password'
+      return 'responds with 401 without a valid user and password'
     case 'forwardAuth':
       return `asks the login service at ${middleware.server.host}:${middleware.server.port} about each request`
     case 'rateLimit':
-      return `answers 429 above ${middleware.requests} requests in ${middleware.windowMs / 1_000} s per ${middleware.key.subject}`
+      return `responds with 429 above ${middleware.requests} requests in ${middleware.windowMs / 1_000} s per ${middleware.key.subject}`
     case 'openLimit':
-      return `answers 429 above ${middleware.requests} open requests per ${middleware.key.subject}`
+      return `responds with 429 above ${middleware.requests} open requests per ${middleware.key.subject}`
     case 'allowClients':
-      return `answers 403 to clients outside ${middleware.ranges.join(', ')}`
+      return `responds with 403 to clients outside ${middleware.ranges.join(', ')}`
     case 'allowHosts':
-      return `answers 500 for hosts other than ${middleware.hosts.join(', ')}`
+      return `responds with 500 for hosts other than ${middleware.hosts.join(', ')}`
     case 'bodyLimit':
       return `limits bodies to ${middleware.requestBytes || 'any number of'} bytes in requests, and ${middleware.responseBytes || 'any number'} in responses`
     case 'stripPattern':

@@ -1,4 +1,7 @@
-/** Answers the webhooks of image updates and repositories, which HAProxy passes to essaimd. Only the leader can check their tokens. */
+/**
+ * Responds to the webhooks of image updates and repositories, which HAProxy passes to essaimd. Only the leader can
+ * check their tokens.
+ */
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import type { Webhook } from '../../proto/gen/control.ts'
 import type { Clock } from '../shared/base/clock.ts'
@@ -14,18 +17,18 @@ export interface WebhookComponents {
   triggerWebhook(webhook: Webhook, signal: AbortSignal): Promise<unknown>
 }
 
-/** Anyone can call, and each call costs a manager a TLS handshake. Beyond these limits, the answer is 429. */
+/** Anyone can call, and each call costs a manager a TLS handshake. Beyond these limits, the response is 429. */
 const PER_CLIENT = { perSecond: 1, burst: 30, maxKeys: 10_000 }
 const PER_NODE = { perSecond: 10, burst: 100, maxKeys: 1 }
 const LEADER_TIMEOUT_MS = 30_000
 
 /** The texts say nothing about the cluster, because the caller may be a stranger. */
-const ANSWERS = {
+const RESPONSES = {
   202: 'accepted',
   404: 'no such webhook',
   405: 'use POST',
   429: 'too many calls; try again in a few seconds',
-  503: 'the managers do not answer; try again later',
+  503: 'the managers do not respond; try again later',
 } as const
 
 export class WebhookServer {
@@ -40,13 +43,13 @@ export class WebhookServer {
     this.#perNode = new RateLimit(components, PER_NODE)
     this.server = createServer((request, response) => {
       void this.#handle(request).then((status) => {
-        response.writeHead(status, { 'Content-Type': 'text/plain', Allow: 'POST' }).end(`${ANSWERS[status]}\n`)
+        response.writeHead(status, { 'Content-Type': 'text/plain', Allow: 'POST' }).end(`${RESPONSES[status]}\n`)
       })
     })
     this.server.on('error', (error) => components.logger.warn({ error }, 'webhooks cannot be accepted'))
   }
 
-  async #handle({ method, url = '', headers }: IncomingMessage): Promise<keyof typeof ANSWERS> {
+  async #handle({ method, url = '', headers }: IncomingMessage): Promise<keyof typeof RESPONSES> {
     const [, serviceId, token] = /^(\w{25})\/(\w{25})(?:\?|$)/.exec(url.split(WEBHOOK_PATH)[1] ?? '') ?? []
     if (serviceId === undefined || token === undefined) return 404
     if (method !== 'POST') return 405

@@ -26,7 +26,10 @@ const PROBE_TIMEOUT_MS = 5_000
 /** Some may be lost. */
 const DATAGRAMS = 3
 
-/** Works until the maintenance has ended. In a trial, it asks the nodes once. It keeps no state, so it can stop at any time. */
+/**
+ * Works until the maintenance has ended. In a trial, it asks the nodes once. It keeps no state, so it can stop at any
+ * time.
+ */
 export async function coordinate(components: CoordinatorComponents, signal: AbortSignal): Promise<void> {
   const { clock, control, peers } = components
   let reports: readonly MachineReport[] = []
@@ -57,7 +60,9 @@ async function tell(
   )
 }
 
-/** Returns false if a TCP port accepts no connection. A UDP port only gets datagrams, which the machine has to confirm. */
+/**
+ * Returns false if a TCP port accepts no connection. A UDP port only gets datagrams, which the machine has to confirm.
+ */
 export async function tryPort(host: string, port: number, protocol: string): Promise<boolean> {
   if (protocol === 'udp') {
     const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4').on('error', () => undefined)

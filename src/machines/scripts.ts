@@ -17,7 +17,10 @@ with_apt() {
 }
 `
 
-/** Writes the installed files and their scripts to the package $1. So every node has its old package, wherever that came from. */
+/**
+ * Writes the installed files and their scripts to the package $1. So every node has its old package, wherever that came
+ * from.
+ */
 export const PACK = `${START}
 [ "$(dpkg-query --show --showformat '\${db:Status-Status}' essaim)" = installed ] || fail 'the package essaim is not completely installed'
 tree=$(mktemp -d "$PWD/tree.XXXXXX"); trap 'rm -rf "$tree" "$tree.tar"' EXIT
@@ -31,7 +34,9 @@ dpkg-query --control-path essaim | while read -r path; do cp -p "$path" "$tree/D
 dpkg-deb -Zzstd -z3 --build "$tree" "$1" >/dev/null
 `
 
-/** Downloads new.deb from the repository $1, whose key is $2. $3 is a version, or empty. Does not change apt's settings. */
+/**
+ * Downloads new.deb from the repository $1, whose key is $2. $3 is a version, or empty. Does not change apt's settings.
+ */
 export const DOWNLOAD = `${START}
 work=$(mktemp -d /var/tmp/essaim.XXXXXX); trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/lists/partial" "$work/file"; chmod 755 "$work"; chown _apt "$work/file"
@@ -53,8 +58,8 @@ done
 `
 
 /**
- * Unpacks new.deb into the directory `files`, to run its checks before anything is installed. Refuses a machine that has a
- * later version, whose containers and data this one may not understand.
+ * Unpacks new.deb into the directory `files`, to run its checks before anything is installed. Refuses a machine that
+ * has a later version, whose containers and data this one may not understand.
  */
 export const UNPACK = `${START}${VERIFY}
 old=$(dpkg-query --show --showformat '\${Version}' essaim 2>/dev/null || true) new=$(field Version)
@@ -90,10 +95,10 @@ echo "$new" $([ "$new" != "$old" ] || echo same)
 /**
  * The program of the unit that installs new.deb, and puts old.deb back unless the upgrade is kept within the seconds in
  * the file `limit`. The name of one empty file is the state, so a rename decides between this script and the daemon.
- * systemd starts it again after a failure or a power cut, and a second start goes back unless the upgrade was kept.
+ * systemd starts it again after a failure or a power cut, and a second start rolls back unless the upgrade was kept.
  *
- * Then it watches essaimd, and goes back if that has not run for 20 s in a row within the same limit. A daemon that runs
- * longer can take the order to go back. One that is `inactive` was stopped on purpose.
+ * Then it watches essaimd, and rolls back if that has not run for 20 s in a row within the same limit. A daemon that
+ * runs longer can take the order to roll back. One that is `inactive` was stopped on purpose.
  */
 export const SWITCH = `${START}
 cd "$(dirname "$0")"

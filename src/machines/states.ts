@@ -1,4 +1,7 @@
-/** The states of a node in an upgrade, and how the leader's orders change them. The script `SWITCH` makes the other changes. */
+/**
+ * The states of a node in an upgrade, and how the leader's orders change them. The script `SWITCH` makes the other
+ * changes.
+ */
 import type { Order } from '../shared/api-types/maintenance.ts'
 
 /** The states on the disk. They only move forward, so a search in this order cannot miss a rename. */

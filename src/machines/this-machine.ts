@@ -162,20 +162,20 @@ export class ThisMachine {
     await writeDurably(join(directory, 'prepared'), '')
   }
 
-  /** Goes back to the old package if this version can start no container, although the old one could. */
+  /** Rolls back to the old package if this version can start no container, although the old one could. */
   #startProbing(id: string): void {
     const directory = join(HOME, id)
     const probing = { id, hasPassed: !this.#couldStartContainers(directory) }
     this.#probing = probing
     if (probing.hasPassed) return
-    const goBack = async (error: unknown): Promise<void> => {
+    const rollBack = async (error: unknown): Promise<void> => {
       if (this.#components.signal.aborted) return
       await writeDurably(join(directory, 'reason'), `the new version cannot start containers: ${messageOf(error)}`)
       await rename(join(directory, 'waiting'), join(directory, 'undoing'))
     }
     // The unit rolls back after its timeout in any case.
     void bestEffort('roll back the upgrade', () =>
-      this.#probeWithRetries().then(() => (probing.hasPassed = true), goBack),
+      this.#probeWithRetries().then(() => (probing.hasPassed = true), rollBack),
     )
   }
 
@@ -227,7 +227,8 @@ export class ThisMachine {
     const read = (name: string): string => readTextIfPresent(join(HOME, id, name)) ?? ''
     const cut = (text: string): string => toPlainText(text).trim().slice(0, 400)
     const stored = this.#stateOf(id)
-    // The leader keeps a version only in the state `waiting`. So the probe also counts with a leader that does not know it.
+    // The leader keeps a version only in the state `waiting`. So the probe also counts with a leader that does not know
+    // it.
     const isProbing = stored === 'waiting' && !(this.#probing?.id === id && this.#probing.hasPassed)
     const state = isProbing ? 'installing' : stored
     return {

@@ -11,14 +11,14 @@ import { listOwned } from './stack-index.ts'
 import { nextSpecVersion } from './service-state.ts'
 import { batch, type ReadView, type Store, type WriteView } from './store/index.ts'
 import { withChosenOrder } from './task-rules/start-first.ts'
-import { isWanted } from './task-rules/task-life.ts'
+import { shouldRun } from './task-rules/task-life.ts'
 
 /** A job must not run again, so its tasks may end as they have begun. */
 export function hasOutdatedTasks(view: ReadView, { id, spec, jobStatus }: Service): boolean {
   if (jobStatus !== undefined) return false
-  const wanted = findTaskContainment(view, spec)
-  const tasks = [...view.tasks({ serviceId: id })].filter(isWanted)
-  return tasks.some(({ containment }) => !isDeepStrictEqual(containment, wanted))
+  const desired = findTaskContainment(view, spec)
+  const tasks = [...view.tasks({ serviceId: id })].filter(shouldRun)
+  return tasks.some(({ containment }) => !isDeepStrictEqual(containment, desired))
 }
 
 const PROTECTIONS = ['ownIds', 'blocksMetadata', 'blocksNodePorts'] as const
@@ -26,9 +26,9 @@ const PROTECTIONS = ['ownIds', 'blocksMetadata', 'blocksNodePorts'] as const
 /** Returns whether a task has more access than its stack now allows. A rollback or a paused update keeps such tasks. */
 export function lacksProtection(view: ReadView, task: Task): boolean {
   const lacking = PROTECTIONS.filter((key) => task.containment?.[key] !== true)
-  if (lacking.length === 0 || !isWanted(task)) return false
-  const wanted = findTaskContainment(view, { annotations: task.serviceAnnotations, task: task.spec })
-  return lacking.some((key) => wanted?.[key])
+  if (lacking.length === 0 || !shouldRun(task)) return false
+  const desired = findTaskContainment(view, { annotations: task.serviceAnnotations, task: task.spec })
+  return lacking.some((key) => desired?.[key])
 }
 
 /** Lists the services that need new tasks. Call it in the transaction that changes the containment. */

@@ -5,7 +5,7 @@
  * passed in, so that a simulation runs the same code. `src/daemon/manager/process.ts` runs the manager in its process
  * and creates the gRPC servers for `control` and `services`.
  *
- * Call `start` once, and `stop` at the end. On `events.onFatal`, end the process. On `events.onRemoved`, stop the
+ * Call `start` once, and `stop` at the end. On `events.onFatal`, terminate the process. On `events.onRemoved`, stop the
  * manager.
  */
 export { createManager, type Manager, type ManagerOptions } from './manager.ts'

@@ -45,7 +45,7 @@ export class LeaderLoops {
   readonly #logger: Logger
   readonly #queue = new SerialQueue()
   readonly #started: LeaderLoop[] = []
-  #wanted = false
+  #shouldRun = false
 
   constructor(components: { readonly clock: Clock; readonly logger: Logger }, loops: readonly LeaderLoop[]) {
     this.#clock = components.clock
@@ -55,14 +55,14 @@ export class LeaderLoops {
 
   /** Resolves when all loops are started or stopped, or when a later call has changed that again. */
   set(leading: boolean): Promise<void> {
-    this.#wanted = leading
-    return this.#queue.run(() => (this.#wanted ? this.#startAll() : this.#stopAll()))
+    this.#shouldRun = leading
+    return this.#queue.run(() => (this.#shouldRun ? this.#startAll() : this.#stopAll()))
   }
 
   async #startAll(): Promise<void> {
     for (const loop of this.#loops) {
       // The leadership may be lost while a loop starts. The next queued call then stops the loops that run.
-      if (!this.#wanted) return
+      if (!this.#shouldRun) return
       if (this.#started.includes(loop)) continue
       this.#started.push(loop)
       try {

@@ -1,6 +1,6 @@
 /**
- * Remembers on which node a removed service had its host directories. After `stack rm` and a new deployment, the service
- * could otherwise start on another node, in an empty directory of the same name. Pure.
+ * Remembers on which node a removed service had its host directories. After `stack rm` and a new deployment, the
+ * service could otherwise start on another node, in an empty directory of the same name. Pure.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { DataPlace, type Service } from '../../proto/gen/objects.ts'
@@ -13,7 +13,9 @@ const FIRST_SLOT = 1
 
 const nameOf = ({ spec }: Service): string => spec?.annotations?.name ?? ''
 
-/** Records the directories of a service that is being removed, in the place of those of an earlier one with its name. */
+/**
+ * Records the directories of a service that is being removed, in the place of those of an earlier one with its name.
+ */
 export function recordLeftDirectories(view: WriteView, service: Service): void {
   const serviceName = nameOf(service)
   const places = (service.data?.places ?? []).filter(({ kind, slot }) => kind === '' && slot === FIRST_SLOT)

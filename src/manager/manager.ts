@@ -410,7 +410,7 @@ class ComposedManager implements Manager {
     const others = this.store
       .view((view) => [...view.list('node')].map(({ id }) => id))
       .filter((id) => id !== this.#options.nodeId)
-    // One transaction for all nodes could exceed the store's limits. All are queued at once, before any later change.
+    // One transaction for all nodes could exceed the store's limits. All are queued together, before any later change.
     await Promise.all(
       others.map((id) =>
         this.store.update((view) => {

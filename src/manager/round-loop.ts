@@ -1,9 +1,9 @@
 /**
  * The start, stop and retry code of every loop on the leader.
  *
- * A loop subscribes to its inputs in `follow`, calls `wake` when one changes, and does its work in `round`. Rounds never
- * overlap. All calls of `wake` during a round cause one more round. A round that throws is repeated after a pause, for
- * as long as this manager is the leader.
+ * A loop subscribes to its inputs in `follow`, calls `wake` when one changes, and does its work in `round`. Rounds
+ * never overlap. All calls of `wake` during a round cause one more round. A round that throws is repeated after a
+ * pause, for as long as this manager is the leader.
  */
 import { sleepUnlessAborted, type Clock, type Timer } from '../shared/base/clock.ts'
 import { EssaimError } from '../shared/base/errors.ts'
@@ -26,7 +26,7 @@ export abstract class RoundLoop implements LeaderLoop {
   #abort: AbortController | undefined
   #running: Promise<void> = Promise.resolve()
   #cleanups: readonly Cleanup[] = []
-  #roundWanted = false
+  #isRoundRequested = false
   #endIdle: (() => void) | undefined
   #alarm: { readonly timer: Timer; readonly dueMs: number } | undefined
 
@@ -41,8 +41,8 @@ export abstract class RoundLoop implements LeaderLoop {
   }
 
   /**
-   * Reads the store and subscribes to changes, at each start. It is synchronous, so no commit is missed between the two.
-   * Returns the functions to call when the loop stops.
+   * Reads the store and subscribes to changes, at each start. It is synchronous, so no commit is missed between the
+   * two. Returns the functions to call when the loop stops.
    */
   protected abstract follow(): readonly Cleanup[]
 
@@ -54,7 +54,7 @@ export abstract class RoundLoop implements LeaderLoop {
     if (this.#abort) return
     this.#abort = new AbortController()
     this.#cleanups = this.follow()
-    this.#roundWanted = true
+    this.#isRoundRequested = true
     this.#running = this.#run(this.#abort.signal)
   }
 
@@ -70,9 +70,11 @@ export abstract class RoundLoop implements LeaderLoop {
     await this.#running
   }
 
-  /** Requests a round. It starts after the caller returns, so a commit listener, which must not write, may call this. */
+  /**
+   * Requests a round. It starts after the caller returns, so a commit listener, which must not write, may call this.
+   */
   protected wake(): void {
-    this.#roundWanted = true
+    this.#isRoundRequested = true
     this.#endIdle?.()
     this.#endIdle = undefined
   }
@@ -91,20 +93,20 @@ export abstract class RoundLoop implements LeaderLoop {
 
   async #run(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      if (this.#roundWanted) await this.#tryRound(signal)
+      if (this.#isRoundRequested) await this.#tryRound(signal)
       else await new Promise<void>((resolve) => (this.#endIdle = resolve))
     }
   }
 
   async #tryRound(signal: AbortSignal): Promise<void> {
-    this.#roundWanted = false
+    this.#isRoundRequested = false
     try {
       await this.round(signal)
     } catch (error) {
       if (signal.aborted) return
       if (!(error instanceof EssaimError && LEADERSHIP_CODES.has(error.code)))
         this.#logger.warn({ loop: this.name, error }, 'leader loop failed; retrying')
-      this.#roundWanted = true
+      this.#isRoundRequested = true
       await sleepUnlessAborted(this.#clock, this.#retryMs, signal)
     }
   }

@@ -14,8 +14,9 @@ import { STACK_LABEL } from '../shared/base/stack-labels.ts'
 import type { ReadView } from './store/contract.ts'
 
 /**
- * Returns the mode in which the service runs. It is the mode of the spec, with three exceptions: the autoscaler sets the
- * number of replicas, a suspended service has none, and swarm-cronjob's labels turn a replicated or global service into a job.
+ * Returns the mode in which the service runs. It is the mode of the spec, with three exceptions: the autoscaler sets
+ * the number of replicas, a suspended service has none, and swarm-cronjob's labels turn a replicated or global service
+ * into a job.
  */
 export function effectiveMode({ spec, scaling, schedule, jobStatus, suspended }: Service): ServiceMode['mode'] {
   const mode = spec?.mode?.mode

@@ -9,7 +9,10 @@ export interface ClusterUsage {
   onReport(listener: (report: UsageReport) => void): () => void
   /** Returns the newest sample of each node, by node id. Nodes send one every 10 s, and it expires after 35 s. */
   samples(): ReadonlyMap<string, NodeSample>
-  /** Calls the listener with each sample as it arrives. Its task ids are unchecked. Returns a function that unsubscribes. */
+  /**
+   * Calls the listener with each sample as it arrives. Its task ids are unchecked. Returns a function that
+   * unsubscribes.
+   */
   onSample(listener: (nodeId: string, sample: NodeSample) => void): () => void
 }
 

@@ -157,7 +157,9 @@ function requested6(network: NetworkDefinition, asked: string, used: ReadonlySet
   throw outside(asked)
 }
 
-/** Returns the address that is paired with `address4`, or a free one. The search passes each used address at most once. */
+/**
+ * Returns the address that is paired with `address4`, or a free one. The search passes each used address at most once.
+ */
 function free6(network: NetworkDefinition, address4: string, used: ReadonlySet<string>): Ipv6State | undefined {
   const pair = pairOf(network.subnets)
   const paired = pair && pairedAddress(pair.subnet, pair.subnet6, address4)

@@ -13,7 +13,7 @@ import type { SandboxRepair } from './sandbox-repair.ts'
  * Number of containers that are checked in one task of the plane's queue. Each takes about 0.3 ms, so that other
  * changes do not wait long.
  */
-const CONTAINERS_AT_ONCE = 16
+const CONTAINERS_PER_BATCH = 16
 
 export interface AuditOptions {
   readonly state: PlaneState
@@ -44,8 +44,8 @@ export class Audit {
     try {
       await this.#o.inQueue(() => this.#host())
       const ids = this.#o.state.sandboxes().map((record) => record.containerId)
-      for (let start = 0; start < ids.length; start += CONTAINERS_AT_ONCE)
-        await this.#o.inQueue(() => this.#containers(ids.slice(start, start + CONTAINERS_AT_ONCE)))
+      for (let start = 0; start < ids.length; start += CONTAINERS_PER_BATCH)
+        await this.#o.inQueue(() => this.#containers(ids.slice(start, start + CONTAINERS_PER_BATCH)))
     } finally {
       this.#running = false
     }
@@ -53,7 +53,7 @@ export class Audit {
 
   /**
    * Checks whether another program has deleted the host's rules, and whether the connection table is nearly full. Both
-   * break connections at once, so this runs more often than `run`. Does nothing while another check runs.
+   * break connections immediately, so this runs more often than `run`. Does nothing while another check runs.
    */
   async watchRules(): Promise<void> {
     if (this.#watching) return

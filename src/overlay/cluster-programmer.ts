@@ -70,7 +70,9 @@ export class ClusterProgrammer {
     this.#listeners.push(listener)
   }
 
-  /** Sets the cluster's state. New sandboxes and most DNS names use it at once, the kernel within the merge time. */
+  /**
+   * Sets the cluster's state. New sandboxes and most DNS names use it immediately, the kernel within the merge time.
+   */
   apply(next: ClusterNetworkState | undefined): void {
     const { state, clock } = this.#o
     const before = state.cluster
@@ -117,7 +119,7 @@ export class ClusterProgrammer {
     })
   }
 
-  /** Runs the scheduled programming at once. Must run in the plane's queue. */
+  /** Runs the scheduled programming immediately. Must run in the plane's queue. */
   async flush(): Promise<void> {
     if (this.#timer === undefined && !this.#isQueued) return
     this.#isQueued = false
@@ -149,7 +151,8 @@ export class ClusterProgrammer {
     const model = state.model()
     const failures = await programmer.program(model, repair === undefined ? {} : { repair })
     state.noteProgrammedVips(model.cluster)
-    // This saves the flows first. The new state no longer has their addresses, so after a crash they could not be found.
+    // This saves the flows first. The new state no longer has their addresses, so after a crash they could not be
+    // found.
     this.#staleFlows.end(revision)
     state.store.saveCluster(cluster)
     if (this.#noteFailures(failures)) this.schedule(CONTAINER_RETRY_MS)
@@ -187,7 +190,8 @@ export class ClusterProgrammer {
     const [links] = (await this.#o.kernel.run([step])) as [readonly ObservedLink[]]
     // The tunnel for encrypted networks has the same address. A WireGuard device of the user counts.
     const link = links.find((entry) => entry.name !== WIREGUARD_LINK)
-    // An address that has gone, as with a VPN that is down, is no NAT. The packets would leave unprotected on another link.
+    // An address that has gone, as with a VPN that is down, is no NAT. The packets would leave unprotected on another
+    // link.
     const { store } = this.#o.state
     if (link !== undefined) store.saveOwnAddress(cluster.dataPathAddress)
     this.#o.state.isBehindNat = link === undefined && store.ownAddress() !== cluster.dataPathAddress
@@ -201,14 +205,14 @@ export class ClusterProgrammer {
   async #holdMeshPorts(): Promise<void> {
     const { state, ports, kernel } = this.#o
     if (hasLimitedPorts(state.cluster)) state.hostAddresses = ownAddresses(await kernel.observe('', 'brief'))
-    const wanted = new RecordSet<MeshPort>(['protocol', 'publishedPort'], meshPorts(state.model()))
+    const desired = new RecordSet<MeshPort>(['protocol', 'publishedPort'], meshPorts(state.model()))
     for (const held of [...state.heldMeshPorts]) {
-      if (wanted.has(held) && wanted.get(held)?.hostAddress === held.hostAddress) continue
+      if (desired.has(held) && desired.get(held)?.hostAddress === held.hostAddress) continue
       await ports.release([toBinding(held)])
       state.heldMeshPorts.delete(held)
     }
     const keyOf = (port: MeshPort): NoticeKey => ({ topic: 'mesh', subject: `${port.publishedPort}/${port.protocol}` })
-    for (const port of wanted) {
+    for (const port of desired) {
       if (state.heldMeshPorts.has(port)) continue
       try {
         await ports.hold([toBinding(port)])
@@ -221,7 +225,7 @@ export class ClusterProgrammer {
         state.notice(keyOf(port), { code, message })
       }
     }
-    const keys = new RecordSet<NoticeKey>(['topic', 'subject'], Array.from(wanted, keyOf))
+    const keys = new RecordSet<NoticeKey>(['topic', 'subject'], Array.from(desired, keyOf))
     for (const key of state.noticeKeys('mesh')) if (!keys.has(key)) state.withdrawNotice(key)
   }
 }

@@ -14,7 +14,7 @@ interface AppliedContainer {
   readonly meshRoutes: ReadonlyMap<number, string>
 }
 
-/** Errors by container id. The namespaces of these containers are not in the wanted state. */
+/** Errors by container id. The namespaces of these containers are not in the desired state. */
 export type ContainerFailures = ReadonlyMap<string, EssaimError>
 
 export interface ContainerProgramme {
@@ -22,8 +22,8 @@ export interface ContainerProgramme {
   commit(): void
 }
 
-/** Number of containers that are programmed at once. Other work can use the kernel thread in between. */
-const CONTAINERS_AT_ONCE = 64
+/** Number of containers that are programmed at a time. Other work can use the kernel thread in between. */
+const CONTAINERS_PER_BATCH = 64
 
 const FRESH_CONTAINER: AppliedContainer = { rules: 'fresh', meshRoutes: new Map() }
 const UNKNOWN_CONTAINER: AppliedContainer = { rules: 'unknown', meshRoutes: new Map() }
@@ -92,8 +92,8 @@ export class ContainerProgrammer {
   async programAll(model: Model): Promise<ContainerFailures> {
     const ready = model.sandboxes.filter((record) => record.ready)
     const failures = new Map<string, EssaimError>()
-    for (let start = 0; start < ready.length; start += CONTAINERS_AT_ONCE) {
-      for (const [id, error] of await this.#programEach(model, ready.slice(start, start + CONTAINERS_AT_ONCE)))
+    for (let start = 0; start < ready.length; start += CONTAINERS_PER_BATCH) {
+      for (const [id, error] of await this.#programEach(model, ready.slice(start, start + CONTAINERS_PER_BATCH)))
         failures.set(id, error)
     }
     return failures

@@ -1,8 +1,8 @@
 /**
  * Declares what the rest of the node can request from the data plane.
  *
- * Callers always pass the complete wanted state. The plane compares it with the kernel and changes only the difference.
- * A repeated call changes nothing. All kernel calls run on a separate thread.
+ * Callers always pass the complete desired state. The plane compares it with the kernel and changes only the
+ * difference. A repeated call changes nothing. All kernel calls run on a separate thread.
  */
 import type { Duplex } from 'node:stream'
 
@@ -181,7 +181,9 @@ export interface SandboxRequest {
   /** Whether the container turns IPv6 off. It then gets no IPv6 addresses on local networks. */
   readonly withoutIpv6?: boolean
   readonly sysctls?: Readonly<Record<string, string>>
-  /** Path of an empty network namespace for the sandbox. By default, the plane creates one that the host's root owns. */
+  /**
+   * Path of an empty network namespace for the sandbox. By default, the plane creates one that the host's root owns.
+   */
   readonly emptyNamespace?: string
   /**
    * Whether processes of the container can change its network (CAP_NET_ADMIN). On local networks, it may then forward
@@ -278,7 +280,7 @@ export interface ClusterNetworkState {
     /** Whether the endpoint receives traffic for the service. Otherwise only its own names and address lead to it. */
     readonly serving: boolean
     /**
-     * Set when the endpoint's node does not answer. Connections that still wait for their first answer are moved to
+     * Set when the endpoint's node does not respond. Connections that still wait for their first response are moved to
      * other endpoints.
      */
     readonly silent?: true
@@ -334,7 +336,10 @@ export interface NetworkPlane {
   createSandbox(request: SandboxRequest): Promise<SandboxState>
   sandbox(containerId: string): SandboxState | undefined
   sandboxes(): readonly SandboxState[]
-  /** Returns the attempts of the last five minutes to reach `BlockedDestinations`, for the sandboxes that exist at the call. */
+  /**
+   * Returns the attempts of the last five minutes to reach `BlockedDestinations`, for the sandboxes that exist at the
+   * call.
+   */
   refusedConnections(): Promise<readonly RefusedConnection[]>
   /** Connects to a TCP port of the sandbox itself. Returns undefined if nothing accepts the connection. */
   dial(sandbox: SandboxState, port: number): Promise<Duplex | undefined>
@@ -352,7 +357,9 @@ export interface NetworkPlane {
   renameSandbox(containerId: string, containerName: string): Promise<void>
   /** Removes the namespace and everything that belongs to it. Ignores unknown ids. */
   destroySandbox(containerId: string): Promise<void>
-  /** Changes fences, without waiting for other changes of the plane. Returns the failure of each change, or undefined. */
+  /**
+   * Changes fences, without waiting for other changes of the plane. Returns the failure of each change, or undefined.
+   */
   changeFences(changes: readonly FenceChange[]): Promise<readonly (Error | undefined)[]>
 
   /**
@@ -360,7 +367,7 @@ export interface NetworkPlane {
    */
   applyCluster(state: ClusterNetworkState | undefined): void
   /**
-   * Returns whether another node answers on the data path within one second. If it does, also adapts to the MTU of
+   * Returns whether another node responds on the data path within one second. If it does, also adapts to the MTU of
    * the path from time to time.
    *
    * @param ingressAddress address of the node's gateway on the ingress network, in CIDR notation
@@ -377,8 +384,8 @@ export interface NetworkPlane {
    */
   tunnelKey(): string
   /**
-   * Returns the subnets in which this host has an address, and the IPv4 subnets that it has routes to, in CIDR notation.
-   * Those of the cluster's overlays are left out. The allocator avoids the returned subnets.
+   * Returns the subnets in which this host has an address, and the IPv4 subnets that it has routes to, in CIDR
+   * notation. Those of the cluster's overlays are left out. The allocator avoids the returned subnets.
    */
   localSubnets(): Promise<readonly string[]>
   /** Returns the addresses at which other machines could call this host. */

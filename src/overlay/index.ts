@@ -1,7 +1,7 @@
 /**
  * Provides the node's data plane: namespaces of containers, bridges, VXLAN, nftables and DNS.
  *
- * The kernel forwards all packets, except those of `ipv6-relay.ts`. Callers pass the complete wanted state
+ * The kernel forwards all packets, except those of `ipv6-relay.ts`. Callers pass the complete desired state
  * (`contract.ts`), and the plane changes the difference.
  *
  * Promises: a repeated call changes nothing. A sandbox is created completely or not at all. After a SIGKILL at any
@@ -13,7 +13,7 @@
  * Structure: `plan/` and `rules/` compute what the kernel should have, and the steps to get there. `linux/` runs the
  * steps on a separate thread (`thread.ts`), because a thread that has entered a namespace can do nothing else.
  * `model/` describes steps, links and rule sets as plain data, and is all that the two sides share.
- * `plane.ts` and its parts keep the model and run one change after the other. `dns/` answers containers.
+ * `plane.ts` and its parts keep the model and run one change after the other. `dns/` responds to containers.
  */
 import type { NetworkPlane } from './contract.ts'
 import type { NetworkPlaneOptions } from './options.ts'

@@ -118,7 +118,7 @@ interface Flow {
   active: boolean
 }
 
-/** Relays datagrams. Each client gets its own socket, so that answers can be assigned to it. */
+/** Relays datagrams. Each client gets its own socket, so that responses can be assigned to it. */
 class DatagramRelay implements Served {
   readonly #target: Target
   readonly #socket = createSocket('udp6')
@@ -135,7 +135,7 @@ class DatagramRelay implements Served {
   }
 
   #pass(data: Buffer, client: RemoteInfo): void {
-    // Port 0 cannot receive an answer (RFC 768), but a client can send from it.
+    // Port 0 cannot receive a response (RFC 768), but a client can send from it.
     if (client.port === 0) return
     const key = `[${client.address}]:${client.port}`
     const flow = this.#flows.get(key) ?? this.#open(client)

@@ -56,18 +56,22 @@ export class LocalNetworks {
     for (const name of ['host', 'none'] as const)
       if (named(name) === undefined) state.putNetwork(this.#definition({ name, driver: name }))
     const known = named('bridge')
-    const wanted = planDefaultBridge(bridge, { ...(await this.#context()), known, hostAddress, mtu })
-    if (known !== undefined) this.#changeBridge(known, wanted, running)
-    else if (wanted !== undefined) state.putNetwork(this.#definition(wanted))
+    const desired = planDefaultBridge(bridge, { ...(await this.#context()), known, hostAddress, mtu })
+    if (known !== undefined) this.#changeBridge(known, desired, running)
+    else if (desired !== undefined) state.putNetwork(this.#definition(desired))
     state.defaultBridgeName = named('bridge')?.options[OPTION_BRIDGE_NAME] ?? ''
   }
 
   /** Applies the daemon's settings to the default bridge. Applies none if running containers would lose addresses. */
-  #changeBridge(known: NetworkDefinition, wanted: NetworkRequest | undefined, running: readonly SandboxRecord[]): void {
+  #changeBridge(
+    known: NetworkDefinition,
+    desired: NetworkRequest | undefined,
+    running: readonly SandboxRecord[],
+  ): void {
     const { state } = this.#o
     const isUsed = running.some(({ endpoints }) => endpoints.some(({ networkId }) => networkId === known.id))
     const keepsAddresses = known.subnets.every((old) =>
-      wanted?.subnets.some(({ subnet, gateway }) => subnet === old.subnet && gateway === old.gateway),
+      desired?.subnets.some(({ subnet, gateway }) => subnet === old.subnet && gateway === old.gateway),
     )
     if (isUsed && !keepsAddresses) {
       const message =
@@ -75,7 +79,7 @@ export class LocalNetworks {
       state.notice({ topic: 'bridge', subject: '' }, { code: 'bridge-settings-postponed', message })
       return
     }
-    const next = wanted && this.#definition({ ...wanted, id: known.id, createdAtMs: known.createdAtMs })
+    const next = desired && this.#definition({ ...desired, id: known.id, createdAtMs: known.createdAtMs })
     if (next === undefined) state.dropNetwork(known.id)
     else if (!isDeepStrictEqual(known, next)) state.putNetwork(next)
   }
@@ -140,7 +144,11 @@ export class LocalNetworks {
     return unused.length > 0
   }
 
-  /** Removes a network and returns it. Refuses predefined, unknown and used networks. */
+  /**
+   * Removes a network and returns it. Refuses predefined, unknown and used networks.
+   *
+   * @throws permission-denied `network-predefined`, `network-in-use`; conflict `network-of-cluster`
+   */
   remove(reference: string): NetworkDefinition {
     const { state } = this.#o
     const network = state.require(reference)

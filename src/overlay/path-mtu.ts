@@ -12,7 +12,7 @@ import { isEncrypted, mtuOf, VXLAN_OVERHEAD } from './plan/model.ts'
 
 /** Pause between two measurements of a path. The kernel keeps a reported MTU for ten minutes. */
 const PERIOD_MS = 30_000
-/** Size of the smallest probe. If it gets no answer, a firewall drops echo requests, and the path is not measured. */
+/** Size of the smallest probe. If it gets no response, a firewall drops echo requests, and the path is not measured. */
 const SMALLEST_BYTES = 900
 const SIZES_PER_ROUND = 12
 /** Copies of the largest probe in each round, so that lost packets do not lower the MTU. */
@@ -20,7 +20,7 @@ const COPIES = 3
 const WIREGUARD_IPV4_OVERHEAD = 60
 
 export interface NodePath {
-  /** The node's gateway on the ingress network, which answers the probes. */
+  /** The node's gateway on the ingress network, which responds to the probes. */
   readonly gateway: string
   readonly vtepAddress: string
   /** MTU of the ingress network. */
@@ -55,7 +55,7 @@ export class PathMtus {
     this.#components = components
   }
 
-  /** Measures the path to a node that has just answered, unless that was done recently. Never rejects. */
+  /** Measures the path to a node that has just responded, unless that was done recently. Never rejects. */
   async check({ gateway, vtepAddress, mtu, overhead }: NodePath): Promise<void> {
     const { clock, logger, reportPathMtu } = this.#components
     const known = this.#paths.get(vtepAddress) ?? { limit: Infinity, dueMs: -Infinity }
@@ -81,7 +81,7 @@ export class PathMtus {
     for (const address of this.#paths.keys()) if (!kept.has(address)) this.#paths.delete(address)
   }
 
-  /** Returns the largest size that is answered, or `expected` if none is. */
+  /** Returns the largest size that gets a response, or `expected` if none is. */
   async #search(gateway: string, expected: number): Promise<number> {
     const ask = (sizes: readonly number[]): Promise<number> =>
       this.#components.largestEcho(gateway, [...sizes, ...Array<number>(COPIES).fill(expected)])
@@ -91,10 +91,10 @@ export class PathMtus {
       const step = Math.ceil((fails - passes) / SIZES_PER_ROUND)
       const sizes = Array.from({ length: SIZES_PER_ROUND }, (_, at) => passes + (at + 1) * step)
       const between = sizes.filter((size) => size < fails)
-      const answered = await ask([...between, ...between, passes, passes])
+      const responded = await ask([...between, ...between, passes, passes])
       // Even a size that has passed before is lost, so the path has failed, whatever its MTU.
-      if (answered === 0) return expected
-      passes = answered
+      if (responded === 0) return expected
+      passes = responded
       fails = Math.min(fails, passes + step)
     }
     return passes

@@ -175,7 +175,11 @@ export class PlaneState {
     ]
   }
 
-  /** Finds a network by id, by name, or by the unique start of an id, in this order. */
+  /**
+   * Finds a network by id, by name, or by the unique start of an id, in this order.
+   *
+   * @throws invalid-argument `network-ambiguous` if several ids have the prefix
+   */
   find(reference: string): NetworkDefinition | undefined {
     const all = this.allNetworks()
     const exact = all.find((network) => network.id === reference) ?? all.find((network) => network.name === reference)
@@ -189,6 +193,7 @@ export class PlaneState {
     return matches[0]
   }
 
+  /** @throws not-found `network-not-found`; invalid-argument `network-ambiguous` */
   require(reference: string): NetworkDefinition {
     const network = this.find(reference)
     if (network === undefined)

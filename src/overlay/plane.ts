@@ -24,7 +24,7 @@ import { addressPart } from '../shared/ipam/cidr.ts'
 import { Kernel } from './linux/kernel.ts'
 import { subnetsOutsideOverlays } from './local-networks.ts'
 import { largestEcho, reportPathMtu } from './linux/icmp.ts'
-import { answersOnDataPath } from './node-probe.ts'
+import { respondsOnDataPath } from './node-probe.ts'
 import { PathMtus, pathTo } from './path-mtu.ts'
 import type { NetworkPlaneOptions } from './options.ts'
 import { overlaysInUse } from './plan/desired.ts'
@@ -44,7 +44,7 @@ import { dialSandbox } from './sandbox-dialer.ts'
 import { routableAddresses } from './plan/host-addresses.ts'
 import { readRefusedConnections } from './refusals.ts'
 
-/** Interval between audits, which compare the kernel with the wanted state. */
+/** Interval between audits, which compare the kernel with the desired state. */
 const AUDIT_MS = 30_000
 /**
  * Interval between checks of the host's rules. On kernels without table owners, other programs can delete the rules,
@@ -162,7 +162,9 @@ export class Plane implements NetworkPlane {
     })
   }
 
-  /** Runs a task that adds or removes endpoints. Creates and removes this node's instances of the cluster's networks. */
+  /**
+   * Runs a task that adds or removes endpoints. Creates and removes this node's instances of the cluster's networks.
+   */
   #changeEndpoints<T>(added: readonly EndpointRequest[], task: (parts: Parts) => Promise<T>): Promise<T> {
     return this.#run(async (parts) => {
       try {
@@ -256,6 +258,7 @@ export class Plane implements NetworkPlane {
     })
   }
 
+  /** @throws conflict `plane-stopped` */
   async changeFences(changes: readonly FenceChange[]): Promise<readonly (Error | undefined)[]> {
     if (this.#parts === undefined) throw conflict('plane-stopped', 'the network plane is not running')
     const toSteps = (change: FenceChange): readonly KernelStep[] => {
@@ -289,7 +292,7 @@ export class Plane implements NetworkPlane {
   async reaches(ingressAddress: string): Promise<boolean> {
     const { cluster, pathMtu } = this.#state
     const gateway = addressPart(ingressAddress)
-    if (cluster === undefined || !(await answersOnDataPath(gateway, cluster.dataPathPort))) return false
+    if (cluster === undefined || !(await respondsOnDataPath(gateway, cluster.dataPathPort))) return false
     const path = pathTo(cluster, pathMtu, ingressAddress)
     if (path !== undefined) void this.#pathMtus.check(path)
     return true

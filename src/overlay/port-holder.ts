@@ -48,6 +48,9 @@ export class PortHolder {
    *
    * @param withIpv6 whether bindings for all addresses are opened for IPv6, too
    * @returns the bindings with the chosen ports
+   * @throws invalid-argument `port-invalid`
+   * @throws conflict `port-allocated`
+   * @throws the result of `bindError` if a socket cannot be bound
    */
   async hold(bindings: readonly HostPortBinding[], withIpv6 = false): Promise<readonly HostPortBinding[]> {
     const done: HostPortBinding[] = []

@@ -32,7 +32,10 @@ export class ResolverSettings {
     return resolvConfOfDefaultBridge(this.#withoutStub(host), dns)
   }
 
-  /** Returns whether a container's name servers are all on the host's loopback, which only the built-in resolver reaches. */
+  /**
+   * Returns whether a container's name servers are all on the host's loopback, which only the built-in resolver
+   * reaches.
+   */
   needsForwarding(asked: DnsOptions): boolean {
     if (this.#dnsOf(asked).nameservers.length > 0) return false
     const host = this.#hostResolver()

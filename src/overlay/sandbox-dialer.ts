@@ -1,4 +1,7 @@
-/** Connects to a port of a container from inside its network namespace, so that no rule and no other container is involved. */
+/**
+ * Connects to a port of a container from inside its network namespace, so that no rule and no other container is
+ * involved.
+ */
 import { Socket } from 'node:net'
 import { sleep, type Clock } from '../shared/base/clock.ts'
 import { libc } from '../shared/base/libc.ts'
@@ -6,7 +9,9 @@ import type { SandboxState } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { connectSocket } from './linux/sockets.ts'
 
-/** The kernel answers at once, unless the server's queue is full. After the last pause, the port counts as closed. */
+/**
+ * The kernel responds immediately, unless the server's queue is full. After the last pause, the port counts as closed.
+ */
 const PAUSES_MS = [0, 1, 10, 100, 1_000, 2_000]
 
 /** Returns undefined if no address of the sandbox accepts the connection. */

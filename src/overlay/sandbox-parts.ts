@@ -1,7 +1,7 @@
 /** Chooses the interface names, DNS settings and gateways of a sandbox, and explains the kernel's errors. */
 import { statfsSync } from 'node:fs'
 import { conflict, EssaimError, failedPrecondition, hasCode, unlessErrno } from '../shared/base/errors.ts'
-import { OVERLAY_SOURCE } from '../shared/base/overlay-source.ts'
+import { OVERLAY_SOURCE } from '../shared/networks/overlay-source.ts'
 import { systemRandom } from '../shared/base/ids.ts'
 import type { EndpointRequest, Ipv6State, NetworkDefinition } from './contract.ts'
 import { addressPart, isIpv6Text, pairedAddress, pairOf } from '../shared/ipam/index.ts'

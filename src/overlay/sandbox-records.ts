@@ -44,7 +44,12 @@ export class SandboxRecords {
     this.#o = options
   }
 
-  /** Returns the record of a new sandbox and assigns its addresses. */
+  /**
+   * Returns the record of a new sandbox and assigns its addresses.
+   *
+   * @throws permission-denied `config-only-network`
+   * @throws failed-precondition `address-missing` if no address has been allocated yet
+   */
   create(request: SandboxRequest): SandboxRecord {
     const networks = request.endpoints.map((endpoint) => this.#o.state.require(endpoint.networkId))
     const shared = networks.some((network) => network.driver === 'host')
@@ -86,6 +91,10 @@ export class SandboxRecords {
       : record
   }
 
+  /**
+   * @throws permission-denied `config-only-network`
+   * @throws failed-precondition `address-missing` if no address has been allocated yet
+   */
   createEndpoint(
     record: SandboxRecord,
     network: NetworkDefinition,
@@ -150,6 +159,7 @@ export class SandboxRecords {
     }
   }
 
+  /** @throws as `PortHolder.hold` */
   async holdPorts(request: SandboxRequest, record: SandboxRecord): Promise<readonly HostPortBinding[]> {
     if (record.netnsPath === '' || !record.endpoints.some((endpoint) => endpoint.hostInterface !== '')) return []
     const all = (request.publishAll ?? [])

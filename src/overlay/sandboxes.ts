@@ -40,6 +40,7 @@ export class Sandboxes {
     mkdirSync(options.netnsDir, { recursive: true, mode: 0o700 })
   }
 
+  /** @throws the result of `explainKernelError` if the kernel rejects a step */
   async create(request: SandboxRequest): Promise<SandboxRecord> {
     const known = this.#o.state.sandbox(request.containerId)
     if (known?.ready === true) return known
@@ -164,6 +165,7 @@ export class Sandboxes {
     this.#remains.delete(containerId)
   }
 
+  /** @throws not-found `sandbox-not-found`; permission-denied `endpoint-exists`, `host-network` */
   async connect(containerId: string, request: EndpointRequest): Promise<EndpointRecord> {
     const record = this.#required(containerId)
     const network = this.#o.state.require(request.networkId)
@@ -204,6 +206,7 @@ export class Sandboxes {
     }
   }
 
+  /** @throws not-found `sandbox-not-found`, `endpoint-not-found` */
   async adoptLink(containerId: string, networkId: string, link: PluginLink): Promise<void> {
     const record = this.#required(containerId)
     const waiting = requiredEndpoint(record, networkId)
@@ -253,6 +256,7 @@ export class Sandboxes {
     container.commit()
   }
 
+  /** @throws not-found `sandbox-not-found`, `endpoint-not-found` */
   async disconnect(containerId: string, networkId: string): Promise<void> {
     const record = this.#required(containerId)
     const endpoint = requiredEndpoint(record, networkId)

@@ -1,6 +1,6 @@
 /**
- * Ends the flows that still lead to removed backends. The search runs outside the plane's queue, one namespace at a time,
- * so the next change does not wait for its end.
+ * Ends the flows that still lead to removed backends. The search runs outside the plane's queue, one namespace at a
+ * time, so the next change does not wait for its end.
  */
 import type { Logger } from '../shared/base/logger.ts'
 import type { Kernel } from './linux/kernel.ts'
@@ -27,7 +27,9 @@ export interface StaleFlowsComponents {
 
 export class StaleFlows {
   readonly #components: StaleFlowsComponents
-  /** Each address has the revision that added it. Its flows may only end once the rules of that revision are in place. */
+  /**
+   * Each address has the revision that added it. Its flows may only end once the rules of that revision are in place.
+   */
   readonly #addresses: Readonly<Record<Kind, Map<string, number>>> = {
     dead: new Map(),
     moved: new Map(),
@@ -105,13 +107,13 @@ export class StaleFlows {
     const model = state.model()
     const clients = findPossibleClients(model, Object.values(flows).flat())
     const recording = clients.filter((record) => recordsContacts(model, record))
-    const answers = await kernel
+    const responses = await kernel
       .run(recording.map(({ netnsPath }) => ({ do: 'flows.check', ns: netnsPath, flows, tolerate: GONE })))
       .catch((error: unknown) => {
         logger.warn({ error }, 'cannot read the contacts of containers; searching all of them')
         return []
       })
-    const unaffected = new Set(recording.filter((_, index) => answers[index] === false))
+    const unaffected = new Set(recording.filter((_, index) => responses[index] === false))
     return clients.filter((record) => !unaffected.has(record)).map(({ netnsPath }) => netnsPath)
   }
 

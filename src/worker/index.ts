@@ -2,7 +2,7 @@
  * The worker runs the tasks that the cluster assigns to this node.
  *
  * Guarantees:
- * - Tasks keep running while no manager answers, also across restarts of the process. Their status is reported later.
+ * - Tasks keep running while no manager responds, also across restarts of the process. Their status is reported later.
  * - A task runs at most once on this node, and its state only advances. Assignments older than the last accepted ones
  *   are refused.
  * - The worker never writes secrets or registry credentials to the disk.

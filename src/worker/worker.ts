@@ -32,7 +32,9 @@ import { NodeVolumes, withGate } from './volumes/index.ts'
 import { StartGate } from './tasks/start-gate.ts'
 
 const DEFAULT_STATUS_MERGE_MS = 20
-/** An unreachable node is reported after this time. If it is dead, the managers have usually removed its tasks by then. */
+/**
+ * An unreachable node is reported after this time. If it is dead, the managers have usually removed its tasks by then.
+ */
 const PROBLEM_DELAY_MS = 5_000
 
 /** Pause between attempts to write the agent's database, for example while the disk is full. */
@@ -272,7 +274,9 @@ class TaskWorker implements NodeWorker {
     return this.#description
   }
 
-  /** Sends the description if what this worker adds to it has changed. A failure is repaired by the next description. */
+  /**
+   * Sends the description if what this worker adds to it has changed. A failure is repaired by the next description.
+   */
   #describeSoon(delayMs: number): void {
     this.#describing?.clear()
     this.#describing = this.#components.clock.after(delayMs, () => {
@@ -294,9 +298,9 @@ class TaskWorker implements NodeWorker {
   }
 
   #listUnreachable(): readonly UnreachableNode[] {
-    return this.#network.unreachable().flatMap(({ nodeId, hasAnswered }) => {
+    return this.#network.unreachable().flatMap(({ nodeId, hasResponded }) => {
       const peer = this.peer(nodeId)
-      return peer === undefined ? [] : [{ peer, hasAnswered }]
+      return peer === undefined ? [] : [{ peer, hasResponded }]
     })
   }
 
@@ -404,8 +408,8 @@ class TaskWorker implements NodeWorker {
   }
 
   /**
-   * Gives the features the assignments that the kernel now has, and then tells the manager. The leader waits for this before
-   * it stops a task, so a task gets no request after its stop signal.
+   * Gives the features the assignments that the kernel now has, and then tells the manager. The leader waits for this
+   * before it stops a task, so a task gets no request after its stop signal.
    */
   async #programmed(sequence: number): Promise<void> {
     const sessionId = this.#sessionId

@@ -20,7 +20,7 @@ import { loadImages } from './images.ts'
 
 const GOOD_RELEASES = Number(process.env['ESSAIM_TEST_RELEASES'] ?? 10)
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 1)
-/** A release that hangs, and its way back, wait for several time limits. */
+/** A release that hangs, and its way back, wait for several timeouts. */
 const COMMAND_TIMEOUT_MS = 600_000
 
 let cluster: TestCluster
@@ -128,16 +128,16 @@ test('a console creates a superuser', async () => {
 
 test('the laptop reaches the database, which asks for its password, and gets no second server', async () => {
   const startupMessage = String.raw`\0\0\0\027\0\3\0\0user\0postgres\0\0`
-  const answer = await run(`essaim port-forward gallery_db 5432 >../forward.log 2>&1 &
+  const response = await run(`essaim port-forward gallery_db 5432 >../forward.log 2>&1 &
     trap "kill -INT $!; wait" EXIT
     until [ -s ../forward.log ]; do sleep 0.1; done
     printf '${startupMessage}' | socat -t 60 - TCP:127.0.0.1:5432`)
-  assert.match(answer, /SCRAM-SHA-256/)
+  assert.match(response, /SCRAM-SHA-256/)
   assert.match(
     await run('essaim stack run -e PGPASSWORD=hunter2 gallery db pg_dump -h db -U postgres'),
     /COPY public.gallery_photo/,
   )
-  await assert.rejects(run('essaim stack run gallery db'), /a second server would damage/)
+  await assert.rejects(run('essaim stack run gallery db'), /a second server would corrupt/)
   await assert.rejects(run('echo postgres | essaim stack run -u postgres gallery db sh'), /Read-only file system/)
 })
 
@@ -155,7 +155,7 @@ const FAULTS: Readonly<Record<string, fc.Arbitrary<Behaviour>>> = {
 }
 
 for (const [fault, behaviours] of Object.entries(FAULTS))
-  test(`a version that ${fault} is not complete, and goes back`, async (t) => {
+  test(`a version that ${fault} is not complete, and rolls back`, async (t) => {
     const [behaviour] = fc.sample(behaviours, { seed: SEED, numRuns: 1 })
     using _version = writeVersion('faulty', behaviour)
     await underLoad(async () => {

@@ -1,6 +1,6 @@
 /**
  * gallery-visitors.ts URL: visits the project `gallery` until its input ends, and then prints a `Visits`. New visitors
- * arrive whether or not the earlier ones have got their answers, and none repeats a request.
+ * arrive whether or not the earlier ones have got their responses, and none repeats a request.
  */
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'

@@ -59,7 +59,7 @@ const CASES: Readonly<Record<string, readonly string[]>> = {
     '/new/b:mode=700,exec',
   ],
   'a read-only root and volumes': ['--read-only', '--volume', '/run/sshd', '--volume', '/new/data', '--user', '7:8'],
-  'limits and fewer rights': [
+  'limits and fewer privileges': [
     // Not `nofile`: during an exec, the Go runtime of runc sometimes raises its soft limit to the hard one.
     '--ulimit',
     'locks=100:200',
@@ -139,7 +139,7 @@ test('sshd accepts a tmpfs at /run/sshd, and a tmpfs at a new directory stays op
   assert.equal(await host.docker('start', '--attach', 'twice'), '1777')
 })
 
-test('a health check that exceeds its time limit leaves neither processes nor zombies', async () => {
+test('a health check that exceeds its timeout leaves neither processes nor zombies', async () => {
   const check = [
     '--health-cmd',
     'busybox setsid sleep 500 | timeout 500 sleep 500',

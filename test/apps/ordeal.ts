@@ -1,4 +1,7 @@
-/** Deploys a file of deploy/examples as a contained stack, and uses it during an update, a drain and a restart of all nodes. */
+/**
+ * Deploys a file of deploy/examples as a contained stack, and uses it during an update, a drain and a restart of all
+ * nodes.
+ */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -88,8 +91,8 @@ class Client implements AsyncDisposable {
 export async function surviveOrdeal(app: Application): Promise<void> {
   await using cluster = await TestCluster.start({ name: 'apps', hosts: ['m1', 'w1', 'w2'] })
   const m1 = cluster.host('m1')
-  // The name of a stopped task must fail at once, as with a real name server. Redis Sentinel blocks during a lookup, and
-  // starts no failover while it is that slow.
+  // The name of a stopped task must fail immediately, as with a real name server. Redis Sentinel blocks during a
+  // lookup, and starts no failover while it is that slow.
   for (const { host } of cluster.hosts) writeFileSync(join(host.stateDir, 'etc/resolv.conf'), 'nameserver 127.0.0.1\n')
   await Promise.all([cluster.formSwarm(['m1']), loadImages(cluster.hosts, ...app.images)])
   using sh = new Shell(m1)

@@ -1,4 +1,6 @@
-/** A month with nginx, php-fpm and MariaDB, under load. The commands have no terminal, so a question would fail them. */
+/**
+ * A month with nginx, php-fpm and MariaDB, under load. The commands have no terminal, so a question would fail them.
+ */
 import assert from 'node:assert/strict'
 import { after, before, test, type TestContext } from 'node:test'
 import { eventually, TestCluster } from '../kit/cluster.ts'
@@ -69,7 +71,10 @@ test('good releases of php lose no request, and pause nothing', async (t) => {
 
 test('a syntax error behind nginx rolls back', async () => {
   const output = await deployBrokenVersion()
-  assert.match(output, /after the change of guestbook_php, guestbook_nginx answered \d+ of \d+ requests with a server/)
+  assert.match(
+    output,
+    /after the change of guestbook_php, guestbook_nginx responded to \d+ of \d+ requests with a server/,
+  )
   assert.doesNotMatch(output, /not recovered/)
   assert.match(await run('essaim http errors guestbook'), / 500 .* POST +http:/)
   assert.match((await cluster.curl(site)) ?? '', /^v\d+$/)

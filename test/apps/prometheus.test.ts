@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inTask, surviveOrdeal } from './ordeal.ts'
 
-/** The times at which Prometheus had fresh samples of at least two nodes, by the number of the question. */
+/** The times at which Prometheus had fresh samples of at least two nodes, by the number of the request. */
 const seenAtS = new Map<number, number>()
 const FRESH = 'count(count by (nodename) (last_over_time(node_uname_info[6s]))) >= 2'
 
@@ -22,11 +22,11 @@ test('Prometheus finds the exporters, and keeps its samples during an update, a 
     },
     async read(cluster) {
       const range = `--start ${Math.min(...seenAtS.values())} --step 1s`
-      const answer = await inTask(
+      const response = await inTask(
         cluster,
         'prometheus',
         `promtool query range ${range} http://prometheus:9090 '${FRESH}'`,
       )
-      return [...seenAtS].filter(([, atS]) => answer.includes(`@[${atS}]`)).map(([number]) => number)
+      return [...seenAtS].filter(([, atS]) => response.includes(`@[${atS}]`)).map(([number]) => number)
     },
   }))

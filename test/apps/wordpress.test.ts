@@ -34,14 +34,14 @@ test('WordPress with MariaDB keeps every comment during an update, a drain and t
       assert.match(await browse(cluster, 'wp-login.php', '--include', '--data', 'log=me&pwd=pw'), /wordpress_logged_in/)
     },
     async write(cluster, number) {
-      const answer = await browse(
+      const response = await browse(
         cluster,
         'wp-comments-post.php',
         '--include',
         '--data',
         `comment_post_ID=1&comment=order${number}`,
       )
-      assert.match(answer, /^Location: .*#comment-\d+/m)
+      assert.match(response, /^Location: .*#comment-\d+/m)
     },
     read: async (cluster) =>
       Array.from((await browse(cluster, '?p=1', '--location')).matchAll(/order(\d+)</g), ([, number]) =>

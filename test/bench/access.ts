@@ -1,8 +1,9 @@
 /**
  * What it costs to check a user's request.
  *
- * One manager has 100 services of other stacks. A deployer and an admin make the same requests in turn, each on one open TLS
- * connection. The admin is the peer: its requests skip the rules. Its ping is an upper bound for identifying a user.
+ * One manager has 100 services of other stacks. A deployer and an admin make the same requests in turn, each on one
+ * open TLS connection. The admin is the peer: its requests skip the rules. Its ping is an upper bound for identifying a
+ * user.
  *
  *     npm run bench -- access [--json]
  */

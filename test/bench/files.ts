@@ -2,8 +2,8 @@
  * Builds and file operations: how long an engine takes to move and pack files.
  *
  * Peer: dockerd 26.1, driven by the same client in the same run. The engines take turns. There are two kinds
- * of data: one large file of random bytes, and a directory of small files that compress to about a half. An engine never
- * has the layer that it is asked to commit, import, load or pull.
+ * of data: one large file of random bytes, and a directory of small files that compress to about a half. An engine
+ * never has the layer that it is asked to commit, import, load or pull.
  *
  *     scripts/install-test-packages.sh bench
  *     npm run bench -- files [--json] [--rounds 3] [--megabytes 200] [--files 5000] [--only REGEXP] [--alone]
@@ -68,7 +68,9 @@ async function build(engine: BenchEngine, builder: 'BuildKit' | 'classic', ...fl
   if (status !== 0) throw new Error(`${engine.kind}: ${stderr}`)
 }
 
-/** Returns an action that builds a RUN step on top of the context. Its command is new each time, and so are its files. */
+/**
+ * Returns an action that builds a RUN step on top of the context. Its command is new each time, and so are its files.
+ */
 const buildRun =
   (command: string): Action =>
   async (engine) => {
@@ -132,7 +134,7 @@ async function writeLogs(engine: BenchEngine): Promise<void> {
 
 async function readLogs(engine: BenchEngine): Promise<void> {
   const { status } = await runCommand('sh', ['-c', `${DOCKER} -H unix://${engine.socket} logs logs >/dev/null`])
-  if (status !== 0) throw new Error(`${engine.kind}: docker logs ended with ${status}`)
+  if (status !== 0) throw new Error(`${engine.kind}: docker logs exited with status ${status}`)
 }
 
 /** Returns an action that creates an image or container unless an earlier operation has left it. */

@@ -1,10 +1,11 @@
 /**
  * Deploying from git, on one manager: the time from a webhook to the new page, the first request to a sleeping preview
- * with PostgreSQL, and the processor time of repositories without changes. The server is git's `http-backend`, over HTTPS.
+ * with PostgreSQL, and the CPU time of repositories without changes. The server is git's `http-backend`, over HTTPS.
  *
  *     npm run bench -- git [STACKS [PREVIEWS [SECONDS]]] [--json]     default: 100 stacks, 20 previews, 240 s
  *
- * SECONDS should be the pause between two polls of a repository. A second cluster runs the other measurements meanwhile.
+ * SECONDS should be the pause between two polls of a repository. A second cluster runs the other measurements
+ * meanwhile.
  */
 import { readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -61,7 +62,7 @@ async function measureIdleStacks(onIdle: () => void): Promise<readonly Row[]> {
   return [
     row(`the whole node with ${stacks} stacks without changes`, share * 100, '% of a core'),
     row('of that, above the same node without repositories', added * 100, '% of a core'),
-    row(`processor time of each of the ${polls} polls in ${seconds} s`, ((added * seconds) / polls) * 1_000, 'ms'),
+    row(`CPU time of each of the ${polls} polls in ${seconds} s`, ((added * seconds) / polls) * 1_000, 'ms'),
   ]
 }
 
@@ -93,9 +94,9 @@ async function measurePush(scene: GitScene, page: string): Promise<number> {
 async function measureWake(scene: GitScene, preview: number): Promise<number> {
   const isAsleep = async () => !(await scene.host.docker('ps', '--format', '{{.Names}}')).includes('-preview-')
   await eventually('all previews to sleep', isAsleep, 60_000)
-  const answer = await scene.visit(`p${preview}.test.example.org`, '/cgi-bin/sql?select+42', '-w', '%{time_total}')
-  if (!answer.startsWith('42\n')) throw new Error(answer)
-  return Number(answer.slice(3))
+  const response = await scene.visit(`p${preview}.test.example.org`, '/cgi-bin/sql?select+42', '-w', '%{time_total}')
+  if (!response.startsWith('42\n')) throw new Error(response)
+  return Number(response.slice(3))
 }
 
 async function measureSite(quiet: Promise<void>): Promise<readonly Row[]> {

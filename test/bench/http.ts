@@ -1,10 +1,10 @@
 /**
  * The HTTP ingress: `npm run bench -- http [throughput] [changes] [cluster] [--rounds N] [--only PROXY]`. Needs wrk.
  *
- * - `throughput`: requests per second and p99 over TLS, in turns with HAProxy by hand, and with nginx, Caddy and Traefik if
- *   they are on the PATH. Client, proxy and task share the machine's processors.
+ * - `throughput`: requests per second and p99 over TLS, in turns with HAProxy by hand, and with nginx, Caddy and
+ *   Traefik if they are on the PATH. Client, proxy and task share the machine's CPUs.
  * - `changes`: the time of one change, and the proxy's memory, with 1,000 routes on a node.
- * - `cluster`: the time from a service's update until its new route answers on each of three nodes.
+ * - `cluster`: the time from a service's update until its new route responds on each of three nodes.
  */
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
@@ -138,7 +138,7 @@ async function changes(): Promise<Row[]> {
   const anyHost = await medianMs(5, (round) =>
     addWith(`h${round}`, { [`routers.h${round}.rule`]: `HostRegexp(\`^h${round}[.]\`)` }),
   )
-  await eventually('the replaced processes to end', async () => haproxyPids().length === 1)
+  await eventually('the replaced processes to exit', async () => haproxyPids().length === 1)
   await addWith('last', { 'routers.last.rule': 'Method(`PUT`)' })
   const peakMemory = pssOf(haproxyPids())
   assert.deepEqual(node.warnings, [])

@@ -2,8 +2,8 @@
  * `npm run bench -- NAME [--json]` runs one benchmark and prints a table. With `--json`, it prints one object per row
  * (name, value, unit, peer, ratio).
  *
- * Each file of this directory is a benchmark, and its first comment describes the method. docs/reference/benchmarks.md has the
- * results.
+ * Each file of this directory is a benchmark, and its first comment describes the method. docs/reference/benchmarks.md
+ * has the results.
  */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'

@@ -2,8 +2,8 @@
  * Measures the memory of an idle node: essaimd, manager and conmon, without the containers' own processes.
  *
  * Peer: dockerd 26.1 with its containerd and shims. Each node first starts and removes 50 containers. It then stays
- * idle for longer than the minute in which essaimd's heap may grow (src/daemon/process/heap-growth.ts). `kit/memory-of.ts`
- * explains how pages are counted.
+ * idle for longer than the minute in which essaimd's heap may grow (src/daemon/process/heap-growth.ts).
+ * `kit/memory-of.ts` explains how pages are counted.
  *
  *     npm run bench -- memory [--json] [--rest 75] [--containers 20]
  */

@@ -5,7 +5,8 @@
  * load balancer, or adds it again. The time runs from `applyCluster` until every namespace has the change. It includes
  * up to 50 ms in which changes are merged. The goals are 500 ms, and an event loop delay below 20 ms (p99).
  *
- * For the last row, each container has a tracked connection. It leads to another task than the removed one. The goal is 100 ms.
+ * For the last row, each container has a tracked connection. It leads to another task than the removed one. The goal is
+ * 100 ms.
  *
  *     npm run bench -- overlay [--json] [--containers 200] [--services 100] [--changes 20]
  */
@@ -96,7 +97,7 @@ function programmed(plane: NetworkPlane, state: ClusterNetworkState): Promise<vo
   })
 }
 
-/** Returns the CPU time of a change, in ms. The kernel tracks an unanswered datagram for 30 s. */
+/** Returns the CPU time of a change, in ms. The kernel tracks an unreplied datagram for 30 s. */
 async function measureWithFlows(plane: NetworkPlane, firstSequence: number): Promise<number> {
   const changes = 4
   for (const { netnsPath } of plane.sandboxes())

@@ -3,8 +3,8 @@
  *
  *     npm run bench -- packing [--json] [--clusters N] [--traces DIRECTORY] [--workloads N]
  *
- * The first part replays a week without reservations: see kit/packing-week.ts. `--traces` replaces its generated services
- * by those of HiPro-IT/CPU-and-Memory-resource-usage-from-Google-Cluster-Data on GitHub.
+ * The first part replays a week without reservations: see kit/packing-week.ts. `--traces` replaces its generated
+ * services by those of HiPro-IT/CPU-and-Memory-resource-usage-from-Google-Cluster-Data on GitHub.
  *
  * The second part counts the nodes that the strategies need for 50 seeded workloads with reservations.
  * There are two peers. Best-fit-decreasing knows every task in advance. The linear bound allows splitting tasks: it is
@@ -12,7 +12,7 @@
  *
  * Half of the workloads follow Google's traces: log-normal requests over three orders of magnitude, with memory loosely
  * tied to CPU (Reiss et al., SoCC 2012). The others follow Azure's: a few sizes, mostly one or two cores, with 0.75 to
- * 8 GiB per core (Cortez et al., SOSP 2017). Services have 1 to 100 replicas. They arrive all at once, or one after
+ * 8 GiB per core (Cortez et al., SOSP 2017). Services have 1 to 100 replicas. They arrive all together, or one after
  * another.
  *
  * For `spread`, the result is the largest difference between a service's task counts on two eligible nodes.
@@ -118,7 +118,7 @@ function linearBound(services: readonly Replicated[]): number {
 type Placement = ReadonlyMap<string, ReadonlyMap<string, number>>
 
 /** Schedules the services. Returns the number of tasks by service and node. */
-function place(services: readonly Replicated[], strategy: string, atOnce: boolean, constraint?: string): Placement {
+function place(services: readonly Replicated[], strategy: string, isBatch: boolean, constraint?: string): Placement {
   const core = new SchedulerCore()
   core.setStrategy(strategy)
   for (let at = 0; at < NODES; at += 1)
@@ -142,7 +142,7 @@ function place(services: readonly Replicated[], strategy: string, atOnce: boolea
     left += replicas
     const task = { service: name, cpus, memory, ...(constraint === undefined ? {} : { constraints: [constraint] }) }
     for (let slot = 1; slot <= replicas; slot += 1) core.setTask(makeTask(`${name}.${slot}`, task), 0)
-    if (!atOnce) decide()
+    if (!isBatch) decide()
   }
   decide()
   if (left !== 0) throw new Error(`${left} tasks found no node`)
@@ -222,9 +222,9 @@ function above(name: string, of: (each: Compared) => number): readonly Row[] {
 print([
   ...(await replayWeeks(Number(options.clusters), options.traces)),
   ...above('linear bound', ({ bound }) => bound),
-  ...above('pack, all at once', ({ pack }) => pack),
+  ...above('pack, all together', ({ pack }) => pack),
   ...above('pack, service after service', ({ packArriving }) => packArriving),
-  ...above('binpack, all at once', ({ binpack }) => binpack),
+  ...above('binpack, all together', ({ binpack }) => binpack),
   ...above('binpack, service after service', ({ binpackArriving }) => binpackArriving),
   row('spread: largest difference of a service’s counts', Math.max(...compared.map(({ spread }) => spread)), 'tasks'),
 ])

@@ -1,5 +1,6 @@
 /**
- * Runs every benchmark that docs/reference/benchmarks.md names, and writes its tables and plots, and the README's figures.
+ * Runs every benchmark that docs/reference/benchmarks.md names, and writes its tables and plots, and the README's
+ * figures.
  *
  *     scripts/install-test-packages.sh bench
  *     npm run bench -- publish [--only NAME,NAME] [--page FILE]

@@ -1,10 +1,10 @@
 /**
- * Measures a release that changes one line of an application of 200 MB, with three replicas on three nodes. The time runs
- * from the command until every node gives only the new answer. It does not include the time for watching.
+ * Measures a release that changes one line of an application of 200 MB, with three replicas on three nodes. The time
+ * runs from the command until every node gives only the new response. It does not include the time for watching.
  *
  * Peer: `docker build`, `push` and `stack deploy` on a swarm of three dockerd 26.1, in the same run. The peer has its
- * fastest settings: it replaces all tasks at once, publishes host ports, and reaches the registry over loopback. So
- * unlike Essaim, it loses requests. `scripts/install-test-packages.sh bench` installs it.
+ * fastest settings: it replaces all tasks at the same time, publishes host ports, and reaches the registry over
+ * loopback. So unlike Essaim, it loses requests. `scripts/install-test-packages.sh bench` installs it.
  *
  *     npm run bench -- release [--json] [--rounds 5] [--files 2000] [--peer dockerd|uncontained]
  *
@@ -61,11 +61,11 @@ function startRegistries(nodes: readonly BenchEngine[], directory: string): void
     host.spawn(['docker-registry', 'serve', `${directory}/registry.yml`], { logFile: '/dev/null' })
 }
 
-/** A node spreads new connections over all replicas, so three answers in a row come from all of them. */
-async function untilAnswered(nodes: readonly BenchEngine[], answer: string): Promise<void> {
+/** A node spreads new connections over all replicas, so three responses in a row come from all of them. */
+async function untilResponse(nodes: readonly BenchEngine[], response: string): Promise<void> {
   const urls = nodes.flatMap(({ host }) => Array<string>(3).fill(`http://${host.address}:8080/`))
   const ask = (): Promise<string> => nodes[0]!.host.run(['curl', '--silent', '--max-time', '2', ...urls])
-  await eventually(`the answer ${answer}`, async () => (await ask()) === answer.repeat(urls.length), 300_000)
+  await eventually(`the response ${response}`, async () => (await ask()) === response.repeat(urls.length), 300_000)
 }
 
 if (!['dockerd', 'uncontained'].includes(options.peer)) throw new Error('--peer is one of: dockerd, uncontained')
@@ -89,13 +89,13 @@ async function deployWithDocker(manager: BenchEngine): Promise<void> {
   await manager.docker('stack', 'deploy', '--detach=false', '--quiet', '-c', join(project, 'swarm.yaml'), 'app')
 }
 
-async function release(manager: BenchEngine, answer: string): ReturnType<typeof timed> {
-  writeFileSync(join(project, 'src/index.html'), answer)
+async function release(manager: BenchEngine, response: string): ReturnType<typeof timed> {
+  writeFileSync(join(project, 'src/index.html'), response)
   const isOurs = manager === pair.ours
   const deployed = manager.kind === 'dockerd' ? deployWithDocker(manager) : deployWithEssaim(manager)
-  const [measured] = await Promise.all([timed(manager, () => untilAnswered(isOurs ? ours : peers, answer)), deployed])
+  const [measured] = await Promise.all([timed(manager, () => untilResponse(isOurs ? ours : peers, response)), deployed])
   process.stderr.write(
-    `${isOurs ? 'ours' : 'peer'}, ${answer}: ${measured.seconds.toFixed(1)} s, ${measured.cpuSeconds.toFixed(1)} s of CPU on the manager\n`,
+    `${isOurs ? 'ours' : 'peer'}, ${response}: ${measured.seconds.toFixed(1)} s, ${measured.cpuSeconds.toFixed(1)} s of CPU on the manager\n`,
   )
   return measured
 }

@@ -1,8 +1,8 @@
 /**
  * Measures the CPU time and wake-ups of an idle node, outside a swarm and as a swarm of one node.
  *
- * Peer: dockerd 26.1 with its containerd. All nodes are measured at the same time. CPU time is that of their cgroups, so
- * it includes threads and programs that end meanwhile. Some work is done once a minute, so measure whole minutes.
+ * Peer: dockerd 26.1 with its containerd. All nodes are measured at the same time. CPU time is that of their cgroups,
+ * so it includes threads and programs that exit meanwhile. Some work is done once a minute, so measure whole minutes.
  *
  *     npm run bench -- rest [--json] [--seconds 60]
  */
@@ -43,7 +43,7 @@ function threadsOf(pid: number): readonly string[] {
   }
 }
 
-/** Returns a file's text, or '' if its process has ended. */
+/** Returns a file's text, or '' if its process has exited. */
 function readOf(file: string): string {
   try {
     return readFileSync(file, 'utf8')

@@ -4,12 +4,13 @@
  *     npm run bench -- scale [--json] [--nodes 30] [--services 300] [--tasks 2000] [--seconds 60] [--rounds 3]
  *                            [--shares 0.25,0.5,1] [--plot out/bench/scale.svg] [--only-idle]
  *
- * Each size is a new cluster with three managers and at least one worker. Each stack has ten services and a network. Every
- * third service has a route, and every tenth a volume. A dashboard is open on the leader. The idle figures cover essaimd, the
- * manager process and HAProxy. They leave out conmon and the containers. The full size needs about 10 GB of memory.
+ * Each size is a new cluster with three managers and at least one worker. Each stack has ten services and a network.
+ * Every third service has a route, and every tenth a volume. A dashboard is open on the leader. The idle figures cover
+ * essaimd, the manager process and HAProxy. They leave out conmon and the containers. The full size needs about 10 GB
+ * of memory.
  *
- * All nodes share the cores of this machine, so the time to start all tasks shows the sum of their work. The CPU time of one
- * node shows what a machine of its own would have to do.
+ * All nodes share the cores of this machine, so the time to start all tasks shows the sum of their work. The CPU time
+ * of one node shows what a machine of its own would have to do.
  */
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -41,7 +42,7 @@ const { values: options } = parseArgs({
 const SECONDS = Number(options.seconds)
 const MANAGERS = ['m1', 'm2', 'm3']
 const SERVICES_PER_STACK = 10
-const RELEASES_AT_ONCE = 8
+const MAX_CONCURRENT_RELEASES = 8
 const POLL_PER_TASK_MS = 2.5
 const LIMIT_MS = 1_800_000
 const SERVICE = {
@@ -62,7 +63,7 @@ async function essaim(host: TestHost, args: readonly string[], input = ''): Prom
     input,
     timeoutMs: LIMIT_MS,
   })
-  // `status` ends with 1 when it finds a problem.
+  // `status` exits with status 1 when it finds a problem.
   assert.ok(status === 0 || (args[0] === 'status' && stdout !== ''), `essaim ${args.join(' ')}: ${stderr}`)
   return stdout
 }
@@ -219,7 +220,7 @@ async function measure(size: Size): Promise<readonly Row[]> {
   const cpuBefore = cluster.hosts.map((host) => readUse(host).cpuSeconds)
   const start = await time('deploy all stacks', async () => {
     const firsts = [...services.keys()].filter((at) => at % SERVICES_PER_STACK === 0)
-    await pLimit(RELEASES_AT_ONCE).map(firsts, (at) =>
+    await pLimit(MAX_CONCURRENT_RELEASES).map(firsts, (at) =>
       deploy(leader, `app${at}`, services.slice(at, at + SERVICES_PER_STACK)),
     )
     await untilRunning(cluster.hosts, size.tasks)

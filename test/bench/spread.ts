@@ -4,7 +4,7 @@
  *     npm run bench -- spread [--json] [--workers 20] [--megabytes 32] [--megabits 8]
  *
  * Each time runs from `service create` until all tasks run. The links are slow, so that they set the pace, and not the
- * processor that all nodes share. The image has three layers that cannot be compressed.
+ * CPU that all nodes share. The image has three layers that cannot be compressed.
  */
 import { parseArgs } from 'node:util'
 import { eventually, TestCluster } from '../kit/cluster.ts'

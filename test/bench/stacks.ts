@@ -35,7 +35,9 @@ const { values: options } = parseArgs({
 })
 const AGENTS = 10
 const CONCURRENT_DEPLOYS = 50
-/** V8 has optimised the code of the larger cluster while it was filled. The smaller one catches up in these releases. */
+/**
+ * V8 has optimised the code of the larger cluster while it was filled. The smaller one catches up in these releases.
+ */
 const WARM_UP_RELEASES = 200
 const POLL_MS = 250
 const CALL = { timeoutMs: 300_000 }

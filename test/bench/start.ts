@@ -98,7 +98,7 @@ async function benchServices(pair: BenchPair): Promise<readonly Row[]> {
   return rows
 }
 
-/** The lower bound: a shell starts the same bundles at once, with mounts and networks prepared. */
+/** The lower bound: a shell starts the same bundles concurrently, with mounts and networks prepared. */
 async function measureShell(pair: BenchPair, count: number, rounds: number): Promise<readonly Measured[]> {
   await createService(pair.ours, pair.image, 1, 'pattern')
   const floor = await measureFloor(pair.ours, count, rounds)

@@ -193,8 +193,8 @@ async function prepare(lab: Lab): Promise<Readonly<Record<'bare' | 'address' | '
   )
   sh(`nsenter --net=${lab.outside} ip route add 10.99.0.0/24 via ${first.address}`)
   for (const netns of [server, `/run/netns/${bareServer}`]) {
-    const answering = lab.companion(netns, [process.execPath, join(import.meta.dirname, 'kit/fixed-answers.ts')])
-    if ((await answering.line()) !== 'ready') throw new Error('the server did not start')
+    const responding = lab.companion(netns, [process.execPath, join(import.meta.dirname, 'kit/fixed-responses.ts')])
+    if ((await responding.line()) !== 'ready') throw new Error('the server did not start')
     lab.companion(netns, ['iperf3', '-s', '-p', String(PORTS.bulk)])
   }
   const bare = `/run/netns/${bareClient}`

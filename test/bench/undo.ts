@@ -3,12 +3,14 @@
  *
  *     npm run bench -- undo [--json] [--scale=N] [--seconds=N] [--rounds=1..4] [--driver=NAME]
  *
- * The data root is ext4 with a journal. pgbench's scale of 33 gives tables of 500 MB. Each release runs a migration that does
- * nothing, while a client makes 50 transactions a second; the benchmark fails if one of them does. The peer has the label
- * `essaim.restore-points=off`. A restore lasts from the start of the command until the server answers again.
+ * The data root is ext4 with a journal. pgbench's scale of 33 gives tables of 500 MB. Each release runs a migration
+ * that does nothing, while a client makes 50 transactions a second; the benchmark fails if one of them does. The peer
+ * has the label `essaim.restore-points=off`. A restore lasts from the start of the command until the server responds
+ * again.
  *
  * pgbench runs at full speed for `--seconds`, in turns without a point and with one. The transactions that this point
- * costs are then spread over the period of the driver's points. A pause is the longest gap that a loop in the container sees.
+ * costs are then spread over the period of the driver's points. A pause is the longest gap that a loop in the container
+ * sees.
  */
 import assert from 'node:assert/strict'
 import { parseArgs } from 'node:util'
@@ -77,7 +79,7 @@ async function inServer(driver: Driver, script: string): Promise<string> {
   return await essaim(host, 'exec', '--env=PGHOST=127.0.0.1', '--env=PGUSER=postgres', container, 'sh', '-ec', script)
 }
 
-const untilAnswering = (driver: Driver) =>
+const untilResponding = (driver: Driver) =>
   eventually('the server', () => inServer(driver, 'psql -c "select 1"'), LONG_MS)
 
 async function measureSeconds(work: () => Promise<unknown>): Promise<number> {
@@ -111,7 +113,7 @@ async function measureRelease(driver: Driver): Promise<readonly Row[]> {
 async function measureRestore(driver: Driver): Promise<Row> {
   const seconds = await measureSeconds(async () => {
     await essaim(host, 'volume', 'restore', `${driver}_db`)
-    await untilAnswering(driver)
+    await untilResponding(driver)
   })
   return row(`a restore from a point (${driver})`, seconds, 's')
 }
@@ -143,7 +145,7 @@ async function measurePgbench(driver: Driver): Promise<readonly Row[]> {
 const rows: Row[] = []
 for (const driver of values.driver as Driver[]) {
   await deploy(driver, 'off')
-  await untilAnswering(driver)
+  await untilResponding(driver)
   await inServer(driver, `pgbench --initialize --quiet --scale=${values.scale}; psql -c checkpoint`)
   await inServer(driver, `bash -c '${WATCH_GAPS}' 4>>/dev/shm/gaps >/dev/null 2>&1 &`)
   rows.push(row(`the first point (${driver})`, await measureSeconds(() => makePoint(driver)), 's'))

@@ -36,6 +36,6 @@ print([
   row('first response, median', median(first), 'ms'),
   row('first response, slowest', Math.max(...first), 'ms'),
   row('second response, median', median(second), 'ms'),
-  row('50 services at once, median', median(together), 'ms'),
-  row('50 services at once, slowest', Math.max(...together), 'ms'),
+  row('50 services concurrently, median', median(together), 'ms'),
+  row('50 services concurrently, slowest', Math.max(...together), 'ms'),
 ])

@@ -18,9 +18,9 @@ function assertDistinct(values: readonly string[], what: string): void {
   assert(twice.length === 0, `${what}: ${twice.join(', ')}`)
 }
 
-function assertSame(found: readonly string[], wanted: readonly string[], what: string): void {
+function assertSame(found: readonly string[], expected: readonly string[], what: string): void {
   const left = found.toSorted().join(' ')
-  const right = wanted.toSorted().join(' ')
+  const right = expected.toSorted().join(' ')
   assert(left === right, `${what}: [${left}] instead of [${right}]`)
 }
 
@@ -32,7 +32,7 @@ async function tasksOn(machine: Machine): Promise<readonly string[]> {
 
 // ------------------------------------------------------------------------------------------ at every moment
 
-/** Checks each machine until the signal aborts. A machine may refuse to answer, but no answer may be wrong. */
+/** Checks each machine until the signal aborts. A machine may refuse to respond, but no response may be wrong. */
 export async function watch(world: World, signal: AbortSignal): Promise<void> {
   const tasks = new Map<Machine, readonly string[]>()
   const watchMachine = async (machine: Machine): Promise<void> => {
@@ -91,8 +91,8 @@ async function checkTasks(world: World, { services, tasks, running, nodes }: Vie
   }
   await world.onEach(async (machine) => {
     const own = nodes.filter((node) => nameOf(node) === machine.name).map(({ ID }) => ID)
-    const wanted = running.filter(({ NodeID }) => own.includes(NodeID)).map(({ ID }) => ID)
-    assertSame(await tasksOn(machine), wanted, `the containers on ${machine.name} belong to the tasks`)
+    const expected = running.filter(({ NodeID }) => own.includes(NodeID)).map(({ ID }) => ID)
+    assertSame(await tasksOn(machine), expected, `the containers on ${machine.name} belong to the tasks`)
   })
 }
 
@@ -104,28 +104,28 @@ async function checkEndpoints(world: World, { services, running, nodes }: View):
   const calls = live.length + 2
   const check = async (machine: Machine): Promise<void> => {
     const url = `http://${machine.address}:${WEB.port}/?[1-${calls}]`
-    const answers = await world.setting.network.runOutside(['curl', '-sS', '--fail-early', '--max-time', '3', url])
-    checkAnswers(answers, live, calls, `the published port of ${machine.name}`)
+    const responses = await world.setting.network.runOutside(['curl', '-sS', '--fail-early', '--max-time', '3', url])
+    checkResponses(responses, live, calls, `the published port of ${machine.name}`)
     const node = nodes.find((each) => nameOf(each) === machine.name)
     const container = running.find(({ NodeID }) => NodeID === node?.ID)?.Status.ContainerStatus?.ContainerID
     if (container === undefined) return
     const script = `nslookup -type=a tasks.$0.; for _ in $(busybox seq $1); do busybox timeout 3 wget -qO- $0; done`
     const seen = await machine.docker('exec', container, 'sh', '-ec', script, WEB.name, String(calls))
     const addresses = live.map((task) => addressOn(task, WEB.network))
-    assertSame(seen.match(/(?<=^Address: )[\d.]+$/gm) ?? [], addresses, `DNS on ${machine.name} answers`)
-    checkAnswers(seen, live, calls, `the virtual IP on ${machine.name}`)
+    assertSame(seen.match(/(?<=^Address: )[\d.]+$/gm) ?? [], addresses, `DNS on ${machine.name} returns`)
+    checkResponses(seen, live, calls, `the virtual IP on ${machine.name}`)
   }
   await world.onEach(check)
 }
 
-function checkAnswers(text: string, live: readonly Task[], calls: number, what: string): void {
+function checkResponses(text: string, live: readonly Task[], calls: number, what: string): void {
   const good = (text.match(/(?<=^task )\w+/gm) ?? []).filter((id) => live.some(({ ID }) => ID === id))
   assert(good.length === calls, `${what} leads to tasks that should not run: ${text}`)
 }
 
 async function checkAll(world: World): Promise<void> {
   await unlockManagers(world)
-  const manager = await world.answering()
+  const manager = await world.responding()
   await operate(world, manager)
   const view = await viewFrom(manager)
   world.ledger.expect()(view.facts)
@@ -144,7 +144,7 @@ async function checkAll(world: World): Promise<void> {
   world.needRepair.clear()
 }
 
-/** Waits until the whole cluster is healthy. @throws what is still wrong after the time limit */
+/** Waits until the whole cluster is healthy. @throws what is still wrong after the timeout */
 export async function recovered(world: World): Promise<void> {
   await soon(world, () => checkAll(world))
   for (const machine of world.machines) {
@@ -153,7 +153,7 @@ export async function recovered(world: World): Promise<void> {
   }
 }
 
-/** Repeats a check until it passes. The time limit also applies to a check that hangs. */
+/** Repeats a check until it passes. The timeout also applies to a check that hangs. */
 export async function soon(world: World, check: () => Promise<unknown>): Promise<void> {
   const { recoveryMs } = world.setting
   const late = delay(recoveryMs, 'late' as const, { ref: false })

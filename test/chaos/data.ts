@@ -1,6 +1,6 @@
 /**
- * A service with a volume. Its slot must never have two containers at once, and always find every acknowledged file. Only a
- * failover may lose files, and only those of the time that it has reported.
+ * A service with a volume. Its slot must never have two containers at the same time, and always find every acknowledged
+ * file. Only a failover may lose files, and only those of the time that it has reported.
  */
 import assert from 'node:assert/strict'
 import type { SwarmVolume } from '../../src/shared/api-types/volumes.ts'
@@ -33,7 +33,7 @@ export const toDataFlags = (driver: DriverName): readonly string[] => [
 const PROBE =
   'busybox uniq /data/log; echo; ls /data; busybox dd if=/dev/null of=/data/$0 conv=fsync 2>/dev/null && echo written || true'
 
-/** The managers may need this long to answer after a fault. */
+/** The managers may need this long to respond after a fault. */
 const EXPLANATION_TIMEOUT_MS = 120_000
 
 interface Acknowledgement {
@@ -69,7 +69,9 @@ export class DataLedger {
     return this.#acknowledged.length
   }
 
-  /** Notes where the volume is, and whether it has failed over. Removes what earlier failovers have kept, to save space. */
+  /**
+   * Notes where the volume is, and whether it has failed over. Removes what earlier failovers have kept, to save space.
+   */
   async observe(manager: Machine): Promise<SwarmVolume | undefined> {
     const askedAtMs = performance.now()
     const volumes = await manager.get<readonly SwarmVolume[]>('/swarm/volumes')
@@ -88,7 +90,9 @@ export class DataLedger {
     return volume
   }
 
-  /** Checks the volume of each container of the service on this machine, and writes to it. The machine may not answer. */
+  /**
+   * Checks the volume of each container of the service on this machine, and writes to it. The machine may not respond.
+   */
   async probe(machine: Machine): Promise<void> {
     for (const { Id: container, State, Labels } of await containersOf(machine).catch(() => [])) {
       if (State !== 'running' || Labels['com.docker.swarm.service.name'] !== DATA.name) continue
@@ -117,7 +121,9 @@ export class DataLedger {
     return eventually('a manager to list the volume', ask, EXPLANATION_TIMEOUT_MS)
   }
 
-  /** Returns the absent files that no failover accounts for. The old owner of a failover lacks what the new one writes. */
+  /**
+   * Returns the absent files that no failover accounts for. The old owner of a failover lacks what the new one writes.
+   */
   #listUnexplained(reader: string, absent: readonly Acknowledgement[]): readonly Acknowledgement[] {
     if (this.failovers.some(({ containers }) => containers.has(reader))) return []
     return absent.filter(

@@ -1,4 +1,7 @@
-/** A machine's own disk: ext4 in a file. It can fill up, fail, hang and be copied, and it loses unsynced data in a power cut. */
+/**
+ * A machine's own disk: ext4 in a file. It can fill up, fail, hang and be copied, and it loses unsynced data in a power
+ * cut.
+ */
 import assert from 'node:assert/strict'
 import type { Host } from '../../deploy/hosts/index.ts'
 import { eventually, runCommand } from '../kit/cluster.ts'

@@ -202,7 +202,7 @@ const clone: Fault = async ({ world, machine, lastsMs }) => {
   await spare.powerOff()
 }
 
-/** Faults that can strike several machines at once. */
+/** Faults that can strike several machines at the same time. */
 export const PASSING_FAULTS: Readonly<Record<string, Fault>> = {
   'kill-daemon': restart('SIGKILL'),
   'restart-daemon': restart('SIGTERM'),
@@ -255,7 +255,9 @@ export const SINGLE_FAULTS: Readonly<Record<string, Fault>> = {
   clone,
 }
 
-/** A failover needs a majority and a ready copy, which another fault may take away. So the outage ends after this time. */
+/**
+ * A failover needs a majority and a ready copy, which another fault may take away. So the outage ends after this time.
+ */
 const LONGEST_OUTAGE_MS = 120_000
 
 /** Makes a fault last until the volume has left the machine. */

@@ -45,7 +45,7 @@ export class Machine extends TestHost {
   /** Returns the body of a GET request to the Engine API. @throws unless the status is 200 */
   async get<T>(path: string): Promise<T> {
     const { status, body } = await this.api('GET', path)
-    assert(status === 200, `${this.name} answers GET ${path} with ${status}: ${JSON.stringify(body)}`)
+    assert(status === 200, `${this.name} responds to GET ${path} with ${status}: ${JSON.stringify(body)}`)
     return body as T
   }
 
@@ -126,7 +126,7 @@ export class Machine extends TestHost {
   }
 }
 
-/** Returns a file of `/proc/<pid>`, or '' if the process has ended. */
+/** Returns a file of `/proc/<pid>`, or '' if the process has exited. */
 export function readProc(pid: number, name: string): string {
   try {
     return readFileSync(`/proc/${pid}/${name}`, 'utf8')

@@ -63,7 +63,7 @@ const plan = {
 
 /**
  * With cgroup version 1, the containers of all machines are in one CPU group, which weighs as much as one thread of one
- * daemon. On a busy processor they would hardly run. This gives them the weight that they have on separate machines.
+ * daemon. On a busy CPU they would hardly run. This gives them the weight that they have on separate machines.
  */
 function weighContainers(cgroup: string, machineCount: number): void {
   const root = '/sys/fs/cgroup/cpu'
@@ -102,14 +102,14 @@ async function startMachines(stack: AsyncDisposableStack): Promise<World> {
 
 /** Calls the service on one machine after another, until the signal aborts. Calls may fail during faults. */
 async function keepCalling(world: World, signal: AbortSignal): Promise<void> {
-  const count = { calls: 0, answered: 0 }
+  const count = { calls: 0, responses: 0 }
   while (!signal.aborted) {
     const urls = [1, 2, 3].flatMap(() => world.machines.map(({ address }) => `http://${address}:${WEB.port}/`))
     const [file, ...args] = world.setting.network.enterOutside(['curl', '--rate', '10/s', '--max-time', '1', ...urls])
-    count.answered += (await runCommand(file, args)).stdout.match(/^task /gm)?.length ?? 0
+    count.responses += (await runCommand(file, args)).stdout.match(/^task /gm)?.length ?? 0
     count.calls += urls.length
   }
-  world.say(`clients: ${count.answered} of ${count.calls} calls were answered`)
+  world.say(`clients: ${count.responses} of ${count.calls} calls got a response`)
 }
 
 /** Rejects on SIGINT or SIGTERM, so that the machines and their disks are removed. */

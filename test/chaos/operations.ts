@@ -106,8 +106,10 @@ const update: Operation = ({ world, random, manager }) => {
 
 const moveVolume: Operation = async ({ world, random, manager }) => {
   const { name } = pick(random, world.machines)
-  const answer = await manager.api('POST', `/swarm/volumes/${DATA.volume}/move?node=${name}`).catch(() => undefined)
-  world.say(`  ${manager.name}$ essaim volume move ${DATA.volume} ${name}${answer?.status === 200 ? '' : ' (failed)'}`)
+  const response = await manager.api('POST', `/swarm/volumes/${DATA.volume}/move?node=${name}`).catch(() => undefined)
+  world.say(
+    `  ${manager.name}$ essaim volume move ${DATA.volume} ${name}${response?.status === 200 ? '' : ' (failed)'}`,
+  )
 }
 
 /** The start fails after the container's network was requested, because its working directory is a file. */
@@ -138,8 +140,10 @@ const removeNode: Operation = async (user) => {
 }
 
 const toggleAutolock: Operation = async ({ world, manager }) => {
-  const wanted = String(world.settled.facts.get('autolock') !== 'true')
-  await world.ledger.change('autolock', wanted, () => world.command(manager, 'swarm', 'update', `--autolock=${wanted}`))
+  const desired = String(world.settled.facts.get('autolock') !== 'true')
+  await world.ledger.change('autolock', desired, () =>
+    world.command(manager, 'swarm', 'update', `--autolock=${desired}`),
+  )
   await noteUnlockKeys(world)
 }
 

@@ -1,6 +1,6 @@
 /**
  * The only manual work that the cluster may need. The operator unlocks managers, undoes what users did to nodes, and
- * follows the advice of `docker info` for a damaged Raft log. The operator never restarts a daemon or touches a file.
+ * follows the advice of `docker info` for a corrupt Raft log. The operator never restarts a daemon or touches a file.
  */
 import { DOCKER, runCommand } from '../kit/cluster.ts'
 import { ABSENT, PRESENT } from './ledger.ts'
@@ -44,7 +44,7 @@ export async function unlockManagers(world: World): Promise<void> {
   })
 }
 
-/** Takes the next steps. Call this again and again until the cluster has recovered. */
+/** Takes the next steps. Call this repeatedly until the cluster has recovered. */
 export async function operate(world: World, manager: Machine): Promise<void> {
   const nodes = await manager.get<readonly ListedNode[]>('/nodes')
   for (const { ID, Spec } of nodes)

@@ -12,7 +12,7 @@ import { eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.
 import { Machine, MANAGER, signal } from './machine.ts'
 
 export const FAULTS = ['kill -9', 'a power cut', 'a network cut'] as const
-/** The step that the release has begun when the fault comes. A release that is to go back has a crashing worker. */
+/** The step that the release has begun when the fault comes. A release that is to roll back has a crashing worker. */
 export const MOMENTS = {
   'the build': 'build',
   'the migration': 'job',
@@ -31,8 +31,8 @@ const CUT_MS = 15_000
 const RELEASE_LIMIT_MS = 240_000
 
 /**
- * The migration notes its run and its node five times a second, in a file that all machines share. The id of its task would
- * not do: after a power cut in the first second, the node starts the same task again.
+ * The migration notes its run and its node five times a second, in a file that all machines share. The id of its task
+ * would not do: after a power cut in the first second, the node starts the same task again.
  */
 const FILES = {
   Dockerfile: 'FROM base:1\nCOPY *.sh /\nCOPY version /www/index.html\nRUN sleep 5\n',
@@ -183,8 +183,8 @@ async function disturbRelease(scene: Scene, version: string, [fault, victim, mom
   assert.equal(ended.State, isGood ? 'complete' : 'failed', `${ended.Error ?? ''}\n${output}`)
   if (victim !== 'client') assert.equal(status, isGood ? 0 : 1, output)
   if (isGood) scene.current = version
-  const wanted = [`shop_web ${scene.current}`, `shop_worker ${scene.current}`].join()
-  await eventually(wanted, async () => (await scene.listVersions()).join() === wanted)
+  const expected = [`shop_web ${scene.current}`, `shop_worker ${scene.current}`].join()
+  await eventually(expected, async () => (await scene.listVersions()).join() === expected)
   const runs = scene.listMigrationRuns()
   assert.deepEqual(runs, [...new Set(runs)], 'the migration has run twice at the same time')
   assert.equal(runs.length, victim === "migration's node" && fault === 'a power cut' ? 2 : 1, runs.join())

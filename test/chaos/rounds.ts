@@ -157,12 +157,12 @@ async function firstFootprint(world: World): Promise<Footprint> {
 
 async function createServices(world: World): Promise<void> {
   await soon(world, async () => {
-    const manager = await world.answering()
+    const manager = await world.responding()
     await createService({ world, manager }, WEB.name, world.machines.length, [`--publish=${WEB.port}:80`])
     await manager.get(`/services/${WEB.name}`)
   })
   await soon(world, async () => {
-    const manager = await world.answering()
+    const manager = await world.responding()
     await createService({ world, manager }, DATA.name, 1, toDataFlags(world.setting.driver))
     await manager.get(`/services/${DATA.name}`)
   })
@@ -171,7 +171,7 @@ async function createServices(world: World): Promise<void> {
 
 async function removeServices(world: World): Promise<void> {
   await soon(world, async () => {
-    const manager = await world.answering()
+    const manager = await world.responding()
     for (const name of namesIn((await viewFrom(manager)).facts, 'service'))
       await remove({ world, manager }, 'service', name)
     for (const machine of world.machines)

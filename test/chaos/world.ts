@@ -22,7 +22,7 @@ export interface Setting {
   readonly driver: DriverName
   /** Tar file with the files of an image. */
   readonly imageArchive: string
-  /** Time limit for the cluster to recover after the last fault has ended. */
+  /** Timeout for the cluster to recover after the last fault has ended. */
   readonly recoveryMs: number
 }
 
@@ -92,12 +92,12 @@ export class World {
   }
 
   /** Returns a manager that has a leader. @throws if there is none, with the state of each machine */
-  async answering(): Promise<Machine> {
+  async responding(): Promise<Machine> {
     try {
       return await Promise.any(this.machines.map((machine) => machine.get('/swarm').then(() => machine)))
     } catch {
       const states = (await Promise.all(this.machines.map(swarmInfo))).map((each) => each.Error || each.LocalNodeState)
-      throw new Error(`no manager answers: ${states.join('; ')}`)
+      throw new Error(`no manager responds: ${states.join('; ')}`)
     }
   }
 }
@@ -108,7 +108,7 @@ export function pick<T>(random: Random, all: readonly T[]): T {
   return picked
 }
 
-/** Yields all items in random order, again and again. So even a short run sees many different ones. */
+/** Yields all items in random order, repeatedly. So even a short run sees many different ones. */
 export function* deck<T>(random: Random, all: readonly T[]): Generator<T, never> {
   assert(all.length > 0, 'an empty deck')
   for (;;) for (const left = [...all]; left.length > 0;) yield* left.splice(random.below(left.length), 1)

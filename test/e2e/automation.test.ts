@@ -67,7 +67,7 @@ const completed = (name: string, count: number): Promise<boolean> =>
     async () => (await tasksOf(m1, name)).filter(({ Status }) => Status.State === 'complete').length >= count,
   )
 
-test('a scheduled job shows its next run, and runs at once with --force', async () => {
+test('a scheduled job shows its next run, and runs immediately with --force', async () => {
   const [create, list, force] = commands('schedules.md')
   await sh(create)
   assert.match(await sh(list), /NEXT RUN\n.*backup.* 0[12]:00:00 UTC/)
@@ -166,7 +166,7 @@ test('open requests add tasks', async () => {
   const flags = '--route poll.example.org=80 --scale-max 3 --scale-concurrency 2 --stop-grace-period 0s'
   const page = 'printf "#!/bin/sh\\nsleep 600" >/www/cgi-bin/wait; busybox chmod +x /www/cgi-bin/wait'
   await sh(`essaim service create --name poll ${flags} essaim/demo:1 sh -c '${page}; exec httpd -f -h /www'`)
-  await until('the route', async () => (await get('poll')).includes('answers client'))
+  await until('the route', async () => (await get('poll')).includes('serves client'))
   const open = Promise.allSettled(Array.from({ length: 4 }, () => get('poll', '/cgi-bin/wait')))
   await running('poll', 2)
   assert.match(await sh('essaim service ps poll'), /scaled from 1 to 2, .*open requests, target 2/)
@@ -174,7 +174,7 @@ test('open requests add tasks', async () => {
   await open
 })
 
-test('a stopped service answers the first request, even if it needs a while to listen', async () => {
+test('a stopped service responds to the first request, even if it needs a while to listen', async () => {
   const [create] = commandsOf(join(ROOT, 'docs/guides/scaling.md')).get('Scale to zero') ?? []
   await sh(`${create!.replace('15m', '1s --stop-grace-period 0s')} sh -c 'sleep 2; exec httpd -f -h /www'`)
   for (let round = 0; round < 2; round += 1) {
@@ -182,6 +182,6 @@ test('a stopped service answers the first request, even if it needs a while to l
       'no task',
       async () => (await inspect('wiki')).ScalingStatus?.Replicas === 0 && (await tasksOf(m1, 'wiki')).length === 0,
     )
-    assert.match(await get('wiki'), /answers client/)
+    assert.match(await get('wiki'), /serves client/)
   }
 })

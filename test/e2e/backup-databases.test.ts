@@ -30,10 +30,10 @@ after(async () => {
 const onWorker = ['--constraint', 'node.role==worker']
 
 /** The server listens before it finds that its log is gone. Without any files, it would create an empty database. */
-async function testDamagedDatabase({ name, volume }: Database): Promise<void> {
+async function testCorruptDatabase({ name, volume }: Database): Promise<void> {
   await m1.docker('service', 'scale', `${name}=0`)
   for (const [lost, reason] of [
-    ['pg_wal/0*', /the service ended with code 1 .*database system is shut down/],
+    ['pg_wal/0*', /the service exited with code 1 .*database system is shut down/],
     ['*', /the backup has no database of PostgreSQL/],
   ] as const) {
     await cluster.host('w1').docker('run', '--rm', '-v', `${volume}:/v`, 'postgres:15', 'sh', '-c', `rm -r /v/${lost}`)
@@ -79,7 +79,7 @@ for (const engine of ENGINES)
       assert.deepEqual(rowsAfterGaps(stored), [], time)
       assert.ok(stored.length < all.length, 'the rows after the backup are gone')
     }
-    if (engine === 'postgres') await testDamagedDatabase(database)
+    if (engine === 'postgres') await testCorruptDatabase(database)
     await m1.docker('service', 'rm', database.name)
   })
 
@@ -103,7 +103,7 @@ for (const engine of ENGINES)
       await database.query('create role clerk; grant select on ledger to clerk')
       await shell(m1, example.replace(' --create --clean --if-exists', '').replace('template1', 'shop'))
       await shell(m1, `essaim backup now ${volume}`)
-      const reason = /restore command ended with code 3: .*relation "ledger" already exists/
+      const reason = /restore command exited with code 3: .*relation "ledger" already exists/
       assert.match(await failure(m1, `essaim backup test ${volume}`), reason)
       assert.match(await failure(m1, `essaim backup restore ${volume}`), /nothing was changed: the restore command/)
       assert.equal(await database.query('select count(*) from ledger'), '50001')

@@ -83,7 +83,7 @@ test('a tested service has its secrets and a scratch volume, but no host directo
   await label('dump=cat /data/note', `restore={ ${look}; } >&2; touch /data/tested; exit 7`)
   assert.match(
     await failure(m1, 'essaim backup now db-data', 'essaim backup test db-data'),
-    /ended with code 7: live 200000 ls: \/host: No such file or directory \/data: \/sys\/class\/net: lo CapEff: 0+a80425fb$/m,
+    /exited with code 7: live 200000 ls: \/host: No such file or directory \/data: \/sys\/class\/net: lo CapEff: 0+a80425fb$/m,
   )
   assert.equal(await inTask(w1, 'db', 'ls /data; test -e /host/key'), 'note')
   assert.equal((await backupsOf(m1, 'db-data')).State, 'test-failed')
@@ -172,7 +172,7 @@ test("a cluster returns to the time of a volume's first backup, and still lists 
   )
 })
 
-test('a test finds a damaged repository', async () => {
+test('a test finds a corrupt repository', async () => {
   for (const pack of globSync(`${target}/${(await backupsOf(m1, 'shop_files')).Repository}/data/*/*`))
     writeFileSync(pack, readFileSync(pack).fill(0, 20, 24))
   assert.match(await failure(m1, 'essaim backup test shop_files'), /shop_files on w1: failed: restic failed/)

@@ -29,10 +29,10 @@ let key: string
 const page = (heading: string, index?: number): string =>
   (index === undefined ? BACKUP_PAGE.get(heading)! : [BACKUP_PAGE.get(heading)![index]!]).join('\n')
 /** Waits for a warning, because `docker info` leaves them out if the manager is slow. Returns all of them. */
-const warnings = (wanted: RegExp): Promise<string> =>
-  eventually(`the warning ${String(wanted)}`, async () => {
+const warnings = (expected: RegExp): Promise<string> =>
+  eventually(`the warning ${String(expected)}`, async () => {
     const text = await shell(m1, page('Check the backups', 3))
-    assert.match(text, wanted)
+    assert.match(text, expected)
     return text
   })
 const inVolume = (volume: string, command: string): Promise<string> =>
@@ -161,7 +161,7 @@ test('without its target, a backup fails visibly and a restore changes nothing',
   renameSync(`${target}.away`, target)
 })
 
-test('a dump that fails is no backup of any volume of its task, also if its node is killed', async () => {
+test('a dump that fails is no backup of any volume of its task, even if its node is killed', async () => {
   const dump = (command: string) =>
     m1.docker(
       'service',
@@ -176,7 +176,7 @@ test('a dump that fails is no backup of any volume of its task, also if its node
   await dump('echo half; echo out of memory >&2; exit 3')
   assert.match(
     await failure(m1, 'essaim backup now'),
-    /db-log on w1: failed: the dump command ended with code 3: out of memory/,
+    /db-log on w1: failed: the dump command exited with code 3: out of memory/,
   )
   await dump('echo half; touch /tmp/began; sleep 600')
   const killed = failure(m1, 'essaim backup now')
@@ -218,7 +218,7 @@ test('a verification finds a changed byte at the target, and docker info reports
     writeFileSync(pack, readFileSync(pack).fill(0, 20, 24))
   assert.match(await failure(m1, 'essaim backup verify db-log'), /db-log on w1: failed: .*repository contains errors/)
   await shell(m1, 'essaim backup enable')
-  await warnings(/The backups of volume db-log on w1 are damaged/)
+  await warnings(/The backups of volume db-log on w1 are corrupt/)
 })
 
 test('removing the backups of a volume deletes their data', async () => {

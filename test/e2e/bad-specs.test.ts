@@ -1,4 +1,6 @@
-/** An invalid spec is refused at once, with the name of the field and docker's exit status. No service is created. */
+/**
+ * An invalid spec is refused immediately, with the name of the field and docker's exit status. No service is created.
+ */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { DOCKER_20_10, TestCluster, runCommand, type TestHost } from '../kit/cluster.ts'

@@ -125,9 +125,9 @@ test('a full node loses no request in a release, nor when a new node relieves it
   const target = await nodeIdOf(cluster.host('w2'))
   await eventually('the move', async () => (await settledTasks(large, 'full_web', 1))[0]?.NodeID === target, 180_000)
   await untilReported(large, '/history', /A task of full_web moved from w1 to w2, because w1 was short of memory/)
-  const { answered, failures } = await load.stop()
+  const { responses, failures } = await load.stop()
   assert.deepEqual([failures, await listTasks('failed')], [{}, []])
-  assert.ok(answered > 0)
+  assert.ok(responses > 0)
 })
 
 test('one of three nodes that are 70 % full fails: the forecast has warned, and no healthy task dies', async () => {

@@ -85,7 +85,7 @@ test('every port refuses expired and not yet valid certificates with a short rea
       ])
       // The control port accepts the connection, because two calls need no certificate. It refuses each call instead.
       if (port !== CONTROL_PORT)
-        for (const answer of output.trim().split('\n')) assert.match(answer, /^"closed/, `port ${port}`)
+        for (const response of output.trim().split('\n')) assert.match(response, /^"closed/, `port ${port}`)
       const news = refusals(m1).slice(before)
       assert.ok(news.length <= MAX_WARNINGS, `port ${port}: ${JSON.stringify(news)}`)
       // The other two ports limit log lines by address, whatever the reason.
@@ -155,7 +155,7 @@ test('managers that were all off until their certificates had expired come back 
   )
   for (const host of managers) assert.ok(lifeOf(certificateOf(host)).toMs > Date.now())
   await settledTasks(m1, 'web', 3, 90_000)
-  // The node learns of the leader only from the answer to its next heartbeat.
+  // The node learns of the leader only from the response to its next heartbeat.
   await eventually('the node to report no error', async () => {
     assert.equal(await m1.docker('info', '--format', '{{.Swarm.LocalNodeState}}{{.Swarm.Error}}'), 'active')
     return true

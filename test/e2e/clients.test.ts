@@ -90,7 +90,7 @@ const STATUSES: readonly [readonly string[], number, RegExp][] = [
   [['swarm', 'init'], 1, /already part of a swarm/],
 ]
 for (const [args, status, words] of STATUSES) {
-  test(`docker ${args.join(' ')} ends with ${status}, from both clients`, async () => {
+  test(`docker ${args.join(' ')} exits with status ${status}, from both clients`, async () => {
     for (const result of [await m1.tryDocker(...args), await with20(...args)]) {
       assert.match(result.stderr.trim(), words)
       assert.equal(result.status, status)
@@ -368,8 +368,8 @@ test('testcontainers starts a container, waits for it, runs a command in it, and
     import { GenericContainer, Wait } from 'testcontainers'
     const container = await new GenericContainer('${IMAGE}').withExposedPorts(80).withWaitStrategy(Wait.forListeningPorts()).start()
     const { output, exitCode } = await container.exec(['echo', 'from within'])
-    const answer = await fetch('http://' + container.getHost() + ':' + container.getMappedPort(80) + '/cgi-bin/index.cgi')
-    console.log(JSON.stringify({ output, exitCode, status: answer.status }))
+    const response = await fetch('http://' + container.getHost() + ':' + container.getMappedPort(80) + '/cgi-bin/index.cgi')
+    console.log(JSON.stringify({ output, exitCode, status: response.status }))
     await container.stop()
     process.exit(0)
   `

@@ -145,8 +145,8 @@ test('the upgrade loses no request and no idle connection', { timeout: 300_000 }
     `printf '#!/bin/sh\\necho; echo first; until [ -e /tmp/go ]; do sleep 1; done; echo last' >/www/cgi-bin/slow; busybox chmod +x /www/cgi-bin/slow`,
   )
   slow.say('GET /cgi-bin/slow HTTP/1.0\r\nHost: web.test\r\n\r\n')
-  const untilLine = async (wanted: string): Promise<void> => {
-    for (let line = ''; line !== wanted; line = await slow.line()) assert.notEqual(line, '(ended)')
+  const untilLine = async (expected: string): Promise<void> => {
+    for (let line = ''; line !== expected; line = await slow.line()) assert.notEqual(line, '(ended)')
   }
   await untilLine('first')
 
@@ -177,12 +177,12 @@ test('the upgrade loses no request and no idle connection', { timeout: 300_000 }
   for (const host of cluster.hosts)
     for (const address of MACHINES)
       assert.equal(await callMachine(host, address), 'machine', `${host.name} to ${address}`)
-  const { answered, failures, losses } = await load.stop()
+  const { responses, failures, losses } = await load.stop()
   assert.deepEqual(failures, {}, `the first failed requests: ${JSON.stringify(losses)}`)
-  assert.ok(answered > 100, `only ${answered} requests were answered`)
+  assert.ok(responses > 100, `only ${responses} requests got a response`)
 })
 
-test('routes and published ports answer visitors who have addresses of the overlays', async () => {
+test('routes and published ports respond to visitors who have addresses of the overlays', async () => {
   for (const visitor of MACHINES) {
     const from = ['--fail', '--interface', visitor]
     for (const url of pages()) assert.equal(await cluster.curl(url, ...from), 'page', `${url} from ${visitor}`)

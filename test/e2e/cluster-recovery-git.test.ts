@@ -79,7 +79,7 @@ test('git and schedules wait until they are resumed', async () => {
   await eventually('the scheduled job', hasTicked)
 })
 
-test('a migration that has lost its power is named, and its data can go back', async () => {
+test('a migration that has lost its power is named, and its data can roll back', async () => {
   scene.commit('shop', shopFiles({ code: 'five', sql: DROP_EMAIL, script: 'sleep 1000' }))
   await scene.callWebhook('shop')
   await eventually('the migration', async () => (await readCustomers()) === 'Ada|36', 120_000)

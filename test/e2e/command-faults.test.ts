@@ -1,7 +1,7 @@
 /** The commands in command-lines/faults.txt fail with the same message and status in docker and in essaim. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import { compareAtOnce, linesOf, startCommandFixture, type CommandFixture } from '../kit/command-fixture.ts'
+import { compareConcurrently, linesOf, startCommandFixture, type CommandFixture } from '../kit/command-fixture.ts'
 
 let fixture: CommandFixture
 before(async () => {
@@ -11,9 +11,9 @@ after(async () => fixture[Symbol.asyncDispose]())
 
 for (const line of linesOf('faults.txt', 'DIRECTORY')) {
   test(`docker ${line}`, async () => {
-    const { docker, essaim } = await compareAtOnce(fixture.pair, line.replaceAll('DIRECTORY', fixture.directory))
-    const answer = essaim as { readonly stderr: string }
-    const stderr = answer.stderr.replaceAll(/^.*\(Essaim only\)\n/gm, '')
-    assert.deepEqual({ ...answer, stderr }, docker)
+    const { docker, essaim } = await compareConcurrently(fixture.pair, line.replaceAll('DIRECTORY', fixture.directory))
+    const response = essaim as { readonly stderr: string }
+    const stderr = response.stderr.replaceAll(/^.*\(Essaim only\)\n/gm, '')
+    assert.deepEqual({ ...response, stderr }, docker)
   })
 }

@@ -4,7 +4,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { linesOf, startCommandFixture, type CommandFixture } from '../kit/command-fixture.ts'
-import { comparableAnswer, type Answer } from '../kit/command-pairs.ts'
+import { comparableOutput, type CommandOutput } from '../kit/command-pairs.ts'
 
 let fixture: CommandFixture
 before(async () => {
@@ -27,27 +27,30 @@ for (const line of linesOf('sessions.txt', 'DIRECTORY')) {
 const LEFT = ['back.env', 'directory', 'saved.tar', 'box.tar', 'here.dockercontext', 'config']
 
 async function typed(
-  run: (line: string, input?: string) => Promise<Answer>,
+  run: (line: string, input?: string) => Promise<CommandOutput>,
   lines: readonly string[],
 ): Promise<readonly unknown[]> {
-  const answers: unknown[] = []
+  const responses: unknown[] = []
   for (const text of lines) {
     const [, input, line = text] = /^< (.*?) \| (.*)$/.exec(text) ?? []
-    const answer = await run(
+    const response = await run(
       line.replaceAll('DIRECTORY', fixture.directory),
       input === undefined ? undefined : `${input}\n`,
     )
     // `essaim` shows the progress of a release instead of Docker's lines.
-    answers.push({ line, ...(line.startsWith('stack deploy') ? { status: answer.status } : comparableAnswer(answer)) })
+    responses.push({
+      line,
+      ...(line.startsWith('stack deploy') ? { status: response.status } : comparableOutput(response)),
+    })
   }
   for (const name of LEFT) rmSync(join(fixture.directory, name), { recursive: true, force: true })
-  return answers
+  return responses
 }
 
 for (const { title, lines } of sessions) {
   test(title, async () => {
     const docker = await typed((line, input) => fixture.pair.docker(line, input), lines)
     const essaim = await typed((line, input) => fixture.pair.essaim(line, input), lines)
-    docker.forEach((wanted, index) => assert.deepEqual(essaim[index], wanted))
+    docker.forEach((expected, index) => assert.deepEqual(essaim[index], expected))
   })
 }

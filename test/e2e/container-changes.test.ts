@@ -8,12 +8,12 @@ import { Disk } from '../chaos/disk.ts'
 import { eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.ts'
 
 const IMAGE = 'box:1'
-/** Answers each query with 192.0.2.99. */
+/** Responds to each query with 192.0.2.99. */
 const NAME_SERVER = `const socket = require('node:dgram').createSocket('udp4', (query, { port, address }) => {
-  const answer = Buffer.concat([query, Buffer.from('c00c000100010000003c0004c0000263', 'hex')])
-  answer.writeUInt16BE(0x8180, 2)
-  answer.writeUInt16BE(1, 6)
-  socket.send(answer, port, address)
+  const response = Buffer.concat([query, Buffer.from('c00c000100010000003c0004c0000263', 'hex')])
+  response.writeUInt16BE(0x8180, 2)
+  response.writeUInt16BE(1, 6)
+  socket.send(response, port, address)
 }).bind(53, '127.0.0.1')`
 
 let cluster: TestCluster
@@ -105,6 +105,6 @@ test("the default bridge uses a name server on the host's loopback, and still ha
   m1.host.spawn([process.execPath, '--eval', NAME_SERVER], { logFile: join(m1.host.stateDir, 'dns.log') })
   writeFileSync(join(m1.host.stateDir, 'etc/resolv.conf'), 'nameserver 127.0.0.1\n')
   await start('plain')
-  await eventually('an answer', async () => (await lookUp('plain', 'intranet.example')).includes('192.0.2.99'))
+  await eventually('a response', async () => (await lookUp('plain', 'intranet.example')).includes('192.0.2.99'))
   assert.match(await lookUp('plain', 'plain'), /192\.0\.2\.99/)
 })

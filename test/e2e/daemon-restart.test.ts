@@ -84,7 +84,7 @@ test('processes and connections survive kill -9 of essaimd, and the next daemon 
   for (const pid of [...pids.values(), web?.Status.ContainerStatus?.PID]) assert.ok(existsSync(`/proc/${String(pid)}`))
   for (const pid of [pids.get('ender'), pids.get('gone'), pids.get('again'), once?.Status.ContainerStatus?.PID]) {
     writeFileSync(`/proc/${String(pid)}/root/tmp/go`, '')
-    await eventually('the process to end', async () => !existsSync(`/proc/${String(pid)}/root/tmp`))
+    await eventually('the process to exit', async () => !existsSync(`/proc/${String(pid)}/root/tmp`))
   }
   await Promise.all([worker.startDaemon(), manager.startDaemon()])
 
@@ -204,7 +204,7 @@ async function assertCounts(container: string): Promise<void> {
 }
 
 async function assertManagerAdopted(before: { readonly pid: number; readonly raftTerm: number }): Promise<void> {
-  const now = await eventually('the manager to answer', () => managerState(manager))
+  const now = await eventually('the manager to respond', () => managerState(manager))
   assert.equal(now.pid, before.pid)
   assert.equal(now.raftTerm, before.raftTerm)
   assert.ok(logLines(manager).some(({ msg, pid }) => msg === 'manager process adopted' && pid === before.pid))
@@ -293,15 +293,15 @@ class Held implements Disposable {
 
   /** Sends a byte and waits for it to come back. */
   async ask(): Promise<void> {
-    const before = this.#answers
+    const before = this.#responses
     this.#client.stdin?.write('\n')
-    await eventually('an answer on a connection that is held', async () => {
+    await eventually('a response on a connection that is held', async () => {
       if (this.#client.exitCode !== null) throw new Error(`the connection ended: ${this.#received}`)
-      return this.#answers > before
+      return this.#responses > before
     })
   }
 
-  get #answers(): number {
+  get #responses(): number {
     return this.#received.split('?').length - 1
   }
 

@@ -109,7 +109,7 @@ async function createExec(page: Page): Promise<string> {
   })
 }
 
-/** Resolves to whether the shell has answered. It stays open as `shell`. */
+/** Resolves to whether the shell has responded. It stays open as `shell`. */
 const tryShell = (page: Page, site: string, execId: string, token: string): Promise<boolean> =>
   page.evaluate(`new Promise((resolve) => {
     shell = new WebSocket('${site.replace('http', 'ws')}/v1.55/exec/${execId}/start', ['essaim', '${token}'])
@@ -126,7 +126,7 @@ async function findOwnSession(page: Page): Promise<DashboardSession> {
 
 const listSessions = async () => (await m1.api('GET', '/dashboard/sessions')).body as DashboardSession[]
 
-test('essaim dashboard needs no set-up, its link works once, and a shell reaches another node', async () => {
+test('essaim dashboard needs no setup, its link works once, and a shell reaches another node', async () => {
   using local = await LocalDashboard.start(['-H', `unix://${m1.socket}`])
   const link = await local.link()
   const page = await open(link)
@@ -192,7 +192,7 @@ test('the managers serve the dashboard with an ordered certificate, and a worker
   assert.match(await essaim('api status'), /disabled/)
 })
 
-test("a link logs in once, with its user's rights, and no log or answer has its secrets", async () => {
+test("a link logs in once, with its user's permissions, and no log or response has its secrets", async () => {
   const printed = await follow('Log somebody in')
   assert.match(printed, /^[█▀▄ ]{30,}$/m)
   const link = /^https:.*/m.exec(printed)![0]
@@ -364,7 +364,7 @@ test('logging out ends the session on the managers', async () => {
   assert.ok((await listSessions()).every((session) => session.ID !== ID))
 })
 
-test('disabling the dashboard or the API ends all sessions for good', async () => {
+test('disabling the dashboard or the API ends all sessions permanently', async () => {
   assert.notDeepEqual(await listSessions(), [])
   assert.equal(await follow('Turn it off'), 'Dashboard: disabled')
   assert.match(await refusalOf('dashboard link ana'), /run "essaim dashboard enable" first/)

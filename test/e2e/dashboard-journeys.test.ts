@@ -324,7 +324,7 @@ test('an admin backs up a volume, and restores it', async () => {
     .click()
   await click(page.getByRole('dialog'), 'button', 'Back up')
   await page.getByRole('dialog').waitFor({ state: 'detached' })
-  await inTask(m2, 'shop_db', 'echo damaged > /data/orders')
+  await inTask(m2, 'shop_db', 'echo mistake > /data/orders')
   // The first button may still be that of an earlier backup.
   await eventually('the page to list all backups', async () => {
     const { Backups } = await backupsOf(m2, 'shop_data')

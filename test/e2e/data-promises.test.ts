@@ -71,28 +71,30 @@ scenario('a changed driver is refused with the command that converts the volume,
   const flags = ['--mount-add', `src=notes,dst=/data,${replicated('every=1s')}`]
   const { status, stderr } = await m1.tryDocker('service', 'update', '--detach', ...flags, 'notes')
   assert.equal(status, 1)
-  const [, cure = ''] =
+  const [, fix = ''] =
     /"essaim (volume update --driver replicated --opt every=1s notes@w\d)"/.exec(stderr) ?? assert.fail(stderr)
-  await essaim(m1, ...cure.split(' '))
+  await essaim(m1, ...fix.split(' '))
   await replaceTask('notes', ...flags)
   assert.equal(await shell('notes', 'cat /data/note'), 'kept')
   await protectedVolume(m1, 'notes')
 })
 
-scenario('volume ls shows the lag of a copy that has fallen behind', async () => {
+scenario('volume ls shows the lag of a replica that has fallen behind', async () => {
   const standby = cluster.host((await protectedVolume(m1, 'notes')).Replication?.Copies[0]?.Node ?? '')
   const pid = await standby.daemonPid()
   process.kill(pid, 'SIGSTOP')
   try {
     await shell('notes', 'echo >/data/later')
-    await eventually('the lag', async () => /the copy on w\d is \d\d+ s behind/.test(await essaim(m1, 'volume', 'ls')))
+    await eventually('the lag', async () =>
+      /the replica on w\d is \d\d+ s behind/.test(await essaim(m1, 'volume', 'ls')),
+    )
   } finally {
     process.kill(pid, 'SIGCONT')
   }
   await volumeWhere(m1, 'notes', ({ Status }) => Status === '')
 })
 
-scenario('the node of a copy fetches a new image in advance, and a prune keeps it', async () => {
+scenario('the node of a replica fetches a new image in advance, and a prune keeps it', async () => {
   await derive(m1, 'notes:2', 'ENV VERSION=2')
   await replaceTask('notes', '--image', 'notes:2')
   const standby = cluster.host((await protectedVolume(m1, 'notes')).Replication?.Copies[0]?.Node ?? '')
@@ -104,7 +106,7 @@ scenario('the node of a copy fetches a new image in advance, and a prune keeps i
   await standby.docker('rm', holder)
 })
 
-scenario('a copy does not take over without the image, and does as soon as its node has it', async () => {
+scenario('a replica does not take over without the image, and does as soon as its node has it', async () => {
   await essaim(m1, 'volume', 'update', '--opt', 'wait=12s', 'notes')
   const { host: owner } = await runningTask(cluster, m1, 'notes')
   const standby = owner === w1 ? w2 : w1
@@ -112,7 +114,7 @@ scenario('a copy does not take over without the image, and does as soon as its n
   await replaceTask('notes', '--no-resolve-image', '--image', 'localhost:1/private:1')
   await statusSays(m1, /no automatic failover, because w\d lacks the image localhost:1\/private:1/)
   const { stdout, stderr } = await tryEssaim(m1, 'node', 'drain', '--dry-run', '--failure', owner.name)
-  assert.match((stdout + stderr).replaceAll(/\s+/g, ' '), /no copy may take over by itself.*lacks the image/)
+  assert.match((stdout + stderr).replaceAll(/\s+/g, ' '), /no replica may take over by itself.*lacks the image/)
   await owner.host.kill()
   await volumeWhere(m1, 'notes', ({ Status }) => /^waiting for w\d, because w\d lacks the image/.test(Status))
   await standby.docker('tag', IMAGE, 'localhost:1/private:1')

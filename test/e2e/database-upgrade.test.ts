@@ -1,4 +1,6 @@
-/** A new major version of a real PostgreSQL, while a client writes rows. test/long/database-upgrades.test.ts has more. */
+/**
+ * A new major version of a real PostgreSQL, while a client writes rows. test/long/database-upgrades.test.ts has more.
+ */
 import assert from 'node:assert/strict'
 import { after, before } from 'node:test'
 import { TestCluster } from '../kit/cluster.ts'

@@ -94,7 +94,7 @@ test('a changed network stops the deployment, and what the file no longer has is
   assert.equal(await sh.run(names), 'shop_fresh\nshop_default\nshop_page')
 })
 
-test('a deployment that waits ends with 0 after a one-shot service, and with 1 after a task that is not restarted', async () => {
+test('a deployment that waits exits with status 0 after a one-shot service, and with 1 after a task that is not restarted', async () => {
   const deploy = (name: string, command: string, settings: string): ReturnType<Shell['try']> => {
     const service = `{ image: '${IMAGE}', command: '${command}', deploy: { ${settings} } }`
     sh.write(`${name}.yml`, `services: { task: ${service} }`)

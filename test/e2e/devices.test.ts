@@ -1,4 +1,6 @@
-/** CDI devices and mounted images, in containers and services. The "GPUs" are /dev/zero, and only the worker has them. */
+/**
+ * CDI devices and mounted images, in containers and services. The "GPUs" are /dev/zero, and only the worker has them.
+ */
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

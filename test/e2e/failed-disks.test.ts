@@ -19,13 +19,13 @@ const SERVE = 'echo ok >/dev/shm/ok; httpd -p 80 -h /dev/shm; while sleep 0.5; d
 async function createProbe({ host, container }: RunningTask): Promise<() => Promise<boolean>> {
   const format = '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}'
   const url = `http://${await host.docker('inspect', '-f', format, container)}/ok`
-  const answers = (): Promise<boolean> =>
+  const responds = (): Promise<boolean> =>
     host.host.run(['curl', '-fsS', '--max-time', '5', url]).then(
       () => true,
       () => false,
     )
-  await eventually('the task to answer', answers)
-  return answers
+  await eventually('the task to respond', responds)
+  return responds
 }
 
 for (const condition of ['disk-read-only', 'disk-hung'])
@@ -48,16 +48,16 @@ for (const condition of ['disk-read-only', 'disk-hung'])
     await w1.docker('exec', db.container, 'sh', '-c', 'echo precious >/data/row')
     await m1.docker('node', 'update', '--availability=active', 'm1')
     await protectedVolume(m1, 'db')
-    const [dbAnswers, aloneAnswers] = await Promise.all([createProbe(db), createProbe(alone)])
+    const [dbResponds, aloneResponds] = await Promise.all([createProbe(db), createProbe(alone)])
 
     const failsOver = async (): Promise<void> => {
       await untilConditions(m1, w1, [condition])
       await statusSays(m1, /^node-condition: Node w1 /)
       await volumeWhere(m1, 'db', ({ Node }) => Node === 'm1', FAILOVER_TIMEOUT_MS)
-      assert.equal(await dbAnswers(), false, 'both nodes serve')
+      assert.equal(await dbResponds(), false, 'both nodes serve')
       const { container } = await runningTask(cluster, m1, 'db')
       assert.equal(await m1.docker('exec', container, 'cat', '/data/row'), 'precious')
-      assert.equal(await aloneAnswers(), true)
+      assert.equal(await aloneResponds(), true)
     }
     if (condition === 'disk-hung') {
       await whileHung(disk, failsOver)
@@ -77,10 +77,10 @@ test('the owner of a volume keeps serving while its disk is only slow or full', 
   const db = await runningTask(cluster, m1, 'db')
   await m1.docker('node', 'update', '--availability=active', 'm1')
   await protectedVolume(m1, 'db')
-  const answers = await createProbe(db)
+  const responds = await createProbe(db)
   const keepsServing = async (forMs: number): Promise<void> => {
     await delay(forMs)
-    assert.equal(await answers(), true)
+    assert.equal(await responds(), true)
     assert.equal((await runningTask(cluster, m1, 'db')).id, db.id)
   }
 

@@ -48,7 +48,7 @@ after(() => cluster[Symbol.asyncDispose]())
 test('a cluster works behind ufw, and system check warns that ufw deny leaves published ports open', async () => {
   for (const { host } of cluster.hosts) await host.run(['ufw', 'deny', '8080'])
   for (const host of cluster.hosts) await eventually(`port 8080 of ${host.name}`, () => visit(host, 8080))
-  await eventually('the service to answer on its overlay', callOverOverlay)
+  await eventually('the service to respond on its overlay', callOverOverlay)
   assert.match(await systemCheck(m1), /published ports are open to everybody/)
 })
 
@@ -57,9 +57,9 @@ test('with filter-published-ports, ufw closes published ports, and containers st
     await host.killDaemon('SIGTERM')
     await host.startDaemon(['--filter-published-ports'])
   }
-  await eventually('the service to answer on its overlay', callOverOverlay)
+  await eventually('the service to respond on its overlay', callOverOverlay)
   await Promise.all(
-    [visit(m1, 8080), visit(w1, 8080), visit(w1, 8081)].map((answer) => assert.rejects(answer, /timed out/)),
+    [visit(m1, 8080), visit(w1, 8080), visit(w1, 8081)].map((response) => assert.rejects(response, /timed out/)),
   )
   assert.doesNotMatch(await systemCheck(m1), /open to everybody/)
 })

@@ -22,7 +22,7 @@ after(() => scene[Symbol.asyncDispose]())
 const statesOf = (commit = ''): readonly (string | undefined)[] =>
   scene.requests.filter(({ url }) => url.endsWith(`/statuses/${commit}`)).map(({ status }) => status?.state)
 
-test('a stack follows a branch with the rights that were granted to it', async () => {
+test('a stack follows a branch with the permissions that were granted to it', async () => {
   const commit = scene.commit('team/shop', siteFiles(HOST, 'one', DATABASE))
   await scene.run('essaim stack grant shop --image base')
   const refused = await scene.users.try('local', `essaim stack deploy ${scene.flags('team/shop', '')} shop`)

@@ -27,8 +27,8 @@ let refusal: string | undefined
 
 const docker = (host: TestHost, line: string, ...more: string[]): Promise<string> =>
   host.docker(...line.split(' '), ...more)
-const holds = (...wanted: string[]): Promise<boolean> =>
-  eventually('the plugins', async () => [...held].sort().join() === wanted.join() || assert.fail([...held].join()))
+const holds = (...expected: string[]): Promise<boolean> =>
+  eventually('the plugins', async () => [...held].sort().join() === expected.join() || assert.fail([...held].join()))
 
 /** Installs a managed plugin that passes its calls to this process. */
 async function install(host: TestHost, other: TestHost): Promise<void> {
@@ -110,8 +110,8 @@ test('a container reaches the tasks of both nodes by name, through the virtual I
     return addresses?.length === 4 && addresses
   })
   const ask = (target: string): Promise<string> => docker(m2, `exec client busybox nc -w 5 ${target} 80`)
-  const answers = await Promise.all(found.map((address) => eventually(address, () => ask(address))))
-  assert.deepEqual(answers.sort(), ['m1', 'm1', 'm2', 'm2'])
+  const responses = await Promise.all(found.map((address) => eventually(address, () => ask(address))))
+  assert.deepEqual(responses.sort(), ['m1', 'm1', 'm2', 'm2'])
   const virtual = await docker(m1, 'service inspect shop -f', '{{(index .Endpoint.VirtualIPs 0).Addr}}')
   for (const target of ['shop', virtual.replace('/24', '')])
     for (const name of ['m1', 'm2']) await eventually(`${name} at ${target}`, async () => (await ask(target)) === name)

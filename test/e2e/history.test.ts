@@ -81,7 +81,7 @@ test('a bad release is told with its last lines and its rollback, and the lines 
 })
 
 test('a deployer restores an earlier version, and keeps the number of replicas', async () => {
-  const command = section('Go back to an earlier version').replace('rollback', 'rollback --detach')
+  const command = section('Roll back to an earlier version').replace('rollback', 'rollback --detach')
   assert.match(await users.run('ci', command), /\n1 .* anna +created[^]*\n4 +\* .* rolled back/)
   const format = '{{.Spec.TaskTemplate.ContainerSpec.Env}} {{.Spec.Mode.Replicated.Replicas}}'
   assert.equal(await m2.docker('service', 'inspect', '-f', format, 'shop_web'), '[PASSWORD=hunter2] 2')

@@ -136,7 +136,7 @@ test('scaling down moves UDP flows before the task stops, and closes its connect
   await settledTasks(manager, 'echo', REPLICAS)
 })
 
-test('a worker dies: its tasks run elsewhere, flows to it end at once, no traffic goes to a dead address', async (t) => {
+test('a worker dies: its tasks run elsewhere, flows to it end immediately, no traffic goes to a dead address', async (t) => {
   const before = await settledTasks(manager, 'echo', REPLICAS)
   const victim = hostOfTask(before[0])
   const survivors = cluster.hosts.filter((host) => host !== victim)
@@ -184,7 +184,7 @@ async function everyTaskHasSome(all: readonly Flows[]): Promise<void> {
   for (const [index, flows] of all.entries()) {
     for (const transport of ['tcp', 'udp'] as const) {
       await eventually(
-        `every flow of client ${index} to be answered over ${transport}, and every task to have some`,
+        `every flow of client ${index} to get a response over ${transport}, and every task to have some`,
         () => {
           const servers = flows.servers(transport)
           const tasks = new Set(servers.values())
@@ -233,8 +233,8 @@ async function virtualAddress(): Promise<string> {
 }
 
 async function lookUp(host: TestHost, name: string): Promise<readonly string[]> {
-  const answer = await host.docker('exec', await clientContainer(host), 'nslookup', name)
-  return [...answer.matchAll(/^Address: ([0-9.]+)$/gm)].map(([, address]) => address ?? '').sort()
+  const response = await host.docker('exec', await clientContainer(host), 'nslookup', name)
+  return [...response.matchAll(/^Address: ([0-9.]+)$/gm)].map(([, address]) => address ?? '').sort()
 }
 
 /** Asserts that no DNS name, load balancer or published port of these hosts leads to the tasks. */
@@ -265,10 +265,10 @@ async function assertNoWayTo(lost: readonly ListedTask[], hosts: readonly TestHo
       String(PUBLISHED),
       String(4 * REPLICAS),
     ]
-    await eventually(`answers through ${host.name}`, async () => {
-      const answers = (await cluster.network.runOutside(ask)).trim().split('\n')
-      for (const answer of answers)
-        assert.ok(!answer.startsWith('ERROR') && !lostIds.has(answer.split(' ')[0] ?? ''), answer)
+    await eventually(`responses through ${host.name}`, async () => {
+      const responses = (await cluster.network.runOutside(ask)).trim().split('\n')
+      for (const response of responses)
+        assert.ok(!response.startsWith('ERROR') && !lostIds.has(response.split(' ')[0] ?? ''), response)
       return true
     })
   }

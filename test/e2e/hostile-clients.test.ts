@@ -18,7 +18,7 @@ const CONTROL_PORT = 2377
 const RAFT_PORT = 7946
 const API_PORT = 2375
 const METRICS_PORT = 9323
-/** Most log lines for a burst of one kind from one address. The limit is three at once, then one in ten minutes. */
+/** Most log lines for a burst of one kind from one address. The limit is three in a burst, then one in ten minutes. */
 const MAX_WARNINGS = 5
 const BURST = 12
 /** A short run of `npm run fuzz` with a fixed seed. */
@@ -87,7 +87,7 @@ afterEach(async () => {
     (await settledTasks(manager, 'web', 2)).map(({ ID }) => ID),
     healthy.tasks.map(({ ID }) => ID),
   )
-  await eventually('the service to answer', () => cluster.curl(`http://${worker.address}:8080/cgi-bin/index.cgi`))
+  await eventually('the service to respond', () => cluster.curl(`http://${worker.address}:8080/cgi-bin/index.cgi`))
   assert.match(await manager.docker('node', 'ls', '--format', '{{.Status}}'), /^Ready\nReady$/)
 })
 
@@ -117,7 +117,7 @@ test('certificates of another swarm, on every port that takes one', async () => 
   const own = credentialsOf(stranger)
   for (const port of [CONTROL_PORT, RAFT_PORT, blobPort]) {
     const { length } = complaints()
-    const answers = await attack({
+    const responses = await attack({
       transport: 'tls',
       host: manager.address,
       port,
@@ -126,8 +126,8 @@ test('certificates of another swarm, on every port that takes one', async () => 
       ...(port === CONTROL_PORT ? { alpn: 'h2', timeoutMs: OPEN_MS } : {}),
       times: BURST,
     })
-    for (const answer of answers) assert.match(answer, /^(closed|open)/)
-    if (port !== CONTROL_PORT) for (const answer of answers) assert.match(answer, /^closed/, `port ${port}`)
+    for (const response of responses) assert.match(response, /^(closed|open)/)
+    if (port !== CONTROL_PORT) for (const response of responses) assert.match(response, /^closed/, `port ${port}`)
     const news = complaints().slice(length)
     assert.ok(news.length <= MAX_WARNINGS && news.length >= 1, `port ${port}: ${JSON.stringify(news)}`)
   }
@@ -137,15 +137,15 @@ test('TLS ports survive plain TCP and garbage', async () => {
   for (const port of [CONTROL_PORT, RAFT_PORT, blobPort]) {
     const { length } = complaints()
     const garbage = Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n').toString('base64')
-    for (const answer of await attack({
+    for (const response of await attack({
       transport: 'tcp',
       host: manager.address,
       port,
       payload: garbage,
       times: BURST,
     }))
-      assert.match(answer, /^closed/, `port ${port}`)
-    for (const answer of await attack({
+      assert.match(response, /^closed/, `port ${port}`)
+    for (const response of await attack({
       transport: 'tcp',
       host: manager.address,
       port,
@@ -153,7 +153,7 @@ test('TLS ports survive plain TCP and garbage', async () => {
       fillBytes: 1 << 20,
       times: 2,
     }))
-      assert.match(answer, /^closed/, `port ${port}`)
+      assert.match(response, /^closed/, `port ${port}`)
     assert.ok(complaints().length - length <= MAX_WARNINGS, `port ${port}`)
   }
 })
@@ -163,7 +163,7 @@ test("oversized and malformed messages under a worker's certificate", async () =
   const { length } = complaints()
   // A frame that claims 4 GiB, and one with an invalid message.
   for (const payload of [Buffer.from([0xff, 0xff, 0xff, 0xff]), Buffer.from([0, 0, 0, 4, 1, 2, 3, 4])]) {
-    for (const answer of await attack({
+    for (const response of await attack({
       transport: 'tls',
       host: manager.address,
       port: RAFT_PORT,
@@ -171,14 +171,14 @@ test("oversized and malformed messages under a worker's certificate", async () =
       payload: payload.toString('base64'),
       fillBytes: 1 << 16,
     }))
-      assert.match(answer, /^closed/)
+      assert.match(response, /^closed/)
   }
   // HTTP/2 with a frame far over its limit.
   const frame = Buffer.concat([
     Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'),
     Buffer.from([0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 1]),
   ])
-  for (const answer of await attack({
+  for (const response of await attack({
     transport: 'tls',
     alpn: 'h2',
     host: manager.address,
@@ -187,23 +187,23 @@ test("oversized and malformed messages under a worker's certificate", async () =
     payload: frame.toString('base64'),
     fillBytes: 1 << 20,
   }))
-    assert.match(answer, /^closed/)
+    assert.match(response, /^closed/)
   // Request blobs without a ticket, with a forged ticket, and with endless headers.
   const ask = (ticket: string): string =>
     Buffer.from(
       `GET /v2/blobs/sha256:${'a'.repeat(64)} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n${ticket}\r\n`,
     ).toString('base64')
   for (const ticket of ['', 'Authorization: Bearer forged\r\n']) {
-    for (const answer of await attack({
+    for (const response of await attack({
       transport: 'tls',
       host: manager.address,
       port: blobPort,
       ...own,
       payload: ask(ticket),
     }))
-      assert.match(answer, /^closed HTTP\/1\.1 40[134]/)
+      assert.match(response, /^closed HTTP\/1\.1 40[134]/)
   }
-  for (const answer of await attack({
+  for (const response of await attack({
     transport: 'tls',
     host: manager.address,
     port: blobPort,
@@ -212,7 +212,7 @@ test("oversized and malformed messages under a worker's certificate", async () =
     fillBytes: 100_000,
     fillWith: 'y',
   }))
-    assert.match(answer, /^closed +(HTTP\/1\.1 431|\[|$)/)
+    assert.match(response, /^closed +(HTTP\/1\.1 431|\[|$)/)
   assert.ok(complaints().length - length <= MAX_WARNINGS + 3, JSON.stringify(complaints().slice(length)))
 })
 
@@ -277,7 +277,7 @@ test('every port survives a short run of the fuzzer', async () => {
     })
   }
   assert.equal(session.cases, FUZZ_CASES * session.ports.length)
-  assert.ok(session.answered > 0)
+  assert.ok(session.responses > 0)
 })
 
 test("a container's DNS server survives invalid packets", async () => {
@@ -293,7 +293,7 @@ test("a container's DNS server survives invalid packets", async () => {
     Buffer.from('GET / HTTP/1.1\r\n\r\n'),
   ]) {
     await attack({ transport: 'udp', ...place, payload: payload.toString('base64'), times: BURST }, undefined, into)
-    const [answer = ''] = await attack(
+    const [response = ''] = await attack(
       {
         transport: 'tcp',
         ...place,
@@ -304,7 +304,7 @@ test("a container's DNS server survives invalid packets", async () => {
       undefined,
       into,
     )
-    assert.match(answer, /^(closed|open)/)
+    assert.match(response, /^(closed|open)/)
   }
   assert.match(await worker.docker('exec', container, 'nslookup', 'web'), /Address: 10\./)
 })

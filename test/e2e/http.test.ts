@@ -42,7 +42,7 @@ after(async () => {
   rmSync(rootfs.directory, { recursive: true })
 })
 
-/** Imports an image that answers with its own name and the visitor's address. */
+/** Imports an image that responds with its own name and the visitor's address. */
 function importStandIn(host: TestHost, image: string, port: number, ...changes: string[]): Promise<string> {
   const page = `echo '#!/bin/sh'; echo 'echo Content-Type: text/plain; echo; echo ${image} $HTTP_X_FORWARDED_FOR'`
   const script = `{ ${page}; } >/www/cgi-bin/index.cgi; trap exit TERM; httpd -f -p ${port} -h /www & wait`
@@ -70,12 +70,12 @@ async function follow(heading: string, page = PAGE): Promise<string> {
   return output
 }
 
-/** Waits until the hosts answer with a body and a status that match. */
-async function expect(url: string, answer: RegExp, options: string[] = [], hosts = cluster.hosts): Promise<void> {
+/** Waits until the hosts respond with a body and a status that match. */
+async function expect(url: string, response: RegExp, options: string[] = [], hosts = cluster.hosts): Promise<void> {
   for (const { name, address } of hosts) {
     const flags = ['--insecure', '--connect-to', `::${address}:`, '--write-out', '%{http_code} %{redirect_url}']
     await eventually(`${url} at ${name}`, async () => {
-      assert.match(await cluster.curl(url, ...flags, ...options), answer)
+      assert.match(await cluster.curl(url, ...flags, ...options), response)
       return true
     })
   }
@@ -87,10 +87,10 @@ const deploy = (name: string, file = join(STACKS, `${name}.yml`)) =>
 test('an earlier proxy keeps its port until it is removed, and earlier services get their routes', async () => {
   await manager.docker('service', 'create', '--detach', '--name', 'traefik', '-p', '80:80', 'essaim/demo:1')
   await deploy('api')
-  await expect('http://api.test/', /answers client/)
+  await expect('http://api.test/', /serves client/)
   assert.match(await follow('Turn it on'), /the service traefik publishes port 80 and keeps it/)
   await expect('https://api.test/', /example\/api:1/)
-  await expect('http://api.test/', /answers client/)
+  await expect('http://api.test/', /serves client/)
   await manager.docker('service', 'rm', 'traefik')
   await expect('http://api.test/v2/', /example\/api:2/)
   const refused = await manager.tryDocker('service', 'create', '--detach', '-p', '443:80', 'essaim/demo:1')
@@ -102,8 +102,8 @@ test('the commands of the guide to HTTP work as the page says', async () => {
   const file = join(rootfs.directory, 'shop.yml')
   writeFileSync(file, /```yaml\n(.*?)```/s.exec(readFileSync(PAGE, 'utf8'))![1]!)
   await deploy('shop', file)
-  await expect('https://shop.example.org/', /answers client/)
-  await expect('https://app.example.org/', /answers client/)
+  await expect('https://shop.example.org/', /serves client/)
+  await expect('https://app.example.org/', /serves client/)
   await expect('http://app.example.org/a', /302 https:\/\/app.example.org\/a$/)
   const seen = await follow('See what happens')
   assert.match(seen, /Nodes: 2 of 2 ready/)
@@ -156,7 +156,7 @@ test('the stack of the guide to logins and limits works as the page says', async
   await expect('https://wiki.example.org/', /requested URL was not found.*404$/s)
   const address = 'traefik.http.middlewares.login.forwardauth.address=http://login:9091/'
   await manager.docker('service', 'update', '--detach', '--label-add', address, 'office_login')
-  await expect('https://wiki.example.org/', /answers client/)
+  await expect('https://wiki.example.org/', /serves client/)
   await expect('https://login.example.org/?[1-30]', /authelia.*Too Many Requests/s)
 })
 
@@ -249,18 +249,18 @@ test('moving from Traefik works as the guide says', async () => {
     await follow("Import Traefik's configuration", page),
     /entrypoint\/public +works\n.*router\/nas +works\n/s,
   )
-  await expect('https://nas.example.org/', /x-mark: imported.*answers client/s, ['--include'])
-  assert.match(await follow('Check the routes', page), /answers 403 to clients outside 198\.18\.60\.1/)
+  await expect('https://nas.example.org/', /x-mark: imported.*serves client/s, ['--include'])
+  assert.match(await follow('Check the routes', page), /responds with 403 to clients outside 198\.18\.60\.1/)
   await follow('Remove Traefik', page)
   await expect('https://admin.test/', /x-mark: imported.*adminer/s, ['--include'])
-  await expect('https://own.test/', /answers client/)
+  await expect('https://own.test/', /serves client/)
   writeFileSync(
     join(rootfs.directory, 'plugin.toml'),
     '[http.middlewares.office.plugin.bouncer]\nenabled = true\n[tracing]\n',
   )
   const partly = await tryEssaim(`http import ${join(rootfs.directory, 'plugin.toml')}`)
   assert.equal(partly.status, 1)
-  assert.match(partly.stderr, /middleware\/office: its routes answer 503.*tracing is not imported/s)
+  assert.match(partly.stderr, /middleware\/office: its routes respond with 503.*tracing is not imported/s)
   await expect('https://nas.example.org/', /503$/)
   assert.match(await follow('Change or remove imported items', page), /middleware\/office +refuses requests/)
   await expect('https://nas.example.org/', /404 page not found/)

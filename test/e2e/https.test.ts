@@ -1,4 +1,7 @@
-/** docs/guides/https.md on a cluster: Pebble validates through the proxy of a worker, and curl checks what the nodes present. */
+/**
+ * docs/guides/https.md on a cluster: Pebble validates through the proxy of a worker, and curl checks what the nodes
+ * present.
+ */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -115,10 +118,10 @@ test('every node presents the ordered certificate, and a refusal is explained', 
 })
 
 test('a host with a certificate redirects plain requests, until that is turned off', async () => {
-  const until = (answer: RegExp) =>
-    eventually(`the answer ${answer.source}`, async () => {
+  const until = (response: RegExp) =>
+    eventually(`the response ${response.source}`, async () => {
       const flags = ['--connect-to', `::${living.at(-1)!.address}:`, '--write-out', '%{http_code} %{redirect_url}']
-      return answer.test(await cluster.curl('http://app.example.org/', ...flags))
+      return response.test(await cluster.curl('http://app.example.org/', ...flags))
     })
   await shell("docker service update --detach --label-add 'traefik.http.routers.both.rule=Host(`app.example.org`)' app")
   await eventually('the router', async () => /^both .*http,https/m.test(await shell('essaim http ls')))

@@ -1,4 +1,6 @@
-/** Causes incidents with real containers, and checks what `essaim status`, `essaim history` and alerts say about them. */
+/**
+ * Causes incidents with real containers, and checks what `essaim status`, `essaim history` and alerts say about them.
+ */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -17,8 +19,8 @@ const create = (name: string, options: string, script = 'trap exit TERM; sleep 9
 
 /** By the name of the problem's subject. */
 const INCIDENTS: Readonly<Record<string, RegExp>> = {
-  greedy: /^Service greedy crashes again and again: it runs out of memory \(limit 16 MiB\) \(on m2\)/,
-  crasher: /^Service crasher crashes again and again: it exits with code 3 \(on m2\)/,
+  greedy: /^Service greedy crashes repeatedly: it runs out of memory \(limit 16 MiB\) \(on m2\)/,
+  crasher: /^Service crasher crashes repeatedly: it exits with code 3 \(on m2\)/,
   paused: /^Service paused has paused its update, because a task has failed: it exits with code 4/,
   report: /^Job report has failed: it exits with code 5/,
   huge: /^Service huge runs 0 of 1 task: no suitable node .*insufficient memory/,
@@ -110,7 +112,7 @@ before(async () => {
 after(() => cluster[Symbol.asyncDispose]())
 
 test('a healthy cluster has no problems, and alert test reaches a webhook and a mail server', async () => {
-  const status = PAGE.get('See whether everything is all right')![0]!
+  const status = PAGE.get("Check the cluster's health")![0]!
   assert.equal(await eventually('no problems', () => shell(m2, status)), 'No problems on 4 nodes with 0 services.')
   const addresses = {
     'https://example.org/hook': `http://${w1.address}:8025/hook/sesame`,
@@ -137,7 +139,7 @@ test('status and http status name a route whose requests fail', async () => {
     'http.services.deaf.loadbalancer.server.port=80',
   ]
   await shell(m2, create('deaf', labels.map((label) => `-l 'traefik.${label}'`).join(' ')))
-  const pattern = /Route deaf\/deaf has answered \d+% of the last minute's requests with a server error/
+  const pattern = /Route deaf\/deaf has responded to \d+% of the last minute's requests with a server error/
   // The rate of errors sinks without requests, so they continue while each command is asked.
   const visit = (): Promise<unknown> => cluster.curl(m2.address, '--header', 'Host: deaf').catch(() => undefined)
   await eventually('status to name the route', async () => {

@@ -53,7 +53,7 @@ test('the installation guide takes five empty machines to a rolling update', asy
   assert.match(await third.run(next('essaim stack ps')), /(demo_web\.\d.*Running[^]*){3}/)
   assert.match(
     await all.network.runOutside(next('curl').split(' ')),
-    /^task demo_web\.\d\.\w+ on node m\d answers client 192\.0\.2\.1$/m,
+    /^task demo_web\.\d\.\w+ on node m\d serves client 192\.0\.2\.1$/m,
   )
   assert.match(await third.run(next('essaim service scale')), /converged/)
   assert.match(await first.run(next('essaim service update')), /converged/)

@@ -23,9 +23,9 @@ const docker = (host: TestHost, line: string, ...more: string[]): Promise<string
   host.docker(...line.split(' '), ...more)
 const inPool = (...lasts: number[]): string[] => lasts.map((last) => `10.77.1.${last}`)
 
-function holds(host: TestHost, wanted: readonly string[]): Promise<boolean> {
+function holds(host: TestHost, expected: readonly string[]): Promise<boolean> {
   return eventually(`the plugin of ${host.name}`, async () => {
-    assert.deepEqual(plugins.get(host)?.held(), wanted)
+    assert.deepEqual(plugins.get(host)?.held(), expected)
     return true
   })
 }

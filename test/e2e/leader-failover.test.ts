@@ -98,7 +98,7 @@ test('the machine of the leader dies: writes resume, none that was acknowledged 
       `task ${task.ID} on ${task.NodeID}, the dead node is ${leaderId}`,
     )
   }
-  assert.match(await cluster.curl(`http://${bystander.address}:8080/cgi-bin/index.cgi`), /answers client/)
+  assert.match(await cluster.curl(`http://${bystander.address}:8080/cgi-bin/index.cgi`), /serves client/)
 })
 
 test('without a quorum, changes are refused and tasks keep running; nothing is lost when it returns', async () => {
@@ -111,8 +111,8 @@ test('without a quorum, changes are refused and tasks keep running; nothing is l
     last.tryDocker('config', 'create', name, '/etc/hostname')
   await eventually('the refusal', async () => /The swarm does not have a leader/.test((await change('late')).stderr))
   for (const host of [last, cluster.host('w1')]) {
-    await eventually(`an answer of ${host.name}`, async () =>
-      /answers client/.test(await cluster.curl(`http://${host.address}:8080/cgi-bin/index.cgi`)),
+    await eventually(`a response of ${host.name}`, async () =>
+      /serves client/.test(await cluster.curl(`http://${host.address}:8080/cgi-bin/index.cgi`)),
     )
   }
 

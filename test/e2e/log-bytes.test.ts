@@ -117,7 +117,7 @@ function assertLines(output: string, expect: (lines: readonly string[]) => reado
   }
 }
 
-/** A search answers in JSON, which replaces the bytes that are no UTF-8. */
+/** A search responds in JSON, which replaces the bytes that are no UTF-8. */
 const asUtf8 = (line: string): string => Buffer.from(Buffer.from(line, 'latin1').toString()).toString('latin1')
 const isError = (line: string): boolean => line.includes('ERROR') && line.endsWith(': db')
 

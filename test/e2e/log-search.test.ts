@@ -94,9 +94,9 @@ test('a search with invalid parameters or an unknown name is refused with the re
     ['service=none', 404, /service none not found/],
     ['stack=none', 404, /stack none not found/],
   ] as const) {
-    const answer = await m1.api('GET', `/logs?${query}`)
-    assert.equal(answer.status, status, query)
-    assert.match(JSON.stringify(answer.body).replaceAll('\\', ''), message)
+    const response = await m1.api('GET', `/logs?${query}`)
+    assert.equal(response.status, status, query)
+    assert.match(JSON.stringify(response.body).replaceAll('\\', ''), message)
   }
 })
 
@@ -196,7 +196,7 @@ test("the dashboard's Logs page follows, searches, and shows JSON and colours bu
   assert.deepEqual(browser.faults, [])
 })
 
-test('a search names a node that does not answer, and finds its lines again after its restart', async () => {
+test('a search names a node that does not respond, and finds its lines again after its restart', async () => {
   await w1.killDaemon('SIGKILL')
   const { status, stdout, stderr } = await users.try('local', 'essaim stack logs --raw shop')
   await w1.startDaemon()

@@ -46,8 +46,8 @@ before(async () => {
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
-/** Returns the names of the nodes whose tasks answer on the host's published port. Rejects if a call fails. */
-async function answering(host: TestHost): Promise<readonly string[]> {
+/** Returns the names of the nodes whose tasks respond on the host's published port. Rejects if a call fails. */
+async function responding(host: TestHost): Promise<readonly string[]> {
   const found = new Set<string>()
   for (let call = 0; call < CALLS; call += 1) {
     const [, nodeId = ''] = /on node (\w+)/.exec(await cluster.curl(`http://${host.address}:${PORT}/`)) ?? []
@@ -56,12 +56,12 @@ async function answering(host: TestHost): Promise<readonly string[]> {
   return [...found].sort()
 }
 
-async function answerEverywhere(hosts: readonly TestHost[], expected: readonly string[]): Promise<void> {
+async function untilRespondingEverywhere(hosts: readonly TestHost[], expected: readonly string[]): Promise<void> {
   for (const host of hosts) {
     await eventually(
-      `${expected.join(' and ')} to answer through ${host.name}, and nobody to be kept waiting`,
+      `${expected.join(' and ')} to respond through ${host.name}, and nobody to be kept waiting`,
       async () => {
-        assert.deepEqual(await answering(host), expected)
+        assert.deepEqual(await responding(host), expected)
         return true
       },
     )
@@ -69,7 +69,7 @@ async function answerEverywhere(hosts: readonly TestHost[], expected: readonly s
 }
 
 test("without any manager, nodes remove a lost node's tasks from their load balancers until it returns", async (t) => {
-  await answerEverywhere(cluster.hosts, ['m1', 'w1', 'w2'])
+  await untilRespondingEverywhere(cluster.hosts, ['m1', 'w1', 'w2'])
   // Cut the link first, as in a power failure. Otherwise the kernel would close the connections of killed processes.
   await manager.host.setLink(false)
   await manager.host.kill()
@@ -78,13 +78,13 @@ test("without any manager, nodes remove a lost node's tasks from their load bala
   const patient = Array.from({ length: CALLS }, () =>
     cluster.curl(`http://${workers[0]?.address ?? ''}:${PORT}/`, '--max-time', '60'),
   )
-  await answerEverywhere(workers, ['w1', 'w2'])
+  await untilRespondingEverywhere(workers, ['w1', 'w2'])
   t.diagnostic(`nobody sent there ${Date.now() - killedAtMs} ms after the death`)
-  for (const answer of await Promise.all(patient)) assert.match(answer, /answers client/)
-  t.diagnostic(`all that were waiting answered ${Date.now() - killedAtMs} ms after the death`)
+  for (const response of await Promise.all(patient)) assert.match(response, /serves client/)
+  t.diagnostic(`all waiting clients got a response ${Date.now() - killedAtMs} ms after the death`)
   await cluster.startAgain(manager)
   await settledTasks(manager, 'web', cluster.hosts.length)
-  await answerEverywhere(cluster.hosts, ['m1', 'w1', 'w2'])
+  await untilRespondingEverywhere(cluster.hosts, ['m1', 'w1', 'w2'])
 })
 
 test('a node that finds the returned manager later than the others keeps its task', async () => {

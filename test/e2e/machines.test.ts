@@ -1,4 +1,7 @@
-/** What `swarm init --encrypt`, `swarm upgrade` and `node reboot` do without systemd. test/long/machines.test.ts has the rest. */
+/**
+ * What `swarm init --encrypt`, `swarm upgrade` and `node reboot` do without systemd. test/long/machines.test.ts has the
+ * rest.
+ */
 // Needs: docker
 import assert from 'node:assert/strict'
 import { join } from 'node:path'

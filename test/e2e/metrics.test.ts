@@ -83,9 +83,9 @@ async function until(what: string, check: () => Promise<void>, timeoutMs = SAMPL
   )
 }
 
-test('the current metrics of a service show its processor limit, its memory and its requests', () =>
+test('the current metrics of a service show its CPU limit, its memory and its requests', () =>
   until('a sample with requests', async () => {
-    assert.match(await cluster.curl('http://shop.test/', '--connect-to', `::${m1.address}:`), /answers client/)
+    assert.match(await cluster.curl('http://shop.test/', '--connect-to', `::${m1.address}:`), /serves client/)
     const { Services, Nodes, Tasks } = await get<CurrentUsage>('/metrics/current?tasks=true')
     const { Used, Reserved, Limit } = Services.find(({ Name }) => Name === 'shop_web') ?? assert.fail()
     const { Cpu = 0, Memory = 0, Requests = 0, NetworkOut = 0, LatencyP95 = 0 } = Used
@@ -201,10 +201,10 @@ test("the last minutes of a dead node come from the manager's copy", async () =>
   }
   await until('a copy', hasCopy, COPY_MS)
   await w1.killDaemon('SIGKILL')
-  await until('an answer from the copy', async () => {
-    const answer = await history('by=task&service=shop_web&since=10m')
-    assert.match(answer.Warnings.join(), /node w1 did not answer/)
-    assert.ok(Math.max(...values(answer, 'Memory')) > 0)
+  await until('a response from the copy', async () => {
+    const response = await history('by=task&service=shop_web&since=10m')
+    assert.match(response.Warnings.join(), /node w1 did not respond/)
+    assert.ok(Math.max(...values(response, 'Memory')) > 0)
   })
   const { Nodes } = await get<CurrentUsage>('/metrics/current')
   assert.deepEqual(Nodes.find(({ Name }) => Name === 'w1')?.Used, {})

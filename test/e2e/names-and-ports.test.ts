@@ -32,8 +32,8 @@ after(async () => {
 
 /** Returns the IPv4 addresses of a name, as a container sees them. */
 async function lookup(container: string, name: string): Promise<string> {
-  const answer = await m1.docker('exec', container, 'nslookup', '-type=a', name)
-  return Array.from(answer.matchAll(/^Address: ([\d.]+)$/gm), ([, address]) => address).join(' ')
+  const response = await m1.docker('exec', container, 'nslookup', '-type=a', name)
+  return Array.from(response.matchAll(/^Address: ([\d.]+)$/gm), ([, address]) => address).join(' ')
 }
 
 test('tasks that need each other to become healthy find each other by hostname and short id', async () => {
@@ -91,8 +91,8 @@ networks:
 
 test('a UDP client that keeps sending from one socket reaches a port that opens later, and its next owner', async () => {
   using flows = new Flows(`/proc/${w1.host.pid}/ns/net`, m1.address, 5140, 1)
-  const answered = (server: string): Promise<boolean> =>
-    eventually(`an answer of ${server}`, async () => flows.servers('udp').get(0) === server)
+  const untilResponseFrom = (server: string): Promise<boolean> =>
+    eventually(`a response of ${server}`, async () => flows.servers('udp').get(0) === server)
   await eventually('a flow to the closed port', () =>
     m1.host.run(['sh', '-c', 'conntrack -L -p udp | grep dport=5140']),
   )
@@ -106,7 +106,7 @@ test('a UDP client that keeps sending from one socket reaches a port that opens 
     ...ECHO_COMMAND,
   ]
   await m1.docker('run', '--detach', '--publish', `5140:${ECHO_PORT}/udp`, ...echo('container'))
-  await answered('container')
+  await untilResponseFrom('container')
   await m1.docker('network', 'create', 'preferred')
   await m1.docker('network', 'connect', 'preferred', 'container')
   await m1.docker('network', 'disconnect', 'bridge', 'container')
@@ -116,14 +116,14 @@ test('a UDP client that keeps sending from one socket reaches a port that opens 
   )
   await m1.docker('rm', '--force', 'container')
   await m1.docker('service', 'create', '--detach', '--publish', `5140:${ECHO_PORT}/udp`, ...echo('service'))
-  await answered('service')
+  await untilResponseFrom('service')
   await m1.docker('service', 'rm', 'service')
 })
 
 const NETWORKS = { none: '', overlay: '--network shared', internal: '--network closed', bridge: '--network bridge' }
 
 for (const [index, [kind, network]] of Object.entries(NETWORKS).entries()) {
-  test(`a service with the network "${kind}" answers on a port of the mesh and on a port in host mode`, async () => {
+  test(`a service with the network "${kind}" responds on a port of the mesh and on a port in host mode`, async () => {
     const ports = [9120 + index, 9130 + index]
     await sh.run(`${CREATE} --name both-${kind} ${network} --constraint node.hostname==w1 \\
       --publish ${ports[0]}:80 --publish published=${ports[1]},target=80,mode=host ${IMAGE}`)

@@ -151,8 +151,8 @@ test('a task gets connections only when it is healthy, and an unhealthy task is 
   await assert.rejects(cluster.curl(`http://${m1.address}:8081/cgi-bin/index.cgi`))
   await w1.docker('exec', container, 'sh', '-c', ': > /tmp/ok')
   await settledTasks(m1, 'gate', 1)
-  await eventually('an answer', async () =>
-    /answers client/.test(await cluster.curl(`http://${m1.address}:8081/cgi-bin/index.cgi`)),
+  await eventually('a response', async () =>
+    /serves client/.test(await cluster.curl(`http://${m1.address}:8081/cgi-bin/index.cgi`)),
   )
   await create(
     '--name',
@@ -329,7 +329,7 @@ test('settings added to or removed from a service reach its containers', async (
     await inside('cat /run/secrets/hush /etc/page; env; cat /proc/mounts; ip addr | grep -c eth'),
     /^A=1$[\s\S]*tmpfs \/scratch tmpfs/m,
   )
-  assert.match(await cluster.curl(`http://${m1.address}:8082/cgi-bin/index.cgi`), /answers client/)
+  assert.match(await cluster.curl(`http://${m1.address}:8082/cgi-bin/index.cgi`), /serves client/)
   await m1.docker(
     'service',
     'update',

@@ -92,9 +92,9 @@ const run = (host: TestHost, network: string, ...command: readonly string[]): Pr
   host.docker('run', '--rm', '--network', network, IMAGE, ...command)
 /** Addresses that `nslookup` of busybox prints for a name. */
 async function lookup(host: TestHost, network: string, name: string): Promise<readonly string[]> {
-  const answer = await run(host, network, 'nslookup', name)
+  const response = await run(host, network, 'nslookup', name)
   return [
-    ...answer
+    ...response
       .split('Name:')
       .slice(1)
       .join()
@@ -136,10 +136,10 @@ test('a name of another network is not known', async () => {
 test('a virtual address leads to every task, on all nodes', async () => {
   const seen = new Set<string>()
   await w1.docker('run', '--detach', '--name', 'client', '--network', 'front', IMAGE, 'sleep', '600')
-  await eventually('an answer of every task', async () => {
+  await eventually('a response of every task', async () => {
     seen.add(
       (await w1.docker('exec', 'client', 'wget', '-q', '-O', '-', 'http://web/cgi-bin/index.cgi')).replace(
-        / answers.*/,
+        / serves.*/,
         '',
       ),
     )
@@ -148,7 +148,7 @@ test('a virtual address leads to every task, on all nodes', async () => {
   await w1.docker('rm', '--force', 'client')
 })
 
-test('the mesh answers on every node and shows the address of the client, from outside and from another node', async () => {
+test('the mesh responds on every node and shows the address of the client, from outside and from another node', async () => {
   for (const host of cluster.hosts) {
     const outside = await eventually(`the mesh on ${host.name}`, () =>
       cluster.curl(`http://${host.address}:${WEB_PORT}/cgi-bin/index.cgi`),
@@ -175,17 +175,17 @@ test('the mesh answers on every node and shows the address of the client, from o
 test('a service that is only on an internal network can publish ports', async () => {
   for (const host of cluster.hosts)
     assert.match(
-      await eventually('an answer', () => cluster.curl(`http://${host.address}:8081/cgi-bin/index.cgi`)),
+      await eventually('a response', () => cluster.curl(`http://${host.address}:8081/cgi-bin/index.cgi`)),
       /^task inner/,
     )
 })
 
 test('a host-mode port leads to the task on the same node', async () => {
   for (const host of cluster.hosts) {
-    const answer = await eventually('an answer', () =>
+    const response = await eventually('a response', () =>
       cluster.curl(`http://${host.address}:${HOST_PORT}/cgi-bin/index.cgi`),
     )
-    assert.match(answer, new RegExp(`on node ${host.name} .*${cluster.network.gateway.replaceAll('.', '\\.')}`))
+    assert.match(response, new RegExp(`on node ${host.name} .*${cluster.network.gateway.replaceAll('.', '\\.')}`))
   }
 })
 
@@ -204,7 +204,7 @@ test('containers reach hosts outside the cluster, except from an internal networ
   try {
     const url = `http://${cluster.network.gateway}:9000/hostname`
     for (const host of [m1, w1]) {
-      assert.notEqual(await eventually('the way out', () => run(host, 'front', 'wget', '-q', '-O', '-', url)), '')
+      assert.notEqual(await eventually('outbound access', () => run(host, 'front', 'wget', '-q', '-O', '-', url)), '')
       const shut = await host.tryDocker('run', '--rm', '--network', 'closed', IMAGE, 'wget', '-q', '-O', '-', url)
       assert.notEqual(shut.status, 0)
     }
@@ -230,10 +230,10 @@ test('standalone containers on a worker and a manager reach one another by name,
   const address = await w1.docker('inspect', '--format', '{{.NetworkSettings.Networks.front.IPAddress}}', 'db')
   assert.match(address, /^10\./)
   for (const name of ['db', 'database', address])
-    assert.match(await eventually(`an answer of ${name}`, () => fetched(m1, 'front', name)), /on node w1/)
+    assert.match(await eventually(`a response of ${name}`, () => fetched(m1, 'front', name)), /on node w1/)
   assert.match((await m1.tryDocker('network', 'rm', 'front')).stderr, /in use/)
   await w1.docker('restart', '--time', '0', 'db')
-  assert.match(await eventually('an answer after a restart', () => fetched(m1, 'front', 'db')), /on node w1/)
+  assert.match(await eventually('a response after a restart', () => fetched(m1, 'front', 'db')), /on node w1/)
   await w1.docker('rm', '--force', 'db')
   await eventually(
     'the name to go',
@@ -245,7 +245,7 @@ test('standalone containers on a worker and a manager reach one another by name,
 test('an attached container keeps its network and its address over a restart of essaimd', async () => {
   await w1.docker('run', '--detach', '--name', 'kept', '--network', 'front', '--env', 'NODE=w1', IMAGE)
   const address = await w1.docker('inspect', '--format', '{{.NetworkSettings.Networks.front.IPAddress}}', 'kept')
-  await eventually('an answer', () => fetched(m1, 'front', 'kept'))
+  await eventually('a response', () => fetched(m1, 'front', 'kept'))
   await w1.killDaemon('SIGKILL')
   await w1.startDaemon()
   assert.equal(await w1.docker('inspect', '--format', '{{.NetworkSettings.Networks.front.IPAddress}}', 'kept'), address)
@@ -253,7 +253,7 @@ test('an attached container keeps its network and its address over a restart of 
     'the worker to be ready',
     async () => (await m1.docker('node', 'ls', '--filter', 'name=w1', '--format', '{{.Status}}')) === 'Ready',
   )
-  assert.match(await eventually('an answer after the restart', () => fetched(m1, 'front', 'kept')), /on node w1/)
+  assert.match(await eventually('a response after the restart', () => fetched(m1, 'front', 'kept')), /on node w1/)
   assert.equal(
     (await w1.docker('exec', 'kept', 'wget', '-q', '-O', '-', 'http://web/cgi-bin/index.cgi')).slice(0, 8),
     'task web',
@@ -268,7 +268,7 @@ test('an attached container keeps its network and its address over a restart of 
 test('network connect and disconnect work on a network of the cluster', async () => {
   await w1.docker('run', '--detach', '--name', 'plain', '--env', 'NODE=w1', IMAGE)
   await w1.docker('network', 'connect', '--alias', 'second', 'front', 'plain')
-  assert.match(await eventually('an answer', () => fetched(m1, 'front', 'second')), /on node w1/)
+  assert.match(await eventually('a response', () => fetched(m1, 'front', 'second')), /on node w1/)
   await w1.docker('network', 'disconnect', 'front', 'plain')
   await eventually(
     'the name to go',
@@ -306,7 +306,7 @@ test('a manually restarted container still belongs to its task', async () => {
   const ofTask = ['--filter', 'label=com.docker.swarm.service.name=web', '--quiet']
   const container = await w1.docker('ps', ...ofTask)
   await w1.docker('restart', '--time', '0', container)
-  await eventually('an answer of the task', async () => /on node w1/.test(await fetched(m1, 'front', 'web')))
+  await eventually('a response of the task', async () => /on node w1/.test(await fetched(m1, 'front', 'web')))
   assert.deepEqual(await ids(), before)
   assert.equal(await w1.docker('ps', ...ofTask), container)
 })

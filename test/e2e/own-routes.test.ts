@@ -1,6 +1,7 @@
 /**
  * Runs the `essaim` command through a proxy, which compares its requests and the real replies with the declarations of
- * the routes. With ESSAIM_TEST_CLIENT, the command of that directory runs instead, such as that of the previous release.
+ * the routes. With ESSAIM_TEST_CLIENT, the command of that directory runs instead, such as that of the previous
+ * release.
  */
 // Needs: restic
 import assert from 'node:assert/strict'

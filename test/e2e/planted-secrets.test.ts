@@ -24,7 +24,7 @@ const PASSWORD = 'planted-password-Rk2wXn67'
 const VARIABLE = 'planted-variable-Lx7bQe25'
 /** A public value. It proves that the search works. */
 const VISIBLE = 'planted-in-sight-Hd5cJy93'
-const ANSWERS = `/run/${NAME}/answers`
+const RESPONSES = `/run/${NAME}/responses`
 
 let cluster: TestCluster
 let m1: TestHost
@@ -35,7 +35,7 @@ const planted = new Map([
   ['password of a registry', PASSWORD],
   ['variable of a stack', VARIABLE],
 ])
-const answers: string[] = []
+const responses: string[] = []
 
 before(async () => {
   cluster = await TestCluster.start({
@@ -63,7 +63,7 @@ async function ask(host: TestHost, args: readonly string[], input?: string): Pro
     env: { DOCKER_CONFIG: `/run/${NAME}/client` },
     ...(input === undefined ? {} : { input }),
   })
-  answers.push(result.stdout, result.stderr)
+  responses.push(result.stdout, result.stderr)
   return result
 }
 
@@ -83,7 +83,9 @@ function formsOf(text: string): readonly string[] {
   return [text, Buffer.from(text).toString('hex'), ...encoded]
 }
 
-/** Returns the files below a directory that contain the text in any form. The hosts' tmpfs mounts are not visible here. */
+/**
+ * Returns the files below a directory that contain the text in any form. The hosts' tmpfs mounts are not visible here.
+ */
 async function filesWith(text: string, directory: string): Promise<readonly string[]> {
   const { stdout } = await runCommand(
     'grep',
@@ -103,14 +105,14 @@ function processesWith(text: string): readonly string[] {
           const content = readFileSync(`/proc/${pid}/${file}`, 'latin1')
           return forms.some((form) => content.includes(form)) ? [`${file} of ${content.split('\0')[0] ?? ''}`] : []
         } catch {
-          // The process has ended.
+          // The process has exited.
           return []
         }
       }),
     )
 }
 
-test('secrets, credentials and keys are in no file, log, answer or command line', async () => {
+test('secrets, credentials and keys are in no file, log, response or command line', async () => {
   await cluster.network.runOutside(['mkdir', '-p', `/run/${NAME}/client`])
   const login = Buffer.from(`user:${PASSWORD}`).toString('base64')
   writeFileSync(`/run/${NAME}/client/config.json`, JSON.stringify({ auths: { '127.0.0.1:1': { auth: login } } }))
@@ -181,9 +183,9 @@ test('secrets, credentials and keys are in no file, log, answer or command line'
   }
   await succeed(w1, ['inspect', container])
   await succeed(m1, ['info'])
-  writeFileSync(ANSWERS, answers.join('\n'))
+  writeFileSync(RESPONSES, responses.join('\n'))
 
-  const directories = [...cluster.hosts.map(({ host }) => host.stateDir), ANSWERS]
+  const directories = [...cluster.hosts.map(({ host }) => host.stateDir), RESPONSES]
   const seen = (await Promise.all(directories.map((directory) => filesWith(VISIBLE, directory)))).map(
     (files) => files.length > 0,
   )

@@ -22,7 +22,9 @@ const MANAGERS = ['m1', 'm2', 'm3']
 /** Each version gets to be a worker and a manager beside the other version. */
 const ORDER = ['w1', 'm1', 'm2', 'm3', 'w2']
 
-/** Adds a line to its volume at each start. busybox's httpd would drop requests on a busy machine, so Node serves them. */
+/**
+ * Adds a line to its volume at each start. busybox's httpd would drop requests on a busy machine, so Node serves them.
+ */
 const KEEPER = 'echo started >>/data/log; exec /node/bin/node /server.cjs'
 const SHOP = `
 services:
@@ -159,7 +161,7 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
     (await m1.docker('service', 'ls', '--format', '{{.Replicas}}')).includes('5/5'),
   )
   const urls = [8080, 8081].flatMap((port) => cluster.hosts.map(({ address }) => `http://${address}:${port}/`))
-  for (const url of urls) await eventually(`an answer from ${url}`, () => cluster.curl(url))
+  for (const url of urls) await eventually(`a response from ${url}`, () => cluster.curl(url))
   for (const host of cluster.hosts) await eventually(`the route on ${host.name}`, () => askShop(host))
   const atStart = { containers: await containers(), tasks: await tasks(m1) }
 
@@ -177,10 +179,10 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
     // Here the coordinator and the workers have different builds.
     if (name === 'm1') await essaim(m1, 'backup', 'now', 'db', 'files')
   }
-  const { answered, failures, losses } = await load.stop()
+  const { responses, failures, losses } = await load.stop()
 
   assert.deepEqual(failures, {}, `the first failed requests: ${JSON.stringify(losses)}`)
-  assert.ok(answered > 100, `only ${answered} requests were answered`)
+  assert.ok(responses > 100, `only ${responses} requests got a response`)
   assert.deepEqual({ containers: await containers(), tasks: await tasks(m1) }, atStart)
   assert.equal((await m1.docker('config', 'ls', '--quiet')).split('\n').length, ORDER.length)
 })

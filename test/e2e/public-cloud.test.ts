@@ -1,6 +1,6 @@
 /**
- * One cluster outside the lab. `m1` and `cloud` advertise addresses that a router translates (1:1 NAT), `home` is behind
- * a masquerading router, and `far` gets a small MTU and a long round trip.
+ * One cluster outside the lab. `m1` and `cloud` advertise addresses that a router translates (1:1 NAT), `home` is
+ * behind a masquerading router, and `far` gets a small MTU and a long round trip.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -113,7 +113,7 @@ test('a node that overlays cannot reach is named with the cause, and load balanc
 
 test('a firewall that begins to block VXLAN is reported, and the warning ends with it', async () => {
   const isReported = async (): Promise<boolean> =>
-    /cloud: [\d.]+ has stopped answering/.test(await m1.docker('info', '-f', '{{.Warnings}}'))
+    /cloud: [\d.]+ has stopped responding/.test(await m1.docker('info', '-f', '{{.Warnings}}'))
   await cloud.host.run([
     'nft',
     'table ip wall { chain in { type filter hook input priority -10; udp dport 4789 drop; }; }',

@@ -57,7 +57,7 @@ async function assertEndsWithLink(output: string): Promise<void> {
   assert.match(await reply.text(), /"Token"/)
 }
 
-/** Interrupts the quick start when its first daemon answers, so that it leaves an incomplete cluster. */
+/** Interrupts the quick start when its first daemon responds, so that it leaves an incomplete cluster. */
 async function startHalfway(): Promise<void> {
   const run = spawn(SCRIPT, [], { stdio: 'ignore' })
   const ended = once(run, 'exit')
@@ -79,7 +79,7 @@ test(
       for (const host of ['manager1', 'manager2', 'manager3', 'worker1', 'worker2']) {
         assert.match(
           up.stdout,
-          new RegExp(`${host} +→ task demo_web\\.\\d\\.\\w+ on node \\w+ answers client 198\\.18\\.55\\.1$`, 'm'),
+          new RegExp(`${host} +→ task demo_web\\.\\d\\.\\w+ on node \\w+ serves client 198\\.18\\.55\\.1$`, 'm'),
         )
       }
       assert.equal(up.stdout.match(/^\w{25}( \*)? +\w+ +Ready +Active/gm)?.length, 5)

@@ -47,7 +47,7 @@ function spec(name: string, script: string, more: object = {}, container: object
 }
 
 const SERVES = 'exec httpd -f -h /www'
-const ANSWERS_500 = String.raw`mkdir -p /www/cgi-bin; rm /www/index.html; printf '#!/bin/sh\necho "Status: 500 Oops"; echo' >/www/cgi-bin/index.cgi; chmod +x /www/cgi-bin/*; ${SERVES}`
+const RESPONDS_WITH_500 = String.raw`mkdir -p /www/cgi-bin; rm /www/index.html; printf '#!/bin/sh\necho "Status: 500 Oops"; echo' >/www/cgi-bin/index.cgi; chmod +x /www/cgi-bin/*; ${SERVES}`
 
 function shop({ web = SERVES, migrate = 'true', password = 'hunter2', monitorNs = 1e6 } = {}) {
   const migrated = [{ Service: 'shop_migrate', Condition: 'service_completed_successfully', Required: true }]
@@ -133,10 +133,10 @@ test('a migration that fails leaves the services alone, and its last lines are k
   assert.match(stdout, new RegExp(`release ${failed.Number} of shop by ci has failed`, 'i'))
 })
 
-test('a release whose tasks answer with server errors goes back', async () => {
+test('a release whose tasks respond with server errors rolls back', async () => {
   const visits = () => Promise.allSettled([visit(), visit(), visit()])
-  const failed = await release('ci', shop({ web: ANSWERS_500, monitorNs: 60e9 }), visits)
-  assert.match(failed.Error ?? '', /^the new tasks of shop_web answered \d+ of \d+ requests with a server error/)
+  const failed = await release('ci', shop({ web: RESPONDS_WITH_500, monitorNs: 60e9 }), visits)
+  assert.match(failed.Error ?? '', /^the new tasks of shop_web responded to \d+ of \d+ requests with a server error/)
   assert.deepEqual((await planOf('ci', shop())).Changes, [])
 })
 

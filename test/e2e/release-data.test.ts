@@ -61,7 +61,7 @@ test("a deployer's second rollback with data only names the command that undoes 
   assert.equal(await readCodeAndUploads(), 'two')
 })
 
-test('a database returns to its old image and its files after the new image has damaged them', async () => {
+test('a database returns to its old image and its files after the new image has corrupted them', async () => {
   const entrypoint = '["sh", "-c", "rm -r /var/lib/postgresql/data/base; exit 1", "--"]'
   users.write('app/Dockerfile', `FROM postgres:15\nENTRYPOINT ${entrypoint}\nCMD ["postgres"]`)
   await run('essaim build --quiet --tag postgres:15.99 app')

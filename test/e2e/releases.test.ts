@@ -92,7 +92,7 @@ test('good releases lose no request, and leave the database alone', async () => 
   assert.deepEqual(await runningTasks('db'), database)
 })
 
-test('a release that crashes goes back as a whole, shows the last lines, loses no request, and sends an alert', async () => {
+test('a release that crashes rolls back as a whole, shows the last lines, loses no request, and sends an alert', async () => {
   const logFile = join(w1.host.stateDir, 'alerts.log')
   w1.host.spawn([process.execPath, join(ROOT, 'test/kit/alert-receiver.ts'), w1.address, '8025'], { logFile })
   await users.run('local', `essaim alert add http://${w1.address}:8025/hook`)
@@ -109,7 +109,7 @@ test('a release that crashes goes back as a whole, shows the last lines, loses n
   await eventually('the alert', async () => /release \d+ of .*shop.* failed/i.test(readFileSync(logFile, 'utf8')))
 })
 
-test('a release that answers with status 500 goes back as a whole', async () => {
+test('a release that responds with status 500 rolls back as a whole', async () => {
   using _version = project.edit('app/version', () => 'errors')
   using _bug = project.edit(
     'app/page.sh',
@@ -123,7 +123,7 @@ test('a release that answers with status 500 goes back as a whole', async () => 
   await assertVersionEverywhere(current)
 })
 
-test('a release whose requests hang goes back as a whole', async () => {
+test('a release whose requests hang rolls back as a whole', async () => {
   using _version = project.edit('app/version', () => 'hangs')
   using _bug = project.edit('app/page.sh', () => 'exec sleep 600')
   {
@@ -134,7 +134,7 @@ test('a release whose requests hang goes back as a whole', async () => {
       Error: { Code: 'no-answers' },
       Release: { State: 'failed', Cause: { Facts: { service: 'shop_web' } } },
     })
-    assert.match(stderr, /has failed: the new tasks of shop_web left \d+ of \d+ requests without an answer/)
+    assert.match(stderr, /has failed: the new tasks of shop_web left \d+ of \d+ requests without a response/)
   }
   await assertVersionEverywhere(current)
 })
@@ -181,20 +181,20 @@ test('a label with a closed port needs consent, and changes nothing without it',
   await assertVersionEverywhere(current)
 })
 
-test('one command goes back several releases, without running a migration', async () => {
+test('one command rolls back several releases, without running a migration', async () => {
   const migrations = await sql('SELECT count(*) FROM migrations')
   const complete = await users.run(
     'dev',
     `essaim stack history --format '{{.Number}} {{.Result}}' shop | grep complete`,
   )
-  const wanted = parseInt(complete.split('\n')[1] ?? '')
-  const { failures } = await underLoad(() => users.run('dev', `essaim stack rollback shop ${wanted}`))
+  const targetNumber = parseInt(complete.split('\n')[1] ?? '')
+  const { failures } = await underLoad(() => users.run('dev', `essaim stack rollback shop ${targetNumber}`))
   assert.deepEqual(failures, {})
   await assertVersionEverywhere(`v${GOOD_RELEASES - 1}`)
   assert.equal(await sql('SELECT count(*) FROM migrations'), migrations)
   const history = await users.run('dev', 'essaim stack history shop')
   assert.match(
     history,
-    RegExp(`^NUMBER +CREATED +USER +COMMIT +CHANGES +RESULT\\n\\d+ .* dev +back to ${wanted}: .* complete\\n`),
+    RegExp(`^NUMBER +CREATED +USER +COMMIT +CHANGES +RESULT\\n\\d+ .* dev +back to ${targetNumber}: .* complete\\n`),
   )
 })

@@ -1,4 +1,4 @@
-/** deploy/remove-node.sh leaves nothing of a node, whatever the node ran and however its daemon ended. */
+/** deploy/remove-node.sh leaves nothing of a node, whatever the node ran and however its daemon exited. */
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'

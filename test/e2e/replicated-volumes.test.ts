@@ -18,7 +18,7 @@ import { essaim, runningTask, taskSays, tryEssaim, type RunningTask } from '../k
 
 const IMAGE = 'essaim/demo:1'
 const OPTIONS = replicated('every=1s', 'wait=12s')
-/** Appends each number to the first volume and then to the second, or answers the file `idle` with `resting`. */
+/** Appends each number to the first volume and then to the second, or responds to the file `idle` with `resting`. */
 const COUNT =
   'trap "exit 0" TERM; httpd -p 80 -h /a; n=$(cat /a/log | busybox wc -l); echo "$n $(cat /b/log | busybox wc -l)"; ' +
   'while sleep 0.05; do [ -e /idle ] && echo >/resting && continue; ' +
@@ -82,20 +82,20 @@ async function createProbe({ host, container }: RunningTask): Promise<() => Prom
     '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}',
     container,
   )
-  // A fence drops the connection. A snapshot only delays the answer, for as long as the disk needs.
-  const answers = (): Promise<boolean> =>
+  // A fence drops the connection. A snapshot only delays the response, for as long as the disk needs.
+  const responds = (): Promise<boolean> =>
     host.host.run(['curl', '-fsS', '--connect-timeout', '2', '--max-time', '20', `http://${address}/log`]).then(
       () => true,
       () => false,
     )
-  await eventually('the task to answer', answers)
-  return answers
+  await eventually('the task to respond', responds)
+  return responds
 }
 
 const snapshotsOn = (host: TestHost): Promise<string> =>
   host.host.run(['sh', '-c', `cd ${host.dataRoot}/pool/complete && ls *`])
 
-scenario('a replicated volume moves to its copy without loss, and an idle one is not sent again', async () => {
+scenario('a replicated volume moves to its replica without loss, and an idle one is not sent again', async () => {
   const old = await protectedTask()
   const last = await rest(old)
   await essaim(m1, 'volume', 'move', 'first', otherWorker(old.host).name)
@@ -113,15 +113,15 @@ scenario('a replicated volume moves to its copy without loss, and an idle one is
   await shell(task, 'busybox rm /idle')
 })
 
-scenario('the kernel pauses a task whose essaimd is stopped, before a copy takes over at one moment', async () => {
+scenario('the kernel pauses a task whose essaimd is stopped, before a replica takes over at one moment', async () => {
   const old = await protectedTask()
-  const answers = await createProbe(old)
+  const responds = await createProbe(old)
   const pid = await old.host.daemonPid()
   const since = new Date().toISOString()
   process.kill(pid, 'SIGSTOP')
   try {
     const task = await taskOn(otherWorker(old.host))
-    assert.equal(await answers(), false, 'both nodes serve')
+    assert.equal(await responds(), false, 'both nodes serve')
     const [first = 0, second = 0] = await foundAtStart(task)
     assert.ok(second > 0 && [0, 1].includes(first - second), `the volumes have ${first} and ${second} lines`)
   } finally {
@@ -133,41 +133,44 @@ scenario('the kernel pauses a task whose essaimd is stopped, before a copy takes
   await historySays(m1, /^The volume first failed over from w\d to w\d: up to \d+ s of changes may be lost/m)
 })
 
-scenario('what a lost node wrote after its last copy becomes a volume of its own', async () => {
+scenario('what a lost node wrote after its last replica becomes a volume of its own', async () => {
   const [start = 0] = await foundAtStart(await protectedTask())
   const list = (): Promise<string> => essaim(m1, 'volume', 'ls', '--all-nodes', '--format', '{{.Name}}')
   const name = await eventually('the kept volume', async () => /^first\.lost-\S+$/m.exec(await list())?.[0])
   await create('rescue', [`src=${name},dst=/lost`])
   const lines = await shell(await runningTask(cluster, m1, 'rescue'), 'cat /lost/log | busybox wc -l')
-  assert.ok(Number(lines) > start, `it has ${lines} lines, and the copy had ${start}`)
+  assert.ok(Number(lines) > start, `it has ${lines} lines, and the replica had ${start}`)
   await m1.docker('service', 'rm', 'rescue')
 })
 
-scenario('without a leader, a task serves while its node reaches the copy, and pauses only without both', async () => {
-  const task = await protectedTask()
-  const answers = await createProbe(task)
-  const copy = otherWorker(task.host)
-  await m1.host.kill()
-  // This is longer than the leader's lease.
-  await shell(task, 'sleep 11')
-  assert.equal(await answers(), true, 'the task has paused although its copy answers')
-  await copy.host.setLink(false)
-  await eventually('the task to pause', async () => !(await answers()))
-  await eventually('the reason', async () => (await task.host.tryDocker('info')).stderr.includes('first are paused'))
-  await copy.host.setLink(true)
-  await eventually('the task to resume', answers)
-  await cluster.startAgain(m1)
-  // Until the new leader has heard the task's node, it shows the state from before the outage, and knows no lag.
-  await volumeWhere(m1, 'first', ({ Replication }) => (Replication?.Copies[0]?.LagSeconds ?? -1) >= 0)
-  assert.equal((await protectedTask()).container, task.container)
-})
+scenario(
+  'without a leader, a task serves while its node reaches the replica, and pauses only without both',
+  async () => {
+    const task = await protectedTask()
+    const responds = await createProbe(task)
+    const replica = otherWorker(task.host)
+    await m1.host.kill()
+    // This is longer than the leader's lease.
+    await shell(task, 'sleep 11')
+    assert.equal(await responds(), true, 'the task has paused although its replica responds')
+    await replica.host.setLink(false)
+    await eventually('the task to pause', async () => !(await responds()))
+    await eventually('the reason', async () => (await task.host.tryDocker('info')).stderr.includes('first are paused'))
+    await replica.host.setLink(true)
+    await eventually('the task to resume', responds)
+    await cluster.startAgain(m1)
+    // Until the new leader has heard the task's node, it shows the state from before the outage, and knows no lag.
+    await volumeWhere(m1, 'first', ({ Replication }) => (Replication?.Copies[0]?.LagSeconds ?? -1) >= 0)
+    assert.equal((await protectedTask()).container, task.container)
+  },
+)
 
 scenario('a restart of essaimd that takes longer than the lease and the wait causes no pause', async () => {
   const task = await protectedTask()
-  const answers = await createProbe(task)
+  const responds = await createProbe(task)
   await task.host.killDaemon('SIGTERM')
   await task.host.host.run(['sleep', '14'])
-  assert.equal(await answers(), true)
+  assert.equal(await responds(), true)
   await task.host.startDaemon()
   assert.equal((await protectedTask()).container, task.container)
 })
@@ -205,23 +208,23 @@ scenario('a local volume becomes a replicated one, which with failover=manual wa
   )
   await volumeWhere(m1, 'files', ({ Replication }) => Replication?.Copies[0]?.Current === true)
   const old = await runningTask(cluster, m1, 'files')
-  const copy = otherWorker(old.host)
-  const refused = await tryEssaim(m1, 'volume', 'failover', '--force', 'files', copy.name)
+  const replica = otherWorker(old.host)
+  const refused = await tryEssaim(m1, 'volume', 'failover', '--force', 'files', replica.name)
   assert.match(refused.stderr, /is running; "essaim volume move" loses nothing/)
 
   await old.host.host.kill()
   await taskSays(m1, 'files', /waiting for w\d, because failover is manual/)
   await statusSays(m1, /^node-down: Node w\d is down[^\n]*$/)
-  assert.match(await essaim(m1, 'volume', 'failover', '--force', 'files', copy.name), /files: failed over from/)
-  assert.equal(await shell(await taskOn(copy, 'files'), 'cat /a/page'), 'paid')
+  assert.match(await essaim(m1, 'volume', 'failover', '--force', 'files', replica.name), /files: failed over from/)
+  assert.equal(await shell(await taskOn(replica, 'files'), 'cat /a/page'), 'paid')
 })
 
-scenario('a replicated volume is backed up from a snapshot, and the restored data reaches its copy', async () => {
+scenario('a replicated volume is backed up from a snapshot, and the restored data reaches its replica', async () => {
   const task = await runningTask(cluster, m1, 'files')
   await cluster.startAgain(otherWorker(task.host))
   await essaim(m1, 'backup', 'enable', '--to', `${m1.host.stateDir}/backups`, '--schedule', '@every 24h')
   await essaim(m1, 'backup', 'now', 'files')
-  await shell(task, 'echo damaged >/a/page')
+  await shell(task, 'echo mistake >/a/page')
   await essaim(m1, 'backup', 'restore', 'files')
   await essaim(m1, 'volume', 'move', 'files', otherWorker(task.host).name)
   assert.equal(await shell(await taskOn(otherWorker(task.host), 'files'), 'cat /a/page'), 'paid')

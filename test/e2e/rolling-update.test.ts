@@ -8,7 +8,10 @@ import { settledTasks } from '../kit/service-tasks.ts'
 
 const UPDATES = 5
 const REPLICAS = 4
-/** Tasks to update at a time. With stop-first, half of them keep serving. With start-first, 0 updates all at once. */
+/**
+ * Tasks to update at a time. With stop-first, half of them keep serving. With start-first, 0 updates all at the same
+ * time.
+ */
 const PARALLELISM = { 'stop-first': 2, 'start-first': 0 }
 const PORT = 8080
 
@@ -65,8 +68,8 @@ for (const [order, parallelism] of Object.entries(PARALLELISM)) {
       )
       await settledTasks(m1, 'web', REPLICAS)
     }
-    const { answered, skipped, failures, bodies, losses } = await load.stop()
-    assert.deepEqual(failures, {}, `${answered} were answered, ${skipped} never asked; ${JSON.stringify(losses)}`)
+    const { responses, skipped, failures, bodies, losses } = await load.stop()
+    assert.deepEqual(failures, {}, `${responses} got a response, ${skipped} never asked; ${JSON.stringify(losses)}`)
     // The load never paused, and every version has served requests.
     assert.deepEqual(
       Object.keys(bodies)
@@ -74,6 +77,6 @@ for (const [order, parallelism] of Object.entries(PARALLELISM)) {
         .sort(),
       Array.from({ length: UPDATES }, (_, index) => `v${index + 2}`),
     )
-    assert.ok(answered > REQUESTS_PER_SECOND, `${answered} requests`)
+    assert.ok(responses > REQUESTS_PER_SECOND, `${responses} requests`)
   })
 }

@@ -181,7 +181,8 @@ test(`a generated update replaces the same tasks, and their containers see the s
   })
   let last = await onBoth(survey)
   const differences = [...compare('container', last[0].seen, last[1].seen)]
-  // Only a new container sees new labels. Without a forced update, they would appear when only dockerd replaces its task.
+  // Only a new container sees new labels. Without a forced update, they would appear when only dockerd replaces its
+  // task.
   const choices = fc
     .sample(fc.constantFrom(...listChoices(CHANGES)), { seed: SEED, numRuns: 6 * SCALE })
     .flatMap((choice, at): Choice[] =>

@@ -51,8 +51,8 @@ async function look(service: string): Promise<{ readonly text: string; readonly 
   return { text: stdout + stderr, inspected: (JSON.parse(await m1.docker('inspect', id)) as readonly Inspected[])[0]! }
 }
 
-function sees(text: string, wanted: readonly RegExp[]): void {
-  for (const pattern of wanted) assert.match(text, pattern)
+function sees(text: string, expected: readonly RegExp[]): void {
+  for (const pattern of expected) assert.match(text, pattern)
 }
 
 test('the flags of service create take effect in the container', async () => {

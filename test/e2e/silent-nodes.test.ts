@@ -62,7 +62,7 @@ test('a node keeps its tasks after a clean stop, and loses them after a kill', a
   await settledTasks(manager, 'web', 2)
 })
 
-test('swarm update --dispatcher-heartbeat applies at once, and nodes are down after three periods', async () => {
+test('swarm update --dispatcher-heartbeat applies immediately, and nodes are down after three periods', async () => {
   await manager.docker('swarm', 'update', '--dispatcher-heartbeat', '60s')
   await w2.killDaemon('SIGKILL')
   await delay(2 * DEFAULT_DOWN_MS)

@@ -38,7 +38,7 @@ before(async () => {
 
 after(() => cluster[Symbol.asyncDispose]())
 
-scenario('a second replica of a database waits, and service ps and status name the cure', async () => {
+scenario('a second replica of a database waits, and service ps and status name the fix', async () => {
   await m1.docker('service', 'update', '--detach', '--replicas=2', '--constraint-rm=node.hostname==m1', 'shop_db')
   await taskSays(
     m1,
@@ -62,17 +62,17 @@ scenario('a renamed service waits until the old one is removed, also with anothe
   await taskSays(m1, 'shop_postgres', /^database in use by shop_db\.1: .*"essaim service rm shop_db"/)
   await runningTask(cluster, m1, 'shop_backup')
   await stack.check(database)
-  // Its earlier version cannot start either, so going back does not wait for it.
+  // Its earlier version cannot start either, so a rollback does not wait for it.
   await stack.apply({ changes: ['args'], client: 'essaim', mode: 'deploy' })
   await eventually('the update', async () => /by release/.test((await tryEssaim(m1, 'history')).stdout))
   const { stdout } = await tryEssaim(m1, 'stack', 'cancel', 'shop')
-  assert.match(stdout, /shop_postgres has not gone back completely: database in use by shop_db/)
+  assert.match(stdout, /shop_postgres has not rolled back completely: database in use by shop_db/)
   await m1.docker('service', 'rm', 'shop_db')
   await runningTask(cluster, m1, 'shop_postgres')
   assert.deepEqual(await stack.check(database), [])
 })
 
-scenario('start-first stops the old server first, also if only its node recognises the database', async () => {
+scenario('start-first stops the old server first, even if only its node recognises the database', async () => {
   const old = await runningTask(cluster, m1, 'shop_postgres')
   const { stdout, stderr } = await m1.tryDocker('service', 'update', '--detach', '--force', 'shop_postgres')
   assert.match(stdout + stderr, /stop-first is used instead of start-first/)
@@ -81,7 +81,7 @@ scenario('start-first stops the old server first, also if only its node recognis
 })
 
 scenario(
-  'a database that is renamed and sent to another node at once waits, and then takes its volume along',
+  'a database that is renamed and sent to another node at the same time waits, and then takes its volume along',
   async () => {
     const old = `shop_${stack.file.name}`
     // Services that are created within 30 s of the volume count as members of one database cluster.

@@ -137,7 +137,7 @@ for (const stack of ['crun', 'runc']) {
     assert.deepEqual([...owners, ownerOnDisk(`${stack}_parts`, 'a')], [197_609, 0, 0, 0])
   })
 
-  test(`with ${stack}, a container has its settings, and no more rights than before`, async () => {
+  test(`with ${stack}, a container has its settings, and no more privileges than before`, async () => {
     const memory = 'cat /sys/fs/cgroup/memory.max || cat /sys/fs/cgroup/memory/memory.limit_in_bytes'
     const settings = `cat /proc/sys/net/ipv4/tcp_keepalive_time >/dev/stdout; ulimit -n; ${memory}`
     assert.equal(await inside(stack, settings), `777\n2000\n${64 << 20}`)
@@ -161,7 +161,7 @@ test('a new volume gets the devices, setuid bits and capabilities of the image',
   assert.ok((await run(`tar --xattrs -cC ${directory} program`)).includes(CAPABILITY))
 })
 
-test("docker cp has the rights of the stack's root, and not those of the host's", async () => {
+test("docker cp has the privileges of the stack's root, and not those of the host's", async () => {
   const id = await containerOf('crun')
   await run(`docker cp settings ${id}:/scratch/copied`)
   assert.equal(await inside('crun', 'busybox stat -c %u /scratch/copied; cat /scratch/copied'), '0\nshipped')

@@ -120,7 +120,7 @@ test('a stack is deployed with networks, secrets, configs and services', async (
   assert.match(await m1.docker('stack', 'ps', 'shop'), /shop_web\.1/)
   for (const host of cluster.hosts)
     assert.match(
-      await eventually('an answer', () => cluster.curl(`http://${host.address}:8080/cgi-bin/index.cgi`)),
+      await eventually('a response', () => cluster.curl(`http://${host.address}:8080/cgi-bin/index.cgi`)),
       /^task shop_web\./,
     )
   assert.equal(await eventually('the config', () => cluster.curl(`http://${m1.address}:8080/page.txt`)), 'a page')
@@ -357,7 +357,7 @@ test('the application of docs/guides/stacks.md is deployed with its secret, volu
   await settledTasks(m1, 'notes_web', 1)
   for (const host of cluster.hosts)
     assert.match(
-      await eventually('an answer', () => cluster.curl(`http://${host.address}:8081/cgi-bin/index.cgi`)),
+      await eventually('a response', () => cluster.curl(`http://${host.address}:8081/cgi-bin/index.cgi`)),
       /^task /,
     )
   const id = database?.Status.ContainerStatus?.ContainerID ?? ''
@@ -421,10 +421,10 @@ services:
     'the old task was gone before the new one came: nothing was shown',
   )
   const [client = ''] = (await m1.docker('ps', '-q', '--latest', '--filter', 'name=again_web')).split('\n')
-  const answers = new Set<string>()
-  await eventually('both tasks answer on the new network', async () => {
-    answers.add(await m1.docker('exec', client, 'wget', '-q', '-O', '-', 'http://web/cgi-bin/index.cgi'))
-    return answers.size === 2
+  const responses = new Set<string>()
+  await eventually('both tasks respond on the new network', async () => {
+    responses.add(await m1.docker('exec', client, 'wget', '-q', '-O', '-', 'http://web/cgi-bin/index.cgi'))
+    return responses.size === 2
   })
   await m1.docker('stack', 'rm', 'again')
 })

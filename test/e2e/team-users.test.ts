@@ -133,7 +133,7 @@ test('the port for users tells a client without a key what to do', async () => {
   assert.match(await refusalOf('local', `essaim -H tcp://${m1.address}:2376 ps`), /^.*needs the key of a user.*\n$/)
 })
 
-test('a forwarded port changes to another manager when its own stops answering', async () => {
+test('a forwarded port changes to another manager when its own stops responding', async () => {
   const nft = m1.host.enter(['nft']).join(' ')
   const silence = 'table inet silence { chain in { type filter hook input priority 0; tcp dport 2376 drop; }; }'
   const output = await users.run(
@@ -145,7 +145,7 @@ test('a forwarded port changes to another manager when its own stops answering',
     ${nft} '${silence}'
     curl -sSf --max-time 60 http://127.0.0.1:18080/`,
   )
-  assert.match(output, /is not available; using .*answers client/s)
+  assert.match(output, /is not available; using .*serves client/s)
 })
 
 test('a context learns the managers, and works while its own is down', async () => {

@@ -56,7 +56,8 @@ for (const [client, file] of Object.entries(CLIENTS)) {
     await first.until(/31 91/)
     first.resize(42, 102)
     first.type('until [ "$(stty size)" = "42 102" ]; do sleep 0.1; done; echo size $((40 + 2))\n')
-    // docker listens for the signal only when its first call to set the size has returned, which may be after the prompt.
+    // docker listens for the signal only when its first call to set the size has returned, which may be after the
+    // prompt.
     const reminder = setInterval(() => first.signal('SIGWINCH'), 500)
     await first.until(/size 42/).finally(() => clearInterval(reminder))
     // Wait for output from cat. A signal is lost if it reaches the shell's child before exec.
@@ -127,8 +128,8 @@ for (const [client, file] of Object.entries(CLIENTS)) {
     const through = await pipe(
       `head -c ${BYTES_THROUGH} /dev/zero | "$CLIENT" run --rm -i demo:1 cat | ${sum}; head -c ${BYTES_THROUGH} /dev/zero | ${sum}`,
     )
-    const [carried, wanted] = through.stdout.split('\n')
-    assert.equal(carried, wanted)
+    const [carried, expected] = through.stdout.split('\n')
+    assert.equal(carried, expected)
     const deaf = await pipe(`yes | "$CLIENT" run --rm -i demo:1 sh -c 'read line; exec <&-; sleep 1; echo heard $line'`)
     assert.deepEqual(deaf, { status: 0, stdout: 'heard y\n', stderr: '' })
     const refused = await pipe('yes | "$CLIENT" run --rm -i demo:1 nosuch')

@@ -1,6 +1,6 @@
 /**
- * Two of five managers, including the leader, fail at once in several ways. Writes continue, and the history stays
- * linearizable.
+ * Two of five managers, including the leader, fail at the same time in several ways. Writes continue, and the history
+ * stays linearizable.
  */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
@@ -9,7 +9,7 @@ import { HistoryClients } from '../kit/history-clients.ts'
 import { leaderAmong, managerState } from '../kit/manager-state.ts'
 
 const HOSTS = ['m1', 'm2', 'm3', 'm4', 'm5']
-/** Time limit for elections and starting managers on a busy machine. */
+/** Timeout for elections and starting managers on a busy machine. */
 const TIMEOUT_MS = 90_000
 
 let cluster: TestCluster

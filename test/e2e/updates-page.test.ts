@@ -84,7 +84,7 @@ test('a failed update pauses, the other task keeps running, and the next update 
   await settledTasks(m1, 'shop', 2)
 })
 
-test('a failed update is rolled back automatically; essaim then ends with 1, and docker with 0', async () => {
+test('a failed update is rolled back automatically; essaim then exits with status 1, and docker with 0', async () => {
   await sh(command('Roll back automatically').replace('30s', '3s'))
   for (const [client, status] of [
     ['essaim', 1],

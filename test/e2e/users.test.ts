@@ -187,7 +187,7 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   GET /images/json | GET /images/{name...}/json | POST /images/load | DELETE /images/{name...}`
 const routesIn = (table: string): readonly string[] => table.trim().split(/\s*[|\n]\s*/)
 
-test('every route answers each role, a removed user, an expired user and a stranger as the table says', async () => {
+test('every route responds to each role, a removed user, an expired user and a stranger as the table says', async () => {
   await users.add('brief', '--role admin --expires 1s')
   await Promise.all([
     users.add('gone', '--role admin'),
@@ -281,7 +281,7 @@ test('the audit log names user, address, object and result, has no secrets, and 
   await eventually('m1 to have the log', async () => /shop_data +ok/.test(await users.run('local', onM1 + command)))
   await Promise.all([m2.killDaemon('SIGKILL'), m1.killDaemon('SIGTERM')])
   await m1.startDaemon()
-  const log = await eventually('m1 to answer', () => users.run('local', `${onM1}essaim audit --tail 10000`))
+  const log = await eventually('m1 to respond', () => users.run('local', `${onM1}essaim audit --tail 10000`))
   for (const line of [...expected, /local +user remove +leaver +ok/]) assert.match(log, line)
   assert.doesNotMatch(log, /hunter2|sesame|c2VzYW1l|unrecorded/)
   await m2.startDaemon()

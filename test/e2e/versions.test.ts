@@ -11,7 +11,7 @@ import { PRODUCT, TestCluster, eventually, type TestHost } from '../kit/cluster.
 import { buildNextRelease, NEXT_VERSION } from '../kit/next-release.ts'
 
 const IMAGE = 'versions:1'
-/** Time limit for starting a manager on a busy machine. */
+/** Timeout for starting a manager on a busy machine. */
 const TIMEOUT_MS = 120_000
 
 let cluster: TestCluster
@@ -32,7 +32,7 @@ after(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-/** Writes continuously through any manager that answers. `stop` returns the acknowledged names. */
+/** Writes continuously through any manager that responds. `stop` returns the acknowledged names. */
 function writer(): { stop(): Promise<readonly string[]> } {
   const acknowledged: string[] = []
   let stopped = false

@@ -32,7 +32,7 @@ async function inTask(service: string, ...command: readonly string[]): Promise<s
   return await host.docker('exec', container, ...command)
 }
 const sql = (text: string): Promise<string> =>
-  eventually('the database to answer', () =>
+  eventually('the database to respond', () =>
     inTask('shop_db', 'psql', '-h', '127.0.0.1', '-U', 'postgres', '-Atc', text),
   )
 const readOrders = (): Promise<string> => sql("select string_agg(id::text, ',' order by id) from orders")
@@ -134,7 +134,7 @@ test('a pruned volume comes back, until it is purged', async () => {
   await shell.run(CREATE_WEB)
   assert.equal(await inTask('shop_web', 'cat', '/uploads/link'), 'photo')
   await removeWeb()
-  await shell.run(commands('Delete data for good').join('\n'))
+  await shell.run(commands('Delete data permanently').join('\n'))
   assert.match((await shell.try('essaim volume restore shop_uploads')).stderr, /has nothing to restore/)
   await eventually(
     'the records to be gone',

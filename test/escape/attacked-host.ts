@@ -15,7 +15,7 @@ import { eventually, PRODUCT, RUNTIME } from '../kit/cluster.ts'
 import { Machine, type Daemon, type Reply } from '../kit/daemon-under-test.ts'
 import { unframe } from '../kit/unframe.ts'
 
-/** Time limit for containers on a busy machine. */
+/** Timeout for containers on a busy machine. */
 export const TIMEOUT_MS = 120_000
 
 export { RUNTIME }

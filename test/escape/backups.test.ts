@@ -229,7 +229,7 @@ test('a restore does not write through a link to the host', async () => {
 })
 
 test('no data is deleted from a repository to which a worker has added a false copy of it', async () => {
-  // The worker copies a pack, damages the copy, and lets an index name it.
+  // The worker copies a pack, corrupts the copy, and lets an index name it.
   const pack = globSync(`${url}/volume-own/data/*/*`)[0]!
   mkdirSync(`${url}/volume-own/data/ff`, { recursive: true })
   writeFileSync(`${url}/volume-own/data/ff/${NEW}`, readFileSync(pack).fill(0, 20, 30))

@@ -38,9 +38,9 @@ async function post(query: string, context: Buffer, network = 'none'): Promise<s
   return printed((await daemon.call('POST', `/build?networkmode=${network}&forcerm=1&${query}`, context)).text)
 }
 
-function printed(answer: string): string {
-  const lines = answer.split('\r\n').filter((line) => line !== '')
-  if (answer.startsWith('{"message"')) return answer
+function printed(response: string): string {
+  const lines = response.split('\r\n').filter((line) => line !== '')
+  if (response.startsWith('{"message"')) return response
   return lines
     .map((line) => JSON.parse(line) as { readonly stream?: string; readonly error?: string })
     .map(({ stream = '', error = '' }) => stream + error)
@@ -116,7 +116,10 @@ test('.dockerignore removes no host files through a name that is not UTF-8', asy
 })
 
 describe('RUN mounts no host directory', () => {
-  /** Mounts a directory of a stage. Beside it is a link to the host, with a name that could be taken for the directory's. */
+  /**
+   * Mounts a directory of a stage. Beside it is a link to the host, with a name that could be taken for the
+   * directory's.
+   */
   const mounted = (directory: string, link: string, flags: string): Promise<string> =>
     build(`FROM box:1 AS planted
       RUN mkdir -p '${directory}' && echo 'of the stage' > '${directory}/secret' && ln -s ${hidden} '${link}'

@@ -97,10 +97,10 @@ for (const state of ['running', 'stopped'])
     if (state === 'running') await host.call('POST', `/containers/${id}/start`)
     const upload = beginUpload(id, '/shared', { name: 'app/', type: '5' }, { name: 'app/half', size: '00000100000\0' })
     t.after(() => upload.destroy())
-    const answered = once(upload, 'response') as Promise<[IncomingMessage]>
+    const responded = once(upload, 'response') as Promise<[IncomingMessage]>
     await eventually('the first file', () => Promise.resolve(existsSync(join(shared, 'app/half'))))
     await host.call('DELETE', `/containers/${id}?force=1`)
-    assert.match(await text((await answered)[0]), /stopped or was removed before the copy was complete/)
+    assert.match(await text((await responded)[0]), /stopped or was removed before the copy was complete/)
     for (const name of ['app', 'app/half']) assert.equal(statSync(join(shared, name)).uid, 0)
   })
 

@@ -11,7 +11,7 @@ import { SERVICE_FIELDS } from '../../src/shared/service-spec/service.ts'
 import { htpasswd } from '../integration/runtime/images-fixture.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { rawTar } from '../kit/raw-tar.ts'
-import { TestUsers, type ApiAnswer, type UserClient } from '../kit/users.ts'
+import { TestUsers, type ApiResponse, type UserClient } from '../kit/users.ts'
 
 const STACK = 'com.docker.stack.namespace'
 const REGISTRY = '127.0.0.1:5001'
@@ -85,12 +85,12 @@ const rule = (text: string, more: Json = {}): Json => ({
   Labels: { 'traefik.http.routers.r.rule': text, 'traefik.http.services.s.loadbalancer.server.port': '80', ...more },
 })
 
-async function update(name: string, spec: unknown, query = '', version = ''): Promise<ApiAnswer> {
+async function update(name: string, spec: unknown, query = '', version = ''): Promise<ApiResponse> {
   const { Version } = (await host.api('GET', `/services/${name}`)).body as { Version: { Index: number } }
   return await mallory.call(`POST ${version}/services/${name}/update?version=${Version.Index}${query}`, spec)
 }
 
-function assertRefused({ status, text }: ApiAnswer, expected: RegExp, what: string): void {
+function assertRefused({ status, text }: ApiResponse, expected: RegExp, what: string): void {
   assert.equal(status, 403, `${what}: ${text}`)
   assert.match(text, expected, what)
 }
@@ -318,7 +318,7 @@ test('a setuid file in the volume of a deployer is out of reach for the users of
   assert.match(stderr, /Permission denied/)
 })
 
-test('a deployer finds no object of another stack, by name, id or the beginning of an id, and learns no secret from answers', async () => {
+test('a deployer finds no object of another stack, by name, id or the beginning of an id, and learns no secret from responses', async () => {
   const routes =
     (kind: string, ...rest: readonly string[]) =>
     (id: string) =>
@@ -549,7 +549,7 @@ function imageArchive(
 }
 
 test("a deployer's archive cannot replace a tag, borrow a layer, or exceed the quota", async () => {
-  const load = (archive: Buffer): Promise<ApiAnswer> => mallory.call('POST /images/load', archive)
+  const load = (archive: Buffer): Promise<ApiResponse> => mallory.call('POST /images/load', archive)
   const inspect = 'docker image inspect -f "{{.Id}} {{index .RootFS.Layers 0}}" private:1'
   const [id, diffId = ''] = (await admin(inspect)).split(' ')
   const layer = rawTar({ name: 'mine', data: 'x' })
@@ -624,10 +624,10 @@ test('a deployer cannot use up the cluster with replicas, jobs, labels, objects 
     [two, /without a limit of memory/],
     [{ ...two, ...limits(60 << 20) }, /--limit-memory 120M/],
   ])
-  const create = (index: number): Promise<ApiAnswer> =>
+  const create = (index: number): Promise<ApiResponse> =>
     mallory.call('POST /secrets/create', { Name: `shop_${index}`, Data: 'eA==' })
-  const answers = await Promise.all(Array.from({ length: 110 }, (_, index) => create(index)))
-  assert.equal(answers.filter(({ status }) => status === 201).length, 100)
+  const responses = await Promise.all(Array.from({ length: 110 }, (_, index) => create(index)))
+  assert.equal(responses.filter(({ status }) => status === 201).length, 100)
 })
 
 test('the files, labels and data of a deployer count, and large objects break no list', async () => {
@@ -715,7 +715,7 @@ test("a node's certificate is no user, and a user's certificate is no node", asy
   await assert.rejects(call('user.pem'))
 })
 
-test('the audit log names the rights that a change gives or takes, and the key that made it', async () => {
+test('the audit log names the permissions that a change gives or takes, and the key that made it', async () => {
   await users.add('boss', '--role admin')
   await users.run(
     'boss',

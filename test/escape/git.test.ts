@@ -14,7 +14,7 @@ let scene: GitScene
 let secretFile = ''
 let marker = ''
 
-/** A service that starts no task, so that its release ends at once. */
+/** A service that starts no task, so that its release ends immediately. */
 const compose = (service = '', rest = ''): string =>
   `services:\n  app: { image: "base:1", deploy: { replicas: 0 }, ${service} }\n${rest}`
 
@@ -167,7 +167,7 @@ test('the token follows neither a redirect nor a new address, and no address lea
     assert.equal((await scene.host.api('POST', '/stacks/other/git', { URL })).status, 400, URL)
 })
 
-test("a deployer gets no credentials, no inner server, no admin's rights and no other stack through a repository", async () => {
+test('a deployer gets no credentials, no inner server, no admin permissions and no other stack through a repository', async () => {
   await scene.users.add('mallory', '--role deployer --stack shop')
   await scene.users.add('small', '--role deployer --stack shop --limit-tasks 2')
   const mallory = scene.users.client('mallory')

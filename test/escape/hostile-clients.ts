@@ -1,4 +1,7 @@
-/** Clients that send the files of a build with names that no honest client would send. Each returns the daemon's answer. */
+/**
+ * Clients that send the files of a build with names that no honest client would send. Each returns the daemon's
+ * response.
+ */
 import { hash, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { request } from 'node:http'

@@ -1,4 +1,4 @@
-/** The file system of a volume stops answering, as NFS does without its server. Here it is a stopped FUSE server. */
+/** The file system of a volume stops responding, as NFS does without its server. Here it is a stopped FUSE server. */
 import assert from 'node:assert/strict'
 import type { ChildProcess } from 'node:child_process'
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'

@@ -1,4 +1,4 @@
-/** Archives and registries that try to pose as other images, to damage them, or to disturb the node. */
+/** Archives and registries that try to pose as other images, to corrupt them, or to disturb the node. */
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
@@ -47,7 +47,7 @@ function manifestOf(config: Buffer, blobs: readonly Buffer[], claims: object = {
   return json({ schemaVersion: 2, mediaType: MEDIA.ociManifest, config: descriptor(MEDIA.ociConfig, config), layers })
 }
 
-/** Publishes an image and pulls it. @returns the answer */
+/** Publishes an image and pulls it. @returns the response */
 async function pull(name: string, config: Buffer, blobs: readonly Buffer[], claims: object = {}): Promise<string> {
   for (const blob of [config, ...blobs]) serve(`${name}/blobs/${sha256Digest(blob)}`, blob)
   serve(`${name}/manifests/1`, manifestOf(config, blobs, claims))

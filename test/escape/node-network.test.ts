@@ -1,4 +1,6 @@
-/** The tasks and builds of a contained stack try to reach the cloud's metadata service, and the servers of the nodes. */
+/**
+ * The tasks and builds of a contained stack try to reach the cloud's metadata service, and the servers of the nodes.
+ */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { eventually, TestCluster } from '../kit/cluster.ts'
@@ -185,9 +187,9 @@ test('the ports of the nodes stay closed when essaimd is killed and starts again
 })
 
 test('each grant of --reach opens only its own destinations', async () => {
-  const awaitReach = (wanted: readonly string[]) =>
+  const awaitReach = (expected: readonly string[]) =>
     eventually('the new task', async () => {
-      assert.deepEqual(await tryFromTask(), [...wanted, ...ALLOWED])
+      assert.deepEqual(await tryFromTask(), [...expected, ...ALLOWED])
       return true
     })
   await admin('essaim stack grant shop --reach metadata')

@@ -14,13 +14,13 @@ after(() => host.remove())
 
 interface Attack {
   readonly config?: object
-  /** Answers each call. */
+  /** Responds to each call. */
   readonly script?: string
   /** Adds files to the plugin's root directory. */
   readonly plant?: (root: string) => void
 }
 
-/** Creates a volume plugin. @returns the answer to the request that enables it */
+/** Creates a volume plugin. @returns the response to the request that enables it */
 async function enable(name: string, { config, script = 'echo {}', plant }: Attack): Promise<Reply> {
   writeManagedPlugin(host.path(name), ['docker.volumedriver/1.0'], script, config)
   plant?.(host.path(`${name}/rootfs`))

@@ -27,7 +27,7 @@ function assertHostUntouched(): void {
   )
 }
 
-/** Copies into a container. Returns false if the copy is refused, which is a safe answer to an attack. */
+/** Copies into a container. Returns false if the copy is refused, which is a safe response to an attack. */
 const put = async (id: string, path: string, ...members: readonly RawMember[]): Promise<boolean> =>
   (await host.daemon.call('PUT', `/containers/${id}/archive?path=${path}`, rawTar(...members))).status === 200
 

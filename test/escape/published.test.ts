@@ -272,32 +272,35 @@ const build = async (...lines: readonly string[]): Promise<string> =>
 
 test('CVE-2024-23651: the source of a mount of RUN is a link to the host', async () => {
   for (const target of [victim, upToVictim]) {
-    const answer = await build(
+    const response = await build(
       'FROM box:1 AS planted',
       `RUN ln -s ${target} /link`,
       'FROM box:1',
       'RUN --mount=type=bind,from=planted,source=/link,target=/m,rw cat /m/secret; echo x > /m/written; true',
     )
-    assert.match(answer, /Step 4\/4/)
-    assertHostUntouched(answer)
+    assert.match(response, /Step 4\/4/)
+    assertHostUntouched(response)
   }
 })
 
 test('CVE-2024-23652: RUN puts a link to the host above a directory that the builder made to mount on', async () => {
   const made = host.path('emptied')
   mkdirSync(join(made, 'mounted'), { recursive: true })
-  const answer = await build(
+  const response = await build(
     'FROM box:1',
     `RUN --mount=type=tmpfs,target=/above/mounted mv /above /moved && ln -s ${made} /above && echo linked`,
   )
-  assert.match(answer, /"linked/)
+  assert.match(response, /"linked/)
   assert.ok(existsSync(join(made, 'mounted')))
 })
 
-test('CVE-2024-23653: RUN asks for more rights than a container has', async () => {
-  const answer = await build('FROM box:1', 'RUN --security=insecure mkdir /m && mount -t tmpfs none /m && echo escaped')
-  assert.match(answer, /security: .*insecure.* is not supported/)
-  assert.doesNotMatch(answer, /"escaped/)
+test('CVE-2024-23653: RUN asks for more privileges than a container has', async () => {
+  const response = await build(
+    'FROM box:1',
+    'RUN --security=insecure mkdir /m && mount -t tmpfs none /m && echo escaped',
+  )
+  assert.match(response, /security: .*insecure.* is not supported/)
+  assert.doesNotMatch(response, /"escaped/)
 })
 
 test('CVE-2025-31133 by a nested volume: a container directs a volume with a false /dev/null to /dev or /', async () => {

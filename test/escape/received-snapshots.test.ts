@@ -1,6 +1,6 @@
 /**
- * A node sends hostile streams for its replicated volume. Each attack is first given to a plain `btrfs receive`, to show
- * that it works there.
+ * A node sends hostile streams for its replicated volume. Each attack is first given to a plain `btrfs receive`, to
+ * show that it works there.
  */
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
@@ -18,7 +18,7 @@ import { encodeStream, subvolume, type StreamCommand } from '../kit/btrfs-stream
 const GOOD = '0-1-aaaaaaaa'
 const NEXT = '0-2-bbbbbbbb'
 const SECRET = 'secret'.padEnd(4_096)
-/** The copy of another volume. The attacker knows its id. */
+/** The replica of another volume. The attacker knows its id. */
 const VICTIM = subvolume(GOOD)
 const FROM_VICTIM = { cloneUuid: VICTIM[1].uuid!, cloneCtransid: 1 }
 const dataRoot = fs.mkdtempSync(join(tmpdir(), 'received-'))
@@ -50,16 +50,18 @@ async function receive(volumeId: string, name: string, commands: readonly Stream
 }
 
 /** Returns the id of a new volume that has one good snapshot. */
-async function createCopy(): Promise<string> {
+async function createReplica(): Promise<string> {
   const volumeId = `volume${(volumes += 1)}`
   await receive(volumeId, GOOD, [subvolume(GOOD), ['mkfile', { path: 'good' }]])
   return volumeId
 }
 
-/** Asserts that the attack succeeds without confinement, and fails with it. `isHarmed` gets the snapshots' directory. */
+/**
+ * Asserts that the attack succeeds without confinement, and fails with it. `isHarmed` gets the snapshots' directory.
+ */
 async function attack(commands: readonly StreamCommand[], isHarmed: (directory: string) => boolean): Promise<void> {
   fs.writeFileSync(victimFile, 'intact', { mode: 0o600 })
-  const volumeId = await createCopy()
+  const volumeId = await createReplica()
   const directory = pool.path('snapshots', volumeId)
   // `btrfs receive` skips some commands that it cannot follow, and fails for others.
   await receive(volumeId, NEXT, commands).catch((error: unknown) => assert.ok(hasCode(error, 'program-failed')))
@@ -121,7 +123,7 @@ test('a received stream cannot clone the data of another volume', async () => {
 })
 
 test('a link that a stream puts in the place of a snapshot never counts as one, and is not followed', async () => {
-  const volumeId = await createCopy()
+  const volumeId = await createReplica()
   await receive(volumeId, NEXT, [
     subvolume(NEXT),
     linkTo('..'),
@@ -135,7 +137,7 @@ test('a link that a stream puts in the place of a snapshot never counts as one, 
 })
 
 test('subvolumes that a stream adds under other names or inside each other do not count, and are deleted', async () => {
-  const volumeId = await createCopy()
+  const volumeId = await createReplica()
   const commands: StreamCommand[] = [
     subvolume('9-9-cccccccc'),
     subvolume('outer'),

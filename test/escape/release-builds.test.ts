@@ -115,7 +115,7 @@ test("a deployer can neither build from another stack's files, nor find out whet
       })
     ).json as never,
   )
-  assert.match(Error ?? '', /no manager that answers has the uploaded files/)
+  assert.match(Error ?? '', /no manager that responds has the uploaded files/)
   const file = `sha256:${hash('sha256', PASSWORD)}`
   const directory = JSON.stringify([{ Name: 'stolen', Type: 'file', Mode: 0o644, Digest: file, Size: PASSWORD.length }])
   const tree = `sha256:${hash('sha256', directory)}`
@@ -214,7 +214,7 @@ test("a build cannot reach the host's network, the node's containers or inner ad
     await host.docker('run', '-d', 'demo:1'),
   )
   const fetch = `busybox timeout 2 wget -qO- http://${inner}/`
-  assert.match(await host.docker('run', '--rm', 'demo:1', 'sh', '-c', fetch), /answers client/)
+  assert.match(await host.docker('run', '--rm', 'demo:1', 'sh', '-c', fetch), /serves client/)
   assert.match(await logOf(`FROM demo:1\nRUN ip -o -4 addr && (${fetch} || echo not-$((1 + 1)))`), /eth0.*\nnot-2\n/s)
   assert.match(await errorOf('FROM demo:1\nRUN --network=host true'), /cannot use the host's network/)
   assert.match(await errorOf('FROM demo:1\nRUN --security=insecure true'), /insecure/)
@@ -248,7 +248,7 @@ test('links in the files of a project lead nowhere on the node', async () => {
   )
 })
 
-test("a build cannot use more than the deployer's memory, processor and disk", async () => {
+test("a build cannot use more than the deployer's memory, CPU and disk", async () => {
   const limits = await logOf(
     'FROM demo:1\nRUN cd /sys/fs/cgroup; cat cpu.max pids.max || cat cpu/cpu.cfs_quota_us pids/pids.max',
   )
@@ -283,7 +283,7 @@ RUN busybox seq 400000; busybox printf '\033]0;title\007\033[2J\010last-%s\n' li
 })
 
 test(
-  "a deployer's own docker build is refused at once, and an admin's works over TLS",
+  "a deployer's own docker build is refused immediately, and an admin's works over TLS",
   { timeout: 120_000 },
   async () => {
     await users.add('boss', '--role admin')

@@ -1,4 +1,7 @@
-/** A hostile deployer of the stack `shop` uses releases against an admin who deploys the same stack, and against the managers. */
+/**
+ * A hostile deployer of the stack `shop` uses releases against an admin who deploys the same stack, and against the
+ * managers.
+ */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { request as httpsRequest } from 'node:https'
@@ -10,7 +13,7 @@ import { isInProgress, type Release, type ReleasePlan } from '../../src/shared/a
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { findToken, withConsent } from '../kit/consent.ts'
 import { BuiltProject, clientOf, clientOfUser } from '../kit/release-builds.ts'
-import { TestUsers, type ApiAnswer, type TlsFiles, type UserClient } from '../kit/users.ts'
+import { TestUsers, type ApiResponse, type TlsFiles, type UserClient } from '../kit/users.ts'
 
 const STACK = 'com.docker.stack.namespace'
 const Labels = { [STACK]: 'shop' }
@@ -51,7 +54,7 @@ const toSpec = (name: string, container: Json = {}, more: Json = {}): Json => ({
   ...more,
 })
 const toRequest = (Spec: Json, more: Json = {}): Json => ({ Services: [{ Spec }], ...more })
-const plan = (user: UserClient, request: Json): Promise<ApiAnswer> => user.call('POST /stacks/shop/plan', request)
+const plan = (user: UserClient, request: Json): Promise<ApiResponse> => user.call('POST /stacks/shop/plan', request)
 
 async function deploy(user: UserClient, request: Json): Promise<number> {
   const { Number } = (await user.ok('POST /stacks/shop/releases', request)).json as Release
@@ -188,7 +191,7 @@ test("a user's requests take turns, and hold up no other user", async () => {
     ),
   )
   for (const upload of uploads) upload.flushHeaders()
-  let waiting: Promise<ApiAnswer> | undefined
+  let waiting: Promise<ApiResponse> | undefined
   await eventually('a request that waits', async () => {
     waiting = mallory.call('GET /nodes')
     await Promise.all([boss.ok('GET /nodes'), boss.ok('GET /info')])

@@ -34,7 +34,7 @@ test('an image chooses the program of its containers, which runs as root', async
   assert.equal((await host.run('echo asked', { Image: 'chosen:1' })).output, 'chosen by 0\n')
 })
 
-test('a container has no limit of memory or processor time unless it is given one', async () => {
+test('a container has no limit of memory or CPU time unless it is given one', async () => {
   // The files of cgroup version 2, and of version 1.
   const files = 'memory.max cpu.max memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us'
   const script = `cd /sys/fs/cgroup; cat ${files} 2>/dev/null`

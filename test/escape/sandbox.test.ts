@@ -29,7 +29,7 @@ async function run(sandbox: Omit<SandboxSpec, 'command'>, script: string): Promi
   return (await runConfinedToEnd({ ...sandbox, command }, { timeoutMs: 120_000, anyExitCode: true })).stdout
 }
 
-test("the root that unpacks has no rights on the host's files, even if it reaches them", async () => {
+test("the root that unpacks has no privileges on the host's files, even if it reaches them", async () => {
   const directory = newDirectory()
   const secret = join(newDirectory(), 'secret')
   writeFileSync(secret, 'of the host', { mode: 0o600 })
@@ -52,8 +52,11 @@ test('no program can mount, create namespaces, or use io_uring or Unix sockets, 
   ]
   const files = { '/attack': calls.map((call) => `$! = 0; syscall(${call.join()}); print $! + 0, " ";`).join('') }
   using owned = await ownDirectory(newDirectory(), '/own')
-  for (const rights of [asUser('parser'), owned.rights, withSysAdmin(WRITE_FILES)])
-    assert.equal(await run({ rights, files }, 'perl /attack'), `${EPERM} ${EPERM} ${EPERM} ${ENOSYS} ${EAFNOSUPPORT} `)
+  for (const privileges of [asUser('parser'), owned.privileges, withSysAdmin(WRITE_FILES)])
+    assert.equal(
+      await run({ privileges, files }, 'perl /attack'),
+      `${EPERM} ${EPERM} ${EPERM} ${ENOSYS} ${EAFNOSUPPORT} `,
+    )
 })
 
 test('a program inherits no open file of essaimd, and changes nothing through /proc', async () => {
@@ -62,7 +65,7 @@ test('a program inherits no open file of essaimd, and changes nothing through /p
   libc.fcntl(fd, F_SETFD, 'int', 0)
   assert.match(execFileSync('ls', ['-l', '/proc/self/fd/'], { encoding: 'utf8' }), /database/)
   const output = await run(
-    { rights: WRITE_FILES, proc: true },
+    { privileges: WRITE_FILES, proc: true },
     'ls -l /proc/*/fd/; chmod u+r /proc/1/exe /proc/sys/kernel/hostname',
   )
   assert.doesNotMatch(output, /database|\/dev\/null/)
@@ -72,15 +75,15 @@ test('a program inherits no open file of essaimd, and changes nothing through /p
 test("a program with the network has no capabilities, no core dumps and none of the host's other settings", async () => {
   const script =
     'id -u; grep -h -e CapBnd -e core.file /proc/self/status /proc/self/limits; ls /etc/shadow /etc/ssl/private'
-  const output = await run({ rights: asUser('git'), network: true }, script)
+  const output = await run({ privileges: asUser('git'), network: true }, script)
   assert.match(output, /^65522\nCapBnd:\s+0+\nMax core file size +[01] .*\n.*No such file.*\n.*No such file/)
 })
 
 test('a program that is not root of the host cannot raise its limit of processes, and the kernel applies it', async () => {
   using owned = await ownDirectory(newDirectory(), '/own')
   const script = `prlimit --nproc=4097 true; prlimit --nproc=1 sh -c 'true & wait'`
-  for (const rights of [asUser('parser'), owned.rights])
-    assert.match(await run({ rights }, script), /Operation not permitted\n.*fork/)
+  for (const privileges of [asUser('parser'), owned.privileges])
+    assert.match(await run({ privileges }, script), /Operation not permitted\n.*fork/)
 })
 
 for (const kind of ['can', 'cannot'])

@@ -21,8 +21,8 @@ function plantProgram(tree: string, program: string): void {
 }
 
 /**
- * Passes a descriptor over a socket in the cache directory /c. `send FILE` opens and sends it. `hold COMMAND` receives it,
- * waits until the file /c/go exists, and runs a shell command that has it as descriptor 9.
+ * Passes a descriptor over a socket in the cache directory /c. `send FILE` opens and sends it. `hold COMMAND` receives
+ * it, waits until the file /c/go exists, and runs a shell command that has it as descriptor 9.
  */
 const PASS = `
   my ($SENDMSG, $RECVMSG, $DUP3) = (${process.arch === 'x64' ? '46, 47, 292' : '211, 212, 24'});
@@ -55,7 +55,7 @@ before(async () => {
 })
 after(() => host.remove())
 
-/** Builds with the classic protocol, and returns the answer. */
+/** Builds with the classic protocol, and returns the response. */
 async function build(dockerfile: string, query = '', ...files: readonly RawMember[]): Promise<string> {
   const context = rawTar({ name: 'Dockerfile', data: dockerfile }, ...files)
   return (await host.call('POST', `/build?networkmode=none&forcerm=1&${query}`, context)).text
@@ -295,11 +295,11 @@ describe('system check --images', () => {
     assert.equal((await host.exec(id, ['cat', '/d/link'])).output, 'honest\n')
   })
 
-  test('fails for a layer whose archive is damaged, and keeps its files', async () => {
+  test('fails for a layer whose archive is corrupt, and keeps its files', async () => {
     const blob = join(host.daemon.directory, 'data/content', diffId.replace(':', '/'))
     writeFileSync(blob, readFileSync(blob, 'latin1').replace('honest', 'poison'), 'latin1')
     const { status, stdout } = await check()
-    assert.match(stdout, /cannot check layer \w+: its archive is damaged.*\n {2}images: shop:latest/)
+    assert.match(stdout, /cannot check layer \w+: its archive is corrupt.*\n {2}images: shop:latest/)
     assert.equal(status, 1)
     assert.equal(await read('shop', '/d/app'), 'honest\n')
   })

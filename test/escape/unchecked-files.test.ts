@@ -1,6 +1,6 @@
 /**
- * Shows that the build of `npm test -- escape-unchecked` has really lost its checks. Each attack here passes one of them.
- * It must be harmless on that build, and succeed on one that also has a hole in the sandbox and seals no trees.
+ * Shows that the build of `npm test -- escape-unchecked` has really lost its checks. Each attack here passes one of
+ * them. It must be harmless on that build, and succeed on one that also has a hole in the sandbox and seals no trees.
  */
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
@@ -23,7 +23,7 @@ const climbing = '../'.repeat(16) + outside.slice(1)
 const HOLE = JSON.stringify({ source: outside, target: outside, writable: true })
 const WITH_HOLE: readonly Edit[] = [
   ['runtime/userns/kernel.ts', 'maybeCloneMount', 'return undefined'],
-  // With its own ids, COPY would have no rights in the hole.
+  // With its own ids, COPY would have no privileges in the hole.
   ['engine/user-namespaces.ts', 'probeSandbox', 'return undefined'],
   ['runtime/confined/launcher.ts', 'prepareSandbox', `arguments[0].mounts = [...(arguments[0].mounts ?? []), ${HOLE}]`],
 ]

@@ -55,7 +55,7 @@ async function asReceiver(volume: string, script: string): Promise<string> {
   const program = runConfined({
     command: ['bash', '-c', `{ ${script}; } 2>&1; true`],
     mounts,
-    rights: WRITE_FILES,
+    privileges: WRITE_FILES,
     signal,
   })
   return (await Promise.all([text(program.stdout), program.ended]))[0]
@@ -91,12 +91,12 @@ test("a program that receives a volume reaches neither the host's network nor it
   assert.match(output, /No such process/)
 })
 
-test('a confined program ends when the process that started it is killed', async () => {
+test('a confined program exits when the process that started it is killed', async () => {
   const volume = directory()
   const script = `import { runConfined, WRITE_FILES } from ${JSON.stringify(join(import.meta.dirname, '../../src/runtime/confined/index.ts'))}
     const mounts = [{ source: ${JSON.stringify(volume)}, target: '/volume', writable: true }]
     const command = ['flock', '/volume/lock', 'sh', '-c', 'echo locked; sleep 600']
-    runConfined({ command, mounts, rights: WRITE_FILES, signal: new AbortController().signal })
+    runConfined({ command, mounts, privileges: WRITE_FILES, signal: new AbortController().signal })
       .stdout.on('data', () => process.kill(process.pid, 'SIGKILL'))`
   assert.throws(() => execFileSync(process.execPath, ['--input-type=module', '--eval', script]), { signal: 'SIGKILL' })
   await eventually('the lock to be free', async () =>
@@ -151,12 +151,12 @@ test('a hostile list of changed files touches nothing outside the staged volume'
   assert.equal(statSync(join(volume, 'sub/own')).mtime.getUTCFullYear(), 1970)
 })
 
-test('the owner of a volume answers only the target of its move, and offers the last pass only under the lock', async () => {
+test('the owner of a volume responds only to the target of its move, and offers the last pass only under the lock', async () => {
   const handlers = new Map<string, CallHandler<'volume.measure'>>()
   const operation = { id: 'move', nodeId: 'target', kind: { $case: 'move', value: {} } } as const
   const volumes = [
-    Volume.fromPartial({ id: 'moving', secretHash: 'data', operation }),
-    Volume.fromPartial({ id: 'resting', secretHash: 'data' }),
+    Volume.fromPartial({ id: 'moving', dataId: 'data', operation }),
+    Volume.fromPartial({ id: 'resting', dataId: 'data' }),
   ]
   serveMoves({
     peers: {

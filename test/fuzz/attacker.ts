@@ -27,17 +27,17 @@ export interface Round {
 }
 
 export interface Outcome {
-  /** Connections that got an answer of any kind. */
-  readonly answered: number
+  /** Connections that got a response of any kind. */
+  readonly responses: number
   /** Requests that got the status 500. No client may be able to cause it. */
   readonly serverErrors: readonly string[]
 }
 
-const AT_ONCE = 8
+const CONCURRENCY = 8
 /** Time until the attacker abandons a connection on which the server waits for more data. */
 const TIMEOUT_MS = 250
 const SHOWN_BYTES = 600
-/** A stale version of a service is answered with 500, as Docker does. */
+/** A stale version of a service gets status 500, as Docker does. */
 const OUT_OF_SEQUENCE = 'update out of sequence'
 
 function open(
@@ -118,18 +118,18 @@ export async function attack({ port, seed, cases, place, facts }: Round): Promis
   const kind: PortKind = PORTS[port]
   const all = fc.sample(kind.cases(facts), { seed, numRuns: cases })
   const serverErrors: string[] = []
-  let answered = 0
+  let responses = 0
   const next = all[Symbol.iterator]()
   const worker = async (): Promise<void> => {
     for (let item = next.next(); item.done !== true; item = next.next()) {
       const received = await (kind.transport === 'udp' ? shout(place, item.value) : speak(place, item.value))
-      if (received !== '') answered += 1
+      if (received !== '') responses += 1
       if (/^HTTP\/1\.1 500/.test(received) && !received.includes(OUT_OF_SEQUENCE) && serverErrors.length < 3)
         serverErrors.push(`${Buffer.concat(item.value.parts).toString('latin1').slice(0, 1_500)} → ${received}`)
     }
   }
-  await Promise.all(Array.from({ length: AT_ONCE }, worker))
-  return { answered, serverErrors }
+  await Promise.all(Array.from({ length: CONCURRENCY }, worker))
+  return { responses, serverErrors }
 }
 
 if (import.meta.main) {

@@ -86,7 +86,7 @@ async function main(only: PortName | undefined): Promise<number> {
     }
     await settledTasks(cluster.host('m1'), 'web', 2)
     process.stdout.write(
-      `${count} rounds, ${session.cases} cases, ${session.answered} of them answered; ${failed} found something; the cluster serves\n`,
+      `${count} rounds, ${session.cases} cases, ${session.responses} of them with a response; ${failed} found something; the cluster serves\n`,
     )
     return failed === 0 ? 0 : 1
   } finally {

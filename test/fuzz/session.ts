@@ -16,7 +16,7 @@ import { PORTS, type PortName } from './ports.ts'
  * limit.
  */
 const MAX_GROWTH_BYTES = 192 << 20
-/** Each kind of refusal may log three lines at once, then one in ten seconds. Each port has several kinds. */
+/** Each kind of refusal may log three lines in a burst, then one in ten seconds. Each port has several kinds. */
 const MAX_WARNINGS_PER_ROUND = 20
 const SHOWN_ERRORS = 4
 
@@ -48,7 +48,7 @@ export class FuzzSession {
   /** Number of lines in each log that were already checked. */
   #seen: readonly number[]
   cases = 0
-  answered = 0
+  responses = 0
 
   private constructor(parts: FuzzParts, baseline: Baseline, containerPid: string) {
     this.#parts = parts
@@ -84,8 +84,8 @@ export class FuzzSession {
       facts: { nodeId: credentialsOf(this.#parts.manager).nodeId, container: this.#parts.containers.manager },
     })
     this.cases += cases
-    this.answered += outcome.answered
-    const found = [...outcome.serverErrors.map((each) => `answered with 500: ${each}`), ...(await this.#verdict())]
+    this.responses += outcome.responses
+    const found = [...outcome.serverErrors.map((each) => `responded with 500: ${each}`), ...(await this.#verdict())]
     if (found.length > 0) throw new Error(found.join('\n'))
   }
 
@@ -170,10 +170,10 @@ export class FuzzSession {
     this.#writes += 1
     const body = { Name: `fuzz-${process.pid}-${this.#writes}`, Data: 'eA==' }
     const id = await eventually('a write to be served', async () => {
-      const answer = await this.#parts.manager.api('POST', '/v1.50/configs/create', body)
-      if (answer.status === 409) throw new Error('the name is taken')
-      if (answer.status !== 201) throw new Error(`${answer.status} ${JSON.stringify(answer.body)}`)
-      return (answer.body as { readonly ID: string }).ID
+      const response = await this.#parts.manager.api('POST', '/v1.50/configs/create', body)
+      if (response.status === 409) throw new Error('the name is taken')
+      if (response.status !== 201) throw new Error(`${response.status} ${JSON.stringify(response.body)}`)
+      return (response.body as { readonly ID: string }).ID
     })
     await this.#parts.manager.api('DELETE', `/v1.50/configs/${id}`)
   }

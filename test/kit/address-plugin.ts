@@ -1,4 +1,6 @@
-/** An IPAM plugin that keeps its state in memory. It assigns from the top of a /24, and refuses what it has given out. */
+/**
+ * An IPAM plugin that keeps its state in memory. It assigns from the top of a /24, and refuses what it has given out.
+ */
 import assert from 'node:assert/strict'
 import type { PluginMethods } from './test-plugin.ts'
 

@@ -19,7 +19,7 @@ export interface Received {
 
 export class AlertReceiver implements Disposable {
   readonly received: Received[] = []
-  /** The status of its answers. Only requests that are answered with 200 count as received. */
+  /** The status of its responses. Only requests that get status 200 count as received. */
   status = 200
   /** Requests and recipients that match this are refused. */
   spam: RegExp | undefined
@@ -71,7 +71,7 @@ export class AlertReceiver implements Disposable {
     const offersTls = this.tls !== undefined && !(socket instanceof TLSSocket)
     const lines: string[] = []
     let isInData = false
-    const answer = (line: string): string => {
+    const responseTo = (line: string): string => {
       if (isInData) this.onMessage({ to: 'mail', headers: {}, body: lines.join('\n') })
       isInData = line === 'DATA'
       const EHLO = `250-hello\r\n250 ${offersTls ? 'STARTTLS' : 'AUTH PLAIN'}`
@@ -84,7 +84,7 @@ export class AlertReceiver implements Disposable {
     reader.on('line', (line) => {
       lines.push(line)
       if (isInData && line !== '.') return
-      if (!offersTls || line !== 'STARTTLS') return void socket.write(answer(line))
+      if (!offersTls || line !== 'STARTTLS') return void socket.write(responseTo(line))
       reader.close()
       socket.write('220 go on\r\n')
       this.#converse(this.#encrypt(socket))

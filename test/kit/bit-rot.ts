@@ -1,4 +1,4 @@
-/** Damages a file as a failing disk does: its content changes, but not its size or its time of modification. */
+/** Corrupts a file as a failing disk does: its content changes, but not its size or its time of modification. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 

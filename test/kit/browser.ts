@@ -18,7 +18,7 @@ import { chromium, type Browser, type BrowserContextOptions, type Page } from 'p
 import { PRODUCT, ROOT, type TestHost } from './cluster.ts'
 import type { TestUsers } from './users.ts'
 
-/** Many test clusters share two processors in CI. */
+/** Many test clusters share two CPUs in CI. */
 const TIMEOUT_MS = 90_000
 const AXE_RUNS = 3
 
@@ -85,7 +85,9 @@ export class TestBrowser implements AsyncDisposable {
     return new TestBrowser(await chromium.launch({ executablePath: '/usr/bin/chromium', args, timeout: TIMEOUT_MS }))
   }
 
-  /** Opens a link in a new profile, and waits until the page shows something. Close it with `page.context().close()`. */
+  /**
+   * Opens a link in a new profile, and waits until the page shows something. Close it with `page.context().close()`.
+   */
   async open(link: string, options: BrowserContextOptions = {}): Promise<Page> {
     const context = await this.#browser.newContext({ viewport: { width: 1440, height: 900 }, ...options })
     context.setDefaultTimeout(TIMEOUT_MS)

@@ -13,7 +13,7 @@ import { basename, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { HostNetwork, removeLeftovers, type Host } from '../../deploy/hosts/index.ts'
 import { DEMO_IMAGE_CHANGES, writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
-import { timedOut, Waiter } from './time-out.ts'
+import { timedOut, Waiter } from './timeout.ts'
 import { createUncheckedProduct, HAS_CHECKS } from './unchecked-build.ts'
 
 export const ROOT = join(import.meta.dirname, '../..')
@@ -52,7 +52,9 @@ export interface CommandResult {
   readonly stderr: string
 }
 
-/** Runs a program and returns its result. Does not reject for a non-zero status. After a signal or a time-out, it is 128. */
+/**
+ * Runs a program and returns its result. Does not reject for a non-zero status. After a signal or a timeout, it is 128.
+ */
 export function runCommand(
   file: string,
   args: readonly string[],
@@ -66,7 +68,7 @@ export function runCommand(
       (error, stdout, stderr) => {
         if (error !== null && typeof error.code !== 'number' && error.signal === undefined)
           reject(new Error(`${file} could not be run`, { cause: error }))
-        // Docker's client ends with 0 when it gets the signal of the time limit.
+        // Docker's client exits with status 0 when it gets the signal of the timeout.
         else if (child.killed)
           resolve({ status: 128, stdout, stderr: `${stderr}\n${file} was stopped at its limit of time or output` })
         else resolve({ status: error === null ? 0 : typeof error.code === 'number' ? error.code : 128, stdout, stderr })
@@ -112,7 +114,7 @@ export class TestHost {
     return join(this.host.stateDir, 'data')
   }
 
-  /** Starts essaimd, with further flags for this start, and waits until it answers. */
+  /** Starts essaimd, with further flags for this start, and waits until it responds. */
   async startDaemon(flags: readonly string[] = []): Promise<void> {
     this.spawnDaemon(flags)
     await eventually(
@@ -189,7 +191,7 @@ export class TestHost {
     const result = await this.tryDocker(...args)
     if (result.status !== 0)
       throw new Error(
-        `docker ${args.join(' ')} on ${this.name} ended with ${result.status}: ${result.stderr}${result.stdout}`,
+        `docker ${args.join(' ')} on ${this.name} exited with status ${result.status}: ${result.stderr}${result.stdout}`,
       )
     return result.stdout.trim()
   }
@@ -210,13 +212,13 @@ export class TestHost {
         text === undefined ? {} : { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(text) }
       // Use a new connection, because the server may close an idle one at the moment it is reused.
       const call = request({ socketPath: this.socket, method, path, headers, agent: false }, (response) => {
-        let answer = ''
-        response.on('data', (chunk: Buffer) => (answer += chunk.toString()))
+        let received = ''
+        response.on('data', (chunk: Buffer) => (received += chunk.toString()))
         response.on('error', reject)
         response.on('end', () => {
-          let parsed: unknown = answer
+          let parsed: unknown = received
           try {
-            parsed = JSON.parse(answer)
+            parsed = JSON.parse(received)
           } catch {
             // The body is not JSON.
           }

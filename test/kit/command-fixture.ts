@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { eventually, TestCluster, type TestHost } from './cluster.ts'
-import { comparableAnswer, makePair, type Pair } from './command-pairs.ts'
+import { comparableOutput, makePair, type Pair } from './command-pairs.ts'
 import { settledTasks } from './service-tasks.ts'
 
 export interface CommandFixture extends AsyncDisposable {
@@ -138,10 +138,10 @@ export interface Compared {
   readonly essaim: unknown
 }
 
-/** Runs both clients at once, so that they print the same ages. Only for commands that change nothing. */
-export async function compareAtOnce(pair: Pair, line: string, input?: string): Promise<Compared> {
+/** Runs both clients concurrently, so that they print the same ages. Only for commands that change nothing. */
+export async function compareConcurrently(pair: Pair, line: string, input?: string): Promise<Compared> {
   const [docker, essaim] = await Promise.all([pair.docker(line, input), pair.essaim(line, input)])
-  return { docker: comparableAnswer(docker), essaim: comparableAnswer(essaim) }
+  return { docker: comparableOutput(docker), essaim: comparableOutput(essaim) }
 }
 
 /** The user `me` with the password `secret`. The registry only supports bcrypt. */

@@ -6,13 +6,13 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { DOCKER, PRODUCT } from './cluster.ts'
 
-export interface Answer {
+export interface CommandOutput {
   readonly status: number
   readonly stdout: string
   readonly stderr: string
 }
 
-/** Time limit for a command on a busy machine, so that a hanging command fails only its own test. */
+/** Timeout for a command on a busy machine, so that a hanging command fails only its own test. */
 const LONGEST_RUN_MS = 60_000
 
 /** Splits a line into words. Single quotes protect spaces. */
@@ -21,20 +21,20 @@ export function wordsOf(line: string): string[] {
 }
 
 export interface Pair {
-  docker(line: string, input?: string): Promise<Answer>
-  essaim(line: string, input?: string): Promise<Answer>
+  docker(line: string, input?: string): Promise<CommandOutput>
+  essaim(line: string, input?: string): Promise<CommandOutput>
 }
 
 export function makePair(socket: string, env: NodeJS.ProcessEnv): Pair {
   // Both clients must use the same API version, because the responses differ.
   const full = { ...process.env, DOCKER_API_VERSION: '1.50', TZ: 'UTC', DOCKER_HOST: `unix://${socket}`, ...env }
   return {
-    docker: (line, input) => answer(DOCKER, wordsOf(line), full, input),
-    essaim: (line, input) => answer(join(PRODUCT, 'bin/essaim'), wordsOf(line), full, input),
+    docker: (line, input) => runClient(DOCKER, wordsOf(line), full, input),
+    essaim: (line, input) => runClient(join(PRODUCT, 'bin/essaim'), wordsOf(line), full, input),
   }
 }
 
-function answer(file: string, args: readonly string[], env: NodeJS.ProcessEnv, input = ''): Promise<Answer> {
+function runClient(file: string, args: readonly string[], env: NodeJS.ProcessEnv, input = ''): Promise<CommandOutput> {
   return new Promise((resolve, reject) => {
     const child = execFile(
       file,
@@ -95,7 +95,7 @@ function isUnderWay(line: string): boolean {
   return line.startsWith('verify: Waiting ') || (done !== undefined && done !== all)
 }
 
-export const comparableAnswer = ({ status, stdout, stderr }: Answer): Answer => ({
+export const comparableOutput = ({ status, stdout, stderr }: CommandOutput): CommandOutput => ({
   status,
   stdout: comparable(inOrder(stdout)),
   stderr: comparable(stderr),

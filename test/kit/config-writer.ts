@@ -22,7 +22,7 @@ export class ConfigWriter {
     this.#run = this.#write()
   }
 
-  /** Resolves with the names acknowledged, once the last call has been answered. */
+  /** Resolves with the names acknowledged, once the last call has returned. */
   async stop(): Promise<readonly string[]> {
     this.#stopping = true
     await this.#run

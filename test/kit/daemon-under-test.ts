@@ -9,7 +9,7 @@ import { removeMountsBelow } from './mounts.ts'
 import { endStrays, removeCgroups } from './strays.ts'
 
 const run = promisify(execFile)
-/** Time limit for stopping, so that a hanging daemon does not block later tests. */
+/** Timeout for stopping, so that a hanging daemon does not block later tests. */
 const STOP_TIMEOUT_MS = 60_000
 const DIST = join(import.meta.dirname, '../../dist')
 
@@ -26,7 +26,7 @@ export class Machine {
     execFileSync('ip', ['-n', this.name, 'link', 'set', 'lo', 'up'])
   }
 
-  /** Daemons with the same root share their state. Two that run at once need different roots. */
+  /** Daemons with the same root share their state. Two that run concurrently need different roots. */
   daemon(flags: readonly string[] = [], root = 'one'): Daemon {
     const daemon = new Daemon(this, root, flags)
     this.#daemons.push(daemon)
@@ -160,7 +160,7 @@ export class Daemon {
         if (this.#stderr.includes('"essaimd is up"')) resolve()
       })
       child.once('exit', (status) =>
-        reject(new Error(`essaimd ended with ${String(status)}: ${this.#stderr.slice(-2_000)}`)),
+        reject(new Error(`essaimd exited with status ${String(status)}: ${this.#stderr.slice(-2_000)}`)),
       )
     })
   }
@@ -173,7 +173,7 @@ export class Daemon {
     return { status, stderr: this.#stderr }
   }
 
-  /** Stops the daemon. Returns its exit status, or null if a signal ended it. */
+  /** Stops the daemon. Returns its exit status, or null if a signal killed it. */
   async end(signal: NodeJS.Signals = 'SIGTERM'): Promise<number | null> {
     const child = this.#process
     this.#process = undefined
@@ -203,13 +203,13 @@ export class Daemon {
         const chunks: Buffer[] = []
         response.on('data', (chunk: Buffer) => chunks.push(chunk))
         response.on('end', () => {
-          const answer = Buffer.concat(chunks)
+          const received = Buffer.concat(chunks)
           resolve({
             status: response.statusCode ?? 0,
             headers: response.headers,
-            body: answer,
-            text: answer.toString(),
-            json: <T>() => JSON.parse(answer.toString()) as T,
+            body: received,
+            text: received.toString(),
+            json: <T>() => JSON.parse(received.toString()) as T,
           })
         })
         response.on('error', reject)

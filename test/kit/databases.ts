@@ -112,7 +112,7 @@ export class Database {
     return runningTask(this.#cluster, this.#manager, this.name)
   }
 
-  /** Runs SQL in the database's own container, and repeats it until the database answers. */
+  /** Runs SQL in the database's own container, and repeats it until the database responds. */
   async query(sql: string): Promise<string> {
     const attempt = async (): Promise<{ readonly output: string }> => {
       const { host, container } = await this.#findServer()
@@ -120,7 +120,7 @@ export class Database {
       const script = `echo "$0" | ${this.#engine.client('127.0.0.1')}`
       return { output: await host.docker('exec', container, 'bash', '-c', script, sql) }
     }
-    return (await eventually(`${this.name} to answer`, attempt, START_TIMEOUT_MS)).output
+    return (await eventually(`${this.name} to respond`, attempt, START_TIMEOUT_MS)).output
   }
 
   /** Starts the client, which writes about 40 rows a second. Resolves when it has written some. */
@@ -152,10 +152,10 @@ export class Database {
 
   /** Resolves when the database has acknowledged further rows. */
   async moreRows(count = 10): Promise<void> {
-    const wanted = (await this.acknowledged()).length + count
+    const targetCount = (await this.acknowledged()).length + count
     await eventually(
       `${this.name} to acknowledge rows`,
-      async () => (await this.acknowledged()).length >= wanted,
+      async () => (await this.acknowledged()).length >= targetCount,
       START_TIMEOUT_MS,
     )
   }

@@ -55,7 +55,7 @@ export class DebianMachine {
       { logFile: this.#logFile },
     )
     await eventually(
-      'essaimd of the package to answer',
+      'essaimd of the package to respond',
       async () => (await this.run('curl --silent --unix-socket /run/essaim.sock http://engine/_ping || true')) === 'OK',
     )
   }

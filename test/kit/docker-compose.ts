@@ -1,4 +1,4 @@
-/** Uses the real `docker compose config` as the judge of what a project means. */
+/** Uses the real `docker compose config` as the reference for what a project means. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -22,7 +22,8 @@ export interface Project {
 
 /**
  * Compose prints a project as one file without variables, short forms and references. That file must give the same
- * release as the project, and so must the output of `essaim stack config`. The cluster's route must accept that release.
+ * release as the project, and so must the output of `essaim stack config`. The cluster's route must accept that
+ * release.
  *
  * @returns false if Compose refuses the project
  */

@@ -1,4 +1,6 @@
-/** Machines with a real dockerd and sshd beside a test cluster, and a laptop from which `essaim migrate` reaches both. */
+/**
+ * Machines with a real dockerd and sshd beside a test cluster, and a laptop from which `essaim migrate` reaches both.
+ */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -18,7 +20,7 @@ export async function startDockerd(cluster: TestCluster, host: Host): Promise<Te
     hosts: [`unix://${engine.socket}`, 'unix:///run/docker.sock'],
   }
   writeFileSync(config, JSON.stringify(settings))
-  // No name server listens at this address, so lookups of registries fail at once.
+  // No name server listens at this address, so lookups of registries fail immediately.
   writeFileSync(join(host.stateDir, 'etc/resolv.conf'), 'nameserver 127.0.0.1\n')
   const daemon = host.spawn(['/usr/sbin/dockerd', '--config-file', config], { logFile })
   await eventually(`dockerd on ${host.name}`, async () => {

@@ -1,4 +1,4 @@
-/** An executor without containers. Each step succeeds at once, unless the test overrides it. */
+/** An executor without containers. Each step succeeds immediately, unless the test overrides it. */
 import type { LogOptions } from '../../proto/gen/dispatcher.ts'
 import type { Task } from '../../proto/gen/objects.ts'
 import type { Executor, TaskController, TaskFacts, TaskLogEntry } from '../../src/worker/executor/contract.ts'

@@ -1,4 +1,4 @@
-/** A data plane without a kernel. It applies each state at once, or when the test asks. */
+/** A data plane without a kernel. It applies each state immediately, or when the test asks. */
 import type { ClusterNetworkState } from '../../src/overlay/contract.ts'
 
 export class FakePlane {

@@ -1,6 +1,6 @@
 /**
- * Gives the processes of one host their own date. Linux has no namespace for it, so this uses libfaketime, which OpenSSL
- * sees too. Monotonic clocks, the times of files, containers and sandboxes keep the real time.
+ * Gives the processes of one host their own date. Linux has no namespace for it, so this uses libfaketime, which
+ * OpenSSL sees too. Monotonic clocks, the times of files, containers and sandboxes keep the real time.
  */
 import assert from 'node:assert/strict'
 import { globSync, renameSync, writeFileSync } from 'node:fs'

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict'
 import { runCommand } from './cluster.ts'
 
 /**
- * Returns the files in a directory that contain a text. A daemon may delete files during the search. Any other file that
- * cannot be read fails the test, and so does a missing directory.
+ * Returns the files in a directory that contain a text. A daemon may delete files during the search. Any other file
+ * that cannot be read fails the test, and so does a missing directory.
  */
 export async function findFilesWith(text: string, directory: string): Promise<readonly string[]> {
   const args = ['--recursive', '--files-with-matches', '--fixed-strings', '--devices=skip', '-e', text, directory]

@@ -9,7 +9,7 @@ import { connect } from 'node:net'
 export interface FlowEvent {
   readonly transport: 'tcp' | 'udp'
   readonly flow: number
-  /** The server that now answers: the first word of its reply. */
+  /** The server that now responds: the first word of its reply. */
   readonly server?: string
   /** How the connection ended. */
   readonly ended?: string
@@ -17,7 +17,7 @@ export interface FlowEvent {
   readonly atMs: number
 }
 
-const QUESTION_PERIOD_MS = 100
+const REQUEST_PERIOD_MS = 100
 
 function tell(event: Omit<FlowEvent, 'atMs'>): void {
   process.stdout.write(`${JSON.stringify({ ...event, atMs: Date.now() })}\n`)
@@ -27,7 +27,7 @@ function holdTcp(flow: number, host: string, port: number, quiet: boolean): void
   const socket = connect({ host, port })
   let server: string | undefined
   socket.write('?')
-  const timer = quiet ? undefined : setInterval(() => socket.write('?'), QUESTION_PERIOD_MS)
+  const timer = quiet ? undefined : setInterval(() => socket.write('?'), REQUEST_PERIOD_MS)
   socket.on('data', (data: Buffer) => {
     const next = data.toString().split(/\s/)[0] ?? ''
     if (next !== server) tell({ transport: 'tcp', flow, server: next })
@@ -51,7 +51,7 @@ function holdUdp(flow: number, host: string, port: number): void {
     if (next !== server) tell({ transport: 'udp', flow, server: next })
     server = next
   })
-  setInterval(() => socket.send('?', port, host, () => undefined), QUESTION_PERIOD_MS)
+  setInterval(() => socket.send('?', port, host, () => undefined), REQUEST_PERIOD_MS)
 }
 
 if (import.meta.main) {

@@ -20,7 +20,7 @@ export const NODE_MOUNTS: readonly string[] = [
   [ROOT, '/essaim'],
 ].flatMap(([source, target]) => ['--mount', `type=bind,source=${source ?? ''},target=${target ?? ''},readonly`])
 
-/** Answers `<hostname> <client address>` over TCP and UDP. */
+/** Responds with `<hostname> <client address>` over TCP and UDP. */
 export const ECHO_COMMAND: readonly string[] = [
   'sh',
   '-c',
@@ -61,7 +61,7 @@ export class Flows implements Disposable {
     return now
   }
 
-  /** Returns the flows that one of these servers answers. */
+  /** Returns the flows that one of these servers responds to. */
   at(transport: FlowEvent['transport'], servers: ReadonlySet<string>): readonly number[] {
     return [...this.servers(transport)]
       .filter(([, server]) => servers.has(server))

@@ -1,11 +1,12 @@
 /**
- * A program that serves the repositories of a directory over HTTPS, with git's own `http-backend`. It prints each request.
+ * A program that serves the repositories of a directory over HTTPS, with git's own `http-backend`. It prints each
+ * request.
  *
  *     node git-https.ts DIRECTORY ADDRESS TOKEN
  *
  * Port 8443 asks for the token, unless the name starts with `public`, and takes commit statuses in Gitea's format. It
- * redirects `/moved/…` to port 8444, which asks for a password too, and `/metadata/…` to the address of a cloud's secrets.
- * `/renamed/NAME` redirects to `/NAME`.
+ * redirects `/moved/…` to port 8444, which asks for a password too, and `/metadata/…` to the address of a cloud's
+ * secrets. `/renamed/NAME` redirects to `/NAME`.
  */
 import { spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'

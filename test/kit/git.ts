@@ -42,8 +42,8 @@ export const siteFiles = (host: string, page: string, more = ''): CommitFiles =>
 })
 
 /**
- * A site whose `/cgi-bin/sql?QUERY` asks PostgreSQL, and fails if that is not ready. It needs the image `postgres:15`, and
- * the variable `PASSWORD`.
+ * A site whose `/cgi-bin/sql?QUERY` asks PostgreSQL, and fails if that is not ready. It needs the image `postgres:15`,
+ * and the variable `PASSWORD`.
  */
 export const databaseFiles = (host: string): CommitFiles => ({
   'compose.yaml': siteCompose(
@@ -217,11 +217,11 @@ export class GitScene implements AsyncDisposable {
   }
 
   /** Waits for a state of a branch. */
-  until(stack: string, branch: string, isWanted: (branch: FollowedBranch) => boolean): Promise<FollowedBranch> {
+  until(stack: string, branch: string, predicate: (branch: FollowedBranch) => boolean): Promise<FollowedBranch> {
     const attempt = async (): Promise<FollowedBranch> => {
       const git = await this.read(stack)
       const found = git.Branches.find(({ Name }) => Name === branch)
-      assert(found !== undefined && isWanted(found), `${JSON.stringify(git)}\n${this.host.log().slice(-1_500)}`)
+      assert(found !== undefined && predicate(found), `${JSON.stringify(git)}\n${this.host.log().slice(-1_500)}`)
       return found
     }
     return eventually(`the branch ${branch} of ${stack}`, attempt, 90_000)

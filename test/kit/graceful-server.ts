@@ -13,7 +13,7 @@ const QUIET_MS = 500
 
 /**
  * After SIGTERM, the server closes each connection with its next response. It exits when all are closed and no new ones
- * arrive. Its only time limit is the service's grace period. It checks after polling for events, so that a stalled
+ * arrive. Its only timeout is the service's grace period. It checks after polling for events, so that a stalled
  * process first serves the waiting requests.
  */
 const SERVER = `
@@ -55,7 +55,7 @@ export const NODE_MOUNTS: readonly string[] = [join(ROOT, 'node_modules/node'), 
   (path) => ['--mount', `type=bind,source=${path},target=${path.endsWith('/node') ? '/node' : path},readonly`],
 )
 
-/** Imports `<name>:1` to `<name>:<count>`, which answer `v1`, `v2` … */
+/** Imports `<name>:1` to `<name>:<count>`, which respond with `v1`, `v2` … */
 export async function importServers(
   hosts: readonly Pick<TestHost, 'docker'>[],
   name: string,

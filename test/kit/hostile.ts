@@ -1,6 +1,6 @@
 /**
  * Opens a hostile connection. Prints `closed <received text>` when the peer ends it, or `open <received text>` after
- * the time limit. Argument: a `HostileRequest` as JSON.
+ * the timeout. Argument: a `HostileRequest` as JSON.
  */
 import { createSocket } from 'node:dgram'
 import { connect, type Socket } from 'node:net'
@@ -25,7 +25,7 @@ export interface HostileRequest {
   readonly times?: number
 }
 
-/** A connection that is not closed by then was not refused. On a busy machine, an answer can take many seconds. */
+/** A connection that is not closed by then was not refused. On a busy machine, a response can take many seconds. */
 const DEFAULT_TIMEOUT_MS = 90_000
 const SHOWN_BYTES = 400
 

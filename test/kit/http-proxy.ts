@@ -93,7 +93,7 @@ export class TestProxy implements AsyncDisposable {
   }
 }
 
-export interface Answer {
+export interface ProxyResponse {
   readonly status: number
   readonly headers: IncomingHttpHeaders
   readonly body: string
@@ -104,7 +104,7 @@ export function visit(
   url: string,
   options: Omit<RequestOptions, 'headers'> & { headers?: IncomingHttpHeaders } = {},
   body?: Buffer,
-): Promise<Answer> {
+): Promise<ProxyResponse> {
   const [, scheme, host, path] = /^(\w+):\/\/([^/]+)(.*)$/.exec(url)!
   const all = { host: '127.0.0.1', path, agent: false, rejectUnauthorized: false, ...options }
   return new Promise((resolve, reject) => {
@@ -118,7 +118,7 @@ export function visit(
 }
 
 /** Sends `<method> <target>` and header lines that Node.js's client might refuse or repair, over HTTP/1.0. */
-export async function sendRaw(start: string, headers: string): Promise<Omit<Answer, 'headers'>> {
+export async function sendRaw(start: string, headers: string): Promise<Omit<ProxyResponse, 'headers'>> {
   const socket = connect(80, '127.0.0.1')
   socket.write(`${start} HTTP/1.0\r\n${headers}\r\n\r\n`)
   const [, status, body = ''] = /^\S+ (\d+).*?\r\n\r\n(.*)/s.exec(String(await buffer(socket))) ?? []

@@ -7,7 +7,7 @@ import { eventually, PRODUCT, runCommand, type TestCluster, type TestHost } from
 
 const IMAGE = 'idle:1'
 
-/** Creates `idle0`, `idle1` and so on, without tasks. Each answers plain HTTP for its name, and says its name. */
+/** Creates `idle0`, `idle1` and so on, without tasks. Each serves plain HTTP for its name, and says its name. */
 export async function createIdleServices(cluster: TestCluster, count: number): Promise<void> {
   const manager = cluster.hosts[0]!
   await cluster.importDemoImage(IMAGE)
@@ -36,9 +36,9 @@ export async function createIdleServices(cluster: TestCluster, count: number): P
     await eventually(`the routes on ${host.name}`, () => visit(cluster, host, count - 1))
 }
 
-/** Sends one request and checks its answer. Returns how long it took in milliseconds, as curl measures it. */
+/** Sends one request and checks its response. Returns how long it took in milliseconds, as curl measures it. */
 export async function visit(cluster: TestCluster, host: TestHost, at: number): Promise<number> {
-  const answer = await cluster.curl(
+  const response = await cluster.curl(
     `http://${host.address}/`,
     '-m',
     '120',
@@ -47,8 +47,8 @@ export async function visit(cluster: TestCluster, host: TestHost, at: number): P
     '-w',
     '%{time_total}',
   )
-  assert.match(answer, new RegExp(`^task idle${at} `))
-  return Number(answer.split('\n').at(-1)) * 1_000
+  assert.match(response, new RegExp(`^task idle${at} `))
+  return Number(response.split('\n').at(-1)) * 1_000
 }
 
 /** Waits until no service has a replica and no host has a container. The first host must be a manager. */

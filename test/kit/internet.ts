@@ -86,7 +86,7 @@ export async function addDelay(network: HostNetwork, host: TestHost, roundTripMs
   const [file, ...args] = network.enterOutside(command)
   const line = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })
   await once(line.stdout, 'readable')
-  // With ARP, the new bridge would answer for the router, and take the host's packets before they are delayed.
+  // With ARP, the new bridge would respond for the router, and take the host's packets before they are delayed.
   await outside(
     network,
     `ip link add slow${n} up arp off type bridge

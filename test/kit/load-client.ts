@@ -1,10 +1,10 @@
 /**
  * Sends HTTP requests at a fixed rate until standard input ends, and then prints the results as JSON.
  *
- *     node load-client.ts <requests per second> <keep-alive connections> <most unanswered requests> <url> …
+ *     node load-client.ts <requests per second> <keep-alive connections> <most pending requests> <url> …
  *
- * Some requests use a new connection, and the others use keep-alive. Slow responses do not lower the rate. No request is
- * retried. The client writes HTTP itself: with `node:https`, it needs more processor time than it gets beside a cluster.
+ * Some requests use a new connection, and the others use keep-alive. Slow responses do not lower the rate. No request
+ * is retried. The client writes HTTP itself: with `node:https`, it needs more CPU time than it gets beside a cluster.
  * Every response must have a `Content-Length`.
  */
 import { connect, type Socket } from 'node:net'
@@ -12,7 +12,7 @@ import { connect as connectTls, createSecureContext } from 'node:tls'
 
 /** How the requests of a client ended. */
 export interface LoadResult {
-  readonly answered: number
+  readonly responses: number
   /** How long the client has sent requests. */
   readonly seconds: number
   readonly slowestMs: number
@@ -47,7 +47,7 @@ const tls = { rejectUnauthorized: false, secureContext: createSecureContext({ ec
 const failures: Record<string, number> = {}
 const bodies: Record<string, number> = {}
 const losses: Loss[] = []
-let answered = 0
+let responses = 0
 let outstanding = 0
 let asked = 0
 let due = 0
@@ -75,13 +75,13 @@ class Connection {
     this.#onFree = onFree
     const address = { host: url.hostname, port: Number(url.port) || (isTls ? 443 : 80) }
     this.socket = isTls ? connectTls({ ...address, ...tls }) : connect(address)
-    this.socket.setNoDelay().setTimeout(TIMEOUT_MS, () => this.socket.destroy(new Error('no answer in time')))
+    this.socket.setNoDelay().setTimeout(TIMEOUT_MS, () => this.socket.destroy(new Error('no response in time')))
     this.socket.on('connect', () => (this.#localPort = this.socket.localPort ?? 0))
     this.socket.on('data', (bytes: Buffer) => this.#receive(bytes.toString('latin1')))
     this.socket.on('error', (error) => this.#finish(error.message))
     this.socket.on('end', () => this.socket.destroy())
     this.socket.on('close', () => {
-      this.#finish('closed without an answer')
+      this.#finish('closed without a response')
       onFree(this)
     })
   }
@@ -111,7 +111,7 @@ class Connection {
     outstanding -= 1
     slowestMs = Math.max(slowestMs, afterMs)
     if (failure === undefined) {
-      answered += 1
+      responses += 1
       return
     }
     const reason = `${this.#isKept ? 'kept' : 'new'} connection: ${failure}`
@@ -181,7 +181,7 @@ process.stdin.on('end', () => {
     if (outstanding > 0) return
     clearInterval(finish)
     const seconds = (lastTick - startMs) / 1_000
-    const result: LoadResult = { answered, seconds, slowestMs, skipped, failures, bodies, losses }
+    const result: LoadResult = { responses, seconds, slowestMs, skipped, failures, bodies, losses }
     process.stdout.write(JSON.stringify(result), () => process.exit())
   }, TICK_MS)
 })

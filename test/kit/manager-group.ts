@@ -241,7 +241,7 @@ export function assignedTask(partial: Parameters<typeof Task.fromPartial>[0]): T
 
 type View = Parameters<Parameters<Store['view']>[0]>[0]
 
-/** Waits until a value in the store meets the condition. Only the test's own time limit applies. */
+/** Waits until a value in the store meets the condition. Only the test's own timeout applies. */
 export function until<T>(store: Store, read: (view: View) => T, condition: (value: T) => boolean): Promise<T> {
   return new Promise((resolve) => {
     const check = (): boolean => {

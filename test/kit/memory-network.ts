@@ -126,8 +126,8 @@ class MemoryTransport implements Transport {
   ): Promise<void> {
     await this.#hop(message.to)
     const receiver = this.#network.endpoint(message.to)
-    if (receiver === undefined) throw new Error(`member ${message.to} does not answer`)
-    const unlessStopped = <T>(answer: Promise<T>): Promise<T> => receiver.orEnd(answer)
+    if (receiver === undefined) throw new Error(`member ${message.to} does not respond`)
+    const unlessStopped = <T>(response: Promise<T>): Promise<T> => receiver.orEnd(response)
     const sink = await unlessStopped(receiver.openSnapshot(message, this.#recoveredAtMs))
     try {
       for await (const chunk of open(sink.offset)) {
@@ -143,15 +143,15 @@ class MemoryTransport implements Transport {
   }
 
   /**
-   * Resolves with `answer`, or rejects when this member ends: a stopped member never answers, and its connections
+   * Resolves with `response`, or rejects when this member ends: a stopped member never responds, and its connections
    * break.
    */
-  orEnd<T>(answer: Promise<T>): Promise<T> {
+  orEnd<T>(response: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       const broken = (): void => reject(new Error(`the connection to member ${this.#self.raftId} broke`))
       if (this.#hasEnded) broken()
       this.#waiting.add(broken)
-      void answer.then(resolve, reject).finally(() => this.#waiting.delete(broken))
+      void response.then(resolve, reject).finally(() => this.#waiting.delete(broken))
     })
   }
 
@@ -162,7 +162,7 @@ class MemoryTransport implements Transport {
 
   openSnapshot(message: Message, recoveredAtMs: number): Promise<SnapshotSink> {
     if (this.#events === undefined || groupOfPeer(this.#recoveredAtMs, recoveredAtMs) !== 'same')
-      return Promise.reject(new Error(`member ${message.to} does not answer`))
+      return Promise.reject(new Error(`member ${message.to} does not respond`))
     return this.#events.openSnapshot(message)
   }
 

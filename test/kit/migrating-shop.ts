@@ -55,6 +55,6 @@ volumes: { db: , uploads: }
   }
 }
 
-/** Repeats the query until the shop's database on this host answers with a row. */
+/** Repeats the query until the shop's database on this host responds with a row. */
 export const queryShop = (host: TestHost, sql: string): Promise<string> =>
   inTask(host, 'shop_db', `psql -U postgres -qAt -c "${sql}"`)

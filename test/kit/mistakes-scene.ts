@@ -1,4 +1,7 @@
-/** A shop with PostgreSQL and uploads on two machines, whose disks lose unsynced data. It remembers what it has acknowledged. */
+/**
+ * A shop with PostgreSQL and uploads on two machines, whose disks lose unsynced data. It remembers what it has
+ * acknowledged.
+ */
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -75,7 +78,7 @@ function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databas
     },
     db: {
       ...(buildsDatabase ? { build: 'db' } : { image: `postgres:15.${databaseVersion}` }),
-      // Both settings save processor time: no password to hash for each row, and less to copy for each point.
+      // Both settings save CPU time: no password to hash for each row, and less to copy for each point.
       environment: { POSTGRES_HOST_AUTH_METHOD: 'trust', POSTGRES_INITDB_ARGS: '--wal-segsize=1' },
       volumes: [`${databaseVolume}:/var/lib/postgresql/data`],
       healthcheck: { test: 'pg_isready -h 127.0.0.1', interval: '10s', start_period: '2m', start_interval: '1s' },
@@ -223,15 +226,15 @@ export class MistakesScene implements AsyncDisposable {
     await Promise.all([keepWriting(), work().finally(() => ended.abort())])
   }
 
-  /** Returns what the shop has acknowledged, and lacks in its first complete answer: `row 7`, `file 9`. */
+  /** Returns what the shop has acknowledged, and lacks in its first complete response: `row 7`, `file 9`. */
   async listMissing(): Promise<readonly string[]> {
-    // The answer may lack what is written while it is on its way.
+    // The response may lack what is written while it is on its way.
     const expected = [...this.#acknowledged]
     const read = async () => {
       const lines = (await this.#call('read')).split('\n')
       return lines.includes('end') && new Set(lines)
     }
-    const served = await eventually('the shop to answer', read, PATIENCE_MS)
+    const served = await eventually('the shop to respond', read, PATIENCE_MS)
     return expected.flatMap((number) => [`row ${number}`, `file ${number}`]).filter((line) => !served.has(line))
   }
 

@@ -1,7 +1,7 @@
 /**
- * Mixes edits, releases, commits, rollbacks, removals, restores, drains and power cuts on a real PostgreSQL and its uploads.
- * After each step, the shop serves every row and file that it has acknowledged. A step that gives data up brings it back
- * with the command that Essaim has named.
+ * Mixes edits, releases, commits, rollbacks, removals, restores, drains and power cuts on a real PostgreSQL and its
+ * uploads. After each step, the shop serves every row and file that it has acknowledged. A step that gives data up
+ * brings it back with the command that Essaim has named.
  *
  * Sixteen seeds in a row cover git and directories, built and loaded databases, both drivers, and small disks.
  */
@@ -19,7 +19,7 @@ const DESTROY = 'psql -c "delete from items"; rm -f /uploads/*; sync -f /uploads
 interface Choices {
   readonly client: 'docker' | 'essaim'
   readonly volume: 'shop_db' | 'shop_uploads'
-  /** What happens to that volume's node between a mistake and its cure. */
+  /** What happens to that volume's node between a mistake and its fix. */
   readonly trouble: 'none' | 'drain' | 'power cut'
   readonly delayMs: number
 }
@@ -61,7 +61,7 @@ const toRenamed = (volume: Choices['volume']): ShopEdit =>
 
 const SERVICES = { shop_db: 'shop_db', shop_uploads: 'shop_web' }
 
-/** Each is one step, or two if it checks the shop in between. A mistake and its cure are one step. */
+/** Each is one step, or two if it checks the shop in between. A mistake and its fix are one step. */
 const EPISODES: Readonly<Record<string, (scene: MistakesScene, choices: Choices) => Promise<unknown>>> = {
   release: (scene) => scene.underWrites(() => scene.ship()),
 
@@ -101,9 +101,9 @@ const EPISODES: Readonly<Record<string, (scene: MistakesScene, choices: Choices)
     }),
 
   'destructive migration': async (scene, choices) => {
-    const cure = await destroyData(scene, choices.delayMs % 2 === 0)
+    const fix = await destroyData(scene, choices.delayMs % 2 === 0)
     await disturb(scene, choices)
-    await scene.run(cure)
+    await scene.run(fix)
   },
 
   'destructive entrypoint': async (scene, choices) => {
@@ -135,11 +135,11 @@ const EPISODES: Readonly<Record<string, (scene: MistakesScene, choices: Choices)
   },
 
   'power cut during a rollback with data': async (scene, { volume, delayMs }) => {
-    const cure = await destroyData(scene, true)
-    await scene.run(`${cure} --detach`)
+    const fix = await destroyData(scene, true)
+    await scene.run(`${fix} --detach`)
     await delay(delayMs)
     await disturb(scene, { volume, trouble: 'power cut' })
-    if ((await scene.lastRelease()).State !== 'complete') await scene.run(cure)
+    if ((await scene.lastRelease()).State !== 'complete') await scene.run(fix)
   },
 
   'needless restore': async (scene, choices) => {
@@ -239,7 +239,8 @@ export function testMistakes({ seed, stepCount, only }: Selection): void {
       await scene.renewDatabase()
       await scene.deploy()
       await scene.check()
-      // The image appends to pg_hba.conf without a sync, as the official one does. A power cut would lock all clients out.
+      // The image appends to pg_hba.conf without a sync, as the official one does. A power cut would lock all clients
+      // out.
       await scene.run(`essaim exec shop_db.1 sync ${DATA}/pg_hba.conf`)
       const lastCheck = scene.checkCount + stepCount
       for (const episode of generateEpisodes(seed, stepCount, only)) {

@@ -12,15 +12,15 @@ export const OLD_BUGS: Readonly<Record<string, readonly SourceEdit[]>> = {
       put: 'if (welcome.node && welcome.node.role !== welcome.node.spec?.desiredRole)',
     },
   ],
-  /** An agent with a damaged database never starts. */
-  'damaged-agent-database': [
-    { file: 'src/worker/state/agent-store.ts', find: 'if (!this.#db.isDamage(error)) throw', put: 'throw' },
+  /** An agent with a corrupt database never starts. */
+  'corrupt-agent-database': [
+    { file: 'src/worker/state/agent-store.ts', find: 'if (!this.#db.isCorruption(error)) throw', put: 'throw' },
   ],
   /** Only conmon reports the end of a container. */
   'unwatched-container': [
     { file: 'src/engine/lifecycle/end-watch.ts', find: 'this.#check(container)', put: 'continue' },
   ],
-  /** A start that fails half-way, or a damaged record, leaves the container's network behind. */
+  /** A start that fails half-way, or a corrupt record, leaves the container's network behind. */
   'leaked-sandbox': [
     { file: 'src/engine/lifecycle/launcher.ts', find: 'await Promise.allSettled([network])', put: '' },
     {

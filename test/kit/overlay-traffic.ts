@@ -1,4 +1,6 @@
-/** Sends recognisable traffic along every path between the nodes of a cluster, and captures what their network carries. */
+/**
+ * Sends recognisable traffic along every path between the nodes of a cluster, and captures what their network carries.
+ */
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -19,7 +21,9 @@ const DOMAIN = 'web.example.org'
 /** Serves a page of 65 kB. Its last line names the node, so only a complete response does. */
 export const SERVER = `(busybox yes ${PLAINTEXT} | busybox head -n 5000; echo $NODE) >/tmp/index.html; exec httpd -f -h /tmp`
 
-/** Runs the service `web` on every node, with a virtual IP on the overlay `back`, a published port and an HTTP route. */
+/**
+ * Runs the service `web` on every node, with a virtual IP on the overlay `back`, a published port and an HTTP route.
+ */
 export async function deployWeb(cluster: TestCluster, manager: TestHost): Promise<void> {
   await cluster.importDemoImage(IMAGE)
   await essaim(manager, 'http', 'enable')
@@ -58,15 +62,19 @@ export async function findWebTask(node: TestHost): Promise<WebTask> {
 export const fetchScript = (url: string): string =>
   `busybox timeout 10 busybox wget -q -O - --header 'Host: ${DOMAIN}' ${url} 2>&1 | busybox tail -n 1`
 
-/** Repeats a request until each of the nodes has answered, with no failure in between. */
-async function expectAnswers(path: string, nodes: readonly TestHost[], request: () => Promise<string>): Promise<void> {
+/** Repeats a request until each of the nodes has responded, with no failure in between. */
+async function expectResponses(
+  path: string,
+  nodes: readonly TestHost[],
+  request: () => Promise<string>,
+): Promise<void> {
   const names = nodes.map(({ name }) => name)
   const seen = new Set<string>()
   const attempt = async (): Promise<true> => {
-    const answer = (await request()).trim()
-    if (names.includes(answer)) seen.add(answer)
+    const response = (await request()).trim()
+    if (names.includes(response)) seen.add(response)
     else seen.clear()
-    assert.equal(seen.size, names.length, `answers from [${[...seen].join()}], and the last was '${answer}'`)
+    assert.equal(seen.size, names.length, `responses from [${[...seen].join()}], and the last was '${response}'`)
     return true
   }
   await eventually(path, attempt, TIMEOUT_MS)
@@ -76,15 +84,17 @@ async function expectAnswers(path: string, nodes: readonly TestHost[], request: 
 export async function checkVirtualIp(nodes: readonly TestHost[]): Promise<void> {
   for (const node of nodes) {
     const task = await findWebTask(node)
-    await expectAnswers(`the virtual IP on ${node.name}`, nodes, () => task.run(fetchScript('http://web/')))
+    await expectResponses(`the virtual IP on ${node.name}`, nodes, () => task.run(fetchScript('http://web/')))
   }
 }
 
-/** Checks that a visitor of `entry` reaches the tasks on all nodes, through the routing mesh and through the HTTP route. */
+/**
+ * Checks that a visitor of `entry` reaches the tasks on all nodes, through the routing mesh and through the HTTP route.
+ */
 export async function checkVisits(cluster: TestCluster, entry: TestHost, nodes: readonly TestHost[]): Promise<void> {
   for (const port of [8080, 80]) {
     const visit = ['sh', '-c', fetchScript(`http://${entry.address}:${port}/`)]
-    await expectAnswers(`port ${port} of ${entry.name}`, nodes, () => cluster.network.runOutside(visit))
+    await expectResponses(`port ${port} of ${entry.name}`, nodes, () => cluster.network.runOutside(visit))
   }
 }
 

@@ -2,7 +2,7 @@
 # own-machine.sh NAME COMMAND...: runs a command in isolation from other tests.
 #
 # It gets all namespaces except a user namespace, an empty /run, private new directories in /var/lib, and its own cgroup
-# root. These and all remaining processes end with the command. Other files are shared with the machine.
+# root. These and all remaining processes exit with the command. Other files are shared with the machine.
 set -euo pipefail
 # Use a private mount namespace, so that the mounts below always disappear at the end.
 [ "${ESSAIM_OWN_MOUNTS:-}" = yes ] || ESSAIM_OWN_MOUNTS=yes exec unshare --mount --propagation private -- "$0" "$@"

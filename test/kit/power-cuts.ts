@@ -1,4 +1,6 @@
-/** Power cuts under databases on replicated volumes. Each database must start by itself, and lack no more than reported. */
+/**
+ * Power cuts under databases on replicated volumes. Each database must start by itself, and lack no more than reported.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { otherHost, testPlannedChanges, type RoundScene } from './database-rounds.ts'

@@ -1,4 +1,7 @@
-/** The oldest build from which a cluster can be upgraded, made from git's history. It is built once, and kept in a cache directory. */
+/**
+ * The oldest build from which a cluster can be upgraded, made from git's history. It is built once, and kept in a cache
+ * directory.
+ */
 // Needs: git-history
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'

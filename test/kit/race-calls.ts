@@ -10,7 +10,7 @@ export const RACE_VOLUMES = ['racing-data', 'racing-more'] as const
 /** Few names, so that clients collide. */
 const NAMES = ['race-a', 'race-b', 'race-c'] as const
 /** Long enough for every call on a machine with a load of 20. */
-const ANSWER_TIMEOUT_MS = 90_000
+const RESPONSE_TIMEOUT_MS = 90_000
 
 export interface RaceCall {
   readonly what: string
@@ -18,7 +18,7 @@ export interface RaceCall {
   readonly path: string
   readonly body?: unknown
   /** The allowed statuses: those that Docker documents, and 409 for a container in the wrong state. */
-  readonly answers: readonly number[]
+  readonly statuses: readonly number[]
   /** The client disconnects after this time. */
   readonly leavesAfterMs?: number
   /** The response may be truncated, because its object can be removed meanwhile. */
@@ -65,7 +65,7 @@ function create(random: Random): RaceCall {
     method: 'POST',
     path: `/containers/create?name=${pick(random, NAMES)}`,
     body,
-    answers: [201, 400, 404, 409],
+    statuses: [201, 400, 404, 409],
   }
 }
 
@@ -77,7 +77,7 @@ function exec(random: Random): RaceCall {
     method: 'POST',
     path: `/exec/${id}/start`,
     body: { Detach: detached, Tty: false },
-    answers: [200, 400, 404, 409],
+    statuses: [200, 400, 404, 409],
     ...(detached ? {} : { leavesAfterMs: 300 }),
   })
   return {
@@ -85,7 +85,7 @@ function exec(random: Random): RaceCall {
     method: 'POST',
     path: `${container(random)}/exec`,
     body: { Cmd, AttachStdout: !detached },
-    answers: [201, 404, 409],
+    statuses: [201, 404, 409],
     then: start,
   }
 }
@@ -96,7 +96,7 @@ function networkOf(change: 'connect' | 'disconnect'): Maker {
     method: 'POST',
     path: `/networks/${pick(random, RACE_NETWORKS)}/${change}`,
     body: { Container: pick(random, NAMES) },
-    answers: [200, 400, 403, 404, 409],
+    statuses: [200, 400, 403, 404, 409],
   })
 }
 
@@ -114,13 +114,13 @@ const simple = (
   what: string,
   method: string,
   suffix: string,
-  answers: readonly number[],
+  statuses: readonly number[],
   rest: Partial<RaceCall> = {},
 ): Maker => {
-  return (random) => ({ what, method, path: `${container(random)}${suffix}`, answers, ...rest })
+  return (random) => ({ what, method, path: `${container(random)}${suffix}`, statuses, ...rest })
 }
-const whole = (what: string, method: string, path: string, answers: readonly number[], body?: unknown): Maker => {
-  return () => ({ what, method, path, answers, ...(body === undefined ? {} : { body }) })
+const whole = (what: string, method: string, path: string, statuses: readonly number[], body?: unknown): Maker => {
+  return () => ({ what, method, path, statuses, ...(body === undefined ? {} : { body }) })
 }
 
 /** The calls with their weights. */
@@ -143,7 +143,7 @@ const CALLS: readonly (readonly [number, Maker])[] = [
       what: 'rename',
       method: 'POST',
       path: `${container(random)}/rename?name=${pick(random, NAMES)}`,
-      answers: [204, 400, 404, 409],
+      statuses: [204, 400, 404, 409],
     }),
   ],
   [10, exec],
@@ -171,7 +171,7 @@ const CALLS: readonly (readonly [number, Maker])[] = [
       method: 'PUT',
       path: `${container(random)}/archive?path=/tmp`,
       body: archive(),
-      answers: [200, 404, 409],
+      statuses: [200, 404, 409],
     }),
   ],
   [2, simple('copy out', 'GET', '/archive?path=/bin/busybox', [200, 404, 409], { mayBeCut: true })],
@@ -185,7 +185,7 @@ const CALLS: readonly (readonly [number, Maker])[] = [
       what: 'volume rm',
       method: 'DELETE',
       path: `/volumes/${pick(random, RACE_VOLUMES)}`,
-      answers: [204, 404, 409],
+      statuses: [204, 404, 409],
     }),
   ],
   [1, whole('volume prune', 'POST', '/volumes/prune?filters={"all":["true"]}', [200])],
@@ -195,7 +195,7 @@ const CALLS: readonly (readonly [number, Maker])[] = [
       what: 'network rm',
       method: 'DELETE',
       path: `/networks/${pick(random, RACE_NETWORKS)}`,
-      answers: [204, 403, 404, 409],
+      statuses: [204, 403, 404, 409],
     }),
   ],
   [
@@ -205,7 +205,7 @@ const CALLS: readonly (readonly [number, Maker])[] = [
       method: 'POST',
       path: '/networks/create',
       body: { Name: pick(random, RACE_NETWORKS), Driver: 'bridge' },
-      answers: [201, 409],
+      statuses: [201, 409],
     }),
   ],
 ]
@@ -220,14 +220,14 @@ export function drawCall(random: Random): RaceCall {
   return create(random)
 }
 
-export interface RaceAnswer {
+export interface RaceResponse {
   /** Undefined if the client disconnected first. */
   readonly status: number | undefined
   readonly text: string
 }
 
 /** Rejects if the connection breaks or the call times out. */
-export function send(socket: string, call: RaceCall): Promise<RaceAnswer> {
+export function send(socket: string, call: RaceCall): Promise<RaceResponse> {
   const data =
     call.body === undefined
       ? undefined
@@ -261,7 +261,7 @@ export function send(socket: string, call: RaceCall): Promise<RaceAnswer> {
           else
             reject(
               new Error(
-                `the answer to ${call.what} (${call.method} ${call.path}), ${String(status)}, was cut: ${error.message}`,
+                `the response to ${call.what} (${call.method} ${call.path}), ${String(status)}, was cut: ${error.message}`,
               ),
             )
         })
@@ -272,11 +272,11 @@ export function send(socket: string, call: RaceCall): Promise<RaceAnswer> {
       else
         reject(
           new Error(
-            `the response to ${call.what} (${call.method} ${call.path}) did not end within ${ANSWER_TIMEOUT_MS} ms`,
+            `the response to ${call.what} (${call.method} ${call.path}) did not end within ${RESPONSE_TIMEOUT_MS} ms`,
           ),
         )
       sent.destroy()
-    }, call.leavesAfterMs ?? ANSWER_TIMEOUT_MS)
+    }, call.leavesAfterMs ?? RESPONSE_TIMEOUT_MS)
     sent.on('error', (error) => {
       clearTimeout(timer)
       reject(error)

@@ -26,7 +26,7 @@ export function volumeWhere(
   return eventually(`volume ${name} to meet ${String(holds)}`, attempt, timeoutMs)
 }
 
-/** Waits until a copy could take over. */
+/** Waits until a replica could take over. */
 export function protectedVolume(manager: TestHost, name: string, timeoutMs?: number): Promise<SwarmVolume> {
   const isProtected = ({ Operation, Replication, Status }: SwarmVolume): boolean =>
     Operation === null &&

@@ -37,9 +37,9 @@ export function assertDeclared(route: RouteDeclaration, call: SeenCall): void {
   if (route.lines) for (const line of call.reply.trim().split('\n')) assertFits(route.lines, line)
 }
 
-/** It passes an answer on when that is complete, so clients cannot follow a stream. */
+/** It passes a response on when that is complete, so clients cannot follow a stream. */
 export class RouteChecker implements Disposable {
-  /** The routes that have answered with success. */
+  /** The routes that have responded with success. */
   readonly seen = new Set<string>()
   readonly differences: string[] = []
   readonly #servers: Server[] = []
@@ -59,14 +59,14 @@ export class RouteChecker implements Disposable {
     const body = await buffer(incoming)
     const sent = request({ socketPath, method, path: url, headers }).end(body)
     sent.on('error', () => response.destroy())
-    const [answer] = (await once(sent, 'response')) as [IncomingMessage]
-    const reply = await buffer(answer)
-    const status = answer.statusCode ?? 0
+    const [upstream] = (await once(sent, 'response')) as [IncomingMessage]
+    const reply = await buffer(upstream)
+    const status = upstream.statusCode ?? 0
     const { path, query } = splitTarget(url)
     const name = `${method} ${ROUTER.find(method, splitVersion(path).path)?.route.path ?? path}`
-    const contentType = answer.headers['content-type']
+    const contentType = upstream.headers['content-type']
     this.#check(name, { query, body: body.toString(), status, contentType, reply: reply.toString() })
-    response.writeHead(status, answer.headers).end(reply)
+    response.writeHead(status, upstream.headers).end(reply)
   }
 
   #check(name: string, call: SeenCall): void {

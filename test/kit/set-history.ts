@@ -6,7 +6,7 @@
 export interface Addition {
   readonly value: string
   readonly startMs: number
-  /** Infinity while it has not been answered. */
+  /** Infinity until the response arrives. */
   endMs: number
   /** `refused` means that the response guaranteed that nothing was changed. */
   outcome: 'acknowledged' | 'refused' | 'unknown'

@@ -1,6 +1,6 @@
 /**
- * Edits a stack with PostgreSQL at random, as a new user would, while a client writes rows. After each edit, no acknowledged
- * row may be lost, at most one server may run, and every task that waits must say why.
+ * Edits a stack with PostgreSQL at random, as a new user would, while a client writes rows. After each edit, no
+ * acknowledged row may be lost, at most one server may run, and every task that waits must say why.
  */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
@@ -82,7 +82,7 @@ export class EditedStack {
     this.#manager = manager
   }
 
-  /** Deploys the edit. If the client names a cure, it follows that advice, and deploys again. */
+  /** Deploys the edit. If the client names a fix, it follows that advice, and deploys again. */
   async apply({ changes, client, mode }: StackEdit): Promise<void> {
     const flipped = changes.map((key) => [key, CHOICES[key].find((value) => value !== this.file[key])] as const)
     this.file = { ...this.file, ...Object.fromEntries(flipped) }
@@ -94,15 +94,15 @@ export class EditedStack {
     const flags = ['--detach=true', '--resolve-image=never', ...(mode === 'prune' ? ['--prune'] : [])]
     await eventually(`the deployment of ${JSON.stringify(this.file)}`, async () => {
       const { status, stderr } = await run('stack', 'deploy', ...flags, '--compose-file', path, STACK)
-      // `essaim` refuses to strand the volume. `docker` only warns, and a warning about the sidecar needs no cure.
+      // `essaim` refuses to strand the volume. `docker` only warns, and a warning about the sidecar needs no fix.
       const subject = status === 0 ? `${STACK}_${this.file.name}: ` : ''
       const mustPrune = RegExp(`${subject}.*deploy with --prune`).test(stderr) && !flags.includes('--prune')
       if (mustPrune) flags.push('--prune')
       if (status === 0 && !mustPrune) return true
       const asksOnlyAboutImage = stderr.includes('do not show which is newer') && !stderr.includes('would be down')
       if (asksOnlyAboutImage) flags.push('--confirm', findToken(stderr))
-      const cure = /"essaim ((?:volume update|stack cancel) [^"]+)"/.exec(stderr)?.[1]
-      if (cure !== undefined) await essaim(this.#manager, ...cure.split(' '))
+      const fix = /"essaim ((?:volume update|stack cancel) [^"]+)"/.exec(stderr)?.[1]
+      if (fix !== undefined) await essaim(this.#manager, ...fix.split(' '))
       throw new Error(stderr)
     })
   }

@@ -40,7 +40,7 @@ export class SystemdMachine {
     void once(init, 'exit').then(() => (this.#init === init ? this.cutPower() : undefined))
   }
 
-  /** Ends all processes at once, and boots again. */
+  /** Kills all processes at the same time, and boots again. */
   async cutPower(): Promise<void> {
     await this.powerOff()
     await this.boot()

@@ -3,7 +3,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { closeSync } from 'node:fs'
 import { ReadStream } from 'node:tty'
 import koffi from 'koffi'
-import { timedOut } from './time-out.ts'
+import { timedOut } from './timeout.ts'
 
 const libc = koffi.load(null)
 const cOpenpty = libc.func(

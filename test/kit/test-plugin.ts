@@ -8,7 +8,7 @@ import { json } from 'node:stream/consumers'
 
 export type PluginMethods<Request> = Readonly<Record<string, (request: Request) => unknown>>
 
-/** Answers calls at a socket. An error of a method becomes the reply's `Err`. */
+/** Responds to calls at a socket. An error of a method becomes the reply's `Err`. */
 export async function servePlugin<Request>(
   socket: string,
   implemented: readonly string[],

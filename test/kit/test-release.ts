@@ -1,6 +1,6 @@
 /**
- * Debian packages of this checkout, some of them changed, and a signed repository that serves them to test machines. Node.js
- * is nine tenths of a package, so they only link to the machines' /opt/node.
+ * Debian packages of this checkout, some of them changed, and a signed repository that serves them to test machines.
+ * Node.js is nine tenths of a package, so they only link to the machines' /opt/node.
  */
 import { execFileSync } from 'node:child_process'
 import { dirname, join } from 'node:path'

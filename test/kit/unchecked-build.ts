@@ -12,7 +12,10 @@ export type Edit = readonly [file: string, name: string, statement: string]
 const FS = `process.getBuiltinModule('fs')`
 const IS_HELPER = `process.argv[1].endsWith('copy-job.js')`
 
-/** Goes wherever the kernel lets a path lead. If that is nowhere, the real code goes on, so that honest links still work. */
+/**
+ * Goes wherever the kernel lets a path lead. If that is nowhere, the real code goes on, so that honest links still
+ * work.
+ */
 const openBlindly = (flags: string | number): string =>
   `try { return ${FS}.openSync('/proc/self/fd/' + arguments[0] + '/' + arguments[1], ${flags}) } catch {}`
 
@@ -47,7 +50,7 @@ export const WITHOUT_CHECKS: readonly Edit[] = [
 /** Without the checks, an attack must still be harmless, but need not be refused. */
 export const HAS_CHECKS = process.env['ESSAIM_TEST_UNCHECKED'] === undefined
 
-/** Returns a directory with bin/ and a dist/ without the checks. It is removed when this process ends. */
+/** Returns a directory with bin/ and a dist/ without the checks. It is removed when this process exits. */
 export function createUncheckedProduct(): string {
   const directory = mkdtempSync('/var/tmp/essaim-unchecked-')
   process.once('exit', () => rmSync(directory, { recursive: true, force: true }))

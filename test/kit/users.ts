@@ -11,7 +11,7 @@ import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { DOCKER, PRODUCT, runCommand, type CommandResult, type TestCluster, type TestHost } from './cluster.ts'
 
-export interface ApiAnswer {
+export interface ApiResponse {
   readonly status: number
   readonly text: string
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- tests read many shapes, and fail on a wrong one
@@ -34,7 +34,7 @@ net.createServer({ allowHalfOpen: true }, (near) => {
 export class TestUsers implements Disposable {
   /** The current directory of scripts. */
   readonly directory = mkdtempSync(join(tmpdir(), 'users-'))
-  /** The time limit of each script. */
+  /** The timeout of each script. */
   timeoutMs = 120_000
   readonly #cluster: TestCluster
   readonly #admin: TestHost
@@ -46,7 +46,9 @@ export class TestUsers implements Disposable {
     this.#admin = admin
   }
 
-  /** Runs a script outside the hosts. Its `docker` and `essaim` use the user's context, or the local socket for `local`. */
+  /**
+   * Runs a script outside the hosts. Its `docker` and `essaim` use the user's context, or the local socket for `local`.
+   */
   try(user: string, script: string): Promise<CommandResult> {
     const PATH = `${PRODUCT}/bin:${dirname(DOCKER)}:${process.env['PATH'] ?? ''}`
     const endpoint = user === 'local' ? `DOCKER_HOST=unix://${this.#admin.socket}` : `DOCKER_CONTEXT=${user}`
@@ -141,22 +143,22 @@ export class UserClient {
     })
   }
 
-  async call(route: string, body?: unknown, headers?: Readonly<Record<string, string>>): Promise<ApiAnswer> {
+  async call(route: string, body?: unknown, headers?: Readonly<Record<string, string>>): Promise<ApiResponse> {
     const response = await this.open(route, body, headers)
-    const answer = await text(response)
+    const received = await text(response)
     return {
       status: response.statusCode ?? 0,
-      text: answer,
+      text: received,
       get json(): unknown {
-        return JSON.parse(answer) as unknown
+        return JSON.parse(received) as unknown
       },
     }
   }
 
   /** As `call`, but rejects unless the request succeeds. */
-  async ok(route: string, body?: unknown, headers?: Readonly<Record<string, string>>): Promise<ApiAnswer> {
-    const answer = await this.call(route, body, headers)
-    assert.ok(answer.status < 300, `${route}: ${answer.status} ${answer.text}`)
-    return answer
+  async ok(route: string, body?: unknown, headers?: Readonly<Record<string, string>>): Promise<ApiResponse> {
+    const received = await this.call(route, body, headers)
+    assert.ok(received.status < 300, `${route}: ${received.status} ${received.text}`)
+    return received
   }
 }

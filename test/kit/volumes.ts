@@ -11,7 +11,7 @@ export function tryEssaim(host: TestHost, ...args: readonly string[]): Promise<C
 /** Returns the trimmed output. Rejects for a non-zero status. */
 export async function essaim(host: TestHost, ...args: readonly string[]): Promise<string> {
   const { status, stdout, stderr } = await tryEssaim(host, ...args)
-  if (status !== 0) throw new Error(`essaim ${args.join(' ')} ended with ${status}: ${stderr}${stdout}`)
+  if (status !== 0) throw new Error(`essaim ${args.join(' ')} exited with status ${status}: ${stderr}${stdout}`)
   return stdout.trim()
 }
 

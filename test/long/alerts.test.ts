@@ -58,7 +58,7 @@ async function findHolders(): Promise<{ readonly owner: TestHost; readonly copy:
   return { owner, copy: cluster.host(owner.name === 'w1' ? 'w2' : 'w1') }
 }
 
-test('the drain of a node with a copy, and of one with the volume, is no problem and sends no alert', async () => {
+test('the drain of a node with a replica, and of one with the volume, is no problem and sends no alert', async () => {
   for (const role of ['copy', 'owner'] as const) {
     const { name } = (await findHolders())[role]
     await m1.docker('node', 'update', '--availability', 'drain', name)
@@ -77,7 +77,7 @@ test('a copy that falls behind sends an alert with the cause, and a recovery', a
     eventually('the pool', () => copy.host.run(['mount', '-o', `remount,bind,${mode}`, join(copy.dataRoot, 'pool')]))
   await setReadOnly('ro')
   const alert = await waitForMessage('copy-lags', 'firing').finally(() => setReadOnly('rw'))
-  assert.match(alert.Text, /Volume data is not protected as it should be: 1 of 2 copies \(w\d: .*read-only/i)
+  assert.match(alert.Text, /Volume data is not protected as it should be: 1 of 2 replicas \(w\d: .*read-only/i)
   assert.equal((await waitForMessage('copy-lags', 'resolved')).ID, alert.ID)
 })
 

@@ -25,8 +25,8 @@ test('S3 keeps a backup in a new bucket, and a wrong secret key is named', { ski
     server.kill('SIGKILL')
     rmSync(root, { recursive: true, force: true, maxRetries: 5 })
   })
-  await eventually('SeaweedFS to answer', () => fetch('http://127.0.0.1:8333/'))
-  // It answers before its storage has registered, and fails each upload until then.
+  await eventually('SeaweedFS to respond', () => fetch('http://127.0.0.1:8333/'))
+  // It responds before its storage has registered, and fails each upload until then.
   await eventually('the storage of SeaweedFS', async () => {
     const status = await fetch('http://127.0.0.1:9333/dir/status')
     return /"Free": *[1-9]/.test(await status.text())

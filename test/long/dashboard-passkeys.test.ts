@@ -67,14 +67,14 @@ const post = (path: string, body: object): Promise<{ status: number; text: strin
 async function sign(origin: string, options: string): Promise<string> {
   await page.goto(origin)
   const publicKey = `PublicKeyCredential.parseRequestOptionsFromJSON(${options})`
-  const answer = await page.evaluate<string>(
+  const response = await page.evaluate<string>(
     `navigator.credentials.get({ publicKey: ${publicKey} }).then(JSON.stringify)`,
   )
   await page.goto(SITE)
-  return answer
+  return response
 }
 
-test("the answer of a passkey works once, and only from the dashboard's origin with the cluster's challenge", async () => {
+test("the response of a passkey works once, and only from the dashboard's origin with the cluster's challenge", async () => {
   const offer = async (): Promise<string> => (await post('/login/options', {})).text
   const hostile = [`https://evil.${DOMAIN}/`, `${SITE}:8443/`]
   for (const origin of hostile) {

@@ -1,4 +1,7 @@
-/** Kills processes at each step of an upgrade of PostgreSQL, while a client writes rows. No acknowledged row may be lost. */
+/**
+ * Kills processes at each step of an upgrade of PostgreSQL, while a client writes rows. No acknowledged row may be
+ * lost.
+ */
 import assert from 'node:assert/strict'
 import { after, before } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
@@ -19,7 +22,7 @@ before(async () => {
 after(() => cluster[Symbol.asyncDispose]())
 
 const readRelease = (stack: string): Promise<Release> =>
-  eventually('the leader to answer', async () => {
+  eventually('the leader to respond', async () => {
     const { status, body } = await cluster.host('m1').api('GET', `/stacks/${stack}/releases`)
     return status === 200 && (body as Release[])[0]
   })
@@ -33,7 +36,9 @@ async function listTemporary(): Promise<readonly string[]> {
   return containers.filter(({ Labels }) => !('com.docker.swarm.task.id' in Labels)).map(({ Command }) => Command)
 }
 
-/** Each matches the release's progress and the temporary containers. The stop is short, so what follows it counts too. */
+/**
+ * Each matches the release's progress and the temporary containers. The stop is short, so what follows it counts too.
+ */
 const STEPS = {
   checks: /checking the versions/,
   rehearses: /checking the versions.*pg_dumpall/,

@@ -1,4 +1,6 @@
-/** Upgrades of a real PostgreSQL that fail, that are undone, and that come from git. A client writes rows throughout. */
+/**
+ * Upgrades of a real PostgreSQL that fail, that are undone, and that come from git. A client writes rows throughout.
+ */
 import assert from 'node:assert/strict'
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -103,7 +105,7 @@ scenario("after docker's client has set a new major version, a rollback returns 
   assert.equal((await stack.findContainer('db')).container, container)
 })
 
-scenario('a failed image goes back if it has left the files unchanged, and stays otherwise', async () => {
+scenario('a failed image rolls back if it has left the files unchanged, and stays otherwise', async () => {
   await using stack = await start('broken', { pgdata: DATA })
   const output = await stack.fail({ image: 'postgres:17', labels: ['essaim.database.upgrades-itself=true'] })
   assert.match(output, /database files are incompatible/)

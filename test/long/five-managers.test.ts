@@ -10,7 +10,7 @@ import { nodeIdOf, settledTasks } from '../kit/service-tasks.ts'
 
 const IMAGE = 'five:1'
 const ROUNDS = Number(process.env['ESSAIM_TEST_ROUNDS'] ?? 20)
-/** Time limit for elections, joins and starting daemons on a busy machine. */
+/** Timeout for elections, joins and starting daemons on a busy machine. */
 const LONG = 120_000
 
 let cluster: TestCluster
@@ -217,7 +217,7 @@ test('a dead manager is removed by force, and its old certificate opens nothing 
 
 /**
  * Uses the node's old certificate. The handshake succeeds because the root is the same, and the connection then closes
- * without an answer.
+ * without a response.
  */
 async function assertRefused(host: TestHost, port: number, certificates: string): Promise<void> {
   const at = (name: string): string => join(certificates, name)
@@ -252,10 +252,10 @@ async function assertRefused(host: TestHost, port: number, certificates: string)
     '--data-binary',
     '@/dev/null',
   ]
-  const answer = await cluster.network
+  const response = await cluster.network
     .runOutside([...call, ...headers, `https://${host.address}:${String(port)}/essaim.v1.Control/ListNodes`])
     .catch((error: unknown) => String(error))
-  assert.doesNotMatch(answer, /grpc-status: 0/)
+  assert.doesNotMatch(response, /grpc-status: 0/)
 }
 
 test('a leader that leaves transfers the leadership first, and writes continue', async (t) => {

@@ -144,8 +144,8 @@ test('a worker gets the data of a replicated volume only while the constraints a
 
 test("an allowlist admits the same spellings of an IPv4 address as Node.js's BlockList", async () => {
   const ranges = sample(fc.tuple(fc.ipV4(), fc.integer({ min: 8, max: 32 })), 5)
-  const judge = new BlockList()
-  for (const [address, bits] of ranges) judge.addSubnet(address, bits)
+  const oracle = new BlockList()
+  for (const [address, bits] of ranges) oracle.addSubnet(address, bits)
   const labels = {
     'traefik.http.routers.guarded.rule': 'Host(`guarded.example.org`)',
     'traefik.http.routers.guarded.middlewares': 'office',
@@ -159,7 +159,7 @@ test("an allowlist admits the same spellings of an IPv4 address as Node.js's Blo
     const embedded = ['::ffff:', '::', '64:ff9b::', '::ffff:0:', '2001:db8::5efe:'].map((prefix) => prefix + groups)
     for (const client of [address, ...embedded, `2002:${groups}::1`]) {
       const options = ['-H', `X-Forwarded-For: ${client}`, '-o', '/dev/null', '-w', '%{http_code}']
-      const isAdmitted = judge.check(client, client === address ? 'ipv4' : 'ipv6')
+      const isAdmitted = oracle.check(client, client === address ? 'ipv4' : 'ipv6')
       assert.equal(await scene.visit('guarded.example.org', '/', ...options), isAdmitted ? '200' : '403', client)
     }
   }

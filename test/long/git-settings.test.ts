@@ -17,7 +17,7 @@ before(async () => {
 })
 after(() => scene[Symbol.asyncDispose]())
 
-/** A service that starts no task, so that its release ends at once. */
+/** A service that starts no task, so that its release ends immediately. */
 const idle = (service = '', image = 'base:1') => ({
   'compose.yaml': `services:\n  app: { image: "${image}", deploy: { replicas: 0 }, ${service} }\n`,
 })

@@ -18,7 +18,7 @@ const BALANCER = '192.0.2.2'
 const FLOATING = '192.0.2.100'
 const VISITOR = '192.0.2.1'
 /** So many requests in a row reach every node and task that is still in use. */
-const ANSWERS_IN_A_ROW = 12
+const RESPONSES_IN_A_ROW = 12
 const WATCHED_MS = 15_000
 const PAUSE_MS = 200
 const ASK_MUTE = "curl --header 'Host: mute.example.test' http://192.0.2.11"
@@ -37,8 +37,8 @@ const visit = async (url: string): Promise<string> =>
 const holdsAddress = async (machine: SystemdMachine) => (await machine.run('ip address')).includes(FLOATING)
 
 async function untilServed(address: string): Promise<void> {
-  await eventually(`answers from ${address}`, async () => {
-    for (let count = 0; count < ANSWERS_IN_A_ROW; count += 1) assert.equal(await visit(`http://${address}/`), 'v1')
+  await eventually(`responses from ${address}`, async () => {
+    for (let count = 0; count < RESPONSES_IN_A_ROW; count += 1) assert.equal(await visit(`http://${address}/`), 'v1')
     return true
   })
 }
@@ -51,22 +51,22 @@ async function watchVisitors(address: string): Promise<string> {
     Array.from({ length: WATCHED_MS / PAUSE_MS }, async (_, index) => {
       await delay(index * PAUSE_MS)
       const sentMs = elapsedMs()
-      const isAnswered = (await visit(`http://${address}/`)) === 'v1'
-      return { sentMs, isAnswered, tookMs: elapsedMs() - sentMs }
+      const hasResponse = (await visit(`http://${address}/`)) === 'v1'
+      return { sentMs, hasResponse, tookMs: elapsedMs() - sentMs }
     }),
   )
-  const answered = visits.filter(({ isAnswered }) => isAnswered)
+  const responses = visits.filter(({ hasResponse }) => hasResponse)
   return JSON.stringify({
     address,
-    lost: visits.length - answered.length,
-    firstAnswerAtMs: Math.min(...answered.map(({ sentMs, tookMs }) => sentMs + tookMs)),
-    lastLostAtMs: visits.findLast(({ isAnswered }) => !isAnswered)?.sentMs,
-    lastSlowAtMs: answered.findLast(({ tookMs }) => tookMs > 1_000)?.sentMs,
-    slowestMs: Math.max(...answered.map(({ tookMs }) => tookMs)),
+    lost: visits.length - responses.length,
+    firstResponseAtMs: Math.min(...responses.map(({ sentMs, tookMs }) => sentMs + tookMs)),
+    lastLostAtMs: visits.findLast(({ hasResponse }) => !hasResponse)?.sentMs,
+    lastSlowAtMs: responses.findLast(({ tookMs }) => tookMs > 1_000)?.sentMs,
+    slowestMs: Math.max(...responses.map(({ tookMs }) => tookMs)),
   })
 }
 
-/** Leaves a request open that enters at m1, and that a task on m2 has read and never answers. */
+/** Leaves a request open that enters at m1, and that a task on m2 has read and never responds to. */
 async function openLongRequest(): Promise<void> {
   await all.run(`essaim service create --quiet --name mute --constraint node.hostname==m2 \
     --label 'traefik.http.routers.mute.rule=Host("mute.example.test")' \
@@ -119,11 +119,11 @@ test("behind the balancer, an allow list sees the visitor's address", async () =
 test('a planned reboot behind the balancer loses no request', async (t) => {
   using load = startLoad(all, [`http://${BALANCER}/`], 20)
   await essaim('node', 'reboot', 'm2')
-  const { answered, failures, losses } = await load.stop()
-  t.diagnostic(`${answered} requests were answered`)
+  const { responses, failures, losses } = await load.stop()
+  t.diagnostic(`${responses} requests got a response`)
   assert.deepEqual(failures, {}, JSON.stringify(losses))
   assert.equal(m2.boots, 2)
-  assert.ok(answered > 100)
+  assert.ok(responses > 100)
 })
 
 test('one node has the floating address, and gives it up when its keepalived stops', async () => {

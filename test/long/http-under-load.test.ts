@@ -27,8 +27,8 @@ async function changeRoutes(cluster: TestCluster, manager: TestHost, change: num
     ...labels.map((label) => `--label-add=traefik.http.${label}`),
     'web',
   )
-  const answer = () => cluster.curl(`http://${manager.address}/`, '--header', `Host: r${change}.test`)
-  await eventually(`route ${change}`, async () => (await answer()).startsWith('v'))
+  const fetchRoute = () => cluster.curl(`http://${manager.address}/`, '--header', `Host: r${change}.test`)
+  await eventually(`route ${change}`, async () => (await fetchRoute()).startsWith('v'))
 }
 
 test('five rolling updates, a drain, a leader failure and 100 route changes lose no request', async (t) => {
@@ -65,11 +65,11 @@ test('five rolling updates, a drain, a leader failure and 100 route changes lose
 
   for (let change = 1; change <= ROUTE_CHANGES; change += 1) await changeRoutes(cluster, manager, change)
 
-  const { answered, seconds, slowestMs, skipped, failures, bodies, losses } = await load.stop()
+  const { responses, seconds, slowestMs, skipped, failures, bodies, losses } = await load.stop()
   t.diagnostic(
-    `${answered} requests were answered (${Math.round(answered / seconds)}/s); the slowest took ${slowestMs} ms`,
+    `${responses} requests got a response (${Math.round(responses / seconds)}/s); the slowest took ${slowestMs} ms`,
   )
   assert.deepEqual(failures, {}, JSON.stringify(losses))
-  assert.equal(skipped, 0, 'requests were not sent, because too many were unanswered')
+  assert.equal(skipped, 0, 'requests were not sent, because too many were pending')
   assert.equal(Object.keys(bodies).length, UPDATES + 1)
 })

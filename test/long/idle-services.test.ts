@@ -6,7 +6,7 @@ import { createIdleServices, untilIdle, visit } from '../kit/idle-services.ts'
 
 const HOSTS = ['m1', 'm2', 'm3']
 
-test('200 idle services have no process, and 50 that get a request at once all answer', async (t) => {
+test('200 idle services have no process, and 50 that get a request at the same time all respond', async (t) => {
   await using cluster = await TestCluster.start({ name: 'lidle', prefix: '198.18.142', hosts: HOSTS })
   await cluster.formSwarm(HOSTS)
   await createIdleServices(cluster, 200)
@@ -16,7 +16,7 @@ test('200 idle services have no process, and 50 that get a request at once all a
     const times = await Promise.all(
       Array.from({ length: 50 }, (_, at) => visit(cluster, hosts[at % hosts.length]!, first + at)),
     )
-    t.diagnostic(`the last answer took ${Math.round(Math.max(...times))} ms`)
+    t.diagnostic(`the last response took ${Math.round(Math.max(...times))} ms`)
     assert.notEqual(await processes(), '')
     await untilIdle(hosts)
     assert.equal(await processes(), '')

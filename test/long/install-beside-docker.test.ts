@@ -1,6 +1,6 @@
 /**
- * Installs the package over SSH on three machines with systemd: one runs Debian's docker.io, one its podman, and one has
- * none of the programs that Essaim uses. The cases build on each other.
+ * Installs the package over SSH on three machines with systemd: one runs Debian's docker.io, one its podman, and one
+ * has none of the programs that Essaim uses. The cases build on each other.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -89,7 +89,7 @@ test('without that fault, all machines become nodes, and run a service with --in
     assert.equal(await machine.run('essaim exec $(essaim ps --quiet) cat /proc/1/comm'), 'docker-init')
 })
 
-test('the sites of Docker and podman still answer', async () => {
+test('the sites of Docker and podman still respond', async () => {
   for (const machine of [withDocker, withPodman]) assert.match(await visit(machine, 8081), /^task old/)
 })
 
@@ -116,7 +116,7 @@ test('on a public address, a new swarm is encrypted if the kernel can, unless a 
     { flags: '--data-path-addr 198.20.0.1', kernel: 'false', says: /has no WireGuard to encrypt/, isEncrypted: false },
   ]
   for (const { flags, kernel, says, isEncrypted } of cases) {
-    // All machines have the kernel of this one, so a wrapper answers the check for WireGuard.
+    // All machines have the kernel of this one, so a wrapper responds to the check for WireGuard.
     const wrapper = `#!/bin/sh\ncase $* in *"probe type wireguard") exec ${kernel} ;; esac\nexec /usr/bin/ip "$@"`
     await withDocker.run(`echo '${wrapper}' | install /dev/stdin /usr/local/sbin/ip; essaim swarm leave --force`)
     assert.match(await all.run(`rm -r docker; essaim swarm init --ssh root@192.0.2.11 ${flags}`), says)

@@ -1,6 +1,6 @@
 /**
- * Runs each command of "From a checkout" in docs/guides/install.md: deploy/install.sh builds, installs and removes the package
- * on each machine.
+ * Runs each command of "From a checkout" in docs/guides/install.md: deploy/install.sh builds, installs and removes the
+ * package on each machine.
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'

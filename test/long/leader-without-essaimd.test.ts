@@ -1,4 +1,7 @@
-/** The manager's process outlives essaimd. The leader's essaimd sends the alerts, makes the backups and writes the history. */
+/**
+ * The manager's process outlives essaimd. The leader's essaimd sends the alerts, makes the backups and writes the
+ * history.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { eventually, TestCluster } from '../kit/cluster.ts'

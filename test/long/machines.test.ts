@@ -73,7 +73,7 @@ async function withoutOutage(work: () => Promise<unknown>): Promise<void> {
   assert.ok((await listOutages()).length <= before.length, await all.run('essaim history'))
 }
 
-/** Asserts that the service answers every request that enters at these machines. */
+/** Asserts that the service responds to every request that enters at these machines. */
 async function underLoad(entrances: readonly SystemdMachine[], work: () => Promise<unknown>): Promise<void> {
   using load = startLoad(
     all,
@@ -81,10 +81,10 @@ async function underLoad(entrances: readonly SystemdMachine[], work: () => Promi
     REQUESTS_PER_SECOND,
   )
   await work()
-  const { answered, failures, losses } = await load.stop()
-  console.log(`${answered} requests were answered`)
+  const { responses, failures, losses } = await load.stop()
+  console.log(`${responses} requests got a response`)
   assert.deepEqual(failures, {}, JSON.stringify(losses))
-  assert.ok(answered > 100)
+  assert.ok(responses > 100)
 }
 
 before(async () => {
@@ -185,7 +185,7 @@ test('a package that does not start on one node ends with the old version everyw
   assert.doesNotMatch(await laptop('essaim swarm upgrade --undo >/dev/null; essaim status || true'), /upgrade/)
 })
 
-test('a node goes back by itself if its new daemon never joins, and also after a power cut', async () => {
+test('a node rolls back by itself if its new daemon never joins, and also after a power cut', async () => {
   const mute = release.change(
     '98.0.1',
     "sed -i '1a systemd-notify --ready; exec sleep 1d' bin/essaimd; sed -i 's/^Type=notify/&\\nNotifyAccess=all/' ../systemd/system/essaimd.service",
@@ -261,7 +261,7 @@ test('a worker is added with a package file, and can also join with a token from
   await until('essaim service ls --format {{.Replicas}}', /^4\/4\n1\/1\n2\/2\n$/)
 })
 
-test('a worker whose new daemon keeps crashing during a trial goes back by itself', async () => {
+test('a worker whose new daemon keeps crashing during a trial rolls back by itself', async () => {
   await laptop('essaim swarm upgrade --trial --timeout 90s')
   await m4.run("sed -i '1a exit 1' /usr/lib/essaim/bin/essaimd; systemctl kill --kill-who main --signal KILL essaimd")
   await until('essaim status', /The upgrade has failed.*on m4, the new essaimd keeps failing/)
@@ -284,7 +284,7 @@ test('a reboot names the services that it interrupts, and asks first', async () 
   const output = await laptop('essaim node reboot --all', 1)
   assert.deepEqual(output.match(/service \w+ is .*/g)?.sort(), [
     'service db is down until the node is back: its data is there',
-    'service ledger is down until the node is back, or a copy of its data takes over',
+    'service ledger is down until the node is back, or a replica of its data takes over',
   ])
   assert.match(output, /No node was rebooted/)
 })
@@ -293,7 +293,7 @@ test('the machines reboot one at a time, a service with two replicas loses no re
   const boots = nodes.map((machine) => machine.boots)
   const node = await laptop('essaim service ps --filter desired-state=running --format {{.Node}} db')
   for (const machine of [m2, m3, m4]) await machine.run('touch /run/reboot-required')
-  // A machine that is off answers nobody, so the requests enter at one that stays.
+  // A machine that is off responds to nobody, so the requests enter at one that stays.
   await withoutOutage(async () => {
     await underLoad([m1], async () =>
       assert.match(await laptop('essaim node reboot --all --if-needed --force'), /0 of 3 nodes done; m4 /),

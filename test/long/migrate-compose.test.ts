@@ -1,4 +1,7 @@
-/** Moves from a real dockerd on the same machine, which is in a swarm and runs Compose, and from a Compose host over ssh. */
+/**
+ * Moves from a real dockerd on the same machine, which is in a swarm and runs Compose, and from a Compose host over
+ * ssh.
+ */
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -141,7 +144,7 @@ test('a service whose new tasks fail starts again in Docker by itself', async ()
   assert.equal(await m1.docker('service', 'ls', '-q'), '')
 })
 
-test('after clients could write, a failure leaves the old tasks stopped until the user goes back', async () => {
+test('after clients could write, a failure leaves the old tasks stopped until the user rolls back', async () => {
   // Its third start is the one with the port.
   const script = 'echo >>/data/starts; [ $(wc -l </data/starts) -lt 3 ] && sleep 1d'
   await beside.docker(
@@ -217,7 +220,7 @@ test('a project that was started in Docker again by hand moves again after an un
   assert.equal(await m1.docker('exec', 'notes_app.1', 'cat', '/data/log'), 'start\nstart\nstart')
 })
 
-test('WordPress moves from a Compose host on the same machine with its port, and goes back', async () => {
+test('WordPress moves from a Compose host on the same machine with its port, and rolls back', async () => {
   await loadImages([beside], 'mariadb', 'wordpress')
   await composeUp(beside, 'blog', BLOG)
   await eventually(

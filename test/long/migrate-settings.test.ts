@@ -1,6 +1,6 @@
 /**
- * Moves a Compose project with many settings. Its container and a client must see the same before the move, after it, and
- * after the first deployment of the same file. The cases build on each other.
+ * Moves a Compose project with many settings. Its container and a client must see the same before the move, after it,
+ * and after the first deployment of the same file. The cases build on each other.
  */
 import assert from 'node:assert/strict'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -61,7 +61,7 @@ services:
 const SURVEY = String.raw`busybox id -u; busybox id -G; hostname; pwd; echo $GREETING; cat /proc/1/comm /proc/1/oom_score_adj /proc/sys/net/core/somaxconn
   busybox grep -h -e mail -e search -e CapBnd -e NoNewPrivs -e 'file locks' /etc/hosts /etc/resolv.conf /proc/1/status /proc/1/limits
   busybox stat -f -c '%n %b' /scratch /dev/shm; busybox stat -c %t,%T /dev/sensor; busybox touch /file 2>&1
-  for name in db database; do busybox nc $name 5000 </dev/null && echo $name answers; done
+  for name in db database; do busybox nc $name 5000 </dev/null && echo $name responds; done
   cd /sys/fs/cgroup; cat memory.max cpu.max pids.max memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us pids/pids.max 2>/dev/null; true`
 
 let cluster: TestCluster
@@ -104,12 +104,12 @@ before(async () => {
   assert.equal(status, 0, stderr)
   await untilHealthy()
   original = await observe(old)
-  assert.match(original, /database answers[^]*open\nclosed\nopen$/)
+  assert.match(original, /database responds[^]*open\nclosed\nopen$/)
   move = `essaim migrate --from unix://${old.socket} shop`
 })
 after(() => cluster[Symbol.asyncDispose]())
 
-test('after Ctrl-C, which also ends tee and ssh, the project runs in Docker again and has saved its state', async () => {
+test('after Ctrl-C, which also kills tee and ssh, the project runs in Docker again and has saved its state', async () => {
   const overSsh = move.replace('essaim', `essaim --host ssh://root@${m1.address}${m1.socket}`)
   const line = `bash -c 'trap : INT; ${overSsh} | tee /dev/null; exit \${PIPESTATUS[0]}'`
   const { status, stdout } = await laptop.run(line, { interrupt: [/Copy the rest/, 'SIGINT'] })

@@ -221,12 +221,12 @@ test('the stack moves under writes, without losing a row or a detail of a file',
 })
 
 test('an undo names the writes that it would lose, and leaves Docker as it was', async () => {
-  const refused = await laptop.run(command('Go back'))
+  const refused = await laptop.run(command('Undo the move'))
   assert.equal(refused.status, 1)
   assert.match(refused.stdout, /shop_db: \d+ files and directories have changed/)
   assert.doesNotMatch(refused.stdout, /shop_files/)
   await assertAllRows(w1)
-  await laptop.succeed(`${command('Go back')} --yes`)
+  await laptop.succeed(`${command('Undo the move')} --yes`)
   assert.deepEqual(await oldSpecs(), original)
   assert.deepEqual(await running(w1, 'shop_db'), [])
   await startWriter()

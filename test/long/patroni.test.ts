@@ -1,4 +1,6 @@
-/** Runs the commands of docs/guides/patroni.md, and cuts the primary's power under load. `ROUNDS=2` makes it shorter. */
+/**
+ * Runs the commands of docs/guides/patroni.md, and cuts the primary's power under load. `ROUNDS=2` makes it shorter.
+ */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -49,12 +51,12 @@ test(`the Patroni example loses no acknowledged row in ${ROUNDS} power cuts of t
   const writer = await eventually('the client', async () => (await m1.docker('ps', '-qf', 'name=writer')) || false)
   const query = async (sql: string): Promise<string> => {
     const run = async () => [await m1.docker('exec', writer, 'bash', '-c', `${PSQL} -c "$0"`, sql)]
-    return (await eventually('the primary to answer', run, TIMEOUT_MS))[0]!
+    return (await eventually('the primary to respond', run, TIMEOUT_MS))[0]!
   }
   const acknowledged = async () => parseRows(await m1.docker('logs', writer))
   const moreRows = async (): Promise<void> => {
-    const wanted = (await acknowledged()).size + 40
-    await eventually('further rows', async () => (await acknowledged()).size >= wanted, TIMEOUT_MS)
+    const targetCount = (await acknowledged()).size + 40
+    await eventually('further rows', async () => (await acknowledged()).size >= targetCount, TIMEOUT_MS)
   }
   await query('create table if not exists ledger (n int primary key)')
   for (let round = 1; round <= ROUNDS; round += 1) {

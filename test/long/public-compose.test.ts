@@ -1,6 +1,6 @@
 /**
- * Checks the Compose loader against the work of others, which is not in this repository: directories of public projects, and
- * the schema of the specification. docs/design/testing.md has the command.
+ * Checks the Compose loader against the work of others, which is not in this repository: directories of public
+ * projects, and the schema of the specification. docs/design/testing.md has the command.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'

@@ -1,4 +1,6 @@
-/** Bugs that people have reported in other projects. Each script ends with 0 if Essaim does not have the bug. */
+/**
+ * Bugs that people have reported in other projects. Each script exits with status 0 if Essaim does not have the bug.
+ */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { TestCluster } from '../kit/cluster.ts'

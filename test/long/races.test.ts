@@ -45,8 +45,8 @@ async function client(
   const wrong: string[] = []
   const ask = async (call: RaceCall): Promise<void> => {
     const { status, text } = await send(daemon.socket, call)
-    if (status !== undefined && !call.answers.includes(status))
-      wrong.push(`${call.what} (${call.method} ${call.path}) was answered with ${status}: ${text.slice(0, 500)}`)
+    if (status !== undefined && !call.statuses.includes(status))
+      wrong.push(`${call.what} (${call.method} ${call.path}) got status ${status}: ${text.slice(0, 500)}`)
     if (call.then !== undefined && status === 201)
       await ask(call.then((JSON.parse(text) as { readonly Id: string }).Id))
   }
@@ -79,12 +79,12 @@ async function disagreements(): Promise<readonly string[]> {
   const listed = (await daemon.call('GET', '/v1.50/containers/json?all=1')).json<ContainerSummary[]>()
   const found: string[] = []
   for (const { Id, State } of listed) {
-    const answer = await daemon.call('GET', `/v1.50/containers/${Id}/json`)
-    if (answer.status !== 200) {
+    const response = await daemon.call('GET', `/v1.50/containers/${Id}/json`)
+    if (response.status !== 200) {
       found.push(`${Id} is listed and not there`)
       continue
     }
-    const inspected = answer.json<ContainerInspect>().State
+    const inspected = response.json<ContainerInspect>().State
     if (inspected.Status !== State) found.push(`${Id} is ${State} and ${inspected.Status}`)
     const runs = inspected.Running && !inspected.Restarting
     if (runs !== (inspected.Pid > 0 && isThere(inspected.Pid)))

@@ -1,6 +1,6 @@
 /**
- * Generated stacks of one to three tiers, with and without volumes, health checks and `depends_on`, are changed under load.
- * `ESSAIM_TEST_SEED` and `ESSAIM_TEST_RUNS` choose them.
+ * Generated stacks of one to three tiers, with and without volumes, health checks and `depends_on`, are changed under
+ * load. `ESSAIM_TEST_SEED` and `ESSAIM_TEST_RUNS` choose them.
  */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'

@@ -27,7 +27,7 @@ test('the guide to releases works for a deployer', async () => {
   const version = (): Promise<string> => m1.docker('exec', 'shop_web.1', 'cat', '/app/version')
   const sql = (stack: string, query: string): Promise<string> =>
     m1.docker('exec', `${stack}_db.1`, 'psql', '-U', 'postgres', '-Atc', query)
-  const [deploy] = commands('Ship an application, and take it back')
+  const [deploy] = commands('Ship an application, and roll it back')
   const [diff] = commands('See what would change')
   const [setPassword] = commands("Keep production's variables in the cluster")
 
@@ -40,7 +40,7 @@ test('the guide to releases works for a deployer', async () => {
 
   assert.match(await run(commands('Change a variable').join('\n')), /no service uses .*STRIPE_KEY[^]*Nothing to change/)
 
-  const [preview, back, toSecond] = commands('Go back with a rollback')
+  const [preview, back, toSecond] = commands('Roll back')
   assert.match(await run(preview), /~ service shop_web/)
   assert.match(await run(back), /Release 3 of shop: back to release 1/)
   assert.equal(await version(), 'v0')
@@ -51,11 +51,17 @@ test('the guide to releases works for a deployer', async () => {
     using _bug = project.edit('app/web.sh', () => 'exit 3')
     const { status, stderr } = await project.try('ana', deploy ?? '')
     assert.equal(status, 1)
-    assert.match(stderr, /has failed: it exited with status 3\nthese services have gone back by themselves: .*shop_web/)
-    assert.doesNotMatch(stderr, /gone back by themselves: .*shop_migrate/)
+    assert.match(
+      stderr,
+      /has failed: it exited with status 3\nthese services have rolled back by themselves: .*shop_web/,
+    )
+    assert.doesNotMatch(stderr, /rolled back by themselves: .*shop_migrate/)
     assert.equal(await version(), 'v1')
   }
-  assert.match(await run(commands('Look back').join('\n')), /^5 .* ana .* failed\n[^]*^Release 1 of shop: complete/m)
+  assert.match(
+    await run(commands('List past releases').join('\n')),
+    /^5 .* ana .* failed\n[^]*^Release 1 of shop: complete/m,
+  )
 
   await sql('shop', 'CREATE TABLE sales AS SELECT 42 AS id')
   const early = await project.try('ana', 'essaim stack diff --data-from shop staging')

@@ -21,7 +21,7 @@ test('the guide to replicated volumes works when the leader fails together with 
   const commands = (heading: string): readonly string[] =>
     PAGE.get(heading) ?? assert.fail(`no commands in "${heading}"`)
   const sql = (service: string, text: string): Promise<string> =>
-    eventually(`${service} to answer`, async () => {
+    eventually(`${service} to respond`, async () => {
       const { host, container } = await runningTask(cluster, node3, service)
       return await host.docker('exec', container, 'psql', '-h', '127.0.0.1', '-U', 'postgres', '-Atc', text)
     })

@@ -45,10 +45,10 @@ async function inTask(service: string, script: string): Promise<string> {
 }
 
 /** Waits until the snapshots on a host have the file `page`. */
-async function awaitCopy(host: TestHost, name: string): Promise<void> {
+async function awaitReplica(host: TestHost, name: string): Promise<void> {
   const { ID } = await volumeWhere(manager, name, ({ Replication }) => Replication?.Copies[0]?.Current === true)
   const script = `cd ${host.dataRoot}/pool; cat snapshots/${ID}/$(ls complete/${ID} | head -1)/page`
-  await eventually('the copy to have the file', async () =>
+  await eventually('the replica to have the file', async () =>
     (await host.host.run(['sh', '-ec', script])).includes('paid'),
   )
 }
@@ -72,18 +72,21 @@ scenario('a task does not start while its pool file is missing, and finds its da
   await eventually('the volume to be removed', () => essaim(manager, 'volume', 'rm', 'manual'))
 })
 
-scenario('a copy takes over from a node that has lost its pool file, and that node then gets a new copy', async () => {
-  const host = await create('shop', 'wait=20s')
-  await protectedVolume(manager, 'shop')
-  await awaitCopy(otherWorker(host), 'shop')
-  await bootWithoutPool(host)
-  await volumeWhere(manager, 'shop', ({ Node }) => Node === otherWorker(host).name)
-  assert.equal(await inTask('shop', 'cat /data/page'), 'paid')
-  await host.host.run(['rmdir', join(host.dataRoot, 'pool')])
-  await protectedVolume(manager, 'shop')
-})
+scenario(
+  'a replica takes over from a node that has lost its pool file, and that node then gets a new replica',
+  async () => {
+    const host = await create('shop', 'wait=20s')
+    await protectedVolume(manager, 'shop')
+    await awaitReplica(otherWorker(host), 'shop')
+    await bootWithoutPool(host)
+    await volumeWhere(manager, 'shop', ({ Node }) => Node === otherWorker(host).name)
+    assert.equal(await inTask('shop', 'cat /data/page'), 'paid')
+    await host.host.run(['rmdir', join(host.dataRoot, 'pool')])
+    await protectedVolume(manager, 'shop')
+  },
+)
 
-scenario('the pools of a volume and of its copy grow while a task writes more than their first size', async () => {
+scenario('the pools of a volume and of its replica grow while a task writes more than their first size', async () => {
   const { host } = await runningTask(cluster, manager, 'shop')
   for (let file = 0; file < 8; file += 1)
     await inTask('shop', `busybox dd if=/dev/urandom of=/data/large${file} bs=1M count=256 conv=fsync`)
@@ -94,26 +97,29 @@ scenario('the pools of a volume and of its copy grow while a task writes more th
   for (const each of [host, otherWorker(host)]) assert.ok(statSync(toImage(each)).size > 2 * GIB, each.name)
 })
 
-scenario('after the loss of all machines, a replicated volume is restored, gets a copy, and fails over', async () => {
-  const target = join(directory, 'target')
-  const keyFile = join(directory, 'key')
-  await create('site', 'wait=12s')
-  await backupsOf(manager, 'site')
-  writeFileSync(keyFile, /ESSAIM-1\S+/.exec(await essaim(manager, 'backup', 'enable', '--to', target))![0])
-  await essaim(manager, 'backup', 'now')
-  await cluster[Symbol.asyncDispose]()
+scenario(
+  'after the loss of all machines, a replicated volume is restored, gets a replica, and fails over',
+  async () => {
+    const target = join(directory, 'target')
+    const keyFile = join(directory, 'key')
+    await create('site', 'wait=12s')
+    await backupsOf(manager, 'site')
+    writeFileSync(keyFile, /ESSAIM-1\S+/.exec(await essaim(manager, 'backup', 'enable', '--to', target))![0])
+    await essaim(manager, 'backup', 'now')
+    await cluster[Symbol.asyncDispose]()
 
-  cluster = await TestCluster.start({ name: 'longpool', hosts: ['new1', 'new2', 'new3'] })
-  manager = cluster.host('new1')
-  const flags = ['--from', target, '--key-file', keyFile, '--advertise-addr', manager.address]
-  assert.match(await essaim(manager, 'backup', 'restore', '--cluster', ...flags), /Restored volume site on new1/)
-  const token = await manager.docker('swarm', 'join-token', '--quiet', 'worker')
-  for (const name of ['new2', 'new3']) await cluster.join(cluster.host(name), manager, token)
-  assert.equal(await inTask('site', 'cat /data/page'), 'paid')
+    cluster = await TestCluster.start({ name: 'longpool', hosts: ['new1', 'new2', 'new3'] })
+    manager = cluster.host('new1')
+    const flags = ['--from', target, '--key-file', keyFile, '--advertise-addr', manager.address]
+    assert.match(await essaim(manager, 'backup', 'restore', '--cluster', ...flags), /Restored volume site on new1/)
+    const token = await manager.docker('swarm', 'join-token', '--quiet', 'worker')
+    for (const name of ['new2', 'new3']) await cluster.join(cluster.host(name), manager, token)
+    assert.equal(await inTask('site', 'cat /data/page'), 'paid')
 
-  const { Node: owner, Driver } = await protectedVolume(manager, 'site')
-  assert.equal(Driver, 'replicated')
-  await cluster.host(owner).host.kill()
-  await volumeWhere(manager, 'site', ({ Node }) => Node !== owner)
-  assert.equal(await inTask('site', 'cat /data/page'), 'paid')
-})
+    const { Node: owner, Driver } = await protectedVolume(manager, 'site')
+    assert.equal(Driver, 'replicated')
+    await cluster.host(owner).host.kill()
+    await volumeWhere(manager, 'site', ({ Node }) => Node !== owner)
+    assert.equal(await inTask('site', 'cat /data/page'), 'paid')
+  },
+)

@@ -59,11 +59,13 @@ async function whileOff(script: string): Promise<void> {
 }
 
 /** Waits until the newest snapshot on w2 has this page. */
-async function awaitCopy(name: string, page: string): Promise<void> {
+async function awaitReplica(name: string, page: string): Promise<void> {
   const { ID } = await volumeWhere(m1, name, () => true)
   const host = cluster.host('w2')
   const script = `cd ${host.dataRoot}/pool; cat snapshots/${ID}/$(ls -v complete/${ID} | tail -1)/page`
-  await eventually(`the copy to have ${page}`, async () => (await host.host.run(['sh', '-ec', script])).includes(page))
+  await eventually(`the replica to have ${page}`, async () =>
+    (await host.host.run(['sh', '-ec', script])).includes(page),
+  )
 }
 
 /** Changes the page until the store knows a later generation than any snapshot, which may be one ahead of it. */
@@ -98,11 +100,11 @@ scenario('a running task stops when its machine is set back together with its me
 })
 
 scenario('no task starts on a disk that was set back, and the status says why', async () => {
-  for (const name of ['copied', 'accepted']) await awaitCopy(name, 'ordered')
+  for (const name of ['copied', 'accepted']) await awaitReplica(name, 'ordered')
   await whileOff('cp -a --sparse=always $1 $1.snapshot')
   // The pauses between a node's measurements double, so no volume may wait for its turn.
   await Promise.all(NAMES.map(pay))
-  for (const name of ['copied', 'accepted']) await awaitCopy(name, 'paid')
+  for (const name of ['copied', 'accepted']) await awaitReplica(name, 'paid')
   await essaim(m1, 'backup', 'enable', '--to', target)
   await essaim(m1, 'backup', 'now')
   await whileOff('mv $1 $1.newer; cp -a --sparse=always $1.snapshot $1')
@@ -119,7 +121,7 @@ scenario('the tasks continue when the newer disk is back', async () => {
   assert.match(refused.stderr, /node w1 has not reported older data of volume local/)
 })
 
-scenario('a copy keeps the newer data and can take over, and the older data is kept apart', async () => {
+scenario('a replica keeps the newer data and can take over, and the older data is kept apart', async () => {
   await whileOff('rm -r $1; mv $1.snapshot $1')
   await taskSays(m1, 'copied', /essaim volume failover/)
   await eventually('the failover', () => essaim(m1, 'volume', 'failover', '--force', 'copied', 'w2'))
@@ -137,7 +139,7 @@ scenario('the older data is not backed up, so a restore brings back the newer da
   await eventually('the older data', async () => /restored\.before-restore-/.test(await essaim(m1, 'volume', 'ls')))
 })
 
-scenario('the user can accept the older data, which then replaces the copy', async () => {
+scenario('the user can accept the older data, which then replaces the replica', async () => {
   for (const name of ['local', 'accepted']) {
     await taskSays(m1, name, /--accept-older-data/)
     await essaim(m1, 'volume', 'update', '--accept-older-data', name)

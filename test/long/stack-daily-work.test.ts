@@ -1,4 +1,6 @@
-/** A deployer's day on one cluster: variables in every kind of setting, results for CI, alerts, previews and a failover. */
+/**
+ * A deployer's day on one cluster: variables in every kind of setting, results for CI, alerts, previews and a failover.
+ */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -109,7 +111,7 @@ test('variables reach every kind of setting without a checkout, and a deployment
   assert.deepEqual((await runForJson('cd mine; essaim stack diff shop')).Plan?.Changes, [])
 })
 
-test('a variable meets the rights and the guards of a deployment, and one for a build or a file is refused', async () => {
+test('a variable meets the permissions and the guards of a deployment, and one for a build or a file is refused', async () => {
   assert.equal((await tryValue('FLAVOUR', 'x')).Error?.Code, 'needs-deployment')
   assert.equal((await tryValue('CONF', 'b')).Error?.Code, 'needs-deployment')
   assert.deepEqual(listQuestions(await tryValue('DATA', 'other')), ['other-data:shop_web'])
@@ -182,11 +184,11 @@ test('a request is not held for ever if the gap of a release does not end', asyn
   const deaf = { ...ROUTED, volumes: ['data:/data'], command: ['sleep', '1000'] }
   await run(`KEY=k ${writeStack('gap', deaf, { data: {} })} --detach`)
   await eventually('the new task', () => run('essaim stack ps gap | grep Starting'))
-  const answer = await run(
+  const response = await run(
     `curl -sm 150 -o /dev/null -w '%{http_code} %{time_total}' -H 'Host: gap.example.org' ${scene.host.address}`,
   )
-  t.diagnostic(answer)
-  assert.match(answer, /^503 /)
+  t.diagnostic(response)
+  assert.match(response, /^503 /)
   await run('essaim stack cancel gap')
 })
 
@@ -237,7 +239,7 @@ async function openShell(stack: string, service: string): Promise<Terminal> {
   return terminal
 }
 
-test('a failover ends a command with a message, and the next one has the data', async (t) => {
+test('a failover stops a command with a message, and the next one has the data', async (t) => {
   const data = { driver: 'replicated', driver_opts: { every: '1s', wait: '12s' } }
   const deploy = { placement: { constraints: ['node.role == worker'] } }
   const command = ['sh', '-c', 'echo start >>/data/log; exec sleep 1000']

@@ -15,7 +15,8 @@ secrets: { token: { environment: TOKEN } }
 const GIT = 'git -c user.name=Bob -c user.email=bob@example.org'
 
 const run = (script: string): Promise<string> => scene.run(`exec 2>&1\n${script}`)
-const atTerminal = (answer: string, command: string): string => `echo ${answer} | script -qec '${command}' /dev/null`
+const atTerminal = (response: string, command: string): string =>
+  `echo ${response} | script -qec '${command}' /dev/null`
 const readState = (): Promise<string> =>
   scene.host.docker('exec', 'shop_web.1', 'sh', '-c', 'echo $(cat /www/index.html) $KEY $(cat /run/secrets/token)')
 async function listQuestions(directory: string): Promise<readonly string[]> {

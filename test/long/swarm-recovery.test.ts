@@ -102,7 +102,7 @@ function certifiedRole(host: TestHost): string | undefined {
   )?.[1]
 }
 
-test('an autolocked manager that starts again answers as docker does until it has the key, and a rotated key replaces it', async () => {
+test('an autolocked manager that starts again responds as docker does until it has the key, and a rotated key replaces it', async () => {
   const shown = await m1.docker('swarm', 'update', '--autolock=true')
   const first = /SWMKEY-1-\S+/.exec(shown)?.[0] ?? ''
   assert.equal(await m2.docker('swarm', 'unlock-key', '-q'), first)
@@ -219,9 +219,9 @@ test('a lost quorum is recovered from a survivor, and a manager that was removed
 test('a lost cluster is restored from its backup on another machine', async () => {
   for (const host of [m2, m3]) await host.killDaemon('SIGKILL')
   await die(m1)
-  const damaged = readFileSync(fileOf('backup'))
-  damaged[damaged.length >>> 1] = (damaged[damaged.length >>> 1] ?? 0) ^ 1
-  writeFileSync(fileOf('damaged'), damaged)
+  const corrupt = readFileSync(fileOf('backup'))
+  corrupt[corrupt.length >>> 1] = (corrupt[corrupt.length >>> 1] ?? 0) ^ 1
+  writeFileSync(fileOf('corrupt'), corrupt)
   assert.match(
     (
       await essaim(
@@ -232,10 +232,10 @@ test('a lost cluster is restored from its backup on another machine', async () =
         fileOf('key'),
         '--advertise-addr',
         spare.address,
-        fileOf('damaged'),
+        fileOf('corrupt'),
       )
     ).stderr,
-    /damaged/,
+    /corrupt/,
   )
   writeFileSync(fileOf('wrong'), `SWMBAK-1-${'A'.repeat(43)}`)
   assert.match(

@@ -6,7 +6,7 @@ import { buildImage } from '../apps/images.ts'
 import { ROOT, runCommand } from '../kit/cluster.ts'
 import { commandsOf } from '../kit/page.ts'
 
-const listAnswers = (text: string): readonly string[] => text.match(/Guests: .*|visit \d/g) ?? []
+const listResponses = (text: string): readonly string[] => text.match(/Guests: .*|visit \d/g) ?? []
 
 test('the commands of the tutorial print what it says', async () => {
   const [start = [], ...later] = commandsOf(join(ROOT, 'docs/tutorial.md')).values()
@@ -18,6 +18,6 @@ test('the commands of the tutorial print what it says', async () => {
   const { status, stdout, stderr } = await runCommand('bash', ['-ec', `${ownFiles}\n${script}`], { timeoutMs: 900_000 })
   console.log(stdout)
   assert.equal(status, 0, stderr)
-  assert.notDeepEqual(listAnswers(script), [])
-  assert.deepEqual(listAnswers(stdout), listAnswers(script))
+  assert.notDeepEqual(listResponses(script), [])
+  assert.deepEqual(listResponses(stdout), listResponses(script))
 })

@@ -1,4 +1,4 @@
-/** Generated mistakes and their cures. `SEED=7 STEPS=30 ONLY=drain` chooses them. */
+/** Generated mistakes and their fixes. `SEED=7 STEPS=30 ONLY=drain` chooses them. */
 import { testMistakes } from '../kit/mistakes.ts'
 
 testMistakes({

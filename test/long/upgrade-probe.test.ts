@@ -8,7 +8,7 @@ import { TestRelease } from '../kit/test-release.ts'
 const ESSAIM = `${PRODUCT}/bin/essaim`
 const BREAK_CONMON = "sed -i 's/--api-version/--no-such-option/' dist/*.js"
 
-test('an upgrade goes back if only the old version can start containers', async () => {
+test('an upgrade rolls back if only the old version can start containers', async () => {
   await using all = await SystemdMachines.start('probe', 1)
   const release = new TestRelease(all.directory)
   await all.run(`${ESSAIM} swarm init --ssh root@192.0.2.11 --package ${release.current}`)

@@ -1,6 +1,6 @@
 /**
- * The package of the previous build tries this build, and comes back. What was deployed during the trial must be readable
- * for the previous build, so this fails for a new format that does not wait for its feature level.
+ * The package of the previous build tries this build, and comes back. What was deployed during the trial must be
+ * readable for the previous build, so this fails for a new format that does not wait for its feature level.
  */
 import assert from 'node:assert/strict'
 import { mkdirSync, rmSync, symlinkSync } from 'node:fs'
@@ -67,7 +67,7 @@ before(async () => {
 })
 after(() => all[Symbol.asyncDispose]())
 
-test(`a cluster of ${PREVIOUS_COMMIT} tries this build, deploys, and goes back with that deployment`, async () => {
+test(`a cluster of ${PREVIOUS_COMMIT} tries this build, deploys, and rolls back with that deployment`, async () => {
   const oldVersion = await readVersion()
   await upgradeKeepingContainers(`--trial --package ${newPackage}`)
   assert.equal((await readVersion()).split('+essaim.')[1], NEXT_VERSION)

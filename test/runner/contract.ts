@@ -35,7 +35,7 @@ export interface Failure {
   readonly name: string
   readonly details: string
   /** A wait has reached its limit, which a busy machine can cause. */
-  readonly isTimeOut: boolean
+  readonly isTimeout: boolean
 }
 
 export interface Skip {

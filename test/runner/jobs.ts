@@ -56,7 +56,7 @@ class Tally {
   toResult(name: string, again: string, ending: Ending): Result {
     const fault = this.#findFault(ending)
     const failures = [...this.#failures]
-    if (fault !== undefined) failures.push({ name: 'its process', details: fault, isTimeOut: false })
+    if (fault !== undefined) failures.push({ name: 'its process', details: fault, isTimeout: false })
     const durationMs = performance.now() - this.#startedMs
     return { name, durationMs, passed: this.#passed, failures, skips: this.#skips, output: this.#output, again }
   }
@@ -99,7 +99,7 @@ async function runIsolated({ file, env = {} }: IsolatedJob, { signal, onResult }
   onResult(tally.toResult(file, formatAgain(file, env), ending))
 }
 
-/** If a file ends the process, the remaining files get a new one. */
+/** If a file terminates the process, the remaining files get a new one. */
 async function runShared(files: readonly string[], context: JobContext): Promise<void> {
   const remaining = [...files]
   let tally = new Tally()

@@ -40,7 +40,7 @@ export async function runProcess([program = '', ...args]: readonly string[], opt
 
   if (limit.aborted) return { kind: 'failed', why: `it did not end within ${options.limitMs / 1_000} s` }
   if (child.signalCode !== null) return { kind: 'failed', why: `it was killed by ${child.signalCode}` }
-  if (child.exitCode !== 0) return { kind: 'failed', why: `it ended with status ${String(child.exitCode)}` }
+  if (child.exitCode !== 0) return { kind: 'failed', why: `it exited with status ${String(child.exitCode)}` }
   return { kind: 'succeeded' }
 }
 

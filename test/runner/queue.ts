@@ -5,7 +5,7 @@ import type { Job, Result } from './contract.ts'
 import type { JobContext } from './jobs.ts'
 
 /**
- * These files need the processors for themselves. One sends a fixed number of requests a second. In the other, each
+ * These files need the CPUs for themselves. One sends a fixed number of requests a second. In the other, each
  * node must find another manager within the 3 s after which it counts as down.
  */
 const RUN_ALONE = ['test/long/five-managers.test.ts', 'test/long/http-under-load.test.ts']
@@ -13,11 +13,11 @@ const RUN_ALONE = ['test/long/five-managers.test.ts', 'test/long/http-under-load
 const MAX_REPEATS = 4
 /** An escape or a lost write that happens every second time is a bug. */
 const NEVER_REPEATED = /^test\/(escape|chaos)\//
-/** Another job starts if the processors were idle for this share of the last period. */
+/** Another job starts if the CPUs were idle for this share of the last period. */
 const IDLE_SHARE = 0.25
 const IDLE_PERIOD_MS = 2_000
 
-/** How many jobs run at a time. More than `least` start only while the processors are idle. */
+/** How many jobs run at a time. More than `least` start only while the CPUs are idle. */
 export interface Parallelism {
   readonly least: number
   readonly most: number
@@ -36,7 +36,7 @@ export interface QueueOptions extends JobContext {
 
 /**
  * Starts the jobs in their order. Clusters that run in parallel can slow each other down until a wait ends. So a file
- * whose only failures were time-outs is repeated alone. A state that never comes is no time-out (kit/time-out.ts).
+ * whose only failures were timeouts is repeated alone. A state that never comes is no timeout (kit/timeout.ts).
  */
 export async function runQueue(jobs: readonly Job[], options: QueueOptions): Promise<void> {
   const { signal, runJob } = options
@@ -66,7 +66,7 @@ function chooseLane(job: Job): 'background' | 'parallel' | 'alone' {
 
 function isRepeatable(job: Job, { failures }: Result): boolean {
   if (job.kind !== 'isolated' || NEVER_REPEATED.test(job.file)) return false
-  return failures.length > 0 && failures.every(({ isTimeOut }) => isTimeOut)
+  return failures.length > 0 && failures.every(({ isTimeout }) => isTimeout)
 }
 
 type Run = (job: Job) => Promise<void>

@@ -1,7 +1,7 @@
 /** A reporter for `node --test` that prints one `TestReport` on each line, as JSON. */
 import type { TestEvent } from 'node:test/reporters'
 import { inspect } from 'node:util'
-import { isTimeOut } from '../kit/time-out.ts'
+import { isTimeout } from '../kit/timeout.ts'
 import type { Failure, Skip } from './contract.ts'
 
 export type TestReport =
@@ -11,7 +11,9 @@ export type TestReport =
   | { readonly kind: 'cancelled' }
   | { readonly kind: 'skipped'; readonly skip: Skip }
   | { readonly kind: 'output'; readonly text: string }
-  /** All tests of the current file have run. A process that exits too early does not report this, even with status 0. */
+  /**
+   * All tests of the current file have run. A process that exits too early does not report this, even with status 0.
+   */
   | { readonly kind: 'file-ended' }
 
 /** shared-process.ts runs each file within a test that has this name. */
@@ -54,7 +56,7 @@ function* toVerdict({ type, data }: Extract<TestEvent, { type: 'test:pass' | 'te
   } else if (type === 'test:fail') {
     const { failureType, cause } = data.details.error as { failureType?: string; cause?: unknown }
     const details = `${file}:${line}\n${formatError(cause)}`
-    const failure = { name, details, isTimeOut: failureType === 'testTimeoutFailure' || isTimeOut(cause) }
+    const failure = { name, details, isTimeout: failureType === 'testTimeoutFailure' || isTimeout(cause) }
     yield CONSEQUENCES.includes(failureType) ? { kind: 'cancelled' } : { kind: 'failed', failure }
   } else if (data.details.type !== 'suite' && name !== FILE_WRAPPER) {
     yield { kind: 'passed' }

@@ -66,7 +66,7 @@ for (const guest of ['Ada', 'Grace']) await record(`${VISIT} --data ${guest}`)
 
 const recording: RecordedCommand[] = []
 for (const command of SHOWN) recording.push(await record(command))
-const answers = recording.filter(({ command }) => command === VISIT).map(({ lines }) => lines[0]?.text)
-assert.deepEqual(answers, ['Guests: Ada, Grace', 'Guests: none', 'Guests: Ada, Grace'])
+const responses = recording.filter(({ command }) => command === VISIT).map(({ lines }) => lines[0]?.text)
+assert.deepEqual(responses, ['Guests: Ada, Grace', 'Guests: none', 'Guests: Ada, Grace'])
 writeFileSync(join(ROOT, 'docs/images/release-and-undo.svg'), drawTerminal(recording))
 await record(`${ROOT}/deploy/quickstart.sh down`)

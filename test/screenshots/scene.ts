@@ -42,7 +42,7 @@ export async function deployStacks(cluster: TestCluster): Promise<void> {
     `essaim stack deploy -c ${import.meta.dirname}/stacks/shop.yml shop`,
     ...['blog', 'ops'].map((name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`),
   ]
-  // On a busy machine, all of them together would exceed the time limit of one command.
+  // On a busy machine, all of them together would exceed the timeout of one command.
   for (const command of commands) await shell(manager, command)
   const isRunning = ({ ServiceStatus: tasks }: Service): boolean => tasks?.RunningTasks === tasks?.DesiredTasks
   const areRunning = async () =>

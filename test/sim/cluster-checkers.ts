@@ -54,7 +54,7 @@ export class ClusterCheckers {
 
   // ------------------------------------------------------------------------------------------------ managers
 
-  /** Follows every commit of a manager until its process ends. */
+  /** Follows every commit of a manager until its process exits. */
   follow(manager: SimManager): void {
     const store = manager.manager?.store
     let last = 0
@@ -201,13 +201,13 @@ export class ClusterCheckers {
 
   /** Returns why the cluster does not yet match its services, or undefined if it does. */
   whyUnsettled(view: ReadView, workers: readonly SimWorker[]): string | undefined {
-    const wanted = new Map<string, string>()
+    const expected = new Map<string, string>()
     for (const service of view.list('service')) {
       const mode = service.spec?.mode?.mode
       const replicas = mode?.$case === 'replicated' ? mode.value.replicas : 0
       const live = [...view.tasks({ serviceId: service.id })].filter((task) => task.desiredState <= TaskState.RUNNING)
       const running = live.filter((task) => task.status?.state === TaskState.RUNNING)
-      for (const task of running) wanted.set(task.id, task.nodeId)
+      for (const task of running) expected.set(task.id, task.nodeId)
       if (live.length !== replicas || running.length !== replicas) {
         const states = live.map(
           (task) =>
@@ -218,12 +218,12 @@ export class ClusterCheckers {
     }
     for (const worker of workers) {
       for (const taskId of worker.running()) {
-        if (wanted.get(taskId) !== worker.nodeId)
+        if (expected.get(taskId) !== worker.nodeId)
           return `${worker.nodeId} runs task ${taskId}, which is not to run there`
-        wanted.delete(taskId)
+        expected.delete(taskId)
       }
     }
-    const [missing] = wanted
+    const [missing] = expected
     return missing === undefined ? undefined : `task ${missing[0]} does not run on ${missing[1]}`
   }
 }

@@ -29,7 +29,7 @@ export const KEY = new Uint8Array(32).fill(9)
 const TICKET_KEY = generateKeyPairSync('ec', { namedCurve: 'P-256' })
   .privateKey.export({ type: 'pkcs8', format: 'pem' })
   .toString()
-/** The same time limit as for forwarded calls between real managers. */
+/** The same timeout as for forwarded calls between real managers. */
 const FORWARD_MS = 10_000
 /** Time until the process of a removed manager ends. */
 const REMOVED_MS = 300

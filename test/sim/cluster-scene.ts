@@ -220,7 +220,7 @@ export class ClusterScene<Worker extends SimWorker = SimWorker> {
     return this.drive(manager.start({ mode: 'join', peers: [leader.member] }))
   }
 
-  /** Advances the time until the promise settles. Returns true if it resolved within the time limit. */
+  /** Advances the time until the promise settles. Returns true if it resolved within the timeout. */
   async drive(promise: Promise<unknown>): Promise<boolean> {
     let outcome: boolean | undefined
     promise.then(

@@ -165,7 +165,7 @@ export class ClusterUser {
     return undefined
   }
 
-  /** Calls a running manager. A manager that dies never answers. */
+  /** Calls a running manager. A manager that dies never responds. */
   #ask(method: Method, request: unknown): Promise<Outcome> {
     const managers = this.#managers()
     const manager = managers[this.#random.below(Math.max(1, managers.length))]
@@ -180,13 +180,13 @@ export class ClusterUser {
       if (manager === undefined) return
       const { place } = manager
       const { life } = place
-      const answer = (outcome: Outcome): void => {
+      const respond = (outcome: Outcome): void => {
         if (place.lives(life)) settle(outcome)
       }
       place.machine.run(() => {
         manager.ask(method, request).then(
-          (value) => answer({ kind: 'ok', value }),
-          (error: unknown) => answer({ kind: 'error', error }),
+          (value) => respond({ kind: 'ok', value }),
+          (error: unknown) => respond({ kind: 'error', error }),
         )
       })
     })

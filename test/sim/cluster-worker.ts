@@ -7,7 +7,7 @@ import { NodeDescription, NodeRole, type Task } from '../../proto/gen/objects.ts
 import { sleep, type Clock } from '../../src/shared/base/clock.ts'
 import { FEATURE_LEVEL } from '../../src/shared/base/feature-level.ts'
 import { silentLogger } from '../../src/shared/base/logger.ts'
-import { NODE_WENT_DOWN } from '../../src/shared/base/node-down.ts'
+import { NODE_WENT_DOWN } from '../../src/shared/causes/node-down.ts'
 import { seededRandom, type Random } from '../../src/shared/base/random.ts'
 import {
   createWorker,
@@ -184,7 +184,7 @@ export class SimWorker {
     }
   }
 
-  /** A batch is stored after its latency, unless the process ends before that. */
+  /** A batch is stored after its latency, unless the process exits before that. */
   #database(life: number): AgentDatabase {
     const kept = this.#kept
     const { clock, onSeen } = this.#around
@@ -194,7 +194,7 @@ export class SimWorker {
       iterator: async function* () {
         yield* [...kept].sort(([a], [b]) => (a < b ? -1 : 1))
       },
-      isDamage: () => false,
+      isCorruption: () => false,
       remove: () => {
         kept.clear()
         return Promise.resolve()

@@ -144,7 +144,7 @@ export class SimDisk {
     file.content = file.durable.slice()
   }
 
-  /** Ends the process without cutting the power, so that unsynced writes are kept. */
+  /** Kills the process without cutting the power, so that unsynced writes are kept. */
   kill(): void {
     this.#life += 1
     for (const file of this.#files.values()) {

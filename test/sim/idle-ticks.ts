@@ -1,10 +1,10 @@
 /**
- * Skips most of Raft's ticks while they would only exchange heartbeats. For Raft, this is a clock that runs slowly for a
- * while, which it must tolerate anyway. The timers of all other code keep their times.
+ * Skips most of Raft's ticks while they would only exchange heartbeats. For Raft, this is a clock that runs slowly for
+ * a while, which it must tolerate anyway. The timers of all other code keep their times.
  */
 import type { Clock, Timer } from '../../src/shared/base/clock.ts'
 
-/** So many ticks become one. This is also how late Raft notices a fault, so it stays well below an election time-out. */
+/** So many ticks become one. This is also how late Raft notices a fault, so it stays well below an election timeout. */
 const IDLE_TICKS = 8
 
 /** Returns a clock whose intervals are longer while `isIdle` returns true. */

@@ -1,6 +1,6 @@
 /**
- * The leader's real store and loops, with nodes whose tasks use memory. There is no Raft and no session, so a week takes
- * seconds. The simulator, the benchmark and the unit tests of bin packing share it.
+ * The leader's real store and loops, with nodes whose tasks use memory. There is no Raft and no session, so a week
+ * takes seconds. The simulator, the benchmark and the unit tests of bin packing share it.
  */
 import { Cluster, Node, NodeState, NodeStatus, ServiceSpec, TaskState, TaskStatus } from '../../proto/gen/objects.ts'
 import type { Service, Task } from '../../proto/gen/objects.ts'

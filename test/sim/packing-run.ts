@@ -1,6 +1,9 @@
-/** One run of bin packing: generated services on generated nodes, with node failures, new leaders and a worker that lies. */
+/**
+ * One run of bin packing: generated services on generated nodes, with node failures, new leaders and a worker that
+ * lies.
+ */
 import { MountType, RestartCondition, TaskState, UpdateOrder, type Task } from '../../proto/gen/objects.ts'
-import { isWanted, stateOf } from '../../src/manager/task-rules/task-life.ts'
+import { shouldRun, stateOf } from '../../src/manager/task-rules/task-life.ts'
 import { seededRandom, type Random } from '../../src/shared/base/random.ts'
 import { PackingCluster, replicas, type PartialSpec } from './packing-cluster.ts'
 import { cyclic, leaking, MIB, MINUTE_MS, spiking, steady, type Workload } from './packing-workloads.ts'
@@ -178,7 +181,7 @@ class PackingRun {
 
   #checkPending(cluster: PackingCluster): void {
     for (const task of cluster.view.list('task')) {
-      if (!isWanted(task) || stateOf(task) !== TaskState.PENDING || task.nodeId !== '') continue
+      if (!shouldRun(task) || stateOf(task) !== TaskState.PENDING || task.nodeId !== '') continue
       const waitedMs = cluster.store.clock.wallMs() - Math.max(task.meta!.createdAtMs, this.#electedAtMs)
       const limitMs = task.predecessor?.evictions ? LONGEST_BACKOFF_MS : 0
       if (waitedMs > limitMs + 1_000) this.violations.add(`${nameOf(task)} stays pending: ${task.status?.error}`)
@@ -226,11 +229,11 @@ function findProblemOfMove(cluster: PackingCluster, task: Task): string | undefi
       .get(nodeId)!
       .tasks.reduce((sum, { memoryBytes }) => sum + memoryBytes, 0)
   const hasEvicted = [...view.list('task')].some(
-    (each) => isWanted(each) && each.predecessor?.nodeId === source.id && each.predecessor.evictions > 0,
+    (each) => shouldRun(each) && each.predecessor?.nodeId === source.id && each.predecessor.evictions > 0,
   )
   const isUnderWay = ({ id, predecessor }: Task): boolean => {
     const pair = [view.get('task', id), view.get('task', predecessor!.taskId)]
-    return predecessor!.nodeId === source.id && pair.every((each) => each !== undefined && isWanted(each))
+    return predecessor!.nodeId === source.id && pair.every((each) => each !== undefined && shouldRun(each))
   }
   const homes = cluster.homes(nameOf(task))
   const countOn = (nodeId: string): number => homes.filter((id) => id === nodeId).length

@@ -1,6 +1,6 @@
 /**
  * Log and snapshot records with the usual framing but without encryption. AES takes a third of a seed's time, and the
- * CRC alone detects torn and damaged records. One seed in four still uses encryption.
+ * CRC alone detects torn and corrupt records. One seed in four still uses encryption.
  */
 import { crc32 } from 'node:zlib'
 import { RecordCipher, readSafe, writeSafe, type OpenedRecord } from '../../src/manager/raft/log/records.ts'

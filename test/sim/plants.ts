@@ -14,7 +14,7 @@ export const RAFT_PLANTS = [
   'early-acknowledgement',
   /** An entry of an earlier term counts as committed once a majority has it (paper, figure 8). */
   'commit-by-counting',
-  /** A leader answers a read without asking whether it still leads. */
+  /** A leader responds to a read without asking whether it still leads. */
   'read-without-quorum',
   /** Snapshots do not contain the members. */
   'snapshot-without-membership',
@@ -75,10 +75,10 @@ export class Planted {
         countEveryTerm(driver.core)
         break
       case 'read-without-quorum':
-        confirmAtOnce(driver.core)
+        confirmImmediately(driver.core)
         break
       case 'overlapping-membership-change':
-        proposeAtOnce(driver.core)
+        proposeImmediately(driver.core)
         break
       case 'early-acknowledgement':
       case 'snapshot-without-membership':
@@ -122,12 +122,12 @@ function countEveryTerm(core: RaftCore): void {
   }
 }
 
-function confirmAtOnce(core: RaftCore): void {
+function confirmImmediately(core: RaftCore): void {
   const confirmed = core.reads.confirmed.bind(core.reads)
   core.reads.confirmed = () => confirmed(() => true)
 }
 
-function proposeAtOnce(core: RaftCore): void {
+function proposeImmediately(core: RaftCore): void {
   const propose = core.proposeChange.bind(core)
   core.proposeChange = (change) => {
     core.pendingChangeIndex = 0

@@ -72,7 +72,7 @@ export class RaftClients {
     if (outcome.kind === 'ok') this.history.read(startMs, clock.monotonicMs(), outcome.value.list, outcome.value.length)
   }
 
-  /** A crashed node never answers. */
+  /** A crashed node never responds. */
   #within<T>(
     promise: Promise<T>,
   ): Promise<{ kind: 'ok'; value: T } | { kind: 'error'; error: unknown } | { kind: 'late' }> {

@@ -92,8 +92,8 @@ export class RaftFaults {
   }
 
   /**
-   * Restarts all members at once with slow links, so that elections collide. A member loses its power when it votes for
-   * another.
+   * Restarts all members at the same time with slow links, so that elections collide. A member loses its power when it
+   * votes for another.
    */
   async #voteCut(): Promise<string> {
     const { clock } = this.#cluster
@@ -144,9 +144,9 @@ export class RaftFaults {
   }
 
   /**
-   * Promotes two learners at once, and splits the network while only the leader knows the new configuration. When three
-   * voters become five, the two isolated ones are a majority of the old configuration. The leader and the new voters
-   * are a majority of the new one. No other fault may be active.
+   * Promotes two learners at the same time, and splits the network while only the leader knows the new configuration.
+   * When three voters become five, the two isolated ones are a majority of the old configuration. The leader and the
+   * new voters are a majority of the new one. No other fault may be active.
    */
   async #growAndSplit(): Promise<string | undefined> {
     const { clock } = this.#cluster
@@ -180,7 +180,7 @@ export class RaftFaults {
         .alive()
         .some(({ member, driver: { core } }) => others.includes(member.raftId) && core.log.lastIndex >= lastIndex)
     await clock.runUntil(isStored, 300)
-    // Answers in flight still arrive, but the new commit index does not.
+    // Responses in flight still arrive, but the new commit index does not.
     for (const to of others) this.#environment.cut.add(`${leader.member.raftId}>${to}`)
     await clock.run(120)
     for (const from of others) this.#environment.slowLinks.delete(`${from}>${leader.member.raftId}`)

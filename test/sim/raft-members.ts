@@ -1,4 +1,4 @@
-/** Tracks the intended members of a run: which were added, removed or damaged, and which must be replaced. */
+/** Tracks the intended members of a run: which were added, removed or corrupted, and which must be replaced. */
 import { hasCode, systemErrorCode } from '../../src/shared/base/errors.ts'
 import type { Random } from '../../src/shared/base/random.ts'
 import { memberNumber, type SimCluster } from './cluster.ts'
@@ -12,9 +12,9 @@ export class Membership {
   readonly #random: Random
   readonly #count: (what: string) => void
   #nextId = 1
-  /** At most one member is damaged at a time, because damage on a majority would lose data. */
-  #damaged = 0
-  /** The damaged member, if it refused to start. */
+  /** At most one member is corrupted at a time, because corruption on a majority would lose data. */
+  #corruptMember = 0
+  /** The corrupt member, if it refused to start. */
   #refused = 0
 
   constructor(cluster: SimCluster, random: Random, count: (what: string) => void) {
@@ -45,11 +45,11 @@ export class Membership {
     } catch (error) {
       // The member cannot start without space for a segment. It is tried again later.
       if (systemErrorCode(error) === 'ENOSPC') return
-      if (!hasCode(error, 'raft-log-corrupt') || raftId !== this.#damaged) {
+      if (!hasCode(error, 'raft-log-corrupt') || raftId !== this.#corruptMember) {
         this.violations.push(`member ${raftId} does not start: ${String(error)}`)
         return
       }
-      this.#count('damageRefused')
+      this.#count('corruptionRefused')
       this.#refused = raftId
     }
   }
@@ -67,11 +67,11 @@ export class Membership {
     this.members.delete(raftId)
     this.#cluster.nodes.delete(raftId)
     this.#refused = 0
-    this.#damaged = 0
+    this.#corruptMember = 0
     await this.addOne()
   }
 
-  /** Advances the time until the promise settles. Returns true if it resolved within the time limit. */
+  /** Advances the time until the promise settles. Returns true if it resolved within the timeout. */
   async drive(promise: Promise<unknown>): Promise<boolean> {
     let outcome: boolean | undefined
     promise.then(
@@ -92,8 +92,8 @@ export class Membership {
     const raftId = this.pick([...this.members].filter((id) => id !== leader.member.raftId))
     if (raftId === undefined || !(await this.drive(leader.driver.removeMember(raftId)))) return undefined
     this.members.delete(raftId)
-    if (this.#damaged !== raftId && this.#refused !== raftId) this.removed.add(raftId)
-    if (this.#damaged === raftId) this.#damaged = 0
+    if (this.#corruptMember !== raftId && this.#refused !== raftId) this.removed.add(raftId)
+    if (this.#corruptMember === raftId) this.#corruptMember = 0
     if (this.#refused === raftId) this.#refused = 0
     return 'removed'
   }
@@ -113,7 +113,11 @@ export class Membership {
    * with its disk and its messages in flight. The other two must continue, whatever they had received.
    */
   async loseLeaderAfterChange(): Promise<string | undefined> {
-    if (this.members.size > 4 || this.#damaged !== 0 || ![...this.members].every((raftId) => this.isWhole(raftId)))
+    if (
+      this.members.size > 4 ||
+      this.#corruptMember !== 0 ||
+      ![...this.members].every((raftId) => this.isWhole(raftId))
+    )
       return undefined
     const wasThree = this.members.size === 3
     if ((await this.removeOne(2)) === undefined) return undefined
@@ -122,9 +126,9 @@ export class Membership {
     if (leader?.driver.core.voters.length !== 3) return 'changeFailed'
     const { raftId } = leader.member
     this.#cluster.crash(raftId, true, true)
-    this.#damaged = raftId
+    this.#corruptMember = raftId
     this.#refused = raftId
-    return 'leaderLostForGood'
+    return 'leaderLostPermanently'
   }
 
   /** Restarts a removed member with its old log. It may have been down when it was removed. */
@@ -143,14 +147,14 @@ export class Membership {
     // Learners do not count. With two voters, neither may be lost. A third voter only helps members that know of its
     // promotion.
     const voters = Math.min(...alive.map(({ driver }) => driver.core.voters.length))
-    if (!whole || this.#damaged !== 0 || voters < 3) return undefined
+    if (!whole || this.#corruptMember !== 0 || voters < 3) return undefined
     const node = this.pick(alive)
     if (node === undefined) return undefined
     this.#cluster.crash(node.member.raftId, false)
     const name = this.pick(node.disk.names().filter((file) => !file.endsWith('.tmp')))
     if (name === undefined) return undefined
     node.disk.flip(name, this.#random.below(node.disk.bytes(name).length))
-    this.#damaged = node.member.raftId
+    this.#corruptMember = node.member.raftId
     await this.restart(node.member.raftId)
     return 'corrupted'
   }
@@ -158,7 +162,7 @@ export class Membership {
   isWhole(raftId: number): boolean {
     const node = this.#cluster.nodes.get(raftId)
     const isWhole = node?.alive === true && !node.driver.status().catchingUp
-    if (isWhole && this.#damaged === raftId) this.#damaged = 0
+    if (isWhole && this.#corruptMember === raftId) this.#corruptMember = 0
     return isWhole
   }
 

@@ -189,7 +189,7 @@ class RaftRun {
   #picture(): string {
     const nodes = [...this.#cluster.nodes.values()].map((node) => {
       if (!node.alive)
-        return `${node.member.raftId}: ${node.member.raftId === this.#membership.refused ? 'refused for damage' : 'down'}`
+        return `${node.member.raftId}: ${node.member.raftId === this.#membership.refused ? 'refused for corruption' : 'down'}`
       const { role, term, commitIndex, lastIndex, catchingUp, members, removed } = node.driver.status()
       const voters = members.map((member) => `${member.raftId}${member.voter ? '' : 'l'}`).join(',')
       return `${node.member.raftId}: ${role} t${term} c${commitIndex} l${lastIndex}${catchingUp ? ' catching up' : ''}${removed ? ' removed' : ''} of ${voters}`

@@ -1,12 +1,12 @@
 /**
- * The builds of releases on a simulated cluster. The real coordinator runs beside each leader. Its calls to nodes end in
- * a model: a build takes some seconds, survives the leader, and dies with its node. Images survive everything.
+ * The builds of releases on a simulated cluster. The real coordinator runs beside each leader. Its calls to nodes end
+ * in a model: a build takes some seconds, survives the leader, and dies with its node. Images survive everything.
  */
 import { hash } from 'node:crypto'
 import { Duplex } from 'node:stream'
 import type { ImageWork } from '../../proto/gen/builds.ts'
 import { ControlService } from '../../proto/gen/control.ts'
-import { toBuiltTag } from '../../src/shared/base/built-images.ts'
+import { toBuiltTag } from '../../src/shared/releases/built-images.ts'
 import { sleep } from '../../src/shared/base/clock.ts'
 import { unavailable } from '../../src/shared/base/errors.ts'
 import { untilAborted } from '../../src/shared/base/lifecycle.ts'
@@ -121,7 +121,7 @@ export class SimBuilds {
   #reach(leader: SimManager, nodeId: string): SimWorker {
     const worker = this.#cluster.workers.find((each) => each.nodeId === nodeId)
     if (worker !== undefined && this.#isReachable(leader, worker)) return worker
-    throw unavailable('node-unreachable', `${nodeId} does not answer`)
+    throw unavailable('node-unreachable', `${nodeId} does not respond`)
   }
 
   async #call(leader: SimManager, nodeId: string, name: string, { reference, nodeIds }: FetchOrder): Promise<object> {
@@ -133,7 +133,7 @@ export class SimBuilds {
     const sources = this.#cluster.workers.filter((each) => nodeIds.includes(each.nodeId))
     // A registry has all other images.
     if (reference.startsWith(TO_BUILD) && !sources.some((each) => this.#isReachable(leader, each)))
-      throw unavailable('no-such-image', 'no node that has the image answers')
+      throw unavailable('no-such-image', 'no node that has the image responds')
     this.#images.add(`${nodeId} ${reference}`)
     return {}
   }

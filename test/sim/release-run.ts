@@ -1,13 +1,13 @@
 /**
  * Releases under faults. The leader is killed after the changes of a release, in some releases after every one. Workers
- * lose their power or their network, often while they build, and clients die while they send their request. Each release
- * must end as a whole, and run its migration at most once.
+ * lose their power or their network, often while they build, and clients die while they send their request. Each
+ * release must end as a whole, and run its migration at most once.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { ControlService } from '../../proto/gen/control.ts'
 import type { ReleaseRequest } from '../../proto/gen/releases.ts'
 import type { Release } from '../../src/shared/api-types/releases.ts'
-import { NODE_WENT_DOWN } from '../../src/shared/base/node-down.ts'
+import { NODE_WENT_DOWN } from '../../src/shared/causes/node-down.ts'
 import { isInProgress } from '../../src/manager/stacks/releases/records.ts'
 import type { SimWorker } from './cluster-worker.ts'
 import type { RunResult } from './raft-run.ts'
@@ -120,8 +120,8 @@ class ReleaseRun {
     await scene.run(hitsWorker ? 40_000 : 5_000)
     this.#count('releases')
     const trial = { kind, hitsWorker, isCancelled, ended }
-    const wanted = target === undefined ? listWanted(stack) : this.#ran.get(target)
-    const isWhole = isDeepStrictEqual(scene.listRunning(), ended.State === 'complete' ? wanted : before)
+    const expected = target === undefined ? listExpected(stack) : this.#ran.get(target)
+    const isWhole = isDeepStrictEqual(scene.listRunning(), ended.State === 'complete' ? expected : before)
     const isNewest = (await scene.history())[0]?.Number === ended.Number
     const violations = [
       ...(hasRightResult(trial) ? [] : ['has the wrong result']),
@@ -147,7 +147,7 @@ class ReleaseRun {
         yield `has started ${image}, which is not on two nodes`
   }
 
-  /** The client dies before it has an answer, and the leader may die too. Returns the release if it was stored. */
+  /** The client dies before it has a response, and the leader may die too. Returns the release if it was stored. */
   async #sendAndDie(request: ReleaseRequest): Promise<Release | undefined> {
     const { scene } = this
     const { cluster } = scene
@@ -233,7 +233,7 @@ function hasRightResult({ kind, isCancelled, ended: { State, Error = '' } }: Tri
   return State === (['crashing', 'badMigration', 'badBuild'].includes(kind) ? 'failed' : 'complete')
 }
 
-function listWanted({ services, build }: StackSketch): readonly string[] {
+function listExpected({ services, build }: StackSketch): readonly string[] {
   return Object.entries(services)
     .flatMap(([name, { image, replicas = 1 }]) => {
       const line = `shop_${name} ${build && image === build.name ? toBuiltImage(build.context) : image}`

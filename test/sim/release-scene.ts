@@ -18,7 +18,7 @@ import {
   TaskState,
 } from '../../proto/gen/objects.ts'
 import type { DeepPartial, Service, Task } from '../../proto/gen/objects.ts'
-import { ReleaseRequest, WantedStack, type ReleaseReply } from '../../proto/gen/releases.ts'
+import { ReleaseRequest, DesiredStack, type ReleaseReply } from '../../proto/gen/releases.ts'
 import { isInProgress, type Release, type ReleasePlan } from '../../src/shared/api-types/releases.ts'
 import { STACK_LABEL } from '../../src/shared/base/stack-labels.ts'
 import type { RpcCaller } from '../../src/manager/rpc/index.ts'
@@ -157,7 +157,7 @@ export function toRequest({
   const toFile = ([key, text]: [string, string]) => ({ annotations: annotations(key), data: Buffer.from(text) })
   const all = Object.values(services).flatMap((service) => [service, ...(service.preStart ?? [])])
   const value = {
-    ...WantedStack.create({ prune }),
+    ...DesiredStack.create({ prune }),
     builds: build ? [BuildSpec.fromPartial({ ...build, service: `${stack}_web`, dockerfile: 'FROM scratch' })] : [],
     services: Object.entries(services).flatMap(([name, sketch]) => toEntries(stack, name, sketch)),
     networks: [...new Set(all.map(({ network = 'default' }) => network))].map((key) =>
@@ -166,7 +166,7 @@ export function toRequest({
     secrets: Object.entries(secrets).map((file) => SecretSpec.fromPartial(toFile(file))),
     configs: Object.entries(configs).map((file) => ConfigSpec.fromPartial(toFile(file))),
   }
-  return { ...ReleaseRequest.create({ stack }), target: { $case: 'wanted', value } }
+  return { ...ReleaseRequest.create({ stack }), target: { $case: 'desired', value } }
 }
 
 export const toRollback = (number: number, olderDatabases = false): ReleaseRequest =>
@@ -264,15 +264,15 @@ export class ReleaseScene {
     return names.filter((name) => name.includes('_')).sort()
   }
 
-  /** Calls the leader, and lets the time pass until it answers. */
+  /** Calls the leader, and lets the time pass until it responds. */
   async ask<T>(method: Method, request: unknown): Promise<T> {
     await this.cluster.clock.runUntil(() => this.cluster.leader() !== undefined, 60_000)
     const sent = method.requestDeserialize(method.requestSerialize(request as never))
-    const answer = this.cluster.leader()?.askAs(this.caller, method, sent) ?? Promise.reject(new Error('no leader'))
+    const response = this.cluster.leader()?.askAs(this.caller, method, sent) ?? Promise.reject(new Error('no leader'))
     let isSettled = false
-    await this.cluster.drive(answer.finally(() => (isSettled = true)))
-    if (!(isSettled as boolean)) throw new Error(`no answer to ${method.path}`)
-    return (await answer) as T
+    await this.cluster.drive(response.finally(() => (isSettled = true)))
+    if (!(isSettled as boolean)) throw new Error(`no response to ${method.path}`)
+    return (await response) as T
   }
 
   async #json<T>(method: Method, request: unknown): Promise<T> {

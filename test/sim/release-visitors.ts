@@ -1,6 +1,7 @@
 /**
- * Visitors of `shop_web` in a `ReleaseScene`. A model of HAProxy feeds the real meter, whose reports reach the real judge.
- * If the stack has a service `shop_app`, the program runs there, and `shop_web` only passes the requests on.
+ * Visitors of `shop_web` in a `ReleaseScene`. A model of HAProxy feeds the real meter, whose reports reach the real
+ * verification code. If the stack has a service `shop_app`, the program runs there, and `shop_web` only passes the
+ * requests on.
  */
 import { UsageReport } from '../../proto/gen/usage.ts'
 import { SAMPLES_PER_SECOND } from '../../src/ingress/haproxy/profile.ts'
@@ -10,20 +11,20 @@ import { UsageTable } from '../../src/manager/dispatcher/usage.ts'
 import type { ReleaseScene, TaskStart } from './release-scene.ts'
 
 export interface Visitors {
-  /** Requests for pages that arrive whether earlier ones were answered or not. */
+  /** Requests for pages that arrive whether earlier ones got a response or not. */
   readonly pagesPerSecond: number
   /** Clients that ask for the next page when they have the previous one, as a load test does. */
   readonly loops: number
   /** Clients that always have a long poll open. */
   readonly pollers: number
-  /** A client leaves when an answer is this much later than it expects. */
+  /** A client leaves when a response is this much later than it expects. */
   readonly timeoutMs: number
   readonly pollMs: number
 }
 
 export interface ModelRequest {
   readonly image: string
-  /** For how long its task has had requests when the answer is due. */
+  /** For how long its task has had requests when the response is due. */
   readonly taskAgeMs: number
   /** Evenly spread from 0 to 1. */
   readonly page: number
@@ -34,7 +35,7 @@ export type Program = (request: ModelRequest) => number | 'error'
 
 interface Server extends TaskStart {
   readonly addedAtMs: number
-  answered: number
+  responses: number
   /** For each waiting request, the function that ends it with a status. */
   readonly open: Set<(status: number) => void>
 }
@@ -79,12 +80,12 @@ export class VisitedSite {
 
   #followTasks(): void {
     const { id = '' } = this.#scene.service('shop_web') ?? {}
-    const wanted = this.#scene.tasks('shop_web').filter(({ draining }) => !draining)
+    const activeTasks = this.#scene.tasks('shop_web').filter(({ draining }) => !draining)
     const running = this.#scene.running('shop_web')
     for (const start of running.filter(({ taskId }) => !this.#servers.has(taskId)))
-      this.#servers.set(start.taskId, { ...start, addedAtMs: this.#nowMs, answered: 0, open: new Set() })
+      this.#servers.set(start.taskId, { ...start, addedAtMs: this.#nowMs, responses: 0, open: new Set() })
     const runs = ({ taskId }: Server): boolean => running.some((start) => start.taskId === taskId)
-    this.#routed = wanted.flatMap((task) => this.#servers.get(task.id) ?? []).filter(runs)
+    this.#routed = activeTasks.flatMap((task) => this.#servers.get(task.id) ?? []).filter(runs)
     const endpoints = this.#routed.map(({ taskId }) => ({ name: taskId, taskId, address: taskId }))
     const items = new HttpChannel().refresh(this.#scene.view)
     const services = items.flatMap(([, { item }]) => (item?.$case === 'httpService' ? item.value : []))
@@ -106,7 +107,7 @@ export class VisitedSite {
     const isLogged = (number * Math.SQRT2) % 1 < 1 / weight
     const end = (status: number): void => {
       if (!server.open.delete(end)) return
-      if (status === OK) server.answered += 1
+      if (status === OK) server.responses += 1
       const durationMs = this.#nowMs - startMs
       const latencyMs = status === OK ? durationMs : -1
       if (isLogged)
@@ -139,9 +140,9 @@ export class VisitedSite {
   #readCounters(): void {
     const servers = [...this.#servers.values()]
     this.#meter.recordCounters(
-      servers.map(({ taskId, answered, open }) => ({
+      servers.map(({ taskId, responses, open }) => ({
         server: `${taskId}:80`,
-        answered,
+        responses,
         open: open.size,
         waiting: open.size,
       })),
@@ -152,6 +153,7 @@ export class VisitedSite {
   #report(): void {
     this.#readCounters()
     const usage = this.#scene.cluster.leader()?.manager?.dispatcher.usage
-    if (usage instanceof UsageTable) usage.put('w1', UsageReport.create({ answers: this.#meter.answers(this.#nowMs) }))
+    if (usage instanceof UsageTable)
+      usage.put('w1', UsageReport.create({ responses: this.#meter.responses(this.#nowMs) }))
   }
 }

@@ -11,7 +11,7 @@ import { SimProcess, type SimMachine, type SimWorld } from './replication-world.
 /** The task uses these volumes. */
 export const VOLUME_IDS = ['data', 'log']
 
-/** Why no copy can take over from a manager that the others need for their majority. */
+/** Why no replica can take over from a manager that the others need for their majority. */
 export const NO_MAJORITY = 'there is no majority'
 
 /** The managers' store. */
@@ -50,7 +50,7 @@ export interface SimCluster {
   announce(from: SimProcess): void
 }
 
-export interface Answer {
+export interface LeaderResponse {
   readonly renewals: readonly Pick<Renewal, 'volumeId' | 'record' | 'leaseMs'>[]
   readonly store: SimStore
 }
@@ -79,8 +79,13 @@ export class SimLeader extends SimProcess {
     return this.#cluster.leader === this && voters.length > managers.length / 2
   }
 
-  renew(nodeId: string, request: RenewRequest, reply: (answer: Answer) => void): void {
-    const hearing = this.#arbiter.hear(nodeId, request, (id) => this.#view.records.get(id), this.machine.protocolMs())
+  renew(nodeId: string, request: RenewRequest, reply: (response: LeaderResponse) => void): void {
+    const requestedLeases = this.#arbiter.hear(
+      nodeId,
+      request,
+      (id) => this.#view.records.get(id),
+      this.machine.protocolMs(),
+    )
     this.update(
       (store) => this.#review(store),
       () =>
@@ -91,7 +96,7 @@ export class SimLeader extends SimProcess {
             renewals: [...store.records].map(([id, record]) => ({
               volumeId: id,
               record,
-              leaseMs: this.#arbiter.grant(hearing, id, record),
+              leaseMs: this.#arbiter.grant(requestedLeases, id, record),
             })),
           })
         }),
@@ -122,9 +127,10 @@ export class SimLeader extends SimProcess {
     // A leader that cannot commit steps down.
     this.isAlive = this.hasMajority()
     if (!this.isAlive) return
-    const copiesOf = ({ records }: SimStore): string[] => records.get('data')?.copies.map(({ nodeId }) => nodeId) ?? []
-    if (store.epoch === this.#view.epoch && copiesOf(this.#view).some((id) => !copiesOf(store).includes(id)))
-      this.#cluster.world.count('copiesReplaced')
+    const replicasOf = ({ records }: SimStore): string[] =>
+      records.get('data')?.copies.map(({ nodeId }) => nodeId) ?? []
+    if (store.epoch === this.#view.epoch && replicasOf(this.#view).some((id) => !replicasOf(store).includes(id)))
+      this.#cluster.world.count('replicasReplaced')
     this.#view = this.#cluster.store = store
     this.#cluster.announce(this)
     then()

@@ -3,7 +3,13 @@
  * protocol in the same order as src/data/replication does, and can be stopped or killed between any two steps.
  */
 import * as protocol from '../../src/shared/replication/index.ts'
-import { VOLUME_IDS, type Answer, type SimCluster, type SimOperation, type SimStore } from './replication-leader.ts'
+import {
+  VOLUME_IDS,
+  type LeaderResponse,
+  type SimCluster,
+  type SimOperation,
+  type SimStore,
+} from './replication-leader.ts'
 import type { Origin, SimUsers, Write } from './replication-users.ts'
 import { SimMachine, SimProcess } from './replication-world.ts'
 
@@ -70,7 +76,7 @@ export class SimNode extends SimMachine {
   }
 }
 
-/** A call that has no answer after this time is given up. Its answer may still be used. */
+/** A call that has no response after this time is given up. Its response may still be used. */
 const CALL_LIMIT_MS = 10_000
 
 class SimDaemon extends SimProcess {
@@ -123,7 +129,7 @@ class SimDaemon extends SimProcess {
     return member
   }
 
-  /** Writes the members' state, and continues also if the disk refuses. */
+  /** Writes the members' state, and continues even if the disk refuses. */
   #save(then: () => void): void {
     const { world } = this.#scene
     if ([...this.#members.values()].every((member) => member.isSaved)) {
@@ -168,20 +174,20 @@ class SimDaemon extends SimProcess {
         .map(({ volumeId, member }) => ({
           volumeId,
           problem: '',
-          ...member.reportAsCopy(this.#node.names(volumeId), askedAtMs),
+          ...member.reportAsReplica(this.#node.names(volumeId), askedAtMs),
         }))
       const target =
         deposed?.isAlive && world.reaches(this.#node, deposed.machine) && world.chance(80) ? deposed : leader
       world.send(this, target, () =>
-        target!.renew(this.#node.id, { owned, copies, restarting, held: [] }, (answer) =>
+        target!.renew(this.#node.id, { owned, copies, restarting, held: [] }, (response) =>
           // Only one call is in progress at a time.
-          world.send(target!, this, () => askedAtMs === this.#askedAtMs && this.#renewed(answer, askedAtMs)),
+          world.send(target!, this, () => askedAtMs === this.#askedAtMs && this.#renewed(response, askedAtMs)),
         ),
       )
     })
   }
 
-  #renewed({ renewals, store }: Answer, askedAtMs: number): void {
+  #renewed({ renewals, store }: LeaderResponse, askedAtMs: number): void {
     this.#known = store
     for (const { volumeId, record, leaseMs } of renewals) {
       const isConfirmed = record!.recoveredAtMs === store.recoveredAtMs
@@ -216,7 +222,7 @@ class SimDaemon extends SimProcess {
       )
       for (const { id, request } of asked)
         if (peer!.#members.get(id)?.accepts(this.#node.id, request.epoch, peer!.#nowMs))
-          for (const name of protocol.planCopyPruning(peer!.#node.names(id), request.snapshot))
+          for (const name of protocol.planReplicaPruning(peer!.#node.names(id), request.snapshot))
             peer!.#node.snapshots.get(id)!.delete(name)
       peer!.#save(() => {
         const sent = replies.map((reply) => reply?.())
@@ -381,7 +387,7 @@ class SimDaemon extends SimProcess {
     }
   }
 
-  /** Sends one volume after the other, so that a failure can leave a copy with different moments. */
+  /** Sends one volume after the other, so that a failure can leave a replica with different moments. */
   #sendAll(nodeId: string, names: readonly string[], then: () => void): void {
     const { world } = this.#scene
     const { head, equalAtMs } = this.#latest!
@@ -419,7 +425,7 @@ class SimDaemon extends SimProcess {
     this.after(2_000, () => this.#node.kill())
   }
 
-  /** Ends the container, sends the last changes, and switches the machine off. */
+  /** Stops the container, sends the last changes, and switches the machine off. */
   shutDown(): void {
     const data = this.#data
     this.#isStopping = true

@@ -13,14 +13,14 @@ export const REPLICATION_PLANTS: Readonly<Record<string, readonly SourceEdit[]>>
   'wall-clock-lease': [
     { file: 'test/sim/replication-world.ts', find: 'return this.monotonicMs()\n', put: 'return this.wallMs()\n' },
   ],
-  /** A copy stays a standby however far it is behind. */
-  'stale-copy': [
+  /** A replica stays a standby however far it is behind. */
+  'stale-replica': [
     inProtocol('review', '?? Infinity) <= maxLagMs', '?? Infinity) < Infinity'),
     inProtocol('arbiter', '<= (record.terms?.maxLagMs ?? 0)', '< Infinity'),
     inProtocol('takeover', '?.stale === false', ' !== undefined'),
   ],
   /** A new standby may take over before the owner knows it. */
-  'unacknowledged-standby': [inProtocol('takeover', 'copy.acknowledged', 'copy.standbySince > 0')],
+  'unacknowledged-standby': [inProtocol('takeover', 'replica.acknowledged', 'replica.standbySince > 0')],
   /** The owner's confirmation of a new standby does not count. */
   'stalled-standby': [inProtocol('review', '?? 0) >= standbySince', '?? 0) > standbySince')],
   /** A leader grants leases without a majority. */

@@ -2,8 +2,8 @@
  * Simulates a database on two replicated volumes, with the product's protocol (src/shared/replication).
  *
  * It checks that two nodes never serve the volumes, that a task starts on older data only after a takeover and lacks
- * no more than was reported, and that the task serves and has a standby again when the faults have ended. Every fifth seed has
- * only faults that must cause no pause at all.
+ * no more than was reported, and that the task serves and has a standby again when the faults have ended. Every fifth
+ * seed has only faults that must cause no pause at all.
  */
 import { seededRandom } from '../../src/shared/base/random.ts'
 import { isReady, parseOptions, type ReplicationOptions } from '../../src/shared/replication/index.ts'
@@ -140,7 +140,7 @@ class ReplicationRun implements SimScene {
     return this.world.random.below(this.world.chance(40) ? 20_000 : 150_000)
   }
 
-  #copies(): readonly SimNode[] {
+  #replicas(): readonly SimNode[] {
     return this.store.records.get('data')?.copies.map(({ nodeId }) => this.#node(nodeId)) ?? []
   }
 
@@ -158,10 +158,10 @@ class ReplicationRun implements SimScene {
       this.#restartLater(node, 3_000 + this.world.random.below(25_000))
     },
     leaderStopped: () => this.leader?.stop(this.world.random.below(50_000)),
-    copiesCutOff: () =>
+    replicasCutOff: () =>
       this.#cut(
         [this.#node(this.store.ownerId)],
-        this.#copies().filter((node) => !this.managers.includes(node)),
+        this.#replicas().filter((node) => !this.managers.includes(node)),
         50_000,
       ),
     clockSet: (node) => {
@@ -177,10 +177,11 @@ class ReplicationRun implements SimScene {
         this.machines.filter(() => this.world.chance(50)),
         this.machines,
       ),
-    cutOffWithCopy: (node) => this.#cut([node, ...this.#copies().filter(() => this.world.chance(60))], this.machines),
+    cutOffWithReplica: (node) =>
+      this.#cut([node, ...this.#replicas().filter(() => this.world.chance(60))], this.machines),
     cutOffWithLeader: (node) => this.#cut([node, this.#node(this.leader?.machine.id ?? node.id)], this.machines),
     cutFromLeader: (node) => this.#cut([node], this.managers),
-    cutFromCopies: (node) => this.#cut([node], this.#copies()),
+    cutFromReplicas: (node) => this.#cut([node], this.#replicas()),
     daemonStopped: (node) => node.daemon?.stop(this.#outageMs()),
     daemonKilled: (node) => {
       node.kill()
@@ -191,9 +192,9 @@ class ReplicationRun implements SimScene {
       node.daemon?.run(() => node.daemon?.announceRestart())
       this.#restartLater(node, this.#outageMs())
       this.world.clock.after(2_500, () => {
-        for (const copy of this.#copies().filter(({ isOn }) => isOn)) {
-          copy.kill()
-          copy.start()
+        for (const replica of this.#replicas().filter(({ isOn }) => isOn)) {
+          replica.kill()
+          replica.start()
         }
         if (this.leader) this.leader.isAlive = false
       })
@@ -214,8 +215,8 @@ class ReplicationRun implements SimScene {
       node.transferMs = this.world.random.below(100_000)
       this.world.clock.after(2 * this.#outageMs(), () => (node.transferMs = 0))
     },
-    copyDrained: () =>
-      this.#update((store) => ({ ...store, drained: this.world.pick([...this.#copies(), undefined])?.id ?? '' })),
+    replicaDrained: () =>
+      this.#update((store) => ({ ...store, drained: this.world.pick([...this.#replicas(), undefined])?.id ?? '' })),
     move: () => {
       const operation = {
         id: this.nextId(),
@@ -225,7 +226,7 @@ class ReplicationRun implements SimScene {
       }
       this.#update((store) => (store.operation || store.ownerId === operation.nodeId ? store : { ...store, operation }))
     },
-    // The first time takes a backup, and a later time goes back to it.
+    // The first time takes a backup, and a later time returns to it.
     recovery: () => {
       if (this.store.records.size === 0) return
       if (this.#backup === undefined || this.world.chance(50)) this.#backup ??= this.store

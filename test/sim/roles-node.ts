@@ -79,7 +79,7 @@ export class SimNode {
     })
   }
 
-  /** Kills essaimd. The manager's process ends only with the power. */
+  /** Kills essaimd. The manager's process exits only with the power. */
   crash(power: boolean): void {
     this.#daemon.crash(power)
     this.process.orphan()
@@ -145,7 +145,7 @@ export class SimNode {
     return this.call(clock, addresses, CAService.getCertificateStatus, {}) as Promise<CertificateStatus>
   }
 
-  /** Calls the managers until one answers. The request or the answer may get lost. */
+  /** Calls the managers until one responds. The request or the response may get lost. */
   async call(clock: Clock, addresses: readonly string[], method: Method, request: unknown): Promise<unknown> {
     const { around, cut, random } = this.#scene
     const caller = { kind: 'node', nodeId: this.nodeId, role: this.certificate.role, address: '' } as const
@@ -158,6 +158,6 @@ export class SimNode {
       await sleep(clock, 1 + random.below(50))
       if (reply !== undefined && !cut.has(`${target.place.name}>${this.nodeId}`)) return reply
     }
-    throw unavailable('no-manager-answers', `no answer from [${addresses.join(' ')}]`)
+    throw unavailable('no-manager-answers', `no response from [${addresses.join(' ')}]`)
   }
 }

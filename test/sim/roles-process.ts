@@ -23,7 +23,7 @@ export class SimProcess {
   running = false
   /** Undefined while there is no process. */
   state: ManagerState | undefined
-  /** The member with its log. It stays when the process ends. */
+  /** The member with its log. It stays when the process exits. */
   member: SimManager | undefined
   readonly #scene: ClusterScene
   readonly #node: SimNode
@@ -64,7 +64,7 @@ export class SimProcess {
     this.#listener = () => undefined
   }
 
-  /** Ends the process. If it is supervised, it starts again. */
+  /** Stops the process. If it is supervised, it starts again. */
   kill(power: boolean, next: RaftStart = { mode: 'restart' }): void {
     this.#pid += 1
     this.member?.crash(power)

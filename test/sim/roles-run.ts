@@ -29,7 +29,7 @@ class RolesRun {
   readonly history: string[] = []
   readonly #nodes: readonly SimNode[]
   /** The role that was acknowledged last. A node is missing while the outcome of a change is unknown. */
-  readonly #wanted = new Map<SimNode, NodeRole>()
+  readonly #desired = new Map<SimNode, NodeRole>()
 
   constructor(seed: number) {
     this.scene = new ClusterScene(seed, new ClusterCheckers(), undefined)
@@ -103,9 +103,9 @@ class RolesRun {
     const desiredRole = stored.spec?.desiredRole === NodeRole.MANAGER ? NodeRole.WORKER : NodeRole.MANAGER
     if (desiredRole === NodeRole.WORKER && this.#isLastKnownManager(node)) return
     const request = { reference: node.nodeId, version: stored.meta?.version, spec: { ...stored.spec, desiredRole } }
-    this.#wanted.delete(node)
+    this.#desired.delete(node)
     if (!(await this.scene.drive(leader.ask(ControlService.updateNode, request)))) return
-    this.#wanted.set(node, desiredRole)
+    this.#desired.set(node, desiredRole)
     this.#note(desiredRole === NodeRole.MANAGER ? 'promoted' : 'demoted', node)
   }
 
@@ -130,7 +130,7 @@ class RolesRun {
     this.#note('recovered', survivor)
     for (const node of this.#nodes.filter((each) => each !== survivor)) {
       if (node.process.member) node.crash(true)
-      this.#wanted.set(node, NodeRole.WORKER)
+      this.#desired.set(node, NodeRole.WORKER)
     }
     scene.checkers.resetHistory()
     scene.recoveredAtMs = survivor.process.member.recoveredAtMs = scene.clock.wallMs()
@@ -166,7 +166,7 @@ class RolesRun {
     const leader = this.scene.leader()
     if (!leader?.manager) return 'has no leader'
     const { spec, status } = this.scene.viewOf(leader).get('node', node.nodeId) ?? {}
-    if (spec === undefined || spec.desiredRole !== (this.#wanted.get(node) ?? spec.desiredRole))
+    if (spec === undefined || spec.desiredRole !== (this.#desired.get(node) ?? spec.desiredRole))
       return 'has lost the role that the user gave it'
     if (!node.isUp || node.isDiskFull || this.scene.cut.size > 0 || status?.state !== NodeState.READY)
       return 'is not ready'

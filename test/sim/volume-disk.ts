@@ -59,7 +59,7 @@ export class SimVolumeDisk {
     for (const { name, users } of this.live.values()) if (users.delete(taskId)) this.#changed(name)
   }
 
-  /** @param later runs an action after the disk's latency, unless the process has ended by then */
+  /** @param later runs an action after the disk's latency, unless the process has exited by then */
   open(later: <T>(action: () => T) => Promise<T>): ClusterDisk {
     const find = (name: string): LiveVolume | undefined => {
       const volume = this.live.get(name)

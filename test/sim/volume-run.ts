@@ -234,14 +234,15 @@ class VolumesRun implements DataObserver {
     return await this.scene.drive(worker.start())
   }
 
-  /** Runs a machine for a while on a snapshot of its disk, if the store knows a later one. Then it gets the right disk. */
+  /**
+   * Runs a machine for a while on a snapshot of its disk, if the store knows a later one. Then it gets the right disk.
+   */
   async #setBack(): Promise<boolean> {
     const { scene } = this
     const stored = scene.pick(this.#read((view) => [...view.list('volume')]) ?? [])
     const worker = this.workerOf(stored?.nodeId ?? '')
     const volume = worker?.disk.live.get(stored?.name ?? '')
-    if (worker?.place.isUp !== true || volume?.earlier === undefined || volume.dataId !== stored?.secretHash)
-      return false
+    if (worker?.place.isUp !== true || volume?.earlier === undefined || volume.dataId !== stored?.dataId) return false
     if (volume.earlier.generation >= stored.generation) return false
     const { marks, generation, fingerprint, earlier } = volume
     worker.crash(true)
@@ -268,7 +269,9 @@ class VolumesRun implements DataObserver {
     return true
   }
 
-  /** Ends all faults, and sometimes recovers the cluster from one manager. Every slot must then run again, on its data. */
+  /**
+   * Ends all faults, and sometimes recovers the cluster from one manager. Every slot must then run again, on its data.
+   */
   async #heal(): Promise<void> {
     const { scene } = this
     await this.#restartAll()
@@ -302,7 +305,7 @@ class VolumesRun implements DataObserver {
     for (const { nodeId, disk } of this.scene.workers) {
       if (disk.staged.size > 0) return `${nodeId} keeps a staged volume`
       for (const { name, dataId, lock } of disk.live.values())
-        if (lock !== undefined || !volumes.some((volume) => volume.secretHash === dataId && volume.nodeId === nodeId))
+        if (lock !== undefined || !volumes.some((volume) => volume.dataId === dataId && volume.nodeId === nodeId))
           return `${nodeId} keeps ${name}, which is locked or unknown`
     }
     return this.checkers.whyUnsettled(view, this.scene.workers)

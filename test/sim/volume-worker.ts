@@ -161,7 +161,9 @@ export class VolumeWorker extends SimWorker {
     }
   }
 
-  /** Unlike the real owner, this one does not check that it has locked the volume. So the phases alone must be right. */
+  /**
+   * Unlike the real owner, this one does not check that it has locked the volume. So the phases alone must be right.
+   */
   #operator(clock: Clock): VolumeOperator {
     const { random, wires } = this.#around
     const copy = async ({ volume, staged, signal }: VolumeJob, longestMs: number): Promise<void> => {
@@ -169,8 +171,8 @@ export class VolumeWorker extends SimWorker {
       const owner = this.#observer.workerOf(volume.nodeId)
       const source = owner?.disk.live.get(volume.name)
       const isReachable = owner?.place.isUp === true && wires.passage(this.place.name, owner.place.name) !== undefined
-      const isCurrent = source?.dataId === volume.secretHash && source.generation >= volume.generation
-      if (!isReachable || !isCurrent) throw unavailable('node-unreachable', 'no answer')
+      const isCurrent = source?.dataId === volume.dataId && source.generation >= volume.generation
+      if (!isReachable || !isCurrent) throw unavailable('node-unreachable', 'no response')
       const marks = new Map(source.marks)
       await sleep(clock, random.below(longestMs), signal)
       const target = this.disk.staged.get(staged.dataId)
@@ -193,7 +195,7 @@ export class VolumeWorker extends SimWorker {
     if (latencyMs !== undefined)
       this.#around.clock.after(random.below(20) === 0 ? random.below(20_000) : latencyMs, send)
     await sleep(clock, 10)
-    if (latencyMs === undefined) throw unavailable('no-manager', 'no manager answers')
+    if (latencyMs === undefined) throw unavailable('no-manager', 'no manager responds')
   }
 }
 

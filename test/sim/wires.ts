@@ -29,7 +29,7 @@ export class Place {
 /** Returns the latency between two machines in milliseconds, or undefined while the link is cut. */
 export type Passage = (from: string, to: string) => number | undefined
 
-/** Time until an unanswered segment is sent again, and time until the connection is abandoned. */
+/** Time until an unacknowledged segment is sent again, and time until the connection is abandoned. */
 const RETRANSMIT_MS = 150
 const BREAKS_AFTER_MS = 5_000
 
@@ -57,7 +57,7 @@ export class Wires {
     return wire.near as unknown as SimChannel<In, Out>
   }
 
-  /** Call this when a process ends. A running kernel resets its connections; a machine without power sends nothing. */
+  /** Call this when a process exits. A running kernel resets its connections; a machine without power sends nothing. */
   ended(place: Place): void {
     for (const wire of [...this.#wires]) wire.ended(place)
   }

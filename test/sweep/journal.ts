@@ -1,4 +1,6 @@
-/** The directory with the plans, results and logs of a sweep. A later run with the same directory continues the sweep. */
+/**
+ * The directory with the plans, results and logs of a sweep. A later run with the same directory continues the sweep.
+ */
 import { appendFileSync, copyFileSync, existsSync, mkdirSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import type { TestHost } from '../kit/cluster.ts'

@@ -1,7 +1,7 @@
 /**
  * Installs a release with apt-get, runs a service, upgrades it under a running container, and purges it.
- * scripts/test-systems.sh sets ESSAIM_TEST_SYSTEM to the root of the system, and ESSAIM_TEST_RELEASE to the directory that
- * `npm run release` has written.
+ * scripts/test-systems.sh sets ESSAIM_TEST_SYSTEM to the root of the system, and ESSAIM_TEST_RELEASE to the directory
+ * that `npm run release` has written.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -57,11 +57,13 @@ test('the checksums of a release are signed, and each package has the programs o
     sha256sum --check SHA256SUMS`
   const checked = execFileSync('sh', ['-ec', script], { cwd: RELEASE, encoding: 'utf8', stdio: 'pipe' })
   assert.equal(checked.match(/: OK$/gm)?.length, 7)
-  // Byte 18 of an ELF file names its processor.
-  const processor = `--to-command='od -An -tu1 -j18 -N1; cat >/dev/null' --wildcards '*.node' '*/bin/node'`
+  // Byte 18 of an ELF file names its architecture.
+  const printArchitecture = `--to-command='od -An -tu1 -j18 -N1; cat >/dev/null' --wildcards '*.node' '*/bin/node'`
   for (const [architecture, code] of Object.entries({ amd64: '62', arm64: '183' })) {
     const file = `$(sed -n 's/^Filename: \\(.*essaim_.*\\)/\\1/p' dists/stable/main/binary-${architecture}/Packages)`
-    const codes = execFileSync('sh', ['-ec', `dpkg-deb --fsys-tarfile ${file} | tar -x ${processor}`], { cwd: RELEASE })
+    const codes = execFileSync('sh', ['-ec', `dpkg-deb --fsys-tarfile ${file} | tar -x ${printArchitecture}`], {
+      cwd: RELEASE,
+    })
     assert.deepEqual(new Set(codes.toString().match(/\d+/g)), new Set([code]), architecture)
   }
 })
@@ -87,9 +89,9 @@ test('a release can be installed with apt-get, used, upgraded and removed', asyn
   await machine.run('essaim system check')
   await machine.run('essaim swarm init --advertise-addr 192.0.2.11; /usr/lib/essaim/deploy/examples/demo-image.sh')
   await machine.run('essaim stack deploy --detach=false --compose-file /usr/lib/essaim/deploy/examples/demo.yaml demo')
-  const answers = (): Promise<string> =>
+  const fetchResponses = (): Promise<string> =>
     all.network.runOutside(['curl', '--silent', '--max-time', '3', 'http://192.0.2.11:8080/'])
-  assert.match(await answers(), /^task demo_web\.\d\.\w+ on node m1 answers client 192\.0\.2\.1$/m)
+  assert.match(await fetchResponses(), /^task demo_web\.\d\.\w+ on node m1 serves client 192\.0\.2\.1$/m)
   assert.match(
     await machine.run('essaim run --rm --memory 32m --cpus 0.5 essaim/demo:1 cat /proc/self/status'),
     /^Seccomp:\t2$/m,
@@ -101,7 +103,7 @@ test('a release can be installed with apt-get, used, upgraded and removed', asyn
   await machine.run('DEBIAN_FRONTEND=noninteractive apt-get install --yes --reinstall essaim 2>&1')
   await machine.start()
   assert.equal(await machine.run(pids), before)
-  assert.match(await answers(), /^task demo_web/m)
+  assert.match(await fetchResponses(), /^task demo_web/m)
   await machine.stop()
   await machine.run('apt-get purge --yes essaim 2>&1; test ! -e /var/lib/essaim/containers; test ! -e /usr/lib/essaim')
 })

@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import type { Labels } from '../../src/shared/http-routes/index.ts'
 import { startApplication } from '../integration/ingress/application.ts'
 import { TASK_PORT } from '../kit/http-proxy.ts'
-import { compare, differences, ENTRY_POINTS, OUTSIDE, withBoth, type Request, type SetUp } from './proxies.ts'
+import { compare, differences, ENTRY_POINTS, OUTSIDE, withBoth, type Request, type Setup } from './proxies.ts'
 
 const REFERENCE = readFileSync(new URL('../../docs/reference/http-labels.md', import.meta.url), 'utf8')
 const LOGIN_PORT = 9_091
@@ -22,7 +22,7 @@ const login = createServer(({ headers }, response) => {
 await once(login.listen(LOGIN_PORT).unref(), 'listening')
 
 interface Case extends Request {
-  /** The status that Essaim must give. It keeps a case from passing because both proxies answer 404. */
+  /** The status that Essaim must give. It keeps a case from passing because both proxies respond with 404. */
   readonly status: number
   /** For a known difference: words from its row in the reference of labels. */
   readonly differs?: string
@@ -34,13 +34,13 @@ const get = (url: string, status = 200, more: Partial<Case> = {}): Case => ({
   ...more,
 })
 
-function both(name: string, setUp: SetUp, cases: readonly Case[]): void {
+function both(name: string, setup: Setup, cases: readonly Case[]): void {
   test(name, async () => {
-    const faults = (await compare(setUp, cases)).flatMap(({ request, traefik, essaim }) => {
+    const faults = (await compare(setup, cases)).flatMap(({ request, traefik, essaim }) => {
       const found = differences(traefik, essaim)
       const { status, differs } = request
       const lines = [
-        ...(essaim.status === status ? [] : [`Essaim answers ${essaim.status}`]),
+        ...(essaim.status === status ? [] : [`Essaim responds with ${essaim.status}`]),
         ...(differs === undefined ? found : []),
         ...(differs !== undefined && found.length === 0 ? ['there is no difference'] : []),
         ...(differs !== undefined && !REFERENCE.includes(differs)
@@ -53,7 +53,9 @@ function both(name: string, setUp: SetUp, cases: readonly Case[]): void {
   })
 }
 
-/** Returns a service for the host `<name>.test`. The keys of `options` are `<type>.<option>`; each type is a middleware. */
+/**
+ * Returns a service for the host `<name>.test`. The keys of `options` are `<type>.<option>`; each type is a middleware.
+ */
 function guarded(name: string, options: Labels, rule = `Host(\`${name}.test\`)`): Record<string, Labels> {
   const own = (key: string): string => `${name}-${key.split('.')[0]}`
   const labels = Object.entries(options).map(([key, value]) => [`middlewares.${own(key)}.${key}`, value] as const)
@@ -297,7 +299,7 @@ const pages = (status: string, query: string): Labels => ({
 })
 
 both(
-  'error pages replace the answers of tasks and of later middlewares',
+  'error pages replace the responses of tasks and of later middlewares',
   {
     services: {
       login: {},
@@ -471,7 +473,7 @@ both(
   ],
 )
 
-test('a burst below the average limits the requests at once', async () => {
+test('a burst below the average limits the requests in a burst', async () => {
   const services = guarded('app', { 'ratelimit.average': '100', 'ratelimit.period': '10h', 'ratelimit.burst': '3' })
   const { traefik, essaim } = await withBoth({ services }, async (send) => {
     const statuses: number[] = []

@@ -226,7 +226,7 @@ function knownDifference({ url }: Request, traefik: Outcome, essaim: Outcome): s
   const isRestEmpty = traefik.received?.headers['x-forwarded-prefix'] !== undefined || /\/\.(\?|$)/.test(url)
   if (isRestEmpty && differences(trimmed(traefik), trimmed(essaim)).length === 0) return 'nothing remains of a path'
   const isAdded = (line: string): boolean => /^\.headers\.(x-c|strict-transport-security): Traefik undefined/.test(line)
-  if (essaim.received === undefined && rest.every(isAdded)) return 'an answer of the proxy itself'
+  if (essaim.received === undefined && rest.every(isAdded)) return 'a response of the proxy itself'
   const [replaced, last] = [traefik, essaim].map(({ received }) => String(received?.headers['x-replaced-path']))
   const isLast = rest.length === 1 && rest[0]!.includes('x-replaced-path') && replaced!.endsWith(`, ${last}`)
   return isLast ? '`X-Replaced-Path`' : undefined

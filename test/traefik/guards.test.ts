@@ -1,6 +1,6 @@
 /**
- * Generated entry points, guards and clients. Essaim serves more than Traefik, so the answers are not compared: a request
- * must only not reach a task if Traefik would stop it. `ROUNDS` and `SEED` come from scripts/test-traefik.sh.
+ * Generated entry points, guards and clients. Essaim serves more than Traefik, so the responses are not compared: a
+ * request must only not reach a task if Traefik would stop it. `ROUNDS` and `SEED` come from scripts/test-traefik.sh.
  */
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import type { Labels } from '../../src/shared/http-routes/index.ts'
 import { startApplication } from '../integration/ingress/application.ts'
-import { compare, type Outcome, type Request, type SetUp } from './proxies.ts'
+import { compare, type Outcome, type Request, type Setup } from './proxies.ts'
 
 const ROUNDS = Number(process.env['ROUNDS'] ?? 10)
 const SEED = Number(process.env['SEED'] ?? 1)
@@ -47,7 +47,7 @@ const router = fc.record({
   guard: fc.option(one(...GUARDS), { freq: 2 }),
 })
 
-const setUp: fc.Arbitrary<SetUp> = fc
+const setup: fc.Arbitrary<Setup> = fc
   .record({
     web: entryPoint(':80', one(false), one(false, false, false, true)),
     websecure: entryPoint(':443', one(false, false, true), one(false)),
@@ -104,7 +104,7 @@ const isRefused = ({ status }: Outcome): boolean => status === 401 || status ===
 
 for (let seed = SEED; seed < SEED + ROUNDS; seed += 1) {
   test(`no generated request passes by a guard that Traefik applies (seed ${seed})`, async () => {
-    const [sampled] = fc.sample(setUp, { seed, numRuns: 1 })
+    const [sampled] = fc.sample(setup, { seed, numRuns: 1 })
     const generated = seed % 2 === 0 ? { ...sampled!, ...NOT_IMPORTED } : sampled!
     const results = await compare(generated, fc.sample(visit, { seed, numRuns: VISITS }).flat())
     const labelsOf = ({ received }: Outcome) => generated.services[`r${Number(received?.task.split('.')[3]) - 1}`] ?? {}

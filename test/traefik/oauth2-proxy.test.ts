@@ -1,4 +1,7 @@
-/** The recipe from oauth2-proxy's manual, with the real oauth2-proxy: `errors` shows its form for the 401 of `forwardauth`. */
+/**
+ * The recipe from oauth2-proxy's manual, with the real oauth2-proxy: `errors` shows its form for the 401 of
+ * `forwardauth`.
+ */
 // Needs: oauth2-proxy
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'

@@ -1,5 +1,5 @@
 /**
- * Gives one set-up to a real Traefik and to Essaim's proxy, one after the other on ports 80 and 443, and records what
+ * Gives one setup to a real Traefik and to Essaim's proxy, one after the other on ports 80 and 443, and records what
  * each does with the same requests. It needs a machine of its own (test/kit/own-machine.sh).
  */
 // Needs: haproxy traefik
@@ -14,9 +14,9 @@ import { stringify } from 'yaml'
 import { readTraefikFile } from '../../src/cli/traefik-files.ts'
 import { addImport, importedService, type Labels } from '../../src/shared/http-routes/index.ts'
 import { eventually } from '../kit/cluster.ts'
-import { routed, TestProxy, visit, type Answer, type TestService } from '../kit/http-proxy.ts'
+import { routed, TestProxy, visit, type ProxyResponse, type TestService } from '../kit/http-proxy.ts'
 
-export interface SetUp {
+export interface Setup {
   /** The labels of each service, without `traefik.http.`. The n-th service has one task, at 127.0.1.n. */
   readonly services: Readonly<Record<string, Labels>>
   /** Traefik's static configuration, and its dynamic file. Essaim imports both. */
@@ -40,7 +40,7 @@ export interface Request {
 export interface Outcome {
   readonly status: number
   readonly headers: IncomingHttpHeaders
-  /** Undefined if no task of test/integration/ingress/application.ts has answered. */
+  /** Undefined if no task of test/integration/ingress/application.ts has responded. */
   readonly received: { readonly task: string; readonly url: string; readonly headers: IncomingHttpHeaders } | undefined
 }
 
@@ -59,11 +59,11 @@ export const ENTRY_POINTS = { web: { address: ':80' }, websecure: { address: ':4
 
 /** Runs the visits against both proxies. */
 export async function withBoth<T>(
-  setUp: SetUp,
+  setup: Setup,
   visits: (send: Send) => Promise<T>,
 ): Promise<{ traefik: T; essaim: T }> {
   const services = Object.entries({
-    ...setUp.services,
+    ...setup.services,
     ready: { 'routers.ready.priority': '100000', 'routers.ready.tls': 'true' },
   }).map(([name, labels], at) => routed(name, labels, { addresses: [`127.0.1.${at + 1}`] }))
   const hosts = services.map(({ name, addresses }) => `${addresses.join()} ${name}\n`)
@@ -73,12 +73,12 @@ export async function withBoth<T>(
   const all = {
     global,
     entryPoints: ENTRY_POINTS,
-    ...setUp.static,
+    ...setup.static,
     providers: { ...providers, providersThrottleDuration: 0 },
   }
   writeFileSync(file('traefik.yml'), stringify(all))
-  writeFileSync(file('dynamic.yml'), stringify(setUp.dynamic ?? {}))
-  return { traefik: await withTraefik(services, visits), essaim: await withEssaim(setUp, services, visits) }
+  writeFileSync(file('dynamic.yml'), stringify(setup.dynamic ?? {}))
+  return { traefik: await withTraefik(services, visits), essaim: await withEssaim(setup, services, visits) }
 }
 
 async function withTraefik<T>(services: readonly TestService[], visits: (send: Send) => Promise<T>): Promise<T> {
@@ -128,7 +128,7 @@ async function serveLabels(services: readonly TestService[]): Promise<Server> {
 }
 
 async function withEssaim<T>(
-  { withoutImport }: SetUp,
+  { withoutImport }: Setup,
   services: readonly TestService[],
   visits: (send: Send) => Promise<T>,
 ): Promise<T> {
@@ -167,15 +167,15 @@ const OWN_TEXT = ['content-type', 'x-content-type-options', 'cache-control']
 const without = (headers: IncomingHttpHeaders, names: readonly string[]): IncomingHttpHeaders =>
   Object.fromEntries(Object.entries(headers).filter(([name]) => !CONNECTION.includes(name) && !names.includes(name)))
 
-function toOutcome({ status, headers, body }: Answer): Outcome {
+function toOutcome({ status, headers, body }: ProxyResponse): Outcome {
   if (!body.startsWith('{"task"')) return { status, headers: without(headers, OWN_TEXT), received: undefined }
   const { task, url, headers: sent } = JSON.parse(body) as NonNullable<Outcome['received']>
   return { status, headers: without(headers, []), received: { task, url, headers: without(sent, ADDED) } }
 }
 
 /** Sends the requests one after the other, and returns the two outcomes of each. */
-export async function compare<R extends Request>(setUp: SetUp, requests: readonly R[]) {
-  const { traefik, essaim } = await withBoth(setUp, async (send) => {
+export async function compare<R extends Request>(setup: Setup, requests: readonly R[]) {
+  const { traefik, essaim } = await withBoth(setup, async (send) => {
     const outcomes: Outcome[] = []
     for (const request of requests) outcomes.push(await send(request))
     return outcomes

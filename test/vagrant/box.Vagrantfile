@@ -1,6 +1,6 @@
 # Comes with the box that build-box.sh makes: it has no boot loader, and its machines run without KVM.
 Vagrant.configure('2') do |config|
-  # An emulated processor takes its time.
+  # An emulated CPU takes its time.
   config.vm.boot_timeout = 900
   config.ssh.connect_timeout = 60
   # The machines' network ends in this one: a key of their own would cost each of them a minute.

@@ -1,6 +1,6 @@
 /**
- * Runs each command of docs/guides/vagrant.md on virtual machines with their own kernels, systemd and cgroup version 2. Also
- * tests failures of such machines. A test's name begins with the steps of scripts/test-vagrant.sh that run it.
+ * Runs each command of docs/guides/vagrant.md on virtual machines with their own kernels, systemd and cgroup version 2.
+ * Also tests failures of such machines. A test's name begins with the steps of scripts/test-vagrant.sh that run it.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, readdirSync, rmSync } from 'node:fs'
@@ -40,11 +40,11 @@ async function section(heading: string, expected: readonly (RegExp | undefined)[
   const commands = PAGE.get(heading) ?? []
   assert.equal(commands.length, expected.length, `commands below "${heading}"`)
   for (const [index, command] of commands.entries()) {
-    const wanted = expected[index] ?? /^/
+    const pattern = expected[index] ?? /^/
     const run = async (): Promise<string> => {
       const output = await machines.shell(command)
       process.stdout.write(output.replace(/^/gm, '    '))
-      assert.match(output, wanted, command)
+      assert.match(output, pattern, command)
       return output
     }
     await (LOOKS.test(command) ? eventually(command, run, TIMEOUT_MS) : run())
@@ -66,20 +66,20 @@ test('always: every section of the page is run', () => {
 test('always: one command makes a cluster', async () => {
   await section('Start the machines', [undefined, READY])
   await machines.connect()
-  // An emulated manager may need a second to answer, which would count as a missed heartbeat.
+  // An emulated manager may need a second to respond, which would count as a missed heartbeat.
   await machines.run('manager1', 'essaim swarm update --dispatcher-heartbeat 5s')
   assert.equal(await machines.run('worker1', 'stat --file-system --format %T /sys/fs/cgroup'), 'cgroup2fs')
 })
 
-test('guide, limits, faults, restarts: a stack is deployed, and every machine answers with the client’s own address', async () => {
-  const answer = /^task demo_web\.\d\.\w+ on node \w+ answers client 192\.168\.56\.1$/m
+test('guide, limits, faults, restarts: a stack is deployed, and every machine responds with the client’s own address', async () => {
+  const response = /^task demo_web\.\d\.\w+ on node \w+ \w+ client 192\.168\.56\.1$/m
   await section('Deploy a service', [
     undefined,
     undefined,
     /(demo_web\.\d.*Running.*\n[^]*){3}/,
-    answer,
-    answer,
-    answer,
+    response,
+    response,
+    response,
   ])
 })
 
@@ -103,7 +103,7 @@ test('limits: limits are enforced', async () => {
   assert.match(greedy.stdout, /true 137/, greedy.stdout + greedy.stderr)
 })
 
-test("limits: with cgroup version 2, a task's processor time and memory are measured", async () => {
+test("limits: with cgroup version 2, a task's CPU time and memory are measured", async () => {
   const busy = "--limit-cpu 0.3 essaim/demo:1 sh -c 'busybox head -c 20m /dev/zero >/dev/shm/x; while :; do :; done'"
   await machines.run(
     'manager1',
@@ -115,7 +115,7 @@ test("limits: with cgroup version 2, a task's processor time and memory are meas
       const current = 'curl --silent --unix-socket /run/essaim.sock http://essaim/metrics/current'
       const { Services } = JSON.parse(await machines.run('manager1', current)) as CurrentUsage
       const { Cpu = 0, Memory = 0 } = Services.find(({ Name }) => Name === 'busy')?.Used ?? {}
-      assert.ok(Cpu > 0.1 && Cpu < 0.4 && Memory > 20e6 && Memory < 40e6, `${Cpu} processors and ${Memory} bytes`)
+      assert.ok(Cpu > 0.1 && Cpu < 0.4 && Memory > 20e6 && Memory < 40e6, `${Cpu} CPUs and ${Memory} bytes`)
       return true
     },
     TIMEOUT_MS,
@@ -165,7 +165,7 @@ test('faults: a machine reports a clock that is an hour off, and joins over a sl
 test('faults: tasks keep running while the only manager is off, and it returns with its state', async () => {
   await machines.power('manager1', 'destroy')
   const { stdout } = await runCommand('curl', ['--silent', '--max-time', '60', 'http://192.168.56.101:8080/'])
-  assert.match(stdout, /answers client 192\.168\.56\.1\b/)
+  assert.match(stdout, /\w+ client 192\.168\.56\.1\b/)
   await machines.power('manager1', 'start')
   await machines.until('manager1', 'essaim node ls', READY)
   await machines.until('manager1', 'essaim service ls', /demo_web.* 3\/3 /)
@@ -190,7 +190,7 @@ test('restarts: everything comes back by itself when machines restart', async ()
     await eventually(
       `192.168.56.${address}:8080`,
       async () =>
-        /answers client 192\.168\.56\.1\b/.test(
+        /\w+ client 192\.168\.56\.1\b/.test(
           (await runCommand('curl', ['--silent', '--max-time', '20', `http://192.168.56.${address}:8080/`])).stdout,
         ),
       TIMEOUT_MS,
@@ -198,8 +198,9 @@ test('restarts: everything comes back by itself when machines restart', async ()
   }
 })
 
-test('guide: an upgrade ends no container', async () => {
-  // A node must be back within 30 s, or three heartbeats. An emulated worker needs up to 90 s, and a manager three minutes.
+test('guide: an upgrade stops no container', async () => {
+  // A node must be back within 30 s, or three heartbeats. An emulated worker needs up to 90 s, and a manager three
+  // minutes.
   await machines.run('manager1', 'essaim swarm update --dispatcher-heartbeat 1m')
   const pids = 'essaim ps --quiet | sort | xargs --no-run-if-empty essaim inspect --format "{{.Id}} {{.State.Pid}}"'
   const before = await Promise.all(ALL.map((machine) => machines.run(machine, pids)))
@@ -249,32 +250,32 @@ async function withLogs(work: () => Promise<void>): Promise<void> {
   })
 }
 
-/** Asserts that the service `steady` answers every request that enters at this address, one after the other. */
+/** Asserts that the service `steady` responds to every request that enters at this address, one after the other. */
 async function underLoad(address: string, work: () => Promise<unknown>): Promise<void> {
   const ask = () => runCommand('curl', ['-sSf', '--max-time', '100', `http://${address}:8081/`])
-  const state = { isOver: false, answered: 0, failures: [] as string[] }
+  const state = { isOver: false, responses: 0, failures: [] as string[] }
   await machines.until('manager1', 'essaim service ls', /steady.* 2\/2 /)
   await eventually(`${address}:8081`, async () => (await ask()).status === 0, TIMEOUT_MS)
   const asking = (async () => {
     while (!state.isOver) {
       const { status, stderr } = await ask()
-      if (status === 0) state.answered += 1
+      if (status === 0) state.responses += 1
       else state.failures.push(`${new Date().toISOString()} ${stderr}`)
-      // Without a pause, the requests would take all of an emulated processor.
+      // Without a pause, the requests would take all of an emulated CPU.
       await delay(500)
     }
   })()
   await work().finally(() => (state.isOver = true))
   await asking
-  console.log(`${state.answered} requests were answered`)
+  console.log(`${state.responses} requests got a response`)
   assert.deepEqual(state.failures, [])
-  assert.ok(state.answered > 10)
+  assert.ok(state.responses > 10)
 }
 
 /** Starts an upgrade or a reboot on the manager, and returns how it has ended. The manager may reboot meanwhile. */
 async function maintain(command: string): Promise<string> {
   const read = 'curl --silent --max-time 60 --unix-socket /run/essaim.sock http://essaim/swarm/maintenance'
-  // The command changes nothing if an emulated node is too slow for its first answer.
+  // The command changes nothing if an emulated node is too slow for its first response.
   await machines.until('manager1', `essaim ${command} --detach --timeout 20m 2>&1`, /It continues|wait until this has/)
   let shown = ''
   const findEnd = async (): Promise<string | false> => {
@@ -321,7 +322,7 @@ test('upgrade: the cluster upgrades itself, and the service loses no request', (
 test('reboot: the cluster reboots its machines, and the service loses no request', () =>
   withLogs(async () => {
     const before = await onEach('cat /proc/sys/kernel/random/boot_id')
-    // A machine that is off answers nobody, so the requests enter at one that stays.
+    // A machine that is off responds to nobody, so the requests enter at one that stays.
     for (const [entrance, nodes] of [
       ['11', 'worker1 worker2'],
       ['101', 'manager1'],

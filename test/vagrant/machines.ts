@@ -35,7 +35,7 @@ export class Machines {
   async connect(): Promise<void> {
     writeFileSync(this.#configuration, await this.shell('vagrant ssh-config 2>/dev/null || true'))
     for (const [, machine = ''] of readFileSync(this.#configuration, 'utf8').matchAll(/^Host (.+)$/gm)) {
-      // One connection for all commands: an emulated processor takes seconds for each handshake.
+      // One connection for all commands: an emulated CPU takes seconds for each handshake.
       spawn('ssh', [...this.#options, '-o', 'ControlMaster=yes', '-N', machine], { stdio: 'ignore' }).unref()
     }
   }

@@ -1,4 +1,7 @@
-/** Attacks a limit of the whole kernel, so it runs only in the virtual machine: `npm run test:vm -- test/vm/epoll.test.ts`. */
+/**
+ * Attacks a limit of the whole kernel, so it runs only in the virtual machine:
+ * `npm run test:vm -- test/vm/epoll.test.ts`.
+ */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'

@@ -7,7 +7,7 @@
  *
  * `-- --debian-13 amd64|arm64` boots a whole other system with the package instead: see debian-13/boot.sh.
  *
- * Without KVM, or with ESSAIM_VM=emulated, the processor is emulated. This is 10 to 30 times slower.
+ * Without KVM, or with ESSAIM_VM=emulated, the CPU is emulated. This is 10 to 30 times slower.
  */
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -134,17 +134,18 @@ async function boot(version: string, directory: string): Promise<number> {
     if (files.exitCode !== null) throw new Error(`virtiofsd ended: ${said}`)
     await new Promise((done) => setTimeout(done, 20))
   }
-  const processor = hasKvm() ? ['-accel', 'kvm', '-cpu', 'host', '-smp', '2'] : EMULATED_CPU
+  const cpuOptions = hasKvm() ? ['-accel', 'kvm', '-cpu', 'host', '-smp', '2'] : EMULATED_CPU
   const machine = spawn(
     'qemu-system-x86_64',
     [
-      ...processor,
+      ...cpuOptions,
       ...['-M', 'q35,smm=off', '-m', String(MEMORY_MIB), '-display', 'none', '-no-reboot', '-nodefaults'],
       ...['-object', `memory-backend-memfd,id=memory,size=${MEMORY_MIB}M,share=on`, '-numa', 'node,memdev=memory'],
       ...['-chardev', `socket,id=files,path=${socket}`, '-device', 'vhost-user-fs-pci,chardev=files,tag=outside'],
       ...['-serial', 'stdio', '-serial', `file:${join(directory, 'status')}`, '-device', 'virtio-rng-pci'],
       ...['-kernel', join(CACHE, 'boot', `vmlinuz-${version}`), '-initrd', initrd(version, directory)],
-      // On a busy host, the kernel's check of its timer would fail. Random addresses would make QEMU translate each process anew.
+      // On a busy host, the kernel's check of its timer would fail. Random addresses would make QEMU translate each
+      // process anew.
       ...['-append', `console=ttyS0 quiet panic=-1 no_timer_check mitigations=off norandmaps checkout=${CHECKOUT}`],
     ],
     { stdio: ['ignore', 'inherit', 'inherit'], env: { ...process.env, PATH } },

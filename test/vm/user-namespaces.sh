@@ -74,6 +74,6 @@ ip address add 192.0.2.11/24 dev outer
 check 'a swarm starts' . docker swarm init --advertise-addr 192.0.2.11 --dispatcher-heartbeat 60s
 check 'a stack is deployed' . essaim stack deploy --detach -c /tmp/compose.yaml shop
 check "its task has the stack's ids" '^0 1[0-9]{9} 1048576 777 67108864 0$' eventually report_from_task
-check 'it answers on its published port' 'visit [0-9]' eventually busybox wget -qO- http://192.0.2.11:8080/
+check 'it responds on its published port' 'visit [0-9]' eventually busybox wget -qO- http://192.0.2.11:8080/
 
 [ $failures = 0 ] || { tail -n 40 /tmp/essaimd.log; exit 1; }

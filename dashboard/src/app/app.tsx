@@ -61,7 +61,7 @@ function Banner() {
         </Notice>
       ) : error && loadedAtMs !== undefined ? (
         <Notice tone="warning">
-          <strong>The manager does not answer:</strong> {error.message}. What you see may be the state of{' '}
+          <strong>The manager does not respond:</strong> {error.message}. What you see may be the state of{' '}
           {formatTime(loadedAtMs)}. Trying again…
         </Notice>
       ) : (

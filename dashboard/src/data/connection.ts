@@ -39,7 +39,7 @@ async function readEvents(signal: AbortSignal): Promise<void> {
     for (const listener of listeners) listener(event)
 }
 
-/** Rejects when the cluster does not answer. */
+/** Rejects when the cluster does not respond. */
 async function keepPinging(signal: AbortSignal): Promise<void> {
   for (;;) {
     await sleep(PING_EVERY_MS)
@@ -53,7 +53,7 @@ async function reconnectUntil(stop: AbortSignal): Promise<void> {
   for (;;) {
     const attempt = new AbortController()
     const signal = AbortSignal.any([stop, attempt.signal])
-    // A manager that ends or refuses the stream still answers, for example when it has no majority.
+    // A manager that ends or refuses the stream still responds, for example when it has no majority.
     const isLost = await Promise.race([readEvents(signal), keepPinging(signal)]).then(
       () => false,
       (error: unknown) => !(error instanceof ApiError) || isConnectionError(error),

@@ -20,7 +20,7 @@ const FIRST_STREAM_MS = 500
 const KEEP_UNUSED_MS = 20_000
 
 export interface Live<T> {
-  /** The last answer. Undefined until the first one has come. */
+  /** The last response. Undefined until the first one has come. */
   readonly data?: T
   /** When `data` was loaded. */
   readonly loadedAtMs?: number
@@ -103,7 +103,7 @@ class Resource<T> {
       this.state.set({ data, loadedAtMs: Date.now() })
       return true
     } catch (failure) {
-      const error = signal.aborted ? new Error('the cluster has not answered in time') : (failure as Error)
+      const error = signal.aborted ? new Error('the cluster has not responded in time') : (failure as Error)
       if (before.data === undefined || !isConnectionError(error)) this.state.set({ ...before, error })
       return false
     }

@@ -4,7 +4,7 @@ import { useContext } from 'preact/hooks'
 import { ROLES, type UserRole, type UserSpecJson } from '../../../src/shared/api-types/users.ts'
 import { useLive } from './live.ts'
 
-/** Returns undefined until the answer has come. */
+/** Returns undefined until the response has come. */
 export const useUser = (): UserSpecJson | undefined => useLive('GET /whoami', { everyMs: 60_000 }).data?.Spec
 
 export const hasRole = (user: UserSpecJson | undefined, role: UserRole): boolean =>
@@ -22,7 +22,9 @@ export function useMay(role: UserRole, stack?: string): boolean {
   return onlyViews ? role === 'viewer' : hasRole(user, role)
 }
 
-/** Returns the stack whose deployers may open a shell on this page. For a preview, that is the stack of its repository. */
+/**
+ * Returns the stack whose deployers may open a shell on this page. For a preview, that is the stack of its repository.
+ */
 export function useShellStack(): string | undefined {
   const stack = useContext(PageStack)
   const previews = useLive('GET /whoami', { everyMs: 60_000 }).data?.Previews ?? {}

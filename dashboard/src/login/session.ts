@@ -11,11 +11,11 @@ async function post<Reply>(path: string, body: object): Promise<Reply> {
   const headers = { 'Content-Type': 'application/json' }
   const response = await fetch(path, { method: 'POST', headers, body: JSON.stringify(body) })
   const reply = (await response.json().catch(() => undefined)) as (Reply & { message?: string }) | undefined
-  if (!response.ok || reply === undefined) throw new Error(reply?.message ?? 'the cluster does not answer')
+  if (!response.ok || reply === undefined) throw new Error(reply?.message ?? 'the cluster does not respond')
   return reply
 }
 
-/** Exchanges the code of a link, or the answer of a passkey, for a session. Rejects with the reason. */
+/** Exchanges the code of a link, or the response of a passkey, for a session. Rejects with the reason. */
 export async function logIn(request: LoginRequest): Promise<void> {
   localStorage.setItem(KEY, (await post<LoginReply>('/login', request)).Token)
 }
@@ -39,7 +39,7 @@ export function explainPasskeyError(error: Error): never {
   throw new Error('the browser has used no passkey. It may have none for this site, or not trust its certificate')
 }
 
-/** Ends the session on the server if it answers, and in this browser in any case. */
+/** Ends the session on the server if it responds, and in this browser in any case. */
 export async function logOut(): Promise<void> {
   const token = readToken()
   await fetch('/logout', { method: 'POST', headers: { Authorization: `Bearer ${token}` } }).catch(() => undefined)

@@ -6,7 +6,7 @@ import './plots.css'
 const WIDTH = 72
 const HEIGHT = 16
 
-/** Returns the last half hour of processors and memory, for sparklines. */
+/** Returns the last half hour of CPU usage and memory, for sparklines. */
 export function useShapes(subject: Partial<SeriesParameters>): readonly Series[] {
   const query = { ...subject, since: '30m', points: 30, metrics: 'Cpu,Memory' }
   return useLive('GET /metrics/series', { query, everyMs: 60_000 }).data?.Series ?? []

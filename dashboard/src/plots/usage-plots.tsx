@@ -33,7 +33,10 @@ interface UsagePlotsProps {
   readonly onPick?: (atMs: number) => void
 }
 
-/** Shows the metrics of a service, stack or node on one time axis with its history. The parameter `range` says since when. */
+/**
+ * Shows the metrics of a service, stack or node on one time axis with its history. The parameter `range` says since
+ * when.
+ */
 export function UsagePlots({ by, name, historyName = name, levels = {}, onPick }: UsagePlotsProps) {
   const [chosen, setRange] = useParam('range')
   const since = Object.hasOwn(RANGES, chosen) ? chosen : DEFAULT_RANGE

@@ -35,7 +35,7 @@ const SERVICE_PROBLEMS: Partial<Record<Problem['Kind'], string>> = {
   'builder-missing': 'No builder',
   'git-drift': 'Changed by hand',
   'route-conflict': 'Route conflict',
-  'route-errors': 'Answers with errors',
+  'route-errors': 'Responds with errors',
   'route-lost': 'Lost a domain',
   'route-invalid': 'Route is invalid',
 }

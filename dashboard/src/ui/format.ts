@@ -9,7 +9,7 @@ export function formatBytes(bytes: number): string {
   return `${scale(bytes / 1024 ** power)} ${units[power] ?? ''}`
 }
 
-/** Formats a number of processor cores: `0.25 cores`. */
+/** Formats a number of CPU cores: `0.25 cores`. */
 export function formatCores(cores: number): string {
   if (cores > 0 && cores < 0.01) return '< 0.01 cores'
   return Number.isInteger(cores) ? formatCount(cores, 'core') : `${cores.toFixed(cores < 10 ? 2 : 1)} cores`

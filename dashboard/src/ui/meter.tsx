@@ -18,7 +18,7 @@ export function Meter({ label, used, reserved = 0, total, format }: MeterProps) 
   const toShare = (amount: number): number => (total > 0 ? amount / total : 0)
   const toWidth = (amount: number) => ({ width: `${Math.min(100, 100 * toShare(amount))}%` })
   const toPercent = (amount: number): string => `${Math.round(100 * toShare(amount))}%`
-  // Busy processors are no trouble.
+  // Busy CPUs are no trouble.
   const isNearlyFull = format === formatBytes && toShare(used ?? 0) > NEARLY_FULL
   const amounts = `${used === undefined ? 'Unknown' : format(used)} used, ${format(reserved)} reserved`
   return (

@@ -13,7 +13,7 @@ import {
   toBasePlaceholder,
   toPlaceholder,
   toShippedPlaceholder,
-} from '../../shared/base/built-images.ts'
+} from '../../shared/releases/built-images.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 
 type Json = ReleaseService['Spec']

@@ -1,6 +1,6 @@
 /** Converts the request for a release to the leader's call. */
 import { DependencyCondition, ReleaseService, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { WantedStack } from '../../../proto/gen/releases.ts'
+import { DesiredStack } from '../../../proto/gen/releases.ts'
 import type * as Json from '../../shared/api-types/releases.ts'
 import { MAX_RELEASE_SERVICES } from '../../shared/api-types/releases.ts'
 import { invalidArgument, naming } from '../../shared/base/errors.ts'
@@ -31,7 +31,7 @@ const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
  * @param version of the client's API
  * @throws invalid-argument; the fact `field` names the field
  */
-export function wantedStackFromJson(stack: string, sent: Json.SentRelease, version: number): WantedStack {
+export function desiredStackFromJson(stack: string, sent: Json.SentRelease, version: number): DesiredStack {
   const { Services = [], Networks = [], Secrets = [], Configs = [], Sources = [], Commit = '' } = sent
   if (Commit.length > MAX_COMMIT_LENGTH || /\p{C}/u.test(Commit))
     throw badRelease('Commit', `must be one line of at most ${MAX_COMMIT_LENGTH} characters`)
@@ -41,7 +41,7 @@ export function wantedStackFromJson(stack: string, sent: Json.SentRelease, versi
   const isKept = ({ External, Data }: Json.ReleaseFile): boolean => !External && Data === undefined
   const hasData = (file: Json.ReleaseFile): boolean => !file.External && !isKept(file)
   return {
-    ...WantedStack.create({ commit: Commit, prune: sent.Prune === true, dataFrom: sent.DataFrom ?? '' }),
+    ...DesiredStack.create({ commit: Commit, prune: sent.Prune === true, dataFrom: sent.DataFrom ?? '' }),
     services: services.flatMap((service) => toServices(service, sent.RegistryAuth ?? {}, version)),
     builds,
     variablesVersion: sent.VariablesVersion,

@@ -30,9 +30,9 @@ export class ApiProxy extends Agent {
     const call = this.#open(incoming.method, incoming.url, headers)
     response.once('close', () => response.writableFinished || call.destroy())
     incoming.pipe(call)
-    const [answer] = (await once(call, 'response').catch(failConnection)) as [IncomingMessage]
-    response.writeHead(answer.statusCode ?? 502, pick(answer.headers, RESPONSE_HEADERS)).flushHeaders()
-    await pipeline(answer, response)
+    const [upstream] = (await once(call, 'response').catch(failConnection)) as [IncomingMessage]
+    response.writeHead(upstream.statusCode ?? 502, pick(upstream.headers, RESPONSE_HEADERS)).flushHeaders()
+    await pipeline(upstream, response)
   }
 
   /** Starts an exec with a terminal, and returns its raw connection. */
@@ -45,7 +45,7 @@ export class ApiProxy extends Agent {
         reject(permissionDenied('exec-refused', 'the exec was not started', { facts: { status } }))
         call.destroy()
       })
-      call.once('upgrade', (_answer, socket, head) => {
+      call.once('upgrade', (_response, socket, head) => {
         if (head.length > 0) socket.unshift(head)
         resolve(socket)
       })
@@ -53,7 +53,7 @@ export class ApiProxy extends Agent {
   }
 
   #open(method: string | undefined, path: string | undefined, headers: OutgoingHttpHeaders): ClientRequest {
-    // After the answer has begun, its stream reports the errors.
+    // After the response has begun, its stream reports the errors.
     return request({ agent: this, host: 'docker', method, path, headers }).on('error', () => undefined)
   }
 
@@ -71,5 +71,5 @@ export class ApiProxy extends Agent {
 }
 
 function failConnection(error: unknown): never {
-  throw unavailable('no-engine', `the cluster does not answer: ${messageOf(error)}`, { facts: { status: 502 } })
+  throw unavailable('no-engine', `the cluster does not respond: ${messageOf(error)}`, { facts: { status: 502 } })
 }

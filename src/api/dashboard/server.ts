@@ -86,7 +86,7 @@ class OpenCalls {
 export function createDashboardServer(backend: DashboardBackend): Server {
   const proxy = new ApiProxy(() => backend.connect())
   const calls = new OpenCalls()
-  const answer = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
+  const respond = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const { method, url = '', headers } = request
     const isCall = method !== 'GET' || API_PATH.test(url)
     response.setHeaders(HEADERS)
@@ -103,7 +103,7 @@ export function createDashboardServer(backend: DashboardBackend): Server {
     response.writeHead(204).end()
   }
   return createServer({ noDelay: true, keepAliveTimeout: IDLE_CONNECTION_MS }, (request, response) => {
-    answer(request, response).catch((error: unknown) => refuse(response, error))
+    respond(request, response).catch((error: unknown) => refuse(response, error))
   })
     .on('upgrade', (request: IncomingMessage, socket: Socket) => {
       socket.on('error', () => socket.destroy())

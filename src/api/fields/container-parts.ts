@@ -50,7 +50,7 @@ export const PARTS: Readonly<Record<string, Part>> = {
   Healthcheck: part('object', [
     ['Test', 'texts', 'command'],
     ['Interval', 'integer', 'time between checks, ns'],
-    ['Timeout', 'integer', 'time limit of a check, ns'],
+    ['Timeout', 'integer', 'timeout of a check, ns'],
     ['Retries', 'integer', 'failures in a row after which the container is unhealthy'],
     ['StartPeriod', 'integer', 'time after the start in which failures do not count, ns'],
     ['StartInterval', 'integer', 'time between checks in the start period, ns'],

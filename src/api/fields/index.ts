@@ -1,9 +1,9 @@
 /**
  * All requests of Docker's routes with a JSON body, and their fields.
  *
- * Routes read a body with `readBody`. It checks types, ignores the case of names, and ignores unknown fields, as dockerd
- * does. It refuses unsupported fields with an error that names them. `docs/reference/engine-api.md` lists the tables, and a test
- * checks them.
+ * Routes read a body with `readBody`. It checks types, ignores the case of names, and ignores unknown fields, as
+ * dockerd does. It refuses unsupported fields with an error that names them. `docs/reference/engine-api.md` lists the
+ * tables, and a test checks them.
  */
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { fieldsUnder, type Field } from '../../shared/api-types/field.ts'
@@ -79,7 +79,7 @@ const BUILD_FIELDS: readonly Field[] = fieldsUnder('', [
   ['cpushares', 'integer', 'cgroup cpu weight of RUN', PURE],
   ['cpuperiod', 'integer', 'CFS period of RUN', PURE],
   ['cpuquota', 'integer', 'CFS quota of RUN', PURE],
-  ['cpusetcpus', 'text', 'processors of RUN', PURE],
+  ['cpusetcpus', 'text', 'CPUs of RUN', PURE],
   ['cpusetmems', 'text', 'memory nodes of RUN', PURE],
   ['cgroupparent', 'text', 'parent of the cgroups of RUN', PURE],
   ['securityopt', 'texts', 'as `--security-opt` of containers, for RUN', PURE],

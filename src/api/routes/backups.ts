@@ -34,7 +34,7 @@ export interface BackupRouteDeps {
 
 export function backupRoutes(deps: BackupRouteDeps): readonly ApiRoute[] {
   const { control } = deps
-  // Only a few backups run at once. A deployer must not fill their queue.
+  // Only a few backups run concurrently. A deployer must not fill their queue.
   const turns = new KeyedQueue()
   const inTurn = <T>(ctx: Caller, work: () => Promise<T>): Promise<T> => {
     const deployer = deployerOf(ctx)
@@ -63,7 +63,7 @@ export function backupRoutes(deps: BackupRouteDeps): readonly ApiRoute[] {
 
 async function list(ctx: Caller, deps: BackupRouteDeps): Promise<BackupStatus> {
   const overview = await deps.control.getBackups({}, ctx.signal)
-  // A coordinator that does not answer runs no job that could succeed.
+  // A coordinator that does not respond runs no job that could succeed.
   const jobs =
     overview.settings?.target &&
     ((await deps.listJobs(deps.coordinatorOf(overview), ctx.signal).catch(ignoreFailedRequest)) ?? [])
@@ -73,7 +73,7 @@ async function list(ctx: Caller, deps: BackupRouteDeps): Promise<BackupStatus> {
 
 export const deployerOf = ({ user }: Caller) => (user && !hasRole(user, 'admin') ? user : undefined)
 
-/** Errors may quote the target and its answers. */
+/** Errors may quote the target and its responses. */
 const ASK_ADMIN = 'an admin can see the reason with "essaim backup ls"'
 
 /** For a deployer, only the volumes of its stacks exist. */

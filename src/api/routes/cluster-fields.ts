@@ -2,7 +2,7 @@
  * Makes `docker inspect` work for tasks and services.
  *
  * The client first asks for a container of that name, and Essaim finds containers by their task or service, too.
- * `docker exec` starts with the same request. So the answer has the fields of both objects.
+ * `docker exec` starts with the same request. So the response has the fields of both objects.
  */
 import { EssaimError, hasCode, notFound } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
@@ -11,7 +11,9 @@ import { withDefaults } from '../../shared/service-spec/defaults.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { fetchTaskJson } from './tasks.ts'
 
-/** The container's node does not need the managers, so a cluster without a leader must not delay the answer for long. */
+/**
+ * The container's node does not need the managers, so a cluster without a leader must not delay the response for long.
+ */
 const MANAGER_TIMEOUT_MS = 3_000
 
 type Fields = Readonly<Record<string, unknown>>
@@ -27,7 +29,7 @@ export function withClusterFields(routes: readonly ApiRoute[], control: ControlC
 
 async function inspect(ctx: RouteContext, route: ApiRoute, control: ControlClient): Promise<void> {
   const reference = ctx.params['id'] ?? ''
-  const { status, value } = await answerOf(ctx, route).catch((error: unknown) => {
+  const { status, value } = await responseOf(ctx, route).catch((error: unknown) => {
     if (!hasCode(error, 'node-unreachable')) throw error
     // Only after this status does the client go on, and ask for the task or service itself.
     throw notFound('no-such-container', `No such container: ${reference}: ${error.message}`, { cause: error })
@@ -37,16 +39,16 @@ async function inspect(ctx: RouteContext, route: ApiRoute, control: ControlClien
   ctx.json(status, { ...value, ...fields })
 }
 
-/** Runs a route that answers with `ctx.json`, and returns its answer instead of sending it. */
-async function answerOf(ctx: RouteContext, route: ApiRoute): Promise<{ status: number; value: Fields }> {
-  let answer = { status: 500, value: {} }
+/** Runs a route that responds with `ctx.json`, and returns its response instead of sending it. */
+async function responseOf(ctx: RouteContext, route: ApiRoute): Promise<{ status: number; value: Fields }> {
+  let response = { status: 500, value: {} }
   const { params, query, version, signal } = ctx
-  const json = (status: number, value: unknown): void => void (answer = { status, value: value as Fields })
+  const json = (status: number, value: unknown): void => void (response = { status, value: value as Fields })
   await route.handle({ params, query, version, signal, json } as RouteContext)
-  return answer
+  return response
 }
 
-/** Returns no fields if the reference names the container itself, or if no manager answers. */
+/** Returns no fields if the reference names the container itself, or if no manager responds. */
 async function fetchFields(
   control: ControlClient,
   reference: string,

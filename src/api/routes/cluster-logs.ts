@@ -29,6 +29,7 @@ const STDERR = 2
 /** First API version with a separate media type for framed streams. */
 const FRAMED_TYPE_SINCE = 42
 
+/** @throws invalid-argument `bad-parameter` if no stream is selected, or `tail` or `since` is malformed */
 export async function writeClusterLogs(
   ctx: RouteContext,
   deps: ClusterLogDeps,

@@ -7,7 +7,11 @@ export function listRequest(filters: ReadonlyMap<string, readonly string[]>): Li
   return { filters: Object.fromEntries([...filters].map(([key, values]) => [key, { values }])) }
 }
 
-/** Returns the parameter `version` of an update: the version of the object that the client has read. */
+/**
+ * Returns the parameter `version` of an update: the version of the object that the client has read.
+ *
+ * @throws invalid-argument `bad-version` if it is not a number
+ */
 export function parseVersion(ctx: RouteContext, kind: string): number {
   const text = ctx.query.text('version') ?? ''
   if (!/^\d+$/.test(text)) {

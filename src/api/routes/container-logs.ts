@@ -33,6 +33,7 @@ function logOptions({ query }: RouteContext): LogOptions {
   }
 }
 
+/** @throws invalid-argument `bad-time` if `since` or `until` is malformed */
 export async function logs(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
   const { tty, attributes, batches } = await engine.logs(ctx.params['id'] ?? '', logOptions(ctx), ctx.signal)
   const out = ctx.stream(200, streamType(tty, ctx.version))

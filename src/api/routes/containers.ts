@@ -14,7 +14,7 @@ import {
 import { parseDetachKeys } from './detach-keys.ts'
 import { logs } from './container-logs.ts'
 import { pump, streamType, terminalSize } from './stdio-stream.ts'
-import { sendStream } from './streamed-answer.ts'
+import { sendStream } from './streamed-response.ts'
 
 export interface ContainerRouteOptions {
   /** Resolves after a period, or immediately when the signal aborts. Sets the interval of `stats`. */

@@ -31,14 +31,14 @@ export async function runDataChecks(
   if (checks.length === 0) return []
   const namesOf = (kind: DataCheck['Kind']): string[] => checks.flatMap(({ Kind, Name }) => (Kind === kind ? Name : []))
   const request = { folders: namesOf('no-files'), volumes: namesOf('volume') }
-  const [answers, { volumes }] = await Promise.all([
+  const [responses, { volumes }] = await Promise.all([
     peers.askAll('data.find', request, { signal, timeoutMs: ASK_TIMEOUT_MS }),
     control.listVolumes({ filters: {} }, signal),
   ])
-  const silent = answers.find(({ reply }) => reply === undefined)
-  const doubt = silent && `the node ${toSafeText(silent.hostname)} has not answered`
+  const silent = responses.find(({ reply }) => reply === undefined)
+  const doubt = silent && `the node ${toSafeText(silent.hostname)} has not responded`
   const findProblem = ({ Kind, Name }: DataCheck): string | undefined => {
-    const holder = answers.find(({ reply }) => reply?.[Kind === 'volume' ? 'volumes' : 'folders'].includes(Name))
+    const holder = responses.find(({ reply }) => reply?.[Kind === 'volume' ? 'volumes' : 'folders'].includes(Name))
     if (Kind === 'no-files')
       return (
         holder &&
@@ -53,7 +53,10 @@ export async function runDataChecks(
   return doubt ? directories.map(({ Place, Name }) => `${Place}: ${doubt} whether it has files in ${Name}`) : []
 }
 
-/** A deployer learns nothing about a directory or a volume that it may not mount. Its services cannot have left data there either. */
+/**
+ * A deployer learns nothing about a directory or a volume that it may not mount. Its services cannot have left data
+ * there either.
+ */
 function readChecks({ user }: Caller, sent: readonly DataCheck[]): readonly DataCheck[] {
   const mayLookAt = (kind: DataCheck['Kind'], name: string): boolean =>
     user === undefined ||

@@ -1,7 +1,9 @@
-/** Asks the nodes which volumes and host directories of a stack are empty. A release may leave those without a question. */
+/**
+ * Asks the nodes which volumes and host directories of a stack are empty. A release may leave those without a question.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import type { ServiceSpec } from '../../../proto/gen/objects.ts'
-import type { EmptyData, WantedStack } from '../../../proto/gen/releases.ts'
+import type { EmptyData, DesiredStack } from '../../../proto/gen/releases.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import {
@@ -16,23 +18,26 @@ import type { ControlClient } from '../control-client.ts'
 const MAX_SOURCES = 200
 const ASK_TIMEOUT_MS = 5_000
 
-/** @param wanted undefined for a rollback, whose specs only the leader knows */
+/** @param desired undefined for a rollback, whose specs only the leader knows */
 export async function findEmptyData(
   { control, peers }: { readonly control: Pick<ControlClient, 'listServices'>; readonly peers: Pick<Peers, 'askAll'> },
   stack: string,
-  wanted: WantedStack | undefined,
+  desired: DesiredStack | undefined,
   signal: AbortSignal,
 ): Promise<readonly EmptyData[]> {
   const filters = { label: { values: [`${STACK_LABEL}=${stack}`] } }
   const { services } = await control.listServices({ filters }, signal)
   const atRisk = services.flatMap(({ spec }) =>
-    listAtRisk(spec, wanted?.services.find(({ name }) => name === spec?.annotations?.name)?.spec),
+    listAtRisk(spec, desired?.services.find(({ name }) => name === spec?.annotations?.name)?.spec),
   )
   const names = new Set(atRisk.filter((source) => !source.includes('{{')))
   const sources = [...names].slice(0, MAX_SOURCES)
   if (sources.length === 0) return []
-  const answers = await peers.askAll('data.find-empty', { sources }, { signal, timeoutMs: ASK_TIMEOUT_MS })
-  return answers.map(({ nodeId, reply = [] }) => ({ nodeId, sources: sources.filter((each) => reply.includes(each)) }))
+  const responses = await peers.askAll('data.find-empty', { sources }, { signal, timeoutMs: ASK_TIMEOUT_MS })
+  return responses.map(({ nodeId, reply = [] }) => ({
+    nodeId,
+    sources: sources.filter((each) => reply.includes(each)),
+  }))
 }
 
 /** Most releases change no mount and no constraint, and so call no node. */

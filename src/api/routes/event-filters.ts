@@ -44,9 +44,9 @@ const image: Test = (event, values) => {
 
 const label: Test = (event, values) =>
   values.every((value) => {
-    const [key, wanted] = value.split(/=(.*)/s, 2) as [string, string?]
+    const [key, expected] = value.split(/=(.*)/s, 2) as [string, string?]
     const { Attributes } = event.Actor
-    return Object.hasOwn(Attributes, key) && (wanted === undefined || Attributes[key] === wanted)
+    return Object.hasOwn(Attributes, key) && (expected === undefined || Attributes[key] === expected)
   })
 
 const TESTS: Readonly<Record<string, Test>> = {

@@ -42,7 +42,7 @@ const parser =
   <T>(schema: z.ZodMiniType<T>) =>
   (json: unknown): T => {
     const result = schema.safeParse(json)
-    if (!result.success) throw unavailable('node-answer', 'the answer of the node cannot be read')
+    if (!result.success) throw unavailable('node-answer', 'the response of the node cannot be read')
     return result.data
   }
 

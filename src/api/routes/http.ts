@@ -19,7 +19,7 @@ import type {
   TraceStep,
 } from '../../shared/api-types/http.ts'
 import { percentile, toStackLogName, type HttpProxy } from '../../ingress/index.ts'
-import type { NodeAnswer, Peers } from '../../shared/peer/index.ts'
+import type { NodeResponse, Peers } from '../../shared/peer/index.ts'
 import { concernsHttp, formatProblem, parseNodeReport, toRouteReports } from '../../shared/problems/index.ts'
 import { ACCESS_LOG_QUERY } from '../../shared/api-types/routes/http.ts'
 import type { ControlClient } from '../control-client.ts'
@@ -126,10 +126,10 @@ async function status(ctx: Caller, deps: HttpRouteDeps): Promise<HttpStatus> {
   const { settings, warnings, certificates } = await deps.control.getHttp({}, ctx.signal)
   const acme = settings?.acme ?? AcmeSettings.create()
   const { parseReport } = await import('./http-replies.ts')
-  const answers = settings?.enabled === true ? await askNodes(ctx, deps, '/http', parseReport) : []
-  const reports = answers.flatMap(({ reply }) => reply ?? [])
+  const responses = settings?.enabled === true ? await askNodes(ctx, deps, '/http', parseReport) : []
+  const reports = responses.flatMap(({ reply }) => reply ?? [])
   const routes = mergeRoutes(reports.flatMap(({ Routes }) => Routes))
-  const ofNodes = answers.length === 0 ? [] : await listWarnings(ctx, deps, answers)
+  const ofNodes = responses.length === 0 ? [] : await listWarnings(ctx, deps, responses)
   return {
     Enabled: settings?.enabled ?? false,
     HttpPort: settings?.httpPort ?? 0,
@@ -147,7 +147,7 @@ async function status(ctx: Caller, deps: HttpRouteDeps): Promise<HttpStatus> {
     DnsSecret: acme.dnsSecret,
     DnsResolver: acme.dnsResolver,
     Certificates: certificates.map(toCertificate),
-    Nodes: answers.map(({ nodeId, hostname, reply, error }) => ({
+    Nodes: responses.map(({ nodeId, hostname, reply, error }) => ({
       ID: nodeId,
       Hostname: hostname,
       Problem: error ? error.message : reply.Problem,
@@ -161,9 +161,9 @@ async function status(ctx: Caller, deps: HttpRouteDeps): Promise<HttpStatus> {
 async function listWarnings(
   ctx: Caller,
   { control }: HttpRouteDeps,
-  answers: readonly NodeAnswer<NodeHttpReport>[],
+  responses: readonly NodeResponse<NodeHttpReport>[],
 ): Promise<readonly string[]> {
-  const reports = answers.map(({ nodeId, reply, error }) => {
+  const reports = responses.map(({ nodeId, reply, error }) => {
     const facts = { error: error?.message, proxyProblem: reply?.Problem, routes: toRouteReports(reply?.Routes ?? []) }
     return { ...parseNodeReport(facts), nodeId }
   })
@@ -171,7 +171,7 @@ async function listWarnings(
   const isTold = (text: string): boolean =>
     // eslint-disable-next-line essaim/no-text-decisions -- only avoids showing one sentence twice
     problems.some(({ kind, detail }) => kind === 'route-invalid' && text.endsWith(`serves no requests: ${detail}`))
-  const others = new Set(answers.flatMap(({ reply }) => reply?.Warnings ?? []))
+  const others = new Set(responses.flatMap(({ reply }) => reply?.Warnings ?? []))
   return [...problems.map(formatProblem), ...[...others].filter((text) => !isTold(text))]
 }
 
@@ -231,11 +231,11 @@ async function listErrors(ctx: RouteCall<'GET /http/errors/{stack}'>, deps: Http
 
 async function readLog(ctx: Caller, deps: HttpRouteDeps, name: string, tail: number): Promise<AccessLogReply> {
   const { parseLog } = await import('./http-replies.ts')
-  const answers = await askNodes(ctx, deps, `/http/logs/${encodeURIComponent(name)}?tail=${tail}`, parseLog)
-  const entries = answers.flatMap(({ hostname, reply = [] }) => reply.map((entry) => ({ ...entry, Node: hostname })))
+  const responses = await askNodes(ctx, deps, `/http/logs/${encodeURIComponent(name)}?tail=${tail}`, parseLog)
+  const entries = responses.flatMap(({ hostname, reply = [] }) => reply.map((entry) => ({ ...entry, Node: hostname })))
   return {
     Entries: entries.sort((a, b) => Date.parse(a.Time) - Date.parse(b.Time)).slice(-tail),
-    Warnings: answers.flatMap(({ hostname, error }) => (error ? `${hostname}: ${error.message}` : [])),
+    Warnings: responses.flatMap(({ hostname, error }) => (error ? `${hostname}: ${error.message}` : [])),
   }
 }
 
@@ -245,14 +245,14 @@ function askNodes<T>(
   deps: HttpRouteDeps,
   target: string,
   parse: (json: unknown) => T,
-): Promise<readonly NodeAnswer<T>[]> {
+): Promise<readonly NodeResponse<T>[]> {
   const path = `${NODE_PREFIX}${target}`
   const ask = async (nodeId: string, signal: AbortSignal): Promise<T> => {
     const request = { method: 'GET', path, headers: {}, body: undefined, upgrade: false, signal }
     const reply = await deps.remoteEngine(nodeId).ask(request)
     const json = await readJson(reply.body, REPLY_LIMIT_BYTES)
     if (reply.status === 404) throw new Error('its version of Essaim has no HTTP ingress')
-    if (reply.status !== 200) throw new Error(`it answers with status ${reply.status}; see its log`)
+    if (reply.status !== 200) throw new Error(`it responds with status ${reply.status}; see its log`)
     return parse(json)
   }
   return deps.peers.askEach(ask, { signal: ctx.signal })

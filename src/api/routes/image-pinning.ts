@@ -1,6 +1,6 @@
 /** Replaces the image names in a service's spec with digests, so that all nodes run the same version. */
 import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { isPlaceholder } from '../../shared/base/built-images.ts'
+import { isPlaceholder } from '../../shared/releases/built-images.ts'
 import { permissionDenied } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL } from '../../shared/base/stack-labels.ts'
 import type { ControlClient } from '../control-client.ts'
@@ -18,7 +18,7 @@ export interface PinnedImage {
 export interface ImageLookup {
   /** The image in its registry, or else on this node or another manager. Absent if none of them has it. */
   readonly pinned?: PinnedImage
-  /** Why the registry has refused to answer. `pinned` is then a copy that may be outdated. */
+  /** Why the registry has refused to respond. `pinned` is then a copy that may be outdated. */
   readonly refusal?: string
 }
 
@@ -77,7 +77,7 @@ function chooseVersion(
   before: PinnedImage | undefined,
 ): { readonly pinned: PinnedImage | undefined; readonly warnings: readonly string[] } {
   if (refusal === undefined) {
-    const stale = `image ${image} is neither in a registry that answers nor on a manager; the service keeps its version`
+    const stale = `image ${image} is neither in a registry that responds nor on a manager; the service keeps its version`
     return { pinned: pinned ?? before, warnings: pinned === undefined ? [stale] : [] }
   }
   const refused = `the registry refuses to name the current version of ${image} (${refusal})`

@@ -6,7 +6,7 @@ import type { ImageService, ProgressSink } from '../../runtime/image/contract.ts
 import { checkFilterKeys, type ApiRoute, type ApiVersion, type JsonStream, type RouteContext } from '../route.ts'
 import { imageFor, imageSummaryFor, LAST_WITH_CONTAINER_CONFIG } from '../versions/images.ts'
 import { ownRoute } from '../own-route.ts'
-import { sendStream } from './streamed-answer.ts'
+import { sendStream } from './streamed-response.ts'
 
 /** The functions of the image service that these routes use. */
 export type ImageRouteService = Pick<
@@ -310,7 +310,7 @@ async function push(ctx: RouteContext, images: ImageRouteService): Promise<void>
   const { reference } = pullTarget(nameOf(ctx), tag)
   const platform = ctx.version >= 46 ? optionalText(ctx, 'platform') : undefined
   if (platform !== undefined && images.variant(reference, platform) !== reference)
-    throw notFound('no-such-platform', `${reference} names the image of another platform: tag the wanted image first`)
+    throw notFound('no-such-platform', `${reference} names the image of another platform: tag the desired image first`)
   await images.push(reference, {
     auth: registryAuth(ctx),
     allTags: tag === undefined && !hasTag(nameOf(ctx)),

@@ -116,25 +116,27 @@ async function enlist(ctx: Caller, { peers }: MaintenanceRouteDeps, nodes: reado
   const request = { id: '0', order: 'report', timeoutMs: 0, bootId: '' } as const
   const ask = async (nodeId: string, signal: AbortSignal) =>
     nodes.some(({ id }) => id === nodeId) ? peers.call(nodeId, 'machine.order', request, { signal }) : undefined
-  const answers = new Map((await peers.askEach(ask, { signal: ctx.signal })).map((answer) => [answer.nodeId, answer]))
+  const responses = new Map(
+    (await peers.askEach(ask, { signal: ctx.signal })).map((response) => [response.nodeId, response]),
+  )
   const refusals = nodes.flatMap((node) => {
-    const { reply, error } = answers.get(node.id) ?? {}
+    const { reply, error } = responses.get(node.id) ?? {}
     if (hasCode(error, 'call-unknown'))
       return `${nameOf(node)} runs a version that cannot do this: upgrade it with apt-get first`
     if (reply === undefined)
-      return `${nameOf(node)} does not answer (${toPlainText(messageOf(error))}): start or remove it`
+      return `${nameOf(node)} does not respond (${toPlainText(messageOf(error))}): start or remove it`
     if (!reply.hasSystemd) return `${nameOf(node)} does not run systemd`
     return needsPackage && !reply.hasPackage ? `${nameOf(node)} was not installed from the Debian package` : []
   })
   if (refusals.length > 0) throw failedPrecondition('nodes-unfit', `nothing was changed: ${refusals.join('; ')}`)
   return nodes.map((node) => {
-    const { bootId = '', needsReboot = false } = answers.get(node.id)?.reply ?? {}
+    const { bootId = '', needsReboot = false } = responses.get(node.id)?.reply ?? {}
     return { nodeId: node.id, hostname: nameOf(node), state: 'pending', bootId, needsReboot }
   })
 }
 
-async function start(ctx: Caller, deps: MaintenanceRouteDeps, wanted: Partial<Maintenance>): Promise<Maintenance> {
-  const record = await deps.control.startMaintenance(Maintenance.fromPartial(wanted), ctx.signal)
+async function start(ctx: Caller, deps: MaintenanceRouteDeps, requested: Partial<Maintenance>): Promise<Maintenance> {
+  const record = await deps.control.startMaintenance(Maintenance.fromPartial(requested), ctx.signal)
   deps.wake()
   return record
 }
@@ -165,7 +167,7 @@ async function upgrade(ctx: RouteCall<'POST /swarm/upgrade'>, deps: MaintenanceR
 
 function toFile({ Architecture, Digest, NodeID }: PackageFile, nodes: readonly Node[]): Upgrade['files'][number] {
   if (!/^[a-f\d]{64}$/.test(Digest) || !nodes.some(({ id }) => id === NodeID))
-    throw invalidArgument('bad-package', 'Files must be answers of POST /swarm/packages')
+    throw invalidArgument('bad-package', 'Files must be responses of POST /swarm/packages')
   return { architecture: Architecture, digest: Digest, nodeId: NodeID }
 }
 

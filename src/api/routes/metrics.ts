@@ -1,4 +1,4 @@
-/** Answers the routes `/metrics` on a manager, by asking the nodes. Loaded on demand. */
+/** Responds to the routes `/metrics` on a manager, by asking the nodes. Loaded on demand. */
 import type { Node, StoredUser } from '../../../proto/gen/objects.ts'
 import { maySee, visibleStacks } from '../../shared/access/index.ts'
 import {
@@ -16,7 +16,7 @@ import { toCurrentUsage, type ClusterView } from '../../monitoring/history/metri
 import type { MetricsRecorder } from '../../monitoring/history/metrics/index.ts'
 import { combineSeries, countPoints, MAX_VALUES, planRange } from '../../monitoring/history/metrics/series.ts'
 import type { SeriesQuery, TimeRange } from '../../monitoring/history/metrics/tiers.ts'
-import { toShareMs, type NodeAnswer, type Peers } from '../../shared/peer/index.ts'
+import { toShareMs, type NodeResponse, type Peers } from '../../shared/peer/index.ts'
 import { allowStaleReads, type ControlClient } from '../control-client.ts'
 import type { RouteCall } from '../own-route.ts'
 
@@ -24,7 +24,7 @@ const loadPrometheus = () => import('../../monitoring/history/metrics/prometheus
 
 export interface MetricsRouteDeps {
   readonly clock: Clock
-  /** Has the rights of an admin. */
+  /** Has the permissions of an admin. */
   readonly control: ControlClient
   readonly peers: Pick<Peers, 'askEach' | 'call'>
   readonly recorder: Pick<MetricsRecorder, 'read'>
@@ -32,7 +32,7 @@ export interface MetricsRouteDeps {
 
 /** Shorter than Prometheus's default limit for a scrape, so that one silent node does not fail it. */
 const ASK_TIMEOUT_MS = 5_000
-/** All clients share one round of questions for this long. In a large cluster, people share it longer. */
+/** All clients share one round of requests for this long. In a large cluster, people share it longer. */
 const SHARE_MS = 2_000
 
 export class ClusterMetrics {
@@ -67,12 +67,12 @@ export class ClusterMetrics {
     const { query, isUnknown } = await this.#parseQuery(ctx, range)
     const reference = ctx.query.node
     const only = reference ? (await control.getNode({ reference }, ctx.signal)).id : undefined
-    const answers = await peers.askEach(
+    const responses = await peers.askEach(
       async (nodeId, signal) =>
         (only ?? nodeId) === nodeId ? await peers.call(nodeId, 'metrics.series', query, { signal }) : [],
       { signal: ctx.signal, timeoutMs: ASK_TIMEOUT_MS },
     )
-    const chosen = answers.filter(({ nodeId }) => (only ?? nodeId) === nodeId)
+    const chosen = responses.filter(({ nodeId }) => (only ?? nodeId) === nodeId)
     const nodes = []
     for (const { nodeId, hostname, reply } of chosen)
       nodes.push({
@@ -132,13 +132,13 @@ export class ClusterMetrics {
     const { signal } = new AbortController()
     if (detail === 'latest') allowStaleReads(signal)
     const ask = (nodeId: string, signal: AbortSignal) => peers.call(nodeId, 'metrics.current', detail, { signal })
-    const [{ nodes }, { services, counts }, answers, capacity] = await Promise.all([
+    const [{ nodes }, { services, counts }, responses, capacity] = await Promise.all([
       control.listNodes({ filters: {} }, signal),
       control.listServices({ filters: {} }, signal),
       peers.askEach(ask, { signal, timeoutMs: ASK_TIMEOUT_MS }),
       detail === 'latest' ? this.#readCapacity(signal) : undefined,
     ])
-    const reports = new Map(answers.map(({ nodeId, reply }) => [nodeId, reply]))
+    const reports = new Map(responses.map(({ nodeId, reply }) => [nodeId, reply]))
     return {
       nodes: nodes.map((node) => ({ ...describeNode(node), report: reports.get(node.id) })),
       services: services.map(({ id, spec }) => ({
@@ -149,7 +149,7 @@ export class ClusterMetrics {
         desiredTasks: counts[id]?.desired ?? 0,
       })),
       capacity,
-      warnings: toWarnings(answers),
+      warnings: toWarnings(responses),
     }
   }
 
@@ -166,8 +166,8 @@ function describeNode({ id, description }: Node) {
   return { id, name: description?.hostname ?? id, capacity: { Cpu: nanoCpus / 1e9, Memory: memoryBytes } }
 }
 
-const toWarnings = (answers: readonly NodeAnswer[]): readonly string[] =>
-  answers.flatMap(({ hostname, error }) => (error ? `node ${hostname} did not answer: ${messageOf(error)}` : []))
+const toWarnings = (responses: readonly NodeResponse[]): readonly string[] =>
+  responses.flatMap(({ hostname, error }) => (error ? `node ${hostname} did not respond: ${messageOf(error)}` : []))
 
 const badParameter = (name: string, allowed: string): Error =>
   invalidArgument('bad-parameter', `invalid value for parameter "${name}": it must be ${allowed}`)

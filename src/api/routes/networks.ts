@@ -14,7 +14,7 @@ import {
 } from '../../shared/base/errors.ts'
 import { matchesLabel } from '../../shared/base/label-filter.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
-import { ipamPluginOf, networkPluginOf } from '../../shared/base/plugin-names.ts'
+import { ipamPluginOf, networkPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type {
   NetworkConnectRequest,
@@ -194,7 +194,11 @@ export type SharedNetworkDeps = Pick<NetworkRouteDeps, 'defaults' | 'isGlobalPlu
   readonly plane?: Pick<NetworkPlane, 'networks'>
 }
 
-/** Reads and checks the body of `POST /networks/create`, for a network that the leader is to create. */
+/**
+ * Reads and checks the body of `POST /networks/create`, for a network that the leader is to create.
+ *
+ * @throws conflict `network-name-taken` if a local network has the name
+ */
 export async function readSharedNetwork(body: unknown, version: number, deps: SharedNetworkDeps): Promise<NetworkSpec> {
   const sent = readFields('POST /networks/create', body, version) as NetworkCreateRequest
   const request = withDefaults({ ...sent, Driver: sent.Driver || 'overlay' }, deps.defaults ?? new Map())
@@ -225,7 +229,7 @@ async function checkShared(request: NetworkCreateRequest, deps: SharedNetworkDep
 }
 
 /**
- * Time limit for asking the managers about a name. After it, the local network is created anyway, because that must
+ * Timeout for asking the managers about a name. After it, the local network is created anyway, because that must
  * work while the managers have no quorum.
  */
 const NAME_CHECK_MS = 2_000

@@ -58,7 +58,7 @@ async function remove(ctx: RouteContext, { control }: NodeRouteDeps): Promise<vo
   ctx.empty(200)
 }
 
-/** Essaim only. It is for admins, because the answer names the services of all stacks. */
+/** Essaim only. It is for admins, because the response names the services of all stacks. */
 async function forecast(ctx: RouteCall<'GET /nodes/{id}/forecast'>, { control }: NodeRouteDeps): Promise<NodeForecast> {
   const { event } = ctx.query
   const { id: nodeId } = await control.getNode({ reference: ctx.params.id }, ctx.signal)

@@ -19,9 +19,9 @@ export async function listPointWarnings(
       .flatMap(({ volume }) => volume ?? [])
       .filter(({ origin, needed }) => needed && origin?.stack === stack && origin.periodicCopies)
     if (volumes.length === 0) return
-    const answers = await peers.askAll('points.coverage', {}, { signal, timeoutMs: ASK_TIMEOUT_MS })
+    const responses = await peers.askAll('points.coverage', {}, { signal, timeoutMs: ASK_TIMEOUT_MS })
     for (const { id, name, nodeId } of volumes) {
-      const reply = answers.find((answer) => answer.nodeId === nodeId)?.reply
+      const reply = responses.find((response) => response.nodeId === nodeId)?.reply
       const obstacle = reply?.find(({ volumeId }) => volumeId === id)?.obstacle
       if (obstacle !== undefined) warnings.push(`volume ${name} ${LOSS_OBSTACLES[obstacle]}`)
     }

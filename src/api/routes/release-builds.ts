@@ -2,7 +2,7 @@
 import type { Readable } from 'node:stream'
 import { ADMIN, mayDeploy, hasRole, refusal } from '../../shared/access/index.ts'
 import type { MissingFiles } from '../../shared/api-types/releases.ts'
-import type { TreeUpload } from '../../shared/base/built-images.ts'
+import type { TreeUpload } from '../../shared/releases/built-images.ts'
 import { notFound } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { ApiRoute } from '../route.ts'

@@ -1,21 +1,21 @@
 /** The routes of a stack's specs, plans and releases (Essaim only): see `api-types/routes/releases.ts`. */
 import type { NetworkSpec, ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
 import {
-  WantedStack,
+  DesiredStack,
   type ReleaseReply,
   type ReleaseRequest,
   type ReleaseSelector,
   type VariablesTarget,
 } from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../shared/access/index.ts'
-import { isPlaceholder, usesContexts } from '../../shared/base/built-images.ts'
+import { isPlaceholder, usesContexts } from '../../shared/releases/built-images.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, naming, withSubject, hasClass } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { clusterNetworks } from '../convert/networks.ts'
 import { serviceSpecToJson } from '../convert/services.ts'
-import { badRelease, wantedStackFromJson } from '../convert/releases.ts'
+import { badRelease, desiredStackFromJson } from '../convert/releases.ts'
 import { Query, type ApiRoute, type RouteContext } from '../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 import { BUILD_CONTEXTS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
@@ -46,7 +46,7 @@ const STACK_NAME = /^[a-zA-Z\d][\w-]{0,60}$/
 /** A call to the leader may have 4 MiB, and the digests and networks are still to come. */
 const MAX_REQUEST_BYTES = 3.5 * 2 ** 20
 /** Registries limit the requests of one client. */
-const LOOKUPS_AT_ONCE = 6
+const MAX_CONCURRENT_LOOKUPS = 6
 const FIND_TIMEOUT_MS = 5_000
 
 export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
@@ -136,7 +136,7 @@ async function readRequest(
 }
 
 /**
- * Checks a request whose fields have their types, and pins its images with the caller's rights.
+ * Checks a request whose fields have their types, and pins its images with the caller's permissions.
  * @throws invalid-argument `bad-release`; failed-precondition `network-scope`, `image-unavailable`
  */
 export async function toReleaseRequest(
@@ -155,7 +155,7 @@ export async function toReleaseRequest(
   if (sent.ApplyVariables === true) {
     if (sent.RollbackTo !== undefined || sent.Services?.some(({ Build, Shipped }) => Build ?? Shipped))
       throw badRelease('ApplyVariables', 'cannot be combined with RollbackTo, Build or Shipped')
-    const { wanted: changed, ...facts } = sent.Services ? await readWanted(ctx, deps, stack, sent) : NOTHING_SENT
+    const { desired: changed, ...facts } = sent.Services ? await readDesiredStack(ctx, deps, stack, sent) : NOTHING_SENT
     const proofs = changed ? await proveImages(ctx, deps, stack, changed) : []
     const value = { changed, proofs, settingsDigest: sent.SettingsDigest ?? '' }
     const openPorts = await findOpenPorts(deps, stack, undefined, ctx.signal)
@@ -175,9 +175,9 @@ export async function toReleaseRequest(
     const emptyData = await findEmptyData(deps, stack, undefined, ctx.signal)
     return { ...options, emptyData, openPorts: [], target: { $case: 'rollback', value }, warnings: [] }
   }
-  const { wanted, ...facts } = await readWanted(ctx, deps, stack, sent)
-  const openPorts = await findOpenPorts(deps, stack, wanted, ctx.signal)
-  return { ...options, ...facts, openPorts, target: { $case: 'wanted', value: wanted } }
+  const { desired, ...facts } = await readDesiredStack(ctx, deps, stack, sent)
+  const openPorts = await findOpenPorts(deps, stack, desired, ctx.signal)
+  return { ...options, ...facts, openPorts, target: { $case: 'desired', value: desired } }
 }
 
 /** Looks the final images up again, with the permissions of those whose templates or values may have chosen them. */
@@ -185,7 +185,7 @@ async function proveImages(
   { signal, version }: ReleaseCaller,
   deps: ReleaseRouteDeps,
   stack: string,
-  { services }: WantedStack,
+  { services }: DesiredStack,
 ): Promise<VariablesTarget['proofs']> {
   const authors = await deps.findVariableAuthors(stack, signal)
   const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }
@@ -211,24 +211,24 @@ async function proveImages(
   return proofs
 }
 
-const NOTHING_SENT = { wanted: undefined, emptyData: [], warnings: [] }
+const NOTHING_SENT = { desired: undefined, emptyData: [], warnings: [] }
 
 /** Returns the stack of a request, and what the registries and the nodes say about it. */
-async function readWanted(ctx: ReleaseCaller, deps: ReleaseRouteDeps, stack: string, sent: SentRelease) {
-  const wanted = wantedStackFromJson(stack, sent, ctx.version)
-  for (const { name, spec } of wanted.services)
+async function readDesiredStack(ctx: ReleaseCaller, deps: ReleaseRouteDeps, stack: string, sent: SentRelease) {
+  const desired = desiredStackFromJson(stack, sent, ctx.version)
+  for (const { name, spec } of desired.services)
     naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
-  if (sumLengths(wanted) > MAX_REQUEST_BYTES || WantedStack.encode(wanted).finish().length > MAX_REQUEST_BYTES)
+  if (sumLengths(desired) > MAX_REQUEST_BYTES || DesiredStack.encode(desired).finish().length > MAX_REQUEST_BYTES)
     throw badRelease('Secrets and Configs', 'may have 3.5 MiB together with the specs; put large files into an image')
-  await requireContextsLevel(deps, wanted, ctx.signal)
+  await requireContextsLevel(deps, desired, ctx.signal)
   const networks = await readNetworks(ctx, deps, sent)
-  const { services, warnings } = await pinAll(ctx, deps, stack, { ...wanted, resolve: sent.ResolveImage ?? 'always' })
-  const doubts = await runDataChecks(ctx, deps, sent.DataChecks)
-  const value = { ...wanted, services, networks }
+  const { services, warnings } = await pinAll(ctx, deps, stack, { ...desired, resolve: sent.ResolveImage ?? 'always' })
+  const dataWarnings = await runDataChecks(ctx, deps, sent.DataChecks)
+  const value = { ...desired, services, networks }
   const emptyData = await findEmptyData(deps, stack, value, ctx.signal)
   const hasMounts = services.some(({ spec }) => listDataMounts(spec?.task).length > 0)
   const ofPoints = hasMounts ? await listPointWarnings(deps, stack, ctx.signal) : []
-  return { wanted: value, emptyData, warnings: [...warnings, ...doubts, ...ofPoints] }
+  return { desired: value, emptyData, warnings: [...warnings, ...dataWarnings, ...ofPoints] }
 }
 
 /** The newest release that has built a service decides. @param contents the newest first */
@@ -242,7 +242,7 @@ function listWholeContexts(contents: readonly ReleaseContent[]): readonly string
 /** An earlier leader would drop these fields, and build something else. */
 async function requireContextsLevel(
   { featureLevel }: ReleaseRouteDeps,
-  { builds }: WantedStack,
+  { builds }: DesiredStack,
   signal: AbortSignal,
 ): Promise<void> {
   if (!builds.some(usesContexts)) return
@@ -253,7 +253,9 @@ async function requireContextsLevel(
   )
 }
 
-/** Adds up the texts and bytes in a message. Many services can share one long login or name, which encoding would copy. */
+/**
+ * Adds up the texts and bytes in a message. Many services can share one long login or name, which encoding would copy.
+ */
 function sumLengths(value: unknown): number {
   if (typeof value === 'string' || value instanceof Uint8Array) return value.length
   return Object.values(Object(value) as object).reduce<number>((sum, each) => sum + sumLengths(each), 0)
@@ -285,9 +287,9 @@ async function pinAll(
   ctx: ReleaseCaller,
   deps: ReleaseRouteDeps,
   stack: string,
-  wanted: WantedStack & { readonly resolve: string },
+  desired: DesiredStack & { readonly resolve: string },
 ) {
-  const { resolve } = wanted
+  const { resolve } = desired
   const existing = (
     await deps.control.listServices({ filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }, ctx.signal)
   ).services
@@ -300,15 +302,15 @@ async function pinAll(
     return sent && (await deps.pinImages(request, sent, current?.spec).catch(rethrowFor(`service ${name}`)))
   }
   const pinned: (PinnedSpec | undefined)[] = []
-  for (let from = 0; from < wanted.services.length; from += LOOKUPS_AT_ONCE)
-    pinned.push(...(await Promise.all(wanted.services.slice(from, from + LOOKUPS_AT_ONCE).map(pin))))
-  const services = wanted.services.map((service, index) => ({ ...service, spec: pinned[index]?.spec }))
+  for (let from = 0; from < desired.services.length; from += MAX_CONCURRENT_LOOKUPS)
+    pinned.push(...(await Promise.all(desired.services.slice(from, from + MAX_CONCURRENT_LOOKUPS).map(pin))))
+  const services = desired.services.map((service, index) => ({ ...service, spec: pinned[index]?.spec }))
   const running = existing.map(({ spec }) => imageOf(spec))
   const unknown = new Set(pinned.flatMap((each) => each?.unknownImage ?? []))
-  const doubts: string[] = []
-  for (const image of unknown) doubts.push(await checkUnknownImage(ctx, deps, image, running.includes(image)))
-  const routed = await addRoutePorts(ctx, deps, { stack, existing, builds: wanted.builds }, services)
-  return { services: routed, warnings: [...pinned.flatMap((each) => each?.warnings ?? []), ...doubts] }
+  const dataWarnings: string[] = []
+  for (const image of unknown) dataWarnings.push(await checkUnknownImage(ctx, deps, image, running.includes(image)))
+  const routed = await addRoutePorts(ctx, deps, { stack, existing, builds: desired.builds }, services)
+  return { services: routed, warnings: [...pinned.flatMap((each) => each?.warnings ?? []), ...dataWarnings] }
 }
 
 async function addRoutePorts(
@@ -341,9 +343,9 @@ async function checkUnknownImage(
   reference: string,
   isInUse: boolean,
 ): Promise<string> {
-  const answers = await peers.askAll('images.find', { reference }, { signal, timeoutMs: FIND_TIMEOUT_MS })
+  const responses = await peers.askAll('images.find', { reference }, { signal, timeoutMs: FIND_TIMEOUT_MS })
   const problem = `cannot find the image ${reference} in its registry or on`
-  if (isInUse || answers.some(({ reply }) => reply === undefined || reply.image !== undefined))
+  if (isInUse || responses.some(({ reply }) => reply === undefined || reply.image !== undefined))
     return `${problem} a manager; check its name, or load it on each node`
   const advice =
     'for a private image, log in and add --with-registry-auth; if only workers reach the registry, add --resolve-image never'

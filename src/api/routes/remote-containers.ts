@@ -15,7 +15,7 @@ import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
-import { sendStream } from './streamed-answer.ts'
+import { sendStream } from './streamed-response.ts'
 import { joinConnections } from './stdio-stream.ts'
 
 /** Routes that are forwarded: those that read from a container, and those that communicate with its processes. */
@@ -66,7 +66,7 @@ export interface RemoteRequest {
   readonly signal: AbortSignal
 }
 
-export interface RemoteAnswer {
+export interface RemoteResponse {
   readonly status: number
   readonly headers: IncomingHttpHeaders
   /** The raw connection if the node has upgraded it. Otherwise undefined, and `body` has the response. */
@@ -80,7 +80,7 @@ export interface RemoteEngine {
    * Sends a request to the node.
    * @throws unavailable `node-unreachable`
    */
-  ask(request: RemoteRequest): Promise<RemoteAnswer>
+  ask(request: RemoteRequest): Promise<RemoteResponse>
 }
 
 export interface RemoteContainer {
@@ -202,23 +202,23 @@ async function createExec(
   { engine, containerId }: RemoteContainer,
   execs: Map<string, RemoteEngine>,
 ): Promise<void> {
-  const answer = await ask(ctx, route, engine, containerId)
-  const reply = await readJson(answer.body)
-  if (answer.status === 201 && typeof reply['Id'] === 'string') {
+  const response = await ask(ctx, route, engine, containerId)
+  const reply = await readJson(response.body)
+  if (response.status === 201 && typeof reply['Id'] === 'string') {
     execs.set(reply['Id'], engine)
     const [oldest] = execs.keys()
     if (execs.size > MAX_EXECS && oldest !== undefined) execs.delete(oldest)
   }
-  ctx.json(answer.status, reply)
+  ctx.json(response.status, reply)
 }
 
-/** Answers with `ctx.json`, so that `withClusterFields` can add to the answer. */
+/** Responds with `ctx.json`, so that `withClusterFields` can add to the response. */
 async function inspect(ctx: RouteContext, route: ApiRoute, { engine, containerId }: RemoteContainer): Promise<void> {
-  const answer = await ask(ctx, route, engine, containerId)
-  ctx.json(answer.status, await readJson(answer.body, MAX_INSPECT_BYTES))
+  const response = await ask(ctx, route, engine, containerId)
+  ctx.json(response.status, await readJson(response.body, MAX_INSPECT_BYTES))
 }
 
-/** Reads the answer of another node. @throws unavailable `node-answer` */
+/** Reads the response of another node. @throws unavailable `node-answer` */
 export async function readJson(body: Readable, limitBytes = MAX_REPLY_BYTES): Promise<Record<string, unknown>> {
   const tooLarge = (): Error => unavailable('node-answer', 'the response of the other node is too large')
   const bytes = await readAtMost(body, limitBytes, tooLarge)
@@ -229,7 +229,7 @@ export async function readJson(body: Readable, limitBytes = MAX_REPLY_BYTES): Pr
   }
 }
 
-async function ask(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id: string): Promise<RemoteAnswer> {
+async function ask(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id: string): Promise<RemoteResponse> {
   const key = keyOf(route)
   const query = ctx.query.toString()
   const streamed = key === STREAMED
@@ -245,20 +245,20 @@ async function ask(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id:
 }
 
 /** Headers to forward from the node's response. The others belong to the connection. */
-const ANSWER_HEADERS = ['content-length', 'x-docker-container-path-stat']
+const RESPONSE_HEADERS = ['content-length', 'x-docker-container-path-stat']
 
 /** Content types that are forwarded. With HTML, a hostile node could make a browser run scripts that call this API. */
-const ANSWER_TYPE = /^application\/(?:json|jsonl|x-ndjson|x-tar|vnd\.docker\.[a-z-]+)$/
+const RESPONSE_TYPE = /^application\/(?:json|jsonl|x-ndjson|x-tar|vnd\.docker\.[a-z-]+)$/
 
 async function forward(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id: string): Promise<void> {
   const { status, headers, upgraded, body } = await ask(ctx, route, engine, id)
-  const type = ANSWER_TYPE.exec(headers['content-type'] ?? '')?.[0] ?? 'application/json'
+  const type = RESPONSE_TYPE.exec(headers['content-type'] ?? '')?.[0] ?? 'application/json'
   if (upgraded !== undefined) {
     await joinConnections(ctx.hijack(type), upgraded)
     return
   }
   const kept = Object.fromEntries(
-    ANSWER_HEADERS.flatMap((name) => (typeof headers[name] === 'string' ? [[name, headers[name]]] : [])),
+    RESPONSE_HEADERS.flatMap((name) => (typeof headers[name] === 'string' ? [[name, headers[name]]] : [])),
   )
   await sendStream(ctx, body, { status, contentType: type, headers: kept })
 }

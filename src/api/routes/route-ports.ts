@@ -1,13 +1,13 @@
 /** Gives the routes of a release the only port that their image exposes, if the Compose file names none. */
 import type { ReleaseService, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
-import type { WantedStack } from '../../../proto/gen/releases.ts'
+import type { DesiredStack } from '../../../proto/gen/releases.ts'
 import { nameOf } from '../../shared/access/index.ts'
 import { invalidArgument, naming } from '../../shared/base/errors.ts'
 import { findPortLabel, routingOf } from '../../shared/compose/routes.ts'
 import { listExposed, parseDockerfile } from '../../shared/dockerfile/index.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
 
-export interface PortLookup extends Pick<WantedStack, 'builds'> {
+export interface PortLookup extends Pick<DesiredStack, 'builds'> {
   readonly stack: string
   readonly existing: readonly Service[]
   /** Returns ports such as `80/tcp`, or undefined if the image cannot be read. */

@@ -17,9 +17,11 @@ const RETRY_MS = 1_000
 export interface RunRouteDeps {
   readonly control: ControlClient
   readonly clock: Clock
-  /** Chooses the restore points or backups for a run with `At` or `Point`. A deployer must get only those of its stacks. */
+  /**
+   * Chooses the restore points or backups for a run with `At` or `Point`. A deployer must get only those of its stacks.
+   */
   readonly chooseServiceData: (
-    wanted: {
+    selector: {
       readonly stack: string
       readonly service: string
       readonly atMs: number
@@ -66,8 +68,13 @@ async function chooseEarlierData(
   if (body.Point === '') throw invalidArgument('bad-run', 'Point (--point) must not be empty')
   if (body.At === '') throw invalidArgument('bad-run', 'At (--at) must not be empty')
   const atMs = body.At === undefined ? 0 : parseTime(body.At, clock.wallMs())
-  const wanted = { stack: params.name, service: body.Service, atMs, ids: body.Point === undefined ? [] : [body.Point] }
-  return await chooseServiceData(wanted, { deployer: deployerOf(ctx), signal })
+  const selector = {
+    stack: params.name,
+    service: body.Service,
+    atMs,
+    ids: body.Point === undefined ? [] : [body.Point],
+  }
+  return await chooseServiceData(selector, { deployer: deployerOf(ctx), signal })
 }
 
 /** Keeps the run until the client leaves, also after the command's end: the client may still be reading its output. */

@@ -71,8 +71,8 @@ async function create(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
     deps.control.createService({ spec, user: ctx.user && nameOf(ctx.user) }, ctx.signal),
   )
   const all = [...warnings, ...reply.warnings]
-  const answer: ServiceCreateResponse = { ID: reply.service?.id ?? '', Warnings: all.length === 0 ? null : all }
-  ctx.json(201, answer)
+  const response: ServiceCreateResponse = { ID: reply.service?.id ?? '', Warnings: all.length === 0 ? null : all }
+  ctx.json(201, response)
 }
 
 async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> {
@@ -107,8 +107,8 @@ async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
     ),
   )
   const all = [...warnings, ...reply.warnings]
-  const answer: ServiceUpdateResponse = { Warnings: all.length === 0 ? null : all }
-  ctx.json(200, answer)
+  const response: ServiceUpdateResponse = { Warnings: all.length === 0 ? null : all }
+  ctx.json(200, response)
 }
 
 /** Essaim only: see `api-types/history.ts`. */
@@ -179,8 +179,8 @@ async function explainingLocalNetworks<T>(deps: ServiceRouteDeps, act: () => Pro
 }
 
 /**
- * Refuses settings that every node would refuse, so that the user learns of them at once. It skips checks that depend
- * on the machine, because another node may have features that this one lacks.
+ * Refuses settings that every node would refuse, so that the user learns of them immediately. It skips checks that
+ * depend on the machine, because another node may have features that this one lacks.
  * @throws invalid-argument `unknown-log-driver`, `bad-log-option`, `unknown-capability`
  */
 export function checkTaskSettings(task: TaskSpec): void {

@@ -79,7 +79,7 @@ async function list(ctx: RouteCall<'GET /swarm/volumes'>, control: ControlClient
   return volumes.map(toJson)
 }
 
-/** Answers when the node has deleted the volume, so that the name is free. */
+/** Responds when the node has deleted the volume, so that the name is free. */
 async function remove(
   { control, clock }: SwarmVolumeRouteDeps,
   request: Parameters<ControlClient['removeVolume']>[0],

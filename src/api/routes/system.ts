@@ -11,7 +11,7 @@ import { eventMatches, EVENT_FILTERS } from './event-filters.ts'
 
 /** Maximum number of queued events. A client that reads too slowly is disconnected at this limit. */
 const EVENT_QUEUE_LIMIT = 10_000
-/** About 25 days. A longer timer of Node fires at once. */
+/** About 25 days. A longer timer of Node fires immediately. */
 const MAX_TIMER_MS = 2 ** 31 - 1
 
 export interface SystemDeps {
@@ -76,13 +76,15 @@ async function diskUsage(ctx: RouteContext, deps: SystemDeps): Promise<void> {
     if (!USAGE_TYPES.includes(type))
       throw invalidArgument('bad-parameter', `unknown object type: ${type}: one of ${USAGE_TYPES.join(', ')}`)
   }
-  const wanted = { types: new Set(types.length === 0 ? USAGE_TYPES : types), verbose: ctx.query.flag('verbose') }
-  ctx.json(200, diskUsageFor(ctx.version, await deps.diskUsage(wanted.types), wanted))
+  const selection = { types: new Set(types.length === 0 ? USAGE_TYPES : types), verbose: ctx.query.flag('verbose') }
+  ctx.json(200, diskUsageFor(ctx.version, await deps.diskUsage(selection.types), selection))
 }
 
 /**
  * Parses seconds since the epoch, an RFC 3339 time, or an age (`10m`), like Docker's GetTimestamp. Returns nanoseconds
  * since the epoch.
+ *
+ * @throws invalid-argument `bad-parameter` for any other text
  */
 export function parseInstant(name: string, text: string | undefined, nowMs: number): number | undefined {
   if (text === undefined || text === '' || text === '0') return undefined
@@ -105,14 +107,14 @@ async function events(ctx: RouteContext, deps: SystemDeps): Promise<void> {
   const until = parseInstant('until', ctx.query.text('until'), deps.now())
   if (since !== undefined && until !== undefined && until < since)
     throw invalidArgument('bad-parameter', '`since` time must be before `until` time')
-  const wanted = (event: EngineEvent): boolean =>
+  const isSelected = (event: EngineEvent): boolean =>
     hasEvent(ctx.version, event) &&
     eventMatches(event, filters) &&
     (since === undefined || event.timeNano >= since) &&
     (until === undefined || event.timeNano <= until)
   const past = since === undefined && until === undefined ? [] : deps.history((since ?? 0) / 1e6)
   const stream = ctx.jsonStream(200, eventContentType(ctx.version, ctx.headers.accept))
-  await follow(ctx, deps, stream, past, wanted, until)
+  await follow(ctx, deps, stream, past, isSelected, until)
   stream.end()
 }
 
@@ -125,7 +127,7 @@ async function follow(
   deps: SystemDeps,
   stream: JsonStream,
   past: AsyncIterable<EngineEvent> | readonly EngineEvent[],
-  wanted: (event: EngineEvent) => boolean,
+  isSelected: (event: EngineEvent) => boolean,
   until: number | undefined,
 ): Promise<void> {
   const queue: EngineEvent[] = []
@@ -136,7 +138,7 @@ async function follow(
     wake()
   }
   const receive = (event: EngineEvent): void => {
-    if (!wanted(event)) return
+    if (!isSelected(event)) return
     if (queue.length >= EVENT_QUEUE_LIMIT) end()
     else queue.push(event)
     wake()
@@ -152,7 +154,7 @@ async function follow(
   try {
     for await (const event of past) {
       if (ctx.signal.aborted) return
-      if (wanted(event)) await stream.write(eventFor(ctx.version, event))
+      if (isSelected(event)) await stream.write(eventFor(ctx.version, event))
     }
     for (;;) {
       const event = queue.shift()

@@ -59,7 +59,9 @@ async function inspect(ctx: RouteContext, deps: TaskRouteDeps): Promise<void> {
   }
 }
 
-/** Describes a removed task whose lines `service logs` has sent. Docker's client fails if it cannot inspect that task. */
+/**
+ * Describes a removed task whose lines `service logs` has sent. Docker's client fails if it cannot inspect that task.
+ */
 async function findRemoved(ctx: RouteContext, deps: TaskRouteDeps, id: string): Promise<object | undefined> {
   const found = (await deps.clusterLogs?.())?.recentTask(id)
   const service =

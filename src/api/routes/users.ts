@@ -132,7 +132,12 @@ async function put(
 
 export const callerOf = ({ user, proof = '' }: Caller): UserCaller | undefined => user && { userId: user.id, proof }
 
-/** Returns the user of a new link. A refusal does not tell whether that user exists. */
+/**
+ * Returns the user of a new link. A refusal does not tell whether that user exists.
+ *
+ * @throws invalid-argument `bad-field` if no user is named
+ * @throws permission-denied `not-granted` if the caller may not create links for that user
+ */
 export function readLinkUser({ user }: Caller, named: string | undefined): string {
   const name = named || (user && nameOf(user))
   if (name === undefined)

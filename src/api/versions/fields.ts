@@ -1,6 +1,7 @@
 /**
- * The rest of Essaim knows only one form of each request and response, with the fields of all API versions. This directory
- * converts between that form and the version of the client. `docs/reference/engine-api.md` lists the differences.
+ * The rest of Essaim knows only one form of each request and response, with the fields of all API versions. This
+ * directory converts between that form and the version of the client. `docs/reference/engine-api.md` lists the
+ * differences.
  */
 import type { ApiVersion } from '../route.ts'
 

@@ -217,7 +217,7 @@ const now: CommandSpec = {
 const verify: CommandSpec = {
   name: 'verify',
   arguments: '[volume...]',
-  help: 'Read all backups from the target, and check that they are complete and undamaged',
+  help: 'Read all backups from the target, and check that they are complete and intact',
   run: (cli, volumes) => runJobs(cli, 'verify', volumes, () => 'verified'),
 }
 

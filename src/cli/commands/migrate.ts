@@ -28,7 +28,7 @@ const migrate: CommandSpec = {
       help: 'Use what the new cluster has for this volume, directory, secret, config or Traefik service',
     },
     { flags: '--node <old=new>', list: true, help: "Choose the new node for one of Docker's" },
-    { flags: '--timeout <duration>', default: '5m', help: 'Time limit for tasks to stop, and to become healthy' },
+    { flags: '--timeout <duration>', default: '5m', help: 'Timeout for tasks to stop, and to become healthy' },
     { flags: '--undo', help: 'Remove the new services, and start those in Docker again' },
     { flags: '--with-registry-auth', help: 'Give the cluster your logins, so that it pulls private images itself' },
     { flags: '-y, --yes', help: 'Do not ask for confirmation' },

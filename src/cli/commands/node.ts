@@ -206,11 +206,11 @@ const listTasks = (cli: Cli, filters: Readonly<Record<string, readonly string[]>
 
 /** Returns the names of the tasks' services that are down because no node takes them, each with the reason. */
 async function listHomeless(cli: Cli, tasks: readonly TaskObject[]): Promise<readonly string[]> {
-  const wanted = await listTasks(cli, { 'desired-state': ['ready', 'running'] })
+  const activeTasks = await listTasks(cli, { 'desired-state': ['ready', 'running'] })
   const services = await cli.client().call('GET /services')
   const isRefused = ({ Status }: TaskObject): boolean => parseTaskError(Status)?.cause.code === 'no-suitable-node'
   return services.flatMap(({ ID, Spec }) => {
-    const own = wanted.filter(({ ServiceID }) => ServiceID === ID)
+    const own = activeTasks.filter(({ ServiceID }) => ServiceID === ID)
     // A global service gets no task that could be refused.
     const isDown = own.every(isRefused) && (own.length > 0 || Spec.Mode?.Global !== undefined)
     const wasHere = tasks.some(({ ServiceID }) => ServiceID === ID)
@@ -351,7 +351,7 @@ const reboot: CommandSpec = {
   options: [
     { flags: '-a, --all', help: 'Reboot all nodes' },
     { flags: '--cancel', help: 'Reboot no further node' },
-    { flags: '-d, --detach', help: 'Exit at once instead of showing the progress' },
+    { flags: '-d, --detach', help: 'Exit immediately instead of showing the progress' },
     { flags: '--dry-run', help: 'Only show which services would be interrupted' },
     { flags: '-f, --force', help: 'Do not ask before services are interrupted' },
     { flags: '--if-needed', help: 'Only reboot nodes whose system asks for it' },

@@ -1,7 +1,7 @@
 /** The commands `essaim swarm …`. */
 import { text } from 'node:stream/consumers'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
-import { warnOfPlainOverlays } from '../../shared/base/public-address.ts'
+import { warnOfPlainOverlays } from '../../shared/networks/public-address.ts'
 import { restore, snapshot } from '../swarm-backup.ts'
 import { ca } from '../swarm-ca.ts'
 import { ADDRESS_OPTIONS, checkAvailability, initSwarm, joinSwarm, PACKAGE_OPTIONS } from '../swarm-spec.ts'
@@ -235,9 +235,9 @@ const upgrade: CommandSpec = {
   help: 'Upgrade Essaim on all nodes, one at a time (Essaim only)',
   options: [
     ...PACKAGE_OPTIONS,
-    { flags: '-d, --detach', help: 'Exit at once instead of showing the progress' },
+    { flags: '-d, --detach', help: 'Exit immediately instead of showing the progress' },
     { flags: '--finish', help: 'End a trial, and keep the new version' },
-    { flags: '--timeout <duration>', help: 'Time after which a node that is not healthy goes back (default 5m)' },
+    { flags: '--timeout <duration>', help: 'Time after which a node that is not healthy rolls back (default 5m)' },
     { flags: '--trial', help: 'Keep the way back open until --finish' },
     { flags: '--undo', help: 'Return all nodes to their old packages, during an upgrade or a trial' },
     { flags: '--version <string>', help: 'Version in the repository (default: the newest)' },

@@ -31,29 +31,29 @@ const info: CommandSpec = {
   async run(cli, _args, options) {
     const format = options['format'] as string | undefined
     const client = { version: VERSION, context: contextName(cli), debug: false }
-    const answer = await cli
+    const response = await cli
       .client()
       .call('GET /info')
       .catch((error: unknown) => error as Error)
-    const failed = answer instanceof Error
+    const failed = response instanceof Error
     if (format !== undefined && format !== '') {
       cli.stdout.write(
         formatted(format, {
-          ...(failed ? { ServerErrors: [messageOf(answer)] } : answer),
+          ...(failed ? { ServerErrors: [messageOf(response)] } : response),
           ClientInfo: { Debug: false, Version: VERSION, Context: client.context, Plugins: [], Warnings: null },
         }),
       )
-      if (failed) cli.stderr.write(`${messageOf(answer)}\n`)
+      if (failed) cli.stderr.write(`${messageOf(response)}\n`)
       return failed ? 1 : 0
     }
     cli.stdout.write(`${renderClient(client)}\n`)
     if (failed) {
       cli.stdout.write('Server:\n')
-      cli.stderr.write(`${messageOf(answer)}\nerrors pretty printing info\n`)
+      cli.stderr.write(`${messageOf(response)}\nerrors pretty printing info\n`)
       return 1
     }
-    cli.stdout.write(renderServer(answer))
-    for (const warning of (answer as { Warnings?: readonly string[] | null }).Warnings ?? [])
+    cli.stdout.write(renderServer(response))
+    for (const warning of (response as { Warnings?: readonly string[] | null }).Warnings ?? [])
       cli.stderr.write(`${warning}\n`)
     return 0
   },

@@ -76,7 +76,9 @@ const CONTEXT_OPTIONS: readonly OptionSpec[] = [
   },
 ]
 
-/** Checks the options, and returns a function that issues the certificate. The private key never leaves this machine. */
+/**
+ * Checks the options, and returns a function that issues the certificate. The private key never leaves this machine.
+ */
 function planContext(cli: Cli, name: string, options: OptionValues): () => Promise<void> {
   const life = parseLife(cli, options)
   const file = String(options['output'] ?? `${name}.dockercontext`)

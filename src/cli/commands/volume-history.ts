@@ -27,7 +27,7 @@ export const history: CommandSpec = {
     }
     const columns = `{{.ID}}\t{{.Time}}\t{{.Age}}\t${volume === '' ? '{{.Name}}' : '{{.Kind}}'}\t{{.Release}}\t{{.Node}}\t{{.Size}}`
     for (const node of SilentNodes)
-      cli.stderr.write(`WARNING: node ${node} does not answer, so its restore points are not listed\n`)
+      cli.stderr.write(`WARNING: node ${node} does not respond, so its restore points are not listed\n`)
     const isEmpty = volume !== '' && Entries.length + SilentNodes.length === 0
     if (isEmpty && options['format'] === undefined)
       cli.stderr.write(`Volume ${volume} has no restore point and no backup; ${FIRST_POINT}.\n`)
@@ -90,7 +90,7 @@ export const point: GroupSpec = {
 
 export const PURGE: OptionSpec = {
   flags: '--purge',
-  help: "Delete a service's data and its restore points at once, instead of after seven days (Essaim only)",
+  help: "Delete a service's data and its restore points immediately, instead of after seven days (Essaim only)",
 }
 
 /** Deletes what is kept of a removed volume. Returns its size in bytes; undefined if nothing was kept. */
@@ -120,7 +120,10 @@ export async function purgeJustRemoved(
 const listNamed = (entries: readonly VolumeHistoryEntry[], volume: string): readonly VolumeHistoryEntry[] =>
   entries.filter(({ Name, Node }) => volume === Name || volume === `${Name}@${Node}`)
 
-/** Removes a volume, and purges it. It may also have been removed earlier. @throws failed-precondition `point-ambiguous` */
+/**
+ * Removes a volume, and purges it. It may also have been removed earlier.
+ * @throws failed-precondition `point-ambiguous`
+ */
 export async function purgeAfter(cli: Cli, volume: string, remove: () => Promise<void>): Promise<void> {
   const earlier = await listRemoved(cli)
   try {
@@ -132,8 +135,8 @@ export async function purgeAfter(cli: Cli, volume: string, remove: () => Promise
   const purgedBytes = await purgeJustRemoved(cli, volume, earlier)
   const [kept] = listNamed(earlier, volume)
   if (purgedBytes !== undefined || kept === undefined) return
-  const cure = `"essaim volume rm --purge ${kept.ID}" deletes it`
-  throw failedPrecondition('point-ambiguous', `the data of an earlier volume ${volume} is still kept; ${cure}`)
+  const fix = `"essaim volume rm --purge ${kept.ID}" deletes it`
+  throw failedPrecondition('point-ambiguous', `the data of an earlier volume ${volume} is still kept; ${fix}`)
 }
 
 /** Returns the removed volumes that still take space. The previous release keeps none, and lacks the route. */

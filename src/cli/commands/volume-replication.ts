@@ -61,11 +61,11 @@ export const update: CommandSpec = {
 export const failover: CommandSpec = {
   name: 'failover',
   arguments: '<volume> <node>',
-  help: 'Continue with the copy of a replicated volume whose node is lost (Essaim only)',
+  help: 'Continue with the replica of a replicated volume whose node is lost (Essaim only)',
   options: [NO_PROMPT, DETACH],
   async run(cli, [reference = '', node = ''], options) {
     const question =
-      `WARNING! The changes that the copy on ${node} lacks will be missing. If the volume's machine is still running, ` +
+      `WARNING! The changes that the replica on ${node} lacks will be missing. If the volume's machine is still running, ` +
       'both may serve clients.\nHave you made sure that it is off?'
     if (options['force'] !== true && !(await confirmed(cli, question))) return 1
     const started = await cli

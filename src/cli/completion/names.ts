@@ -3,7 +3,7 @@ import type { EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
 import type { NameKind } from './plan.ts'
 
-/** Time limit for the engine's response. The user is waiting at the prompt, so a slower engine offers no names. */
+/** Timeout for the engine's response. The user is waiting at the prompt, so a slower engine offers no names. */
 const TIMEOUT_MS = 3_000
 
 type Lister = (client: EngineClient, signal: AbortSignal) => Promise<readonly string[]>

@@ -27,7 +27,11 @@ export interface Streams {
   readonly stderr: boolean
 }
 
-/** Returns which of the three streams to attach, as given by `-a`, or as implied by `-i` and `-d`. */
+/**
+ * Returns which of the three streams to attach, as given by `-a`, or as implied by `-i` and `-d`.
+ *
+ * @throws invalid-argument `flag-value` for an unknown stream
+ */
 export function streamsOf(flags: Flags, detached: boolean): Streams {
   const named = flags.list('attach')?.map((name) => name.toLowerCase())
   const wrong = named?.find((name) => !['stdin', 'stdout', 'stderr'].includes(name))
@@ -37,6 +41,7 @@ export function streamsOf(flags: Flags, detached: boolean): Streams {
   return { stdin: !detached && flags.flag('interactive') === true, stdout: !detached, stderr: !detached }
 }
 
+/** @throws invalid-argument if a flag is malformed or conflicts with another flag */
 export function toCreateBody(
   image: string,
   command: readonly string[],
@@ -218,7 +223,11 @@ function toLogConfig(flags: Flags): Json {
   return { Type: driver, Config: parsePairs(options) }
 }
 
-/** Parses a restart policy such as `on-failure:3`. */
+/**
+ * Parses a restart policy such as `on-failure:3`.
+ *
+ * @throws invalid-argument `restart` if the text is malformed
+ */
 export function parseRestartPolicy(text: string): Json {
   const [Name = '', count] = text.split(':', 2)
   if (text.split(':').length > 2 || Name === '' || (count !== undefined && !/^-?\d+$/.test(count)))
@@ -263,6 +272,7 @@ function isolationOf(flags: Flags): Json {
   }
 }
 
+/** @throws invalid-argument `flag-value` if `--cpus` is not a number */
 export function limitsOf(flags: Flags): Json {
   const cpus = flags.text('cpus')
   if (cpus !== undefined && !/^\d+(\.\d+)?$/.test(cpus))

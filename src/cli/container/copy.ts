@@ -1,6 +1,6 @@
 /**
- * The command `cp`, which copies files between a container and this machine, with the archive API. The local tar program
- * unpacks, with options that it has on every system. Follows docker/cli, cli/command/container/cp.go.
+ * The command `cp`, which copies files between a container and this machine, with the archive API. The local tar
+ * program unpacks, with options that it has on every system. Follows docker/cli, cli/command/container/cp.go.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -61,7 +61,9 @@ export const cp: CommandSpec = {
   },
 }
 
-/** Splits `name:path`. An absolute path, or one that starts with `.`, is on this machine, even if it contains colons. */
+/**
+ * Splits `name:path`. An absolute path, or one that starts with `.`, is on this machine, even if it contains colons.
+ */
 export function splitCopyArgument(text: string): { readonly container: string; readonly path: string } {
   const at = text.indexOf(':')
   if (isAbsolute(text) || text.startsWith('.') || at < 0) return { container: '', path: text.replaceAll(sep, '/') }

@@ -10,6 +10,10 @@ import type { Json } from '../parse/given-flags.ts'
 
 const PULL_POLICIES = ['always', 'missing', 'never']
 
+/**
+ * @throws invalid-argument `pull` for an unknown pull policy
+ * @throws failed-precondition `cidfile` if the id file exists
+ */
 export async function createContainer(cli: Cli, body: Json, options: OptionValues): Promise<string> {
   const pull = options['pull'] as string
   if (pull !== '' && !PULL_POLICIES.includes(pull))

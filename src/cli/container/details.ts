@@ -34,10 +34,10 @@ export const port: CommandSpec = {
   usage: 'CONTAINER [PRIVATE_PORT[/PROTO]]',
   knownAs: ['container port', 'port'],
   help: 'List port mappings or a specific mapping for the container',
-  async run(cli, [reference = '', wanted]) {
+  async run(cli, [reference = '', requested]) {
     const { NetworkSettings } = await cli.client().call('GET /containers/{id}/json', { params: { id: reference } })
     const address = (ip: string, host: string): string => (ip.includes(':') ? `[${ip}]:${host}` : `${ip}:${host}`)
-    if (wanted === undefined) {
+    if (requested === undefined) {
       const lines = Object.entries(NetworkSettings.Ports).flatMap(([from, bindings]) =>
         (bindings ?? []).map(({ HostIp, HostPort }) => `${from} -> ${address(HostIp, HostPort)}`),
       )
@@ -46,11 +46,11 @@ export const port: CommandSpec = {
       cli.stdout.write(lines.map((line) => `${line}\n`).join(''))
       return 0
     }
-    const [number = '', protocol = 'tcp'] = wanted.split('/', 2)
+    const [number = '', protocol = 'tcp'] = requested.split('/', 2)
     if (!/^\d+$/.test(number)) throw invalidArgument('port', `Error: invalid port (${number})`)
     const bindings = NetworkSettings.Ports[`${number}/${protocol}`] ?? []
     if (bindings.length === 0)
-      throw failedPrecondition('port', `Error: No public port '${wanted}' published for ${reference}`)
+      throw failedPrecondition('port', `Error: No public port '${requested}' published for ${reference}`)
     cli.stdout.write(bindings.map(({ HostIp, HostPort }) => `${address(HostIp, HostPort)}\n`).join(''))
     return 0
   },

@@ -37,6 +37,7 @@ function pathAnd(flag: string, text: string): readonly [path: string, value: str
   return [path, value]
 }
 
+/** @throws invalid-argument `flag-value` if the text is malformed */
 export function weighted(text: string): { Path: string; Weight: number } {
   const [Path, value] = pathAnd('blkio-weight-device', text)
   const Weight = Number(value)
@@ -45,7 +46,11 @@ export function weighted(text: string): { Path: string; Weight: number } {
   return { Path, Weight }
 }
 
-/** Parses a limit such as `/dev/sda:1mb`. Bytes per second can have units, operations per second cannot. */
+/**
+ * Parses a limit such as `/dev/sda:1mb`. Bytes per second can have units, operations per second cannot.
+ *
+ * @throws invalid-argument `flag-value` if the text is malformed
+ */
 export function throttled(flag: string, text: string): { Path: string; Rate: number } {
   const [Path, value] = pathAnd(flag, text)
   if (flag.endsWith('-bps')) return { Path, Rate: parseSize(flag, value) }

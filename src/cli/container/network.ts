@@ -24,6 +24,7 @@ export interface ContainerNetwork {
   readonly endpoints: Readonly<Record<string, Json>>
 }
 
+/** @throws invalid-argument `network`, `mac-address` if the network flags are malformed or conflict */
 export function networkOf(flags: Flags): ContainerNetwork {
   const texts = flags.list('network') ?? flags.list('net') ?? []
   const attachments = texts.length === 0 ? [attachmentTo('default')] : texts.map(parseAttachment)

@@ -27,6 +27,10 @@ export function detachKeysOf(cli: Cli, options: OptionValues): string | undefine
   return (options['detachKeys'] as string | undefined) ?? readConfigFile(cli.configDir).detachKeys
 }
 
+/**
+ * @throws invalid-argument `conflict` for `--attach` with `--detach`
+ * @throws the result of `runError` if the container cannot run
+ */
 export async function runContainer(
   cli: Cli,
   image: string,
@@ -107,7 +111,11 @@ export interface AttachAndStartOptions {
   failure(error: unknown): Error
 }
 
-/** Attaches to a container, and then starts it. This order ensures that no output and no exit is missed. */
+/**
+ * Attaches to a container, and then starts it. This order ensures that no output and no exit is missed.
+ *
+ * @throws the result of `options.failure` if the container cannot be started
+ */
 export async function attachAndStart(cli: Cli, id: string, options: AttachAndStartOptions): Promise<ExitStatus> {
   const client = cli.client()
   const { streams, tty, keys } = options
@@ -139,6 +147,7 @@ export async function attachAndStart(cli: Cli, id: string, options: AttachAndSta
   }
 }
 
+/** @throws invalid-argument `attach` if the container is stopped, paused or restarting */
 export async function attachContainer(cli: Cli, reference: string, options: OptionValues): Promise<ExitStatus> {
   const client = cli.client()
   const container = await client.call('GET /containers/{id}/json', { params: { id: reference } })

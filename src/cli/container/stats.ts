@@ -126,7 +126,7 @@ class LiveTable {
   }
 
   /**
-   * Adds and removes rows as containers start and end. With `all`, ended containers keep their row until they are
+   * Adds and removes rows as containers start and end. With `all`, exited containers keep their row until they are
    * removed.
    */
   async followOthers(all: boolean): Promise<void> {

@@ -18,7 +18,11 @@ export interface CopyStreamsOptions {
   readonly detachKeys: Buffer
 }
 
-/** Refuses `-t` when the input is not a terminal. Call this before creating anything. */
+/**
+ * Refuses `-t` when the input is not a terminal. Call this before creating anything.
+ *
+ * @throws failed-precondition `no-tty`
+ */
 export function checkTty({ stdin }: Cli, tty: boolean, attachStdin: boolean): void {
   if (tty && attachStdin && !stdin.isTTY) throw failedPrecondition('no-tty', 'the input device is not a TTY')
 }
@@ -149,7 +153,7 @@ export function followWindowSize(cli: Cli, client: EngineClient, path: string, r
   }
 }
 
-/** Signals that end or control a process. The client handles the others itself. */
+/** Signals that terminate or control a process. The client handles the others itself. */
 const FORWARDED = [
   'SIGHUP',
   'SIGINT',

@@ -49,7 +49,14 @@ export interface LoginOptions {
   readonly name?: string | undefined
 }
 
-/** Uses up a link of `essaim user link`, stores the new key in a context, and makes that the current one. */
+/**
+ * Uses up a link of `essaim user link`, stores the new key in a context, and makes that the current one.
+ *
+ * @throws invalid-argument `bad-link`
+ * @throws unavailable `no-engine`
+ * @throws failed-precondition `wrong-cluster`
+ * @throws conflict `context` if the named context has no key for this cluster
+ */
 export async function logIn(cli: Cli, link: string, options: LoginOptions = {}) {
   const [, address, code = '', pin = ''] =
     /^([^/]+)\/([\w-]+)\.([\w-]{43})$/.exec(link.slice(KEY_LINK_SCHEME.length)) ?? []
@@ -102,7 +109,7 @@ async function fetchAuthority(address: string, pin: string, signal: AbortSignal)
     await once(socket, 'secureConnect', { signal: AbortSignal.any([signal, AbortSignal.timeout(CONNECT_TIMEOUT_MS)]) })
   } catch (cause) {
     socket.destroy()
-    const why = (cause as Error).name === 'AbortError' ? 'no answer' : messageOf(cause)
+    const why = (cause as Error).name === 'AbortError' ? 'no response' : messageOf(cause)
     const advice = 'check that the port is open, or put the address of another manager into the link'
     throw unavailable('no-engine', `cannot reach ${address}: ${why}; ${advice}. The link still works`, { cause })
   }

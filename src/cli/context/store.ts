@@ -173,9 +173,9 @@ export interface ContextChoice {
  * DOCKER_CONTEXT, our current context, and Docker's. `-H` and DOCKER_HOST select the default context. As in Docker, an
  * empty name or variable counts as not set.
  */
-export function contextInUse(configDir: string, env: NodeJS.ProcessEnv, wanted: ContextChoice): string {
-  if (wanted.host !== undefined) return DEFAULT_CONTEXT
-  if (wanted.name) return wanted.name
+export function contextInUse(configDir: string, env: NodeJS.ProcessEnv, choice: ContextChoice): string {
+  if (choice.host !== undefined) return DEFAULT_CONTEXT
+  if (choice.name) return choice.name
   if (env['DOCKER_HOST']) return DEFAULT_CONTEXT
   return (
     env['DOCKER_CONTEXT'] ||

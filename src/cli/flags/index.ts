@@ -20,6 +20,7 @@ export type ParsedFlags =
   | { readonly is: 'help' }
   | { readonly is: 'error'; readonly message: string }
 
+/** @throws TypeError if the declaration of an option is malformed */
 export function toFlag({ flags, bool }: OptionSpec): Flag {
   const found = /^(?:-(\w), )?--([\w-]+)(?: [<[]([^>\]]+)[>\]])?$/.exec(flags)
   if (found?.[2] === undefined) throw new TypeError(`not an option: ${flags}`)
@@ -149,6 +150,7 @@ export function shown({ long, short }: Flag): string {
  * Parses the words of a command line.
  *
  * @param interspersed whether flags can follow arguments. For `run` they cannot: they belong to the container
+ * @throws TypeError if the declaration of an option is malformed
  */
 export function parseFlags(
   options: readonly OptionSpec[],

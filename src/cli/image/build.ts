@@ -126,7 +126,8 @@ function sent(archive: Readable, { stdout }: Cli, quiet: boolean, compress: bool
       done()
     },
   })
-  // If the request ends early, this also ends tar, for which the command would otherwise wait. The request reports errors.
+  // If the request ends early, this also ends tar, for which the command would otherwise wait. The request reports
+  // errors.
   const ignore = (): void => undefined
   return compress ? pipeline(archive, counter, createGzip(), ignore) : pipeline(archive, counter, ignore)
 }

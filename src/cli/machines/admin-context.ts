@@ -14,9 +14,13 @@ const CONNECT_TIMEOUT_MS = 20_000
 
 const describe = (host: string): string => `Essaim on ${host}`
 
-/** Only a context of an earlier run for this host may be replaced: another one may have the only key to a cluster. */
-export function chooseContextName({ configDir }: Cli, host: string, wanted: string | undefined): string {
-  const name = wanted ?? `essaim-${host.replaceAll(/[^\w.-]/g, '-')}`
+/**
+ * Only a context of an earlier run for this host may be replaced: another one may have the only key to a cluster.
+ *
+ * @throws already-exists `context` if an unrelated context has the name
+ */
+export function chooseContextName({ configDir }: Cli, host: string, requested: string | undefined): string {
+  const name = requested ?? `essaim-${host.replaceAll(/[^\w.-]/g, '-')}`
   checkContextName(name)
   if (hasContext(configDir, name) && readContext(configDir, name).Metadata.Description !== describe(host))
     throw alreadyExists('context', `context "${name}" exists already: choose another name with --context-name`)
@@ -30,7 +34,10 @@ export async function addApiName(client: EngineClient, host: string, mayEnable: 
   return client.call('POST /api/enable', { body: { Names: [...new Set([...api.Names, host])] } })
 }
 
-/** Makes a context with a key of its own, which also Docker's client can use. If its port is closed, the context uses SSH. */
+/**
+ * Makes a context with a key of its own, which also Docker's client can use. If its port is closed, the context uses
+ * SSH.
+ */
 export async function createContext(cli: Cli, machine: SshMachine, host: string, Name: string): Promise<void> {
   const client = machine.client()
   const { Port } = await addApiName(client, host, true)

@@ -1,8 +1,8 @@
 /** Decides whether a swarm that is created over SSH encrypts its overlays. */
 import { isIP } from 'node:net'
-import { isPublicAddress } from '../../shared/base/public-address.ts'
+import { isPublicAddress } from '../../shared/networks/public-address.ts'
 import type { Cli } from '../command.ts'
-import { report, type Abilities } from './install.ts'
+import { report, type NodeCapabilities } from './install.ts'
 import type { SshMachine } from './ssh.ts'
 
 /** Prints the IPv4 addresses of an interface, or of all. */
@@ -17,7 +17,7 @@ export async function encryptsByDefault(
   cli: Cli,
   machine: SshMachine,
   dataPath: string,
-  { hasWireGuard }: Abilities,
+  { hasWireGuard }: NodeCapabilities,
 ): Promise<boolean> {
   const address = (await listAddresses(machine, dataPath)).find(isPublicAddress)
   if (address === undefined) return false

@@ -28,7 +28,7 @@ export interface InstallOptions {
 }
 
 /** What a node may lack. */
-export interface Abilities {
+export interface NodeCapabilities {
   readonly hasWireGuard: boolean
 }
 
@@ -36,7 +36,7 @@ export const report = (cli: Cli, machine: SshMachine, text: string): boolean =>
   cli.stdout.write(`${machine.name}: ${text}\n`)
 
 /** @throws failed-precondition `machine-unfit` */
-export async function install(cli: Cli, machine: SshMachine, options: InstallOptions): Promise<Abilities> {
+export async function install(cli: Cli, machine: SshMachine, options: InstallOptions): Promise<NodeCapabilities> {
   const { delivery } = options
   const inDirectory = (script: string, ...args: readonly string[]) => machine.run(`cd ${DIRECTORY}\n${script}`, ...args)
   const home = delivery ? UNPACKED : INSTALLED

@@ -18,7 +18,7 @@ import { isGiven, readSource } from './packages.ts'
 
 const POLL_MS = 1_000
 const POLL_TIMEOUT_MS = 30_000
-/** Managers restart, so it is normal that none answers for a moment. */
+/** Managers restart, so it is normal that none responds for a moment. */
 const SILENCE_NOTICE_MS = 20_000
 
 const inspect = (cli: Cli): Promise<MaintenanceStatus> =>
@@ -29,6 +29,10 @@ const inspect = (cli: Cli): Promise<MaintenanceStatus> =>
 const timeoutOf = ({ timeout }: OptionValues): number | undefined =>
   typeof timeout === 'string' ? parseDuration('timeout', timeout) : undefined
 
+/**
+ * @throws invalid-argument `flag` for conflicting flags
+ * @throws conflict `maintenance-open`, `maintenance-replaced` if other maintenance is running
+ */
 export async function upgrade(cli: Cli, options: OptionValues): Promise<ExitStatus> {
   const client = cli.client()
   const [action, another] = (['finish', 'undo'] as const).filter((name) => options[name] === true)
@@ -109,6 +113,10 @@ async function upload(cli: Cli, file: string, others: readonly PackageFile[]): P
   return sent
 }
 
+/**
+ * @throws canceled `not-confirmed` if the user declines
+ * @throws conflict `maintenance-replaced` if other maintenance has begun
+ */
 export async function reboot(cli: Cli, Nodes: readonly string[], options: OptionValues): Promise<ExitStatus> {
   const client = cli.client()
   if (options['cancel'] === true)
@@ -136,16 +144,16 @@ export async function reboot(cli: Cli, Nodes: readonly string[], options: Option
   return follow(cli, options, { ID, State: 'running', Message: 'The reboot begins.', Error: '' }, 'done')
 }
 
-/** Prints each step. Returns 0 only if it ends in the wanted state. */
+/** Prints each step. Returns 0 only if it ends in the expected state. */
 async function follow(
   cli: Cli,
   { detach }: OptionValues,
   first: Pick<MaintenanceStatus, 'ID' | 'State' | 'Message' | 'Error'>,
-  wanted: MaintenanceStatus['State'],
+  expected: MaintenanceStatus['State'],
 ): Promise<ExitStatus> {
   let status = first
   let shown = ''
-  let answeredMs = cli.now()
+  let lastResponseMs = cli.now()
   const show = (text: string): void => {
     if (text !== shown) cli.stdout.write(`${toTerminalLine((shown = text))}\n`)
   }
@@ -162,11 +170,11 @@ async function follow(
       throw conflict('maintenance-replaced', 'it has ended, and another one has begun: see "essaim status"')
     if (next) {
       status = next
-      answeredMs = cli.now()
+      lastResponseMs = cli.now()
     }
-    show(cli.now() > answeredMs + SILENCE_NOTICE_MS ? 'Waiting for a manager to answer.' : status.Message)
+    show(cli.now() > lastResponseMs + SILENCE_NOTICE_MS ? 'Waiting for a manager to respond.' : status.Message)
   }
   // An undoing also ends if a node has lost its old package. That adds to the error.
   if (status.Error !== '' && status.Error !== first.Error) return 1
-  return status.State === wanted || (wanted === 'trial' && status.State === 'done') ? 0 : 1
+  return status.State === expected || (expected === 'trial' && status.State === 'done') ? 0 : 1
 }

@@ -17,7 +17,12 @@ export interface PackageSource {
   readonly repository?: Repository | undefined
 }
 
-/** Reads `--package`, `--repository` and `--key`. The key of the `known` repository is never fetched again. */
+/**
+ * Reads `--package`, `--repository` and `--key`. The key of the `known` repository is never fetched again.
+ *
+ * @throws invalid-argument `flag` for invalid or conflicting flags
+ * @throws unavailable `repository` if the key cannot be fetched
+ */
 export async function readSource(cli: Cli, options: OptionValues, known?: Repository): Promise<PackageSource> {
   const { package: files = [], repository, key } = options as { package?: string[]; repository?: string; key?: string }
   if (files.length > 0 && repository !== undefined)

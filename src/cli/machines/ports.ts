@@ -12,7 +12,8 @@ const NODE_PORT = 2378
 
 /**
  * Runs on the machine. It listens on the free ones of the ports, dials the targets, and prints a line. When its input
- * ends, it prints the UDP ports that have received nothing. It sends no datagrams, because nodes drop those of strangers.
+ * ends, it prints the UDP ports that have received nothing. It sends no datagrams, because nodes drop those of
+ * strangers.
  */
 const PROBE = `
 const { ports, targets } = JSON.parse(process.argv[1]), net = require('net'), silent = new Set()
@@ -32,7 +33,7 @@ Promise.all([Promise.all(ports.map(listen)), Promise.all(targets.map(dial))]).th
 })`
 
 export interface PortNeeds {
-  /** The managers that answer. */
+  /** The managers that respond. */
   readonly managers: readonly NodeObject[]
   /** The control port of a new manager. Undefined for a worker. */
   readonly controlPort: number | undefined

@@ -1,11 +1,14 @@
-/** `swarm init --ssh` and `node add`. Each step first looks at what is there, so a second run completes an interrupted one. */
+/**
+ * `swarm init --ssh` and `node add`. Each step first looks at what is there, so a second run completes an interrupted
+ * one.
+ */
 import { createReadStream } from 'node:fs'
 import { isIPv4 } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import { isOpen } from '../../shared/api-types/maintenance.ts'
 import { DEFAULT_CONTROL_PORT } from '../../shared/base/cluster-defaults.ts'
 import { conflict, deadlineExceeded, EssaimError, invalidArgument, withSubject } from '../../shared/base/errors.ts'
-import { warnOfPlainOverlays } from '../../shared/base/public-address.ts'
+import { warnOfPlainOverlays } from '../../shared/networks/public-address.ts'
 import type { Cli, ExitStatus, OptionValues } from '../command.ts'
 import { forEach } from '../each.ts'
 import { EMPTY_SPEC, initSwarm, joinSwarm, specWithFlags, unlockKeyHint } from '../swarm-spec.ts'
@@ -74,6 +77,7 @@ async function buildDelivery(cli: Cli, architecture: string, clusterVersion: str
   return { from: file, stream: createReadStream(file) }
 }
 
+/** @throws invalid-argument `flag` for `--force-new-cluster` */
 export async function initOverSsh(cli: Cli, target: string, options: OptionValues): Promise<ExitStatus> {
   if (options['forceNewCluster'] === true)
     throw invalidArgument('flag', `run --force-new-cluster on the manager itself, or with "essaim -H ssh://${target}"`)
@@ -118,13 +122,17 @@ async function installAndInit(
   const { address, version } = machine.facts
   const delivery = version === '' || isGiven(given) ? await toDelivery(cli, source, machine) : undefined
   if (delivery === undefined) report(cli, machine, `keeps its installed version ${version}`)
-  const abilities = await install(cli, machine, { delivery, needsWireGuard: options['encrypt'] === true })
+  const capabilities = await install(cli, machine, { delivery, needsWireGuard: options['encrypt'] === true })
   const advertiseAddr = options['advertiseAddr'] ?? (isIPv4(address) && !address.startsWith('127.') ? address : '')
   const dataPath = String(options['dataPathAddr'] ?? advertiseAddr)
-  const encrypt = options['encrypt'] ?? (await encryptsByDefault(cli, machine, dataPath, abilities))
+  const encrypt = options['encrypt'] ?? (await encryptsByDefault(cli, machine, dataPath, capabilities))
   await initSwarm(machine.client(), { ...options, advertiseAddr, encrypt }, source.repository)
 }
 
+/**
+ * @throws invalid-argument `flag` if several machines would get the same address
+ * @throws conflict `maintenance-open` during an upgrade
+ */
 export async function addNodes(cli: Cli, targets: readonly string[], options: OptionValues): Promise<ExitStatus> {
   const client = cli.client()
   const addresses = [options['advertiseAddr'], options['dataPathAddr']].map((value) => String(value ?? ''))

@@ -1,4 +1,7 @@
-/** Runs scripts as root on a machine, with the system's `ssh` and so with the user's configuration, keys and known hosts. */
+/**
+ * Runs scripts as root on a machine, with the system's `ssh` and so with the user's configuration, keys and known
+ * hosts.
+ */
 import { spawn, type ChildProcessWithoutNullStreams } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -92,6 +95,7 @@ export class SshMachine implements AsyncDisposable {
     return child
   }
 
+  /** @throws unavailable `ssh` if ssh fails; failed-precondition `script` if the script fails */
   run(script: string, ...args: readonly string[]): Promise<string> {
     return this.finish(this.start(script, ...args))
   }
@@ -110,11 +114,13 @@ export class SshMachine implements AsyncDisposable {
       throw isMissing ? failedPrecondition('program-missing', 'ssh is not installed on this computer') : error
     })) as [number | null]
     if (status === 0) return toPlainLines(stdout)
-    const reason = toPlainLines(stderr).trim() || `a command has ended with status ${String(status)}`
+    const reason = toPlainLines(stderr).trim() || `a command has exited with status ${String(status)}`
     throw status === SSH_FAILED ? unavailable('ssh', `ssh has failed: ${reason}`) : failedPrecondition('script', reason)
   }
 
-  /** Returns a client of the machine's own engine. Requests travel in ssh's input, where no process list shows a token. */
+  /**
+   * Returns a client of the machine's own engine. Requests travel in ssh's input, where no process list shows a token.
+   */
   client(): EngineClient {
     const tunnel = (): Duplex => {
       const child = this.start('exec essaim --host unix:///run/essaim.sock system dial-stdio')

@@ -81,7 +81,11 @@ export async function updateService(client: EngineClient, name: string, spec: Se
   }
 }
 
-/** Returns the output of a load or an import. Their errors come in the stream, after the status 200. */
+/**
+ * Returns the output of a load or an import. Their errors come in the stream, after the status 200.
+ *
+ * @throws failed-precondition `migrate-image` if the stream reports an error
+ */
 export async function finish(messages: AsyncIterable<unknown>): Promise<string> {
   let output = ''
   for await (const message of messages) {

@@ -1,6 +1,6 @@
 /** The first part of a migration: objects, images and data come to the new cluster while the old tasks run. */
 import { formatSize } from '../../shared/base/units.ts'
-import { copyFiles, createSurroundings, withNewIds } from './cluster/objects.ts'
+import { copyFiles, createReviewContext, withNewIds } from './cluster/objects.ts'
 import { importTraefik } from './docker/traefik.ts'
 import { targetKey, withContainer, type NewService } from './model.ts'
 import type { PreparedMigration } from './prepare.ts'
@@ -26,7 +26,7 @@ export async function fill(
   const { target, helpers, journal, waiting, say } = session
   const created = [...plan.data.map(targetKey), ...plan.files.map(({ id }) => id)]
   await journal.record(plan.names, undefined, [...journal.entries.owned, ...created])
-  await createSurroundings(target, plan)
+  await createReviewContext(target, plan)
   await copyFiles(session, helpers, plan.files, waiting)
   if (traefik) say(...(await importTraefik(target, traefik, waiting.now())).map((text) => `WARNING: Traefik: ${text}`))
   say('Bring the images to the nodes')

@@ -10,18 +10,18 @@ import { formatPreparation } from './report.ts'
 import type { MigrationSession } from './session.ts'
 import { takeSurvey } from './docker/survey.ts'
 import { openToClients, switchOver } from './switch-over.ts'
-import { describeReturn, goBack, listUnnamed, mayHaveClients, selectServices, undoCommand } from './undo.ts'
+import { describeReturn, rollBack, listUnnamed, mayHaveClients, selectServices, undoCommand } from './undo.ts'
 
 /**
  * Returns the exit status.
  *
- * @param wanted empty for all stacks
+ * @param requested empty for all stacks
  * @throws an error whose message says which side runs, and what to do
  */
-export async function move(session: MigrationSession, wanted: readonly string[]): Promise<number> {
+export async function move(session: MigrationSession, requested: readonly string[]): Promise<number> {
   const { cli, options, say } = session
-  await settleEarlier(session, wanted)
-  const names = await listUnmoved(session, wanted)
+  await settleEarlier(session, requested)
+  const names = await listUnmoved(session, requested)
   const hasAllMoved = names.length === 0 && session.journal.entries.migrations.length > 0
   if (hasAllMoved) return 0
   const preparation = await prepare(session, names)
@@ -45,18 +45,18 @@ export async function move(session: MigrationSession, wanted: readonly string[])
 /** Returns what still has to move. Without names, that is all that Docker has. */
 async function listUnmoved(
   { source, journal }: MigrationSession,
-  wanted: readonly string[],
+  requested: readonly string[],
 ): Promise<readonly string[]> {
   const moved = journal.entries.migrations.flatMap(({ names }) => names)
-  const all = wanted.length > 0 ? wanted : (await takeSurvey(source)).services.map(({ stack }) => stack)
+  const all = requested.length > 0 ? requested : (await takeSurvey(source)).services.map(({ stack }) => stack)
   return all.filter((name) => !moved.includes(name))
 }
 
 /** Deals with the earlier moves of these stacks. Afterwards, each has either moved or runs in Docker. */
-async function settleEarlier(session: MigrationSession, wanted: readonly string[]): Promise<void> {
+async function settleEarlier(session: MigrationSession, requested: readonly string[]): Promise<void> {
   for (const migration of session.journal.entries.migrations) {
-    const isNamed = wanted.some((name) => migration.names.includes(name))
-    if (wanted.length > 0 && !isNamed) continue
+    const isNamed = requested.some((name) => migration.names.includes(name))
+    if (requested.length > 0 && !isNamed) continue
     if (migration.phase === 'moved') {
       if (isNamed) await requireStillMoved(session, migration)
       session.say(`${migration.names.join(', ')} has moved already.`)
@@ -80,7 +80,7 @@ async function settleInterrupted(session: MigrationSession, migration: Migration
     )
   // The copy has to be compared again, which takes a while. Meanwhile the old tasks serve.
   say(`The move of ${names} was interrupted, so it begins again`)
-  await goBack(session, migration)
+  await rollBack(session, migration)
   if (listUnnamed(migration).length > 0)
     throw unfinished(`${describeReturn(migration)} Restore them before you move it.`)
 }

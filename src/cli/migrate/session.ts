@@ -14,7 +14,7 @@ import { clusterIdOf, DockerSource } from './docker/source.ts'
 export interface MigrateOptions extends Pick<MigrationInput, 'nodePairs' | 'copiesDirectories' | 'kept' | 'confirmed'> {
   readonly from: readonly string[]
   readonly isDryRun: boolean
-  /** Whether to move or go back without asking. */
+  /** Whether to move or roll back without asking. */
   readonly agrees: boolean
   readonly sendsLogins: boolean
   readonly timeoutMs: number
@@ -34,7 +34,11 @@ export function ignoringInterrupts(session: MigrationSession): MigrationSession 
   return { ...session, waiting: { ...session.waiting, signal: new AbortController().signal } }
 }
 
-/** Runs `work` with the lock, and removes the helpers afterwards. */
+/**
+ * Runs `work` with the lock, and removes the helpers afterwards.
+ *
+ * @throws failed-precondition `migrate-target` unless the target is a manager of the new cluster
+ */
 export async function withSession(
   cli: Cli,
   options: MigrateOptions,

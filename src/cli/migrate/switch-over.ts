@@ -14,15 +14,15 @@ import { dependenciesOf, toStartOrder, toStopOrder } from './plan/order.ts'
 import type { PreparedMigration } from './prepare.ts'
 import { ignoringInterrupts, type MigrationSession } from './session.ts'
 import type { Copier } from './transfer/copy.ts'
-import { describeReturn, goBack, undoCommand } from './undo.ts'
+import { describeReturn, rollBack, undoCommand } from './undo.ts'
 
 /** How long the new tasks must run before clients reach them, and before the migration ends. */
 const CLOSED_STABLE_MS = 1_500
 const OPEN_STABLE_MS = 5_000
 
 /**
- * @throws failed-precondition `migrate-changed` before anything has stopped; `migrate-failed` after it has gone back to
- * Docker; `migrate-undo` if that has failed too; `migrate-open`
+ * @throws failed-precondition `migrate-changed` before anything has stopped; `migrate-failed` after it has rolled back
+ * to Docker; `migrate-undo` if that has failed too; `migrate-open`
  */
 export async function switchOver(
   session: MigrationSession,
@@ -55,7 +55,7 @@ async function abandon(session: MigrationSession, migration: Migration, cause: u
   const { waiting, say } = session
   const event = waiting.signal.aborted ? 'The move was interrupted' : `The move has failed: ${messageOf(cause)}`
   say(...event.split('\n'), 'No client has reached the new tasks, so the old ones start again')
-  await goBack(session, migration)
+  await rollBack(session, migration)
   throw failedPrecondition('migrate-failed', describeReturn(migration), { cause })
 }
 
@@ -78,7 +78,7 @@ async function planAgain(
   )
 }
 
-/** The part of the pause in which going back loses nothing. Returns the time of each new node after the last copy. */
+/** The part of the pause in which a rollback loses nothing. Returns the time of each new node after the last copy. */
 async function startClosed(
   session: MigrationSession,
   migration: Migration,
@@ -103,7 +103,9 @@ async function startClosed(
   return clocks
 }
 
-/** Creates each service when those that it depends on are healthy. Services that exist are opened all at once. */
+/**
+ * Creates each service when those that it depends on are healthy. Services that exist are opened all at the same time.
+ */
 async function writeInOrder(
   session: MigrationSession,
   services: readonly NewService[],
@@ -126,7 +128,7 @@ async function writeInOrder(
 }
 
 /**
- * Gives the new services their ports and routes. From here on, only the user may go back.
+ * Gives the new services their ports and routes. From here on, only the user may roll back.
  *
  * @param stoppedMs when this run has stopped the old tasks; undefined if an earlier one has
  * @throws failed-precondition `migrate-open`
@@ -154,7 +156,7 @@ export async function openToClients(
     const pause = stoppedMs === undefined ? '' : `, after a pause of ${((upMs - stoppedMs) / 1_000).toFixed(1)} s`
     say('', `${names.join(', ')} runs on Essaim${pause}.`, ...listNextSteps(session, migration))
   } catch (error) {
-    const advice = `Correct that and run the command again, or go back with: ${undoCommand(session, names)}`
+    const advice = `Correct that and run the command again, or roll back with: ${undoCommand(session, names)}`
     throw failedPrecondition(
       'migrate-open',
       `${messageOf(error)}\nClients may have written to the new tasks, so the old ones stay stopped.\n${advice}`,
@@ -171,6 +173,6 @@ function listNextSteps(session: MigrationSession, { names, services }: Migration
   return [
     ...(isPublic ? ['If the machines are new, change your DNS records and the addresses of other clients now.'] : []),
     'Deploy only to Essaim from now on: a deployment to Docker would start the old tasks again, on their old data.',
-    `Docker keeps that data. To go back to it: ${undoCommand(session, names)}`,
+    `Docker keeps that data. To roll back to it: ${undoCommand(session, names)}`,
   ]
 }

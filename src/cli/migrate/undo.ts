@@ -15,7 +15,7 @@ import { toStopOrder } from './plan/order.ts'
 import { ignoringInterrupts, type MigrationSession } from './session.ts'
 import { describeWrites } from './transfer/measure.ts'
 
-/** A short time limit for the new tasks must not cut the way back short. */
+/** A short timeout for the new tasks must not cut the way back short. */
 const MIN_TIMEOUT_MS = 120_000
 const MAX_ATTEMPTS = 4
 const RETRY_PAUSE_MS = 500
@@ -36,8 +36,8 @@ export const selectServices = ({ names, services }: Migration, all: readonly Ser
   )
 
 /**
- * Whether clients may have written to the copies. The phase alone does not say: after a crash the stack is down, and its
- * owner may have deployed it by hand. @param all the services of the new cluster
+ * Whether clients may have written to the copies. The phase alone does not say: after a crash the stack is down, and
+ * its owner may have deployed it by hand. @param all the services of the new cluster
  */
 export function mayHaveClients(migration: Migration, all: readonly Service[]): boolean {
   const isOpen = ({ Spec }: Service): boolean =>
@@ -52,9 +52,9 @@ export function mayHaveClients(migration: Migration, all: readonly Service[]): b
  *
  * @throws not-found `stack`; failed-precondition `migrate-together`, `migrate-removed`, `unconfirmed`, `migrate-undo`
  */
-export async function undo(session: MigrationSession, wanted: readonly string[]): Promise<number> {
+export async function undo(session: MigrationSession, requested: readonly string[]): Promise<number> {
   const { options, say } = session
-  const migrations = chooseMigrations(session, wanted)
+  const migrations = chooseMigrations(session, requested)
   const losses: string[] = []
   for (const migration of migrations) losses.push(...(await listLosses(session, migration)))
   if (losses.length === 0) say('No write to a copied volume or directory would be lost.')
@@ -62,37 +62,37 @@ export async function undo(session: MigrationSession, wanted: readonly string[])
   for (const loss of losses) say(`  - ${loss}`)
   if (options.isDryRun) return 0
   if (losses.length > 0) await requireConsent(session)
-  for (const migration of migrations) await goBack(session, migration)
+  for (const migration of migrations) await rollBack(session, migration)
   say(
-    `${wanted.join(', ')} runs in Docker again. The copies stay in the new cluster, until another migration overwrites them.`,
+    `${requested.join(', ')} runs in Docker again. The copies stay in the new cluster, until another migration overwrites them.`,
   )
   return 0
 }
 
-function chooseMigrations(session: MigrationSession, wanted: readonly string[]): readonly Migration[] {
+function chooseMigrations(session: MigrationSession, requested: readonly string[]): readonly Migration[] {
   const { migrations } = session.journal.entries
   const moved = migrations.flatMap(({ names }) => names)
   const choice = `this cluster has got: ${moved.join(', ') || 'nothing'}`
-  if (wanted.length === 0) throw notFound('stack', `name what should go back; ${choice}`)
-  const unknown = wanted.find((name) => !moved.includes(name))
+  if (requested.length === 0) throw notFound('stack', `name what should roll back; ${choice}`)
+  const unknown = requested.find((name) => !moved.includes(name))
   if (unknown !== undefined) throw notFound('stack', `${unknown} has not moved from there; ${choice}`)
-  const chosen = migrations.filter(({ names }) => names.some((name) => wanted.includes(name)))
+  const chosen = migrations.filter(({ names }) => names.some((name) => requested.includes(name)))
   const names = chosen.flatMap((each) => each.names)
-  if (names.some((name) => !wanted.includes(name)))
+  if (names.some((name) => !requested.includes(name)))
     throw failedPrecondition(
       'migrate-together',
-      `these have moved together, and go back together: ${undoCommand(session, names)}`,
+      `these have moved together, and roll back together: ${undoCommand(session, names)}`,
     )
   return chosen
 }
 
 async function requireConsent({ cli, options }: MigrationSession): Promise<void> {
   if (options.agrees) return
-  if (cli.stdin.isTTY && (await confirmed(cli, 'Go back all the same?'))) return
+  if (cli.stdin.isTTY && (await confirmed(cli, 'Roll back all the same?'))) return
   throw failedPrecondition('unconfirmed', 'Nothing was changed. If this is what you want, add --yes')
 }
 
-/** Returns a sentence for each thing that going back would lose. */
+/** Returns a sentence for each thing that a rollback would lose. */
 async function listLosses(session: MigrationSession, migration: Migration): Promise<readonly string[]> {
   const { source, target } = session
   if (!mayHaveClients(migration, await listServices(target))) return []
@@ -123,7 +123,7 @@ async function listWrites(
   return [...found, ...data.filter((item) => !isInPlace(item)).map(describeAllChanges)]
 }
 
-/** Swarm gives each task a new volume where the spec names none, so going back does not return to these. */
+/** Swarm gives each task a new volume where the spec names none, so a rollback does not return to these. */
 export function listUnnamed({ originals, data }: Migration): readonly DataItem[] {
   const named = originals.flatMap((each) =>
     each.kind === 'swarm' ? mountsOf(each.spec).map(({ Source }) => Source) : [],
@@ -136,7 +136,7 @@ export function listUnnamed({ originals, data }: Migration): readonly DataItem[]
   )
 }
 
-/** Says what became of a stack that has gone back before clients could reach it. */
+/** Says what became of a stack that has rolled back before clients could reach it. */
 export function describeReturn(migration: Migration): string {
   const isComplete = listUnnamed(migration).length === 0
   const result = isComplete ? 'and nothing is lost' : 'but without the files of its volumes that have no name'
@@ -147,16 +147,17 @@ const describeUnnamed = ({ source }: MigrationSession, item: DataItem): string =
   `${item.target}: Docker's next task gets an empty volume in its place. The old files are in the volume ${item.source} on ${source.hostname(item.from)}, until Docker removes the stopped container`
 
 /**
- * Removes the new services, and starts the old ones. Continues after an interrupt, because neither side serves meanwhile.
+ * Removes the new services, and starts the old ones. Continues after an interrupt, because neither side serves
+ * meanwhile.
  *
- * @throws failed-precondition `migrate-undo`, also if a container does not keep running in Docker
+ * @throws failed-precondition `migrate-undo`, even if a container does not keep running in Docker
  */
-export async function goBack(session: MigrationSession, migration: Migration): Promise<void> {
+export async function rollBack(session: MigrationSession, migration: Migration): Promise<void> {
   const timeoutMs = Math.max(session.waiting.timeoutMs, MIN_TIMEOUT_MS)
   const patient = ignoringInterrupts({ ...session, waiting: { ...session.waiting, timeoutMs } })
   const failures = await withRetries(session, () => switchBack(patient, migration)).catch((cause: unknown) => {
     const advice = `Neither side may be serving. Try again with: ${undoCommand(session, migration.names)}`
-    throw failedPrecondition('migrate-undo', `cannot go back to Docker: ${messageOf(cause)}\n${advice}`, { cause })
+    throw failedPrecondition('migrate-undo', `cannot roll back to Docker: ${messageOf(cause)}\n${advice}`, { cause })
   })
   if (failures.length > 0)
     throw failedPrecondition(
@@ -165,7 +166,7 @@ export async function goBack(session: MigrationSession, migration: Migration): P
     )
 }
 
-/** Each Ctrl-C also ends the ssh processes, and with them the requests that they carry. */
+/** Each Ctrl-C also kills the ssh processes, and with them the requests that they carry. */
 async function withRetries<T>({ source }: MigrationSession, work: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt += 1) {
     try {

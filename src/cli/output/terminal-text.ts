@@ -6,7 +6,7 @@ const RESET = '\x1b[0m'
 
 /**
  * Keeps colours, and ends them with the line. Removes movements of the cursor, and shows all other control characters
- * as `\x1b`. Otherwise a line could hide or forge others, change the clipboard, or make the terminal type an answer.
+ * as `\x1b`. Otherwise a line could hide or forge others, change the clipboard, or make the terminal type a response.
  */
 export function toTerminalLine(line: string): string {
   const text = line

@@ -1,4 +1,6 @@
-/** Prints the result of `GET /logs`, for `stack logs` and for the options of `service logs` that Docker does not have. */
+/**
+ * Prints the result of `GET /logs`, for `stack logs` and for the options of `service logs` that Docker does not have.
+ */
 import type { LogLineJson } from '../../shared/api-types/logs.ts'
 import { unavailable } from '../../shared/base/errors.ts'
 import { drained } from '../../shared/base/streams.ts'
@@ -32,7 +34,11 @@ export const stackLogsCommand: CommandSpec = {
   run: (cli, [stack], options) => printSearch(cli, stack === undefined ? {} : { stack }, options),
 }
 
-/** Returns 1 if the lines of a node are missing. */
+/**
+ * Returns 1 if the lines of a node are missing.
+ *
+ * @throws unavailable `search-failed` if the search reports an error or ends early
+ */
 export async function printSearch(
   cli: Cli,
   subject: Readonly<Partial<Record<'service' | 'stack' | 'task', string>>>,

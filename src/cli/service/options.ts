@@ -1,9 +1,10 @@
 /**
  * The options of `service create` and `service update`. Each row names a field of the Engine API's ServiceSpec and the
- * flags that set it. Both commands, their help and the shell completion come from this table. Rows are applied in order.
+ * flags that set it. Both commands, their help and the shell completion come from this table. Rows are applied in
+ * order.
  *
- * `src/shared/service-spec` has a similar table for the daemon, but the flags cannot be part of it. That table loads the
- * protobuf code, and the client may only know the Engine API. Flags and fields also do not match one to one: see
+ * `src/shared/service-spec` has a similar table for the daemon, but the flags cannot be part of it. That table loads
+ * the protobuf code, and the client may only know the Engine API. Flags and fields also do not match one to one: see
  * `--replicas` and `--health-cmd`.
  *
  * The flags follow docker/cli, cli/command/service/opts.go and update.go.
@@ -77,8 +78,8 @@ function withoutPorts(ports: readonly PortConfigObject[], key: string): readonly
 }
 
 /**
- * A target port can be published several times. `--publish-rm` accepts `80`, `80/udp` or `target=80,mode=host`, and removes
- * all that have this target, protocol and mode. `8080:80` removes only that one, unlike in Docker.
+ * A target port can be published several times. `--publish-rm` accepts `80`, `80/udp` or `target=80,mode=host`, and
+ * removes all that have this target, protocol and mode. `8080:80` removes only that one, unlike in Docker.
  */
 const PORTS: Items<PortConfigObject> = {
   parse: parseServicePort,
@@ -151,7 +152,7 @@ const AUTOMATION = (
     ['scale.max', '--scale-max <count>', 'Largest number of replicas'],
     ['scale.requests', '--scale-requests <number>', 'Scale to this many HTTP requests per second and task'],
     ['scale.concurrency', '--scale-concurrency <number>', 'Scale to this many open HTTP requests per task'],
-    ['scale.cpu', '--scale-cpu <percent>', 'Scale to this processor use per task, such as 70%'],
+    ['scale.cpu', '--scale-cpu <percent>', 'Scale to this CPU use per task, such as 70%'],
     ['scale.memory', '--scale-memory <size>', 'Scale to this memory use per task, such as 256M or 70%'],
     ['scale.quiet', '--scale-quiet <period>', 'Time until an unnecessary task is removed, 5m by default'],
     ['schedule', '--schedule <cron>', 'Run the job at these times, such as "0 3 * * *"'],

@@ -1,4 +1,4 @@
-/** Tells from a service's tasks which of its slots have ended for good. */
+/** Tells from a service's tasks which of its slots have ended permanently. */
 import type { ServiceObject, TaskObject } from '../swarm-types.ts'
 
 const slotKey = (task: TaskObject): string => ((task.Slot ?? 0) > 0 ? String(task.Slot) : (task.NodeID ?? ''))

@@ -132,7 +132,7 @@ interface TaskLine {
 interface View {
   readonly overall: string
   readonly lines: readonly TaskLine[]
-  /** Whether each slot has a running task, or has ended for good. */
+  /** Whether each slot has a running task, or has ended permanently. */
   readonly done: boolean
   /** A task that has failed and is not restarted. */
   readonly failure: TaskObject | undefined
@@ -149,10 +149,10 @@ function toView(service: ServiceObject, tasks: readonly TaskObject[], nodes: rea
   const keyOf = slotKeyOf(service)
   const ofRun = tasks.filter((task) => !job || task.JobIteration?.Index === iteration)
   const final = finalTasks(ofRun, keyOf)
-  const isWanted = (task: TaskObject): boolean =>
+  const shouldRun = (task: TaskObject): boolean =>
     (task.DesiredState === 'running' || task.DesiredState === 'ready') && (!task.NodeID || alive.has(task.NodeID))
   const bySlot = new Map<string, TaskObject>()
-  for (const task of ofRun.filter((each) => job || isWanted(each) || final.includes(each))) {
+  for (const task of ofRun.filter((each) => job || shouldRun(each) || final.includes(each))) {
     const known = bySlot.get(keyOf(task))
     if (known === undefined || createdAtMs(task) > createdAtMs(known)) bySlot.set(keyOf(task), task)
   }

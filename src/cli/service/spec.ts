@@ -18,7 +18,7 @@ const UPDATE_DEFAULTS = {
 
 /**
  * Swarm's defaults for an object that a flag adds to the spec. They must be sent, because the API reads an omitted
- * parallelism as "all tasks at once".
+ * parallelism as "all tasks at the same time".
  */
 const DEFAULTS: Readonly<Record<string, Json>> = {
   UpdateConfig: UPDATE_DEFAULTS,

@@ -24,7 +24,9 @@ export function readEnvFile(file: string, env: NodeJS.ProcessEnv): readonly stri
   return parseEnvFile(text, env)
 }
 
-/** Removes `host`, or `host:1.2.3.4` with this address only, from lines of /etc/hosts. A line can have several names. */
+/**
+ * Removes `host`, or `host:1.2.3.4` with this address only, from lines of /etc/hosts. A line can have several names.
+ */
 export function withoutHost(lines: readonly string[], text: string): readonly string[] {
   const [onlyAddress, host] = /[:=]/.test(text) ? hostEntry(text).split(' ') : [undefined, text]
   return lines.flatMap((line) => {
@@ -58,7 +60,11 @@ export function parseHealth(flags: Flags): Json | undefined {
     : { ...(test !== undefined && { Test: test === '' ? [] : ['CMD-SHELL', test] }), ...timing }
 }
 
-/** Applies the flags to a health check, and keeps its other fields. Any `--health-*` flag enables a disabled check. */
+/**
+ * Applies the flags to a health check, and keeps its other fields. Any `--health-*` flag enables a disabled check.
+ *
+ * @throws invalid-argument `flag` for `--no-healthcheck` with a `--health-*` flag
+ */
 export function changedHealth(before: Json | undefined, flags: Flags): Json | undefined {
   const change = parseHealth(flags)
   if (change === undefined || isDisabled(change)) return change
@@ -75,6 +81,7 @@ export function changedLogDriver(before: Json | undefined, flags: Flags): Json |
   return options && { ...before, Options: { ...(before?.['Options'] as Json | undefined), ...parsePairs(options) } }
 }
 
+/** @throws invalid-argument `flag-value` unless the text is `spread=DESCRIPTOR` */
 export function parsePreference(text: string): Json {
   const [strategy, descriptor = ''] = text.split(/=(.*)/s)
   if (strategy !== 'spread' || descriptor === '')
@@ -88,6 +95,7 @@ export function parsePreference(text: string): Json {
   return { Spread: { SpreadDescriptor: descriptor } }
 }
 
+/** @throws invalid-argument `flag` if the mode is unknown, or a flag does not apply to it */
 export function parseMode(flags: Flags): Json {
   const mode = flags.text('mode') ?? (flags.text('schedule') ? 'replicated-job' : 'replicated')
   const replicas = flags.integer('replicas')
@@ -110,6 +118,7 @@ export function parseMode(flags: Flags): Json {
   }
 }
 
+/** @throws invalid-argument `flag` if a flag does not apply to the service's mode */
 export function changedMode(before: ServiceSpecObject['Mode'], flags: Flags): ServiceSpecObject['Mode'] {
   const replicas = flags.integer('replicas')
   const concurrent = flags.integer('max-concurrent')
@@ -134,7 +143,11 @@ export function changedMode(before: ServiceSpecObject['Mode'], flags: Flags): Se
 
 const CREDENTIAL_SOURCES = { 'config://': 'Config', 'file://': 'File', 'registry://': 'Registry' } as const
 
-/** Returns the credential spec. Only Windows supports it, and the engine refuses it with an error. */
+/**
+ * Returns the credential spec. Only Windows supports it, and the engine refuses it with an error.
+ *
+ * @throws invalid-argument `flag-value` if the text is malformed
+ */
 export function parseCredentialSpec(text: string): Json {
   const found = Object.entries(CREDENTIAL_SOURCES).find(([prefix]) => text.startsWith(prefix))
   if (found === undefined)

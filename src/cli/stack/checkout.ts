@@ -19,7 +19,8 @@ const COMMON_FILE = /^(\.|dockerfile|readme|license)|\.ya?ml$/i
 
 /** Returns undefined if git fails, or is not installed. */
 async function runGit(directory: string, ...args: readonly string[]): Promise<string | undefined> {
-  // A downloaded directory may have a `.git/config` that names programs: as its monitor, for signatures, or to fetch objects.
+  // A downloaded directory may have a `.git/config` that names programs: as its monitor, for signatures, or to fetch
+  // objects.
   const safe = [
     '-c',
     'core.fsmonitor=false',
@@ -73,11 +74,11 @@ async function lacksCommit(directory: string, commit: string): Promise<boolean> 
   if ((await runGit(directory, 'rev-parse', '--is-shallow-repository')) !== 'false') return false
   const listTraits = async (...range: readonly string[]): Promise<ReadonlySet<string>> =>
     new Set((await runGit(directory, 'log', '--format=%T%n%at %ae', ...range, '--'))?.split('\n'))
-  const [wanted, newer] = await Promise.all([
+  const [commitTraits, newer] = await Promise.all([
     listTraits('-1', commit),
     listTraits(`-${MAX_SEARCHED_COMMITS}`, `${commit}..HEAD`),
   ])
-  return wanted.isDisjointFrom(newer)
+  return commitTraits.isDisjointFrom(newer)
 }
 
 /** Returns names that the same project has on every machine. */

@@ -2,7 +2,7 @@
 import { restoresData } from '../../shared/api-types/release-texts.ts'
 import { asksAboutVariables, type ReleaseOptions, type ReleasePlan } from '../../shared/api-types/releases.ts'
 import { formatUnconfirmed } from '../../shared/api-types/stack-variables.ts'
-import { describeInvalidConsent, isConsentToken, LOCAL_VARIABLES } from '../../shared/base/consent.ts'
+import { describeInvalidConsent, isConsentToken, LOCAL_VARIABLES } from '../../shared/releases/consent.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'

@@ -42,7 +42,7 @@ async function awaitReplacement(cli: Cli, stack: string, { Contained, Services }
       await showConvergence(cli, Name, { quiet: true })
     }
   } catch (error) {
-    if (Contained) cli.stderr.write(`The setting is stored. To go back, run "essaim stack contain --off ${stack}".\n`)
+    if (Contained) cli.stderr.write(`The setting is stored. To undo it, run "essaim stack contain --off ${stack}".\n`)
     throw error
   }
 }

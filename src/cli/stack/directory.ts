@@ -23,7 +23,10 @@ export function toComposePath(path: string, platform = process.platform): string
     .replace(/^[a-z]:/i, '/$&')
 }
 
-/** A Compose file may name a drive too, which `src/shared/compose` appends to the project's directory. The last drive counts. */
+/**
+ * A Compose file may name a drive too, which `src/shared/compose` appends to the project's directory. The last drive
+ * counts.
+ */
 export function toLocalPath(path: string, platform = process.platform): string {
   if (platform !== 'win32') return path
   return path

@@ -32,7 +32,7 @@ async function update(cli: Cli, id: string, body: StackVariablesUpdate, options:
     const stack = stackOfVariables(id)
     return await applyVariables({ ...cli, argv: toApplyCommand(cli, stack, options) }, stack, options)
   }
-  // The change is made, so a failure of this question is no failure of the command.
+  // The change is made, so a failure of this request is no failure of the command.
   cli.stderr.write(toLines(await describeEffect(cli, id, keys).catch(() => [])))
   return 0
 }

@@ -14,7 +14,7 @@ const POLL_MS = 200
 const PATIENCE_MS = 120_000
 /** Enough for the error of a compiler. */
 const LAST_LINES = 20
-/** A node that does not answer must not hold back the result. */
+/** A node that does not respond must not hold back the result. */
 const LOG_TIMEOUT_MS = 10_000
 
 /** Half of the lines of a build's log only name a layer. */
@@ -22,12 +22,12 @@ const LAYER_ID = /^ ---> (Running in )?[\da-f]*$/
 
 /**
  * Returns the release when it has ended.
- * @throws if the cluster does not answer for two minutes, or the user interrupts
+ * @throws if the cluster does not respond for two minutes, or the user interrupts
  */
 export async function followRelease(cli: Cli, first: Release, { quiet }: { quiet: boolean }): Promise<Release> {
   const progress = quiet ? undefined : new Progress(cli)
   let release = first
-  let answeredMs = cli.now()
+  let lastResponseMs = cli.now()
   for (;;) {
     try {
       await progress?.show(release)
@@ -37,9 +37,9 @@ export async function followRelease(cli: Cli, first: Release, { quiet }: { quiet
         params: { name: release.Stack, number: release.Number },
         signal: cli.signal,
       })
-      answeredMs = cli.now()
+      lastResponseMs = cli.now()
     } catch (error) {
-      if (!cli.signal.aborted && !isRefusal(error) && cli.now() - answeredMs < PATIENCE_MS) continue
+      if (!cli.signal.aborted && !isRefusal(error) && cli.now() - lastResponseMs < PATIENCE_MS) continue
       cli.stderr.write(describeUnfinished(release))
       throw error
     }
@@ -86,7 +86,7 @@ class Progress {
   }
 
   #showCause({ Error = 'the release was cancelled' }: Release): void {
-    if (!this.#hasShownError) this.#cli.stdout.write(toLines([`Going back: ${Error}`]))
+    if (!this.#hasShownError) this.#cli.stdout.write(toLines([`Rolling back: ${Error}`]))
     this.#hasShownError = true
   }
 
@@ -149,7 +149,7 @@ async function report(cli: Cli, ended: Release, quiet: boolean): Promise<number>
   // The progress has shown the log of the build.
   if (!isComplete && (quiet || !hasBuildFailed(ended))) output.write(await formatLastLines(cli, ended))
   const reverted = listReverted(ended)
-  const back = reverted.length === 0 ? [] : [`these services have gone back by themselves: ${reverted.join(', ')}`]
+  const back = reverted.length === 0 ? [] : [`these services have rolled back by themselves: ${reverted.join(', ')}`]
   output.write(toLines([describeEnd(ended), ...back, ...ended.Notes, ...(ended.URLs ?? [])]))
   return isComplete ? 0 : 1
 }

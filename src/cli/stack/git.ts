@@ -29,7 +29,7 @@ export const GIT_OPTIONS: readonly OptionSpec[] = [
   {
     flags: '--git-admin [bool]',
     bool: true,
-    help: "Give its releases an admin's rights: whoever can push becomes root",
+    help: "Give its releases an admin's permissions: whoever can push becomes root",
   },
   { flags: '--git-ca <file>', help: "Trust this CA for the repository's server" },
   { flags: '--git-host-key <key>', help: 'Pin this SSH host key (default: the first that the server shows)' },
@@ -104,7 +104,12 @@ function readLogin({ configDir }: Cli, domain: string): string {
   throw failedPrecondition('no-login', `you have no login to ${domain}; run "essaim login ${domain}" first`)
 }
 
-/** Serves `stack deploy --git`. */
+/**
+ * Serves `stack deploy --git`.
+ *
+ * @throws invalid-argument `flag`, `flag-value` for invalid flags
+ * @throws failed-precondition `automation-paused`, `git-slow` if the deployment does not start
+ */
 export async function deployFromGit(cli: Cli, stack: string, options: OptionValues): Promise<number> {
   const other = ['data-from', 'store-variables', 'timeout', 'with-registry-auth'].find(
     (flag) => options[flag.replaceAll(/-(.)/g, (_, letter: string) => letter.toUpperCase())] !== undefined,
@@ -118,7 +123,11 @@ export async function deployFromGit(cli: Cli, stack: string, options: OptionValu
   return await change(cli, stack, { ...(await readUpdate(cli, options)), Redeploy: true }, options)
 }
 
-/** Deploys the commit of each preview again, one after another. Returns the exit status. */
+/**
+ * Deploys the commit of each preview again, one after another. Returns the exit status.
+ *
+ * @throws failed-precondition `automation-paused`, `git-slow` if a deployment does not start
+ */
 export async function redeployPreviews(cli: Cli, stack: string, options: OptionValues): Promise<number> {
   const { Branches } = await cli.client().call('GET /stacks/{name}/git', { params: stackParams(stack) })
   const previews = Branches.filter(({ Stack, State }) => Stack !== stack && Stack !== '' && State !== 'removing')
@@ -190,7 +199,7 @@ function formatSettings(git: StackGit): string {
     Repository: git.URL + (git.Branch && `#${git.Branch}`),
     Paused: git.Paused === true ? UNTIL_RESUMED : '',
     'Compose files': git.Files.join(', '),
-    Rights: git.AdminRights ? "an admin's" : `those of "essaim stack grant ${git.Stack}"`,
+    Permissions: git.AdminRights ? "an admin's" : `those of "essaim stack grant ${git.Stack}"`,
     'Deploy key': git.DeployKey,
     'Host key': git.HostKey,
     Registries: git.Registries.join(', '),

@@ -1,5 +1,5 @@
 /** What the commands of stacks share. */
-import { UPGRADE_DATABASE } from '../../shared/base/database-upgrades.ts'
+import { UPGRADE_DATABASE } from '../../shared/releases/database-upgrades.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OptionSpec, OptionValues } from '../command.ts'
 

@@ -21,9 +21,9 @@ export class ProjectFiles {
    *
    * @throws invalid-argument `no-such-path`, `tree-too-large`, `unreadable-file`
    */
-  async add(wanted: ProjectPath, visit?: Visitor): Promise<string> {
+  async add(projectPath: ProjectPath, visit?: Visitor): Promise<string> {
     const toReal = (path: string) => (existsSync(toLocalPath(path)) ? realpathSync(toLocalPath(path)) : undefined)
-    const tree = await addProjectPath(this.#local, wanted, toReal, visit)
+    const tree = await addProjectPath(this.#local, projectPath, toReal, visit)
     this.#trees.add(tree)
     return tree
   }
@@ -62,7 +62,9 @@ export class ProjectFiles {
   }
 }
 
-/** Returns the value of `ReleaseBuild.RegistryAuth`: the logins for Docker Hub and the registries that a build names. */
+/**
+ * Returns the value of `ReleaseBuild.RegistryAuth`: the logins for Docker Hub and the registries that a build names.
+ */
 export function baseImageLogins(
   configDir: string,
   build: Omit<ReleaseBuild, 'Context'>,

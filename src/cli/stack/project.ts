@@ -2,7 +2,7 @@
 import { text as readText } from 'node:stream/consumers'
 import type { ApplyRequest, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { formatFileKeys, type PendingSettings } from '../../shared/api-types/stack-variables.ts'
-import { LOCAL_VARIABLES } from '../../shared/base/consent.ts'
+import { LOCAL_VARIABLES } from '../../shared/releases/consent.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { loadComposeFiles, withMemory, type Variables } from '../../shared/compose/load.ts'
 import { toRelease, withContexts, type ProjectRelease } from '../../shared/compose/release.ts'

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isInProgress, type Release, type ReleasePlan } from '../../shared/api-types/releases.ts'
 import type { ApplyRequest, ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
-import { describeInvalidConsent, LOCAL_VARIABLES } from '../../shared/base/consent.ts'
+import { describeInvalidConsent, LOCAL_VARIABLES } from '../../shared/releases/consent.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { renderListing } from '../output/listing.ts'
@@ -50,7 +50,7 @@ const PROJECT_OPTIONS: readonly OptionSpec[] = [
 
 export const START_OPTIONS: readonly OptionSpec[] = [
   ...WAIT_OPTIONS,
-  { flags: '--timeout <duration>', help: 'Go back if the release takes longer than this (Essaim only)' },
+  { flags: '--timeout <duration>', help: 'Roll back if the release takes longer than this (Essaim only)' },
 ]
 
 async function readProject(cli: Cli, stack: string, options: OptionValues, asks: boolean) {
@@ -224,6 +224,7 @@ async function makePlan(cli: Cli, stack: string, body: Request): Promise<Release
   return plan
 }
 
+/** @throws invalid-argument `bad-consent` if the consent is not valid for the plan */
 export async function showPlan(cli: Cli, stack: string, request: Request): Promise<ReleasePlan> {
   const plan = await makePlan(cli, stack, request)
   cli.stdout.write(formatChanges(plan.Changes) || 'Nothing would change.\n')
@@ -243,7 +244,11 @@ interface Submission {
   readonly newVariables?: Readonly<Record<string, string>>
 }
 
-/** Starts a release and, unless told otherwise, waits for it. Returns the exit status. */
+/**
+ * Starts a release and, unless told otherwise, waits for it. Returns the exit status.
+ *
+ * @throws failed-precondition `feature-level` if the cluster is too old for consent tokens
+ */
 export async function release(
   cli: Cli,
   { stack, request, upload, newVariables = {} }: Submission,

@@ -15,9 +15,11 @@ import { formatAge, inSeconds } from '../volume-restore.ts'
 import { checkName } from './options.ts'
 import { resolveTimeOfDay } from '../values.ts'
 
-/** Docker's default begins with Ctrl-P, which shells need for their history. These keys end the command. */
+/** Docker's default begins with Ctrl-P, which shells need for their history. These keys stop the command. */
 const ESCAPE_KEYS = 'ctrl-],ctrl-],ctrl-]'
-/** The cluster reports the end of a command this soon after its output has ended, also if it elects a leader meanwhile. */
+/**
+ * The cluster reports the end of a command this soon after its output has ended, even if it elects a leader meanwhile.
+ */
 const END_LIMIT_MS = 30_000
 /** What a shell reports after SIGPIPE. */
 const BROKEN_PIPE_STATUS = 141
@@ -50,7 +52,7 @@ export const stackRunCommand: CommandSpec = {
     const { ID, DataTime, RunsServer } = await cli.client().call('POST /stacks/{name}/runs', { params: { name }, body })
     if (DataTime)
       cli.stderr.write(`Using a copy of the data as of ${inSeconds(DataTime)}, ${formatAge(DataTime, cli.now())}.\n`)
-    // Other commands end with status 0 when their reader leaves. This one is cut off in the middle of its work.
+    // Other commands exit with status 0 when their reader leaves. This one is cut off in the middle of its work.
     cli.stdout.prependListener('error', (error) => {
       if (systemErrorCode(error) === 'EPIPE') process.exit(BROKEN_PIPE_STATUS)
     })
@@ -78,7 +80,9 @@ const toRunError = (reason: string): Error =>
     facts: { exitStatus: startStatusOf(reason) },
   })
 
-/** Starts the database of a run, and calls `work` when it accepts clients. The cluster removes the run when this ends. */
+/**
+ * Starts the database of a run, and calls `work` when it accepts clients. The cluster removes the run when this ends.
+ */
 async function whileServerRuns(cli: Cli, id: string, work: () => Promise<ExitStatus>): Promise<ExitStatus> {
   const client = cli.client()
   const left = new AbortController()

@@ -14,7 +14,11 @@ export async function readStackVariables(cli: Cli, stack: string): Promise<Stack
   }
 }
 
-/** Call this when the release has started. A refused one, such as from the wrong directory, must store nothing. */
+/**
+ * Call this when the release has started. A refused one, such as from the wrong directory, must store nothing.
+ *
+ * @throws the error of the request, with a note that the release continues
+ */
 export async function storeVariables(
   cli: Cli,
   stack: string,

@@ -7,7 +7,10 @@ const TIMEOUT_MS = 90_000
 const READ_LOGS = 'see "journalctl -u essaimd" and "dmesg"'
 const ABOUT = { name: 'test container', purpose: 'unpacking an image, and running it with a network' }
 
-/** Returns no finding unless an essaimd with this probe answers on this machine: the checks also run before the installation. */
+/**
+ * Returns no finding unless an essaimd with this probe responds on this machine: the checks also run before the
+ * installation.
+ */
 export async function checkContainers(cli: Cli): Promise<readonly Finding[]> {
   const client = cli.client()
   if (client.endpoint.kind !== 'unix') return []
@@ -16,17 +19,17 @@ export async function checkContainers(cli: Cli): Promise<readonly Finding[]> {
   const reply = await client.call('POST /system/probe', { signal }).catch(() => undefined)
   if (limit.aborted)
     return [
-      { ...ABOUT, verdict: 'limited', detail: 'could not be checked: essaimd does not answer', remedy: READ_LOGS },
+      { ...ABOUT, verdict: 'limited', detail: 'could not be checked: essaimd does not respond', remedy: READ_LOGS },
     ]
   if (reply === undefined) return []
   if (reply.Error !== undefined) return [{ ...ABOUT, verdict: 'unfit', detail: reply.Error, remedy: READ_LOGS }]
-  return [{ ...ABOUT, verdict: 'fit', detail: 'has run', remedy: '' }, ...judgeNamespaces(reply.UserNamespaceProblem)]
+  return [{ ...ABOUT, verdict: 'fit', detail: 'has run', remedy: '' }, ...assessNamespaces(reply.UserNamespaceProblem)]
 }
 
 /** @param problem what the daemon has found at its start; undefined from an earlier version */
-function judgeNamespaces(problem: string | undefined): readonly Finding[] {
+function assessNamespaces(problem: string | undefined): readonly Finding[] {
   if (problem === undefined) return []
-  const about = { name: 'user namespaces', purpose: 'contained stacks, whose root has no rights on the host' }
+  const about = { name: 'user namespaces', purpose: 'contained stacks, whose root has no privileges on the host' }
   if (problem === '') return [{ ...about, verdict: 'fit', detail: 'work', remedy: '' }]
   const remedy =
     'use Linux 5.19 or newer, user.max_user_namespaces above 0, and a data root on ext4, xfs or btrfs; then restart essaimd'

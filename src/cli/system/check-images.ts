@@ -22,7 +22,7 @@ function formatFinding({ Layer, State, Detail, Images, Containers }: LayerFindin
     `images: ${Images.join(', ')}`,
     ...(Containers.length === 0
       ? []
-      : [`restart these containers, which still see the damaged files: ${Containers.map(short).join(' ')}`]),
+      : [`restart these containers, which still see the corrupt files: ${Containers.map(short).join(' ')}`]),
   ]
   return `${lines.join('\n  ')}\n`
 }

@@ -140,7 +140,7 @@ function cacheTable(cache: readonly BuildCacheRecord[], ago: Ago): string {
   })
 }
 
-/** None counts as reclaimable, because no prune removes them. They yield by themselves. */
+/** None counts as reclaimable, because no prune removes them. They are evicted by themselves. */
 function sumPoints(points: readonly PointUsage[]): UsageTotals {
   const TotalSize = points.reduce((total, { Size }) => total + Math.max(0, Size), 0)
   const TotalCount = points.reduce((total, { Count }) => total + Count, 0)

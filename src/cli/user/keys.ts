@@ -60,7 +60,9 @@ export const toRemovalQuery = (options: OptionValues) => ({
   'keep-made': options['keepMade'] === true,
 })
 
-/** Returns a warning about the keys and passkeys that a user has made for others, or ''. The user may have kept a copy. */
+/**
+ * Returns a warning about the keys and passkeys that a user has made for others, or ''. The user may have kept a copy.
+ */
 export async function warnOfMadeKeys(cli: Cli, user: string): Promise<string> {
   const { ID } = await cli.client().call('GET /users/{id}', { params: { id: user } })
   // An earlier version has no such list.

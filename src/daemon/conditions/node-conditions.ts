@@ -35,8 +35,8 @@ export class NodeConditions {
   }
 
   /**
-   * Raises a condition, or clears it if `detail` is undefined. It keeps its first detail for as long as it lasts, because
-   * each change is written to the Raft log.
+   * Raises a condition, or clears it if `detail` is undefined. It keeps its first detail for as long as it lasts,
+   * because each change is written to the Raft log.
    */
   set(kind: ConditionKind, detail: string | undefined): void {
     const { logger } = this.#components

@@ -114,7 +114,11 @@ export interface Configuration {
   readonly warnings: readonly string[]
 }
 
-/** Reads the settings of daemon.json. The objects `log-opts` and `runtimes` become lists of `key=value`. */
+/**
+ * Reads the settings of daemon.json. The objects `log-opts` and `runtimes` become lists of `key=value`.
+ *
+ * @throws invalid-argument `configuration` if the file is malformed or has unknown settings
+ */
 export function settingsOfFile(text: string, file: string): Settings {
   let parsed: unknown
   try {
@@ -180,7 +184,11 @@ function parsePairs(entry: unknown): readonly string[] {
     : []
 }
 
-/** Merges both sources. A setting that both have is an error. */
+/**
+ * Merges both sources. A setting that both have is an error.
+ *
+ * @throws invalid-argument `configuration`
+ */
 export function mergeSettings(flags: Settings, file: Settings): Settings {
   const conflicts: string[] = []
   const merged = new Map(file)

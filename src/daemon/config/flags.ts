@@ -404,14 +404,14 @@ export const FLAGS: readonly DaemonFlag[] = [
     name: 'max-concurrent-downloads',
     kind: 'number',
     value: 'n',
-    help: 'Layers downloaded at once (default 3)',
+    help: 'Layers downloaded concurrently (default 3)',
     disposition: implemented,
   },
   {
     name: 'max-concurrent-uploads',
     kind: 'number',
     value: 'n',
-    help: 'Layers uploaded at once (default 5)',
+    help: 'Layers uploaded concurrently (default 5)',
     disposition: implemented,
   },
   {
@@ -595,14 +595,14 @@ export const FLAGS: readonly DaemonFlag[] = [
     name: 'userland-proxy',
     kind: 'flag',
     help: 'Proxy loopback traffic',
-    disposition: harmless('published ports answer on loopback through the kernel'),
+    disposition: harmless('published ports respond on loopback through the kernel'),
   },
   {
     name: 'userland-proxy-path',
     kind: 'text',
     value: 'file',
     help: 'Path of the userland proxy',
-    disposition: harmless('published ports answer on loopback through the kernel'),
+    disposition: harmless('published ports respond on loopback through the kernel'),
   },
   {
     name: 'userns-remap',

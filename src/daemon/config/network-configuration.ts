@@ -39,7 +39,11 @@ function addressing(settings: Settings, family: Family): BridgeAddressing {
   }
 }
 
-/** Parses `base=CIDR,size=n`. A subnet needs at least four addresses. */
+/**
+ * Parses `base=CIDR,size=n`. A subnet needs at least four addresses.
+ *
+ * @throws invalid-argument `configuration` for a malformed value
+ */
 export function parseAddressPool(entry: string): LocalPool {
   const field = (name: string): string => new RegExp(`(?:^|,)${name}=([^,]*)`, 'i').exec(entry)?.[1] ?? ''
   const base = Prefix.parse(field('base'))
@@ -52,7 +56,11 @@ export function parseAddressPool(entry: string): LocalPool {
   )
 }
 
-/** Parses entries of the form `driver=option=value`. */
+/**
+ * Parses entries of the form `driver=option=value`.
+ *
+ * @throws invalid-argument `configuration` for a malformed value
+ */
 export function parseNetworkDefaults(entries: readonly string[]): NetworkDefaults {
   const defaults = new Map<string, Readonly<Record<string, string>>>()
   for (const entry of entries) {
@@ -63,12 +71,17 @@ export function parseNetworkDefaults(entries: readonly string[]): NetworkDefault
   return defaults
 }
 
+/** @throws invalid-argument `configuration` unless the value is an IP address */
 export function checkedAddress(flag: string, value: string): string {
   if (isIP(value) === 0) throw wrong(flag, value, 'an IP address')
   return value
 }
 
-/** Returns a domain without spaces and without a dot at its end. `.` stands for no domain. Source: moby, opts/opts.go. */
+/**
+ * Returns a domain without spaces and without a dot at its end. `.` stands for no domain. Source: moby, opts/opts.go.
+ *
+ * @throws invalid-argument `configuration` for a malformed value
+ */
 export function checkedSearchDomain(value: string): string {
   if (value.trim() === '.') return '.'
   const domain = value.trim().replace(/\.$/, '')

@@ -24,8 +24,8 @@ export function registryOptions(live: { readonly configuration: Configuration })
   const { downloads } = live.configuration
   return {
     ...DEFAULT_REGISTRY_OPTIONS,
-    downloadsAtOnce: downloads.concurrent,
-    uploadsAtOnce: downloads.uploads,
+    maxConcurrentDownloads: downloads.concurrent,
+    maxConcurrentUploads: downloads.uploads,
     downloadAttempts: downloads.attempts,
     get insecure() {
       return live.configuration.insecureRegistries

@@ -37,7 +37,9 @@ export class DiskCollection implements Evictions {
   readonly #deletions = new KeyedQueue()
   #timer: Timer | undefined
 
-  /** @param atPercent disk use at which a cleanup starts. With 0, no image or cache is evicted, and nothing for them. */
+  /**
+   * @param atPercent disk use at which a cleanup starts. With 0, no image or cache is evicted, and nothing for them.
+   */
   constructor(parts: DiskCollectionParts, atPercent: number) {
     this.#parts = parts
     this.#atPercent = atPercent
@@ -85,8 +87,8 @@ export class DiskCollection implements Evictions {
   }
 
   /**
-   * Runs work that a service needs. If it fails for lack of space, repeats it for as long as it can get more room than it
-   * had. This happens at any disk use, because an image may be larger than the free space.
+   * Runs work that a service needs. If it fails for lack of space, repeats it for as long as it can get more room than
+   * it had. This happens at any disk use, because an image may be larger than the free space.
    */
   async withRoom<T>(work: () => Promise<T>, isPreview = false): Promise<T> {
     for (;;) {
@@ -140,7 +142,7 @@ export class DiskCollection implements Evictions {
     for (;;) {
       const space = this.measure(place)
       const lackingBytes = plan.computeLack(space, kind)
-      const evicted = lackingBytes > 0 && (await data.yieldOne({ lackingBytes, minAgeMs, space, stack }))
+      const evicted = lackingBytes > 0 && (await data.evictOne({ lackingBytes, minAgeMs, space, stack }))
       if (evicted === false) return
       await settle()
       const what = evicted === true ? undefined : evicted

@@ -16,7 +16,9 @@ const GROWTH_WINDOW_MS = 24 * 3_600_000
 const LISTED_VOLUMES = 3
 /** A measurement that takes longer goes on, and a later report has its result. */
 const WAIT_MS = 2_000
-/** A result is kept for this multiple of the time that it took, so that a large volume or a file server costs little. */
+/**
+ * A result is kept for this multiple of the time that it took, so that a large volume or a file server costs little.
+ */
 const KEEP_FACTOR = 200
 /** Containers mount these writable, but keep no data there. */
 const NO_DATA = /^\/(dev|proc|sys|run|var\/run)(\/|$)/

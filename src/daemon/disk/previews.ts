@@ -32,7 +32,7 @@ interface Needs {
 export function createPreviewGuard(basics: Basics, needs: Needs): NodePart {
   let worker: FeatureContext | undefined
   const guard = new PreviewGuard({ ...basics, ...needs, assigned: () => worker?.assigned() })
-  for (const place of PLACES) needs.collection.register('previews', { yieldOne: () => guard.stopOne(place) }, place)
+  for (const place of PLACES) needs.collection.register('previews', { evictOne: () => guard.stopOne(place) }, place)
   const failed = 'cannot check the disk use of previews; retrying'
   return {
     ...loopPart(new ReconcileLoop(basics, { failed, round: () => guard.check() })),
@@ -50,7 +50,9 @@ export function createPreviewGuard(basics: Basics, needs: Needs): NodePart {
 
 const stackOf = ({ serviceAnnotations }: Task): string => ownerOf(serviceAnnotations?.labels)
 
-/** Nodes know a preview without volumes only by its settings: it sleeps, has no backups, and is killed first for memory. */
+/**
+ * Nodes know a preview without volumes only by its settings: it sleeps, has no backups, and is killed first for memory.
+ */
 function hasPreviewSettings({ spec, serviceAnnotations }: Task): boolean {
   const { labels = {} } = serviceAnnotations ?? {}
   const isExpendable = spec?.runtime?.$case === 'container' && spec.runtime.value.oomScoreAdj === EXPENDABLE_SCORE

@@ -17,14 +17,14 @@ interface Parts {
 export function registerSpareImages(collection: DiskCollection, parts: Parts): void {
   const { images, clock, dataRoot } = parts
   const whenWritable = <T>(evict: () => Promise<T> | T): Promise<T> => untilDiskResponds(dataRoot).then(evict)
-  collection.register('ended-tasks', { yieldOne: ({ minAgeMs }) => removeEndedTask(parts, minAgeMs) })
-  collection.register('unpacked-layers', { yieldOne: () => whenWritable(() => images.spare.packOldest()) })
+  collection.register('ended-tasks', { evictOne: ({ minAgeMs }) => removeEndedTask(parts, minAgeMs) })
+  collection.register('unpacked-layers', { evictOne: () => whenWritable(() => images.spare.packOldest()) })
   collection.register('unused-images', {
-    yieldOne: async ({ minAgeMs }) =>
+    evictOne: async ({ minAgeMs }) =>
       (await whenWritable(() => images.removeOldestOfTasks(clock.monotonicMs() - minAgeMs))) ?? false,
   })
   collection.register('old-releases', {
-    yieldOne: () => whenWritable(() => images.spare.removeOldest()),
+    evictOne: () => whenWritable(() => images.spare.removeOldest()),
     measure: () => images.spare.measure(),
   })
 }

@@ -24,7 +24,7 @@ export interface ClusterEventsComponents {
   readonly control: { watch(request: WatchRequest, signal?: AbortSignal): AsyncIterable<WatchEvent> }
   /** Whether this node has a running manager. */
   isManager(): boolean
-  /** Called with each message of the watch, also if it is not published. */
+  /** Called with each message of the watch, even if it is not published. */
   onChange?(event: WatchEvent): void
 }
 

@@ -9,7 +9,7 @@ import { HistoryWriter } from '../../monitoring/history/entries.ts'
 import type { ManagerHistoryStore } from '../../monitoring/history/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'
-import { answerLoop } from '../queries/answer-loop.ts'
+import { queryLoop } from '../queries/query-loop.ts'
 
 const LAST_LINES = 10
 /** Older lines would pass for the cause of the failure. */
@@ -41,12 +41,12 @@ export function createHistoryPart({ clock, logger }: Basics, { control, swarm, h
     return lines
   }
   const writer = new HistoryWriter({ clock, historyStore, readLastLines })
-  const loop = answerLoop(
+  const loop = queryLoop(
     { clock, logger, isManager: () => swarm.status().manager },
     {
       name: 'history',
       watch: (signal) => control.watchHappenings({}, signal),
-      async answer({ items }) {
+      async respond({ items }) {
         for (const { json, atMs, count } of items) writer.add(JSON.parse(json) as HistoryEvent, atMs, count)
       },
     },

@@ -24,6 +24,7 @@ export interface Bootstrapped {
   readonly node: Node
 }
 
+/** @throws failed-precondition `external-ca-root-missing` if an external CA has no root certificate */
 export async function bootstrapCluster(
   components: { readonly clock: Clock; readonly random: Random },
   request: BootstrapRequest,

@@ -40,7 +40,7 @@ export interface RestoreRequest {
 export interface ManagerConfiguration {
   /** `<data-root>/swarm`: certificates, keys and Raft log. */
   readonly stateDir: string
-  /** Unix socket on which the process answers essaimd. */
+  /** Unix socket on which the process responds to essaimd. */
   readonly socketPath: string
   readonly pidFile: string
   readonly logLevel: LogLevel
@@ -93,6 +93,7 @@ export interface MemberRecord {
   readonly recoveredAtMs: number
 }
 
+/** @throws data-loss `member-record` if the file is corrupt */
 export async function readMemberRecord(stateDir: string): Promise<MemberRecord | undefined> {
   const file = path.join(stateDir, 'member.json')
   const text = readWithSpare(file)
@@ -104,7 +105,7 @@ export async function readMemberRecord(stateDir: string): Promise<MemberRecord |
       'recoveredAtMs' in parsed && typeof parsed.recoveredAtMs === 'number' ? parsed.recoveredAtMs : 0
     return { raftId: parsed.raftId, recoveredAtMs }
   }
-  throw dataLoss('member-record', `${file} is damaged`)
+  throw dataLoss('member-record', `${file} is corrupt`)
 }
 
 export async function writeMemberRecord(stateDir: string, record: MemberRecord): Promise<void> {

@@ -38,7 +38,7 @@ import { newRaftKey } from './raft-key-file.ts'
 import { isNoLongerManager } from './removal.ts'
 import { removeDirectory } from '../node/remove-directory.ts'
 
-/** Time limit for one manager to add this one to the group. */
+/** Timeout for one manager to add this one to the group. */
 const ADD_TIMEOUT_MS = 15_000
 /** Pause between attempts to be added to the Raft group. Attempts continue until essaimd stops the process. */
 const JOIN_RETRY_MS = 500
@@ -85,7 +85,12 @@ export class GroupEntry {
     this.#stopping = stopping
   }
 
-  /** Prepares this manager to enter the group. It restarts with its log, or else follows `configuration.start`. */
+  /**
+   * Prepares this manager to enter the group. It restarts with its log, or else follows `configuration.start`.
+   *
+   * @throws failed-precondition `manager-no-more` if this node is now a worker
+   * @throws data-loss `raft-keys-missing`, `certificate-missing`
+   */
   async prepare(): Promise<GroupAdmission> {
     const { stateDir, start } = this.#options.configuration
     // The configuration says `restore` until the cluster works. So an interrupted restore starts again, because its log

@@ -36,10 +36,10 @@ import { managerMetrics } from './metrics.ts'
 import { ManagerSecrets } from './secrets.ts'
 import type { StateBoard } from './state.ts'
 
-/** Time limit for the leader to remove this manager from the group. */
+/** Timeout for the leader to remove this manager from the group. */
 const LEAVE_TIMEOUT_MS = 15_000
 /**
- * Time limit for a leadership transfer, which takes one round trip to the successor. After it, the others elect a
+ * Timeout for a leadership transfer, which takes one round trip to the successor. After it, the others elect a
  * leader.
  */
 const TRANSFER_TIMEOUT_MS = 2_500
@@ -53,7 +53,7 @@ export interface HostComponents {
   readonly board: StateBoard
   readonly localServer: LocalServer
   createRaft(settings: RaftSettings, machine: StateMachine, events: RaftEvents): RaftNode
-  /** Called when the process must end because it can no longer keep its guarantees. */
+  /** Called when the process must exit because it can no longer keep its guarantees. */
   onFatal(error: Error): void
 }
 
@@ -101,12 +101,12 @@ export class ManagerHost {
     }
   }
 
-  /** Reports the error. If its cause is temporary, such as a full disk, the process then ends and is started again. */
+  /** Reports the error. If its cause is temporary, such as a full disk, the process then exits and is started again. */
   async #failToStart(error: unknown): Promise<void> {
     const { clock, onFatal } = this.#components
     this.#fail(error)
     if (hasCode(error, 'raft-state-missing') && (await otherManagersOf(this.#configuration)).length > 0) {
-      // The last process ended between joining and receiving its first entry. The next one joins with a new id.
+      // The last process exited between joining and receiving its first entry. The next one joins with a new id.
       await removeMemberRecord(this.#configuration.stateDir)
     } else if (isPermanent(error)) return
     clock.after(RESTART_MS, () => onFatal(error as Error))
@@ -148,7 +148,11 @@ export class ManagerHost {
     return managerMetrics(manager)
   }
 
-  /** Writes an encrypted backup. It contains all changes that were acknowledged before the call. */
+  /**
+   * Writes an encrypted backup. It contains all changes that were acknowledged before the call.
+   *
+   * @throws unavailable `manager-locked` while the manager is locked or starting
+   */
   async *snapshot(key: string, signal: AbortSignal): AsyncGenerator<Buffer, void> {
     const manager = this.#running?.manager
     if (!manager) throw unavailable('manager-locked', 'the manager is locked or starting')
@@ -161,6 +165,7 @@ export class ManagerHost {
     yield* sealBackup(keyBytes, random, meta, chunks)
   }
 
+  /** @throws unavailable `manager-locked` while the manager is locked or starting */
   identity(): WireCredentials {
     const current = this.#secrets.credentials?.current()
     if (!current || !this.#secrets.identity) throw unavailable('manager-locked', 'the manager is locked or starting')
@@ -346,8 +351,8 @@ export class ManagerHost {
   }
 
   /**
-   * Ends the process after a fatal error. The exception is a log entry that a later version wrote: it would also end
-   * the next process, so this one stays and reports the error.
+   * Terminates the process after a fatal error. The exception is a log entry that a later version wrote: it would also
+   * crash the next process, so this one stays and reports the error.
    */
   #onFatal(error: Error): void {
     if (!hasCode(error, 'store-entry-unknown')) {
@@ -374,7 +379,7 @@ export class ManagerHost {
   }
 }
 
-/** Returns true for damaged or unsuitable data, on which every further start would fail too. */
+/** Returns true for corrupt or unsuitable data, on which every further start would fail too. */
 function isPermanent(error: unknown): boolean {
   if (!(error instanceof EssaimError) || error.code === 'port-not-available') return false
   return error.class === 'data-loss' || error.class === 'failed-precondition'

@@ -13,7 +13,7 @@ const PROGRAM = programFile('manager.js', 'manager/process.ts')
 
 /**
  * Niceness of the manager process and all its threads. It needs little CPU time, but cannot wait for it. If
- * unpacking an image uses all processors, delayed heartbeats and votes would make the manager look dead. The niceness
+ * unpacking an image uses all CPUs, delayed heartbeats and votes would make the manager look dead. The niceness
  * must be set before Node starts, because V8's helper threads inherit it.
  */
 const NICENESS = '-10'
@@ -47,7 +47,7 @@ export interface LaunchOptions {
 
 /**
  * Starts the process. It holds a lock on the directory of its state, and the kernel releases the lock when the process
- * ends. `flock` replaces itself with the manager, so the pid is the manager's.
+ * exits. `flock` replaces itself with the manager, so the pid is the manager's.
  */
 export function launchManager(options: LaunchOptions): ChildProcess {
   maybeRotateLog(options.logFile)

@@ -1,7 +1,11 @@
 /** Explains why a port cannot be bound, with dockerd's message. */
 import { failedPrecondition, systemErrorCode } from '../../shared/base/errors.ts'
 
-/** Runs `start`. If the port cannot be bound, throws an error that names it. */
+/**
+ * Runs `start`. If the port cannot be bound, throws an error that names it.
+ *
+ * @throws failed-precondition `port-not-available`
+ */
 export async function listening(
   place: { readonly host: string; readonly port: number },
   start: () => Promise<void>,

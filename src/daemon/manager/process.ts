@@ -31,11 +31,11 @@ import { StateBoard } from './state.ts'
 interface LocalManagerComponents {
   readonly host: ManagerHost
   readonly board: StateBoard
-  /** Ends the process after the answer has been sent. */
+  /** Terminates the process after the response has been sent. */
   exit(options: { readonly transferLeadership: boolean }): void
 }
 
-/** Answers the calls of essaimd on the same machine. */
+/** Responds to the calls of essaimd on the same machine. */
 function localManagerService({ host, board, exit }: LocalManagerComponents): MountedService {
   return mount(LocalManagerService, {
     getState: async () => board.state,
@@ -67,7 +67,7 @@ function localManagerService({ host, board, exit }: LocalManagerComponents): Mou
 
 const EXIT_FATAL = 1
 
-/** Time limit for stopping, because essaimd itself has 5 s to end. */
+/** Timeout for stopping, because essaimd itself has 5 s to end. */
 const STOP_TIMEOUT_MS = 4_000
 
 async function main(): Promise<void> {

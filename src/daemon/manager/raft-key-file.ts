@@ -46,7 +46,7 @@ export async function readRaftKeys(stateDir: string, unlockKey?: string): Promis
   if (text === undefined) return undefined
   const { other, ...first } = parseKeyFile(file, text)
   const plain = openAny(other ? [first, other] : [first], unlockKey)
-  if (plain.length !== KEY_BYTES && plain.length !== 2 * KEY_BYTES) throw dataLoss('raft-keys', `${file} is damaged`)
+  if (plain.length !== KEY_BYTES && plain.length !== 2 * KEY_BYTES) throw dataLoss('raft-keys', `${file} is corrupt`)
   const current = new Uint8Array(plain.subarray(0, KEY_BYTES))
   const keys =
     plain.length === KEY_BYTES ? { current } : { current, previous: new Uint8Array(plain.subarray(KEY_BYTES)) }
@@ -73,7 +73,7 @@ function parseKeyFile(file: string, text: string): KeyFile {
     return JSON.parse(text) as KeyFile
   } catch {
     // The parser's own message quotes the text, which is secret.
-    throw dataLoss('raft-keys', `${file} is damaged`)
+    throw dataLoss('raft-keys', `${file} is corrupt`)
   }
 }
 

@@ -9,10 +9,10 @@ import type { RaftNode } from '../../manager/raft/contract.ts'
 /** Longer than an election, so that a manager asks only if it has really lost the others. */
 const CHECK_MS = 5_000
 
-/** Asks the first manager that answers what the cluster has stored about this node. */
+/** Asks the first manager that responds what the cluster has stored about this node. */
 export type AskStatus = (addresses: readonly string[], signal: AbortSignal) => Promise<CertificateStatus>
 
-/** Returns whether the node was demoted or removed. @throws if no manager can answer */
+/** Returns whether the node was demoted or removed. @throws if no manager can respond */
 export async function isNoLongerManager(status: Promise<CertificateStatus>): Promise<boolean> {
   try {
     const { role } = await status
@@ -39,7 +39,7 @@ export interface RemovalWatchComponents {
  *
  * There is a second case: the cluster was recovered from another manager. The managers of the old group may still have
  * a majority and a leader among themselves. So this manager also asks at the addresses of members it cannot reach. A
- * manager of the recovered group may answer there (`RaftSettings.recoveredAtMs`).
+ * manager of the recovered group may respond there (`RaftSettings.recoveredAtMs`).
  */
 export class RemovalWatch {
   readonly #components: RemovalWatchComponents

@@ -22,9 +22,9 @@ export interface ManagerRenewalComponents {
  *
  * A node with an expired certificate cannot ask. If all managers were off until their certificates expired, none of
  * them could renew. So a manager with an expired certificate signs a short-lived one for itself, and uses it to ask the
- * cluster. This gives it no new rights: its log already contains the root's key. The other managers know it by its id,
- * and decide whether it is still a manager. The same helps a manager whose certificate is from the future, because its
- * clock was wrong.
+ * cluster. This gives it no new permissions: its log already contains the root's key. The other managers know it by its
+ * id, and decide whether it is still a manager. The same helps a manager whose certificate is from the future, because
+ * its clock was wrong.
  */
 export async function nextCertificate(
   components: ManagerRenewalComponents,

@@ -22,6 +22,7 @@ export interface Restored {
   readonly node: Node
 }
 
+/** @throws failed-precondition `backup-version` if a later version made the backup; data-loss `backup-damaged` */
 export async function restoreCluster(
   components: { readonly clock: Clock; readonly random: Random },
   request: RestoreRequest,
@@ -48,7 +49,7 @@ async function opened(request: RestoreRequest): ReturnType<typeof openBackup> {
 }
 
 /**
- * Returns the cluster object. It comes first, but the whole backup is read, so that a damaged file is refused before
+ * Returns the cluster object. It comes first, but the whole backup is read, so that a corrupt file is refused before
  * anything is created.
  */
 async function clusterIn(request: RestoreRequest): Promise<Cluster> {

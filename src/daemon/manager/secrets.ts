@@ -129,7 +129,7 @@ export class ManagerSecrets {
     await this.#files.write(credentials, unlockKey)
     this.#sealedWith = unlockKey
     if (unlockKey !== '') {
-      // Kept in memory at once: if the rewrite fails half-way, the next attempt must use the same two keys.
+      // Kept in memory immediately: if the rewrite fails half-way, the next attempt must use the same two keys.
       if (!unfinished) this.#keys = { current: newRaftKey(), previous: this.#keys.current }
       await writeRaftKeys(this.#stateDir, this.#keys, unlockKey)
       await raft.rotateKey(this.#keys.current)

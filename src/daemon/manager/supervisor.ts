@@ -24,10 +24,10 @@ import type { ServiceDefinitionOf, RpcReply, RpcRequest } from '../../manager/rp
 import { writeManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
 import { EXIT_DIRECTORY_TAKEN, launchManager, managerProgramDigest } from './launch.ts'
 
-/** A running process answers at once, unless the machine is overloaded. */
-const ANSWER_TIMEOUT_MS = 2_000
+/** A running process responds immediately, unless the machine is overloaded. */
+const RESPONSE_TIMEOUT_MS = 2_000
 /**
- * Time limit for a running process to answer before it counts as hung and is killed. On an overloaded machine, a healthy
+ * Timeout for a running process to respond before it counts as hung and is killed. On an overloaded machine, a healthy
  * one can take many seconds, and a restart would take longer.
  */
 const HUNG_AFTER_MS = 30_000
@@ -38,7 +38,7 @@ const HUNG_AFTER_MS = 30_000
 const START_TIMEOUT_MS = 60_000
 const FIRST_BACKOFF_MS = 100
 const MAX_BACKOFF_MS = 10_000
-/** After a process has run this long, the back-off starts again at its first value. */
+/** After a process has run this long, the backoff starts again at its first value. */
 const HEALTHY_AFTER_MS = 60_000
 /** The process itself ends after 4 s at the latest. */
 const STOP_TIMEOUT_MS = 4_500
@@ -105,7 +105,7 @@ export class ManagerSupervisor {
     return this.#channel
   }
 
-  /** Calls the listener with each new state, or undefined when the process has ended. */
+  /** Calls the listener with each new state, or undefined when the process has exited. */
   onState(listener: (state: ManagerState | undefined) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
@@ -157,12 +157,12 @@ export class ManagerSupervisor {
     }
   }
 
-  /** Asks the process to end, and kills it after a time limit. */
+  /** Asks the process to exit, and kills it after a timeout. */
   async stop(options: { readonly transferLeadership: boolean }): Promise<void> {
     await this.#endLoop()
     const found =
       this.#process ??
-      (await this.#findProcess(ANSWER_TIMEOUT_MS))?.process ??
+      (await this.#findProcess(RESPONSE_TIMEOUT_MS))?.process ??
       processOfFile(ManagerSupervisor.pidFile(this.#options.execRoot))
     if (found) await this.#end(found, options)
     this.#closeChannel()
@@ -226,13 +226,13 @@ export class ManagerSupervisor {
       await this.#end(found.process, { transferLeadership: true })
       this.#closeChannel()
     }
-    // A process that does not answer still holds the lock on the state directory, so no new process could start.
+    // A process that does not respond still holds the lock on the state directory, so no new process could start.
     const hung = processOfFile(ManagerSupervisor.pidFile(this.#options.execRoot))
     if (hung) await this.#kill(hung)
     await this.#launch(file, forceNewCluster, signal)
   }
 
-  /** Returns the process that answers on the socket. */
+  /** Returns the process that responds on the socket. */
   async #findProcess(
     timeoutMs: number,
     signal?: AbortSignal,
@@ -260,7 +260,7 @@ export class ManagerSupervisor {
       await Promise.race([
         appeared.promise,
         awaitExit(child).then((code) =>
-          Promise.reject(unavailable('manager-ended', `the manager process ended: ${code}; see ${logFile}`)),
+          Promise.reject(unavailable('manager-ended', `the manager process exited: ${code}; see ${logFile}`)),
         ),
       ])
       this.#components.logger.info({ pid: child.pid }, 'manager process started')
@@ -269,9 +269,9 @@ export class ManagerSupervisor {
     }
   }
 
-  /** Follows the state until the process ends. */
+  /** Follows the state until the process exits. */
   async #follow(signal: AbortSignal): Promise<void> {
-    // Open a new channel. The old one may be in back-off and delay the connection.
+    // Open a new channel. The old one may be in backoff and delay the connection.
     this.#closeChannel()
     const method = LocalManagerService.watch
     const serialize = method.requestSerialize as (value: object) => Buffer
@@ -291,7 +291,7 @@ export class ManagerSupervisor {
       })
     } catch (error) {
       if (!signal.aborted)
-        this.#components.logger.warn({ error: messageOf(error) }, 'manager process no longer answers')
+        this.#components.logger.warn({ error: messageOf(error) }, 'manager process no longer responds')
     } finally {
       signal.removeEventListener('abort', onAbort)
     }
@@ -299,9 +299,9 @@ export class ManagerSupervisor {
 
   async #end(found: ProcessIdentity, options: { readonly transferLeadership: boolean }): Promise<void> {
     try {
-      await callUnary(this.channel(), LocalManagerService.stop, options, { timeoutMs: ANSWER_TIMEOUT_MS })
+      await callUnary(this.channel(), LocalManagerService.stop, options, { timeoutMs: RESPONSE_TIMEOUT_MS })
     } catch (error) {
-      this.#components.logger.warn({ error: messageOf(error) }, 'manager process does not answer')
+      this.#components.logger.warn({ error: messageOf(error) }, 'manager process does not respond')
       signalProcess(found, 'SIGTERM')
     }
     if (!(await this.#waitForEnd(found, STOP_TIMEOUT_MS))) await this.#kill(found)
@@ -374,7 +374,7 @@ function fileAppears(file: string, signal: AbortSignal): { readonly promise: Pro
     () => reject(unavailable('manager-start-timeout', 'the manager process did not start in time')),
     { once: true },
   )
-  // If the launch fails, nobody waits for this promise. Its rejection must not end the process.
+  // If the launch fails, nobody waits for this promise. Its rejection must not crash the process.
   void whenSettled(promise)
   return { promise, cancel }
 }

@@ -19,7 +19,7 @@ import { parseMetricsAddress } from '../config/network-configuration.ts'
 
 type Prometheus = typeof import('./prometheus.ts')
 
-/** Time limit for receiving a request. */
+/** Timeout for receiving a request. */
 const REQUEST_TIMEOUT_MS = 10_000
 /** Limit for open connections. Prometheus needs only one. */
 const MAX_CONNECTIONS = 64
@@ -262,7 +262,7 @@ function registerSwarmNode(prometheus: Prometheus, registry: Registry, parts: Me
 }
 
 function registerManager(prometheus: Prometheus, registry: Registry, parts: MetricsComponents): void {
-  // All gauges of one scrape share one answer of the manager. The first gauge asks, and the others wait for it.
+  // All gauges of one scrape share one response of the manager. The first gauge asks, and the others wait for it.
   let asked: Promise<ManagerMetrics | undefined> | undefined
   const once = (): Promise<ManagerMetrics | undefined> => {
     asked ??= parts.manager().finally(() => {

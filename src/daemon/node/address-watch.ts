@@ -25,7 +25,11 @@ export class AddressWatch {
     this.#options = options
   }
 
-  /** The addresses that `hasMoved` found last. */
+  /**
+   * The addresses that `hasMoved` found last.
+   *
+   * @throws Error if the addresses have not been read yet
+   */
   get now(): NodeAddresses {
     if (this.#found === undefined) throw new Error('the addresses have not been read yet')
     return this.#found.addresses

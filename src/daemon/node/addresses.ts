@@ -33,6 +33,10 @@ export interface NodeAddresses {
   readonly dataPath: string
 }
 
+/**
+ * @throws invalid-argument if an address is malformed or ambiguous
+ * @throws failed-precondition `no-address` if the machine has no address
+ */
 export function resolveAddresses(request: AddressFlags, interfaces: readonly InterfaceAddress[]): NodeAddresses {
   const listen = resolveListen(request.listenAddr, interfaces)
   const advertise = resolveAdvertise(request, listen, interfaces)
@@ -40,7 +44,11 @@ export function resolveAddresses(request: AddressFlags, interfaces: readonly Int
   return { listen, advertise, dataPath }
 }
 
-/** Refuses a request to create or join a cluster without a listen address, as dockerd does. */
+/**
+ * Refuses a request to create or join a cluster without a listen address, as dockerd does.
+ *
+ * @throws invalid-argument `bad-listen-address`
+ */
 export function requireListenAddress({ listenAddr }: AskedAddresses): void {
   if (listenAddr === '')
     throw invalidArgument('bad-listen-address', 'invalid ListenAddr "": invalid empty address (usual: 0.0.0.0:2377)')
@@ -63,7 +71,7 @@ export function addressesNow(
   request: AddressFlags,
   interfaces: readonly InterfaceAddress[],
 ): NodeAddresses {
-  if (areAllHere(before, interfaces)) return before
+  if (hasAllAddresses(before, interfaces)) return before
   // eslint-disable-next-line essaim/no-discarded-errors -- the next round resolves them again
   try {
     return resolveAddresses(request, interfaces)
@@ -73,7 +81,7 @@ export function addressesNow(
 }
 
 /** Returns whether the machine still has all addresses of the node. */
-export function areAllHere(
+export function hasAllAddresses(
   { listen, advertise, dataPath }: NodeAddresses,
   interfaces: readonly InterfaceAddress[],
 ): boolean {
@@ -200,7 +208,11 @@ function isLinkLocal(address: string): boolean {
   return address.startsWith('169.254.') || address.toLowerCase().startsWith('fe80:')
 }
 
-/** Splits `host`, `host:port`, `[v6]:port` or `v6`. The host may also be the name of an interface. */
+/**
+ * Splits `host`, `host:port`, `[v6]:port` or `v6`. The host may also be the name of an interface.
+ *
+ * @throws invalid-argument `bad-address` if the host or port is malformed
+ */
 export function splitAddress(
   text: string,
   defaultPort: number,
@@ -224,7 +236,11 @@ export function joinHostPort({ host, port }: { readonly host: string; readonly p
   return isIP(host) === 6 ? `[${host}]:${String(port)}` : `${host}:${String(port)}`
 }
 
-/** Parses the addresses of remote managers. They may contain host names. */
+/**
+ * Parses the addresses of remote managers. They may contain host names.
+ *
+ * @throws invalid-argument `no-remote-address` if the list is empty
+ */
 export function remoteAddresses(texts: readonly string[]): readonly string[] {
   if (texts.length === 0) throw invalidArgument('no-remote-address', 'at least 1 RemoteAddr is required to join')
   return texts.map((text) => joinHostPort(splitAddress(text, DEFAULT_CONTROL_PORT, 'remoteAddr')))

@@ -142,16 +142,16 @@ export class ClusterWorker {
     // Open the node port first, so that the node's first description contains its address. If that fails, the agent
     // starts anyway, and the error is thrown at the end of the round.
     const listening = await Promise.allSettled([this.#components.peers.become(identity)])
-    const wanted = identity && identityForAgent(identity)
+    const desired = identity && identityForAgent(identity)
     for (
-      let step = planAgent(wanted, this.#removed, this.#described);
+      let step = planAgent(desired, this.#removed, this.#described);
       step !== undefined && !signal.aborted;
-      step = planAgent(wanted, this.#removed, this.#described)
+      step = planAgent(desired, this.#removed, this.#described)
     ) {
       if (step.kind === 'leave') await this.#leave()
       else if (identity !== undefined && step.kind === 'start') await this.#start(identity)
       else if (step.kind === 'reconnect') this.#worker?.reconnect(step.reason)
-      this.#described = step.kind === 'leave' ? undefined : wanted
+      this.#described = step.kind === 'leave' ? undefined : desired
     }
     if (identity !== undefined) this.#shareManagers(identity)
     if (listening[0].status === 'rejected') throw listening[0].reason
@@ -183,8 +183,8 @@ export class ClusterWorker {
   }
 
   /**
-   * Handles a failed session. Only a manager's explicit answer means that the node was removed. A manager that does not
-   * know the node may not have heard yet that it joined.
+   * Handles a failed session. Only a manager's explicit response means that the node was removed. A manager that does
+   * not know the node may not have heard yet that it joined.
    */
   #sessionFailed(nodeId: string, error: Error, lastedMs: number): void {
     const failure = fromServiceError(error)
@@ -271,26 +271,26 @@ export type AgentStep =
 
 /**
  * Returns the next step, or undefined if nothing has to change. Pure.
- * @param wanted the node's identity; undefined outside a swarm
+ * @param desired the node's identity; undefined outside a swarm
  * @param removedId id of a node that the cluster has removed; '' for none
  * @param running the identity with which the agent last described the node; undefined if no agent runs
  */
 export function planAgent(
-  wanted: AgentIdentity | undefined,
+  desired: AgentIdentity | undefined,
   removedId: string,
   running: AgentIdentity | undefined,
 ): AgentStep | undefined {
-  const nodeId = wanted?.nodeId === removedId ? undefined : wanted?.nodeId
+  const nodeId = desired?.nodeId === removedId ? undefined : desired?.nodeId
   if (running !== undefined && running.nodeId !== nodeId) return { kind: 'leave' }
-  if (wanted === undefined || nodeId === undefined) return undefined
+  if (desired === undefined || nodeId === undefined) return undefined
   if (running === undefined) return { kind: 'start' }
-  const reason = reasonToReconnect(wanted, running)
+  const reason = reasonToReconnect(desired, running)
   return reason === undefined ? undefined : { kind: 'reconnect', reason }
 }
 
-function reasonToReconnect(wanted: AgentIdentity, running: AgentIdentity): string | undefined {
-  if (wanted.role !== running.role) return 'the role of this node has changed'
-  if (wanted.dataPathAddress !== running.dataPathAddress || wanted.advertiseAddress !== running.advertiseAddress)
+function reasonToReconnect(desired: AgentIdentity, running: AgentIdentity): string | undefined {
+  if (desired.role !== running.role) return 'the role of this node has changed'
+  if (desired.dataPathAddress !== running.dataPathAddress || desired.advertiseAddress !== running.advertiseAddress)
     return 'the address of this node has changed'
-  return isDeepStrictEqual(wanted.tls, running.tls) ? undefined : 'the root CA of the swarm is rotated'
+  return isDeepStrictEqual(desired.tls, running.tls) ? undefined : 'the root CA of the swarm is rotated'
 }

@@ -9,7 +9,7 @@ export interface CallingNode {
   worker(): Pick<NodeWorker, 'manager'> | undefined
 }
 
-/** Time limit per manager. It is longer than the election of a new leader. */
+/** Timeout per manager. It is longer than the election of a new leader. */
 const CALL_TIMEOUT_MS = 20_000
 
 /**

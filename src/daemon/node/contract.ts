@@ -36,7 +36,7 @@ export interface SwarmStatus {
 
 export interface SwarmComponents {
   /**
-   * Called after an init, a join or a leave, before the command returns, with a time limit. It ensures that the next
+   * Called after an init, a join or a leave, before the command returns, with a timeout. It ensures that the next
    * command finds the result, and that no cluster event is missed. `identity` is undefined after a leave.
    */
   settled?(identity: Pick<SwarmIdentity, 'nodeId' | 'role'> | undefined, signal: AbortSignal): Promise<void>

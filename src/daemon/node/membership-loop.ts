@@ -3,7 +3,7 @@
  * `planMembership` decides and this file executes.
  *
  * Steps that change the node share a queue with the user's commands (join, leave). Only the wait for a certificate
- * happens outside the queue, because it may last as long as no manager answers.
+ * happens outside the queue, because it may last as long as no manager responds.
  */
 import type { Clock } from '../../shared/base/clock.ts'
 import { unavailable } from '../../shared/base/errors.ts'
@@ -20,7 +20,7 @@ import {
   type requestRenewal,
 } from '../../manager/ca/index.ts'
 import type { ManagerConfiguration } from '../manager/configuration.ts'
-import { identityOfManager } from '../manager/questions.ts'
+import { identityOfManager } from '../manager/requests.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
 import { addressesOf, issuingManagers, addressFields, type NodeIdentityStore } from './identity-store.ts'
 import type { KnownManager, SwarmRecord } from './record.ts'
@@ -47,7 +47,7 @@ export interface MembershipLoopComponents {
   readonly supervisor: Pick<ManagerSupervisor, 'running' | 'state' | 'onState' | 'start' | 'stop' | 'call'>
   readonly addresses: Pick<AddressWatch, 'hasMoved' | 'findTwin' | 'now' | 'isOwn'>
   readonly requestRenewal: typeof requestRenewal
-  /** Ends the manager's process, so that the next one starts unlocked. */
+  /** Stops the manager's process, so that the next one starts unlocked. */
   stopForRestart(): Promise<unknown>
   /** Runs the user's commands one after another. */
   readonly queue: SerialQueue
@@ -137,7 +137,7 @@ export class MembershipLoop {
     this.kick()
   }
 
-  /** Takes all steps that need no manager's answer. */
+  /** Takes all steps that need no manager's response. */
   async #settle(): Promise<void> {
     for (let count = 0; count < MAX_STEPS; count += 1) {
       const step = await this.#takeStep()
@@ -265,7 +265,7 @@ export class MembershipLoop {
     },
   }
 
-  /** Requests a certificate from the first manager that answers. The certificate contains the node's current role. */
+  /** Requests a certificate from the first manager that responds. The certificate contains the node's current role. */
   async #requestCertificate(signal: AbortSignal): Promise<void> {
     const { membership, clock, queue, requestRenewal } = this.#components
     const { record, credentials } = membership

@@ -43,7 +43,7 @@ export type MembershipStep =
   | 'yield-to-twin'
   | 'move'
   | 'start-manager'
-  /** Ends the process and removes its log, keys and membership record. */
+  /** Stops the process and removes its log, keys and membership record. */
   | 'end-manager'
   /** Takes the certificate that the manager process has obtained. */
   | 'take-certificate'
@@ -72,7 +72,7 @@ export function planMembership(facts: NodeFacts): MembershipStep | undefined {
 function planCertificate(facts: NodeFacts, credentials: NodeCredentials): MembershipStep | undefined {
   const { role, notice, manager } = facts
   if (facts.isRemovedFromGroup) return 'ask-certificate'
-  // This also applies to a manager that cannot start. After a demotion its damaged files are removed, and it can be
+  // This also applies to a manager that cannot start. After a demotion its corrupt files are removed, and it can be
   // promoted again.
   if (notice !== undefined && notice.role !== role) return 'ask-certificate'
   // The manager process reads a new root from its own store.

@@ -2,7 +2,7 @@
  * Connects this node's containers to the cluster's attachable networks. Asks a manager for an address, and releases it
  * later.
  *
- * A release may be missed, because no manager answered or the machine lost power. A periodic comparison finds such
+ * A release may be missed, because no manager responded or the machine lost power. A periodic comparison finds such
  * addresses: the agent knows the attachments that the cluster has for this node, and the engine knows which of them its
  * containers use.
  */
@@ -65,6 +65,7 @@ export class NetworkAttachments implements ClusterNetworks {
     this.#identityIsKnown()
   }
 
+  /** @throws not-found if this node is in no cluster; unavailable `no-address` if no address was allocated */
   async attach(request: AttachmentRequest): Promise<Attachment> {
     await this.#identityKnown
     const timeout = new AbortController()
@@ -72,7 +73,7 @@ export class NetworkAttachments implements ClusterNetworks {
       timeout.abort(
         deadlineExceeded(
           'attach-timeout',
-          `attaching to network ${request.network} took too long: no manager answers, or the network is not ready`,
+          `attaching to network ${request.network} took too long: no manager responds, or the network is not ready`,
         ),
       ),
     )
@@ -131,7 +132,9 @@ export class NetworkAttachments implements ClusterNetworks {
     }
   }
 
-  /** Releases unused addresses, and corrects names. Only one comparison runs at a time. The next one retries failures. */
+  /**
+   * Releases unused addresses, and corrects names. Only one comparison runs at a time. The next one retries failures.
+   */
   async #compare(): Promise<void> {
     if (this.#comparing) return
     this.#comparing = true

@@ -24,7 +24,7 @@ import {
 } from '../../runtime/registry/index.ts'
 import type { NodePart } from '../node-part.ts'
 
-const ANSWER_TIMEOUT_MS = 10_000
+const RESPONSE_TIMEOUT_MS = 10_000
 
 export interface NodeRoutesComponents {
   readonly peers: HttpPeers
@@ -64,10 +64,10 @@ function createNodeServer(components: NodeRoutesComponents): Server {
   })
   api.serve(server, {
     takes: (request) => !isForBlob(request),
-    // Without a route, the answer is 404.
+    // Without a route, the response is 404.
     admit: ({ socket }, route) => route && peers.admit(socket, route),
   })
-  // The server has no port of its own. This event starts its check of the time limit for headers.
+  // The server has no port of its own. This event starts its check of the timeout for headers.
   server.emit('listening')
   return server
 }
@@ -121,7 +121,7 @@ async function createAgent(peers: Pick<HttpPeers, 'connectHttp'>, clock: Clock):
         (error: unknown) => done(error as Error, null),
       )
     },
-    headersTimeout: ANSWER_TIMEOUT_MS,
-    bodyTimeout: ANSWER_TIMEOUT_MS,
+    headersTimeout: RESPONSE_TIMEOUT_MS,
+    bodyTimeout: RESPONSE_TIMEOUT_MS,
   }).compose(requireLeastRate(clock))
 }

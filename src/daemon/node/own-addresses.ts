@@ -10,7 +10,7 @@ import { pathExists } from '../../shared/base/read-state.ts'
 import { WIREGUARD_LINK } from '../../overlay/index.ts'
 import {
   addressesNow,
-  areAllHere,
+  hasAllAddresses,
   askedOf,
   isUnspecified,
   resolveAddresses,
@@ -55,7 +55,7 @@ export async function currentAddresses(
 ): Promise<NodeAddresses> {
   if (await canBindAll(before)) return before
   const interfaces = ownInterfaces()
-  if (areAllHere(before, interfaces)) return before
+  if (hasAllAddresses(before, interfaces)) return before
   // eslint-disable-next-line essaim/no-discarded-errors -- the next round looks for the route again
   const towards = await addressTowards(managers).catch(() => undefined)
   return addressesNow(before, requestOf(asked, options, towards), interfaces)
@@ -66,7 +66,9 @@ export function hasAddress(address: string): boolean {
   return machineInterfaces().some(([, each]) => each?.some((found) => found.address === address))
 }
 
-/** Leaves out the device for encrypted networks. It has a copy of the node's address, even if the machine has lost it. */
+/**
+ * Leaves out the device for encrypted networks. It has a copy of the node's address, even if the machine has lost it.
+ */
 function machineInterfaces(): readonly (readonly [name: string, addresses: NetworkInterfaceInfo[] | undefined])[] {
   return Object.entries(networkInterfaces()).filter(([name]) => name !== WIREGUARD_LINK)
 }

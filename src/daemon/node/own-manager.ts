@@ -1,10 +1,12 @@
-/** Calls this node's manager process, and says why if the node has none that serves. `SwarmNode` starts and stops it. */
+/**
+ * Calls this node's manager process, and says why if the node has none that serves. `SwarmNode` starts and stops it.
+ */
 import type { Client } from '@grpc/grpc-js'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics } from '../../../proto/gen/local.ts'
 import type { Cluster } from '../../../proto/gen/objects.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { swarmLocked } from '../../manager/ca/index.ts'
-import { clusterSeenBy, fetchMetrics, hasPlainOverlay, untilServing } from '../manager/questions.ts'
+import { clusterSeenBy, fetchMetrics, hasPlainOverlay, untilServing } from '../manager/requests.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
 import type { MembershipLoop } from './membership-loop.ts'
 import type { NodeIdentityStore } from './identity-store.ts'
@@ -47,18 +49,18 @@ export class OwnManager {
 
   /**
    * Returns the cluster object from the leader, for `docker info`. Undefined if this node is not a manager or nobody
-   * answers in time.
+   * responds in time.
    */
   cluster(): Promise<Cluster | undefined> {
     return clusterSeenBy(this.#supervisor)
   }
 
-  /** Returns undefined if this node is not a manager, or nobody answers in time. */
+  /** Returns undefined if this node is not a manager, or nobody responds in time. */
   hasPlainOverlay(): Promise<boolean | undefined> {
     return hasPlainOverlay(this.#supervisor)
   }
 
-  /** Returns undefined if this node is not a manager, or its manager does not answer in time. */
+  /** Returns undefined if this node is not a manager, or its manager does not respond in time. */
   metrics(): Promise<ManagerMetrics | undefined> {
     return fetchMetrics(this.#supervisor)
   }
@@ -91,8 +93,8 @@ export class OwnManager {
   }
 
   /**
-   * Resolves when a restarted manager serves again, is locked or has failed. Unlike `ready`, all callers share one time
-   * limit, so a manager without a majority delays them only just after the restart of essaimd or of its own process.
+   * Resolves when a restarted manager serves again, is locked or has failed. Unlike `ready`, all callers share one
+   * timeout, so a manager without a majority delays them only just after the restart of essaimd or of its own process.
    */
   resumed(): Promise<void> {
     return this.#resumed
@@ -113,13 +115,17 @@ export class OwnManager {
     if (!this.#membership.record) throw notInSwarm()
     if (this.#supervisor.state?.phase !== ManagerPhase.LOCKED) throw notLocked()
     await this.#supervisor.call(LocalManagerService.unlock, { unlockKey })
-    // The new phase may arrive later than the answer.
+    // The new phase may arrive later than the response.
     const limit = AbortSignal.any([this.#stopping, AbortSignal.timeout(JOIN_TIMEOUT_MS)])
     await this.#supervisor.waitFor(({ phase }) => phase !== ManagerPhase.LOCKED, limit)
     await untilServing(this.#supervisor, JOIN_TIMEOUT_MS, this.#stopping)
   }
 
-  /** Returns '' if the swarm is not autolocked. */
+  /**
+   * Returns '' if the swarm is not autolocked.
+   *
+   * @throws as `controlChannel`
+   */
   async unlockKey(): Promise<string> {
     this.controlChannel()
     return (await this.#supervisor.call(LocalManagerService.getUnlockKey, {})).unlockKey

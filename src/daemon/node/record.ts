@@ -80,7 +80,7 @@ export class SwarmState {
     } catch (error) {
       if (!(error instanceof SyntaxError)) throw error
     }
-    throw dataLoss('swarm-state', `${file} is damaged: delete it, start essaimd, and join the swarm again`)
+    throw dataLoss('swarm-state', `${file} is corrupt: delete it, start essaimd, and join the swarm again`)
   }
 
   async write(record: SwarmRecord): Promise<void> {
@@ -93,8 +93,8 @@ export class SwarmState {
   }
 
   /**
-   * Stores a backup in its own directory, because another command may use the swarm's directory during the transfer. Rejects
-   * with the signal's reason or the stream's error.
+   * Stores a backup in its own directory, because another command may use the swarm's directory during the transfer.
+   * Rejects with the signal's reason or the stream's error.
    */
   async receiveBackup(backup: Readable, signal: AbortSignal): Promise<ReceivedBackup> {
     const directory = await mkdtemp(path.join(this.#dataRoot, UPLOAD_PREFIX))

@@ -9,7 +9,7 @@ import {
   type ManagerConfiguration,
   type RestoreRequest,
 } from '../manager/configuration.ts'
-import { identityOfManager, stopForRestart, untilServing } from '../manager/questions.ts'
+import { identityOfManager, stopForRestart, untilServing } from '../manager/requests.ts'
 import { toBootstrap, toManagerConfiguration } from '../manager/start.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
 import type { InitParameters, JoinParameters } from '../../api/routes/swarm.ts'
@@ -29,7 +29,7 @@ import type { SwarmOptions } from './contract.ts'
 import { alreadyInSwarm, notInSwarm, workerNotManager } from './refusals.ts'
 import type { SwarmState } from './record.ts'
 
-/** Docker's time limit. After it, the join continues in the background. */
+/** Docker's timeout. After it, the join continues in the background. */
 export const JOIN_TIMEOUT_MS = 20_000
 /** Longer than for a join, because an init does not continue in the background, and the machine may be overloaded. */
 const INIT_TIMEOUT_MS = 60_000
@@ -64,7 +64,11 @@ export class SwarmEntry {
     this.#options = options
   }
 
-  /** Creates a new cluster. Resolves with the node's id. */
+  /**
+   * Creates a new cluster. Resolves with the node's id.
+   *
+   * @throws unavailable `swarm-exists` if this node is already in a cluster
+   */
   async init(request: InitParameters): Promise<string> {
     if (this.#membership.record) throw alreadyInSwarm()
     requireListenAddress(request)
@@ -73,7 +77,11 @@ export class SwarmEntry {
     return this.#createCluster(addresses, askedOf(request), toBootstrap(request))
   }
 
-  /** Creates a cluster from a backup that has arrived. Resolves with the node's id. */
+  /**
+   * Creates a cluster from a backup that has arrived. Resolves with the node's id.
+   *
+   * @throws unavailable `swarm-exists` if this node is already in a cluster
+   */
   async restore(
     request: RestoreParameters,
     addresses: NodeAddresses,
@@ -90,6 +98,7 @@ export class SwarmEntry {
     return nodeId
   }
 
+  /** @throws unavailable `swarm-exists` if this node is already in a cluster */
   async join(request: JoinParameters): Promise<void> {
     if (this.#membership.record) throw alreadyInSwarm()
     requireListenAddress(request)
@@ -132,7 +141,7 @@ export class SwarmEntry {
   }
 
   /**
-   * Waits for the manager of a join. After the time limit, the join continues in the background. A failed join leaves
+   * Waits for the manager of a join. After the timeout, the join continues in the background. A failed join leaves
    * no swarm.
    */
   async #waitForJoinedManager(): Promise<void> {
@@ -146,7 +155,12 @@ export class SwarmEntry {
     }
   }
 
-  /** Makes this manager the only one of its cluster. Resolves with the node's id. */
+  /**
+   * Makes this manager the only one of its cluster. Resolves with the node's id.
+   *
+   * @throws unavailable `no-swarm`, `not-a-manager` unless this node is a manager
+   * @throws failed-precondition `swarm-locked`
+   */
   async forceNewCluster(request: InitParameters): Promise<string> {
     const record = this.#membership.record
     if (!record) throw notInSwarm()

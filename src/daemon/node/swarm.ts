@@ -22,7 +22,7 @@ import type { CertificateNotice } from '../../../proto/gen/dispatcher.ts'
 import { ManagerPhase } from '../../../proto/gen/local.ts'
 import { CertificateFiles, requestRenewal, roleName } from '../../manager/ca/index.ts'
 import { backupKeyBytes } from '../../manager/backup/state/index.ts'
-import { managerCounts, stopForRestart } from '../manager/questions.ts'
+import { managerCounts, stopForRestart } from '../manager/requests.ts'
 import { toManagerConfiguration } from '../manager/start.ts'
 import { ManagerSupervisor } from '../manager/supervisor.ts'
 import type { InitParameters, JoinParameters } from '../../api/routes/swarm.ts'
@@ -39,7 +39,7 @@ import { SwarmState, type KnownManager } from './record.ts'
 import { swarmStatus } from './status.ts'
 import { SwarmEntry } from './swarm-entry.ts'
 
-/** Time limit for `settled`. The agent's first session normally takes 0.5 s. */
+/** Timeout for `settled`. The agent's first session normally takes 0.5 s. */
 const SETTLE_MS = 5_000
 
 export class SwarmNode {

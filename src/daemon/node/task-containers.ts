@@ -6,7 +6,12 @@ import type { Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { Task } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import type { RemoteAnswer, RemoteContainers, RemoteEngine, RemoteRequest } from '../../api/routes/remote-containers.ts'
+import type {
+  RemoteResponse,
+  RemoteContainers,
+  RemoteEngine,
+  RemoteRequest,
+} from '../../api/routes/remote-containers.ts'
 import { invalidArgument, messageOf, unavailable } from '../../shared/base/errors.ts'
 import type { HttpPeers } from '../../shared/peer/index.ts'
 import type { SwarmIdentity } from './contract.ts'
@@ -54,7 +59,7 @@ export function remoteEngine(peers: Pick<HttpPeers, 'connectHttp'>, nodeId: stri
       const socket = await peers.connectHttp(nodeId, { signal })
       try {
         const all = { ...headers, ...(upgrade && { Connection: 'Upgrade', Upgrade: 'tcp' }) }
-        return await answerTo(request({ method, path, headers: all, signal, createConnection: () => socket }), body)
+        return await responseTo(request({ method, path, headers: all, signal, createConnection: () => socket }), body)
       } catch (error) {
         socket.destroy()
         signal.throwIfAborted()
@@ -64,15 +69,15 @@ export function remoteEngine(peers: Pick<HttpPeers, 'connectHttp'>, nodeId: stri
   }
 }
 
-function answerTo(call: ClientRequest, body: RemoteRequest['body']): Promise<RemoteAnswer> {
-  const { promise, resolve, reject } = Promise.withResolvers<RemoteAnswer>()
+function responseTo(call: ClientRequest, body: RemoteRequest['body']): Promise<RemoteResponse> {
+  const { promise, resolve, reject } = Promise.withResolvers<RemoteResponse>()
   call.on('error', reject)
-  call.once('response', (response) => resolve(answered(response, undefined)))
+  call.once('response', (response) => resolve(toRemoteResponse(response, undefined)))
   call.once('upgrade', (response: IncomingMessage, socket: Duplex, head: Buffer) => {
     // The `close` event follows.
     socket.on('error', () => undefined)
     if (head.length > 0) socket.unshift(head)
-    resolve(answered(response, socket))
+    resolve(toRemoteResponse(response, socket))
   })
   if (body === undefined || typeof body === 'string') call.end(body)
   // The other node may refuse before the whole archive is sent. Its response then matters more than the broken pipe.
@@ -80,6 +85,6 @@ function answerTo(call: ClientRequest, body: RemoteRequest['body']): Promise<Rem
   return promise
 }
 
-function answered(response: IncomingMessage, upgraded: Duplex | undefined): RemoteAnswer {
+function toRemoteResponse(response: IncomingMessage, upgraded: Duplex | undefined): RemoteResponse {
   return { status: response.statusCode ?? 502, headers: response.headers, upgraded, body: response }
 }

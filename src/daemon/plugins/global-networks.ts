@@ -1,6 +1,7 @@
 /**
  * Announces the cluster's networks to their plugins with the scope `global`, while this node's manager leads. Plugins
- * run beside essaimd, so the manager cannot call them. It holds back a network's tasks until it has the plugin's answer.
+ * run beside essaimd, so the manager cannot call them. It holds back a network's tasks until it has the plugin's
+ * response.
  */
 import type { WatchEvent } from '../../../proto/gen/control.ts'
 import { StoreActionKind, type Network } from '../../../proto/gen/objects.ts'
@@ -21,7 +22,7 @@ export interface GlobalNetworksComponents {
   isLeader(): boolean | undefined
 }
 
-/** Changes of networks and of the leader start a round at once. */
+/** Changes of networks and of the leader start a round immediately. */
 const PERIOD_MS = 60_000
 
 export function globalNetworks(components: GlobalNetworksComponents): ReconcileLoop {

@@ -7,7 +7,7 @@ import {
   GlobalDrivers,
   ManagedPlugins,
   PluginAuthorization,
-  PluginDirectory,
+  PluginCatalog,
   type ManagedPluginOptions,
 } from '../../engine/plugins/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
@@ -25,7 +25,7 @@ export interface NodePluginOptions extends Omit<ManagedPluginOptions, 'usersOf' 
 
 export class NodePlugins {
   readonly managed: ManagedPlugins
-  readonly directory: PluginDirectory
+  readonly catalog: PluginCatalog
   readonly globalDrivers: GlobalDrivers
   readonly authorization: PluginAuthorization
   readonly #options: NodePluginOptions
@@ -43,13 +43,13 @@ export class NodePlugins {
         this.#maybeReport()
       },
     })
-    this.directory = new PluginDirectory(this.managed, options.clock)
-    this.globalDrivers = new GlobalDrivers(this.directory)
-    this.authorization = new PluginAuthorization(this.directory, options.authorizers)
+    this.catalog = new PluginCatalog(this.managed, options.clock)
+    this.globalDrivers = new GlobalDrivers(this.catalog)
+    this.authorization = new PluginAuthorization(this.catalog, options.authorizers)
     this.#loops = [
       new ReconcileLoop(options, {
         failed: 'cannot list socket plugins',
-        round: (signal) => untilAborted(this.directory.scan(), signal).then(() => this.#maybeReport()),
+        round: (signal) => untilAborted(this.catalog.scan(), signal).then(() => this.#maybeReport()),
       }),
       new ReconcileLoop(options, {
         failed: 'a plugin still holds a volume that no container uses',
@@ -75,8 +75,8 @@ export class NodePlugins {
   /** Returns the plugins for the node's description. The scheduler places tasks where their drivers are. */
   described(): readonly EngineDescription_Plugin[] {
     return [
-      ...this.directory.names('volumedriver').map((name) => ({ type: 'Volume', name })),
-      ...this.directory.names('networkdriver').map((name) => ({ type: 'Network', name })),
+      ...this.catalog.names('volumedriver').map((name) => ({ type: 'Volume', name })),
+      ...this.catalog.names('networkdriver').map((name) => ({ type: 'Network', name })),
     ]
   }
 

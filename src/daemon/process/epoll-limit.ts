@@ -21,10 +21,10 @@ const WATCH_BYTES = 128
 export function raiseEpollLimit(logger: Logger, settings = '/proc/sys'): void {
   if (!pathExists(`${settings}/${FIRST_NAMESPACE}`)) return
   const path = `${settings}/${LIMIT}`
-  const wanted = Math.ceil(totalmem() / WATCH_BYTES)
+  const desired = Math.ceil(totalmem() / WATCH_BYTES)
   try {
-    if (Number(readFileSync(path, 'utf8')) < wanted) writeFileSync(path, String(wanted))
+    if (Number(readFileSync(path, 'utf8')) < desired) writeFileSync(path, String(desired))
   } catch (error) {
-    logger.warn({ wanted, reason: messageOf(error) }, 'cannot raise fs.epoll.max_user_watches')
+    logger.warn({ desired, reason: messageOf(error) }, 'cannot raise fs.epoll.max_user_watches')
   }
 }

@@ -16,7 +16,7 @@
  * `--external-memory-accounted-in-global-limit`, buffers count like objects in the heap. They are then freed together
  * with short-lived objects, long before the whole heap has to be collected.
  *
- * V8 reads these flags at each collection, so a change takes effect at once.
+ * V8 reads these flags at each collection, so a change takes effect immediately.
  */
 import { flushCompileCache } from 'node:module'
 import { setFlagsFromString } from 'node:v8'

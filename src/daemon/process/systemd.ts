@@ -28,15 +28,15 @@ export function notifySystemd(state: string): void {
   libc.close(fd)
 }
 
-/** Time limit for systemd's answer. Without one, the machine counts as not shutting down. */
-const QUESTION_MS = 1_000
+/** Timeout for systemd's response. Without one, the machine counts as not shutting down. */
+const REQUEST_TIMEOUT_MS = 1_000
 
 /** Returns true while systemd shuts the machine down. Returns false without systemd. */
 export async function isMachineShuttingDown(): Promise<boolean> {
   if (!pathExists('/run/systemd/system')) return false
   // The exit code is non-zero for all states except `running`, so only the output is read.
   // eslint-disable-next-line essaim/no-discarded-errors -- in doubt, containers keep running
-  return runProgram('systemctl', ['is-system-running'], { timeoutMs: QUESTION_MS, anyExitCode: true }).then(
+  return runProgram('systemctl', ['is-system-running'], { timeoutMs: REQUEST_TIMEOUT_MS, anyExitCode: true }).then(
     ({ stdout }) => stdout.trim() === 'stopping',
     () => false,
   )

@@ -37,7 +37,7 @@ import type { NetworkPlane } from '../../overlay/contract.ts'
 import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
 import type { ClusterLogs } from '../../monitoring/history/logs/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
-import { madeUpName } from '../../runtime/container/index.ts'
+import { generateName } from '../../runtime/container/index.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 import type { VolumeService } from '../../runtime/volume/contract.ts'
 import type { ClusterWorker } from '../node/agent.ts'
@@ -161,7 +161,7 @@ export function createAdminDeps(
     plane,
     defaults: parts.configuration().networkDefaults,
     isGlobalPlugin: (driver) => parts.plugins.globalDrivers.isGlobal(driver),
-    findIpamPlugin: (name) => parts.plugins.directory.find('ipamdriver', name),
+    findIpamPlugin: (name) => parts.plugins.catalog.find('ipamdriver', name),
   }
   return {
     networks,
@@ -177,7 +177,7 @@ export function createAdminDeps(
     featureLevel: async (signal) => (await control.getCluster({ reference: '' }, signal)).featureLevel,
     findVariableAuthors: (stack, signal) => parts.findVariableAuthors({ stack, callerId: '', signal }),
     localNetworkName: (reference) => localNetwork(plane, reference),
-    generateName: () => madeUpName(systemRandom, 0),
+    generateName: () => generateName(systemRandom, 0),
   }
 }
 
@@ -186,12 +186,12 @@ export function createRunDeps(parts: RouteParts, control: ControlClient): RunRou
   return {
     control,
     clock: parts.clock,
-    chooseServiceData: async (wanted, call) =>
-      (await import('../../data/history/index.ts')).chooseServiceData(parts, wanted, call),
+    chooseServiceData: async (selector, call) =>
+      (await import('../../data/history/index.ts')).chooseServiceData(parts, selector, call),
   }
 }
 
-/** Returns the routes whose answers depend on this node's manager. */
+/** Returns the routes whose responses depend on this node's manager. */
 function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: ImageResolver): readonly ApiRoute[] {
   const { engine, plane, swarm, bus, clock, clusterLogs } = parts
   const services = createAdminDeps(parts, control, resolver)

@@ -1,4 +1,7 @@
-/** Connects src/stacks/git to the daemon. Its code is loaded when this node leads a cluster in which a stack follows a repository. */
+/**
+ * Connects src/stacks/git to the daemon. Its code is loaded when this node leads a cluster in which a stack follows a
+ * repository.
+ */
 import { join } from 'node:path'
 import { ADMIN, findDeployer, stackAccountId } from '../../shared/access/index.ts'
 import { GIT_USER } from '../../shared/api-types/git.ts'

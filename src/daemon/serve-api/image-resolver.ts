@@ -18,7 +18,7 @@ import type { ImageService, ResolvedImage } from '../../runtime/image/contract.t
 import { familiarName, isImageId, parseReference } from '../../runtime/image/reference.ts'
 
 export interface ImageResolver {
-  /** Answers `GET /distribution/…/json`, which clients call before they create a service. */
+  /** Implements `GET /distribution/…/json`, which clients call before they create a service. */
   distribution(
     reference: string,
     options: { readonly auth: AuthConfig; readonly signal: AbortSignal },
@@ -40,12 +40,12 @@ export interface OtherManagers {
 }
 
 /**
- * Time limit for the registry if this node has the image. A service must not wait for a registry that does not answer.
+ * Timeout for the registry if this node has the image. A service must not wait for a registry that does not respond.
  */
 const REGISTRY_TIMEOUT_MS = 3_000
 /** Shorter limit for an image that was built or imported here: it is rarely in a registry. */
 const OWN_IMAGE_TIMEOUT_MS = 1_000
-/** Time limit for the other managers. A manager that answers later counts as not having the image. */
+/** Timeout for the other managers. A manager that responds later counts as not having the image. */
 const MANAGERS_TIMEOUT_MS = 3_000
 
 /** A route between nodes. It is not part of the Engine API. */
@@ -55,7 +55,7 @@ const MANIFEST_TYPE = 'application/vnd.oci.image.manifest.v1+json'
 /** A manager's copy of an image. `Pulled` says that it is from the registry in its name, or was pushed there. */
 type Copy = DistributionInspect & { readonly Pulled?: boolean; readonly ExposedPorts?: readonly string[] }
 
-interface Answer {
+interface LookupResult {
   readonly found: Copy | undefined
   /** Why the registry has not named the image. */
   readonly error?: unknown
@@ -67,7 +67,7 @@ const isRefusal = (error: unknown): boolean =>
     ['registry-denied', 'pull-denied', 'registry-rate-limited'].includes(error.code))
 
 export function createImageResolver(images: RegistryImages, managers: OtherManagers): ImageResolver {
-  const ask = async (reference: string, auth: AuthConfig, signal: AbortSignal): Promise<Answer> => {
+  const ask = async (reference: string, auth: AuthConfig, signal: AbortSignal): Promise<LookupResult> => {
     const local = localImage(images, reference)
     try {
       const limited = local === undefined ? signal : AbortSignal.any([signal, timeoutFor(local)])
@@ -107,7 +107,10 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
   }
 }
 
-/** Returns a function that finds the ports of an image on a manager, or else in its registry. It returns undefined if neither has it. */
+/**
+ * Returns a function that finds the ports of an image on a manager, or else in its registry. It returns undefined if
+ * neither has it.
+ */
 export function createPortFinder(images: Pick<ImageService, 'resolve' | 'exposedPorts'>, managers: OtherManagers) {
   return async (image: string, registryAuth: string, caller: AbortSignal): Promise<readonly string[] | undefined> => {
     const local = localImage(images, image)
@@ -132,7 +135,10 @@ export function ownImageRoute(images: Pick<ImageService, 'resolve'>): ApiRoute {
   }
 }
 
-/** Returns undefined if this node is a worker, if neither a manager nor a release has the image, or if managers have different ones. */
+/**
+ * Returns undefined if this node is a worker, if neither a manager nor a release has the image, or if managers have
+ * different ones.
+ */
 async function ofOtherManagers(
   { peers, remoteEngine, findReleased }: OtherManagers,
   name: string,
@@ -145,11 +151,11 @@ async function ofOtherManagers(
     const json: unknown = await readJson(reply.body)
     return reply.status === 200 ? (json as DistributionInspect) : undefined
   }
-  const answers =
+  const responses =
     (await peers
       .askEach(ask, { onlyManagers: true, signal: caller, timeoutMs: MANAGERS_TIMEOUT_MS })
       .catch(ignoreFailedRequest)) ?? []
-  const [first, ...others] = answers.flatMap(({ reply }) => reply ?? [])
+  const [first, ...others] = responses.flatMap(({ reply }) => reply ?? [])
   if (first === undefined) return await findReleased?.(name, caller)
   return others.every(({ Descriptor }) => Descriptor.digest === first.Descriptor.digest) ? first : undefined
 }

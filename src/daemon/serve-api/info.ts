@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { randomUUID } from 'node:crypto'
-import { warnOfPlainOverlays } from '../../shared/base/public-address.ts'
+import { warnOfPlainOverlays } from '../../shared/networks/public-address.ts'
 import type { GenericResource } from '../../../proto/gen/objects.ts'
 import type { DeviceListing } from '../../runtime/cdi/index.ts'
 import { LOG_DRIVERS } from '../../runtime/log/index.ts'
@@ -180,7 +180,10 @@ export async function swarmInfo(swarm: SwarmNode, agentFailure: string): Promise
   }
 }
 
-/** Docker's client shows no warning of `swarm init`, so a manager's `docker info` has it until all overlays are encrypted. */
+/**
+ * Docker's client shows no warning of `swarm init`, so a manager's `docker info` has it until all overlays are
+ * encrypted.
+ */
 export async function encryptionWarnings(swarm: SwarmNode): Promise<readonly string[]> {
   const warnings = warnOfPlainOverlays([swarm.identity()?.dataPathAddress ?? ''])
   if (warnings.length === 0) return []
@@ -205,8 +208,8 @@ function driverStatus(dataRoot: string): SystemInfo['DriverStatus'] {
 
 function pluginInfo({ plugins }: InfoParts): SystemInfo['Plugins'] {
   return {
-    Volume: ['local', ...plugins.directory.names('volumedriver')],
-    Network: ['bridge', 'host', 'ipvlan', 'macvlan', 'null', 'overlay', ...plugins.directory.names('networkdriver')],
+    Volume: ['local', ...plugins.catalog.names('volumedriver')],
+    Network: ['bridge', 'host', 'ipvlan', 'macvlan', 'null', 'overlay', ...plugins.catalog.names('networkdriver')],
     Authorization: plugins.authorization.names().length > 0 ? plugins.authorization.names() : null,
     Log: [...LOG_DRIVERS],
   }

@@ -22,10 +22,10 @@ const AF_UNIX = 1
 const CLOSE_GRACE_MS = 1_000
 /**
  * Length of the queue of new connections; Linux allows no more by default. A Unix socket with a full queue refuses
- * connections at once (EAGAIN).
+ * connections immediately (EAGAIN).
  */
 const BACKLOG = 4_096
-const PLAIN_HTTP_ANSWER = 'HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n'
+const PLAIN_HTTP_RESPONSE = 'HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n'
 
 export interface ListenerOptions {
   readonly hosts: readonly string[]
@@ -47,7 +47,12 @@ export function checkListeners(options: ListenerOptions): void {
   if (options.group !== '') groupId(options.group)
 }
 
-/** Opens all sockets. If one fails, closes the others. */
+/**
+ * Opens all sockets. If one fails, closes the others.
+ *
+ * @throws invalid-argument `insecure-tcp`, `group` for invalid settings
+ * @throws failed-precondition `no-passed-sockets`, `socket-path`, `socket-taken` if a socket is unusable
+ */
 export async function openListeners(options: ListenerOptions, api: ApiServer, logger: Logger): Promise<ApiListeners> {
   const open: { server: Server; address: string; socketPath?: string }[] = []
   const close = async (): Promise<void> => {
@@ -60,7 +65,7 @@ export async function openListeners(options: ListenerOptions, api: ApiServer, lo
         const server =
           plan.tls === undefined
             ? createHttpServer({ ...api.httpOptions, keepAlive: true })
-            : answerPlainHttp(createHttpsServer({ ...api.httpOptions, ...plan.tls, keepAlive: true }))
+            : rejectPlainHttp(createHttpsServer({ ...api.httpOptions, ...plan.tls, keepAlive: true }))
         // A socket passed by systemd may be Unix or TCP. This is known only after `listen`.
         let reachableByBrowsers = true
         api.serve(server, {
@@ -169,18 +174,18 @@ function passedFileDescriptors(): readonly number[] {
   return Array.from({ length: count }, (_none, index) => FIRST_PASSED_FD + index)
 }
 
-/** Removes a socket file that an ended daemon left. @throws if another daemon answers on it */
+/** Removes a socket file that an exited daemon left. @throws if another daemon responds on it */
 async function clearStaleSocket(path: string): Promise<void> {
   mkdirSync(dirname(path), { recursive: true, mode: 0o711 })
   if (!pathExists(path)) return
   if (!lstatSync(path).isSocket())
     throw failedPrecondition('socket-path', `cannot listen on ${path}: the file exists and is not a socket`)
-  const answered = await new Promise<boolean>((resolve) => {
+  const responded = await new Promise<boolean>((resolve) => {
     const probe = connect(path)
     probe.once('connect', () => resolve(true)).once('error', () => resolve(false))
     probe.once('connect', () => probe.destroy())
   })
-  if (answered) throw failedPrecondition('socket-taken', `cannot listen on ${path}: another daemon is using it`)
+  if (responded) throw failedPrecondition('socket-taken', `cannot listen on ${path}: another daemon is using it`)
   unlinkSync(path)
 }
 
@@ -193,17 +198,17 @@ function listen(server: Server, options: ListenPlan['listen'], host: string): Pr
       reject(failedPrecondition('listen', `cannot listen on ${host}: ${reason}`, { cause: error }))
     })
     server.listen({ ...options, backlog: BACKLOG }, resolve)
-    // Later errors, such as ENFILE when a connection is accepted, must not end essaimd.
+    // Later errors, such as ENFILE when a connection is accepted, must not crash essaimd.
     server.on('error', () => undefined)
   })
-  // Restore the umask at once: it applies to the whole process, which may be starting containers. `server.listen` has
-  // already created the file of a Unix socket.
+  // Restore the umask immediately: it applies to the whole process, which may be starting containers. `server.listen`
+  // has already created the file of a Unix socket.
   process.umask(before)
   return listening
 }
 
-/** Answers clients that use plain HTTP on a TLS port, with the message of Go's server, which dockerd uses. */
-export function answerPlainHttp<S extends Server>(server: S): S {
+/** Responds to clients that use plain HTTP on a TLS port, with the message of Go's server, which dockerd uses. */
+export function rejectPlainHttp<S extends Server>(server: S): S {
   const sockets = new Map<string, Socket>()
   const clientOf = ({ remoteAddress, remotePort }: Socket): string => `${remoteAddress ?? ''} ${String(remotePort)}`
   server.on('connection', (socket: Socket) => {
@@ -212,7 +217,7 @@ export function answerPlainHttp<S extends Server>(server: S): S {
     socket.once('close', () => sockets.delete(client))
   })
   return server.on('tlsClientError', (error: Error, socket: Socket) => {
-    if (systemErrorCode(error) === 'ERR_SSL_HTTP_REQUEST') sockets.get(clientOf(socket))?.end(PLAIN_HTTP_ANSWER)
+    if (systemErrorCode(error) === 'ERR_SSL_HTTP_REQUEST') sockets.get(clientOf(socket))?.end(PLAIN_HTTP_RESPONSE)
   })
 }
 

@@ -1,6 +1,6 @@
 /**
- * Resolves the name of an image through the kept releases. Only the manager on which an image was loaded or built has its
- * name. Other nodes keep copies by digest, so the name must survive that manager.
+ * Resolves the name of an image through the kept releases. Only the manager on which an image was loaded or built has
+ * its name. Other nodes keep copies by digest, so the name must survive that manager.
  */
 import { ignoreFailedRequest } from '../../shared/base/errors.ts'
 import type { DistributionInspect } from '../../shared/api-types/images.ts'
@@ -33,8 +33,8 @@ export async function findReleasedImage(
     const { references } = await control.listKeptImages({}, signal)
     const reference = references.find((each) => toTagged(each) === toTagged(name))
     if (reference === undefined || name.includes('@')) return undefined
-    const answers = await peers.askAll('images.find', { reference }, { signal: caller, timeoutMs: TIMEOUT_MS })
-    const copies = answers.flatMap(({ reply }) => reply?.image ?? [])
+    const responses = await peers.askAll('images.find', { reference }, { signal: caller, timeoutMs: TIMEOUT_MS })
+    const copies = responses.flatMap(({ reply }) => reply?.image ?? [])
     const [first] = copies
     if (first === undefined || copies.some(({ isPulled }) => isPulled)) return undefined
     const Descriptor = { mediaType: MANIFEST_TYPE, digest: reference.split('@')[1] ?? '', size: 0 }

@@ -13,7 +13,7 @@ const TIMEOUT_MS = 5_000
 
 /**
  * Returns the images that services need for new tasks and for a rollback. Returns none on a worker, or if the managers
- * do not answer in time: a prune must work when a full disk has stopped them.
+ * do not respond in time: a prune must work when a full disk has stopped them.
  */
 export async function imagesOfServices(
   swarm: Pick<SwarmNode, 'manager'>,

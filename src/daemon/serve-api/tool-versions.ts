@@ -4,7 +4,7 @@
  */
 import { runProgram } from '../../shared/base/program.ts'
 
-/** Time limit for a program to print its version. */
+/** Timeout for a program to print its version. */
 const TIMEOUT_MS = 2_000
 
 export interface ToolVersions {

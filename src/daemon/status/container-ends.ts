@@ -64,7 +64,7 @@ export class ContainerEnds {
 
   async #isLooping(ends: readonly End[]): Promise<boolean> {
     const last = ends[LOOP_ENDS - 1]
-    // A server that goes to the background ends at once with 0. A longer run that succeeds is a periodic job.
+    // A server that goes to the background ends immediately with 0. A longer run that succeeds is a periodic job.
     if (last === undefined || (last.exitCode === 0 && last.ranMs >= MIN_JOB_MS)) return false
     const container = await this.#engine.inspect(last.containerId, { size: false }).catch(ignoreNotFound)
     // Only the restart policy raises the count, so restarts by hand are no loop.

@@ -1,4 +1,7 @@
-/** Connects src/shared/problems and src/monitoring/alerts to the daemon. The code of alerts is loaded when the cluster has a target. */
+/**
+ * Connects src/shared/problems and src/monitoring/alerts to the daemon. The code of alerts is loaded when the cluster
+ * has a target.
+ */
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { type AlertTarget, Node } from '../../../proto/gen/objects.ts'
@@ -33,9 +36,9 @@ const REPORTS_VALID_MS = 5_000
 const REPORTS_TIMEOUT_MS = 8_000
 /** Without a leader, an election may end within this time. Otherwise the majority is reported as lost. */
 const ELECTION_WAIT_MS = 3_000
-/** After this time without an answer of the leader, this manager answers by itself. */
+/** After this time without a response of the leader, this manager responds by itself. */
 const LEADER_TIMEOUT_MS = 8_000
-/** `docker info` must answer also when the manager does not. */
+/** `docker info` must respond also when the manager does not. */
 const INFO_TIMEOUT_MS = 2_000
 const ROUNDS_PER_DELAY = 4
 
@@ -132,7 +135,7 @@ class ClusterStatus {
     }
   }
 
-  /** Asks the leader, because only it knows which managers answer. Without one, asks this manager. */
+  /** Asks the leader, because only it knows which managers respond. Without one, asks this manager. */
   async #askManager(signal: AbortSignal): Promise<ProblemList> {
     const { control } = this.#needs
     const undelivered = await this.#findUndelivered(signal)

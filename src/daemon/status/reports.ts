@@ -3,7 +3,7 @@ import type { NodeReport, Strain, StrayReport } from '../../../proto/gen/status.
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
-import type { NodeAnswer, Peers } from '../../shared/peer/index.ts'
+import type { NodeResponse, Peers } from '../../shared/peer/index.ts'
 import { parseNodeReport, sumRoutes, toRouteReports } from '../../shared/problems/index.ts'
 import type { PlaceWatch } from '../disk/places.ts'
 import type { ContainerEnds } from './container-ends.ts'
@@ -59,13 +59,16 @@ async function listStrays(engine: ReportSources['engine']): Promise<readonly Str
   return strays
 }
 
-/** The first report has the routes of all. Otherwise each node's copy of some broken routes would fill the call to the leader. */
+/**
+ * The first report has the routes of all. Otherwise each node's copy of some broken routes would fill the call to the
+ * leader.
+ */
 export async function collectReports(peers: Pick<Peers, 'askAll'>, timeoutMs: number): Promise<readonly NodeReport[]> {
   const reports = (await peers.askAll('node.report', {}, { timeoutMs })).map(toReport)
   return reports.map((report, at) => ({ ...report, routes: at === 0 ? sumRoutes(reports) : [] }))
 }
 
-function toReport({ nodeId, reply, error }: NodeAnswer): NodeReport {
+function toReport({ nodeId, reply, error }: NodeResponse): NodeReport {
   if (error === undefined) return { ...parseNodeReport(reply), nodeId, error: '' }
   return { ...parseNodeReport({ error: error.message }), nodeId }
 }

@@ -1,7 +1,8 @@
 /**
  * Writes the audit log: every change, shell, login and refusal on this manager, once the API has been enabled.
  *
- * It takes only names and rights from a request, and from an error only its code or the text of a refusal. So it has no secrets.
+ * It takes only names and permissions from a request, and from an error only its code or the text of a refusal. So it
+ * has no secrets.
  */
 import { hostname } from 'node:os'
 import { nameOf } from '../../shared/access/index.ts'
@@ -17,8 +18,8 @@ import { RateLimit } from '../../shared/base/rate-limit.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
-import { describeRequest, formatChanges, listSentRights, readField } from './rights.ts'
-import { listReleaseRights, readStoredRights, RELEASE, type StoredRights } from './rights.ts'
+import { describeRequest, formatChanges, listSentPermissions, readField } from './permissions.ts'
+import { listReleasePermissions, readStoredPermissions, RELEASE, type StoredPermissions } from './permissions.ts'
 
 interface AuditNeeds {
   readonly clock: Clock
@@ -49,17 +50,21 @@ const FORWARD = 'POST /containers/{id}/forward'
 const REFUSALS =
   /^(not-granted|user-removed|(users|sessions)-unconfirmed|session-unknown|link-used|certificate-(required|unknown|expired))$/
 /** After an error of these classes, the leader may have made the change. */
-const UNANSWERED = ['unavailable', 'deadline-exceeded', 'canceled']
+const UNKNOWN_OUTCOME_CLASSES = ['unavailable', 'deadline-exceeded', 'canceled']
 const ENABLING = ['/api/enable', '/dashboard/enable']
 const VERBS: Readonly<Record<string, string>> = { GET: 'read', HEAD: 'read', PUT: 'write', DELETE: 'remove' }
 
 export class AuditLog {
   readonly #needs: AuditNeeds
-  /** Clients open a connection for each command. So the use of a key or session at one address is noted once an hour. */
+  /**
+   * Clients open a connection for each command. So the use of a key or session at one address is noted once an hour.
+   */
   readonly #logins: RateLimit
   /** Port scanners must not keep the disks busy. */
   readonly #strangers: RateLimit
-  /** Uploads and forwarded ports take many requests. So they are noted once a minute for each key, object and result. */
+  /**
+   * Uploads and forwarded ports take many requests. So they are noted once a minute for each key, object and result.
+   */
   readonly #series: RateLimit
   readonly #credentials = new WeakMap<ApiRequest['exchange'], string>()
 
@@ -93,8 +98,8 @@ export class AuditLog {
    */
   async recordGitRelease({ stack, request, asAdmin }: GitRelease, create: () => Promise<void>): Promise<void> {
     if (!this.#needs.isEnabled()) return create()
-    const stored = (await readStoredRights(this.#needs.control, RELEASE, stack).catch(ignoreFailedRequest)) ?? {
-      rights: [],
+    const stored = (await readStoredPermissions(this.#needs.control, RELEASE, stack).catch(ignoreFailedRequest)) ?? {
+      permissions: [],
     }
     const write = (Result: Facts['Result'], outcome: string): void => {
       const parts = [`commit ${request.Commit ?? ''}`]
@@ -110,13 +115,13 @@ export class AuditLog {
         Credential: '',
       })
     }
-    const changes = formatChanges(stored.rights, listReleaseRights(request, stored))
+    const changes = formatChanges(stored.permissions, listReleasePermissions(request, stored))
     try {
       await create()
     } catch (error) {
       // The commit is tried again until that release has ended.
       if (hasCode(error, 'release-in-progress')) throw error
-      if (!(error instanceof EssaimError) || UNANSWERED.includes(error.class)) write('unknown', changes)
+      if (!(error instanceof EssaimError) || UNKNOWN_OUTCOME_CLASSES.includes(error.class)) write('unknown', changes)
       else if (REFUSALS.test(error.code)) write('refused', error.message)
       else write('failed', error.code)
       throw error
@@ -135,7 +140,7 @@ export class AuditLog {
     const address = addressOf(request)
     let name = exchange.params['id'] ?? exchange.params['name'] ?? ''
     let isAdmitted = false
-    let stored: StoredRights | undefined
+    let stored: StoredPermissions | undefined
     return {
       admitted: async () => {
         isAdmitted = true
@@ -143,7 +148,7 @@ export class AuditLog {
         if (!isRecorded) return
         await Promise.all([
           bestEffort('read the permissions of an audited object', async () => {
-            stored = await readStoredRights(this.#needs.control, key, name)
+            stored = await readStoredPermissions(this.#needs.control, key, name)
           }),
           bestEffort('look up the name of an audited object', async () => {
             name = await this.#lookUp(key, name)
@@ -155,12 +160,12 @@ export class AuditLog {
         if (!(isRefused || isRecorded) || !this.#needs.isEnabled()) return
         if (isRefused && exchange.user === undefined && !this.#strangers.take(address)) return
         const sent = sentNames(request, key)
-        // The leader completes a change even if the client leaves before the answer.
+        // The leader completes a change even if the client leaves before the response.
         const failure = isAdmitted && exchange.signal.aborted ? 'unknown' : 'failed'
         const Result = isRefused ? 'refused' : outcome.error === undefined && outcome.status < 400 ? 'ok' : failure
         const series = `${this.#credentials.get(exchange) ?? ''} ${name} ${sent.detail} ${Result}`
         if ([UPLOAD, FORWARD].includes(key) && !this.#series.take(series)) return
-        const changes = formatChanges(stored?.rights ?? [], listSentRights(key, exchange, stored))
+        const changes = formatChanges(stored?.permissions ?? [], listSentPermissions(key, exchange, stored))
         const done = [sent.detail, describeRequest(key, exchange), changes].filter((text) => text !== '').join('; ')
         const Detail = mayHaveEffect(Result) ? done : formatFailure(outcome, isRefused)
         this.#add(request, address, { Action: formatAction(key), Object: name || sent.name, Result, Detail }, isRefused)
@@ -213,8 +218,8 @@ type SessionEvent = Pick<AuditEntry, 'Action' | 'Result' | 'Detail' | 'Address' 
 const mayHaveEffect = (result: Facts['Result']): boolean => result === 'ok' || result === 'unknown'
 
 /**
- * The dashboard's server calls on a unix socket, which has no address, and names its client in a header. A client of the
- * TLS port has no address either once it has reset its connection, but must not choose one.
+ * The dashboard's server calls on a unix socket, which has no address, and names its client in a header. A client of
+ * the TLS port has no address either once it has reset its connection, but must not choose one.
  */
 const addressOf = ({ message: { socket, headers } }: ApiRequest): string =>
   socket.remoteAddress?.replace(/^::ffff:/, '') ??

@@ -72,7 +72,8 @@ export class TaskContainers {
   async #list(ctx: RouteContext, user: StoredUser, control: ControlClient): Promise<void> {
     const isDeployer = visibleStacks(user)?.every((stack) => mayDeploy(user, stack)) === true
     const filters = ctx.query.filters()
-    // Other filters would tell whether an image, a container or a hidden label exists. Names are patterns, which can be slow.
+    // Other filters would tell whether an image, a container or a hidden label exists. Names are patterns, which can be
+    // slow.
     const isHarmless = (key: string, values: readonly string[]): boolean =>
       (['id', 'name', 'status', 'health', 'exited'].includes(key) &&
         values.every((value) => /^[\w.^$/-]*$/.test(value))) ||
@@ -99,7 +100,7 @@ export class TaskContainers {
 const isOwn = (user: StoredUser, task: Task): boolean =>
   mayDeploy(user, ownerOf(task.serviceAnnotations?.labels)) && (task.oneOff?.userId ?? user.id) === user.id
 
-/** Returns what `docker logs` needs to know. The real answer has the environment and the command. */
+/** Returns what `docker logs` needs to know. The real response has the environment and the command. */
 function describe(task: Task): object {
   const { status, spec } = task
   const container = spec?.runtime?.$case === 'container' ? spec.runtime.value : undefined

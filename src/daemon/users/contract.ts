@@ -7,7 +7,7 @@ import type { RouteParts } from '../serve-api/api-routes.ts'
 /** What the API for users needs of the node. */
 export interface UserNeeds {
   readonly parts: RouteParts
-  /** Has the rights of an admin. */
+  /** Has the permissions of an admin. */
   readonly control: ControlClient
   readonly historyStore: HistoryStore
   /** Returns true for the route of a `NodePart`. If it is open to other roles than admin, it must check `ctx.user`. */

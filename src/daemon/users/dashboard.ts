@@ -20,7 +20,7 @@ import { PRODUCT_ROOT } from '../paths.ts'
 import type { Login } from './directory.ts'
 import type { Gate, GateNeeds } from './gate.ts'
 
-/** More than HAProxy passes on at once. */
+/** More than HAProxy passes on at a time. */
 const MAX_CONNECTIONS = 1_024
 /** Anybody can send a code. One that this manager does not know may be very new, so a few go to the leader. */
 const UNKNOWN_CODES = { perSecond: 2, burst: 50, maxKeys: 10_000 }
@@ -63,6 +63,10 @@ export class TeamDashboard implements DashboardBackend {
     return host.replace(/:\d+$/, '') === this.#needs.directory.settings?.dashboardDomain
   }
 
+  /**
+   * @throws resource-exhausted `too-many-requests` after too many failed logins
+   * @throws unauthenticated `passkey-refused`
+   */
   async logIn(login: LoginRequest, request: IncomingMessage): Promise<string> {
     const { control, directory } = this.#needs
     const token = createToken()
@@ -90,6 +94,7 @@ export class TeamDashboard implements DashboardBackend {
     return token
   }
 
+  /** @throws unauthenticated `passkey-refused` if no user has a passkey */
   async offerLogin(): Promise<object> {
     return (await this.#loadPasskeys()).challenge()
   }

@@ -30,7 +30,9 @@ export interface UserCredential {
 
 export interface Login {
   readonly user: StoredUser
-  /** Names the credential as `user inspect` and `dashboard sessions` show it. A link has the name of its later session. */
+  /**
+   * Names the credential as `user inspect` and `dashboard sessions` show it. A link has the name of its later session.
+   */
   readonly name: string
   /** Only for sessions and links. */
   readonly createdAtMs?: number

@@ -28,12 +28,12 @@ export class Entrances {
     }
   }
 
-  async #applyDashboard(isWanted: boolean): Promise<void> {
-    if (isWanted && this.#dashboard === undefined) {
+  async #applyDashboard(isEnabled: boolean): Promise<void> {
+    if (isEnabled && this.#dashboard === undefined) {
       const { TeamDashboard } = await import('./dashboard.ts')
       this.#dashboard = new TeamDashboard(this.#needs, this.#gate, this.#execRoot)
     }
-    if (isWanted) await this.#dashboard?.open()
+    if (isEnabled) await this.#dashboard?.open()
     else this.#dashboard?.close()
   }
 }

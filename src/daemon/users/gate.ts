@@ -1,4 +1,6 @@
-/** Identifies the user of each request, checks the route's role, and ends requests whose user has lost its rights. */
+/**
+ * Identifies the user of each request, checks the route's role, and ends requests whose user has lost its permissions.
+ */
 import type { IncomingMessage } from 'node:http'
 import { isDeepStrictEqual } from 'node:util'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
@@ -35,7 +37,7 @@ interface OpenRequest {
 
 /** A user cannot take the connections of the others. */
 const MAX_REQUESTS_PER_USER = 200
-/** A node runs 32 copies at once, and an upload may stall for ever. */
+/** A node runs 32 copies concurrently, and an upload may stall for ever. */
 const MAX_COPIES_PER_USER = 4
 /** The largest config fits. */
 const MAX_JSON_BYTES = 2 << 20
@@ -98,7 +100,7 @@ export class Gate {
     return this.#scoped.find(user, route)
   }
 
-  /** The first use of a renewed key ends the old one before it is answered. */
+  /** The first use of a renewed key ends the old one before the response is sent. */
   async #noteUse({ id: userId }: StoredUser, credential: UserCredential): Promise<void> {
     const { control, directory } = this.#needs
     const caller = { userId, proof: credential.id }
@@ -108,14 +110,14 @@ export class Gate {
     } else if (this.#uses.take(credential.id)) void bestEffort('record the use of a key', () => control.useKey(caller))
   }
 
-  /** Closes the connections of requests that began with other rights than their user has now. */
+  /** Closes the connections of requests whose user's permissions have changed since they began. */
   endRevoked(): void {
     const { clock, directory } = this.#needs
     for (const { message, credential, user, onlyReads } of this.#open) {
       const login = directory.find(credential)
       const isValid = login !== undefined && isInForce(login, clock.wallMs()) && isSameSpec(login.user, user)
       if (isValid && (onlyReads || directory.ageMs < MAX_UNCONFIRMED_MS)) continue
-      // A user who renews its own certificate, or ends its own session, needs the answer.
+      // A user who renews its own certificate, or ends its own session, needs the response.
       if (message.complete && /^(\/v[\d.]+)?\/(users|keys|dashboard)\//.test(message.url ?? '')) continue
       message.socket.destroy()
     }
@@ -148,7 +150,7 @@ export class Gate {
     const own = [...this.#open].filter(({ user }) => user.id === request.user.id)
     if (own.length >= MAX_REQUESTS_PER_USER) throw tooMany(`a user can have ${MAX_REQUESTS_PER_USER} open requests`)
     if (request.isCopy && own.filter(({ isCopy }) => isCopy).length >= MAX_COPIES_PER_USER)
-      throw tooMany(`a user can run ${MAX_COPIES_PER_USER} copies at once`)
+      throw tooMany(`a user can run ${MAX_COPIES_PER_USER} copies concurrently`)
     this.#open.add(request)
     ended.addEventListener('abort', () => this.#open.delete(request), { once: true })
     this.#timer ??= clock.every(CHECK_PERIOD_MS, () => {

@@ -9,7 +9,8 @@ import { toPlainText } from '../../shared/base/safe-text.ts'
 import type { UserNeeds } from './contract.ts'
 
 /**
- * Returns lines for each stack that is new to the user and not empty. Never rejects, because the grant is stored by now.
+ * Returns lines for each stack that is new to the user and not empty. Never rejects, because the grant is stored by
+ * now.
  * @param before undefined for a new user
  */
 export async function describeHandover(

@@ -1,6 +1,12 @@
 /** Finds the base images of a release's builds. A deployer may build on the images that it may run (`images.ts`). */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import { isSharedImage, isStackAccount, judgeRegistry, loadedName, loadedPrefix } from '../../shared/access/index.ts'
+import {
+  isSharedImage,
+  isStackAccount,
+  authorizeRegistry,
+  loadedName,
+  loadedPrefix,
+} from '../../shared/access/index.ts'
 import type { DistributionInspect } from '../../shared/api-types/images.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import { dataLoss, EssaimError, failedPrecondition, messageOf, hasCode } from '../../shared/base/errors.ts'
@@ -52,7 +58,7 @@ export function createImageNames(images: ImageService, { peers, remoteEngine }: 
       const reference = parseReference(name)
       const repository = familiarName(reference)
       if (deployer !== undefined && !isSharedImage(deployer, repository))
-        judgeRegistry(deployer, FIELD, reference.domain)
+        authorizeRegistry(deployer, FIELD, reference.domain)
       const found = await images
         .distribution(name, { auth: parseRegistryAuth(login), signal })
         .catch((error: unknown) => {
@@ -63,7 +69,7 @@ export function createImageNames(images: ImageService, { peers, remoteEngine }: 
           })
         })
       const pinned = toPinned(name.split('@')[0] ?? '', reference.digest, found)
-      if (pinned === undefined) throw dataLoss('wrong-digest', `the registry of ${name} answers with another digest`)
+      if (pinned === undefined) throw dataLoss('wrong-digest', `the registry of ${name} responds with another digest`)
       if (proofs.size >= MAX_PROOFS) proofs.clear()
       if (deployer !== undefined) proofs.add(`${deployer.id} ${pinned}`)
       return pinned
@@ -73,7 +79,7 @@ export function createImageNames(images: ImageService, { peers, remoteEngine }: 
       if (deployer === undefined || pinned.startsWith(loadedPrefix(deployer))) return true
       const reference = parseReference(pinned)
       if (isSharedImage(deployer, familiarName(reference))) return true
-      judgeRegistry(deployer, FIELD, reference.domain)
+      authorizeRegistry(deployer, FIELD, reference.domain)
       if (proofs.has(`${deployer.id} ${pinned}`)) return true
       try {
         return (await names.findInRegistry(deployer, pinned, login, signal)) === pinned

@@ -9,7 +9,7 @@ import {
   isScaling,
   isSharedImage,
   isStackAccount,
-  judgeRegistry,
+  authorizeRegistry,
   limitsOf,
   loadedName,
   loadedPrefix,
@@ -29,7 +29,7 @@ import {
 import { progressTo } from '../../api/routes/images.ts'
 import { imageFor, imageSummaryFor } from '../../api/versions/images.ts'
 import { Allowance } from '../../shared/base/allowance.ts'
-import { isPlaceholder } from '../../shared/base/built-images.ts'
+import { isPlaceholder } from '../../shared/releases/built-images.ts'
 import {
   conflict,
   EssaimError,
@@ -65,7 +65,7 @@ const MAX_IMAGES = 200
 export class UserImages {
   readonly #images: ImageService
   readonly #resolver: ImageResolver
-  /** Users with a load in progress. Two at once could both use the rest of the quota. */
+  /** Users with a load in progress. Two at the same time could both use the rest of the quota. */
   readonly #loading = new Set<string>()
 
   constructor(parts: RouteParts) {
@@ -111,11 +111,11 @@ export class UserImages {
   }
 
   routes(user: StoredUser, control: ControlClient): readonly ApiRoute[] {
-    const route = (method: ApiRoute['method'], path: string, answer: (ctx: RouteContext) => unknown): ApiRoute => ({
+    const route = (method: ApiRoute['method'], path: string, respond: (ctx: RouteContext) => unknown): ApiRoute => ({
       method,
       path,
       role: 'deployer',
-      handle: async (ctx) => ctx.json(200, await answer(ctx)),
+      handle: async (ctx) => ctx.json(200, await respond(ctx)),
     })
     return [
       route('GET', '/images/json', (ctx) =>
@@ -159,7 +159,7 @@ export class UserImages {
         ? await this.#resolver.distribution(tagged, options).catch(ignoreFailedRequest)
         : await this.#resolver.onManagers(tagged, signal)
       if (fits(shared)) return { name, found: shared }
-    } else judgeRegistry(user, FIELD, domain)
+    } else authorizeRegistry(user, FIELD, domain)
     const found = await this.#images.distribution(image, options).catch((error: unknown) => {
       if (!(error instanceof EssaimError)) throw error
       const advice = isStackAccount(user)
@@ -177,22 +177,25 @@ export class UserImages {
       throw isStackAccount(user) ? permissionDenied('image-unavailable', refused.message, { cause: error }) : refused
     })
     if (fits(found)) return { name, found }
-    throw refusal(user, FIELD, `use the image ${name}`, { advice: 'its registry answers with another digest' })
+    throw refusal(user, FIELD, `use the image ${name}`, { advice: 'its registry responds with another digest' })
   }
 
   /** Returns the loaded images, with the names that the user has given them. */
   #own(user: StoredUser, repositories: readonly string[] = []): readonly OwnImage[] {
     const prefix = loadedPrefix(user)
-    const isWanted = (tag: string): boolean =>
+    const isSelected = (tag: string): boolean =>
       repositories.length === 0 || repositories.some((name) => tag === name || tag.startsWith(`${name}:`))
     return this.#images.list({ filters: new Map() }).flatMap((image) => {
       const tags = (image.RepoTags ?? []).filter((tag) => tag.startsWith(prefix)).map((tag) => tag.slice(prefix.length))
       const RepoTags = tags.filter((tag) => !tag.startsWith(`${BY_ID}:`))
-      return tags.some(isWanted) ? { ...image, RepoTags, RepoDigests: [], ParentId: '' } : []
+      return tags.some(isSelected) ? { ...image, RepoTags, RepoDigests: [], ParentId: '' } : []
     })
   }
 
-  /** Leaves out the old versions that releases keep. The user cannot remove them, so they do not count against its quota. */
+  /**
+   * Leaves out the old versions that releases keep. The user cannot remove them, so they do not count against its
+   * quota.
+   */
   #counted(user: StoredUser): readonly OwnImage[] {
     return this.#own(user).filter(({ Id, RepoTags }) => RepoTags.length > 0 || !this.#images.isProtected(Id))
   }

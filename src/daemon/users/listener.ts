@@ -13,7 +13,7 @@ import type { ApiRequest, ApiServer } from '../../api/server.ts'
 import { hashSecret, readBearer } from '../../shared/base/bearer-tokens.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
 import { PendingConnections } from '../../shared/base/pending-connections.ts'
-import { answerPlainHttp } from '../serve-api/listeners.ts'
+import { rejectPlainHttp } from '../serve-api/listeners.ts'
 import { refuseOtherSites } from '../serve-api/web-pages.ts'
 import type { UserCredential } from './directory.ts'
 import type { Gate, GateNeeds } from './gate.ts'
@@ -55,7 +55,8 @@ export class UserListener {
 
   #serverNames({ names }: ApiSettings): readonly string[] {
     const advertised = this.#needs.parts.swarm.identity()?.advertiseAddress ?? ''
-    // Networks of containers come and go, and have private addresses. A rented machine's public one is what clients use.
+    // Networks of containers come and go, and have private addresses. A rented machine's public one is what clients
+    // use.
     const addresses = Object.values(networkInterfaces()).flatMap((list = []) => list.map(({ address }) => address))
     const outer = addresses.filter((address) => ipaddr.parse(address).range() === 'unicast')
     return [...new Set([...names, advertised, ...outer, hostname(), 'localhost', '127.0.0.1'])].filter(Boolean).sort()
@@ -75,7 +76,7 @@ export class UserListener {
   async #listen(port: number, tls: object): Promise<Server> {
     // The gate checks the certificate, because it can tell the user what is wrong with it.
     const options = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: HANDSHAKE_TIMEOUT_MS }
-    const server = answerPlainHttp(
+    const server = rejectPlainHttp(
       createServer({ ...this.#api.httpOptions, ...tls, ...options, keepAlive: true, noDelay: true }),
     )
     this.#api.serve(server, {
@@ -93,7 +94,7 @@ export class UserListener {
       throw failedPrecondition('listen', `cannot listen on port ${port}: ${messageOf(error)}`, { cause: error })
     })
     this.#needs.logger.info({ port }, 'API listens for users')
-    // Later errors, such as ENFILE when a connection is accepted, must not end essaimd.
+    // Later errors, such as ENFILE when a connection is accepted, must not crash essaimd.
     return server.on('error', () => undefined)
   }
 

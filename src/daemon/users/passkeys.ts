@@ -1,8 +1,8 @@
 /**
  * WebAuthn for the dashboard. Only a manager on which somebody uses a passkey loads this file.
  *
- * A challenge is a time and its signature, so strangers cannot fill a table, and any manager can check it. The leader accepts
- * each time only once for a passkey.
+ * A challenge is a time and its signature, so strangers cannot fill a table, and any manager can check it. The leader
+ * accepts each time only once for a passkey.
  */
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto'
 import { generateAuthenticationOptions, generateRegistrationOptions } from '@simplewebauthn/server'
@@ -35,7 +35,11 @@ export class Passkeys {
     this.#needs = needs
   }
 
-  /** Returns the options for `navigator.credentials.create`. */
+  /**
+   * Returns the options for `navigator.credentials.create`.
+   *
+   * @throws failed-precondition `no-session` without a dashboard session
+   */
   async offer(ctx: Caller): Promise<object> {
     const user = this.#requireSession(ctx)
     return generateRegistrationOptions({
@@ -100,7 +104,7 @@ export class Passkeys {
     // The library's messages quote the request, and would reach the audit log.
     // eslint-disable-next-line essaim/no-discarded-errors -- every error refuses the login
     const result = await verifyAuthenticationResponse(options).catch(() => undefined)
-    if (result?.verified !== true) return refuse('the answer of the passkey is wrong or too old; try again')
+    if (result?.verified !== true) return refuse('the response of the passkey is wrong or too old; try again')
     return { ...passkey, counter: result.authenticationInfo.newCounter, challengeMs }
   }
 
@@ -108,7 +112,9 @@ export class Passkeys {
     return this.#needs.directory.settings?.dashboardDomain ?? ''
   }
 
-  /** Subdomains and other ports may ask for the same passkey, and a service may serve them. So the origin must be exact. */
+  /**
+   * Subdomains and other ports may ask for the same passkey, and a service may serve them. So the origin must be exact.
+   */
   async #describeSite() {
     const { settings } = await this.#needs.control.getHttp({})
     const expectedOrigin = new URL(`https://${this.#domain}:${settings?.httpsPort ?? 443}`).origin
@@ -150,7 +156,10 @@ function parseResponse(text: string): object {
   throw invalidArgument('bad-passkey', "the passkey must be the browser's PublicKeyCredential, as JSON text")
 }
 
-/** We ask for no attestation. The library would fetch the revocation lists that a forged one names, also from inner addresses. */
+/**
+ * We ask for no attestation. The library would fetch the revocation lists that a forged one names, also from inner
+ * addresses.
+ */
 function requireNoCertificates({ response }: RegistrationResponseJSON): void {
   const attestation = decodeAttestationObject(isoBase64URL.toBuffer(response.attestationObject))
   const isPlain =

@@ -1,11 +1,11 @@
-/** Keeps the requests of one viewer or deployer from taking the memory and the processor time of essaimd. */
+/** Keeps the requests of one viewer or deployer from taking the memory and the CPU time of essaimd. */
 import pLimit, { type LimitFunction } from 'p-limit'
 import type { Clock } from '../../shared/base/clock.ts'
 import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
-import { ProcessorShare } from '../../shared/base/processor-share.ts'
+import { CpuShare } from '../../shared/base/cpu-share.ts'
 
-/** A request or its answer can take some tens of megabytes. A browser sends six at once. */
-const REQUESTS_AT_ONCE = 8
+/** A request or its response can take some tens of megabytes. A browser sends six concurrently. */
+const MAX_CONCURRENT_REQUESTS = 8
 
 interface Queue {
   readonly limit: LimitFunction
@@ -16,22 +16,26 @@ interface Queue {
 }
 
 export class RequestTurns {
-  readonly #share: ProcessorShare
+  readonly #share: CpuShare
   readonly #queues = new Map<string, Queue>()
 
   constructor(clock: Clock) {
-    this.#share = new ProcessorShare(clock)
+    this.#share = new CpuShare(clock)
   }
 
   /**
-   * Resolves when the request may start. Its turn lasts until the client has the whole answer.
+   * Resolves when the request may start. Its turn lasts until the client has the whole response.
    *
    * @param ended aborts when the request has ended, or the client has left
    * @param isStream such a request may stay open for days, so it takes no turn
    */
   async take(userId: string, ended: AbortSignal, isStream: boolean): Promise<void> {
     if (isStream) return this.#share.wait(userId, ended)
-    const queue = this.#queues.get(userId) ?? { limit: pLimit(REQUESTS_AT_ONCE), running: 0, charge: () => undefined }
+    const queue = this.#queues.get(userId) ?? {
+      limit: pLimit(MAX_CONCURRENT_REQUESTS),
+      running: 0,
+      charge: () => undefined,
+    }
     this.#queues.set(userId, queue)
     const started = Promise.withResolvers<undefined>()
     const hold = async (): Promise<void> => {

@@ -6,7 +6,7 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import {
-  judgeRegistry,
+  authorizeRegistry,
   refusal,
   toVisibleEvent,
   findDeployer,
@@ -170,7 +170,7 @@ function scopedSystem(all: SystemDeps, user: StoredUser): SystemDeps {
       if (auth.serveraddress?.includes('@'))
         throw invalidArgument('bad-registry', 'serveraddress must not contain a user name or a password')
       const host = (auth.serveraddress || 'docker.io').replace(/^https:\/\//, '').replace(/\/(v[12]\/?)?$/, '')
-      judgeRegistry(user, 'serveraddress', host === 'index.docker.io' ? 'docker.io' : host)
+      authorizeRegistry(user, 'serveraddress', host === 'index.docker.io' ? 'docker.io' : host)
       return await all.login(auth, signal)
     },
     watchTasks(signal) {

@@ -25,7 +25,7 @@ const IDLE_PERIOD_MS = 60_000
 /** The coordinator notices new volumes and labels within this time. */
 const ACTIVE_PERIOD_MS = 10_000
 
-/** `backup ls` must also answer while the coordinator does not. */
+/** `backup ls` must also respond while the coordinator does not. */
 const JOBS_TIMEOUT_MS = 2_000
 
 const CALLS = [
@@ -72,7 +72,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
     const untilDueMs = (await load()).coordinator.advance(overview)
     timer = clock.after(Math.min(untilDueMs, ACTIVE_PERIOD_MS), () => loop.kick())
   }
-  // A job must let its containers continue before the daemon ends.
+  // A job must let its containers continue before the daemon exits.
   const stopping = new AbortController()
   // eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- `Name` ties a handler to its request
   const serveCall = <Name extends BackupCall>(name: Name): void =>

@@ -44,8 +44,8 @@ import { nodeTlsInfo } from '../node/tls-info.ts'
 import { programFile } from '../paths.ts'
 import { concernsPlugins, globalNetworks } from '../plugins/global-networks.ts'
 import type { NodePlugins } from '../plugins/node-plugins.ts'
-import { answerLoop } from '../queries/answer-loop.ts'
-import { tagAnswers } from '../queries/tag-answers.ts'
+import { queryLoop } from '../queries/query-loop.ts'
+import { tagQueryLoop } from '../queries/tag-query-loop.ts'
 import { ownContainerRoutes } from '../serve-api/api-routes.ts'
 import { ownImageRoute } from '../serve-api/image-resolver.ts'
 import type { Describe, NodeImages } from './engine.ts'
@@ -57,7 +57,7 @@ export interface NodeAccess {
   worker(): NodeWorker | undefined
 }
 
-/** Time limit for ending the manager process. The agent stops first, and uses the rest of the daemon's stop time. */
+/** Timeout for stopping the manager process. The agent stops first, and uses the rest of the daemon's stop time. */
 const MANAGER_END_MS = 1_500
 
 export function createAttachments(
@@ -219,7 +219,7 @@ export function membershipPart(needs: { agent: ClusterWorker; swarm: SwarmNode; 
     async start() {
       agent.follow()
       await swarm.start()
-      // An earlier process may have ended while the node was leaving the swarm.
+      // An earlier process may have exited while the node was leaving the swarm.
       if (swarm.status().state === 'inactive') await proxy.assign(undefined)
     },
     async stop({ withMachine }) {
@@ -324,23 +324,23 @@ export function createGlobalNetworks(
   return loop
 }
 
-export function createTagAnswers(
+export function createTagQueryLoop(
   { clock, logger }: Basics,
   { control, images, swarm }: { control: ControlClient; images: NodeImages; swarm: SwarmNode },
 ): ReconcileLoop {
-  return tagAnswers({ clock, logger, control, images, isManager: () => swarm.status().manager })
+  return tagQueryLoop({ clock, logger, control, images, isManager: () => swarm.status().manager })
 }
 
-export function createIpamAnswers(
+export function createIpamQueryLoop(
   { clock, logger }: Basics,
   { control, plugins, swarm }: { control: ControlClient; plugins: NodePlugins; swarm: SwarmNode },
 ): ReconcileLoop {
-  return answerLoop(
+  return queryLoop(
     { clock, logger, isManager: () => swarm.status().manager },
     {
       name: 'IPAM queries',
       watch: (signal) => control.watchIpamQueries({}, signal),
-      answer: async (query, signal) => control.answerIpamQuery(await answerIpamQuery(plugins.directory, query), signal),
+      respond: async (query, signal) => control.answerIpamQuery(await answerIpamQuery(plugins.catalog, query), signal),
     },
   )
 }

@@ -55,7 +55,7 @@ export function createVolumes({ configuration, clock, logger }: Basics, needs: {
     dataRoot: configuration.dataRoot,
     clock,
     logger: logger.child({ part: 'volumes' }),
-    plugins: volumePlugins(needs.plugins.directory),
+    plugins: volumePlugins(needs.plugins.catalog),
   })
 }
 
@@ -70,7 +70,7 @@ export function createPlane({ configuration, clock, logger }: Basics, needs: { p
     ...networkSettings(configuration),
   })
   return withNetworkPlugins(
-    { plane, clock, logger: logger.child({ part: 'plugins' }), directory: () => needs.plugins.directory },
+    { plane, clock, logger: logger.child({ part: 'plugins' }), catalog: () => needs.plugins.catalog },
     join(dataRoot, 'network-plugins'),
   )
 }

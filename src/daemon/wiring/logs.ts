@@ -35,7 +35,7 @@ export function createLogPart(
     { clock, jobs, logger: logger.child({ part: 'log-archive' }) },
     { directory, maxBytes: configuration.logArchiveBytes, maxAgeMs: configuration.logArchiveDays * DAY_MS },
   )
-  collection.register('old-logs', { yieldOne: ({ lackingBytes }) => archive.shrink(lackingBytes).then(() => false) })
+  collection.register('old-logs', { evictOne: ({ lackingBytes }) => archive.shrink(lackingBytes).then(() => false) })
   const node = { clock, jobs, directory, taskLogs: () => engine.taskLogs() }
   const loadNode = () => import('../../monitoring/history/logs/node-search.ts')
   peers.onCall('logs.list', async () => (await loadNode()).listNodeLogs(node))

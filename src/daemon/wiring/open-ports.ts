@@ -5,7 +5,7 @@ import { MAX_OPEN_PORTS } from '../../shared/peer/calls/status.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import type { NodePart } from '../node-part.ts'
 
-export function createPortAnswers({
+export function createPortResponder({
   engine,
   peers,
 }: {
@@ -23,7 +23,9 @@ export function createPortAnswers({
   return {}
 }
 
-/** Looks at the oldest container, because a new one may not listen yet. Returns undefined if the service has none here. */
+/**
+ * Looks at the oldest container, because a new one may not listen yet. Returns undefined if the service has none here.
+ */
 async function listOpenPorts(engine: ContainerQueries, serviceId: string): Promise<readonly number[] | undefined> {
   const filters = new Map([['label', [`com.docker.swarm.service.id=${serviceId}`]]])
   const oldest = (await engine.list({ all: false, size: false, filters })).at(-1)

@@ -60,8 +60,8 @@ export function createReleaseImagesPart(
   const { watching, keeping } = createLoops(components, swarm, load)
   serveCalls(peers, load)
   const hasFiles = (): boolean => pathExists(join(dataRoot, 'build', 'files'))
-  collection.register('uploads', { yieldOne: async () => hasFiles() && (await load()).store.yieldOne() })
-  collection.register('build-caches', { yieldOne: async () => hasFiles() && (await load()).images.removeOldestStage() })
+  collection.register('uploads', { evictOne: async () => hasFiles() && (await load()).store.evictOne() })
+  collection.register('build-caches', { evictOne: async () => hasFiles() && (await load()).images.removeOldestStage() })
   const upload: Upload = async (tree, pack) => (await load()).trees.upload(tree, pack)
   return {
     upload,

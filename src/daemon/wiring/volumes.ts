@@ -41,13 +41,16 @@ export function createVolumeComponents(needs: {
 }
 
 /** Tells the managers which data this node has, before a release creates an empty volume. */
-export function createDataAnswers({ clock }: Basics, { peers, volumes }: { peers: Peers; volumes: Volumes }): NodePart {
-  peers.onCall('data.find', async (wanted, { signal }) => {
+export function createDataResponder(
+  { clock }: Basics,
+  { peers, volumes }: { peers: Peers; volumes: Volumes },
+): NodePart {
+  peers.onCall('data.find', async (request, { signal }) => {
     const directories: string[] = []
-    for (const path of wanted.folders)
+    for (const path of request.folders)
       if (await runFileJob('hasFiles', path, { clock, signal, mayHang: mayHang(path) })) directories.push(path)
-    if (!wanted.volumes.every((name) => volumes.exists(name))) await volumes.discover()
-    return { folders: directories, volumes: wanted.volumes.filter((name) => volumes.exists(name)) }
+    if (!request.volumes.every((name) => volumes.exists(name))) await volumes.discover()
+    return { folders: directories, volumes: request.volumes.filter((name) => volumes.exists(name)) }
   })
   peers.onCall('data.find-empty', async ({ sources }, { signal }) => {
     const empty: string[] = []
@@ -86,7 +89,9 @@ export async function expireMovedCopies(
   if (copies.length > 0) await collection.apply(planForMovedCopies())
 }
 
-/** Sends and receives the files of volumes that move. List it after the parts that move some volumes in a faster way. */
+/**
+ * Sends and receives the files of volumes that move. List it after the parts that move some volumes in a faster way.
+ */
 export function createVolumeMoves(
   { clock, logger }: Basics,
   { peers, volumes, collection, makeRoom }: MoveNeeds,
@@ -101,7 +106,7 @@ export function createVolumeMoves(
   }
   const operator = new MoveOperator(components)
   serveMoves(components)
-  collection.register('moved-volumes', { yieldOne: () => evictMovedCopy(volumes) }, 'disk')
+  collection.register('moved-volumes', { evictOne: () => evictMovedCopy(volumes) }, 'disk')
   const purging = new ReconcileLoop(
     { clock, logger },
     {

@@ -1,4 +1,6 @@
-/** Captures the files of several volumes at one moment, as a power cut would leave them. */
+/**
+ * Captures the files of several volumes at the same instant. The result is crash-consistent, as after a power failure.
+ */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Volume } from '../../../proto/gen/objects.ts'
@@ -17,7 +19,7 @@ import {
 } from '../../runtime/volume/index.ts'
 import type { Workspace } from './workspace.ts'
 
-/** Directories that no longer change, by the names of their volumes. */
+/** The captured files: one directory per volume name. The directories do not change after the capture. */
 export interface Capture extends AsyncDisposable {
   readonly directories: ReadonlyMap<string, string>
 }
@@ -28,35 +30,39 @@ export interface CaptureComponents {
   readonly engine: Pick<ContainerEngine, 'whileFrozen'>
   readonly disk: Pick<ClusterDisk, 'find'>
   readonly volumes: Pick<VolumeService, 'onEvent'>
-  /** Evicts spare data and grows the pool, so that so many more bytes fit into a directory, if that is possible. */
+  /** Tries to make `bytes` more fit into a directory, by evicting expendable data and growing the pool. */
   makeRoom?(directory: string, bytes: number, purpose?: 'test copy' | 'data copy'): Promise<void>
-  /** Captures volumes without a copy. Returns undefined unless their driver can do that for all of them. */
+  /** Captures volumes with snapshots instead of copies. Returns undefined unless all the volumes support snapshots. */
   snapshot?(names: readonly string[], signal: AbortSignal): Promise<Capture | undefined>
 }
 
-export interface WantedVolume {
+export interface ExpectedVolume {
   readonly name: string
   readonly dataId: string
   readonly generation: number
 }
 
-export const toWanted = ({ name, secretHash, generation }: Volume): WantedVolume => ({
+export const toExpectedVolume = ({ name, dataId, generation }: Volume): ExpectedVolume => ({
   name,
-  dataId: secretHash,
+  dataId,
   generation,
 })
 
-/** A shorter pass leaves so few changes that another one would not shorten the pause. */
+/** After a pass this short, so few changes remain that another pass would not shorten the pause. */
 const SHORT_PASS_MS = 500
 const LIVE_PASSES = 3
-/** A pass that takes more than this share of the previous one shows that the copy cannot catch up further. */
+/** If a pass takes more than this fraction of the previous pass's time, the copy has stopped catching up. */
 const USEFUL_SHARE = 0.75
-/** A pass over a small volume mostly waits for rsync. */
-const COPIES_AT_ONCE = 4
+/** Volumes are copied concurrently, because a pass over a small volume mostly waits for rsync. */
+const MAX_CONCURRENT_COPIES = 4
 
-/** @throws failed-precondition `volume-changed` unless the node has exactly this data, and tasks may use it */
-export function requireVolume(disk: Pick<ClusterDisk, 'find'>, wanted: WantedVolume): LiveVolume {
-  const { name, dataId, generation } = wanted
+/**
+ * Returns the volume on this node's disk, after checking that it has the expected data and is not locked.
+ *
+ * @throws failed-precondition `volume-changed`
+ */
+export function requireVolume(disk: Pick<ClusterDisk, 'find'>, expected: ExpectedVolume): LiveVolume {
+  const { name, dataId, generation } = expected
   const volume = disk.find(name)
   if (volume?.dataId === dataId && volume.generation < generation)
     throw failedPrecondition('volume-changed', `volume ${name} has older data, because its disk was set back`)
@@ -65,17 +71,18 @@ export function requireVolume(disk: Pick<ClusterDisk, 'find'>, wanted: WantedVol
 }
 
 /**
- * Without snapshots, the volumes are copied while their containers run. The containers are frozen for the last pass.
+ * Captures the volumes, with snapshots if their driver supports that. Otherwise copies them while their containers run,
+ * and freezes the containers only for the last pass.
  *
- * @throws resource-exhausted `no-space`; deadline-exceeded `pause-too-long`
+ * @throws resource-exhausted `no-space`; the errors of `whileUnchanged`
  */
 export async function captureVolumes(
   components: CaptureComponents,
-  wanted: readonly WantedVolume[],
+  expected: readonly ExpectedVolume[],
   options: { readonly maxPauseMs: number; readonly signal: AbortSignal },
 ): Promise<Capture> {
   const { clock, disk, workspace } = components
-  const volumes = wanted.map((volume) => requireVolume(disk, volume))
+  const volumes = expected.map((volume) => requireVolume(disk, volume))
   const names = volumes.map(({ name }) => name)
   const snapshot = await components.snapshot?.(names, options.signal)
   if (snapshot) return snapshot
@@ -88,27 +95,34 @@ export async function captureVolumes(
   const signal = AbortSignal.any([options.signal, space.signal])
   const directories = new Map(names.map((name) => [name, join(staging.path, name)]))
   for (const directory of directories.values()) await mkdir(directory)
-  await copyVolumes(components, wanted, directories, { ...options, signal })
+  await copyVolumes(components, expected, directories, { ...options, signal })
   const kept = cleanup.move()
   return { directories, [Symbol.asyncDispose]: () => kept.disposeAsync() }
 }
 
-/** Makes the directories equal to their volumes at one point in time. @throws deadline-exceeded `pause-too-long` */
+/**
+ * Copies each volume into its directory, so that all copies show the same instant.
+ *
+ * @throws the errors of `whileUnchanged`
+ */
 export async function copyVolumes(
   components: CaptureComponents,
-  wanted: readonly WantedVolume[],
+  expected: readonly ExpectedVolume[],
   directories: Capture['directories'],
   options: { readonly maxPauseMs: number; readonly signal: AbortSignal },
 ): Promise<void> {
   const { clock, disk } = components
-  const copies = wanted.map(
+  const copies = expected.map(
     (volume) => new DirectoryCopy(requireVolume(disk, volume).path, directories.get(volume.name) ?? '', clock),
   )
   await copyAhead(clock, copies, options.signal)
-  await whileUnchanged(components, wanted, options, (signal) => copyLastChanges(copies, signal))
+  await whileUnchanged(components, expected, options, (signal) => copyLastChanges(copies, signal))
 }
 
-/** Copies while containers write, until few changes are left for the last pass, or further passes gain nothing. */
+/**
+ * Runs copy passes while the containers keep writing. Stops when few changes remain, or when more passes would not
+ * help.
+ */
 export async function copyAhead(clock: Clock, copies: readonly DirectoryCopy[], signal: AbortSignal): Promise<void> {
   for (let count = 0, previousMs = Infinity; count < LIVE_PASSES; count += 1) {
     const startMs = clock.monotonicMs()
@@ -119,27 +133,30 @@ export async function copyAhead(clock: Clock, copies: readonly DirectoryCopy[], 
   }
 }
 
-/** Completes the copies. No container may write meanwhile. */
+/** Runs the last pass of each copy. The caller must ensure that no container writes meanwhile. */
 export function copyLastChanges(copies: readonly DirectoryCopy[], signal: AbortSignal): Promise<void> {
-  return allOrNone(copies, signal, (copy, either) => copy.pass({ live: false, signal: either }), COPIES_AT_ONCE)
+  return allOrNone(copies, signal, (copy, either) => copy.pass({ live: false, signal: either }), MAX_CONCURRENT_COPIES)
 }
 
 /**
- * Runs `work` while no container can write to the volumes. Fails if one could.
- * @throws failed-precondition `volume-changed`; deadline-exceeded `pause-too-long`
+ * Freezes the containers that use the volumes, and runs `work`.
+ *
+ * @throws failed-precondition `volume-changed` if a volume was moved, replaced or removed
+ * @throws conflict `volume-changed` if another container mounts a volume meanwhile
+ * @throws deadline-exceeded `pause-too-long`
  */
 export async function whileUnchanged(
   { disk, engine, volumes }: Omit<CaptureComponents, 'workspace'>,
-  wanted: readonly WantedVolume[],
+  expected: readonly ExpectedVolume[],
   { maxPauseMs, signal }: { readonly maxPauseMs: number; readonly signal: AbortSignal },
   work: (signal: AbortSignal) => Promise<void>,
 ): Promise<void> {
-  const containers = wanted.flatMap((volume) => requireVolume(disk, volume).referrers)
+  const containers = expected.flatMap((volume) => requireVolume(disk, volume).referrers)
   const failure = new AbortController()
   const either = AbortSignal.any([signal, failure.signal])
   const unsubscribe = volumes.onEvent(({ action, id, attributes }) => {
     const isNew = action === 'mount' && !containers.includes(attributes['container'] ?? '')
-    if (isNew && wanted.some(({ name }) => name === id))
+    if (isNew && expected.some(({ name }) => name === id))
       failure.abort(conflict('volume-changed', `a new container began to use volume ${id} while it was copied`))
   })
   let working: Promise<void> | undefined
@@ -155,7 +172,7 @@ export async function whileUnchanged(
     unsubscribe()
     await whenSettled(working)
   }
-  for (const volume of wanted) requireVolume(disk, volume)
+  for (const volume of expected) requireVolume(disk, volume)
 }
 
 function pauseTooLong(maxPauseMs: number): Error {

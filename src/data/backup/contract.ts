@@ -1,4 +1,4 @@
-/** What the API's routes see of the backups. */
+/** The backup interface that the API routes use. */
 import type { Readable } from 'node:stream'
 import type { StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import type {
@@ -12,7 +12,7 @@ import type { BackupCommand } from '../../shared/peer/calls/backup.ts'
 
 export interface BackupCommands {
   enable(request: BackupEnableRequest, signal: AbortSignal): Promise<BackupEnableReply>
-  /** Lets the coordinator `nodeId` run a command. Returns an error or '' for each repository. */
+  /** Runs a command on the coordinator `nodeId`. Returns an error message for each repository, or '' for success. */
   run(nodeId: string, command: BackupCommand, signal: AbortSignal): Promise<Readonly<Record<string, string>>>
   restore(request: Partial<StartRestoreRequest>, signal: AbortSignal): Promise<readonly RestoredVolume[]>
   recover(
@@ -21,12 +21,12 @@ export interface BackupCommands {
   ): AsyncIterable<RecoveryMessage>
 }
 
-/** Starts a new cluster from a backup of its state. */
+/** The parameters for starting a new cluster from a backup of the cluster's state. */
 export interface RestoreParameters {
   readonly listenAddr: string
   readonly advertiseAddr: string
   readonly dataPathAddr: string
-  /** `SWMBAK-1-…` */
+  /** The backup key, of the form `SWMBAK-1-…`. */
   readonly key: string
   /** The encrypted backup. */
   readonly backup: Readable

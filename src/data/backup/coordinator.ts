@@ -1,6 +1,8 @@
 /**
- * Runs the jobs that are due, and those that users ask for. One manager does this: the leader, or the manager that has
- * the target's directory. It keeps nothing but its running jobs, so the next one continues from the store.
+ * Runs scheduled backup jobs, and the jobs that users request.
+ *
+ * One manager is the coordinator: the leader, or the manager that has the target's directory. It has no persistent
+ * state of its own, so the next coordinator can continue from the store.
  */
 import type { BackupItem, BackupOverview, BackupResult } from '../../../proto/gen/backup.ts'
 import { deadlineExceeded, failedPrecondition, hasCode } from '../../shared/base/errors.ts'
@@ -18,29 +20,31 @@ import type { Workspace } from './workspace.ts'
 export interface CoordinatorComponents extends BackupJobComponents {
   readonly logger: Logger
   readonly workspace: Workspace
-  /** Asks for a call of `advance`. */
+  /** Requests another call of `Coordinator.advance`. */
   wake(): void
 }
 
 /** A job that runs, or waits for its turn. */
 interface ActiveJob {
   readonly plan: JobPlan
-  /** No user has asked for it, so it does nothing unless it is still due at its turn. */
+  /**
+   * True if the schedule started the job instead of a user. Such a job is skipped if it is no longer due at its turn.
+   */
   readonly isScheduled: boolean
   readonly cancel: AbortController
   readonly gateways: Gateway[]
-  /** When it began to wait, and then when it began to run. */
+  /** The monotonic time at which the job was queued or, once it runs, at which it started. */
   sinceMs: number
   turn?: Turn
 }
 
-/** Ends a job whose node or command hangs. The next attempt does not upload the same data again. */
+/** The timeout for a job whose node or command hangs. The next attempt reuses the data that was already uploaded. */
 const JOB_TIMEOUT_MS = 24 * 3_600_000
-/** The state is saved when the backups of volumes have ended, or at this interval while they run. */
+/** The cluster's state is saved after the volume backups have finished, and at this interval while they are running. */
 const STATE_PERIOD_MS = 10 * 60_000
 
 const idOf = (item: BackupItem): string => repositoryOf(item).id
-/** How an error of a job is stored. */
+/** The outcome under which a failure is stored, by kind of job. */
 const FAILURES = { save: 'failed', prune: 'pruneFailed', test: 'testPostponed' } as const
 const DUE_TIMES = { save: 'dueMs', test: 'testDueMs' } as const
 
@@ -49,11 +53,11 @@ function isDue(kind: JobPlan['kind'], item: BackupItem, { nowMs }: BackupOvervie
   return item[DUE_TIMES[kind]] !== 0 && item[DUE_TIMES[kind]] <= nowMs
 }
 
-/** Returns a job for each group that has a wanted volume. */
+/** Returns a job for each group of volumes in which at least one volume matches the predicate. */
 function planGroups(
   kind: 'save' | 'test',
   { items }: BackupOverview,
-  isWanted: (item: BackupItem) => boolean,
+  needsBackup: (item: BackupItem) => boolean,
 ): readonly JobPlan[] {
   const isTestable = (item: BackupItem): boolean => !item.source?.untested && repositoryOf(item).backups.length > 0
   const groups = Map.groupBy(
@@ -61,7 +65,7 @@ function planGroups(
     ({ source }) => source?.group,
   )
   return [...groups.values()]
-    .filter((group) => group.some(isWanted))
+    .filter((group) => group.some(needsBackup))
     .map((group) => ({
       kind,
       repositories: group.map(idOf),
@@ -77,9 +81,9 @@ export class Coordinator {
   readonly permits = new Permits()
   readonly #components: CoordinatorComponents
   readonly #turns: Turns
-  /** Each with a promise of its end. */
+  /** The queued and running jobs, each with a promise that settles when the job has finished. */
   readonly #active = new Map<ActiveJob, Promise<unknown>>()
-  /** The running jobs that no user has asked for, by kind and first repository. */
+  /** The jobs that the schedule has started, by kind and first repository. */
   readonly #scheduled = new Map<string, Promise<unknown>>()
   readonly #offeredAtMs = new Map<string, number>()
   #term = new AbortController()
@@ -104,12 +108,12 @@ export class Coordinator {
     const isSaving = saves.some(({ repositories }) => !repositories.some((id) => aside.includes(id)))
     const state = findItem(overview, STATE)
     const isOld = overview.nowMs - (repositoryOf(state).backups.at(-1)?.timeMs ?? 0) > STATE_PERIOD_MS
-    const isWanted = overview.items.some((item) => !item.source && isDue('save', item, overview))
-    if (isWanted && (!isSaving || isOld)) this.#schedule(STATE, (signal) => this.#saveCluster(signal))
+    const needsBackup = overview.items.some((item) => !item.source && isDue('save', item, overview))
+    if (needsBackup && (!isSaving || isOld)) this.#schedule(STATE, (signal) => this.#saveCluster(signal))
     return Math.min(...overview.items.map(({ dueMs }) => dueMs - overview.nowMs).filter((ms) => ms > 0))
   }
 
-  /** Ends all scheduled jobs, because this manager is no longer the coordinator. */
+  /** Aborts all scheduled jobs. Call this when this manager is no longer the coordinator. */
   async resign(): Promise<void> {
     this.#term.abort(new Error('this manager no longer makes the backups'))
     this.#term = new AbortController()
@@ -124,6 +128,11 @@ export class Coordinator {
     }))
   }
 
+  /**
+   * Runs a user's command, and returns an error message for each repository, or '' for success.
+   *
+   * @throws the leader's error if the results cannot be stored; the signal's reason
+   */
   async execute({ command, repositories, extra }: BackupCommand, signal: AbortSignal): Promise<JobErrors> {
     if (command === 'cancel') return await untilAborted(this.#cancel(repositories), signal)
     const { control } = this.#components
@@ -131,7 +140,7 @@ export class Coordinator {
     const targetUrl = overview.settings?.target?.url ?? ''
     for (const repository of command === 'remove' ? repositories : []) {
       const results = [{ repository, outcome: { $case: 'removed', value: true } as const }]
-      // A save or a test that is still running would store its result after the removal.
+      // Wait for running saves and tests, which would otherwise store their results after the removal.
       using _ = await this.#turns.take({ kind: 'prune', repositories: [repository] }, signal)
       await control.recordBackups({ targetUrl, results }, signal)
     }
@@ -140,13 +149,13 @@ export class Coordinator {
         ? planGroups(command, overview, (item) => repositories.includes(idOf(item)))
         : repositories.map((id) => ({ kind: command === 'verify' ? 'verify' : 'prune', repositories: [id] }))
     const errors = await Promise.all(plans.map((plan) => this.#run({ ...plan, extra }, false, signal)))
-    // After an extra backup, the state becomes due by itself.
+    // An extra backup need not save the cluster's state here, because the state then becomes due automatically.
     if ((command === 'save' && extra !== true) || command === 'remove') errors.push(await this.#saveCluster(signal))
     this.#components.wake()
     return Object.assign({}, ...errors) as JobErrors
   }
 
-  /** Ends the jobs of the repositories, except prunes. Returns '' for each repository that had one. */
+  /** Cancels the jobs of the repositories, except prunes. Returns '' for each repository whose job was cancelled. */
   async #cancel(repositories: readonly string[]): Promise<JobErrors> {
     const chosen = [...this.#active].filter(
       ([{ plan }]) => plan.kind !== 'prune' && plan.repositories.some((id) => repositories.includes(id)),
@@ -159,20 +168,22 @@ export class Coordinator {
   #schedule(key: string, run: (signal: AbortSignal) => Promise<unknown>): void {
     if (this.#scheduled.has(key)) return
     const { logger, wake } = this.#components
-    // If the result could not be stored, the job is still due. It then waits for the next regular round.
+    // Do not wake the loop after an error. The job is then still due, and should wait for the next regular round.
     const ended = run(this.#term.signal)
       .finally(() => this.#scheduled.delete(key))
       .then(wake, (error: unknown) => logger.warn({ job: key, reason: toReason(error) }, 'a backup job is interrupted'))
     this.#scheduled.set(key, ended)
   }
 
-  /** The images come first, so that the state lists them. */
+  /** Saves the images and then the cluster's state. In this order, the saved state lists the image backups. */
   async #saveCluster(signal: AbortSignal): Promise<JobErrors> {
     const images = await this.#run({ kind: 'save', repositories: [IMAGES] }, false, signal)
     return { ...images, ...(await this.#run({ kind: 'save', repositories: [STATE] }, false, signal)) }
   }
 
-  /** Rejects only if the signal aborts, or the job's result could not be stored. */
+  /**
+   * Queues and runs a job, and returns its errors. Rejects only if the signal aborts or the result cannot be stored.
+   */
   #run(plan: JobPlan, isScheduled: boolean, signal: AbortSignal): Promise<JobErrors> {
     const sinceMs = this.#components.clock.monotonicMs()
     const job: ActiveJob = { plan, isScheduled, cancel: new AbortController(), gateways: [], sinceMs }
@@ -186,7 +197,8 @@ export class Coordinator {
     // eslint-disable-next-line essaim/no-discarded-errors -- it rejects only with the reason of a signal
     using turn = await this.#turns.take(job.plan, AbortSignal.any([signal, job.cancel.signal]), wake).catch(() => null)
     signal.throwIfAborted()
-    // It was cancelled while it waited. Without a stored failure, it would be due again at once.
+    // The job was cancelled while queued. `#attempt` records that as a failure, or the job would be due again
+    // immediately.
     if (turn === null) return await this.#attempt(job, signal)
     Object.assign(job, { turn, sinceMs: clock.monotonicMs() })
     const timer = clock.after(JOB_TIMEOUT_MS, () =>
@@ -221,7 +233,10 @@ export class Coordinator {
     }
   }
 
-  /** Returns the errors that a test has found. */
+  /**
+   * Opens the target and performs the job. Returns the errors that a restore test has found; other jobs throw their
+   * errors.
+   */
   async #work(
     { plan: { kind }, gateways }: ActiveJob,
     items: readonly BackupItem[],

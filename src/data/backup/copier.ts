@@ -1,4 +1,4 @@
-/** Fills new volumes with copies of other volumes on this node, which stay in use. */
+/** Copies volumes of this node into new volumes, while the source volumes stay in use. */
 import assert from 'node:assert/strict'
 import type { VolumeOperation_Copy as Copy } from '../../../proto/gen/objects.ts'
 import { DISK_LIMITS } from '../../shared/base/disk-limits.ts'
@@ -13,7 +13,10 @@ interface Gathering {
   readonly copied: PromiseWithResolvers<undefined>
 }
 
-/** The jobs of one operation start together. One is missing only if essaimd has restarted after it had reported its end. */
+/**
+ * How long a job waits for the other jobs of its operation. They normally start together. A job is missing only if it
+ * had reported its completion before essaimd restarted.
+ */
 const GATHER_MS = 60_000
 
 function sourceOf({ operation }: VolumeJob): Copy {
@@ -23,14 +26,19 @@ function sourceOf({ operation }: VolumeJob): Copy {
 
 export class VolumeCopier {
   readonly #components: CaptureComponents
-  /** By the id of the operation. */
+  /** The jobs that are waiting for each other, by operation id. */
   readonly #gatherings = new Map<string, Gathering>()
 
   constructor(components: CaptureComponents) {
     this.#components = components
   }
 
-  /** Waits for the jobs of the operation's other volumes, because all must be copied at one point in time. */
+  /**
+   * Copies the job's source into its staged volume. Waits for the operation's other jobs first, because all volumes
+   * must be copied at the same instant.
+   *
+   * @throws failed-precondition `copy-interrupted`; resource-exhausted `no-space`; the errors of `copyVolumes`
+   */
   async prepare(job: VolumeJob): Promise<void> {
     const { id } = job.operation
     job.signal.throwIfAborted()
@@ -59,7 +67,7 @@ async function copyTogether(components: CaptureComponents, jobs: readonly Volume
   using claims = new DisposableStack()
   const signals = jobs.map(({ signal }) => signal)
   for (const { path: directory, driver } of jobs.map(({ staged }) => staged)) {
-    // The pool grows on demand, so it never has much free space.
+    // Require less free space in the pool, which grows on demand and therefore never has much.
     const limit = driver.name === 'local' ? COPY_TERMS['data copy'].limit : DISK_LIMITS.copies
     await components.makeRoom?.(directory, bytes, 'data copy')
     signals.push(claims.use(await claimSpace(clock, directory, { bytes, purpose: 'the copy', limit })).signal)

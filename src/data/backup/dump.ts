@@ -29,12 +29,12 @@ export interface DumpComponents {
 
 const ERROR_TEXT_LENGTH = 300
 const HEALTH_POLL_MS = 250
-/** A database may need this long to write everything to the disk. */
+/** The stop timeout. A database may need this long to flush its data to disk. */
 const STOP_SECONDS = 600
 
 interface Command {
   readonly stdin: AttachedStreams['stdin']
-  /** Fails at its end if the command has failed. */
+  /** The command's output. If the command has failed, the generator throws after the last chunk. */
   readonly stdout: AsyncGenerator<Buffer>
 }
 
@@ -63,24 +63,28 @@ async function startCommand(
     const { ExitCode } = await engine.execInspect(id)
     const reason = errorText.trim() === '' ? '' : `: ${errorText.trim()}`
     if (ExitCode !== 0)
-      throw failedPrecondition(`${role}-failed`, `the ${role} command ended with code ${String(ExitCode)}${reason}`)
+      throw failedPrecondition(`${role}-failed`, `the ${role} command exited with code ${String(ExitCode)}${reason}`)
   }
   return { stdin: streams?.stdin, stdout: stdout() }
 }
 
-/** Also kills the shell's children, which could keep locks in the database. The runtime gives each command its own session. */
+/**
+ * Kills a command's whole process group, because the shell's children could keep holding locks in the database. This is
+ * safe because the runtime starts each command in its own session.
+ */
 async function killCommand(pid: number): Promise<void> {
   const stat = (await readFile(`/proc/${pid}/stat`, 'latin1').catch(ignoreErrno('ENOENT', 'ESRCH'))) ?? ''
-  // The container chooses the name in the parentheses. State, parent and process group follow it. Source: proc(5).
+  // Parse from the last parenthesis, because the container controls the process name before it. The next fields are the
+  // state, the parent and the process group. Source: proc(5).
   const group = Number(stat.slice(stat.lastIndexOf(')')).split(' ')[3])
   if (group > 1) killQuietly(-group)
   killQuietly(pid)
 }
 
 /**
- * Yields the output of the command.
+ * Runs the dump command in a container, and yields its output.
  *
- * @throws failed-precondition `dump-failed`, also if there is no output; deadline-exceeded `silent-too-long`
+ * @throws failed-precondition `dump-failed` if the command fails or prints nothing; deadline-exceeded `silent-too-long`
  */
 export async function* readDump(
   { clock, engine }: Pick<DumpComponents, 'clock' | 'engine'>,
@@ -94,7 +98,7 @@ export async function* readDump(
   silence.start(problem)
   for await (const chunk of (await startCommand(engine, dump.containerId, { ...dump, role: 'dump' }, signal)).stdout) {
     bytes += chunk.length
-    // A slow upload is not the command's fault.
+    // Stop the idle timer while the consumer works, so that a slow upload does not count against the command.
     silence.stop()
     yield chunk
     silence.start(problem)
@@ -111,7 +115,7 @@ export async function feedDump(
 ): Promise<void> {
   const { containerId, command, onProgress = () => undefined } = reader
   onProgress()
-  // Node discards the unread output of a process that has ended.
+  // Start reading the dump now, because Node.js discards the unread output of a process that has exited.
   const held = dump.pipe(new PassThrough())
   dump.once('close', () => held.end())
   const { stdin, stdout } = await startCommand(engine, containerId, { role: 'restore', command }, signal)
@@ -121,7 +125,11 @@ export async function feedDump(
     throw failedPrecondition('restore-failed', 'the restore command did not read the whole dump')
 }
 
-/** Returns false if the command fails, or the container cannot run it. */
+/**
+ * Runs a shell command in a container. Returns false if the command fails or cannot be started.
+ *
+ * @throws the signal's reason
+ */
 export async function succeeds(engine: ContainerEngine, id: string, command: string, signal: AbortSignal) {
   // eslint-disable-next-line essaim/no-discarded-errors -- every error fails the probe
   try {
@@ -134,10 +142,13 @@ export async function succeeds(engine: ContainerEngine, id: string, command: str
 }
 
 /**
- * Turns a dump into the files of a volume. A temporary container of the service starts on an empty volume, reads the
- * dump, and stops. It has no network, so no client sees half of the data, and the service runs on meanwhile.
+ * Converts a dump into the files of a volume.
  *
- * @param withDump passes the dump to its argument, and fails if it was incomplete
+ * A temporary container of the service starts on an empty volume, loads the dump, and stops. The container has no
+ * network, so no client sees partial data. The real service keeps running meanwhile.
+ *
+ * @param withDump calls `read` with the dump, and rejects if the dump was incomplete
+ * @throws failed-precondition `restore-failed`
  */
 export async function restoreDump(
   components: DumpComponents,
@@ -162,7 +173,11 @@ export async function restoreDump(
   }
 }
 
-/** Fetches the service's images, and returns the container of a task, but temporary and without a network. */
+/**
+ * Pulls a task's missing images, and returns the options for a temporary container of that task without a network.
+ *
+ * @throws the errors of `ImageService.ensure`
+ */
 export async function describeContainer(
   { images }: DumpComponents,
   reader: DumpReader,
@@ -179,7 +194,7 @@ export async function describeContainer(
   const secrets = new Map(reader.secrets.map((secret) => [secret.id, secret]))
   const configs = new Map(reader.configs.map((config) => [config.id, config]))
   return {
-    // With the labels of a task, the agent would take the container for a leftover.
+    // Remove the task's labels, or the agent would remove the container as the leftover of an unknown task.
     request: { ...withoutNetwork(request, task), Labels: {} },
     temporary: true,
     userNamespace: userNamespaceOf(task),
@@ -187,7 +202,10 @@ export async function describeContainer(
   }
 }
 
-/** Takes all data of the service away. Host directories stay, read-only, because they may hold settings. */
+/**
+ * Replaces the service's volumes with anonymous volumes, so that the container cannot touch live data. Bind mounts are
+ * kept read-only, because they may contain configuration.
+ */
 function isolate({ request, ...rest }: CreateOptions, { mountTarget }: DumpReader): CreateOptions {
   const mounts = (request.HostConfig?.Mounts ?? []).map((mount) => {
     if (mount.Type === 'bind') return { ...mount, ReadOnly: true }
@@ -198,7 +216,11 @@ function isolate({ request, ...rest }: CreateOptions, { mountTarget }: DumpReade
   return { ...rest, request: { ...request, HostConfig: { ...request.HostConfig, Mounts: mounts } } }
 }
 
-/** @throws failed-precondition `restore-failed` if the container ends, or is unhealthy */
+/**
+ * Waits until a container is healthy. A running container without a health check counts as healthy.
+ *
+ * @throws failed-precondition `restore-failed` if the container exits or becomes unhealthy
+ */
 export async function untilHealthy(
   { clock, engine }: Pick<DumpComponents, 'clock' | 'engine'>,
   id: string,
@@ -206,7 +228,7 @@ export async function untilHealthy(
 ): Promise<void> {
   for (;;) {
     const { Running, Health, ExitCode } = (await engine.inspectBriefly(id)).State
-    const problem = Running ? Health?.Status === 'unhealthy' && 'is unhealthy' : `ended with code ${ExitCode}`
+    const problem = Running ? Health?.Status === 'unhealthy' && 'is unhealthy' : `exited with code ${ExitCode}`
     if (problem) throw failedPrecondition('restore-failed', `the service ${problem} in its temporary container`)
     if (Health?.Status !== 'starting') return
     await sleep(clock, HEALTH_POLL_MS, signal)

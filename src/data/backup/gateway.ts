@@ -1,6 +1,8 @@
 /**
- * Serves one repository to one run of restic, with the REST protocol over HTTP/2. restic may run on a worker, so every
- * request is hostile. Source: https://restic.readthedocs.io/en/stable/100_references.html#rest-backend
+ * Serves one repository to one run of restic, using restic's REST protocol over HTTP/2. restic may run on a worker, so
+ * no request is trusted.
+ *
+ * Source: https://restic.readthedocs.io/en/stable/100_references.html#rest-backend
  */
 import { performServerHandshake, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2'
 import type { Duplex } from 'node:stream'
@@ -13,24 +15,25 @@ import { toHttp2Transport } from './http2-transport.ts'
 import { bodyOf, REST_V2, type Target } from './target/index.ts'
 
 /**
- * - `read` changes nothing.
- * - `append` adds data, and one snapshot, which reaches the target only with `commit`. It can neither replace nor
- *   delete a file, except for its own locks.
- * - `manage` also creates the repository and deletes files.
+ * The operations that a gateway allows:
+ * - `read` allows no changes.
+ * - `append` allows adding data and one snapshot, which is written to the target only by `commit`. The client cannot
+ *   replace or delete files, except for its own locks and failed uploads.
+ * - `manage` also allows creating the repository and deleting files.
  */
 export type GatewayAccess = 'read' | 'append' | 'manage'
 
 const FILE = /^\/(config|(?:data|index|keys|locks|snapshots)\/[0-9a-f]{64})$/
 const DIRECTORY = /^\/(data|index|keys|locks|snapshots)\/$/
-/** restic uses five connections, and one for its lock. */
-const REQUESTS_AT_ONCE = 8
-/** Files other than packs pass through memory. restic starts a new index before one has 10 MB. */
+/** restic sends up to five requests at a time, plus one for its lock. */
+const MAX_CONCURRENT_REQUESTS = 8
+/** Size limits for files other than packs, which are buffered in memory. restic keeps each index file below 10 MB. */
 const INDEX_BYTES = 16 << 20
 const SMALL_FILE_BYTES = 64 << 10
-/** restic replaces its lock every five minutes, and has two for a moment. */
-const LOCKS_AT_ONCE = 4
+/** restic replaces its lock every five minutes, and briefly holds two locks while it does. */
+const MAX_CONCURRENT_LOCKS = 4
 const FAILED_UPLOADS = 1_000
-/** The default of 64 KB would limit the speed between distant nodes. */
+/** The HTTP/2 flow control window. The default of 64 KB would limit the throughput between distant nodes. */
 const WINDOW_BYTES = 1 << 20
 
 export class Gateway implements AsyncDisposable {
@@ -39,17 +42,20 @@ export class Gateway implements AsyncDisposable {
   readonly #access: GatewayAccess
   readonly #writes = new SerialQueue()
   readonly #locks = new Set<string>()
-  /** Packs whose upload has failed. restic repeats them. */
+  /** The packs whose upload is running or has failed. restic is allowed to delete and retry them. */
   readonly #unfinished = new Set<string>()
-  /** The names in each directory before this run first wrote to it. */
+  /** The file names in each directory, as listed before this run first wrote to it. */
   readonly #listings = new Map<string, Promise<ReadonlySet<string>>>()
   readonly #connections = new Set<Duplex>()
   #snapshot: { readonly file: string; readonly data: Buffer } | undefined
   /** The last error of the target, which explains more than restic's "500 Internal Server Error". */
   failure: Error | undefined
-  /** The traffic in both directions. */
+  /** The number of bytes transferred, in both directions. */
   bytes = 0
-  /** Listing the snapshots fails unless it has these ids. A prune deletes the data of every snapshot that it does not see. */
+  /**
+   * The ids of the snapshots that a listing must contain, or else it fails. This protects against an incomplete
+   * listing, because a prune deletes the data of every snapshot that it does not see.
+   */
   requiredSnapshots: readonly string[] = []
 
   constructor(target: Target, repository: string, access: GatewayAccess) {
@@ -58,34 +64,40 @@ export class Gateway implements AsyncDisposable {
     this.#access = access
   }
 
-  /** Resolves when the connection has ended. A new connection replaces the earlier one. */
+  /** Serves a connection, and resolves when it is closed. A new connection replaces the previous connection. */
   serve(connection: Duplex): Promise<void> {
     for (const earlier of this.#connections) earlier.destroy()
     this.#connections.clear()
     this.#connections.add(connection)
-    const settings = { maxConcurrentStreams: REQUESTS_AT_ONCE, initialWindowSize: WINDOW_BYTES }
+    const settings = { maxConcurrentStreams: MAX_CONCURRENT_REQUESTS, initialWindowSize: WINDOW_BYTES }
     const transport = toHttp2Transport(connection, (bytes) => (this.bytes += bytes))
     const session = performServerHandshake(transport, { settings }).once('close', () => connection.destroy())
     session.on('error', () => undefined).once('connect', () => session.setLocalWindowSize(4 * WINDOW_BYTES))
     let active = 0
     session.on('stream', (stream, headers) => {
       stream.on('error', () => undefined)
-      // A request that the client has cancelled still waits for the target, but no longer counts for HTTP/2.
+      // Count requests here too. A cancelled request no longer counts against the HTTP/2 limit, but may still be
+      // waiting for the target.
       active += 1
-      if (active > 2 * REQUESTS_AT_ONCE) session.destroy()
-      else void this.#answer(stream, headers).finally(() => (active -= 1))
+      if (active > 2 * MAX_CONCURRENT_REQUESTS) session.destroy()
+      else void this.#respond(stream, headers).finally(() => (active -= 1))
     })
     return new Promise((resolve) => session.once('close', resolve))
   }
 
-  /** Stores the snapshot that restic has sent, and returns its id. Returns undefined if there is none. */
+  /**
+   * Writes the snapshot that restic has sent to the target, and returns its id. Returns undefined if restic has sent
+   * none.
+   *
+   * @throws unavailable `backup-target`
+   */
   async commit(): Promise<string | undefined> {
     const snapshot = this.#snapshot
     if (snapshot) await this.#target.write(this.#pathOf(snapshot.file), snapshot.data)
     return snapshot?.file.split('/')[1]
   }
 
-  /** Removes the locks of a restic that was killed. */
+  /** Closes the connection, and removes any locks that restic has left because it was killed. */
   async [Symbol.asyncDispose](): Promise<void> {
     for (const connection of this.#connections) connection.destroy()
     await this.#writes.run(async () => {
@@ -98,7 +110,7 @@ export class Gateway implements AsyncDisposable {
     return `${this.#repository}/${file}`
   }
 
-  async #answer(stream: ServerHttp2Stream, headers: IncomingHttpHeaders): Promise<void> {
+  async #respond(stream: ServerHttp2Stream, headers: IncomingHttpHeaders): Promise<void> {
     const status = await this.#dispatch(stream, headers).catch((error: unknown) => {
       if (hasCode(error, 'backup-target') && !stream.aborted) this.failure = error
       return 500
@@ -109,7 +121,7 @@ export class Gateway implements AsyncDisposable {
     stream.resume()
   }
 
-  /** Returns the status, or undefined if it has answered. */
+  /** Handles a request. Returns the HTTP status to send, or undefined if the response has already been sent. */
   async #dispatch(stream: ServerHttp2Stream, headers: IncomingHttpHeaders): Promise<number | undefined> {
     const { ':method': method, ':path': path = '' } = headers
     const directory = DIRECTORY.exec(path)?.[1]
@@ -160,7 +172,7 @@ export class Gateway implements AsyncDisposable {
   }
 
   async #delete(file: string): Promise<number> {
-    // restic deletes a file whose upload has failed, and then repeats the upload.
+    // Allow deleting an unfinished pack, because restic does that before it retries the upload.
     if (this.#access !== 'manage' && !this.#locks.has(file) && !this.#unfinished.has(file)) return 403
     await this.#target.remove(this.#pathOf(file))
     this.#locks.delete(file)
@@ -179,7 +191,7 @@ export class Gateway implements AsyncDisposable {
   async #write(stream: ServerHttp2Stream, file: string, size: number): Promise<number> {
     const [type] = file.split('/')
     if (this.#access === 'append' && (type === 'config' || type === 'keys')) return 403
-    if (type === 'locks' && this.#locks.size >= LOCKS_AT_ONCE) return 403
+    if (type === 'locks' && this.#locks.size >= MAX_CONCURRENT_LOCKS) return 403
     const data = await readAtMost(bodyOf(stream, size), type === 'index' ? INDEX_BYTES : SMALL_FILE_BYTES)
     if (await this.#exists(file)) return 403
     if (type === 'locks') this.#locks.add(file)
@@ -191,8 +203,9 @@ export class Gateway implements AsyncDisposable {
   async #exists(file: string): Promise<boolean> {
     if ((await this.#target.size(this.#pathOf(file))) !== undefined) return true
     if (this.#access !== 'append') return false
-    // rclone reports every error as a missing file, and a worker could wait for one. So a listing must agree. It is
-    // made only once, also if it fails, so that the worker cannot try until an outage ends at the right moment.
+    // rclone reports every error as a missing file, so a worker could wait for an outage and then overwrite a file.
+    // Therefore confirm the absence with a listing. A failed listing is cached too, so that the worker cannot retry
+    // until the timing of an outage suits it.
     const [directory = '', name = ''] = file.split('/')
     const names = this.#listings.get(directory) ?? this.#listNames(directory)
     this.#listings.set(directory, names)
@@ -201,7 +214,7 @@ export class Gateway implements AsyncDisposable {
 
   async #listNames(directory: string): Promise<ReadonlySet<string>> {
     const files = await this.#target.list(this.#pathOf(directory))
-    // To rclone, a directory that it cannot reach is empty.
+    // rclone lists an unreachable directory as empty, so check that the repository is readable.
     if ((await this.#target.size(this.#pathOf('config'))) === undefined)
       throw unavailable('backup-target', `the repository ${this.#repository} cannot be read at the backup target`)
     return new Set(files.map(({ name }) => name))

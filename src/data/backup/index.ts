@@ -1,15 +1,15 @@
 /**
- * Backups of volumes, of the cluster's state and of images, with restic. docs/design/backups.md describes the design.
+ * Backs up volumes, the cluster's state and images with restic. See docs/design/backups.md.
  *
- * Promises:
- * - A listed backup is complete, and has all volumes of a task as they were at one moment.
- * - Only managers have the target's credentials and the recovery key. A worker reaches a repository only while it saves,
- *   tests or restores that volume, and can neither change nor delete what is there.
- * - A restore test changes no volume. What it starts has no network, and no privilege.
- * - A restore changes nothing until the data is complete, and keeps what it replaces.
+ * Guarantees:
+ * - A listed backup is complete, and contains all volumes of a task as they were at the same instant.
+ * - Only managers have the target's credentials and the recovery key. A worker can access a repository only while it
+ *   saves, tests or restores that volume, and it can neither change nor delete existing backups.
+ * - A restore test changes no volume. Its containers have no network and no extra privileges.
+ * - A restore changes nothing until the restored data is complete, and it keeps the data that it replaces.
  *
- * The managers' store decides what is due (src/manager/backup). The caller passes its overview to `advance`
- * while this node is the coordinator, and forwards the calls of other nodes.
+ * The managers decide which jobs are due (src/manager/backup). While this node is the coordinator, the caller must pass
+ * their backup overview to `Coordinator.advance`. The caller also forwards the requests of other nodes.
  */
 import { StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import type { CallHandler, CallName, StreamHandler, StreamName } from '../../shared/peer/index.ts'

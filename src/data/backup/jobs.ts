@@ -1,4 +1,7 @@
-/** The jobs of the coordinator. Each reads the overview when it starts, and stores its results when it ends. */
+/**
+ * Implements the coordinator's jobs. Each job starts from the current backup overview, and stores its results at the
+ * end.
+ */
 import {
   ImageNeed,
   RestoreTestPlan,
@@ -9,7 +12,7 @@ import {
 } from '../../../proto/gen/backup.ts'
 import { Backup, type BackupRepository } from '../../../proto/gen/objects.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
-import { BUILT_PREFIX } from '../../shared/base/built-images.ts'
+import { BUILT_PREFIX } from '../../shared/releases/built-images.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import {
@@ -22,7 +25,7 @@ import {
 } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Peers } from '../../shared/peer/index.ts'
-import type { StrayData } from '../../shared/base/volume-notices.ts'
+import type { StrayData } from '../../shared/volumes/volume-notices.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
 import type { Gateway } from './gateway.ts'
 import { deriveSnapshotKey } from './keys.ts'
@@ -35,7 +38,7 @@ export interface BackupJobComponents {
   readonly control: ControlClient
   readonly peers: Peers
   readonly images: Pick<ImageService, 'distribution'>
-  /** Returns the file of `essaim swarm snapshot`. */
+  /** Streams a backup of the cluster's state, in the format of `essaim swarm snapshot`. */
   snapshotState(key: string, signal: AbortSignal): AsyncIterable<{ readonly data: Uint8Array }>
 }
 
@@ -45,14 +48,14 @@ export interface BackupJob extends BackupJobComponents {
   readonly permits: Pick<Permits, 'offerPlan'>
   /** Lets a node use a repository until the result is disposed. */
   grant(repository: string, nodeId: string, access: 'append' | 'read'): Granted
-  /** When a registry last offered each image. */
+  /** The time at which each image was last found in its registry, by reference. */
   readonly offeredAtMs: Map<string, number>
   readonly signal: AbortSignal
   record(results: readonly BackupResult[]): Promise<void>
 }
 
 const REGISTRY_TIMEOUT_MS = 30_000
-/** A registry is asked about an image once a day, because it may count each question as a pull. */
+/** Each image is looked up only about once a day, because a registry may count each request as a pull. */
 const REGISTRY_PERIOD_MS = 20 * 3_600_000
 const REASON_LENGTH = 500
 
@@ -62,10 +65,13 @@ export function findItem({ items }: BackupOverview, id: string): BackupItem | un
   return items.find(({ repository }) => repository?.id === id)
 }
 
-/** Returns a text that is safe to store and to print. It may come from a worker or a container. */
+/**
+ * Converts an error to a short text that is safe to store and print. The message may come from an untrusted worker or
+ * container.
+ */
 export function toReason(error: unknown): string {
   const text = toSafeText(messageOf(error)) || 'unknown error'
-  // restic's conclusion is at the end.
+  // Cut out the middle, because restic prints its conclusion at the end.
   const half = REASON_LENGTH / 2
   return text.length <= REASON_LENGTH ? text : `${text.slice(0, half)} … ${text.slice(-half)}`
 }
@@ -85,8 +91,8 @@ async function commit(gateway: Gateway): Promise<string> {
 }
 
 /**
- * Sets aside the backups that the target no longer has, and brings back those that it has again: a server in trouble may
- * answer "not found" for a while. Returns the backups that are there.
+ * Marks the backups that are missing from the target as lost, and returns the backups that are present. A lost backup
+ * that reappears is listed again, because a failing server may respond with "not found" temporarily.
  */
 async function recordLosses(job: BackupJob, { id, backups, lost }: BackupRepository): Promise<readonly Backup[]> {
   const ids = await job.session.snapshotIds(id)
@@ -106,7 +112,12 @@ async function prepare(job: BackupJob, repository: BackupRepository): Promise<vo
 const findMaxSilence = (items: readonly BackupItem[]): number =>
   Math.max(0, ...items.map(({ source }) => source?.maxSilenceMs ?? 0))
 
-/** Lets a node save the volumes of one group. Either all of them get a backup, or none. */
+/**
+ * Asks a node to back up the volumes of one group. Either all the volumes get a backup, or none does.
+ *
+ * @throws failed-precondition `backup-impossible`; internal `no-snapshot`; unavailable `backup-target`; the errors of
+ *   `saveVolumes`
+ */
 export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): Promise<void> {
   const { clock, peers, signal } = job
   const startMs = clock.monotonicMs()
@@ -124,7 +135,7 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
     maxSilenceMs: findMaxSilence(items),
     volumes: parts.map(({ source, permit }) => ({
       name: source?.volume?.name ?? '',
-      dataId: source?.volume?.secretHash ?? '',
+      dataId: source?.volume?.dataId ?? '',
       generation: source?.volume?.generation ?? 0,
       permit,
       ...(source?.dumpCommand && { dump: { containerId: source.containerId, command: source.dumpCommand } }),
@@ -140,7 +151,7 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
   } = await peers.call(nodeId, 'backup.save', request, { signal, timeoutMs: Infinity }).catch((error: unknown) => {
     throw parts.map(({ gateway }) => gateway.failure).find(Boolean) ?? error
   })
-  // The worker's word counts only within the time of the call.
+  // The worker is not trusted, so limit its capture time to the duration of the call.
   const timeMs = job.overview.nowMs + Math.ceil(Math.min(askedMs + capturedAfterMs, clock.monotonicMs()) - startMs)
   const results: BackupResult[] = []
   for (const [index, part] of parts.entries()) {
@@ -151,7 +162,7 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
       sizeBytes,
       holeBytes,
       stray: toStray(strays[index]),
-      // This is from before the capture. A migration that has ended since may not be in the backup.
+      // Use the origin from before the capture, because a migration that finished later may not be in the backup.
       origin: part.source?.volume?.origin,
       badLink: badLinks[index] ? toReason(badLinks[index]) : undefined,
       dump: part.source?.dumpCommand !== '',
@@ -162,8 +173,10 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
 }
 
 /**
- * Lets the node of a group restore its newest backups, and start its services on them. Returns the error of each
- * repository, or ''. Throws if the test could not be made.
+ * Asks a group's node to restore the newest backups and to start the services on them. Returns an error message for
+ * each repository, or '' if its test has passed.
+ *
+ * @throws unavailable `backup-target`, or an error of `testRestore`, if the test could not be run
  */
 export async function testGroup(job: BackupJob, items: readonly BackupItem[]): Promise<JobErrors> {
   const tested = items.flatMap(({ repository, source }) => {
@@ -186,7 +199,7 @@ export async function testGroup(job: BackupJob, items: readonly BackupItem[]): P
     const { kind, error } = reply[index] ?? { kind: 'files', error: 'the node has sent no result' }
     return { repository, value: { atMs: 0, kind, error: error && toReason(gateway.failure ?? error) } }
   })
-  // This throws if the target does not answer, which is no fault of the backup.
+  // `recordLosses` throws if the target does not respond, so that an outage is not recorded as a bad backup.
   for (const { repository, value } of results) if (value.error !== '') await recordLosses(job, repository)
   await job.record(
     results.map(({ repository: { id }, value }) => ({ repository: id, outcome: { $case: 'tested', value } })),
@@ -194,10 +207,15 @@ export async function testGroup(job: BackupJob, items: readonly BackupItem[]): P
   return Object.fromEntries(results.map(({ repository, value }) => [repository.id, value.error]))
 }
 
+/**
+ * Backs up the cluster's state.
+ *
+ * @throws unavailable `backup-target`; data-loss `backup-damaged`; internal `program-failed`
+ */
 export async function saveState(job: BackupJob): Promise<void> {
   const { control, session, signal } = job
   await prepare(job, repositoryOf(findItem(job.overview, STATE)))
-  // Every backup that was recorded before this time is listed in the snapshot.
+  // Read the time first, so that the snapshot lists every backup that was recorded before its timestamp.
   const { nowMs: timeMs, settings } = await control.getBackups({}, signal)
   async function* file(): AsyncGenerator<Buffer> {
     for await (const { data } of job.snapshotState(deriveSnapshotKey(settings?.recoveryKey ?? ''), signal))
@@ -209,7 +227,11 @@ export async function saveState(job: BackupJob): Promise<void> {
   })
 }
 
-/** Saves each image of a service or a kept release that no registry offers, once. */
+/**
+ * Backs up the images of services and of kept releases. Skips images that are in a registry or already have a backup.
+ *
+ * @throws failed-precondition `image-not-saved`; unavailable `backup-target`
+ */
 export async function saveImages(job: BackupJob): Promise<void> {
   const item = findItem(job.overview, IMAGES)
   const repository = repositoryOf(item)
@@ -218,7 +240,7 @@ export async function saveImages(job: BackupJob): Promise<void> {
   for (const image of item?.images ?? []) {
     if (kept.includes(image.reference) || (await isInRegistry(job, image))) continue
     await saveImage(job, image.reference).catch((error: unknown) => {
-      // Nobody can bring back the lost image of an old release, so it must not make every backup fail.
+      // The lost image of an old release cannot be recovered, so it must not make every future backup fail.
       if (image.need === ImageNeed.RUNS || !hasCode(error, 'no-such-image')) failures.push(messageOf(error))
     })
     job.signal.throwIfAborted()
@@ -240,12 +262,15 @@ async function isInRegistry(job: BackupJob, { reference, registryAuth }: Service
     offeredAtMs.set(reference, overview.nowMs)
     return true
   } catch {
-    // A needless backup does less harm than a missing one.
+    // An unnecessary backup does less harm than a missing backup.
     return false
   }
 }
 
-/** Only managers are asked: a worker must not decide what a restored cluster runs. */
+/**
+ * Backs up an image from the first manager that has it. Workers are never asked, because they must not control the code
+ * that a restored cluster runs.
+ */
 async function saveImage(job: BackupJob, reference: string): Promise<void> {
   const { peers, session, signal } = job
   await session.prepare(IMAGES)
@@ -266,7 +291,11 @@ async function saveImage(job: BackupJob, reference: string): Promise<void> {
   throw notFound('no-such-image', `neither a registry nor a manager has the image ${name}; load it on a manager`)
 }
 
-/** Deletes the expired snapshots, and the data that only they use. */
+/**
+ * Deletes the expired snapshots, and the data that no other snapshot uses.
+ *
+ * @throws unavailable `backup-target`; data-loss `backup-damaged`; internal `program-failed`
+ */
 export async function prune(job: BackupJob, { id, expired, backups }: BackupRepository): Promise<void> {
   const { session } = job
   if (await session.exists(id)) {
@@ -280,7 +309,13 @@ export async function prune(job: BackupJob, { id, expired, backups }: BackupRepo
   await job.record([{ repository: id, outcome: { $case: 'pruned', value: { ids: expired } } }])
 }
 
-/** Reads all backups of a repository. A target that does not answer is an error, but no damage. */
+/**
+ * Reads all backups of a repository, and records whether they are intact. An unreachable target fails the job, but is
+ * not recorded as corruption.
+ *
+ * @throws failed-precondition `backup-damaged`; data-loss `backup-damaged`; internal `program-failed`; unavailable
+ *   `backup-target`
+ */
 export async function verify(job: BackupJob, repository: BackupRepository): Promise<void> {
   const { id } = repository
   const result = (value: string): BackupResult => ({ repository: id, outcome: { $case: 'verified', value } })

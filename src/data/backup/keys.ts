@@ -4,7 +4,7 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Random } from '../../shared/base/random.ts'
 
 const PREFIX = 'ESSAIM-1-'
-/** 160 bits, in hexadecimal, so that the key can be copied from paper. */
+/** The key has 160 bits. It is printed in hexadecimal, so that users can type it in from paper. */
 const KEY_BYTES = 20
 const CHECK_DIGITS = 5
 
@@ -18,7 +18,7 @@ export function createRecoveryKey(random: Random): string {
 }
 
 /**
- * Returns the key as it was printed. Accepts lower case and white space.
+ * Validates a recovery key, and returns its canonical form. Ignores case and white space.
  *
  * @throws invalid-argument `invalid-recovery-key`
  */
@@ -34,14 +34,15 @@ export function parseRecoveryKey(text: string): string {
 }
 
 /**
- * Returns restic's password for one repository. It reveals neither the recovery key nor other passwords. Users can
- * compute it with openssl (docs/guides/backups.md), so it must never change.
+ * Derives restic's password for one repository. The password reveals neither the recovery key nor other passwords.
+ *
+ * The derivation must never change, because users can also compute it with openssl (docs/guides/backups.md).
  */
 export function derivePassword(recoveryKey: string, repository: string): string {
   return createHmac('sha256', recoveryKey).update(repository).digest('hex')
 }
 
-/** Returns the key for the file of `essaim swarm snapshot` that a backup of the cluster's state contains. */
+/** Derives the key that encrypts the `essaim swarm snapshot` file inside a backup of the cluster's state. */
 export function deriveSnapshotKey(recoveryKey: string): string {
   const key = Buffer.from(derivePassword(recoveryKey, 'swarm snapshot'), 'hex')
   return `SWMBAK-1-${key.toString('base64').replaceAll('=', '')}`

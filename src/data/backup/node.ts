@@ -1,9 +1,9 @@
-/** The work that any node does: it saves its volumes and images, and restores volumes. */
+/** Implements the backup work of a node: saving its volumes and images, and restoring volumes. */
 import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { DumpReader } from '../../../proto/gen/backup.ts'
 import { failedPrecondition, hasClass, ignoreNotFound, unavailable } from '../../shared/base/errors.ts'
-import type { StrayData } from '../../shared/base/volume-notices.ts'
+import type { StrayData } from '../../shared/volumes/volume-notices.ts'
 import type { PeerContext, Peers, RequestOf } from '../../shared/peer/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
 import { readLink, walk } from '../../runtime/tree/index.ts'
@@ -20,9 +20,9 @@ export type BackupNodeComponents = CaptureComponents &
     readonly images: Pick<ImageService, 'save'>
   }
 
-/** Longer than the election of a new leader. */
+/** The timeout for requests to a manager. It is longer than a leader election takes. */
 const MANAGER_TIMEOUT_MS = 30_000
-/** A coordinator of the previous release names no limit for a dump. */
+/** The default idle timeout of a dump, because a coordinator of the previous version does not send a timeout. */
 const DAY_MS = 24 * 3_600_000
 
 export function openRestic(
@@ -35,7 +35,12 @@ export function openRestic(
   return new Restic({ password: permit.password, connect }, workspace, signal)
 }
 
-/** Serves `backup.save`. The coordinator commits the snapshots only after this has succeeded. */
+/**
+ * Handles `backup.save`: captures the volumes and uploads them. The coordinator commits the snapshots only if this
+ * succeeds.
+ *
+ * @throws internal `program-failed`; unavailable `node-unreachable`; the errors of `captureVolumes` and `readDump`
+ */
 export async function saveVolumes(
   components: BackupNodeComponents,
   { volumes, maxPauseMs, maxSilenceMs = DAY_MS }: SaveRequest,
@@ -49,7 +54,7 @@ export async function saveVolumes(
   await using capture = asFiles.length > 0 ? await captureVolumes(components, asFiles, { maxPauseMs, signal }) : null
   const capturedAfterMs = clock.monotonicMs() - startMs
   const sizes = volumes.map(() => 0)
-  // Dumps come first, so that they are as close as possible to the moment of the files.
+  // Run the dumps first, so that they are as close in time as possible to the captured files.
   for (const volume of [...volumes.filter(({ dump }) => dump), ...asFiles]) {
     const { name, dump, permit } = volume
     const restic = openRestic(components, permit, context)
@@ -64,7 +69,7 @@ export async function saveVolumes(
   return { sizes, holes, badLinks, strays, capturedAfterMs }
 }
 
-/** Returns data that a running container writes beside this volume, instead of into it. */
+/** Finds data that a running container writes next to this volume's mount point, where the backup misses it. */
 async function findStray({ disk, engine }: BackupNodeComponents, name: string): Promise<StrayData | null> {
   for (const id of disk.find(name)?.referrers ?? []) {
     // The container may be removed meanwhile.
@@ -77,7 +82,10 @@ async function findStray({ disk, engine }: BackupNodeComponents, name: string): 
   return null
 }
 
-/** restic 0.14 restores holes as zeros. In the target of a link, it replaces the bytes that are not UTF-8. */
+/**
+ * Finds files that restic 0.14 cannot restore exactly. It fills the holes of sparse files with zeros, and replaces
+ * bytes that are not UTF-8 in the targets of symbolic links.
+ */
 async function findFlaws(
   directory: string | undefined,
 ): Promise<{ readonly holeBytes: number; readonly badLink: string }> {
@@ -91,7 +99,11 @@ async function findFlaws(
   return { holeBytes: Math.min(holeBytes, Number.MAX_SAFE_INTEGER), badLink }
 }
 
-/** Serves `backup.save-image`. @throws not-found `no-such-image` */
+/**
+ * Handles `backup.save-image`: uploads an image, and returns its size in bytes.
+ *
+ * @throws not-found `no-such-image`; internal `program-failed`
+ */
 export async function saveImage(
   components: BackupNodeComponents,
   request: RequestOf<'backup.save-image'>,
@@ -106,7 +118,12 @@ export async function saveImage(
   }
 }
 
-/** Fills the staged volume of a restore. The volume's current data is not touched. */
+/**
+ * Fills the staged volume of a restore from a backup. The volume's current data is not modified.
+ *
+ * @throws failed-precondition `no-restore-command`, `restore-failed`; resource-exhausted `no-space`; unavailable
+ *   `no-manager`, `node-unreachable`; internal `program-failed`
+ */
 export async function restoreVolume(components: BackupNodeComponents, job: VolumeJob): Promise<void> {
   const { clock, peers, workspace } = components
   const { volume, operation, staged } = job
@@ -114,7 +131,7 @@ export async function restoreVolume(components: BackupNodeComponents, job: Volum
   assert(backup !== undefined)
   const request = { volumeId: volume.id }
   const { password, nodeId, reader } = await askManagers(peers, request, job.signal)
-  // An interrupted attempt may have left files.
+  // Empty the staged volume, because an interrupted attempt may have left files in it.
   await using empty = await workspace.createDirectory()
   await copyDirectory(empty.path, staged.path, { live: false, since: undefined, clock, signal: job.signal })
   await components.makeRoom?.(staged.path, backup.sizeBytes)

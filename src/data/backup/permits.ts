@@ -1,4 +1,7 @@
-/** Lets a node add to or read one repository for as long as its job runs. At other times, a worker reaches no repository. */
+/**
+ * Grants a node read or append access to one repository while its job runs. Outside a job, a worker has no access to
+ * any repository.
+ */
 import type { Duplex } from 'node:stream'
 import { permissionDenied } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
@@ -29,21 +32,29 @@ export class Permits {
     }
   }
 
-  /** Lets a node read the plan of its test, until the result is disposed. */
+  /** Lets a node read the plan of its restore test, until the result is disposed. */
   offerPlan(nodeId: string, plan: string): Disposable & { readonly token: string } {
     const token = newLocalId()
     this.#plans.set(token, { nodeId, plan })
     return { token, [Symbol.dispose]: () => void this.#plans.delete(token) }
   }
 
-  /** @throws permission-denied `no-permit` */
+  /**
+   * Returns the test plan that was offered to the node under this token.
+   *
+   * @throws permission-denied `no-permit`
+   */
   readPlan(token: string, nodeId: string): string {
     const offered = this.#plans.get(token)
     if (offered?.nodeId !== nodeId) throw permissionDenied('no-permit', 'this node has no permit for a test')
     return offered.plan
   }
 
-  /** Serves a connection until it ends. A permit works once. @throws permission-denied `no-permit` */
+  /**
+   * Serves a node's connection to its repository until the connection closes. Each permit can be used only once.
+   *
+   * @throws permission-denied `no-permit`
+   */
   async serve(token: string, nodeId: string, accept: () => Duplex): Promise<void> {
     const granted = this.#byToken.get(token)
     if (granted?.nodeId !== nodeId) throw permissionDenied('no-permit', 'this node has no permit for a backup')

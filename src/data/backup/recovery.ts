@@ -1,4 +1,7 @@
-/** `essaim backup restore --cluster`: brings a cluster back from its target. Each step can be repeated. */
+/**
+ * Implements `essaim backup restore --cluster`, which recovers a cluster from its backup target. Every step is
+ * idempotent, so the command can be run again.
+ */
 import { ImageNeed, StartRestoreRequest, UpdateBackupsRequest } from '../../../proto/gen/backup.ts'
 import { NodeState, type BackupRepository } from '../../../proto/gen/objects.ts'
 import type { ClusterRestoreRequest, RecoveryMessage } from '../../shared/api-types/backups.ts'
@@ -12,7 +15,7 @@ import {
   notFound,
   permissionDenied,
 } from '../../shared/base/errors.ts'
-import { AUTOMATION_PAUSED_TEXT } from '../../shared/base/restore-notices.ts'
+import { AUTOMATION_PAUSED_TEXT } from '../../shared/volumes/restore-notices.ts'
 import type { RestoreParameters } from './contract.ts'
 import { deriveSnapshotKey, parseRecoveryKey } from './keys.ts'
 import { restoreVolumes, type RestoreComponents } from './restores.ts'
@@ -24,14 +27,20 @@ import { checkReachable, parseTargetAddress } from './target/index.ts'
 
 export interface RecoveryComponents extends RestoreComponents, SavedImageComponents {
   readonly swarm: { restore(request: RestoreParameters): Promise<string> }
-  /** Returns the lists of backups in a file of `essaim swarm snapshot`. */
+  /** Reads the repositories and their backup lists from an `essaim swarm snapshot` file. */
   readRepositories(key: string, file: AsyncIterable<Uint8Array>): Promise<readonly BackupRepository[]>
 }
 
 const READY_POLL_MS = 100
 const READY_TIMEOUT_MS = 120_000
 
-/** Yields what was restored and what is missing. Throws if the cluster's state cannot be restored. */
+/**
+ * Restores the cluster's state, images and volumes. Yields a message for each item that was restored or is missing. A
+ * failure to restore the state is thrown.
+ *
+ * @throws invalid-argument `bad-restore`, `invalid-recovery-key`, `bad-backup-target`; not-found `no-backup`;
+ *   permission-denied `backup-key-wrong`; failed-precondition `already-in-swarm`; unavailable `backup-target`
+ */
 export async function* recoverCluster(
   components: RecoveryComponents,
   request: ClusterRestoreRequest & { readonly atMs: number },
@@ -71,7 +80,10 @@ export async function* recoverCluster(
   if ((await control.getBackups({}, signal)).automationPaused) yield { Warning: AUTOMATION_PAUSED_TEXT }
 }
 
-/** Only reads the target. The restored store marks the cluster as read-only by itself: see `countRestores`. */
+/**
+ * Starts a new cluster from a saved state, without writing to the target. The restored store itself marks the target as
+ * read-only for this cluster: see `countRestores`.
+ */
 async function restoreState(
   components: RecoveryComponents,
   request: ClusterRestoreRequest & { readonly atMs: number },
@@ -106,8 +118,10 @@ async function restoreState(
 }
 
 /**
- * Lists the states, the oldest first. One that was saved while the clock was ahead would count as the newest. If a later
- * state exists, that has its corrected date.
+ * Lists the saved states, oldest first.
+ *
+ * A state that was saved while the clock was ahead would wrongly sort as the newest. Its time is corrected from the
+ * backup list of a state that was saved later, if such a state exists.
  */
 async function listDatedStates(
   components: RecoveryComponents,
@@ -128,7 +142,10 @@ async function listDatedStates(
   return [...past, ...corrected].sort((a, b) => a.timeMs - b.timeMs)
 }
 
-/** An older state is the only way back if the newest one is damaged. So that one must not be needed. */
+/**
+ * Reads the backup lists from the newest readable state. Skips corrupt states, because restoring an older state must
+ * still work when the newest state is corrupt.
+ */
 async function readNewestLists(
   { readRepositories, workspace }: RecoveryComponents,
   session: TargetSession,
@@ -147,7 +164,10 @@ async function readNewestLists(
   return []
 }
 
-/** An older state lists neither the backups after it, nor which of its own have expired. The newest state does. */
+/**
+ * Updates the store's backup lists from the newest saved state. An older state that was restored lacks the later
+ * backups, and still lists backups that have since expired.
+ */
 async function listAllBackups(components: RecoveryComponents, signal: AbortSignal): Promise<void> {
   const { control, workspace } = components
   const { target, recoveryKey = '' } = (await control.getBackups({}, signal)).settings ?? {}
@@ -161,8 +181,11 @@ async function listAllBackups(components: RecoveryComponents, signal: AbortSigna
 }
 
 /**
- * The credentials in the backup may be out of date, and a directory is now on this node. Returns the time to restore, or 0
- * for the newest backups. The cluster remembers it, because the command may have to be run again.
+ * Stores the target from the request in the restored cluster. The saved credentials may be outdated, and a directory
+ * target is now on this node.
+ *
+ * Returns the time to restore, or 0 for the newest backups. This time is stored too, because the command may have to be
+ * run again.
  */
 async function useTarget(
   components: RecoveryComponents,

@@ -1,6 +1,8 @@
 /**
- * Runs restic, confined to the directory of its job. Both the files that it saves and the repository that it reads may be
- * hostile. It has no network and no credentials: it reaches its one repository through a `Gateway`.
+ * Runs restic in a sandbox that contains only the directory of its job. Neither the files that restic saves nor the
+ * repository that it reads are trusted.
+ *
+ * restic has no network and no credentials for the target. It accesses a single repository through a `Gateway`.
  */
 import { chown } from 'node:fs/promises'
 import type { Duplex, Readable } from 'node:stream'
@@ -17,17 +19,19 @@ export interface RepositoryAccess {
   connect(): Promise<Duplex>
 }
 
-interface Run extends Partial<Pick<ConfinedRequest, 'mounts' | 'rights'>> {
+interface Run extends Partial<Pick<ConfinedRequest, 'mounts' | 'privileges'>> {
   readonly args: readonly string[]
-  /** If it fails, restic is killed before it sees the end. */
+  /**
+   * restic's standard input. If it throws, restic is killed before it sees EOF, so that it saves no truncated stream.
+   */
   readonly input?: AsyncIterable<Buffer>
-  /** Without this, the end of the output is returned. */
+  /** Consumes restic's standard output. If omitted, the last part of the output is returned as text. */
   readonly read?: (output: Readable) => Promise<unknown>
 }
 
 /**
- * restic's backend `rclone:` speaks HTTP/2 with a program's standard input and output. This program connects them to
- * descriptor 3 instead.
+ * The program that restic runs in place of rclone. restic's `rclone:` backend speaks HTTP/2 over that program's
+ * standard input and output, and this script forwards both to the socket on file descriptor 3.
  */
 const BRIDGE = "bash -c 'cat <&3 & cat >&3; kill $!'"
 const OUTPUT_LENGTH = 1 << 20
@@ -37,6 +41,12 @@ const STREAM_FILE = '/data'
 const SUMMARY = z.object({ total_bytes_processed: z.number() })
 const SNAPSHOTS = z.array(z.object({ id: z.string(), time: z.string() }))
 
+/**
+ * Runs restic commands on one repository.
+ *
+ * @throws internal `program-failed`; failed-precondition `program-missing`; unavailable `node-unreachable`; the
+ *   signal's reason (from every method)
+ */
 export class Restic {
   readonly #repository: RepositoryAccess
   readonly #workspace: Workspace
@@ -52,14 +62,14 @@ export class Restic {
     await this.#run({ args: ['init'] })
   }
 
-  /** Saves a directory that does not change meanwhile. Returns the size of its files in bytes. */
+  /** Backs up a directory, and returns the size of its files in bytes. The directory must not change meanwhile. */
   saveDirectory(directory: string, tag: string): Promise<number> {
-    // `--force` reads every file. Otherwise restic would skip those whose size and times are the same as last time.
+    // `--force` reads every file. Otherwise restic would skip files whose size and timestamps are unchanged.
     const mounts = [{ source: directory, target: '/volume' }]
-    return this.#save(tag, { args: ['--force', '/volume'], mounts, rights: READ_FILES })
+    return this.#save(tag, { args: ['--force', '/volume'], mounts, privileges: READ_FILES })
   }
 
-  /** Returns the size of the stream in bytes. */
+  /** Backs up a stream as a single file, and returns its size in bytes. */
   saveStream(input: AsyncIterable<Buffer>, tag: string): Promise<number> {
     return this.#save(tag, { args: ['--stdin', '--stdin-filename', STREAM_FILE], input })
   }
@@ -74,16 +84,16 @@ export class Restic {
     await this.#run({
       args: ['restore', '--no-lock', '--target', '/restored', snapshotId],
       mounts: [{ source: directory, target: '/restored/volume', writable: true }],
-      rights: WRITE_FILES,
+      privileges: WRITE_FILES,
     })
   }
 
-  /** Passes a saved stream to `read`. What it has read is complete only if this resolves. */
+  /** Passes a saved stream to `read`. The data is known to be complete only when this method resolves. */
   async restoreStream(snapshotId: string, read: (stream: Readable) => Promise<unknown>): Promise<void> {
     await this.#run({ args: ['dump', '--no-lock', snapshotId, STREAM_FILE], read })
   }
 
-  /** Lists the snapshots, the oldest first. Only a repository that no worker can write to has true times. */
+  /** Lists the snapshots, oldest first. Their times can be trusted only if no worker can write to the repository. */
   async snapshots(): Promise<readonly { readonly id: string; readonly timeMs: number }[]> {
     const listed = SNAPSHOTS.parse(JSON.parse(await this.#run({ args: ['snapshots', '--no-lock', '--json'] })))
     return listed.map(({ id, time }) => ({ id, timeMs: Date.parse(time) })).sort((a, b) => a.timeMs - b.timeMs)
@@ -94,13 +104,17 @@ export class Restic {
     await this.#run({ args: ['check', '--no-lock', '--read-data'] })
   }
 
-  /** Frees the space of deleted snapshots. */
+  /**
+   * Frees the space of deleted snapshots.
+   *
+   * @throws data-loss `backup-damaged`
+   */
   async prune(): Promise<void> {
-    // If a piece of data is stored twice, restic deletes either copy without reading the other. A worker could add a
-    // false copy for that purpose.
+    // If a blob is stored twice, restic deletes one copy without checking the other. A worker could exploit this by
+    // uploading a corrupt duplicate, so verify the repository first.
     if (await this.#hasDuplicates())
       await this.verify().catch((error: unknown) => {
-        throw dataLoss('backup-damaged', `some data is stored twice, and may be damaged: ${messageOf(error)}`)
+        throw dataLoss('backup-damaged', `some data is stored twice, and may be corrupt: ${messageOf(error)}`)
       })
     await this.#run({ args: ['prune'] })
   }
@@ -116,11 +130,11 @@ export class Restic {
   }
 
   async #run(
-    { args, mounts = [], rights = asUser('backup'), input, read }: Run,
+    { args, mounts = [], privileges = asUser('backup'), input, read }: Run,
     prefix: string[] = [],
   ): Promise<string> {
     await using scratch = await this.#workspace.createDirectory()
-    if (rights.kind === 'user') await chown(scratch.path, rights.id, rights.id)
+    if (privileges.kind === 'user') await chown(scratch.path, privileges.id, privileges.id)
     using opened = new DisposableStack()
     const connection = opened.adopt(await this.#repository.connect(), (each) => each.destroy())
     const stop = new AbortController()
@@ -128,12 +142,12 @@ export class Restic {
       command: [...prefix, 'restic', '--repo', 'rclone:', '--option', `"rclone.program=${BRIDGE}"`, ...args],
       mounts: [{ source: scratch.path, target: '/tmp', writable: true }, ...mounts],
       env: { RESTIC_PASSWORD: this.#repository.password, RESTIC_CACHE_DIR: '/tmp/cache' },
-      rights,
+      privileges,
       socket: true,
       signal: AbortSignal.any([this.#signal, stop.signal]),
     })
     const socket = restic.socket as Duplex
-    // restic would repeat its requests for minutes.
+    // Kill restic when the connection is lost, because it would otherwise retry for minutes.
     const onClose = (): void => {
       if (!socket.readableEnded) stop.abort(unavailable('node-unreachable', 'the connection to the manager was lost'))
     }

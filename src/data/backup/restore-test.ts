@@ -1,4 +1,4 @@
-/** A node's part of a restore test: it restores backups into scratch directories, and starts their services on them. */
+/** Runs a restore test on a node: restores backups into scratch directories, and starts their services on that data. */
 import { mkdir } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { finished } from 'node:stream/promises'
@@ -26,25 +26,27 @@ interface Scene {
   readonly components: BackupNodeComponents
   readonly context: PeerContext
   readonly request: RestoreTestRequest
-  /** The directories of the volumes whose files are restored, by name. */
+  /** The scratch directories with the restored files, by volume name. */
   readonly directories: Map<string, string>
 }
 
 const MIB = 1 << 20
-/** restic needs about half of this, and so does a database with its default settings. */
+/**
+ * The minimum memory for a test. restic needs about half of it, and a database with default settings the other half.
+ */
 const LEAST_MEMORY_BYTES = 256 * MIB
-/** A test leaves this to the services of the node. */
+/** The memory that a test leaves free for the node's services. */
 const MEMORY_RESERVE_BYTES = 128 * MIB
 const POLL_MS = 1_000
-/** A server may listen, and only then find out that it cannot use its files. */
+/** Several consecutive polls must succeed, because a server may start listening before it finds its files unusable. */
 const STEADY_POLLS = 3
 const LOG_LINES = 4
 
 /**
- * Serves `backup.test`. Returns a result for each volume, in the order of the request.
+ * Handles `backup.test`. Returns a result for each volume, in the order of the request. A thrown error means that the
+ * test could not be run, and says nothing about the backups.
  *
- * @throws if the test could not be made, which says nothing about the backups: resource-exhausted `no-space` and
- * `no-memory`, a lost connection, a missing image
+ * @throws resource-exhausted `no-space`, `no-memory`; unavailable `node-unreachable`; the errors of an image pull
  */
 export async function testRestore(
   components: BackupNodeComponents,
@@ -63,13 +65,13 @@ export async function testRestore(
   const scene: Scene = { components, context, request, directories: new Map() }
   const results = new Map<string, TestResult>()
   for (const volume of volumes.filter(({ dump }) => !dump))
-    results.set(volume.name, await judge(scene, 'files', () => restoreFiles(scene, volume, scratch.path)))
+    results.set(volume.name, await runCheck(scene, 'files', () => restoreFiles(scene, volume, scratch.path)))
   for (const service of services) {
     const own = volumes.filter(({ name }) => Object.values(service.volumes).includes(name))
     const readName = service.volumes[service.reader?.mountTarget ?? '']
     const dumped = own.find(({ name, dump }) => dump && name === readName && !results.has(name))
     const files = own.filter(({ name, dump }) => !dump && results.get(name)?.error === '')
-    if (dumped) results.set(dumped.name, await judge(scene, 'dump', () => runService(scene, service, dumped)))
+    if (dumped) results.set(dumped.name, await runCheck(scene, 'dump', () => runService(scene, service, dumped)))
     else if (files.length === own.length) {
       const result = await testFiles(scene, service)
       if (result) for (const { name } of files) results.set(name, result)
@@ -77,7 +79,7 @@ export async function testRestore(
   }
   const reply: TestResult[] = []
   for (const volume of volumes)
-    reply.push(results.get(volume.name) ?? (await judge(scene, 'files', () => downloadDump(scene, volume))))
+    reply.push(results.get(volume.name) ?? (await runCheck(scene, 'files', () => downloadDump(scene, volume))))
   return reply
 }
 
@@ -91,8 +93,8 @@ function findSpareMemory(spec?: TaskSpec, database?: Database): number {
   throw resourceExhausted('no-memory', `the test needs ${needed} of memory, but the node can spare only ${spare}`)
 }
 
-/** Turns an error into a result, unless the backup is not its cause. */
-async function judge({ context }: Scene, kind: TestResult['kind'], work: () => Promise<void>): Promise<TestResult> {
+/** Runs one check, and returns its result. Rethrows errors that the backup cannot have caused. */
+async function runCheck({ context }: Scene, kind: TestResult['kind'], work: () => Promise<void>): Promise<TestResult> {
   try {
     await work()
     return { kind, error: '' }
@@ -104,7 +106,7 @@ async function judge({ context }: Scene, kind: TestResult['kind'], work: () => P
   }
 }
 
-/** The errors of restic, of the restore command and of the service. */
+/** The error codes that count as a failed test: failures of restic, of the restore command and of the service. */
 const FINDINGS = ['program-failed', 'restore-failed', 'silent-too-long']
 
 async function restoreFiles({ components, context, directories }: Scene, volume: TestedVolume, root: string) {
@@ -114,7 +116,9 @@ async function restoreFiles({ components, context, directories }: Scene, volume:
   await openRestic(components, volume.permit, context).restoreDirectory(volume.snapshotId, directory)
 }
 
-/** Checks the hashes of a dump whose service must not start. */
+/**
+ * Downloads and discards a dump, which makes restic verify its hashes. Used if the dump's service must not be started.
+ */
 function downloadDump({ components, context }: Scene, { permit, snapshotId }: TestedVolume): Promise<void> {
   return openRestic(components, permit, context).restoreStream(snapshotId, (dump) => finished(dump.resume()))
 }
@@ -123,8 +127,8 @@ function downloadDump({ components, context }: Scene, { permit, snapshotId }: Te
 async function testFiles(scene: Scene, service: TestedService): Promise<TestResult | undefined> {
   const database = findDatabase(service)
   if (database === undefined || (await hasFilesOf(database, [...findDirectories(scene, service).values()])))
-    return await judge(scene, 'service', () => runService(scene, service, undefined))
-  // The server would create an empty database, and be healthy.
+    return await runCheck(scene, 'service', () => runService(scene, service, undefined))
+  // The backup has no database files. Do not start the server, which would create an empty database and look healthy.
   const isAround = (outer: string, inner: string): boolean => `${inner}/`.startsWith(`${posix.resolve(outer)}/`)
   const isExpected = Object.keys(service.volumes).some((target) =>
     service.dataDirectories.some((directory) => isAround(target, directory)),
@@ -154,7 +158,10 @@ async function hasFilesOf({ files }: Database, directories: readonly string[]): 
   return found.size > 0
 }
 
-/** Runs the service until it is healthy. With a dump, it starts on empty volumes and reads the dump, as in a restore. */
+/**
+ * Runs the service in a temporary container until it is healthy. With a dump, the container starts on empty volumes and
+ * loads the dump, as in a real restore.
+ */
 async function runService(scene: Scene, service: TestedService, dumped: TestedVolume | undefined): Promise<void> {
   const { components, context, request } = scene
   const { clock, engine } = components
@@ -168,7 +175,8 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
   )
   using silence = new SilenceLimit(clock, request.maxSilenceMs)
   const signal = AbortSignal.any([context.signal, silence.signal])
-  // The engine, restic and the restore command explain their own errors.
+  // Add the service's log only to errors of the service. The engine, restic and the restore command explain their own
+  // errors.
   let awaitsService = false
   try {
     await engine.startContainer(id)
@@ -190,7 +198,8 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
     context.signal.throwIfAborted()
     const isLimitedByNode = spec.resources?.limits?.memoryBytes === memoryBytes
     const { OOMKilled, Error: cause } = (await engine.inspectBriefly(id)).State
-    // The engine names a cause only if the memory of all containers together has run out.
+    // The engine sets `cause` only if the memory that all containers share has run out, which is not the backup's
+    // fault.
     if (OOMKilled && (isLimitedByNode || cause !== ''))
       throw resourceExhausted('no-memory', 'the service has used up the memory that the node can spare')
     throw awaitsService ? await withLog(scene, id, error) : error
@@ -199,7 +208,11 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
   }
 }
 
-/** Waits until the service has been healthy for some time. A database must also accept clients. */
+/**
+ * Waits until the service is healthy in several consecutive polls. A database must also accept connections.
+ *
+ * @throws failed-precondition `restore-failed`
+ */
 export async function untilSteady(
   components: Pick<BackupNodeComponents, 'clock' | 'engine'>,
   id: string,
@@ -217,7 +230,7 @@ export async function untilSteady(
   await untilHealthy(components, id, signal)
 }
 
-/** Adds the service's last words to the error. */
+/** Returns an error that includes the last lines of the service's log. */
 async function withLog({ components: { engine }, context }: Scene, id: string, error: unknown): Promise<unknown> {
   const options = { stdout: true, stderr: true, follow: false, tail: LOG_LINES }
   let log = ''

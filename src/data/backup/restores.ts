@@ -1,4 +1,7 @@
-/** A manager's part of restoring volumes: it starts the operation, serves the backup to the node, and waits. */
+/**
+ * Restores volumes from a manager: starts the operation, serves the backup to the working node, and waits for the
+ * result.
+ */
 import { DumpReader, type StartedRestore, type StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import type { BackupChoice, BackupSettings, Volume } from '../../../proto/gen/objects.ts'
 import type { RestoredVolume } from '../../shared/api-types/backups.ts'
@@ -23,9 +26,10 @@ const POLL_MS = 250
 type Waiting = Pick<RestoreComponents, 'clock' | 'control'>
 
 /**
- * Resolves when the volumes have the data of their backups or restore points. The restore continues if the signal aborts.
+ * Restores volumes from backups or restore points, and resolves when the data is in place. Aborting the signal stops
+ * only the wait, not the restore.
  *
- * @throws failed-precondition `restore-failed`; the leader's refusal
+ * @throws failed-precondition `restore-failed`; the leader's error if it rejects the request
  */
 export async function restoreVolumes(
   components: Waiting,
@@ -36,7 +40,7 @@ export async function restoreVolumes(
   if (!request.dryRun) await awaitRestore(components, started, signal)
   return started.volumes.map(({ name, hostname, timeMs, keptAs, stack, warning, undoPoint }) => ({
     Name: name,
-    // A leader of the previous release names one node for all.
+    // A leader of the previous version returns a single hostname for all volumes.
     Node: hostname || started.hostname,
     Time: new Date(timeMs).toISOString(),
     KeptAs: keptAs,
@@ -59,13 +63,13 @@ async function awaitRestore(
   )
   const failure = ended.flatMap(({ failures }) => failures).find((each) => each.operationId === operationId)
   if (failure) {
-    // These were created for the restore, and have never had data.
-    for (const { id } of ended.filter(({ secretHash }) => secretHash === ''))
+    // Remove the volumes that were created for this restore, and have never had data.
+    for (const { id } of ended.filter(({ dataId }) => dataId === ''))
       await control.removeVolume({ reference: id, force: true }, signal)
     const names = volumes.map(({ name }) => name).join(', ')
     throw failedPrecondition('restore-failed', `cannot restore ${names}, nothing was changed: ${failure.reason}`)
   }
-  // The node puts the data in place after the commit, and then reports it.
+  // Wait for the node's report, because the node puts the data in place only after the commit.
   for (const { volumeId } of volumes)
     await until(volumeId, ({ former, sizeBytes }) => former.at(-1)?.released ?? sizeBytes >= 0)
 }
@@ -81,24 +85,31 @@ async function awaitVolume(
       const { volume } = await control.getRestore({ volumeId }, signal)
       if (volume && isDone(volume)) return volume
     } catch (error) {
-      // A change of the leader does not end the restore.
+      // Keep polling, because the restore continues across a leader election.
       if (!hasClass(error, 'unavailable')) throw error
     }
     await sleep(clock, POLL_MS, signal)
   }
 }
 
-/** Answers the working node of a restore. Other nodes get nothing. */
+/** Serves backups to the working node of a restore, and rejects requests from all other nodes. */
 export class RestoreServer {
   readonly #components: RestoreComponents
-  /** One stream per volume at a time, so that a worker cannot start any number of processes here. */
+  /**
+   * Allows one stream at a time per node and volume, so that a worker cannot start unlimited processes on this manager.
+   */
   readonly #streams = new KeyedQueue()
 
   constructor(components: RestoreComponents) {
     this.#components = components
   }
 
-  /** Serves `backup.restore`. */
+  /**
+   * Handles `backup.restore`: returns the repository's password, the manager that serves it, and the task that loads a
+   * dump.
+   *
+   * @throws permission-denied `no-permit`
+   */
   async describe(request: RequestOf<'backup.restore'>, context: PeerContext): Promise<ReplyOf<'backup.restore'>> {
     const { choice, settings, reader } = await this.#authorise(request, context)
     return {
@@ -108,7 +119,12 @@ export class RestoreServer {
     }
   }
 
-  /** Serves `backup.restore-stream`. */
+  /**
+   * Handles `backup.restore-stream`: gives the working node read access to the repository.
+   *
+   * @throws permission-denied `no-permit`; failed-precondition `backups-off`; not-found `no-backup`; unavailable
+   *   `backup-target`
+   */
   serve(request: RequestOf<'backup.restore'>, context: StreamContext): Promise<void> {
     const { signal } = context
     return this.#streams.run(`${context.caller.nodeId} ${request.volumeId}`, async () => {

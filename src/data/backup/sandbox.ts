@@ -1,4 +1,7 @@
-/** Reduces a service to what the temporary container of a restore or a test may use. Pure. */
+/**
+ * Reduces a service's spec to the settings that are safe in the temporary container of a restore or a restore test.
+ * Pure.
+ */
 import { ContainerSpec, Mount, MountType, TaskSpec, type Task } from '../../../proto/gen/objects.ts'
 import type { ContainerCreateRequest } from '../../shared/api-types/containers.ts'
 import { DEFAULT_CAPABILITIES } from '../../runtime/spec/index.ts'
@@ -10,12 +13,14 @@ export interface Sandbox {
   readonly memoryBytes: number
 }
 
-/** If the node runs out of memory nevertheless, the kernel kills the test first. */
+/** The highest OOM score adjustment, so that the kernel kills the test first if the node runs out of memory. */
 const KILL_FIRST = 1_000
 
 /**
- * Keeps the program, its settings, secrets and configs. Everything else is left out, also fields that are added to
- * services later: networks, host directories, devices, privileges and the log driver.
+ * Returns the spec for a test container, with only the program, its settings, secrets and configs.
+ *
+ * Networks, bind mounts, devices, privileges and the log driver are dropped. The kept fields are listed explicitly, so
+ * that fields added to services in the future are dropped too.
  */
 export function toSandboxSpec(
   spec: TaskSpec,
@@ -27,7 +32,8 @@ export function toSandboxSpec(
   const value = ContainerSpec.fromPartial({
     ...{ image, registryAuth, command, args, env, dir, user, groups, hostname, init, tty, openStdin },
     ...{ readOnly, healthCheck, secrets, configs, shmSizeBytes, capabilityDrop },
-    // A hardened service drops all capabilities, and adds some of the usual ones again.
+    // Keep added capabilities that are in the default set. A hardened service drops all capabilities and adds some
+    // back.
     capabilityAdd: container.capabilityAdd.filter((name) =>
       DEFAULT_CAPABILITIES.includes(`CAP_${name.toUpperCase().replace(/^CAP_/, '')}`),
     ),
@@ -38,7 +44,7 @@ export function toSandboxSpec(
   const { limits } = spec.resources ?? {}
   return TaskSpec.fromPartial({
     runtime: { $case: 'container', value },
-    // Only the names: see `withoutNetwork`.
+    // Keep only the aliases, which `withoutNetwork` maps to the loopback address.
     networks: spec.networks.map(({ aliases }) => ({ aliases })),
     resources: { limits: { ...limits, memoryBytes: Math.min(limits?.memoryBytes || Infinity, memoryBytes) } },
     logDriver: { name: 'json-file', options: { 'max-size': '1m', 'max-file': '2' } },
@@ -47,7 +53,7 @@ export function toSandboxSpec(
 
 function toScratchMount(mount: Mount, directories: Sandbox['directories']): Mount | undefined {
   const { type, target, readOnly } = mount
-  // These two hold no data of the host or of a service.
+  // tmpfs and image mounts are safe to keep, because they hold no data of the host or of a service.
   if (type === MountType.TMPFS || type === MountType.IMAGE) return mount
   if (type !== MountType.VOLUME) return undefined
   const source = directories.get(target)
@@ -56,7 +62,10 @@ function toScratchMount(mount: Mount, directories: Sandbox['directories']): Moun
     : Mount.fromPartial({ type: MountType.BIND, source, target, readOnly })
 }
 
-/** Takes all networks away. The task's own names still resolve, because health checks and servers connect to them. */
+/**
+ * Removes all networks from a container. The task's own names resolve to 127.0.0.1, because health checks and servers
+ * connect to them.
+ */
 export function withoutNetwork(request: ContainerCreateRequest, task: Task): ContainerCreateRequest {
   const Hostname = request.Hostname || 'essaim-restore'
   const aliases = task.spec?.networks.flatMap((network) => network.aliases) ?? []

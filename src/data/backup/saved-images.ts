@@ -3,7 +3,7 @@ import { ImageNeed } from '../../../proto/gen/backup.ts'
 import type { Backup } from '../../../proto/gen/objects.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
 import type { RecoveryMessage } from '../../shared/api-types/backups.ts'
-import { BUILT_PREFIX } from '../../shared/base/built-images.ts'
+import { BUILT_PREFIX } from '../../shared/releases/built-images.ts'
 import { messageOf, notFound, unlessNotFound } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import { findItem, repositoryOf } from './jobs.ts'
@@ -20,7 +20,12 @@ export interface SavedImageComponents {
 
 const withoutDigest = (reference: string): string => reference.split('@')[0] ?? ''
 
-/** Loads the missing images with this need. Among those with one name, the newest gets the name. */
+/**
+ * Restores the missing images of the category `need`, and yields a message for each. If several images have the same
+ * name, the newest image gets the tag.
+ *
+ * @throws the errors of `TargetSession.open`
+ */
 export async function* restoreImages(
   { control, images, workspace }: SavedImageComponents,
   need: ImageNeed,
@@ -48,7 +53,11 @@ export async function* restoreImages(
   }
 }
 
-/** Serves `backup.restore-image`. @throws not-found `no-backup` */
+/**
+ * Handles `backup.restore-image`: loads one image from its backup.
+ *
+ * @throws not-found `no-backup`; unavailable `backup-target`; internal `program-failed`
+ */
 export async function restoreImage(
   { control, images, workspace }: SavedImageComponents,
   reference: string,
@@ -61,7 +70,7 @@ export async function restoreImage(
     throw notFound('no-backup', `the image ${withoutDigest(reference)} has no backup`)
   await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
   await load(images, session, backup, signal)
-  // Any other name may lead to a newer image on another manager.
+  // Tag only images that Essaim has built. Any other tag may refer to a newer image on another manager.
   if (reference.startsWith(BUILT_PREFIX)) await maybeTag(images, reference)
 }
 
@@ -71,7 +80,7 @@ function load(images: Images, session: TargetSession, { snapshotId }: Backup, si
   )
 }
 
-/** The archive of an image that was saved by its digest has no name. */
+/** Tags a restored image, unless the tag exists. The archive of an image that was saved by digest contains no tag. */
 async function maybeTag(images: Images, reference: string): Promise<void> {
   const name = withoutDigest(reference)
   if (!has(images, name)) await images.tag(images.resolve(reference).id, name)

@@ -1,4 +1,4 @@
-/** Reads the backups of the cluster's state, and chooses the one for a given time. */
+/** Reads the backups of the cluster's state, and chooses the state to restore for a given time. */
 import { createReadStream, createWriteStream } from 'node:fs'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
@@ -13,10 +13,17 @@ export interface SavedState {
   readonly timeMs: number
 }
 
-/** The state follows the backup of a volume within this time, unless the upload is long. */
+/**
+ * The cluster's state is normally saved within this time after a volume is captured. A long upload can delay it
+ * further.
+ */
 const STATE_DELAY_MS = 15 * 60_000
 
-/** Downloads a state, and passes its encrypted file to `read`. */
+/**
+ * Downloads a state, and passes its encrypted file to `read`.
+ *
+ * @throws unavailable `backup-target`; internal `program-failed`
+ */
 export async function withStateFile<T>(
   session: TargetSession,
   workspace: Workspace,
@@ -33,11 +40,13 @@ export async function withStateFile<T>(
 }
 
 /**
- * Returns the newest state up to the time. But a state is saved just after its volumes, so the time of a volume's backup
- * means the state that follows it.
+ * Chooses the saved state for the time `atMs`, which is normally the newest state up to that time.
  *
- * @param states the oldest first
- * @param repositories as the newest state lists them
+ * A state is saved shortly after the volumes. If `atMs` lies between a volume backup and the state that belongs to it,
+ * this later state is chosen.
+ *
+ * @param states the saved states, oldest first
+ * @param repositories the backup lists from the newest state
  * @throws not-found `no-backup`
  */
 export function chooseState(
@@ -50,7 +59,7 @@ export function chooseState(
   const times = repositories.flatMap(({ volume, backups }) => (volume ? backups.map(({ timeMs }) => timeMs) : []))
   const isFollowed = ({ timeMs: stateMs }: SavedState): boolean =>
     times.some((ms) => ms <= atMs && (!before || (ms > before.timeMs && stateMs - ms <= STATE_DELAY_MS)))
-  // The earlier state may not know such a volume at all.
+  // If a volume got its first backup after the earlier state, that state may not contain the volume at all.
   const hasFirstBackup = ({ timeMs: stateMs }: SavedState): boolean =>
     repositories.some(({ volume, backups: [first] }) => {
       const isBetween = volume && first && first.timeMs <= atMs && first.timeMs > (before?.timeMs ?? 0)

@@ -1,4 +1,4 @@
-/** A manager's use of the target, for the length of one job. */
+/** A manager's connection to the backup target, for the duration of one job. */
 import { duplexPair } from 'node:stream'
 import type { BackupTarget } from '../../../proto/gen/objects.ts'
 import { dataLoss, failedPrecondition } from '../../shared/base/errors.ts'
@@ -8,7 +8,7 @@ import { Restic } from './restic.ts'
 import { openTarget, type Target } from './target/index.ts'
 import type { Workspace } from './workspace.ts'
 
-/** Names of repositories, as the manager has them (src/manager/backup/coverage.ts). */
+/** The repositories for the cluster's state and for images. The names must match src/manager/backup/coverage.ts. */
 export const STATE = 'cluster'
 export const IMAGES = 'images'
 
@@ -30,6 +30,11 @@ export class TargetSession implements AsyncDisposable {
     this.#cleanup = cleanup
   }
 
+  /**
+   * Opens the target. The caller must dispose of the session.
+   *
+   * @throws the errors of `openTarget`
+   */
   static async open(options: SessionOptions): Promise<TargetSession> {
     await using cleanup = new AsyncDisposableStack()
     const target = cleanup.use(await openTarget(options.target))
@@ -44,7 +49,11 @@ export class TargetSession implements AsyncDisposable {
     return derivePassword(this.#options.recoveryKey, repository)
   }
 
-  /** Runs `work` with a gateway. If the target has made it fail, throws the target's error. */
+  /**
+   * Runs `work` with a gateway to the repository.
+   *
+   * @throws unavailable `backup-target` instead of the error from `work`, if the target has failed
+   */
   async withGateway<T>(repository: string, access: GatewayAccess, work: (gateway: Gateway) => Promise<T>): Promise<T> {
     await using gateway = new Gateway(this.target, repository, access)
     return await work(gateway).catch((error: unknown) => {
@@ -52,7 +61,11 @@ export class TargetSession implements AsyncDisposable {
     })
   }
 
-  /** Runs `work` with restic on this node. */
+  /**
+   * Runs `work` with a restic that runs on this node.
+   *
+   * @throws the errors of `withGateway`
+   */
   withRestic<T>(
     repository: string,
     access: GatewayAccess,
@@ -71,14 +84,24 @@ export class TargetSession implements AsyncDisposable {
     })
   }
 
+  /**
+   * Returns true if the repository exists at the target.
+   *
+   * @throws data-loss `backup-damaged` if it has snapshots but no config file; unavailable `backup-target`
+   */
   async exists(repository: string): Promise<boolean> {
     if ((await this.target.size(`${repository}/config`)) !== undefined) return true
-    // rclone reports every error as a missing file, but a listing fails.
+    // rclone reports every error as a missing file. Confirm with a listing, which does fail on errors.
     if ((await this.snapshotIds(repository)).size === 0) return false
     throw dataLoss('backup-damaged', `the file ${repository}/config is missing at ${this.#options.target.url}`)
   }
 
-  /** Refuses a target without the repository that `enable` has created, such as a mount point without its disk. */
+  /**
+   * Checks that the target has the repository that `essaim backup enable` created. This detects, for example, a mount
+   * point whose disk is not mounted.
+   *
+   * @throws failed-precondition `backup-target-empty`; the errors of `exists`
+   */
   async requireEnabled(): Promise<void> {
     if (await this.exists(STATE)) return
     const advice = 'mount its disk, or start again with "essaim backup enable --to"'
@@ -88,21 +111,31 @@ export class TargetSession implements AsyncDisposable {
     )
   }
 
-  /** Creates the repository if it is missing, and removes stale locks. */
+  /**
+   * Creates the repository if it is missing, and removes stale locks.
+   *
+   * @throws internal `program-failed`; the errors of `exists`
+   */
   async prepare(repository: string): Promise<void> {
     if (await this.exists(repository)) {
       const isLocked = (await this.target.list(`${repository}/locks`)).length > 0
       if (isLocked) await this.withRestic(repository, 'manage', (restic) => restic.unlock())
       return
     }
-    // An interrupted `init` leaves a key, which would not fit the new repository.
+    // An interrupted `restic init` leaves a key that would not match the new repository, so old keys must be removed.
     const keys = await this.target.list(`${repository}/keys`)
-    // The target may have hidden all files a moment ago. Without its keys, no backup could ever be read again.
+    // Check again first, because the target may have failed briefly. Deleting the keys of an existing repository would
+    // make its backups permanently unreadable.
     if (keys.length > 0 && (await this.exists(repository))) return
     for (const { name } of keys) await this.target.remove(`${repository}/keys/${name}`)
     await this.withRestic(repository, 'manage', (restic) => restic.init())
   }
 
+  /**
+   * Returns the ids of the repository's snapshots.
+   *
+   * @throws unavailable `backup-target`
+   */
   async snapshotIds(repository: string): Promise<ReadonlySet<string>> {
     return new Set((await this.target.list(`${repository}/snapshots`)).map(({ name }) => name))
   }

@@ -1,4 +1,4 @@
-/** `essaim backup enable`: checks a target, and stores the settings. */
+/** Implements `essaim backup enable`. */
 import { lookup } from 'node:dns/promises'
 import { UpdateBackupsRequest } from '../../../proto/gen/backup.ts'
 import { BackupTarget } from '../../../proto/gen/objects.ts'
@@ -23,6 +23,12 @@ export interface SettingsComponents {
 const REMOTE_FILESYSTEMS = /^(nfs|cifs|smb|ceph|fuse$|lustre|afs|v9fs)/
 const STAT_TIMEOUT_MS = 30_000
 
+/**
+ * Checks the target, creates its first repository if necessary, and stores the backup settings.
+ *
+ * @throws invalid-argument `bad-backup-setting`, `bad-backup-target`; failed-precondition `backup-target-taken`;
+ *   unavailable `backup-target`
+ */
 export async function enableBackups(
   components: SettingsComponents,
   request: BackupEnableRequest,
@@ -38,7 +44,7 @@ export async function enableBackups(
   if (current !== undefined && Object.keys(given).length === 0)
     return control.updateBackups(change, signal).then(() => ({}))
   const target = await locate(components, await toTarget(given, current), signal)
-  // The key is stored before it is used, so that an interruption leaves no repository that nobody can open.
+  // Store the key before using it, so that an interruption cannot leave a repository whose key is lost.
   const keyOnly = UpdateBackupsRequest.fromPartial({ recoveryKey: createRecoveryKey(systemRandom) })
   const recoveryKey = (await control.updateBackups(keyOnly, signal)).settings?.recoveryKey ?? ''
   await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
@@ -64,7 +70,12 @@ function takenError({ url }: BackupTarget): Error {
   return failedPrecondition('backup-target-taken', `${url} has the backups of another cluster; ${advice}`)
 }
 
-/** Credentials that are not given stay, but they are never sent to another URL. */
+/**
+ * Builds the target's settings from a request. Omitted credentials keep their current values only if the URL is
+ * unchanged, so that they are never sent to another server.
+ *
+ * @throws invalid-argument `bad-backup-target`; unavailable `backup-target`
+ */
 export async function toTarget(given: BackupTargetRequest, current?: BackupTarget): Promise<BackupTarget> {
   const url = given.URL ?? current?.url
   if (url === undefined) throw invalidArgument('bad-backup-target', 'a backup target is required: --to URL')
@@ -90,7 +101,12 @@ export async function toTarget(given: BackupTargetRequest, current?: BackupTarge
   }
 }
 
-/** Notes which manager has the target's directory, and whether the target is on a node of the cluster. */
+/**
+ * Returns the target with its location. `nodeId` is set if only this manager can reach the target, and `onNode` if the
+ * backups are stored on a node of the cluster.
+ *
+ * @throws invalid-argument `bad-backup-target`; unavailable `backup-target`
+ */
 export async function locate(
   { control, nodeId }: SettingsComponents,
   target: BackupTarget,
@@ -105,13 +121,16 @@ export async function locate(
   const addresses = ((await lookup(address.host, { all: true }).catch(ignoreFailedLookup)) ?? []).map(
     (found) => found.address,
   )
-  // Only this manager would find the same server at a loopback address.
+  // A loopback address would lead to a different server on each manager, so only this manager may use it.
   if (addresses.some((each) => /^(127\.|::1$)/.test(each))) return { ...target, nodeId: nodeId(), onNode: own }
   const node = nodes.find(({ status }) => addresses.includes(status?.address ?? ''))
   return { ...target, nodeId: '', onNode: node?.description?.hostname ?? '' }
 }
 
-/** Looks at the nearest directory that exists. Another process does it, because a file server may hang. */
+/**
+ * Returns true if the path, or its nearest existing parent, is on a network file system. The check runs in a child
+ * process, because a file server may hang.
+ */
 async function isRemote(path: string): Promise<boolean> {
   const script = 'until stat --file-system --format=%T "$1"; do set -- "$(dirname "$1")"; done'
   const { stdout } = await runProgram('sh', ['-c', script, 'sh', path], { timeoutMs: STAT_TIMEOUT_MS })

@@ -1,4 +1,4 @@
-/** Ends work that makes no progress. */
+/** An idle timeout, which aborts work that makes no progress. */
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { deadlineExceeded } from '../../shared/base/errors.ts'
 import { formatDuration } from '../../shared/base/units.ts'
@@ -14,12 +14,16 @@ export class SilenceLimit implements Disposable {
     this.#limitMs = limitMs
   }
 
-  /** Aborts with deadline-exceeded `silent-too-long`. */
+  /** The signal that aborts with deadline-exceeded `silent-too-long` when the timeout expires. */
   get signal(): AbortSignal {
     return this.#expired.signal
   }
 
-  /** Starts counting from zero. @param problem what to say at the limit: "the dump command has printed nothing" */
+  /**
+   * Starts or restarts the timer.
+   *
+   * @param problem the start of the error message, such as "the dump command has printed nothing"
+   */
   start(problem: string): void {
     this.stop()
     this.#timer = this.#clock.after(this.#limitMs, () => {

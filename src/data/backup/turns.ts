@@ -8,41 +8,51 @@ export interface JobPlan {
   readonly repositories: readonly string[]
   /** The node that does the work. */
   readonly nodeId?: string | undefined
-  /** A command of a service decides how long the job takes. */
+  /** True if the job runs a service's dump command, which can take arbitrarily long. */
   readonly hasDump?: boolean
   /** See `Backup.extra`. */
   readonly extra?: boolean | undefined
 }
 
 export interface Turn extends Disposable {
-  /** True once a long dump has let the other jobs pass. */
+  /** True once a slow dump has released its node and its concurrency slot to other jobs. */
   readonly isAside: boolean
 }
 
-/** Each job needs about 100 MB on the manager, for rclone or restic. */
-const JOBS_AT_ONCE = 3
-/** After this time, a dump continues beside the other jobs, because it may hang. */
+/** Concurrency is limited because each job needs about 100 MB of memory on the manager, for rclone or restic. */
+const MAX_CONCURRENT_JOBS = 3
+/**
+ * After this time, a running dump releases its node and its concurrency slot, so that a hung dump blocks no other job.
+ */
 const DUMP_TURN_MS = 10_000
-/** Further dumps keep their turn. */
+/** At most this many dumps run without a concurrency slot. Additional dumps keep their slots. */
 const DUMPS_ASIDE = 8
 
 /**
- * - One job at a time changes or verifies a repository, and a node saves one group at a time.
- * - One test runs at a time. It only reads, so it waits for no save, and no save waits for it. A prune does.
+ * Schedules jobs by these rules:
+ * - Only one job at a time changes or verifies a repository.
+ * - A node saves only one group of volumes at a time.
+ * - Only one restore test runs at a time. A test only reads, so it can overlap with a save, but not with a prune of the
+ *   same repository.
  *
- * Every job takes its locks in the order of `take`, which prevents a deadlock.
+ * All jobs acquire their locks in the same order, in `take`, which prevents deadlocks.
  */
 export class Turns {
   readonly #clock: Clock
   readonly #queues = new KeyedQueue()
-  readonly #limit = pLimit(JOBS_AT_ONCE)
+  readonly #limit = pLimit(MAX_CONCURRENT_JOBS)
   #aside = 0
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  /** Waits until the job may run. @param onAside is called when a dump lets the other jobs pass */
+  /**
+   * Waits until the job may run. Disposing of the result releases the job's locks.
+   *
+   * @param onAside called when a slow dump releases its concurrency slot
+   * @throws the signal's reason
+   */
   async take(plan: JobPlan, signal: AbortSignal, onAside: () => void = () => undefined): Promise<Turn> {
     const { kind, nodeId } = plan
     const repositories = plan.repositories.toSorted()
@@ -72,7 +82,7 @@ export class Turns {
   }
 }
 
-/** Waits for a place in a queue, and keeps it until the result is disposed. */
+/** Waits for its turn in a queue, and holds that turn until the result is disposed. */
 async function hold(enqueue: (task: () => Promise<void>) => Promise<void>, signal: AbortSignal): Promise<Disposable> {
   const reached = Promise.withResolvers<undefined>()
   const released = Promise.withResolvers<undefined>()

@@ -1,4 +1,4 @@
-/** Temporary directories of backups and restores, on the disk of the volumes. */
+/** Manages the temporary directories of backups and restores. They are on the same disk as the volumes. */
 import { mkdir, mkdtemp } from 'node:fs/promises'
 import { join } from 'node:path'
 import { bestEffort } from '../../shared/base/best-effort.ts'
@@ -16,7 +16,7 @@ export class Workspace {
     this.#root = root
   }
 
-  /** Deletes what an earlier process has left, in the background. */
+  /** Deletes, in the background, the directories that a previous process has left. */
   clean(): void {
     this.#cleaned = bestEffort('delete the files of earlier backups', () => deleteTree(this.#root))
   }

@@ -1,4 +1,4 @@
-/** Checks a database before its task is ready, and reports where running tasks have their data. */
+/** Checks a task's database before the task becomes ready, and reports the data locations of running tasks. */
 import { isDeepStrictEqual } from 'node:util'
 import { DataPlace, type Task } from '../../../proto/gen/objects.ts'
 import type { PlaceReport } from '../../../proto/gen/volumes.ts'
@@ -6,7 +6,7 @@ import type { ContainerData } from '../../engine/contract.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import { mayHang } from '../../runtime/file-jobs/index.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { SELF_UPGRADE_LABEL } from '../../shared/base/database-upgrades.ts'
+import { SELF_UPGRADE_LABEL } from '../../shared/releases/database-upgrades.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -23,10 +23,18 @@ export interface GuardComponents {
   report(report: PlaceReport, signal: AbortSignal): Promise<unknown>
 }
 
-/** A new server creates its files within seconds. The pause between two looks doubles from the first value to the second. */
+/**
+ * The polling interval starts short, because a new server creates its files within seconds. It then doubles up to the
+ * maximum below.
+ */
 const FIRST_PAUSE_MS = 250
 const LONGEST_PAUSE_MS = 60_000
 
+/**
+ * Wraps an executor with the database check and the reports of data locations.
+ *
+ * @throws failed-precondition `database-version`, `database-missing` (from a controller's `prepare` and `start`)
+ */
 export function withDataGuard(executor: Executor, components: GuardComponents): Executor {
   return {
     leftovers: () => executor.leftovers(),
@@ -44,7 +52,7 @@ function withCheck(controller: TaskController, task: Task, components: GuardComp
     ...controller,
     async prepare(signal) {
       await controller.prepare(signal)
-      // A plugin may give its volume only after the old task has stopped. The start then checks it.
+      // A plugin may provide its volume only after the old task has stopped. In that case, `start` does the check.
       // eslint-disable-next-line essaim/no-discarded-errors -- `start` repeats the check, and throws
       const data = hasPassed ? undefined : await findData().catch(() => undefined)
       if (data === undefined) return
@@ -65,7 +73,11 @@ interface Start {
   readonly data: ContainerData
 }
 
-/** @throws failed-precondition `database-version`, `database-missing` */
+/**
+ * Checks that the server will find the database of its slot, and that it can open the files.
+ *
+ * @throws failed-precondition `database-version`, `database-missing`
+ */
 async function checkDatabase(components: GuardComponents, start: Start, signal: AbortSignal): Promise<void> {
   const { task, earlier } = start
   const { server } = start.data
@@ -85,17 +97,20 @@ async function checkDatabase(components: GuardComponents, start: Start, signal: 
   }
   if (task.serviceAnnotations?.labels[SELF_UPGRADE_LABEL] !== 'true')
     throw failedPrecondition('database-version', formatOtherVersion({ ...(found ?? earlier), program }))
-  // Such an image may also move the files within their volume.
+  // An image that upgrades the files itself may also move them, so only require the same volume.
   const keepsSource = server.paths.some((path) => locateDirectory(task.spec, path)?.mount.source === earlier.source)
   if (found === undefined && !keepsSource)
     throw failedPrecondition('database-missing', formatMissingDatabase(task, earlier, server.paths))
 }
 
-/** Returns the major version of the image's PostgreSQL, if it is known and the image has no server for these files. */
+/**
+ * Returns the major version of PostgreSQL in the task's image, if the image cannot open files of the version `files`.
+ * Returns undefined if it can, or if either version is unknown.
+ */
 async function findOtherVersion(components: GuardComponents, task: Task, files: string, signal: AbortSignal) {
   if (files === '') return undefined
   const { Image, Config } = await components.engine.inspect(containerName(task))
-  // The official images say it, so an ordinary restart needs no further container.
+  // The official images declare their version, so an ordinary restart needs no temporary container.
   if (Config.Env.includes(`PG_MAJOR=${files}`)) return undefined
   const versions = await listServerVersions(components, { image: Image, userNamespace: userNamespaceOf(task) }, signal)
   return versions.includes(files) ? undefined : versions[0]
@@ -108,14 +123,17 @@ function withReports(controller: TaskController, task: Task, components: GuardCo
     ...controller,
     async wait(signal) {
       const ended = new AbortController()
-      // It rejects only when its pause is aborted.
+      // `keepReporting` rejects only when the signal aborts its sleep.
       void whenSettled(keepReporting(components, task, ended.signal))
       return await controller.wait(signal).finally(() => ended.abort())
     },
   }
 }
 
-/** Reports each change, and then once a minute: the leader may have ignored a report, or was restored from a backup. */
+/**
+ * Reports the task's data locations whenever they change, and repeats the report every minute. The leader may have
+ * ignored an earlier report, or its store may have been restored from a backup.
+ */
 async function keepReporting(components: GuardComponents, task: Task, signal: AbortSignal): Promise<void> {
   const { clock, engine, logger } = components
   let reported: readonly DataPlace[] = []
@@ -134,7 +152,10 @@ async function keepReporting(components: GuardComponents, task: Task, signal: Ab
   }
 }
 
-/** Returns the task's writable directories on this node's own disks. One that is declared as a volume has that volume's name. */
+/**
+ * Returns the task's writable host directories on this node's local disks. A directory that is declared as a volume
+ * with the `bind` option is listed under the volume's name.
+ */
 function listOwnDirectories({ spec }: Task, { hostDirectories }: ContainerData): readonly string[] {
   const declared = listDataMounts(spec).filter(({ readOnly, volume }) => {
     const { o: options = '', device = '' } = volume?.driverOptions ?? {}
@@ -145,10 +166,10 @@ function listOwnDirectories({ spec }: Task, { hostDirectories }: ContainerData):
 
 function toPlaces(task: Task, data: ContainerData): readonly DataPlace[] {
   const { server } = data
-  // Among several, the server's own database is not known.
+  // If there are several databases, report none, because it is unknown which of them the server uses.
   const databases =
     server?.databases.length === 1 ? server.databases.map((each) => ({ ...each, kind: server.kind })) : []
-  // The task of a global service never changes its node.
+  // Host directories only tie a task to its node, and the task of a global service never changes nodes anyway.
   const directories = task.slot === 0 ? [] : listOwnDirectories(task, data).map((source) => ({ source }))
   return [...databases, ...directories].map((place) => DataPlace.create(place))
 }

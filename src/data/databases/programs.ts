@@ -9,14 +9,16 @@ export interface TemporaryContainer extends AsyncDisposable {
 }
 
 const MAX_OUTPUT_LENGTH = 4_096
-/** An image whose program does not answer in this time has no known version. */
+/** The timeout for `postgres --version`. If it expires, the image's version is treated as unknown. */
 const VERSION_TIMEOUT_MS = 60_000
 const VERSION_MEMORY_BYTES = 256 * 2 ** 20
-/** Some images have several versions, and choose by the files. */
+/**
+ * Prints every installed server version. Some images contain several, and run the version that matches the data files.
+ */
 const PRINT_VERSIONS =
   'for server in postgres /usr/lib/postgresql/*/bin/postgres /usr/pgsql-*/bin/postgres; do "$server" --version; done 2>/dev/null'
 
-/** Creates a container that is removed with the result, or at the next start of essaimd. */
+/** Creates a container that is removed when the result is disposed, or at the next start of essaimd. */
 export async function createTemporary(engine: ContainerEngine, options: CreateOptions): Promise<TemporaryContainer> {
   const LogConfig = { Type: 'json-file', Config: { 'max-size': '1m', 'max-file': '2' } }
   const request = { ...options.request, HostConfig: { ...options.request.HostConfig, LogConfig } }
@@ -24,7 +26,7 @@ export async function createTemporary(engine: ContainerEngine, options: CreateOp
   return { id, [Symbol.asyncDispose]: () => engine.remove(id, { force: true, volumes: true }) }
 }
 
-/** Returns the end of what a container has printed. */
+/** Returns the last `tail` lines of a container's output, cut to `MAX_OUTPUT_LENGTH` characters. */
 export async function readOutput(
   engine: ContainerEngine,
   id: string,
@@ -37,7 +39,10 @@ export async function readOutput(
   return text.trim()
 }
 
-/** Returns the major versions of the PostgreSQL servers in an image, the default one first. Without a shell, none. */
+/**
+ * Returns the major versions of the PostgreSQL servers in an image, with the default version first. Returns an empty
+ * list if the image has no shell.
+ */
 export async function listServerVersions(
   { engine, clock }: { readonly engine: ContainerEngine; readonly clock: Clock },
   { image, userNamespace }: { readonly image: string } & Pick<CreateOptions, 'userNamespace'>,

@@ -1,10 +1,17 @@
-/** Says why a database server does not start, and what to do. `docker service ps` shows the first 30 characters. */
+/**
+ * Formats the messages that explain why a database server is not started, and how to fix that. Each message begins with
+ * the problem, because `docker service ps` shows only the first 30 characters.
+ */
 import type { DataPlace, Task } from '../../../proto/gen/objects.ts'
-import { SELF_UPGRADE_LABEL } from '../../shared/base/database-upgrades.ts'
+import { SELF_UPGRADE_LABEL } from '../../shared/releases/database-upgrades.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { locateDirectory } from '../../shared/service-spec/data-mounts.ts'
 
-/** @param paths where the server would look, in its container */
+/**
+ * Formats the message for a server that would not find the database of its slot.
+ *
+ * @param paths the server's data directories, as paths in its container
+ */
 export function formatMissingDatabase(task: Task, earlier: DataPlace, paths: readonly string[]): string {
   const isElsewhere = earlier.source.startsWith('/') && earlier.nodeId !== task.nodeId
   const isSamePlace =
@@ -33,7 +40,11 @@ function formatConsent({ serviceAnnotations }: Task): string {
   return `${inRelease}run "essaim service update --label-add essaim.volume.move=empty ${name}"`
 }
 
-/** @param files their place and major version, and the major version of the image's program */
+/**
+ * Formats the message for data files of another major version of PostgreSQL.
+ *
+ * @param files the location and major version of the files; `program` is the major version of the image's server
+ */
 export function formatOtherVersion(
   files: Pick<DataPlace, 'source' | 'version'> & { readonly program: string },
 ): string {

@@ -1,4 +1,4 @@
-/** Keeps a restore from stopping a running database for files that it cannot open. */
+/** Keeps a restore from replacing the files of a running database with files that its server cannot open. */
 import type { DataPlace } from '../../../proto/gen/objects.ts'
 import { readPostgresVersion, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { ClusterDisk } from '../../runtime/volume/index.ts'
@@ -11,14 +11,19 @@ const ADVICE =
   'to use this data, scale the service to 0, restore, and deploy the version of that time; ' +
   '"essaim stack rollback --data" does all that for a recent release'
 
-/** Reads the restored files, because a backup does not record their version. @throws failed-precondition `database-version` */
+/**
+ * Checks that the running server could open the staged files of a restore. Inspects the files themselves, because a
+ * backup does not record their version.
+ *
+ * @throws failed-precondition `database-version`
+ */
 export async function checkRestoredFiles(
   { clock, disk }: { readonly clock: Clock; readonly disk: Pick<ClusterDisk, 'find'> },
   { volume, operation, staged }: VolumeJob,
 ): Promise<void> {
   const { database, name } = volume
   const isRestore = operation.kind?.$case === 'point' || operation.kind?.$case === 'restore'
-  // A release changes the server together with its files.
+  // A restore that belongs to a release is not checked, because the release replaces the server along with its files.
   if (!isRestore || operation.releaseId !== undefined || operation.fenced || database === undefined) return
   const live = disk.find(name)
   const isServed = live

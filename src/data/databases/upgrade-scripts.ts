@@ -1,11 +1,14 @@
 /**
- * The shell scripts of an upgrade. Each is the only program of a temporary container without a network. Both containers
- * mount `SHARED_DIRECTORY`, which has the servers' sockets. The arguments are the service's own options for the server.
+ * The shell scripts of a PostgreSQL upgrade.
  *
- * They need only a POSIX shell, tar and PostgreSQL's own programs, so that they also run in images of Alpine.
+ * The old and the new server each run from a script, in a temporary container without a network. Both containers mount
+ * `SHARED_DIRECTORY`, which holds the servers' sockets. A script's arguments are the server options from the service's
+ * spec.
+ *
+ * The scripts need only a POSIX shell, tar and PostgreSQL's own programs, so they also run in Alpine images.
  */
 export const SHARED_DIRECTORY = '/essaim-upgrade'
-/** The old server creates this file in the shared directory when it takes connections. */
+/** The old server's script creates this file in the shared directory once the server accepts connections. */
 export const READY_FILE = 'ready'
 /** If the shared directory has this file, only the schema is transferred. */
 export const REHEARSAL_FILE = 'rehearsal'
@@ -41,7 +44,7 @@ serve() {
 }
 `
 
-/** Serves a copy of the old files until its container is removed. */
+/** Runs the old server on a copy of the old files, until the container is removed. */
 export const SERVE_OLD = String.raw`${COMMON}
 cd "$PGDATA"
 [ ! -e standby.signal ] && [ ! -e recovery.conf ] || fail 'the server is a standby of another one'
@@ -70,10 +73,13 @@ touch $shared/${READY_FILE}
 wait $server
 `
 
-/** `FirstNormalObjectId` in PostgreSQL's source. A dump skips the system's schemas, also if a user has tables there. */
+/**
+ * `FirstNormalObjectId` in PostgreSQL's source. User tables are identified by OID instead of by schema, because a dump
+ * skips the system schemas even if a user has created tables there.
+ */
 const FIRST_USER_OID = 16_384
 
-/** One line for each role and database. */
+/** Prints one line for each role and each database. */
 const DESCRIBE_SERVER = `
 SELECT line FROM (
   SELECT format('role %s %s', rolname, md5(concat(rolpassword, rolsuper, rolcanlogin))) FROM pg_authid WHERE rolname !~ '^pg_'
@@ -81,7 +87,10 @@ SELECT line FROM (
   SELECT format('database %s %s %s', datname, pg_encoding_to_char(encoding), datcollate) FROM pg_database
 ) AS lines (line) ORDER BY line COLLATE "C"`
 
-/** One line for each extension, table and sequence of a database. `DESCRIBE_EXTENSIONS` has the tables of extensions. */
+/**
+ * Prints one line for each extension, table and sequence of a database. Tables that belong to extensions are covered by
+ * `DESCRIBE_EXTENSIONS`.
+ */
 const DESCRIBE_DATABASE = String.raw`
 SELECT 'extension', extname FROM pg_extension ORDER BY extname;
 SELECT 'large objects', count(*) FROM pg_largeobject_metadata;
@@ -93,10 +102,12 @@ SELECT format('SELECT %L, %s FROM ONLY %I.%I', concat_ws('.', current_database()
   ORDER BY nspname, relname \gexec`
 
 /**
- * Prints `ROWS|USER_ROWS|NAME` for the tables of extensions, which pg_dump skips unless the extension registers them.
+ * Prints `ROWS|USER_ROWS|NAME` for the tables of extensions. pg_dump skips such a table unless its extension registers
+ * it.
  *
- * What an extension installs may change with its version. So the transaction that has written a row tells whether it is a
- * user's. An empty table counts only if it was added later, as a queue of pgmq is.
+ * The rows that an extension installs may differ between versions. A row therefore counts as user data only if it was
+ * not written by a transaction that installed the extension. An empty table is listed only if it was added after the
+ * installation, such as a pgmq queue.
  */
 const DESCRIBE_EXTENSIONS = String.raw`
 SELECT format('SELECT count(*), count(*) FILTER (WHERE %L AND xmin::text <> ALL (%L)), %L FROM ONLY %s HAVING count(*) > 0 OR %L',
@@ -111,7 +122,10 @@ SELECT format('SELECT count(*), count(*) FILTER (WHERE %L AND xmin::text <> ALL 
       ) AS installers) AS facts
   WHERE classid = 'pg_class'::regclass AND deptype = 'e' AND relkind IN ('r', 'p') AND NOT (is_dumped AND :rehearsal) \gexec`
 
-/** Creates the new files, fills them from the old server, and compares both. Its last lines say why it has failed. */
+/**
+ * Initialises the new data directory, loads a dump of the old server, and compares the two servers. On failure, the
+ * last lines of the output give the reason.
+ */
 export const FILL_NEW = String.raw`${COMMON}
 PGUSER=$(cat $shared/superuser)
 export PGUSER
@@ -185,7 +199,10 @@ kill -INT $server
 wait $server
 `
 
-/** Gives the directory to the image's user, as the official entrypoint does, and then runs its arguments as that user. */
+/**
+ * Makes the user `postgres` the owner of the data directory, as the official entrypoint does, and then runs the
+ * script's arguments as that user.
+ */
 export const AS_SERVER_USER = String.raw`
 set -e
 mkdir -p "$PGDATA"

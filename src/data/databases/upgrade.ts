@@ -1,4 +1,4 @@
-/** Takes the files of PostgreSQL to a new major version, as an operation on their volume. */
+/** Upgrades PostgreSQL's data files to a new major version, as an operation on their volume. */
 import assert from 'node:assert/strict'
 import { chmod, chown, lstat, mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -12,7 +12,7 @@ import { sleep } from '../../shared/base/clock.ts'
 import { failedPrecondition, hasCode, ignoreErrno } from '../../shared/base/errors.ts'
 import { locateDirectory } from '../../shared/service-spec/data-mounts.ts'
 import type { VolumeJob, VolumeOperator } from '../../worker/volumes/contract.ts'
-import { copyVolumes, toWanted, type CaptureComponents } from '../backup/capture.ts'
+import { copyVolumes, toExpectedVolume, type CaptureComponents } from '../backup/capture.ts'
 import { describeContainer, untilHealthy, type DumpComponents } from '../backup/dump.ts'
 import type { Workspace } from '../backup/workspace.ts'
 import { createTemporary, listServerVersions, readOutput } from './programs.ts'
@@ -29,29 +29,29 @@ export interface UpgradeComponents extends DumpComponents, Pick<CaptureComponent
 
 const POLL_MS = 250
 const STOP_SECONDS = 600
-/** As for the restore point of a new database image. */
+/** The same limit as for the restore point that is taken before a database gets a new image. */
 const MAX_PAUSE_MS = 10_000
 const LAST_LINES = 3
-/** The log of the transfer. See `max_wal_size` in the script. */
+/** The space for the write-ahead log during the transfer. See `max_wal_size` in `FILL_NEW`. */
 const LOG_BYTES = 300 * 2 ** 20
 
 /** The old or the new server. */
 interface Server {
   readonly container: CreateOptions
   readonly version: string
-  /** Its options. */
+  /** The server's command-line options. */
   readonly args: readonly string[]
-  /** Where it mounts the volume, and where it has its files, in its container. */
+  /** The volume's mount point in the container. `path` is the data directory in the container. */
   readonly target: string
   readonly path: string
-  /** Where it has its files within the volume; '' for the top. */
+  /** The data directory relative to the volume's root; '' for the root itself. */
   readonly directory: string
 }
 
 interface Upgrade {
   readonly from: Server
   readonly to: Server
-  /** The volume's current files, and their size. */
+  /** The host path of the volume's current files. `bytes` is their size. */
   readonly source: string
   readonly bytes: number
 }
@@ -59,15 +59,20 @@ interface Upgrade {
 interface Scratch extends AsyncDisposable {
   /** The directory for a copy of the old files. */
   readonly copy: string
-  /** Both servers mount it at `SHARED_DIRECTORY`. */
+  /** The directory that both containers mount at `SHARED_DIRECTORY`. */
   readonly shared: string
 }
 
 const refuse = (why: string): Error => failedPrecondition('upgrade-failed', why)
 
+/**
+ * Creates the volume operator that upgrades a PostgreSQL database.
+ *
+ * @throws failed-precondition `upgrade-failed`; resource-exhausted `no-space` (from `prepare` and `finish`)
+ */
 export function createUpgradeOperator(components: UpgradeComponents): VolumeOperator {
   return {
-    // Everything that can be known while the old server runs is checked here.
+    // Check as much as possible while the old server still runs, so that a failure causes no downtime.
     async prepare(job) {
       const upgrade = await examine(components, job)
       if (upgrade === undefined) {
@@ -96,13 +101,18 @@ export function createUpgradeOperator(components: UpgradeComponents): VolumeOper
   }
 }
 
-/** Returns undefined if the files have the new version already. @throws failed-precondition `upgrade-failed` */
+/**
+ * Inspects both images and the volume's files, and returns the upgrade to perform. Returns undefined if the files
+ * already have the new version.
+ *
+ * @throws failed-precondition `upgrade-failed`
+ */
 async function examine(components: UpgradeComponents, job: VolumeJob): Promise<Upgrade | undefined> {
   const { volume, signal } = job
   const plan = await components.getPlan(volume.id, signal)
   assert(plan.from !== undefined && plan.to !== undefined)
   const live = components.disk.find(volume.name)
-  if (live?.dataId !== volume.secretHash) throw refuse(`the node does not have the data of ${volume.name}`)
+  if (live?.dataId !== volume.dataId) throw refuse(`the node does not have the data of ${volume.name}`)
   const from = await describeServer(components, plan.from, job)
   const to = await describeServer(components, plan.to, job)
   const version = readPostgresVersion(live.path, from.directory)
@@ -141,7 +151,10 @@ async function describeServer(components: UpgradeComponents, reader: DumpReader,
   }
 }
 
-/** Options can load libraries that the data needs. Those within a shell command are not found. */
+/**
+ * Extracts the server's options from a container's command, because they may load libraries that the data needs. Does
+ * not find options inside a shell command.
+ */
 function listOptions(command: readonly string[]): readonly string[] {
   const [program = '', ...args] = command
   if (program.startsWith('-')) return command
@@ -149,9 +162,10 @@ function listOptions(command: readonly string[]): readonly string[] {
 }
 
 /**
- * Lets a container write only to the given directories. Host directories stay, read-only, because they may hold settings.
+ * Rewrites a container's mounts so that it can write to no host path except `directories`. Other bind mounts are kept
+ * read-only, because they may contain configuration.
  *
- * @param directories paths on the host, by their targets
+ * @param directories host paths, by their mount points in the container
  */
 function isolate({ request, ...rest }: CreateOptions, directories: ReadonlyMap<string, string>): CreateOptions {
   const others = (request.HostConfig?.Mounts ?? [])
@@ -164,7 +178,10 @@ function isolate({ request, ...rest }: CreateOptions, directories: ReadonlyMap<s
   return { ...rest, request: { ...request, HostConfig: { ...request.HostConfig, Mounts: [...others, ...own] } } }
 }
 
-/** Claims room for a copy of the old files, and for the new ones. The signal aborts with the job, or on a full disk. */
+/**
+ * Reserves disk space for a copy of the old files and for the new files. The returned signal aborts when the job is
+ * cancelled or the disk fills up.
+ */
 async function claimRoom(components: UpgradeComponents, job: VolumeJob, { bytes }: Upgrade, scratch: string) {
   const { clock } = components
   const purpose = 'the upgrade'
@@ -188,14 +205,14 @@ async function createScratch({ workspace }: UpgradeComponents): Promise<Scratch>
   return Object.assign(cleanup.move(), { copy, shared })
 }
 
-/** Upgrades only the schema, while the server runs. That finds most obstacles without downtime. */
+/** Runs a trial upgrade of the schema while the old server keeps running. This finds most problems without downtime. */
 async function rehearse(components: UpgradeComponents, job: VolumeJob, upgrade: Upgrade, scratch: Scratch) {
   const { volume, signal } = job
   const targets = new Map([[volume.name, scratch.copy]])
   try {
-    await copyVolumes(components, [toWanted(volume)], targets, { maxPauseMs: MAX_PAUSE_MS, signal })
+    await copyVolumes(components, [toExpectedVolume(volume)], targets, { maxPauseMs: MAX_PAUSE_MS, signal })
   } catch (error) {
-    // The server is too busy, or is restarting. The real upgrade makes the same checks.
+    // Skip the trial if the server is too busy or is restarting. The real upgrade makes the same checks.
     if (hasCode(error, 'pause-too-long') || hasCode(error, 'volume-changed')) return
     throw error
   }
@@ -205,7 +222,10 @@ async function rehearse(components: UpgradeComponents, job: VolumeJob, upgrade: 
   await removeWhere(job.staged.path, () => true)
 }
 
-/** The old server runs on a copy. So whatever happens here, the volume is as its last task has left it. */
+/**
+ * Dumps the old database into the staged volume. The old server runs on a copy, so no failure here can change the
+ * original volume.
+ */
 async function transfer(components: UpgradeComponents, job: VolumeJob, upgrade: Upgrade, { copy, shared }: Scratch) {
   const { engine } = components
   const { staged, signal } = job
@@ -227,7 +247,9 @@ async function transfer(components: UpgradeComponents, job: VolumeJob, upgrade: 
   if (exitCode !== 0) throw await explainEnd(components, fresh.id, signal)
 }
 
-/** Gives the staged volume all files that are not the database's, and removes those of an interrupted attempt. */
+/**
+ * Copies all files outside the data directory to the staged volume, and removes the files of an interrupted attempt.
+ */
 async function prepareStaged(
   { clock }: UpgradeComponents,
   { staged, signal }: VolumeJob,
@@ -260,7 +282,10 @@ function toScriptContainer(
   return { ...rest, request: { ...request, Env, Entrypoint, Cmd, Healthcheck: { Test: ['NONE'] } } }
 }
 
-/** Starts the service's own command on the new files. After the exchange, it would be too late to go back. */
+/**
+ * Tests the new files by starting the service's own command on them. Once they have replaced the old files, it is too
+ * late to roll back.
+ */
 async function tryNewServer(components: UpgradeComponents, { staged, signal }: VolumeJob, server: Server) {
   const { engine } = components
   await using container = await createTemporary(
@@ -275,7 +300,11 @@ async function tryNewServer(components: UpgradeComponents, { staged, signal }: V
   await engine.stopContainer(container.id, { timeoutSeconds: STOP_SECONDS })
 }
 
-/** The time limit of the release ends this wait. @throws failed-precondition `upgrade-failed` if the container ends */
+/**
+ * Polls until `isReady` returns true. The release's timeout limits the wait.
+ *
+ * @throws failed-precondition `upgrade-failed` if the container exits
+ */
 async function untilReady(
   components: UpgradeComponents,
   id: string,
@@ -291,5 +320,5 @@ async function untilReady(
 async function explainEnd({ engine }: UpgradeComponents, id: string, signal: AbortSignal): Promise<Error> {
   const { ExitCode } = (await engine.inspectBriefly(id)).State
   const output = await readOutput(engine, id, LAST_LINES, signal)
-  return refuse(output.replaceAll(/\s+/g, ' ') || `a temporary server has ended with code ${ExitCode}`)
+  return refuse(output.replaceAll(/\s+/g, ' ') || `a temporary server has exited with code ${ExitCode}`)
 }

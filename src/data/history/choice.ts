@@ -1,4 +1,7 @@
-/** Finds the history of the volume that a user means, and the entry to restore. In doubt, it refuses. Pure. */
+/**
+ * Finds the history of the volume that a user refers to, and chooses the entry to restore. An ambiguous request fails
+ * instead of being guessed. Pure.
+ */
 import type { Volume } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
 import { listAssignedNodes } from '../../shared/access/index.ts'
@@ -9,33 +12,40 @@ type NodeName = Pick<Volume, 'nodeId' | 'hostname'>
 export interface Catalog {
   /** The volumes that exist. */
   readonly volumes: readonly Volume[]
-  /** The newest first. */
+  /** The restore points and backups, newest first. */
   readonly items: readonly HistoryItem[]
-  /** The nodes whose points are missing in `items`. */
+  /** The nodes that did not respond. Their restore points are missing from `items`. */
   readonly silent: readonly NodeName[]
 }
 
-export interface Wish {
-  /** The id of an entry, or ''. */
+export interface HistorySelector {
+  /** The id of the entry to restore; '' to choose by time. */
   readonly id: string
-  /** The newest entry up to this time is wanted; 0 for no limit. */
+  /** Selects the newest entry at or before this time; 0 for no limit. */
   readonly atMs: number
 }
 
-/** Shorter texts are taken as names only. */
+/** A shorter reference is matched only against names, not against ids. */
 const SHORTEST_ID_PREFIX = 8
 const GLOBAL_SLOT = 0
 
 export const isNamed = (reference: string, { name, hostname }: Pick<Volume, 'name' | 'hostname'>): boolean =>
   reference === name || reference === `${name}@${hostname}`
 
-/** @param reference NAME, NAME@NODE, or the beginning of an id */
-export function isMeant(reference: string, { id, name, hostname }: Pick<Volume, 'id' | 'name' | 'hostname'>): boolean {
+/**
+ * Returns true if the reference matches the volume.
+ *
+ * @param reference NAME, NAME@NODE, or an id prefix
+ */
+export function matchesReference(
+  reference: string,
+  { id, name, hostname }: Pick<Volume, 'id' | 'name' | 'hostname'>,
+): boolean {
   if (isNamed(reference, { name, hostname })) return true
   return reference.length >= SHORTEST_ID_PREFIX && id.startsWith(reference)
 }
 
-/** Returns true if two volumes of one name hold the data of different tasks of a service. */
+/** Returns true if two volumes with the same name hold the data of different replicas of a service. */
 function areReplicas(left: Volume, right: Volume): boolean {
   if (left.id === right.id) return false
   return left.claims.some(({ serviceName, slots }) => {
@@ -45,13 +55,17 @@ function areReplicas(left: Volume, right: Volume): boolean {
   })
 }
 
-/** Returns the part of the catalog that concerns a reference. A volume's history includes its removed predecessors. */
+/**
+ * Returns the part of the catalog that matches a reference. A volume's history includes removed volumes that had the
+ * same name.
+ */
 export function narrow(catalog: Catalog, reference: string): Catalog {
-  const volumes = catalog.volumes.filter((volume) => isMeant(reference, volume))
+  const volumes = catalog.volumes.filter((volume) => matchesReference(reference, volume))
   const existing = new Set(catalog.volumes.map(({ id }) => id))
-  // A node can give the point of any other volume an id that starts like the reference.
+  // Match id prefixes only as a last resort. A node could list a point of any other volume under an id that starts with
+  // the reference.
   const isResolved = volumes.length > 0 || catalog.items.some(({ volume }) => isNamed(reference, volume))
-  const matches = isResolved ? isNamed : isMeant
+  const matches = isResolved ? isNamed : matchesReference
   const belongs = ({ volume: earlier }: HistoryItem): boolean => {
     const namesakes = volumes.filter(({ name }) => name === earlier.name)
     if (existing.has(earlier.id)) return namesakes.some(({ id }) => id === earlier.id)
@@ -67,17 +81,22 @@ export const hasOwned = (nodeId: string, volume: Volume): boolean =>
   volume.nodeId === nodeId || volume.origin?.nodeIds.includes(nodeId) === true
 
 /**
+ * Chooses the history entry to restore for one volume, by id or by time.
+ *
  * @throws not-found `no-restore-point`; invalid-argument `volume-ambiguous`; failed-precondition `point-ambiguous`;
- * unavailable `history-incomplete`
+ *   unavailable `history-incomplete`
  */
-export function chooseItem(catalog: Catalog, reference: string, { id, atMs }: Wish): HistoryItem {
+export function chooseItem(catalog: Catalog, reference: string, { id, atMs }: HistorySelector): HistoryItem {
   const history = narrow(catalog, reference)
   const item = id === '' ? chooseByTime(history, reference, atMs) : findById(history, reference, id)
   if (history.volumes.length === 0 && !isNamed(reference, item.volume)) refuseUnnamedTarget(catalog, item)
   return item
 }
 
-/** Only its node says which name belongs to the id of a removed volume, and so which volume the restore would replace. */
+/**
+ * Rejects a restore by volume id that would replace a volume that the point's node has never owned. The name of a
+ * removed volume comes only from that node, which could otherwise choose the volume to overwrite.
+ */
 function refuseUnnamedTarget({ volumes }: Catalog, item: HistoryItem): void {
   const { point, entry } = item
   const targets = volumes.filter((volume) => volume.name === item.volume.name)
@@ -88,7 +107,7 @@ function refuseUnnamedTarget({ volumes }: Catalog, item: HistoryItem): void {
 
 function chooseByTime(history: Catalog, reference: string, atMs: number): HistoryItem {
   const [volume] = history.volumes
-  // Replaced data may be the result of a mistake, or older than its time says.
+  // Never choose replaced data by time. It may be the result of a mistake, or older than its timestamp.
   const items = history.items.filter(({ entry }) => entry.Kind !== 'replaced')
   if (history.volumes.length > 1) throw ambiguous(reference, history.volumes)
   const own = items.filter((item) => volume === undefined || !areReplicas(volume, item.volume))
@@ -96,7 +115,8 @@ function chooseByTime(history: Catalog, reference: string, atMs: number): Histor
   const [removed, removedEarlier] = atMs === 0 ? own.filter(({ entry }) => entry.Kind === 'removed') : []
   const newest = own.find(({ entry }) => atMs === 0 || Date.parse(entry.Time) <= atMs)
   for (const candidate of [removed, newest]) refuseUnassignedNode(history, reference, candidate)
-  // The later one may be the empty volume that a deployment has created after the mistake.
+  // Let the user choose. The volume that was removed last may be an empty volume that a deployment created after the
+  // first removal.
   if (removed !== undefined && removedEarlier !== undefined)
     throw needsChoice(`volume ${reference} was removed more than once; ${seeHistory(reference)}`, reference, removed)
   if (volume === undefined && removed !== undefined) return removed
@@ -105,7 +125,7 @@ function chooseByTime(history: Catalog, reference: string, atMs: number): Histor
   if (newest === undefined) throw nothingToRestore(reference, own.at(-1))
   if (removed !== undefined && removed !== newest)
     throw needsChoice(`volume ${reference} was removed, and has had other data since`, reference, removed)
-  // Any node can list a point. A restore would bring the volume's tasks and their secrets there.
+  // Any node can list a restore point, and restoring it would move the volume's tasks and their secrets to that node.
   if (volume !== undefined && newest.point !== undefined && !hasOwned(newest.point.nodeId, volume))
     throw needsChoice(
       `volume ${reference} would move from ${volume.hostname} to ${newest.entry.Node}`,
@@ -116,10 +136,11 @@ function chooseByTime(history: Catalog, reference: string, atMs: number): Histor
 }
 
 /**
- * Chooses an entry for each volume. The volumes of a task get the newest moment that all of them have.
+ * Chooses a history entry for each volume. Volumes of the same task get the newest time for which all of them have an
+ * entry.
  *
- * @param ids none, one for each volume, or one for all
- * @throws as `chooseItem`
+ * @param ids entry ids: none, one per volume, or a single id for all volumes
+ * @throws the errors of `chooseItem`
  */
 export function chooseTogether(
   catalog: Catalog,
@@ -132,7 +153,7 @@ export function chooseTogether(
     return references.map((reference, at) => chooseItem(catalog, reference, { id: chosen[at] ?? '', atMs }))
   }
   const choices = references.map((reference) => ({ reference, item: chooseItem(catalog, reference, { id: '', atMs }) }))
-  // Each change takes an older entry, so this ends.
+  // The loop terminates, because each change selects an older entry.
   for (let hasChanged = true; hasChanged;) {
     hasChanged = false
     for (const choice of choices) {
@@ -155,13 +176,19 @@ function sharesTask(left: HistoryItem, right: HistoryItem): boolean {
   )
 }
 
-/** Returns the id of the volume's entry that was made with the entry `id`. Unlike points, such backups differ in their ids. */
+/**
+ * Returns the id of the volume's entry that was captured together with the entry `id`. Restore points that were taken
+ * together share an id. Backups do not, so they are matched by time.
+ */
 function findSibling(catalog: Catalog, reference: string, id: string): string {
   const time = catalog.items.find(({ entry, backup }) => backup && entry.ID === id)?.entry.Time
   return narrow(catalog, reference).items.find(({ entry, backup }) => backup && entry.Time === time)?.entry.ID ?? id
 }
 
-/** Any node can invent a point or a removed volume. That must not win over a backup, which the managers have recorded. */
+/**
+ * Rejects an entry from a node to which the managers never assigned the volume, if a backup exists. Any node can forge
+ * a restore point or a removed volume, whereas the managers have recorded the backup.
+ */
 function refuseUnassignedNode({ volumes, items }: Catalog, reference: string, item: HistoryItem | undefined): void {
   if (item?.point === undefined || items.every(({ backup }) => backup === undefined)) return
   const assigned = [...volumes.flatMap(listAssignedNodes), ...items.flatMap((each) => each.assignedNodeIds ?? [])]
@@ -203,10 +230,10 @@ export function ambiguous(reference: string, volumes: readonly Volume[]): Error 
 }
 
 function incomplete(reference: string, { hostname }: NodeName): Error {
-  const cure = `start that node, or use a backup: essaim backup restore ${reference}`
+  const fix = `start that node, or use a backup: essaim backup restore ${reference}`
   return unavailable(
     'history-incomplete',
-    `node ${hostname} may have restore points of ${reference}, but does not answer; ${cure}`,
+    `node ${hostname} may have restore points of ${reference}, but does not respond; ${fix}`,
   )
 }
 

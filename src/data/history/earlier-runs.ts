@@ -1,4 +1,7 @@
-/** The node's part of `essaim stack run --at`. The copies are anonymous volumes, so they are deleted with their task. */
+/**
+ * Implements `essaim stack run --at` on the node. The earlier data is copied into anonymous volumes, so the copies are
+ * deleted with their task.
+ */
 import assert from 'node:assert/strict'
 import { posix } from 'node:path'
 import type { Task, Task_EarlierData as EarlierData } from '../../../proto/gen/objects.ts'
@@ -15,6 +18,7 @@ interface Components {
   readonly volumes: Pick<VolumeComponents, 'extensions'> | undefined
 }
 
+/** Wraps an executor so that it fills the volumes of a one-off task with earlier data before the task starts. */
 export function withEarlierData(executor: Executor, components: Components): Executor {
   return {
     leftovers: () => executor.leftovers(),
@@ -44,7 +48,10 @@ function withCopies(controller: TaskController, task: Task, components: Componen
   }
 }
 
-/** Uses the operators of real restores, with an anonymous volume in the place of the staged one. */
+/**
+ * Fills the container's anonymous volumes. Reuses the restore operators, by passing each anonymous volume as the staged
+ * volume.
+ */
 async function fillVolumes(
   { engine, volumes }: Components,
   container: string,

@@ -1,4 +1,4 @@
-/** Puts restore points and backups into one form. Pure. */
+/** Converts restore points and backups into history entries of a common type. Pure. */
 import { PointKind, RestorePoint, type BackupRepository, type Volume } from '../../../proto/gen/objects.ts'
 import type { VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
 import { unlessMalformed } from '../../shared/base/errors.ts'
@@ -9,7 +9,7 @@ export interface HistoryItem {
   readonly entry: VolumeHistoryEntry
   /** The volume as it was captured. */
   readonly volume: Volume
-  /** Either this or `backup` is set. */
+  /** Exactly one of `point` and `backup` is set. */
   readonly point?: RestorePoint
   readonly backup?: { readonly repository: string; readonly snapshotId: string }
   /** Only for a backup: the nodes to which the managers have assigned its volume. */
@@ -23,19 +23,21 @@ const KINDS = new Map<PointKind, VolumeHistoryEntry['Kind']>([
   [PointKind.REMOVED, 'removed'],
   [PointKind.REPLACED, 'replaced'],
 ])
-/** A restore writes the point to the store. Real ones have less than a tenth of this length. */
+/**
+ * The size is limited because a restore writes the point to the store. Genuine points are less than a tenth as long.
+ */
 const MAX_ENCODED_LENGTH = 65_536
 const NAME = /^[\w.-]{0,255}$/
-/** As in `essaim backup ls`. */
+/** The same length as the ids that `essaim backup ls` prints. */
 const BACKUP_ID_LENGTH = 8
 
 export const encodePoint = (point: RestorePoint): string =>
   Buffer.from(RestorePoint.encode(point).finish()).toString('base64')
 
-/** Reads a point that a node has listed. The node may be hostile, so this returns undefined for anything unusual. */
+/** Decodes a restore point that a node has listed. Nodes are not trusted, so invalid input returns undefined. */
 export function decodePoint(text: string, node: Pick<Volume, 'nodeId' | 'hostname'>): HistoryItem | undefined {
   if (text.length > MAX_ENCODED_LENGTH) return undefined
-  // The bytes may be no message, or its time may be out of range.
+  // The bytes may not be a valid protobuf message, or the timestamp may be out of range.
   return unlessMalformed(() =>
     toPointItem({ ...RestorePoint.decode(Buffer.from(text, 'base64')), nodeId: node.nodeId }, node.hostname),
   )

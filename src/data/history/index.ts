@@ -1,6 +1,8 @@
 /**
- * Collects the restore points of all nodes and the backups into the history of a volume, and restores from it. Each
- * request asks the nodes, so the history has only what exists. The leader judges the rights for a restore again.
+ * Merges the restore points of all nodes and the backups into the history of a volume, and restores data from it.
+ *
+ * Every request queries the nodes, so the history lists only restore points that still exist. The leader authorises
+ * each restore again.
  */
 import { StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import type { StoredUser, Volume } from '../../../proto/gen/objects.ts'
@@ -18,7 +20,7 @@ import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import { restoreVolumes } from '../backup/restores.ts'
-import { chooseTogether, hasOwned, isMeant, isNamed, narrow, type Catalog } from './choice.ts'
+import { chooseTogether, hasOwned, matchesReference, isNamed, narrow, type Catalog } from './choice.ts'
 import { decodePoint, toBackupItems, type HistoryItem } from './entries.ts'
 
 export interface HistoryComponents {
@@ -28,16 +30,20 @@ export interface HistoryComponents {
 }
 
 export interface HistoryCall {
-  /** Undefined for an admin. */
+  /** The user whose permissions limit the request. Undefined for an admin. */
   readonly deployer: StoredUser | undefined
   readonly signal: AbortSignal
 }
 
 const LIST_TIMEOUT_MS = 8_000
-/** Deleting millions of files takes long. */
+/** The timeout is long because a node may have to delete millions of files. */
 const DELETE_TIMEOUT_MS = 3_600_000
 
-/** With '', returns the removed volumes. @throws not-found `volume-not-found` */
+/**
+ * Returns the restore points and backups of a volume. If `reference` is '', returns the removed volumes instead.
+ *
+ * @throws not-found `volume-not-found`
+ */
 export async function readHistory(
   components: HistoryComponents,
   reference: string,
@@ -51,7 +57,11 @@ export async function readHistory(
   return { Entries: items.map(({ entry }) => entry), SilentNodes: silent.map(({ hostname }) => hostname) }
 }
 
-/** Resolves when the volumes have their earlier data. @throws as `chooseItem` and `restoreVolumes` */
+/**
+ * Restores volumes from restore points or backups, and resolves when the restore is complete.
+ *
+ * @throws invalid-argument `bad-restore`; the errors of `chooseItem` and `restoreVolumes`
+ */
 export async function restoreFromHistory(
   components: HistoryComponents,
   request: HistoryRestoreRequest & { readonly atMs: number },
@@ -60,7 +70,7 @@ export async function restoreFromHistory(
   const { As: asName = '', Node: node = '', Stack: stack = '', DryRun: dryRun = false } = request
   const items = await chooseItems(components, request, call)
   const { featureLevel } = await components.control.getCluster({ reference: '' }, call.signal)
-  // A leader of the previous release knows neither `dryRun` nor `snapshotIds`.
+  // Do not send a dry run to a leader of the previous version, which would ignore `dryRun` and `snapshotIds`.
   if (dryRun && featureLevel < RESTORE_POINTS_LEVEL)
     return items.map(({ entry }) => ({
       Name: asName || entry.Name,
@@ -92,16 +102,17 @@ function toRestoreRequest(items: readonly HistoryItem[], { deployer }: HistoryCa
 }
 
 /**
- * Chooses the data for `essaim stack run --at`: that of the service's first slot. The leader checks that it is complete.
+ * Chooses the history entries for `essaim stack run --at`, from the volumes of the service's first slot. The leader
+ * checks later that no required volume is missing.
  *
- * @throws as `chooseItem`; failed-precondition `feature-level`
+ * @throws failed-precondition `feature-level`; the errors of `chooseItem`
  */
 export async function chooseServiceData(
   components: HistoryComponents,
   {
     stack,
     service,
-    ...wish
+    ...selector
   }: { readonly stack: string; readonly service: string; readonly atMs: number; readonly ids: readonly string[] },
   call: HistoryCall,
 ): Promise<StartRestoreRequest> {
@@ -127,7 +138,7 @@ export async function chooseServiceData(
   const references = volumes
     .filter(({ id }) => withHistory.includes(id))
     .map(({ name, hostname }) => `${name}@${hostname}`)
-  return toRestoreRequest(chooseTogether(catalog, references, wish), call)
+  return toRestoreRequest(chooseTogether(catalog, references, selector), call)
 }
 
 async function chooseItems(
@@ -146,7 +157,12 @@ async function chooseItems(
   return items
 }
 
-/** Deletes a removed volume and its points on all nodes. @throws unavailable `history-incomplete`, after the others are done */
+/**
+ * Permanently deletes a removed volume and its restore points on all nodes.
+ *
+ * @throws invalid-argument `volume-ambiguous`
+ * @throws unavailable `history-incomplete` if a node does not respond; the other nodes have then deleted their data
+ */
 export async function purgeHistory(
   components: HistoryComponents,
   reference: string,
@@ -173,15 +189,19 @@ export async function purgeHistory(
   if (missed)
     throw unavailable(
       'history-incomplete',
-      `node ${missed.hostname} may still have data of ${reference}, but does not answer`,
+      `node ${missed.hostname} may still have data of ${reference}, but does not respond`,
     )
   return purged.map(({ entry }) => entry)
 }
 
-/** Returns the removed volume that the reference means, and its points. @throws invalid-argument `volume-ambiguous` */
+/**
+ * Returns the removed volume that matches the reference, and its restore points.
+ *
+ * @throws invalid-argument `volume-ambiguous`
+ */
 export function listPurged({ volumes, items }: Omit<Catalog, 'silent'>, reference: string): readonly HistoryItem[] {
   const removed = items.filter(
-    ({ entry, volume }) => entry.Kind === 'removed' && (isMeant(reference, volume) || entry.ID === reference),
+    ({ entry, volume }) => entry.Kind === 'removed' && (matchesReference(reference, volume) || entry.ID === reference),
   )
   if (removed.length > 1) {
     const choices = removed.map(({ entry }) => `${entry.ID} (${entry.Time})`).join(', ')
@@ -192,13 +212,17 @@ export function listPurged({ volumes, items }: Omit<Catalog, 'silent'>, referenc
   const related = items
     .filter(({ entry }) => entry.Kind !== 'backup' && entry.Kind !== 'replaced')
     .filter(({ volume }) => volume.id === chosen.volume.id && volume.name === chosen.volume.name)
-  // A node can claim to have removed a volume that is elsewhere. That must delete nothing on other nodes.
+  // A node can falsely report that it has removed a volume that is on another node. Such a report must not cause
+  // deletions on other nodes.
   const isLive = volumes.some(({ id, nodeId }) => id === chosen.volume.id && nodeId !== chosen.point?.nodeId)
   const isElsewhere = isLive || related.some((item) => item !== chosen && item.entry.Kind === 'removed')
   return isElsewhere ? related.filter(({ point }) => point?.nodeId === chosen.point?.nodeId) : related
 }
 
-/** Returns the points that a removed volume had under an earlier id. It gets a new id each time it is restored after a removal. */
+/**
+ * Returns the restore points that a removed volume had under earlier ids. A volume gets a new id each time it is
+ * restored after a removal.
+ */
 export function listOrphans(
   { volumes, items }: Omit<Catalog, 'silent'>,
   reference: string,
@@ -209,11 +233,15 @@ export function listOrphans(
     .filter(({ entry }) => ['periodic', 'release', 'manual'].includes(entry.Kind))
     .filter(({ volume }) => volume.name === removed.volume.name && known.every(({ id }) => id !== volume.id))
   if (isNamed(reference, removed.volume)) return orphans
-  // Only the node says which name belongs to an id. So it may choose only among the volumes that it has owned.
+  // The user gave an id, so the name comes only from the untrusted node. Limit the result to volumes that this node has
+  // owned.
   return orphans.filter(({ volume }) => hasOwned(removed.point?.nodeId ?? '', volume))
 }
 
-/** Returns at least all that concerns these references, and all removed volumes. */
+/**
+ * Reads the volumes, restore points and backups that the user may see. The result includes at least all entries for
+ * `references`, and all removed volumes.
+ */
 export async function readCatalog(
   { control, peers }: HistoryComponents,
   references: readonly string[],
@@ -226,19 +254,21 @@ export async function readCatalog(
   const volumes = listed.volumes.flatMap(({ volume }) => volume ?? [])
   const backups = overview.items.flatMap(({ repository }) => (repository ? toBackupItems(repository) : []))
   const names = references.map(
-    (reference) => volumes.find((volume) => isMeant(reference, volume))?.name ?? reference.replace(/@.*/s, ''),
+    (reference) => volumes.find((volume) => matchesReference(reference, volume))?.name ?? reference.replace(/@.*/s, ''),
   )
-  const answers = onlyBackups
+  const responses = onlyBackups
     ? []
     : await peers.askAll('points.list', { names }, { signal, timeoutMs: LIST_TIMEOUT_MS })
-  const points = answers.flatMap((answer) => (answer.reply ?? []).flatMap((text) => decodePoint(text, answer) ?? []))
+  const points = responses.flatMap((response) =>
+    (response.reply ?? []).flatMap((text) => decodePoint(text, response) ?? []),
+  )
   const isVisible = ({ labels }: Volume): boolean => deployer === undefined || mayDeploy(deployer, ownerOf(labels))
   return {
     volumes: volumes.filter(isVisible),
     items: [...points, ...backups]
       .filter(({ volume }) => isVisible(volume))
       .sort((a, b) => Date.parse(b.entry.Time) - Date.parse(a.entry.Time)),
-    // A node of the previous release has no points.
-    silent: answers.filter(({ error }) => error !== undefined && !hasCode(error, 'call-unknown')),
+    // A node of the previous version does not know the call. It has no restore points, so nothing is missing.
+    silent: responses.filter(({ error }) => error !== undefined && !hasCode(error, 'call-unknown')),
   }
 }

@@ -1,15 +1,20 @@
-/** Works out for each volume how much of its data a mistake, or the loss of its node, would cost now. */
+/**
+ * Computes for each volume how many seconds of changes would be lost now, after a mistake or with the loss of its node.
+ */
 import type { VolumeDetails } from '../../../proto/gen/control.ts'
 import type { Volume } from '../../../proto/gen/objects.ts'
 import type { VolumeLoss } from '../../shared/api-types/volume-history.ts'
 import type { HistoryComponents } from './index.ts'
 
-/** `essaim volume ls` waits for this. The points of a slower node are not counted. */
+/** The timeout is short because `essaim volume ls` waits for the result. Restore points of slower nodes are ignored. */
 const TIMEOUT_MS = 2_000
 
 const toSeconds = (ms: number): number => (ms === Infinity ? -1 : Math.max(0, Math.ceil(ms / 1_000)))
 
-/** The data that a restore or an upgrade has replaced is itself a precaution, and needs none. */
+/**
+ * Returns true for unused data that a restore or an upgrade has replaced. Such data is itself a safety copy, and needs
+ * no protection.
+ */
 const isUnusedOldData = ({ name, claims, hasContainers }: Volume): boolean =>
   /\.before-[^.]+$/.test(name) && claims.length === 0 && !hasContainers
 
@@ -17,7 +22,7 @@ export async function listLosses(
   { clock, control, peers }: HistoryComponents,
   signal: AbortSignal,
 ): Promise<readonly VolumeLoss[]> {
-  const [{ volumes }, backups, answers] = await Promise.all([
+  const [{ volumes }, backups, responses] = await Promise.all([
     control.listVolumes({ filters: {} }, signal),
     control.getBackups({}, signal),
     peers.askAll('points.coverage', {}, { signal, timeoutMs: TIMEOUT_MS }),
@@ -25,7 +30,7 @@ export async function listLosses(
   const backedUpAtMs = new Map(
     backups.items.map(({ repository }) => [repository?.volume?.id, repository?.backups.at(-1)?.timeMs]),
   )
-  const replies = new Map(answers.map(({ nodeId, reply }) => [nodeId, reply]))
+  const replies = new Map(responses.map(({ nodeId, reply }) => [nodeId, reply]))
   return volumes.flatMap((details) => {
     const { volume, hasBackup } = details
     if (volume === undefined || isUnusedOldData(volume)) return []
@@ -41,7 +46,7 @@ export async function listLosses(
   })
 }
 
-/** Returns Infinity without a replica on another node. */
+/** Returns the lag of the most current replica, or Infinity if no other node has a usable replica. */
 function findLeastLagMs({ volume, lagsMs }: VolumeDetails): number {
   if (volume?.replication?.epoch !== volume?.epoch) return Infinity
   const { copies = [], terms } = volume?.replication ?? {}

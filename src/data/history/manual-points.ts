@@ -1,4 +1,7 @@
-/** A manager's part of `essaim volume point`: it chooses the volumes, checks the user's permissions, and asks their nodes. */
+/**
+ * Implements `essaim volume point` on a manager: selects the volumes, checks the user's permissions, and sends the
+ * requests to the volumes' nodes.
+ */
 import type { StoredUser, Volume } from '../../../proto/gen/objects.ts'
 import { mayDeploy, nameOf, refusal } from '../../shared/access/index.ts'
 import type { ManualPoint, ManualPointRequest } from '../../shared/api-types/volume-history.ts'
@@ -8,16 +11,18 @@ import { MANUAL_POINTS_LEVEL, requireLevel } from '../../shared/base/feature-lev
 import { newLocalId } from '../../shared/base/ids.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { groupBySlot } from '../points/periodic.ts'
-import { ambiguous, isMeant } from './choice.ts'
+import { ambiguous, matchesReference } from './choice.ts'
 import { readCatalog, type HistoryCall, type HistoryComponents } from './index.ts'
 
-/** Copying or deleting a large volume takes long. */
+/** The timeout is long because a node may have to copy or delete a large volume. */
 const TIMEOUT_MS = 3_600_000
 
 /**
- * Makes a point of the volumes, and of the others of their tasks. If one node fails, the others delete their part.
+ * Takes a manual restore point of the requested volumes, and of the other volumes that their tasks use. If any node
+ * fails, all nodes delete their part of the point.
  *
- * @throws not-found `volume-not-found`; invalid-argument `bad-point`, `volume-ambiguous`; the errors of the nodes
+ * @throws not-found `volume-not-found`; invalid-argument `bad-point`, `volume-ambiguous`; failed-precondition
+ *   `feature-level`, `no-restore-point`; permission-denied `not-granted`; the errors of `ManualPoints.create`
  */
 export async function createPoint(
   components: HistoryComponents,
@@ -54,10 +59,10 @@ function selectVolumes(all: readonly Volume[], { Volumes = [], Stack = '' }: Man
   return own
 }
 
-const keepsPoints = ({ origin, secretHash }: Volume): boolean => origin?.disposable === false && secretHash !== ''
+const keepsPoints = ({ origin, dataId }: Volume): boolean => origin?.disposable === false && dataId !== ''
 
 function findVolume(all: readonly Volume[], reference: string): Volume {
-  const [volume, ...others] = all.filter((each) => isMeant(reference, each))
+  const [volume, ...others] = all.filter((each) => matchesReference(reference, each))
   if (volume === undefined) throw notFound('volume-not-found', `volume ${reference} not found`)
   if (others.length > 0) throw ambiguous(reference, [volume, ...others])
   if (keepsPoints(volume)) return volume
@@ -67,14 +72,19 @@ function findVolume(all: readonly Volume[], reference: string): Volume {
   )
 }
 
-/** A restore needs all volumes of a task from one moment. */
+/** Adds the other volumes of the same tasks, because a restore needs all volumes of a task from the same instant. */
 function withCompanions(named: readonly Volume[], all: readonly Volume[]): readonly Volume[] {
   const candidates = all.filter((volume) => named.includes(volume) || (volume.needed && keepsPoints(volume)))
   const groups = [...Map.groupBy(candidates, ({ nodeId }) => nodeId).values()].flatMap(groupBySlot)
   return groups.filter((group) => group.some((volume) => named.includes(volume))).flat()
 }
 
-/** A point pauses every container that uses the volume. @throws permission-denied `not-granted` */
+/**
+ * Rejects the request if a container outside the user's stacks uses one of the volumes. Taking a restore point pauses
+ * every container that uses the volume.
+ *
+ * @throws permission-denied `not-granted`
+ */
 async function refuseForeignUsers(
   { control }: HistoryComponents,
   deployer: StoredUser,
@@ -89,7 +99,11 @@ async function refuseForeignUsers(
   if (shared) throw refusal(deployer, 'Volumes', `pause the other users of volume ${shared.name}`)
 }
 
-/** Deletes a manual point of all its volumes. @throws not-found `no-restore-point`; unavailable `history-incomplete` */
+/**
+ * Deletes a manual restore point from all volumes that have it.
+ *
+ * @throws not-found `no-restore-point`; conflict `point-in-use`; unavailable `history-incomplete`
+ */
 export async function deletePoint(components: HistoryComponents, id: string, call: HistoryCall): Promise<void> {
   const { items, silent, volumes } = await readCatalog(components, [id], call)
   const own = items.filter(({ entry }) => entry.ID === id && entry.Kind === 'manual')

@@ -1,4 +1,4 @@
-/** Makes one restore point of several volumes, in the same way as a backup captures them. */
+/** Takes one restore point of several volumes, with the same capture method as a backup. */
 import assert from 'node:assert/strict'
 import { dirname } from 'node:path'
 import type { Volume } from '../../../proto/gen/objects.ts'
@@ -10,21 +10,24 @@ import { DISK_LIMITS, type SpaceLimit } from '../../shared/base/disk-limits.ts'
 import { hasCode, resourceExhausted } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import type { CopyNeed } from '../../shared/disk/plan.ts'
-import { copyAhead, copyLastChanges, requireVolume, toWanted, whileUnchanged } from '../backup/capture.ts'
+import { copyAhead, copyLastChanges, requireVolume, toExpectedVolume, whileUnchanged } from '../backup/capture.ts'
 import type { PointComponents } from './contract.ts'
 import { placeOf, type PointSpace } from './space.ts'
 import { toDescription, type PointStore } from './store.ts'
 
-/** The checksums of all blocks are in memory. A larger volume gets a plain copy. */
+/** A larger volume gets a full copy, because an incremental point keeps the checksums of all blocks in memory. */
 const MAX_INCREMENTAL_BYTES = 20e9
-/** A point reads the blocks that it shares this often, unless a hotfix may be waiting for it. */
+/**
+ * How often a new point verifies the blocks that it shares with earlier points. Best-effort points skip this, because
+ * an urgent release may be waiting for them.
+ */
 const VERIFY_PERIOD_MS = 24 * 3_600_000
 
 interface Draft {
   readonly volume: Volume
   readonly live: LiveVolume
   readonly data: KeptData
-  /** Undefined if the volume has snapshots. */
+  /** Undefined if the volume is captured with a snapshot instead of a copy. */
   readonly copy: DirectoryCopy | undefined
   sizeBytes: number
   verifiedAtMs: number
@@ -36,14 +39,17 @@ interface Terms {
   readonly signal: AbortSignal
 }
 
-/** Calls must not overlap. Disposing deletes what was prepared and not taken. */
+/**
+ * Prepares drafts of volumes, and turns them into a restore point. Calls must not overlap. Disposing of the capture
+ * deletes the drafts that were not taken.
+ */
 export class PointCapture implements AsyncDisposable {
   readonly #components: PointComponents
   readonly #store: PointStore
   readonly #space: PointSpace
-  /** By the data id of the volume. */
+  /** The drafts, by the data id of their volume. */
   readonly #drafts = new Map<string, Draft>()
-  /** A copy that outgrows its estimate is stopped here. */
+  /** A copy that outgrows its estimate is aborted when free space reaches this limit. */
   #limit: SpaceLimit = DISK_LIMITS.copies
 
   constructor(components: PointComponents, store: PointStore, space: PointSpace) {
@@ -53,15 +59,16 @@ export class PointCapture implements AsyncDisposable {
   }
 
   /**
-   * Makes a first copy while containers write. A further call only makes room for the changes since then.
+   * Makes a first copy of the volume while its containers keep writing. A repeated call only frees space for the
+   * changes since that copy.
    *
    * @throws resource-exhausted `too-large`, `no-space`; failed-precondition `volume-changed`
    */
   async prepare(volume: Volume, terms: Terms): Promise<void> {
     const { purpose, maxBytes, signal } = terms
-    // Beyond that limit, other points would be evicted for it.
+    // A periodic point stops at a stricter limit, so that it never causes the eviction of other points.
     if (purpose === 'periodic point') this.#limit = DISK_LIMITS.short
-    const live = requireVolume(this.#components.disk, toWanted(volume))
+    const live = requireVolume(this.#components.disk, toExpectedVolume(volume))
     const place = placeOf(live.driver.name)
     const bytes = place === 'pool' ? 0 : await usedSpace(live.path, signal)
     const known = this.#drafts.get(live.dataId)
@@ -76,7 +83,10 @@ export class PointCapture implements AsyncDisposable {
     if (copy) await this.#guardSpace([copy], signal, (either) => copy.pass({ live: true, signal: either }))
   }
 
-  /** Returns a draft that shares the files of the volume's newest point, if there is one, and the changes fit beside it. */
+  /**
+   * Returns a draft that shares unchanged files with the volume's newest incremental point. Returns undefined if there
+   * is no such point, or no space for the changes.
+   */
   async #continueNewest(volume: Volume, live: LiveVolume, bytes: number, terms: Terms): Promise<Draft | undefined> {
     const { purpose, signal } = terms
     if (!isIncremental(volume, live, bytes) || this.#store.listIncremental(volume.id).length === 0) return undefined
@@ -90,7 +100,8 @@ export class PointCapture implements AsyncDisposable {
     } catch (error) {
       signal.throwIfAborted()
       if (!hasCode(error, 'no-space')) throw error
-      // A full copy may still fit in the place of the earlier points, which this draft keeps on the disk.
+      // A full copy may still fit once the earlier points are evicted. Discard the draft, whose links keep their files
+      // on disk.
       await this.discard(volume)
       return undefined
     }
@@ -119,7 +130,12 @@ export class PointCapture implements AsyncDisposable {
     return draft
   }
 
-  /** Measures the changes only if the whole volume would not fit. @throws resource-exhausted `no-space` */
+  /**
+   * Ensures that there is space for the changes since the draft was copied. Measuring the changes is slow, so it is
+   * skipped if the whole volume would fit.
+   *
+   * @throws resource-exhausted `no-space`
+   */
   async #requireGrowth(draft: Draft, volumeBytes: number, { purpose, signal }: Terms): Promise<void> {
     const { copy } = draft
     if (copy === undefined) return
@@ -132,7 +148,11 @@ export class PointCapture implements AsyncDisposable {
     if (bytes > 0) await this.#space.require({ purpose, place: 'disk', bytes, stack: draft.volume.origin?.stack })
   }
 
-  /** @throws resource-exhausted `no-space` before `work` takes the space that the services need */
+  /**
+   * Runs `work`, and aborts it before it uses the disk space that services need.
+   *
+   * @throws resource-exhausted `no-space`
+   */
   async #guardSpace(
     [copy]: readonly DirectoryCopy[],
     signal: AbortSignal,
@@ -145,9 +165,10 @@ export class PointCapture implements AsyncDisposable {
   }
 
   /**
-   * Captures prepared volumes at one moment. The points are on the disk when this resolves.
+   * Captures the prepared volumes at the same instant. The restore points are on disk when this resolves.
    *
-   * @throws deadline-exceeded `pause-too-long`; `volume-changed`
+   * @throws deadline-exceeded `pause-too-long`; failed-precondition `volume-changed`, `nested-subvolume`;
+   *   resource-exhausted `no-space`
    */
   async take(
     volumes: readonly Volume[],
@@ -155,7 +176,7 @@ export class PointCapture implements AsyncDisposable {
     options: { readonly maxPauseMs: number; readonly signal: AbortSignal },
   ): Promise<void> {
     const { clock, disk, kept, snapshots, assigned } = this.#components
-    const drafts = volumes.flatMap(({ secretHash }) => this.#drafts.get(secretHash) ?? [])
+    const drafts = volumes.flatMap(({ dataId }) => this.#drafts.get(dataId) ?? [])
     const copies = drafts.flatMap(({ copy }) => copy ?? [])
     const inPool = drafts.filter(({ copy }) => copy === undefined)
     const capture = async (signal: AbortSignal): Promise<void> => {
@@ -163,19 +184,20 @@ export class PointCapture implements AsyncDisposable {
       await copyLastChanges(copies, signal)
     }
     await this.#guardSpace(copies, options.signal, async (signal) => {
-      // One snapshot is atomic, so nothing has to pause.
+      // A single snapshot is atomic, so no container has to pause.
       if (copies.length === 0 && inPool.length <= 1) return capture(signal)
       if (volumes.some(({ name }) => disk.find(name)?.isMounted)) await copyAhead(clock, copies, signal)
       if (inPool.length > 0) await snapshots.sync()
-      await whileUnchanged(this.#components, volumes.map(toWanted), { ...options, signal }, capture)
+      await whileUnchanged(this.#components, volumes.map(toExpectedVolume), { ...options, signal }, capture)
     })
     await kept.correctDates()
-    // Read afterwards, so that a point has no write from after its time, nor from a migration that it does not name.
+    // Read the time and the origin after the capture. The point then contains no write that is newer than its
+    // timestamp, or that comes from a migration that it does not list.
     const timeMs = Math.ceil(readDate(clock).latestMs)
     const current = assigned()
     for (const draft of drafts) {
       const { live, data, sizeBytes } = draft
-      const volume = current.find(({ secretHash }) => secretHash === live.dataId) ?? draft.volume
+      const volume = current.find(({ dataId }) => dataId === live.dataId) ?? draft.volume
       const isBestEffort = facts.beforeRelease === undefined ? undefined : draft.volume.pointOrder?.isBestEffort
       const point = { ...facts, timeMs, sizeBytes, isBestEffort, ...(await finishCopy(draft)) }
       await kept.seal(data, toDescription(volume), point)
@@ -184,13 +206,13 @@ export class PointCapture implements AsyncDisposable {
     }
   }
 
-  /** Frees the space of a volume that gets no point. */
-  async discard({ secretHash }: Volume): Promise<void> {
-    const draft = this.#drafts.get(secretHash)
+  /** Deletes the draft of a volume that will not get a restore point, to free its space. */
+  async discard({ dataId }: Volume): Promise<void> {
+    const draft = this.#drafts.get(dataId)
     if (draft === undefined) return
-    this.#drafts.delete(secretHash)
+    this.#drafts.delete(dataId)
     this.#store.releaseDraft(draft.data)
-    // `PointStore.deleteAbandoned` tries again.
+    // If this fails, `PointStore.deleteAbandoned` retries it.
     await bestEffort('delete an incomplete restore point', () => this.#components.kept.delete(draft.data))
   }
 

@@ -1,4 +1,4 @@
-/** What restore points need from the rest of the node. */
+/** The components that restore points need from the rest of the node. */
 import type { Volume } from '../../../proto/gen/objects.ts'
 import type { PointReport } from '../../../proto/gen/volumes.ts'
 import type { ClusterDisk, KeptDisk } from '../../runtime/volume/index.ts'
@@ -12,12 +12,12 @@ export interface PointComponents extends Pick<CaptureComponents, 'clock' | 'engi
   readonly disk: Pick<ClusterDisk, 'find' | 'live' | 'onChange'>
   readonly kept: KeptDisk
   readonly snapshots: PointSnapshots
-  /** Remembers which data was deleted for lack of space. */
+  /** The file that records which protected restore points were evicted for lack of space. */
   readonly lossFile: string
   nodeId(): string
-  /** Returns the volumes that concern this node. There are none until a manager has sent them. */
+  /** Returns the volumes in this node's assignments. The list is empty until a manager has sent them. */
   assigned(): readonly Volume[]
-  /** Sends answers to the leader. */
+  /** Sends the results of point orders to the leader. */
   report(points: readonly PointReport[], signal: AbortSignal): Promise<unknown>
   readonly evictions: Evictions
   /** Grows the pool if `directory` is in it. */

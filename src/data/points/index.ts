@@ -1,8 +1,10 @@
 /**
- * Keeps earlier data of volumes on this node, and restores it. docs/design/restore-points.md explains the design.
+ * Keeps restore points of the volumes on this node, and restores data from them. See docs/design/restore-points.md.
  *
- * Promises: a listed point is complete and on the disk. A point in use is not deleted, and replaced data never is. Nothing
- * is kept for a volume without an origin, which the leader writes only for the volumes of services.
+ * Guarantees:
+ * - A listed restore point is complete and on disk.
+ * - A restore point is not deleted while it is in use. Data that a restore has replaced is never deleted here.
+ * - Nothing is kept for a volume without an origin. The leader records an origin only for the volumes of services.
  */
 import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
 import { readDate } from '../../shared/base/dates.ts'
@@ -20,7 +22,7 @@ import { describePoint, PointStore, toDescription, type StoredPoint } from './st
 export type { PointComponents } from './contract.ts'
 
 const PERIOD_MS = 60_000
-/** Each volume has its own due time. */
+/** How often to check for periodic copies that are due. Each volume has its own schedule. */
 const COPY_CHECK_MS = 10_000
 
 export class RestorePoints {
@@ -36,7 +38,7 @@ export class RestorePoints {
   readonly #copying: ReconcileLoop
   readonly #deleting: ReconcileLoop
   #followed: readonly Volume[] = []
-  /** When each point was first seen expired, by data id. Monotonic. */
+  /** The monotonic time at which each restore point was first found to be expired, by data id. */
   #expiredSinceMs = new Map<string, number>()
 
   constructor(components: PointComponents) {
@@ -72,7 +74,8 @@ export class RestorePoints {
           : undefined,
       beforeStart: async (task, volumes, signal) => {
         if (volumes.length === 0) return
-        // The task is about to change the files that these share with its volume.
+        // A removed volume that was restored shares its files with the live volume. Delete it before the task changes
+        // them.
         await this.#deleteRevived()
         this.#describing.kick()
         await this.#orders.beforeStart(task, signal)
@@ -86,7 +89,9 @@ export class RestorePoints {
     this.#deleting.kick()
   }
 
-  /** Call this when the assignments have changed. It costs little unless a volume is among the changes. */
+  /**
+   * Reacts to a change of the node's assignments. Call this after every change; it is cheap if no volume has changed.
+   */
   follow(): void {
     const assigned = this.#components.assigned()
     if (assigned.length === this.#followed.length && assigned.every((volume, at) => volume === this.#followed[at]))
@@ -104,18 +109,25 @@ export class RestorePoints {
     )
   }
 
-  /** Deletes the points and the removed data of these volumes. Replaced data stays. @throws conflict `point-in-use` */
+  /**
+   * Deletes the restore points and the removed data of these volumes. Keeps data that a restore has replaced.
+   *
+   * @throws conflict `point-in-use`
+   */
   async purge(volumeIds: readonly string[]): Promise<void> {
     for (const point of this.store.list())
       if (volumeIds.includes(point.volume.id) && point.kind !== PointKind.REPLACED) await this.store.delete(point)
   }
 
-  /** Replaced data has no claims, and so keeps the description of the volume that it was. */
+  /**
+   * Stores the description of each claimed volume with its data. Replaced data has no claims, so it keeps the
+   * description of the volume that it came from.
+   */
   async #describe(volumes: readonly Volume[]): Promise<void> {
     await this.#deleteRevived()
     for (const volume of volumes)
       if (volume.origin?.disposable === false && volume.claims.length > 0)
-        await this.#components.kept.describe(volume.secretHash, toDescription(volume))
+        await this.#components.kept.describe(volume.dataId, toDescription(volume))
   }
 
   async #deleteRevived(): Promise<void> {
@@ -140,7 +152,10 @@ export class RestorePoints {
     }
   }
 
-  /** Until the assignments have come, any volume of that name counts. */
+  /**
+   * Returns true if the point's volume still exists on this node. Until the assignments arrive, any volume with the
+   * same name counts.
+   */
   #isLive({ volume }: StoredPoint): boolean {
     const { assigned, nodeId, disk } = this.#components
     const owned = assigned().find((each) => each.name === volume.name && each.nodeId === nodeId())

@@ -1,4 +1,4 @@
-/** Makes and deletes the restore points that users ask for. */
+/** Creates and deletes the restore points that users request. */
 import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
 import { deadlineExceeded, failedPrecondition, hasCode, unavailable } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -7,9 +7,9 @@ import type { PointComponents } from './contract.ts'
 import type { PointSpace } from './space.ts'
 import type { PointStore, StoredPoint } from './store.ts'
 
-/** These points never expire, and each may be a full copy. A further one is refused. */
+/** Requests beyond this number fail, because manual points never expire and each may be a full copy. */
 const MAX_PER_VOLUME = 5
-/** As for the point before a migration. */
+/** The same limit as for the restore point before a migration. */
 const MAX_PAUSE_MS = 10_000
 
 interface ManualPoint {
@@ -21,7 +21,10 @@ export class ManualPoints {
   readonly #components: PointComponents
   readonly #store: PointStore
   readonly #space: PointSpace
-  /** The checks of space and number hold only for one request at a time. A deletion waits for its point. */
+  /**
+   * Requests run one at a time, so that the checks of free space and of `MAX_PER_VOLUME` stay valid. This also makes a
+   * deletion wait until its point has been created.
+   */
   readonly #requests = new SerialQueue()
   readonly #stopping = new AbortController()
 
@@ -32,10 +35,10 @@ export class ManualPoints {
   }
 
   /**
-   * Captures the volumes at one moment.
+   * Takes a restore point of the volumes at the same instant.
    *
-   * @throws failed-precondition `too-many-points`, `volume-changed`; resource-exhausted `no-space`; deadline-exceeded
-   *   `pause-too-long`
+   * @throws failed-precondition `too-many-points`, `volume-changed`, `nested-subvolume`; resource-exhausted `no-space`;
+   *   deadline-exceeded `pause-too-long`; unavailable `daemon-stopping`
    */
   create({ id, volumeIds }: ManualPoint, cancelled: AbortSignal): Promise<void> {
     const signal = AbortSignal.any([cancelled, this.#stopping.signal])
@@ -55,14 +58,18 @@ export class ManualPoints {
     })
   }
 
-  /** @throws conflict `point-in-use` */
+  /**
+   * Deletes the manual restore point `id` of these volumes.
+   *
+   * @throws conflict `point-in-use`
+   */
   delete({ id, volumeIds }: ManualPoint): Promise<void> {
     return this.#requests.run(async () => {
       for (const point of this.#list(volumeIds)) if (point.id === id) await this.#store.delete(point)
     })
   }
 
-  /** Resolves when no container is frozen any more. */
+  /** Aborts the captures, and resolves when all containers are unfrozen. */
   stop(): Promise<void> {
     this.#stopping.abort(unavailable('daemon-stopping', 'essaimd is stopping'))
     return this.#requests.run(() => Promise.resolve())

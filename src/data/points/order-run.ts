@@ -1,4 +1,4 @@
-/** Carries out one `PointOrder` for the volumes of this node, and keeps the answers. */
+/** Executes one `PointOrder` for the volumes of this node, and keeps the results. */
 import {
   PointFailure,
   PointGoal,
@@ -11,14 +11,17 @@ import { equalsKeptData } from '../../runtime/volume/index.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { conflict, hasCode, messageOf } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
-import { requireVolume, toWanted } from '../backup/capture.ts'
+import { requireVolume, toExpectedVolume } from '../backup/capture.ts'
 import type { PointCapture } from './capture.ts'
 import type { PointComponents } from './contract.ts'
 import type { PointStore } from './store.ts'
 
 export type OrderedVolume = Volume & { readonly pointOrder: PointOrder }
 
-/** A server that fails at its start has the volume mounted for some seconds. One that stays longer may be writing. */
+/**
+ * How long a comparison waits for the volume to be unmounted. A server that fails at startup keeps it mounted for a few
+ * seconds. A server that runs longer may be writing to it.
+ */
 const UNMOUNT_WAIT = { tries: 150, pauseMs: 200 }
 const USE_SNAPSHOTS = 'with the driver "replicated", a restore point needs no copy'
 
@@ -29,7 +32,7 @@ const keyOf = ({ id, pointOrder }: OrderedVolume): string => `${id}/${pointOrder
 interface RunParts {
   readonly store: PointStore
   readonly capture: PointCapture
-  /** Called when there is a new answer. */
+  /** Called when there is a new result. */
   changed(): void
 }
 
@@ -38,7 +41,7 @@ export class OrderRun {
   readonly #parts: RunParts
   readonly #abort = new AbortController()
   readonly #steps = new SerialQueue()
-  /** By volume and goal. */
+  /** The results, by volume id and goal. */
   readonly #results = new Map<string, PointResult>()
 
   constructor(components: PointComponents, parts: RunParts) {
@@ -46,12 +49,12 @@ export class OrderRun {
     this.#parts = parts
   }
 
-  /** Returns the answer to the volume's current goal; undefined if that work has not begun. */
+  /** Returns the result for the volume's current goal, or undefined if work on that goal has not started. */
   resultOf(volume: OrderedVolume): PointResult | undefined {
     return this.#results.get(keyOf(volume))
   }
 
-  /** Begins the work for the goals that are new. */
+  /** Starts working on each goal that has no result yet. */
   follow(volumes: readonly OrderedVolume[]): void {
     const fresh = volumes.filter((volume) => !isFinal(volume.pointOrder.result) && this.resultOf(volume) === undefined)
     for (const volume of fresh) this.#results.set(keyOf(volume), PointResult.create())
@@ -65,7 +68,10 @@ export class OrderRun {
     }
   }
 
-  /** Takes the point of these volumes at one moment. A volume that cannot be prepared does not stop the others. */
+  /**
+   * Takes the restore point of these volumes at the same instant. If a volume cannot be prepared, only that volume
+   * fails.
+   */
   take(volumes: readonly OrderedVolume[]): void {
     this.#enqueue(volumes, (open) => this.#deleteIncomplete(open))
     for (const volume of volumes) this.#enqueue([volume], () => this.#prepare(volume, PointState.WORKING))
@@ -76,7 +82,7 @@ export class OrderRun {
       } catch (error) {
         if (declared.length === 0 || declared.length === open.length) throw error
         await this.#deleteIncomplete(open)
-        // A best-effort point that has joined a declared one must not make it fail.
+        // Retry without the best-effort volumes, because they must not cause a declared restore point to fail.
         await this.#fail(
           open.filter((volume) => !isDeclared(volume)),
           error,
@@ -88,7 +94,10 @@ export class OrderRun {
     })
   }
 
-  /** A crash or an error may have sealed only some volumes of a point. The others must not get a later moment under the same id. */
+  /**
+   * Deletes a restore point that exists for only some of its volumes, after a crash or an error. Otherwise the
+   * remaining volumes would be captured at a later time under the same id.
+   */
   async #deleteIncomplete(volumes: readonly OrderedVolume[]): Promise<void> {
     const sealed = volumes.flatMap(({ id, pointOrder }) => this.#parts.store.find(id, pointOrder.id) ?? [])
     if (sealed.length < volumes.length) for (const { data } of sealed) await this.#components.kept.delete(data)
@@ -99,24 +108,24 @@ export class OrderRun {
     if (order === undefined) return
     const { id, release, maxPauseMs } = order
     await this.#parts.capture.take(volumes, { id, beforeRelease: release }, { maxPauseMs, signal: this.#abort.signal })
-    for (const volume of volumes) this.#answerIfTaken(volume)
+    for (const volume of volumes) this.#respondIfTaken(volume)
   }
 
   async #fail(volumes: readonly OrderedVolume[], error: unknown): Promise<void> {
     const open = volumes.filter((volume) => !isFinal(this.resultOf(volume)))
     const facts = { volumes: open.map(({ name }) => name), error: messageOf(error) }
     this.#components.logger.info(facts, 'an order for a restore point fails')
-    for (const volume of open) this.#answer(volume, { state: PointState.FAILED, ...explain(error) })
+    for (const volume of open) this.#respond(volume, { state: PointState.FAILED, ...explain(error) })
     for (const volume of open) await this.#parts.capture.discard(volume)
   }
 
-  /** Ends the work, and deletes unfinished copies. */
+  /** Aborts the work, and deletes unfinished copies. */
   end(): Promise<void> {
     this.#abort.abort(new Error('the order has ended'))
     return this.#steps.run(() => this.#parts.capture[Symbol.asyncDispose]())
   }
 
-  /** Runs `work` in its turn, for the volumes that have no final answer by then. Its error becomes their answer. */
+  /** Queues `work` for the volumes that still have no final result when it runs. If it throws, these volumes fail. */
   #enqueue(volumes: readonly OrderedVolume[], work: (open: readonly OrderedVolume[]) => Promise<void>): void {
     void this.#steps.run(async () => {
       const open = volumes.filter((volume) => !isFinal(this.resultOf(volume)))
@@ -126,17 +135,17 @@ export class OrderRun {
   }
 
   async #prepare(volume: OrderedVolume, state: PointState): Promise<void> {
-    // An earlier process may have taken the point without reporting it.
-    if (this.#answerIfTaken(volume)) return
+    // essaimd may have taken the point before a restart, without reporting it.
+    if (this.#respondIfTaken(volume)) return
     const { maxBytes, isBestEffort } = volume.pointOrder
     const purpose = isBestEffort ? 'best-effort point' : 'restore point'
     await this.#parts.capture.prepare(volume, { purpose, maxBytes, signal: this.#abort.signal })
-    this.#answer(volume, { state })
+    this.#respond(volume, { state })
   }
 
-  #answerIfTaken(volume: OrderedVolume): boolean {
+  #respondIfTaken(volume: OrderedVolume): boolean {
     const point = this.#parts.store.find(volume.id, volume.pointOrder.id)
-    if (point) this.#answer(volume, { state: PointState.TAKEN, timeMs: point.timeMs, sizeBytes: point.sizeBytes })
+    if (point) this.#respond(volume, { state: PointState.TAKEN, timeMs: point.timeMs, sizeBytes: point.sizeBytes })
     return point !== undefined
   }
 
@@ -144,28 +153,32 @@ export class OrderRun {
     const { clock, disk } = this.#components
     const { signal } = this.#abort
     using point = this.#parts.store.open(volume, volume.pointOrder.id)
-    const { path } = requireVolume(disk, toWanted(volume))
+    const { path } = requireVolume(disk, toExpectedVolume(volume))
     const compare = (either: AbortSignal): Promise<boolean> => equalsKeptData(point.data, path, clock, either)
     for (let tries = 1; ; tries += 1) {
       try {
         const isSame = await whileUnmounted(disk, volume.name, signal, compare)
-        this.#answer(volume, { state: isSame ? PointState.UNCHANGED : PointState.CHANGED })
+        this.#respond(volume, { state: isSame ? PointState.UNCHANGED : PointState.CHANGED })
         return
       } catch (error) {
-        // The node also mounts the volume for a moment when it prepares the next task.
+        // Retry while the volume is in use. The node also mounts it briefly when it prepares the next task.
         if (!hasCode(error, 'volume-in-use') || tries === UNMOUNT_WAIT.tries) throw error
       }
       await sleep(clock, UNMOUNT_WAIT.pauseMs, signal)
     }
   }
 
-  #answer(volume: OrderedVolume, result: Partial<PointResult>): void {
+  #respond(volume: OrderedVolume, result: Partial<PointResult>): void {
     this.#results.set(keyOf(volume), PointResult.create(result))
     this.#parts.changed()
   }
 }
 
-/** Runs `work` on a volume. @throws conflict `volume-in-use` if it was mounted or removed at any time meanwhile */
+/**
+ * Runs `work`, and aborts it unless the volume stays unmounted the whole time.
+ *
+ * @throws conflict `volume-in-use` if the volume is mounted or removed
+ */
 export async function whileUnmounted<T>(
   disk: PointComponents['disk'],
   name: string,

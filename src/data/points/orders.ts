@@ -1,7 +1,7 @@
-/** Follows the orders for restore points in this node's assignments, and reports until the store has the answers. */
+/** Executes the point orders in this node's assignments, and reports their results until the leader has stored them. */
 import { PointGoal, PointState, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
-import { MAX_REPORT_ITEMS } from '../../shared/base/volume-limits.ts'
+import { MAX_REPORT_ITEMS } from '../../shared/volumes/volume-limits.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
 import { PointCapture } from './capture.ts'
 import type { PointComponents } from './contract.ts'
@@ -14,7 +14,7 @@ export class PointOrders {
   readonly #store: PointStore
   readonly #space: PointSpace
   readonly #loop: ReconcileLoop
-  /** By the id of the order. */
+  /** The running orders, by order id. */
   readonly #runs = new Map<string, OrderRun>()
   readonly #starts = new Waiters()
 
@@ -22,11 +22,11 @@ export class PointOrders {
     this.#components = components
     this.#store = store
     this.#space = space
-    const failed = 'cannot answer an order for a restore point; retrying'
+    const failed = 'cannot respond to an order for a restore point; retrying'
     this.#loop = new ReconcileLoop(components, { failed, round: (signal) => this.#round(signal) })
   }
 
-  /** Call this when the assigned volumes have changed. */
+  /** Processes the orders again. Call this when the assigned volumes have changed. */
   kick(): void {
     if (this.#runs.size > 0 || this.#listOrdered().length > 0) this.#loop.kick()
     this.#starts.notify()
@@ -38,8 +38,10 @@ export class PointOrders {
   }
 
   /**
-   * Takes the points that are due before this task starts, and waits until the store has the result. Otherwise a crash
-   * could lose a failure, and the next attempt would capture files that the task has opened.
+   * Takes the restore points that are due before this task starts, and waits until the leader has stored the results.
+   *
+   * Without the wait, a crash could lose a failed result. The next attempt would then capture files that the task has
+   * already opened.
    */
   async beforeStart({ spec, volumeIds }: Task, signal: AbortSignal): Promise<void> {
     const image = spec?.runtime?.$case === 'container' ? spec.runtime.value.image : undefined
@@ -62,9 +64,8 @@ export class PointOrders {
     const ended = [...this.#runs].filter(([id]) => !groups.has(id))
     for (const [id] of ended) this.#runs.delete(id)
     // After a move, the order may come before the node has installed the data.
-    const hasArrived = ({ name, secretHash }: Volume): boolean =>
-      this.#components.disk.find(name)?.dataId === secretHash
-    // The declared points of a release get their space first.
+    const hasArrived = ({ name, dataId }: Volume): boolean => this.#components.disk.find(name)?.dataId === dataId
+    // Best-effort points wait, so that the declared points of the same release get their disk space first.
     const isWaiting = (volume: OrderedVolume): boolean =>
       !isDeclared(volume) &&
       volume.pointOrder.goal === PointGoal.PREPARE &&
@@ -81,11 +82,14 @@ export class PointOrders {
     if (news.length > 0) await this.#components.report(news.slice(0, MAX_REPORT_ITEMS), signal)
   }
 
-  /** Returns true while a declared point of the release waits for its first copy, and space may not suffice for all. */
+  /**
+   * Returns true if a declared point of the release has not finished its first copy, and there may not be enough space
+   * for all points of the release.
+   */
   #isPreparingDeclared(releaseId: string): boolean {
     const own = this.#listOrdered().filter(({ pointOrder }) => pointOrder.releaseId === releaseId)
     const bytes = own.reduce((sum, { sizeBytes }) => sum + Math.max(0, sizeBytes), 0)
-    // The sizes may be outdated.
+    // Double the sizes as a margin, because they may be outdated.
     if (this.#space.fits({ purpose: 'restore point', place: 'disk', bytes: 2 * bytes })) return false
     return own.some((volume) => isDeclared(volume) && (volume.pointOrder.result?.state ?? 0) < PointState.READY)
   }
@@ -99,11 +103,13 @@ export class PointOrders {
     return run
   }
 
-  /** An order ends for this node when its volume is moved or replaced. */
+  /**
+   * Returns this node's volumes that have an order. An order no longer applies once its volume is moved or replaced.
+   */
   #listOrdered(): readonly OrderedVolume[] {
     const { assigned, nodeId } = this.#components
     const isOrdered = (volume: Volume): volume is OrderedVolume =>
-      volume.nodeId === nodeId() && volume.pointOrder?.dataId === volume.secretHash
+      volume.nodeId === nodeId() && volume.pointOrder?.dataId === volume.dataId
     return assigned().filter(isOrdered)
   }
 }

@@ -1,29 +1,31 @@
-/** Makes restore points of the volumes that have changed: snapshots every minute, and copies every five. */
+/** Takes periodic restore points of changed volumes: snapshots every minute, and copies every five minutes. */
 import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
 import { hasChangedSince } from '../../runtime/volume/index.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { hasCode, messageOf, resourceExhausted } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
-import { MAX_COPIED_POINT_BYTES } from '../../shared/base/volume-limits.ts'
+import { MAX_COPIED_POINT_BYTES } from '../../shared/volumes/volume-limits.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
-import { requireVolume, toWanted } from '../backup/capture.ts'
+import { requireVolume, toExpectedVolume } from '../backup/capture.ts'
 import { PointCapture } from './capture.ts'
 import type { PointComponents } from './contract.ts'
 import type { PointSpace } from './space.ts'
 import type { PointStore } from './store.ts'
 
-/** Only a task with several volumes pauses for snapshots, as it does for their replication. */
+/** The longest allowed pause of a task. Snapshots pause only tasks with several volumes, as replication does. */
 const MAX_PAUSE_MS = { snapshots: 5_000, copies: 500 }
 const COPY_PERIOD_MS = 5 * 60_000
-/** Other volumes wait meanwhile, and reading a huge sparse file can take hours. */
+/** A copy needs a timeout because it delays other volumes, and reading a huge sparse file can take hours. */
 const COPY_TIMEOUT_MS = 10 * 60_000
-/** The wait for the next copy is at least this multiple of the time that the last one took. */
+/** The interval between two copies is at least this multiple of the duration of the last copy. */
 const REST_FACTOR = 30
-/** Reading the directories of an idle volume gains nothing, so it may cost less. */
+/** Replaces `REST_FACTOR` for an unchanged volume. Scanning an idle volume gains nothing, so it gets less time. */
 const IDLE_REST_FACTOR = 300
-/** The wait doubles with each failure in a row, up to this. */
+/** The maximum backoff. The interval doubles with each consecutive failure. */
 const MAX_WAIT_MS = 12 * 3_600_000
-/** These pass by themselves, and have paused nothing in vain, or only until a task stopped. */
+/**
+ * Transient errors, which cause no backoff. They either paused no container, or paused it only until its task stopped.
+ */
 const PASSING_ERRORS = ['no-space', 'volume-changed', 'pause-interrupted']
 
 type PeriodicObstacle = 'too-large' | 'too-busy' | 'no-space' | 'failed'
@@ -33,11 +35,11 @@ const OBSTACLES = new Map<string, PeriodicObstacle>([
   ['no-space', 'no-space'],
 ])
 
-/** Times are monotonic. */
+/** The schedule and the last result for one volume. Times are monotonic. */
 interface Progress {
   dueMs: number
   failures: number
-  /** When the volume was last found equal to this point. */
+  /** The restore point that the volume was last found to be identical to, and the time of that check. */
   unchanged?: { readonly pointId: string; readonly atMs: number }
   obstacle?: PeriodicObstacle | undefined
 }
@@ -49,7 +51,7 @@ export class PeriodicPoints {
   readonly #components: PointComponents
   readonly #store: PointStore
   readonly #space: PointSpace
-  /** By the data id of the volume. */
+  /** The progress of each volume, by data id. */
   readonly #progress = new Map<string, Progress>()
 
   constructor(components: PointComponents, store: PointStore, space: PointSpace) {
@@ -58,13 +60,16 @@ export class PeriodicPoints {
     this.#space = space
   }
 
-  /** Returns for each volume the span of the changes that no point has, and why periodic points fail. */
+  /**
+   * Returns, for each volume, the time span of the changes that no restore point covers, and the reason if its periodic
+   * points fail.
+   */
   listCoverage() {
     const { clock } = this.#components
     const points = this.#store.listRestorable().filter(({ data }) => data.state === 'point')
     return this.#listOwned().map((volume) => {
       const newest = points.findLast((point) => point.volume.id === volume.id)
-      const { unchanged, obstacle } = this.#progress.get(volume.secretHash) ?? {}
+      const { unchanged, obstacle } = this.#progress.get(volume.dataId) ?? {}
       const isKept = points.some((point) => point.volume.id === volume.id && point.id === unchanged?.pointId)
       const checkedMs = unchanged && isKept ? clock.monotonicMs() - unchanged.atMs : Infinity
       const ageMs = newest && Math.max(0, Math.min(checkedMs, readDate(clock).latestMs - newest.timeMs))
@@ -73,7 +78,11 @@ export class PeriodicPoints {
     })
   }
 
-  /** Call this every minute. */
+  /**
+   * Takes snapshots of the replicated volumes that have changed. Call this every minute.
+   *
+   * @throws the errors of `Pool.sync`; the signal's reason
+   */
   async takeSnapshots(signal: AbortSignal): Promise<void> {
     const { snapshots, disk } = this.#components
     const volumes = this.#listOwned().filter((each) => hasSnapshots(each) && each.needed && each.origin?.periodic)
@@ -82,7 +91,7 @@ export class PeriodicPoints {
     const earlier = this.#store.list().filter(({ kind }) => kind === PointKind.PERIODIC)
     for (const group of groupBySlot(volumes))
       await this.#attempt(group, signal, async () => {
-        const marks = group.map((volume) => snapshots.readChangeMark(requireVolume(disk, toWanted(volume))))
+        const marks = group.map((volume) => snapshots.readChangeMark(requireVolume(disk, toExpectedVolume(volume))))
         const changeMark = marks.sort().join()
         const current = group.map(({ id }) =>
           earlier.findLast(({ volume, data }) => volume.id === id && data.point?.changeMark === changeMark),
@@ -92,7 +101,11 @@ export class PeriodicPoints {
       })
   }
 
-  /** Copies the volumes that are due, the smallest first. Replicated volumes of the same task get the same point. */
+  /**
+   * Copies the volumes that are due, smallest first. Replicated volumes of the same task are included in the point.
+   *
+   * @throws the signal's reason
+   */
   async takeCopies(signal: AbortSignal): Promise<void> {
     const { clock, disk } = this.#components
     if (this.#progress.size > 0) {
@@ -105,7 +118,7 @@ export class PeriodicPoints {
     for (const group of groupBySlot(volumes)) {
       const copied = group.filter((volume) => !hasSnapshots(volume))
       const dueMs = Math.min(...copied.map((volume) => this.#progressOf(volume).dueMs))
-      // A release or an operation must not wait for this point, nor lose its space to it.
+      // Skip volumes that a release or an operation is using. A periodic point must not delay them or take their space.
       const isOccupied = this.#listOwned().some(
         ({ id, pointOrder, operation }) => (pointOrder ?? operation) && group.some((each) => each.id === id),
       )
@@ -134,7 +147,9 @@ export class PeriodicPoints {
       progress.dueMs = startMs + Math.min(restMs * 2 ** progress.failures, MAX_WAIT_MS)
   }
 
-  /** Returns the id of the volumes' newest point, if they have it in common, and none of them has changed since. */
+  /**
+   * Returns the id of the newest restore point if it is the same for all the volumes, and no volume has changed since.
+   */
   async #findCurrentPoint(volumes: readonly Volume[], signal: AbortSignal): Promise<string | undefined> {
     const { clock, disk } = this.#components
     let pointId: string | undefined
@@ -142,11 +157,11 @@ export class PeriodicPoints {
       const newest = this.#store.list().findLast((point) => point.volume.id === volume.id && point.data.point)
       pointId ??= newest?.id
       if (newest === undefined || newest.id !== pointId) return undefined
-      // After a change, it would have a later snapshot.
+      // A replicated volume needs no scan: if it had changed, it would have a newer snapshot.
       if (hasSnapshots(volume)) continue
       const increment = newest.data.point?.increment
-      if (increment?.sourceId !== volume.secretHash) return undefined
-      const { path } = requireVolume(disk, toWanted(volume))
+      if (increment?.sourceId !== volume.dataId) return undefined
+      const { path } = requireVolume(disk, toExpectedVolume(volume))
       if (await hasChangedSince(path, increment.mark, clock, signal)) return undefined
     }
     return pointId
@@ -155,14 +170,17 @@ export class PeriodicPoints {
   async #take(group: readonly Volume[], facts: { changeMark?: string }, maxPauseMs: number, signal: AbortSignal) {
     await using capture = new PointCapture(this.#components, this.#store, this.#space)
     for (const volume of group) {
-      // A snapshot takes no space at first, so it is made on a fuller disk.
+      // A new snapshot uses no space, so it is allowed on a fuller disk than a copy is.
       const purpose = hasSnapshots(volume) ? 'best-effort point' : 'periodic point'
       await capture.prepare(volume, { purpose, maxBytes: MAX_COPIED_POINT_BYTES, signal })
     }
     await capture.take(group, { ...facts, id: newLocalId().slice(0, 12) }, { maxPauseMs, signal })
   }
 
-  /** Records the outcome of `work`. Its failure does not keep other volumes from their points. */
+  /**
+   * Runs `work` and records its outcome. Logs an error instead of throwing it, so that other volumes still get their
+   * points.
+   */
   async #attempt(volumes: readonly Volume[], signal: AbortSignal, work: () => Promise<void>): Promise<void> {
     const all = volumes.map((volume) => this.#progressOf(volume))
     try {
@@ -188,11 +206,14 @@ export class PeriodicPoints {
     for (const volume of volumes) this.#progressOf(volume).unchanged = { pointId, atMs }
   }
 
-  /** The first copy waits for a period, because a task that has just started is busiest. */
-  #progressOf({ secretHash }: Volume): Progress {
+  /**
+   * Returns the volume's progress, and creates it on first use. The first copy is delayed by one period, because a task
+   * is busiest just after it starts.
+   */
+  #progressOf({ dataId }: Volume): Progress {
     const dueMs = this.#components.clock.monotonicMs() + COPY_PERIOD_MS
-    const progress = this.#progress.get(secretHash) ?? { dueMs, failures: 0 }
-    this.#progress.set(secretHash, progress)
+    const progress = this.#progress.get(dataId) ?? { dueMs, failures: 0 }
+    this.#progress.set(dataId, progress)
     return progress
   }
 
@@ -202,7 +223,10 @@ export class PeriodicPoints {
   }
 }
 
-/** A database may have its tables and its log in two volumes. So those that one slot claims are captured together. */
+/**
+ * Groups the volumes that the same slot claims. They must be captured together, because a database may keep its tables
+ * and its log in separate volumes.
+ */
 export function groupBySlot(volumes: readonly Volume[]): readonly (readonly Volume[])[] {
   const listSlots = ({ claims }: Volume): readonly string[] =>
     claims.flatMap(({ serviceName, slots }) => slots.map((slot) => `${serviceName}.${slot}`))

@@ -1,4 +1,4 @@
-/** Fills the staged volume of a restore from a point on this node. The volume's current data is not touched. */
+/** Restores data from a restore point on this node. The volume's current data is not modified. */
 import assert from 'node:assert/strict'
 import { PointKind } from '../../../proto/gen/objects.ts'
 import { claimSpace, copyKeptData, usedSpace } from '../../runtime/volume/index.ts'
@@ -9,7 +9,12 @@ import { whileUnmounted } from './order-run.ts'
 import type { PointSpace } from './space.ts'
 import type { PointStore, StoredPoint } from './store.ts'
 
-/** @throws not-found `no-restore-point`; resource-exhausted `no-space`; conflict `volume-in-use` */
+/**
+ * Fills the job's staged volume from the restore point that its operation names.
+ *
+ * @throws not-found `no-restore-point`; resource-exhausted `no-space`; conflict `volume-in-use`; data-loss
+ *   `point-corrupt`
+ */
 export async function fillFromPoint(
   components: PointComponents,
   { store, space }: { readonly store: PointStore; readonly space: PointSpace },
@@ -19,7 +24,7 @@ export async function fillFromPoint(
   assert(kind?.$case === 'point' && kind.value.volume !== undefined)
   using point = store.open(kind.value.volume, kind.value.id)
   const fill = (signal: AbortSignal): Promise<void> => transfer(components, space, point, { ...job, signal })
-  // Replaced data is a volume, which a user may be looking at.
+  // Replaced data is an ordinary volume, so a user's container could mount it during the copy.
   if (point.kind === PointKind.REPLACED) await whileUnmounted(components.disk, point.keptAs, job.signal, fill)
   else await fill(job.signal)
   if (store.find(point.volume.id, point.id) === undefined)
@@ -32,7 +37,7 @@ async function transfer(
   { kind, data, isSnapshot, sizeBytes }: StoredPoint,
   { staged, signal }: VolumeJob,
 ): Promise<void> {
-  // A removed volume must be able to return also if the disk has no room for a copy.
+  // A removed volume is restored without copying where possible, so that the restore also works on a full disk.
   const returns = kind === PointKind.REMOVED && data.name === staged.name
   if (returns) await kept.markRevival(data, staged)
   if (data.driver === staged.driver.name && isSnapshot) {

@@ -1,4 +1,7 @@
-/** Offers restore points for eviction, and asks for the space of new ones and of restores. src/shared/disk decides. */
+/**
+ * Manages the disk space of restore points: offers them for eviction, and frees space for new points and for restores.
+ * The eviction policy is in src/shared/disk.
+ */
 import { dirname } from 'node:path'
 import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
 import { measureFreed, usedSpace } from '../../runtime/volume/index.ts'
@@ -27,38 +30,46 @@ import { REPLICATED } from '../../shared/replication/index.ts'
 import type { PointComponents } from './contract.ts'
 import { describePoint, type PointStore, type StoredPoint } from './store.ts'
 
-/** Local volumes and their copies are on the disk, replicated volumes and their snapshots in the pool. */
+/**
+ * Returns where a driver stores its volumes and their restore points: in the pool for `replicated`, otherwise on the
+ * disk.
+ */
 export const placeOf = (driver: string | undefined): Place => (driver === REPLICATED ? 'pool' : 'disk')
 
-/** The pool may be a directory of the disk, so its points are evicted first. */
+/** The pool comes first. It may be a directory on the disk, so evicting its points can free space on both. */
 const PLACES = ['pool', 'disk'] as const
 
-/** The dashboard lists points every few seconds, and measuring the caches reads all their directories. */
+/**
+ * How long the measured size of the caches is reused. Measuring scans all their directories, and the dashboard lists
+ * restore points every few seconds.
+ */
 const CACHE_ESTIMATE_MS = 60_000
-/** While space is short, the volumes are measured this often. That reads all their directories. */
+/**
+ * The interval for measuring the volumes while space is low. It is long because measuring scans all their directories.
+ */
 const BASELINE_PERIOD_MS = 5 * 60_000
-/** The disk keeps filling while the cause of a shortage is measured. */
+/** The timeout for finding the stack that is filling the disk. It is short because the disk keeps filling meanwhile. */
 const GROWTH_TIMEOUT_MS = 3_000
-/** A deletion of one of the last points is reported for this time. */
+/** How long the eviction of a protected restore point is reported to users. */
 const LOSS_SHOWN_MS = 24 * 3_600_000
 const LOSSES_KEPT = 10
 
 interface Loss {
   readonly atMs: number
-  /** "the removed volume shop_db" */
+  /** A description of the evicted data, such as "the removed volume shop_db". */
   readonly what: string
 }
 
-/** What evicting the points of one volume frees, in this order. */
+/** The space that is freed by evicting each restore point of a volume, in the order of `dataIds`. */
 interface Measurement {
-  /** The data ids of the volume's other points and drafts, which keep their files. */
+  /** The data ids of the volume's other points and drafts. Files that are shared with them are not freed. */
   readonly others: string
   readonly dataIds: readonly string[]
   readonly amounts: readonly Amount[]
 }
 
 interface Expiring {
-  /** Monotonic. */
+  /** A time on the monotonic clock. */
   readonly validUntilMs: number
 }
 
@@ -66,13 +77,16 @@ export class PointSpace {
   readonly #components: PointComponents
   readonly #store: PointStore
   readonly #baselines = new Map<Place, Baseline & Expiring>()
-  /** The volumes with their reported sizes, from the last time at which space was not short. */
+  /** The volumes with their reported sizes, as they were before space became low. */
   readonly #beforeShortage = new Map<Place, readonly Volume[]>()
-  /** By place and volume id. The files of a point never change. */
+  /** Cached measurements, by place and volume id. They can be cached because the files of a point never change. */
   readonly #measurements = new Map<string, Measurement>()
   #caches: (Expiring & { readonly bytes: Promise<number> }) | undefined
   #losses: readonly Loss[] = []
-  /** The sizes of the copies for which room was made, by directory. Each is deleted or renamed when its work ends. */
+  /**
+   * The sizes of the temporary copies for which space was freed, by directory. An entry is dropped when its directory
+   * is deleted or renamed at the end of the work.
+   */
   readonly #temporary = new Map<string, number>()
   #preempt: (() => Promise<void>) | undefined
 
@@ -84,10 +98,10 @@ export class PointSpace {
     })
     for (const place of PLACES)
       for (const rank of POINT_RANKS)
-        components.evictions.register(rank, { yieldOne: ({ stack }) => this.#evictOne(place, rank, stack) }, place)
+        components.evictions.register(rank, { evictOne: ({ stack }) => this.#evictOne(place, rank, stack) }, place)
   }
 
-  /** Call this every few seconds. */
+  /** Evicts restore points that exceed their budget, or whose space is needed. Call this every few seconds. */
   async enforce(signal: AbortSignal): Promise<void> {
     for (const directory of this.#temporary.keys()) if (!pathExists(directory)) this.#temporary.delete(directory)
     if (this.#store.list().length === 0) {
@@ -96,7 +110,7 @@ export class PointSpace {
     }
     await this.#enforceBudgets()
     for (const place of PLACES) await this.#endShortage(place)
-    for (const place of PLACES) await this.#yieldToLiveData(place, signal)
+    for (const place of PLACES) await this.#evictForLiveData(place, signal)
   }
 
   async #endShortage(place: Place): Promise<void> {
@@ -104,12 +118,15 @@ export class PointSpace {
     const isShort = isLastingShortage(evictions.measure(place), sum([...this.#temporary.values()]))
     if (!isShort) this.#beforeShortage.set(place, assigned())
     if (!isShort || (await this.#listEvictable(place, 'restore-points')).length === 0) return
-    // The disk may be what keeps the pool from growing.
+    // Free space on the disk first, because a full disk may be keeping the pool from growing.
     if (place === 'pool') await evictions.apply(planForShortage('disk', 'old-logs'))
     await evictions.apply({ ...planForShortage(place, 'restore-points'), stack: await this.#findCause(place) })
   }
 
-  /** Returns the stack that fills a place. Measures nothing if all points belong to one stack. */
+  /**
+   * Returns the stack whose volumes are filling the disk or the pool. Skips the measurement, and returns undefined, if
+   * all restore points belong to one stack.
+   */
   async #findCause(place: Place): Promise<string | undefined> {
     const { assigned, disk } = this.#components
     const stacks = new Set(this.#listRanked(place, POINT_RANKS).map(({ volume }) => volume.origin?.stack))
@@ -130,7 +147,10 @@ export class PointSpace {
     return findGrowingStack(volumes)
   }
 
-  /** Runs a periodic copy. It is aborted, and must delete its draft, if any other copy lacks space meanwhile. */
+  /**
+   * Runs a periodic copy at the lowest priority. If another copy needs the space, the signal is aborted, and `work`
+   * must then delete its draft.
+   */
   async whileSpare(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
     const needed = new AbortController()
     const working = work(needed.signal)
@@ -145,7 +165,11 @@ export class PointSpace {
     return computeCopyLack(need, this.#components.evictions.measure(need.place)) <= 0
   }
 
-  /** Makes room for a new point. @throws resource-exhausted `no-space` if it would make space short */
+  /**
+   * Frees space for a new restore point.
+   *
+   * @throws resource-exhausted `no-space` if the point would still leave too little free space
+   */
   async require(need: CopyNeed): Promise<void> {
     const { place } = need
     await this.#makeRoom(need)
@@ -157,7 +181,10 @@ export class PointSpace {
       )
   }
 
-  /** Evicts caches and spare points, and grows the pool, so that so many bytes fit into a directory, if that is possible. */
+  /**
+   * Tries to make `bytes` fit into a directory, by evicting caches and unprotected restore points, and by growing the
+   * pool. The caller must still check the free space.
+   */
   async makeRoomIn(
     directory: string,
     bytes: number,
@@ -170,7 +197,10 @@ export class PointSpace {
     await makeRoom(directory, bytes)
   }
 
-  /** The caches' size is an estimate. So whether points would help is decided again when the caches are gone. */
+  /**
+   * Evicts caches first, and then restore points. The size of the caches is only an estimate, so the second step
+   * measures again whether evicting points would help.
+   */
   async #makeRoom(need: CopyNeed): Promise<void> {
     const { evictions } = this.#components
     const { place } = need
@@ -194,7 +224,7 @@ export class PointSpace {
     )
     if (lacking <= 0) return 0
     const spare = await this.#listEvictable('disk', 'restore-points')
-    // The point itself stays, with all the files that it shares.
+    // The point to restore cannot be evicted, and neither can the files that other points share with it.
     const keptBytes = spare.some(({ data }) => data.dataId === point.data.dataId) ? point.sizeBytes : 0
     const pointBytes = Math.max(0, sum(spare.map(({ bytes }) => bytes)) - keptBytes)
     if (this.#caches === undefined || this.#caches.validUntilMs <= clock.monotonicMs())
@@ -203,20 +233,22 @@ export class PointSpace {
     return Math.max(0, Math.ceil(lacking - spareBytes))
   }
 
-  /** Returns which of the last points were deleted within a day, such as "the removed volume shop_db". */
+  /** Describes the protected restore points that were evicted in the last day, such as "the removed volume shop_db". */
   listLosses(): readonly string[] {
     const sinceMs = this.#components.clock.wallMs() - LOSS_SHOWN_MS
     return this.#losses.filter(({ atMs }) => atMs > sinceMs).map(({ what }) => what)
   }
 
-  /** Replaced data is left out, because it counts among the volumes. */
+  /**
+   * Returns the space that restore points use, by volume and kind. Omits replaced data, which is counted as a volume.
+   */
   listUsage(): readonly PointUsage[] {
     const points = this.#store.list().filter(({ kind }) => kind !== PointKind.REPLACED)
     const kindOf = ({ kind, isSnapshot }: StoredPoint): PointUsage['Kind'] => {
       if (kind === PointKind.REMOVED) return 'removed'
       return isSnapshot ? 'snapshots' : 'copies'
     }
-    // Only btrfs's quotas would know each snapshot's space, and they slow every write down.
+    // Estimate an equal share for each snapshot. Exact sizes would need btrfs quotas, which slow down every write.
     const { usedBytes, volumeBytes } = this.#measurePool()
     const perSnapshot =
       Math.max(0, usedBytes - volumeBytes) / points.filter((point) => kindOf(point) === 'snapshots').length
@@ -233,7 +265,10 @@ export class PointSpace {
     )
   }
 
-  /** Returns the used space of the pool's file, and the part of it that volumes, their copies and removed ones explain. */
+  /**
+   * Returns the used space in the pool's image file, and how much of it belongs to volumes, replicas and removed
+   * volumes.
+   */
   #measurePool(): { readonly usedBytes: number; readonly volumeBytes: number } {
     const { snapshots, assigned } = this.#components
     const removed = this.#store.list().filter(({ kind, isSnapshot }) => isSnapshot && kind === PointKind.REMOVED)
@@ -251,8 +286,11 @@ export class PointSpace {
     await evictions.expire({ what: describePoint(point), reason: 'budget' }, () => this.#delete(point))
   }
 
-  /** Lets the last points yield if more space was used up than is left, and most of it by volumes. */
-  async #yieldToLiveData(place: Place, signal: AbortSignal): Promise<void> {
+  /**
+   * Evicts even protected restore points if growing volumes are about to fill the disk. That is the case if more space
+   * was consumed since the baseline than is still free, and volumes consumed most of it.
+   */
+  async #evictForLiveData(place: Place, signal: AbortSignal): Promise<void> {
     if (this.#listProtected(place).length === 0) {
       this.#baselines.delete(place)
       return
@@ -266,7 +304,7 @@ export class PointSpace {
       space.freeBytes > before.freeBytes
     ) {
       const isValid = before !== undefined && clock.monotonicMs() < before.validUntilMs
-      // After a clean-up, an old baseline would hide the next growth.
+      // Renew the baseline after a cleanup, because the old baseline would hide new growth.
       if (!isValid || space.freeBytes > 2 * before.freeBytes) await this.#takeBaseline(place, space, signal)
       return
     }
@@ -276,12 +314,17 @@ export class PointSpace {
     await evictions.apply({ ...planForLiveData(place, before, now), stack: await this.#findCause(place) })
   }
 
-  /** With plenty of space, the sizes that the node has reported are exact enough. An unknown one proves no growth. */
+  /**
+   * Records the free space and the total size of the volumes, for detecting growth later.
+   *
+   * Measures the volumes only if space is low; otherwise their reported sizes are accurate enough. An unknown size
+   * counts as infinite, so that it is never mistaken for growth.
+   */
   async #takeBaseline(place: Place, space: Space, signal: AbortSignal): Promise<Baseline> {
     const { clock, disk, assigned } = this.#components
     const isShort = findLack(space, DISK_LIMITS.short) !== undefined
-    const reported = new Map(assigned().map(({ secretHash, sizeBytes }) => [secretHash, sizeBytes]))
-    const ofPreviews = assigned().flatMap(({ origin, secretHash }) => (origin?.disposable ? secretHash : []))
+    const reported = new Map(assigned().map(({ dataId, sizeBytes }) => [dataId, sizeBytes]))
+    const ofPreviews = assigned().flatMap(({ origin, dataId }) => (origin?.disposable ? dataId : []))
     const sizes: number[] = []
     for (const { driver, path, dataId } of disk.live())
       if (placeOf(driver.name) === place && !ofPreviews.includes(dataId))
@@ -295,7 +338,7 @@ export class PointSpace {
   async #noteLoss(what: string): Promise<void> {
     const { clock, lossFile } = this.#components
     this.#losses = [...this.#losses, { atMs: clock.wallMs(), what }].slice(-LOSSES_KEPT)
-    // The disk may still be full. The next point must yield all the same.
+    // The disk may still be full, and that must not prevent the eviction of the next point.
     await writeDurably(lossFile, JSON.stringify(this.#losses)).catch(ignoreErrno('ENOSPC'))
   }
 
@@ -312,8 +355,8 @@ export class PointSpace {
   }
 
   /**
-   * Returns the points up to a rank whose eviction would help, in their order. The points of a volume share their files, so
-   * they help together or not at all.
+   * Returns the points up to the rank `last` whose eviction would free significant space, in eviction order. The points
+   * of a volume share files, so they are evaluated as a group.
    */
   async #listEvictable(place: Place, last: SpareKind): Promise<readonly (StoredPoint & Amount)[]> {
     const all = this.#listRanked(place, POINT_RANKS)
@@ -339,9 +382,12 @@ export class PointSpace {
     return allowed.flatMap(({ data }) => helping.find((each) => each.data === data) ?? [])
   }
 
-  /** The recorded sizes say nothing about inodes and shared files. Evicting the first points leaves a result valid. */
+  /**
+   * Measures the bytes and inodes that evicting each point would free. The recorded sizes are not enough, because they
+   * ignore inodes and shared files. A cached result stays valid when its first points are evicted.
+   */
   async #measureSeries(key: string, points: readonly StoredPoint[]): Promise<readonly Amount[]> {
-    // Periodic snapshots are too many to read.
+    // There are too many periodic snapshots to scan, so assume that evicting them always helps.
     if (points.some(({ isSnapshot, kind }) => isSnapshot && kind === PointKind.PERIODIC))
       return points.map(() => ({ bytes: Number.MAX_SAFE_INTEGER, files: Number.MAX_SAFE_INTEGER }))
     const dataIds = points.map(({ data }) => data.dataId)
@@ -369,7 +415,7 @@ export class PointSpace {
     return describePoint(point)
   }
 
-  /** Resolves when the space is free. */
+  /** Deletes a restore point, and waits until its space is free. */
   async #delete(point: StoredPoint): Promise<void> {
     await this.#store.delete(point)
     if (point.isSnapshot) await this.#components.snapshots.settle()
@@ -378,7 +424,7 @@ export class PointSpace {
 
 const sum = (sizes: readonly number[]): number => sizes.reduce((total, size) => total + Math.max(0, size), 0)
 
-/** A missing or damaged file only ends an alert early. */
+/** Reads the list of evicted points. A missing or corrupt file counts as empty, which only clears an alert early. */
 function readLosses(file: string): readonly Loss[] {
   return readRecord(file, (text) => (JSON.parse(text) as Loss[]).map(({ atMs, what }) => ({ atMs, what }))).value ?? []
 }

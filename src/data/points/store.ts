@@ -1,4 +1,4 @@
-/** One list of all that this node can restore, and which of it is in use. */
+/** Lists all data that this node can restore, and tracks which restore points are in use. */
 import { dirname } from 'node:path'
 import { PointKind, RestorePoint, Volume } from '../../../proto/gen/objects.ts'
 import { measureFreed, type KeptData, type LiveVolume } from '../../runtime/volume/index.ts'
@@ -12,15 +12,18 @@ import type { PointComponents } from './contract.ts'
 export interface StoredPoint extends RestorePoint {
   readonly volume: Volume
   readonly data: KeptData
-  /** It is in the pool, and shares its unchanged blocks with the volume. */
+  /** True for a btrfs snapshot in the pool, which shares its unchanged blocks with the volume. */
   readonly isSnapshot: boolean
   readonly isBestEffort: boolean
   readonly isOfEachMinute: boolean
-  /** The space that it does not share with earlier points. Unknown for a snapshot. */
+  /** The bytes that this point does not share with earlier points. Not meaningful for a snapshot. */
   readonly addedBytes: number
 }
 
-/** Returns what stays with a volume's data: enough to create it again, with its owner and its placement. */
+/**
+ * Returns the fields that are stored with a volume's data. They are enough to recreate the volume, with its owner and
+ * its placement constraints.
+ */
 export function toDescription({ id, name, labels, driver, hostname, claims, origin, database, sizeBytes }: Volume) {
   return { id, name, labels, driver, hostname, claims, origin, database, sizeBytes }
 }
@@ -36,18 +39,18 @@ export class PointStore {
   readonly #components: Pick<PointComponents, 'kept' | 'assigned' | 'nodeId'>
   readonly #readers = new Set<StoredPoint>()
   readonly #converted = new WeakMap<KeptData, StoredPoint>()
-  /** Data ids. */
+  /** The data ids of the points that are being deleted. */
   readonly #deleting = new Set<string>()
   /** The data ids of the drafts that a capture is filling. */
   readonly #drafts = new Set<string>()
-  /** Keeps a new draft from counting as abandoned. */
+  /** Serialises `createDraft` and `deleteAbandoned`, so that a new draft is not mistaken for an abandoned draft. */
   readonly #drafting = new SerialQueue()
 
   constructor(components: Pick<PointComponents, 'kept' | 'assigned' | 'nodeId'>) {
     this.#components = components
   }
 
-  /** Returns the oldest first. */
+  /** Returns all restore points, including removed and replaced data, oldest first. */
   list(): readonly StoredPoint[] {
     const { kept, nodeId } = this.#components
     return kept
@@ -64,19 +67,19 @@ export class PointStore {
     return point
   }
 
-  /** Leaves out snapshots whose pool is missing, or whose deletion was interrupted. */
+  /** Returns the points whose data exists. Omits snapshots whose pool is missing, or whose deletion was interrupted. */
   listRestorable(): readonly StoredPoint[] {
     return this.list().filter(({ data }) => pathExists(data.path))
   }
 
-  /** Returns the points of a volume that share their files, the oldest first. */
+  /** Returns the incremental points of a volume, oldest first. These points share their unchanged files. */
   listIncremental(volumeId: string): readonly StoredPoint[] {
     return this.list().filter(
       ({ volume, data }) => volume.id === volumeId && data.point?.increment && pathExists(data.path),
     )
   }
 
-  /** Call `releaseDraft` when it is sealed, or no longer needed. */
+  /** Creates the draft of a restore point. Call `releaseDraft` when the draft is sealed or no longer needed. */
   createDraft(volume: LiveVolume): Promise<KeptData> {
     return this.#drafting.run(async () => {
       const draft = await this.#components.kept.createDraft(volume)
@@ -100,7 +103,11 @@ export class PointStore {
     return this.list().find((point) => point.volume.id === volumeId && point.id === id && pathExists(point.data.path))
   }
 
-  /** Keeps a point from being deleted, until the result is disposed. @throws not-found `no-restore-point` */
+  /**
+   * Returns a restore point, and protects it from deletion until the result is disposed.
+   *
+   * @throws not-found `no-restore-point`
+   */
   open(volume: Pick<Volume, 'id' | 'name'>, id: string): StoredPoint & Disposable {
     const point = this.find(volume.id, id)
     if (point === undefined)
@@ -110,7 +117,7 @@ export class PointStore {
     return opened
   }
 
-  /** Returns true while the point is read, or a restore or a release names it. */
+  /** Returns true while the point is open for reading, or while a restore or a release refers to it. */
   isInUse({ id, volume, data }: StoredPoint): boolean {
     const names = (assigned: Volume): boolean => {
       const kind = assigned.operation?.kind
@@ -122,7 +129,11 @@ export class PointStore {
     )
   }
 
-  /** @throws conflict `point-in-use` */
+  /**
+   * Deletes a restore point.
+   *
+   * @throws conflict `point-in-use`
+   */
   async delete(point: StoredPoint): Promise<void> {
     const { id, volume, data } = point
     if (this.isInUse(point))
@@ -131,7 +142,10 @@ export class PointStore {
     await this.#deleteData(point).finally(() => this.#deleting.delete(data.dataId))
   }
 
-  /** The next point inherits the space that stays in use. That is only bookkeeping, so it never prevents a deletion. */
+  /**
+   * Deletes a point's data, and charges the shared files that remain to the next incremental point. An error in this
+   * accounting never prevents the deletion.
+   */
   async #deleteData({ volume, data, timeMs }: StoredPoint): Promise<void> {
     const { kept } = this.#components
     const increment = kept.list().find(({ dataId }) => dataId === data.dataId)?.point?.increment
@@ -168,7 +182,7 @@ function toPoint(data: KeptData, nodeId: string): StoredPoint {
   }
   if (data.state === 'replaced')
     return { ...common, id: name.slice(name.lastIndexOf('.') + 1), kind: PointKind.REPLACED, keptAs: name }
-  // Replaced data that a user has removed comes back under the name that it had last.
+  // If a user has removed replaced data, it is restored under its last name, not under the original volume's name.
   const removed = name === volume.name ? volume : { ...volume, id: dataId, name, claims: [] }
   return { ...common, id: `removed-${dataId.slice(0, 8)}`, kind: PointKind.REMOVED, volume: removed }
 }

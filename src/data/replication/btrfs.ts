@@ -9,7 +9,7 @@ import { deleteTree } from '../../runtime/tree/index.ts'
 
 export const BTRFS_MAGIC = 0x9123_683e
 
-/** From linux/btrfs.h: the calls, the sizes of their arguments, and the offsets of the fields that are read. */
+/** From linux/btrfs.h: the ioctl numbers, the sizes of their arguments, and the offsets of the fields that are used. */
 const GET_SUBVOL_INFO = {
   request: 0x81f8_943c,
   bytes: 504,
@@ -28,16 +28,20 @@ const ROOT_INODE = 256
 
 export interface Subvolume {
   readonly uuid: string
-  /** The subvolume of which this one is a snapshot. */
+  /** The UUID of the subvolume from which this snapshot was taken. */
   readonly parentUuid: string
-  /** The last transaction that changed a file. It counts only after the file system was synced. */
+  /** The id of the last transaction that changed a file. It is reliable only after the file system has been synced. */
   readonly changedIn: bigint
   readonly isReadOnly: boolean
-  /** `btrfs receive` has made it. */
+  /** True if `btrfs receive` has created the subvolume. */
   readonly isReceived: boolean
 }
 
-/** @throws the system's error, such as ENOENT */
+/**
+ * Reads the metadata of a subvolume.
+ *
+ * @throws the error of a system call, such as ENOENT
+ */
 export function readSubvolume(path: string): Subvolume {
   const { flags, uuid, parentUuid, receivedUuid, ctransid } = GET_SUBVOL_INFO
   const info = ask(path, GET_SUBVOL_INFO)
@@ -50,7 +54,12 @@ export function readSubvolume(path: string): Subvolume {
   }
 }
 
-/** Returns whether the subvolume contains another one. Every user can create one, and snapshots leave it out. */
+/**
+ * Returns true if the subvolume contains a nested subvolume. Any user can create nested subvolumes, and snapshots omit
+ * their contents.
+ *
+ * @throws the error of a system call
+ */
 export function hasNestedSubvolume(path: string): boolean {
   try {
     return ask(path, GET_SUBVOL_ROOTREF).readUInt8(GET_SUBVOL_ROOTREF.count) > 0
@@ -63,9 +72,9 @@ export function hasNestedSubvolume(path: string): boolean {
 function ask(path: string, { request, bytes }: { readonly request: number; readonly bytes: number }): Buffer {
   const fd = openDirectory(path)
   try {
-    const answer = Buffer.alloc(bytes)
-    if (libc.ioctl(fd, request, answer) < 0) throw systemError('ioctl', path)
-    return answer
+    const response = Buffer.alloc(bytes)
+    if (libc.ioctl(fd, request, response) < 0) throw systemError('ioctl', path)
+    return response
   } finally {
     closeSync(fd)
   }
@@ -75,16 +84,29 @@ function openDirectory(path: string): number {
   return openSync(path, constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW)
 }
 
+/**
+ * Creates an empty subvolume.
+ *
+ * @throws the errors of `runDiskTool`
+ */
 export async function createSubvolume(path: string): Promise<void> {
   await runDiskTool('btrfs', 'subvolume', 'create', path)
 }
 
-/** The snapshot has all writes that were made before the call, and is on the disk when this resolves. */
+/**
+ * Takes a snapshot that contains all writes made before the call. The snapshot is on disk when this resolves.
+ *
+ * @throws the errors of `runDiskTool`
+ */
 export async function takeSnapshot(source: string, target: string, access: 'read-only' | 'writable'): Promise<void> {
   await runDiskTool('btrfs', 'subvolume', 'snapshot', ...(access === 'read-only' ? ['-r'] : []), source, target)
 }
 
-/** Takes a writable snapshot that `btrfs receive` takes for a received copy of `source`. */
+/**
+ * Takes a writable snapshot, and marks it so that `btrfs receive` treats it as a received copy of `source`.
+ *
+ * @throws internal `pool-failed`; the errors of `runDiskTool`
+ */
 export async function takeAsReceived(source: string, target: string): Promise<void> {
   const { uuid, changedIn } = readSubvolume(source)
   const argument = Buffer.alloc(SET_RECEIVED_SUBVOL.bytes)
@@ -96,7 +118,11 @@ export async function takeAsReceived(source: string, target: string): Promise<vo
   if (result < 0) throw internalError('pool-failed', `cannot mark ${target} as received`)
 }
 
-/** Deletes a subvolume, a directory or a file, with all subvolumes inside. Nothing may write there any more. */
+/**
+ * Deletes a subvolume, a directory or a file, including nested subvolumes. No process may still be writing to it.
+ *
+ * @throws the errors of `runDiskTool`
+ */
 export async function deleteSubvolume(path: string): Promise<void> {
   const found = await lstat(path).catch(ignoreErrno('ENOENT'))
   if (found === undefined) return
@@ -113,10 +139,14 @@ async function deleteDirectories(path: string): Promise<void> {
     if (entry.isDirectory()) await deleteSubvolume(join(path, entry.name))
 }
 
-/** Time limit for a program that works on the pool. A snapshot first writes all cached data, which can take minutes. */
+/** The timeout for programs that work on the pool. A snapshot first flushes all cached data, which can take minutes. */
 const DISK_TOOL_TIMEOUT_MS = 15 * 60_000
 
-/** Returns the program's output. @throws as `runProgram` */
+/**
+ * Runs a program that works on the pool, and returns its output.
+ *
+ * @throws failed-precondition `program-missing`; internal `program-failed`
+ */
 export async function runDiskTool(program: string, ...args: readonly string[]): Promise<string> {
   return (await runProgram(program, args, { timeoutMs: DISK_TOOL_TIMEOUT_MS })).stdout.trim()
 }

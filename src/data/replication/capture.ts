@@ -1,4 +1,4 @@
-/** Takes snapshots of several volumes at one moment. */
+/** Takes snapshots of several volumes at the same instant. */
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { LiveVolume } from '../../runtime/volume/index.ts'
@@ -6,8 +6,10 @@ import { hasNestedSubvolume } from './btrfs.ts'
 import type { ReplicationComponents } from './contract.ts'
 
 /**
- * Calls `take` for each volume. btrfs takes one snapshot at a time, so the containers are frozen if there are several.
- * Sync the pool first: they are then frozen only while the last changes are written.
+ * Calls `take` for each volume. With several volumes, their containers are frozen meanwhile, because btrfs cannot
+ * snapshot several subvolumes atomically.
+ *
+ * Sync the pool first, so that the freeze lasts only while the latest changes are flushed.
  *
  * @throws failed-precondition `nested-subvolume`
  */
@@ -25,14 +27,16 @@ export async function takeTogether(
     if (volumes.length === 1) await takeAll()
     else await whileFrozen([...new Set(volumes.flatMap(({ referrers }) => referrers))], () => (taking = takeAll()))
   } finally {
-    // A freeze may end before its snapshots. The caller could not delete them yet, and would freeze the containers again.
+    // The freeze can end before the snapshots are done, so wait for them. Otherwise the caller could not delete them
+    // yet, and its retry would freeze the containers again.
     await whenSettled(taking)
   }
   refuseNested(volumes)
 }
 
 /**
- * Call this after the snapshots, because a subvolume could appear between an earlier check and them.
+ * Rejects volumes that contain a nested subvolume. Call this after taking the snapshots, because a container could
+ * create a subvolume between an earlier check and the snapshot.
  *
  * @throws failed-precondition `nested-subvolume`
  */

@@ -1,4 +1,4 @@
-/** What the driver `replicated` needs from the rest of the node. */
+/** The components that the driver `replicated` needs from the rest of the node. */
 import type { RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -9,7 +9,7 @@ import type { ClusterDisk } from '../../runtime/volume/index.ts'
 
 export interface ContainerExposure {
   readonly isRunning: boolean
-  /** It uses another network namespace than its own, or may change its firewall. */
+  /** True if the container has no network namespace of its own, or is allowed to change its firewall rules. */
   readonly escapesFence: boolean
 }
 
@@ -22,9 +22,9 @@ export interface ReplicationComponents {
   readonly peers: Pick<Peers, 'call' | 'stream' | 'onCall' | 'onStream'>
   /** Returns true if the node is in no cluster. */
   hasLeftCluster(): boolean
-  /** Calls the leader. */
+  /** Sends a lease renewal to the leader. */
   renew(request: RenewRequest, signal: AbortSignal): Promise<RenewResponse>
-  /** Returns undefined if the container does not exist. */
+  /** Returns whether a container is running and can be fenced, or undefined if it does not exist. */
   describeContainer(id: string): Promise<ContainerExposure | undefined>
   /** Runs `work` while the containers cannot write. */
   whileFrozen(containerIds: readonly string[], work: () => Promise<void>): Promise<void>

@@ -1,4 +1,6 @@
-/** Keeps each replicated volume in a subvolume of the pool, and mounts it in the volume's directory while it is used. */
+/**
+ * Keeps each replicated volume in a subvolume of the pool, and mounts it in the volume's directory while it is used.
+ */
 import { chmodSync } from 'node:fs'
 import type { Clock } from '../../shared/base/clock.ts'
 import { dataLoss, failedPrecondition } from '../../shared/base/errors.ts'
@@ -15,13 +17,19 @@ import { parseOptions } from '../../shared/replication/index.ts'
 
 const MS_NOATIME = 1_024
 
+/**
+ * Creates the volume driver `replicated`.
+ *
+ * @throws failed-precondition `no-swarm`, `bad-volume-name`; data-loss `volume-missing`; the errors of `parseOptions`
+ *   and `Pool.open` (from the driver's methods)
+ */
 export function createDriver(components: { pool: Pool; clock: Clock; isInCluster(): boolean }): VolumeDriver {
   const { pool, clock } = components
   const dataPath = (record: VolumeRecord): string => pool.path('data', dataIdOf(record))
   return {
     dataPath,
     async create(record) {
-      // A stored volume whose data is gone must never get an empty subvolume.
+      // Never create a subvolume for an existing volume. If its data is lost, an empty subvolume would hide the loss.
       if ('directory' in record) return record
       checkName(record.name)
       const { sizeBytes } = parseOptions(record.options ?? {})

@@ -1,4 +1,7 @@
-/** Gives the leases of this node's volumes to the kernel, which cuts the network of their containers when one ends. */
+/**
+ * Enforces the leases of this node's volumes with kernel timers. When a lease expires, the kernel drops the packets of
+ * the volume's containers.
+ */
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -11,24 +14,27 @@ export const ESCAPES_FENCE =
   'a container on the network of the host or of another container, or with CAP_NET_ADMIN, cannot be paused for a ' +
   'failover: give the volume the option failover=manual'
 
-/** On a busy machine, a timeout may reach the kernel too late. */
+/** Setting a fence is retried, because on a busy machine its timer may start too late to expire with the lease. */
 const ADMISSION_TRIES = 5
-/** Closes a fence. To the kernel, 0 would mean for ever. */
-const AT_ONCE_MS = 1
+/** The timeout that closes a fence immediately. The kernel would treat 0 as no timeout. */
+const MIN_TIMEOUT_MS = 1
 
-/** What the kernel has for one container. */
+/** The state of one container's fence in the kernel. */
 interface Fence {
   /** No packet passes after this time. NaN until this process has set the fence. */
   untilMs: number
-  /** The timers that this process has started and not deleted. An earlier process leaves one, which is harmless. */
+  /**
+   * The kernel timers that this process has started and not yet deleted. A timer left by a previous process is
+   * harmless.
+   */
   timers: string[]
   /** Why the kernel has refused the last change. */
   refusal?: string
 }
 
-interface Wanted {
+interface DesiredFence {
   deadlineMs: number
-  /** The kernel is not called for a smaller gain. */
+  /** The smallest extension of the deadline that is worth updating the kernel for. */
   stepMs: number
 }
 
@@ -44,7 +50,7 @@ export class Fences {
     this.#holdings = holdings
   }
 
-  /** Makes the kernel follow the members' deadlines. Does not reject: the next renewal tries again. */
+  /** Updates all fences to the current lease deadlines. Never rejects, because the next renewal retries. */
   enforce(): Promise<void> {
     this.#waiting ??= this.#passes.run(async () => {
       this.#waiting = undefined
@@ -56,13 +62,13 @@ export class Fences {
   }
 
   /**
-   * Fences a container whose program does not run yet.
+   * Sets up the fence of a container before its program starts.
    *
    * @throws failed-precondition `no-fence`
    */
   async admit(containerId: string, holdings: readonly HeldVolume[]): Promise<void> {
     if (this.#components.plane.sandbox(containerId) === undefined) return
-    // The container may have run before, in another namespace.
+    // Forget any earlier fence, because a restarted container has a new network namespace.
     await this.#passes.run(async () => this.#fences.delete(containerId))
     for (let tries = 0; tries < ADMISSION_TRIES; tries += 1) {
       await this.enforce()
@@ -73,7 +79,7 @@ export class Fences {
   }
 
   async #pass(): Promise<void> {
-    const wanted = new Map<string, Wanted>()
+    const desired = new Map<string, DesiredFence>()
     const volumes = this.#holdings.owned().flatMap((holding) => {
       const { member } = holding
       const referrers = this.#holdings.findData(holding)?.referrers
@@ -84,10 +90,10 @@ export class Fences {
     for (const { member, referrers, deadlineMs } of volumes)
       for (const id of referrers) {
         const stepMs = renewalPeriodMs(member.record.terms?.leaseMs ?? 0) / 2
-        if (deadlineMs <= (wanted.get(id)?.deadlineMs ?? Infinity)) wanted.set(id, { deadlineMs, stepMs })
+        if (deadlineMs <= (desired.get(id)?.deadlineMs ?? Infinity)) desired.set(id, { deadlineMs, stepMs })
       }
-    const unfenced = await this.#findUnfenced(wanted)
-    const connected = new Map([...wanted].filter(([id]) => this.#components.plane.sandbox(id) !== undefined))
+    const unfenced = await this.#findUnfenced(desired)
+    const connected = new Map([...desired].filter(([id]) => this.#components.plane.sandbox(id) !== undefined))
     for (const id of this.#fences.keys()) if (!connected.has(id)) this.#fences.delete(id)
     await this.#apply(connected)
     for (const { holding, member, referrers, version, deadlineMs } of volumes) {
@@ -98,28 +104,30 @@ export class Fences {
     }
   }
 
-  /** Returns the running containers that no fence holds. They were started before their volume needed a lease. */
-  async #findUnfenced(wanted: ReadonlyMap<string, Wanted>): Promise<ReadonlySet<string>> {
+  /** Returns the running containers that cannot be fenced. They were started before their volume needed a lease. */
+  async #findUnfenced(desired: ReadonlyMap<string, DesiredFence>): Promise<ReadonlySet<string>> {
     const unfenced = new Set<string>()
     if (!this.#holdings.owned().some(({ member }) => member.owesAcknowledgement)) return unfenced
-    for (const id of wanted.keys()) {
+    for (const id of desired.keys()) {
       const facts = await this.#components.describeContainer(id)
       if (facts?.isRunning === true && facts.escapesFence) unfenced.add(id)
     }
     return unfenced
   }
 
-  async #apply(wanted: ReadonlyMap<string, Wanted>): Promise<void> {
+  async #apply(desired: ReadonlyMap<string, DesiredFence>): Promise<void> {
     const { clock } = this.#components
     const starts: (Extract<FenceChange, { do: 'start' }> & { readonly deadlineMs: number })[] = []
     const removals: FenceChange[] = []
-    for (const [containerId, { deadlineMs, stepMs }] of wanted) {
+    for (const [containerId, { deadlineMs, stepMs }] of desired) {
       const fence = this.#fences.get(containerId) ?? { untilMs: Number.NaN, timers: [] }
       this.#fences.set(containerId, fence)
       const { untilMs } = fence
       if (deadlineMs === untilMs || (deadlineMs > untilMs && deadlineMs < untilMs + stepMs)) continue
-      // Without a lease, a timer of the kernel runs out by itself. It may be a long one of the previous process.
-      const timeoutMs = planFence(deadlineMs, clock.monotonicMs()) ?? (untilMs === Infinity ? AT_ONCE_MS : undefined)
+      // Without a lease, let an existing kernel timer expire by itself. It may be a long timer that the previous
+      // process set for a restart.
+      const timeoutMs =
+        planFence(deadlineMs, clock.monotonicMs()) ?? (untilMs === Infinity ? MIN_TIMEOUT_MS : undefined)
       if (deadlineMs === Infinity) removals.push({ containerId, do: 'remove' })
       else if (timeoutMs !== undefined)
         starts.push({ containerId, do: 'start', timer: newLocalId().slice(0, 12), timeoutMs, deadlineMs })
@@ -132,14 +140,14 @@ export class Fences {
       const timers = this.#fences.get(containerId)?.timers ?? []
       const unusedTimers = [...timers]
       timers.push(timer)
-      const isUsable = timeoutMs === AT_ONCE_MS || isInTime(deadlineMs, timeoutMs, startedByMs)
+      const isUsable = timeoutMs === MIN_TIMEOUT_MS || isInTime(deadlineMs, timeoutMs, startedByMs)
       return isUsable ? [{ containerId, do: 'use' as const, timer, unusedTimers, deadlineMs }] : []
     })
     for (const { containerId, timer, deadlineMs } of await this.#change(uses))
       this.#fences.set(containerId, { untilMs: deadlineMs, timers: [timer] })
   }
 
-  /** Returns the changes that were made. */
+  /** Applies the changes in the kernel, and returns the changes that succeeded. */
   async #change<Change extends FenceChange>(changes: readonly Change[]): Promise<readonly Change[]> {
     const failures = changes.length === 0 ? [] : await this.#components.plane.changeFences(changes)
     return changes.filter(({ containerId }, index) => {
@@ -148,7 +156,7 @@ export class Fences {
       this.#components.logger.warn({ container: containerId, error }, 'cannot give a lease to the kernel')
       const { untilMs = Number.NaN } = this.#fences.get(containerId) ?? {}
       const refusal = `its node cannot give the lease to the kernel: ${error.message}`
-      // Its namespace may be a new one, in which the timers cannot be deleted.
+      // Forget the timers. The container may have a new network namespace, where deleting them would fail.
       this.#fences.set(containerId, { untilMs, timers: [], refusal })
       return false
     })

@@ -1,4 +1,4 @@
-/** Takes the snapshots of one group of volumes in one epoch, and sends them to the copies. */
+/** Takes the snapshots of one group of volumes during one epoch, and sends them to the replicas. */
 import pLimit from 'p-limit'
 import { EssaimError, hasCode, internalError, unavailable } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
@@ -22,7 +22,10 @@ import type { SnapshotStore } from './snapshot-store.ts'
 
 const LONGEST_RECEIPT_BYTES = 4_096
 
-/** Limits for all groups of the node. Full copies have their own, so that they do not delay the small transfers. */
+/**
+ * Creates the concurrency limits that all groups of the node share. Full transfers have a separate limit, so that they
+ * do not delay incremental transfers.
+ */
 export function createLimits() {
   return { captures: pLimit(4), differences: pLimit(8), fullCopies: pLimit(2) }
 }
@@ -33,14 +36,14 @@ export interface SenderParts {
   readonly snapshots: SnapshotStore
   readonly leases: Leases
   readonly limits: ReturnType<typeof createLimits>
-  /** The leader should hear of a copy that has become current. */
+  /** Called when a replica has caught up, so that the leader can be told. */
   caughtUp(): void
 }
 
-/** One snapshot of each volume, in the group's order. */
+/** A group snapshot: one snapshot of each volume, taken at the same instant, in the order of the group's volumes. */
 export interface Moment {
   readonly names: readonly string[]
-  /** When the volumes were last known to be equal to them. */
+  /** The last time at which the volumes were known to be identical to these snapshots. */
   equalAtMs: number
 }
 
@@ -52,9 +55,12 @@ export class GroupSender {
   readonly #stopping = new AbortController()
   readonly #captures = new SerialQueue()
   readonly #sends = new KeyedQueue()
-  /** The snapshots that each copy may have. Those of a transfer in progress are held under its moment. */
+  /**
+   * The snapshots that must not be pruned. A node id maps to the snapshots that this replica may have. A group snapshot
+   * is a key while it is being transferred.
+   */
   readonly #held = new Map<string | Moment, readonly string[]>()
-  /** The copies that could not apply a difference. */
+  /** The nodes whose replicas failed to apply an incremental transfer. */
   readonly #needFullCopy = new Set<string>()
   readonly #busy = new Set<string>()
   #moment: Moment | undefined
@@ -65,16 +71,16 @@ export class GroupSender {
     this.volumes = volumes
     this.#epochs = volumes.map(({ member }) => member.record.epoch)
     const existing = volumes.flatMap(({ id }) => parts.snapshots.list(id))
-    for (const nodeId of this.copies) this.#held.set(nodeId, existing)
+    for (const nodeId of this.replicas) this.#held.set(nodeId, existing)
   }
 
-  /** The nodes that get the group's data. */
-  get copies(): readonly string[] {
+  /** The ids of the nodes that receive all volumes of the group. */
+  get replicas(): readonly string[] {
     const [first, ...others] = this.volumes.map(({ member }) => protocol.listReceivers(member.record))
     return first?.filter((nodeId) => others.every((nodeIds) => nodeIds.includes(nodeId))) ?? []
   }
 
-  /** Resolves when no snapshot is being taken any more. */
+  /** Aborts the transfers, and resolves when no snapshot is being taken. */
   stop(): Promise<void> {
     this.#stopping.abort(unavailable('group-changed', 'the volume has another owner or other users now'))
     return this.#captures.run(() => Promise.resolve())
@@ -85,9 +91,11 @@ export class GroupSender {
   }
 
   /**
-   * Returns snapshots with all writes that were made before `syncedAtMs`. Takes new ones only if something has changed.
+   * Returns snapshots that contain all writes made before `syncedAtMs`. Reuses the last snapshots if nothing has
+   * changed.
    *
-   * @param syncedAtMs when the last sync of the pool began
+   * @param syncedAtMs the time at which the last sync of the pool started
+   * @throws unavailable `group-changed`, `volume-not-here`; failed-precondition `nested-subvolume`
    */
   capture(syncedAtMs: number): Promise<Moment> {
     return this.#captures.run(async () => {
@@ -114,7 +122,8 @@ export class GroupSender {
     const { snapshots } = this.#parts
     const names = this.#moment?.names ?? protocol.findCommonMoment(this.volumes.map(({ id }) => snapshots.list(id)))
     const isUnchanged = (name: string, index: number): boolean => {
-      // Older data that a user has accepted stays in its subvolume. Its snapshots must not look older than the copies'.
+      // Never reuse a snapshot of an earlier epoch. When a user accepts older data, the subvolume stays the same, but
+      // its snapshots must sort after the replicas' snapshots.
       if (protocol.parseSnapshotName(name).epoch !== this.#epochs[index]) return false
       const live = readSubvolume(data[index]?.path ?? '')
       const snapshot = readSubvolume(snapshots.path(this.volumes[index]?.id ?? '', name))
@@ -147,11 +156,12 @@ export class GroupSender {
     return { names: taken.map(({ name }) => name), equalAtMs }
   }
 
-  /** Deletes the snapshots that no copy needs as a parent. */
+  /** Deletes the snapshots that no replica needs as the parent of an incremental transfer. */
   prune(): Promise<void> {
     return this.#captures.run(async () => {
-      const { copies } = this
-      for (const key of this.#held.keys()) if (typeof key === 'string' && !copies.includes(key)) this.#held.delete(key)
+      const { replicas } = this
+      for (const key of this.#held.keys())
+        if (typeof key === 'string' && !replicas.includes(key)) this.#held.delete(key)
       const held = [...this.#held.values(), this.#moment?.names ?? []].flat()
       if (this.#stopping.signal.aborted) return
       for (const { id } of this.volumes)
@@ -159,19 +169,22 @@ export class GroupSender {
     })
   }
 
-  /** Returns whether the copy is known to have the moment. */
+  /** Returns true if the node's replica is known to have the group snapshot. */
   hasSent(nodeId: string, { names }: Moment): boolean {
     return this.volumes.every(({ member }, index) => member.snapshotOn(nodeId) === names[index])
   }
 
   /**
-   * Sends the last captured moment to a copy, after any transfer to it that is in progress. Resolves with that moment
-   * when it is on the copy's disk.
+   * Sends the latest group snapshot to a replica, after any running transfer to that replica. Resolves with the group
+   * snapshot once it is on the replica's disk.
+   *
+   * @throws unavailable `copy-not-ready`, `node-unreachable`, `group-changed`, `volume-not-here`; internal
+   *   `copy-failed`, `no-snapshot`, `program-failed`
    */
   send(nodeId: string): Promise<Moment> {
     this.#busy.add(nodeId)
     return this.#sends.run(nodeId, async () => {
-      // Waits for a pruning in progress, which does not know about this transfer.
+      // Wait for any running `prune`, which does not know about this transfer and could delete its snapshots.
       const moment = await this.#captures.run(async () => {
         if (this.#moment === undefined) throw internalError('no-snapshot', 'no snapshot was taken')
         const sent = { ...this.#moment }
@@ -191,8 +204,8 @@ export class GroupSender {
 
   async #sendMoment(nodeId: string, moment: Moment): Promise<void> {
     const { leases, snapshots } = this.#parts
-    const answers = await leases.askCopy(nodeId, this.volumes)
-    const theirs = this.volumes.map((_, index) => answers[index]?.snapshots)
+    const responses = await leases.askReplica(nodeId, this.volumes)
+    const theirs = this.volumes.map((_, index) => responses[index]?.snapshots)
     if (theirs.includes(undefined)) throw unavailable('copy-not-ready', 'the node does not expect this volume yet')
     const common = this.volumes.flatMap(({ id }, index) =>
       snapshots.list(id).filter((name) => theirs[index]?.includes(name)),
@@ -205,18 +218,23 @@ export class GroupSender {
       if (transfer !== undefined) await this.#transfer(nodeId, id, transfer)
     }
     this.#stopping.signal.throwIfAborted()
-    // The records may have changed during the transfers.
+    // This throws if the owner or the epoch has changed during the transfers.
     this.#findData()
     this.#needFullCopy.delete(nodeId)
     this.#held.set(nodeId, moment.names)
     for (const [index, { member }] of this.volumes.entries())
       member.markSent(nodeId, moment.names[index] ?? '', moment.equalAtMs)
-    await leases.askCopy(nodeId, this.volumes)
-    const isKnown = this.volumes[0]?.member.record.copies.some((copy) => copy.nodeId === nodeId && copy.current)
+    await leases.askReplica(nodeId, this.volumes)
+    const isKnown = this.volumes[0]?.member.record.copies.some(
+      (replica) => replica.nodeId === nodeId && replica.current,
+    )
     if (isKnown !== true) this.#parts.caughtUp()
   }
 
-  /** Returns the snapshots of this data, and the one from which it was made. After a restore, older ones are unrelated. */
+  /**
+   * Returns the candidates that can be the parent of an incremental transfer: snapshots of the live subvolume, and the
+   * snapshot from which it was created. Snapshots from before a restore are unrelated to the live data.
+   */
   #listAncestors(volumeId: string, dataPath: string, candidates: readonly string[]): readonly string[] {
     const { snapshots } = this.#parts
     const live = readSubvolume(dataPath)
@@ -234,7 +252,7 @@ export class GroupSender {
     try {
       await (transfer.parent === undefined ? fullCopies : differences)(() => this.#stream(nodeId, volumeId, transfer))
     } catch (error) {
-      // The copy keeps its snapshots until the full one has arrived.
+      // Fall back to a full transfer. The replica keeps its old snapshots until the full snapshot has arrived.
       if (hasCode(error, 'copy-failed') && error.facts['code'] === 'program-failed') this.#needFullCopy.add(nodeId)
       throw error
     }
@@ -252,12 +270,12 @@ export class GroupSender {
       const sender = this.#parts.snapshots.send(volumeId, transfer, signal)
       sender.data.pipe(socket)
       const receipt = readAtMost(socket, LONGEST_RECEIPT_BYTES).then(String)
-      const answer: unknown = JSON.parse(await Promise.race([receipt, sender.ended.then(() => receipt)]))
-      const { error, code = translateReceipt(error) } = parseMessage(RECEIPT, answer, 'bad-reply', 'receipt')
+      const response: unknown = JSON.parse(await Promise.race([receipt, sender.ended.then(() => receipt)]))
+      const { error, code = translateReceipt(error) } = parseMessage(RECEIPT, response, 'bad-reply', 'receipt')
       if (error !== '') throw internalError('copy-failed', toSafeText(error), { facts: { code } })
     } catch (error) {
       if (error instanceof EssaimError) throw error
-      throw unavailable('node-unreachable', 'the connection to the copy broke during a transfer', { cause: error })
+      throw unavailable('node-unreachable', 'the connection to the replica broke during a transfer', { cause: error })
     } finally {
       ended.abort()
       socket.destroy()

@@ -1,4 +1,4 @@
-/** The replicated volumes that this node owns or keeps a copy of, with the file that remembers them. */
+/** Tracks the replicated volumes that this node owns or keeps a replica of, and persists them in a state file. */
 import type { Replication } from '../../../proto/gen/objects.ts'
 import type { Renewal } from '../../../proto/gen/replication.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
@@ -15,15 +15,21 @@ export interface HeldVolume {
   readonly id: string
   readonly member: VolumeMember
   name: string
-  /** The owner's data in the epoch of the member's record. */
+  /** The id of the owner's data in the epoch of `member.record`. */
   dataId: string
-  /** The owner's data has at least this generation, unless its disk was set back. 0 until a leader has answered. */
+  /**
+   * The minimum generation of the owner's data. A lower generation on disk means that the disk was rolled back. 0 until
+   * a leader has responded.
+   */
   generation: number
-  /** A leader that has confirmed the record has sent it to this process. */
+  /** True once this process has received the record from a leader that has confirmed it. */
   isConfirmed: boolean
-  /** Why a container of the volume is not fenced, so that no new standby may take over. '' if all are. */
+  /**
+   * The reason why a container of the volume is not fenced, which bars new standbys from taking over. '' if all
+   * containers are fenced.
+   */
   fenceProblem: string
-  /** Why this node cannot do its part. '' if it can. */
+  /** The reason why this node cannot send or receive the volume's snapshots; '' if there is no problem. */
   problem: string
 }
 
@@ -47,14 +53,17 @@ export class Holdings {
   readonly #byId = new Map<string, HeldVolume>()
   readonly #writes = new SerialQueue()
   #isDirty = false
-  /** Why the last write has failed. '' if it has not. Until the next one, this node confirms no new record. */
+  /**
+   * The error of the last write of the state file; '' if it succeeded. After a failure, this node acknowledges no new
+   * record until a write succeeds.
+   */
   problem = ''
 
   /**
-   * Reads the file. Ignores it if the node has joined with another id since, or if it is corrupt: the leader sends the
-   * records again, and `VolumeMember.initial` assumes the worst about earlier promises.
+   * Loads the state file. Ignores the file if it is corrupt, or if the node has since rejoined with another id. This is
+   * safe: the leader resends the records, and `VolumeMember.initial` assumes the worst about earlier promises.
    *
-   * @throws the system's error
+   * @throws the error of a system call
    */
   constructor(components: Components, options: { readonly file: string; readonly nodeId: string }) {
     this.#components = components
@@ -99,7 +108,7 @@ export class Holdings {
     return this.#add({ id, name, dataId }, VolumeMember.initial(record, hasSnapshots))
   }
 
-  /** Records which data the member's record is about. */
+  /** Updates the volume's name, data id and generation from a renewal. */
   identify(holding: HeldVolume, { name, dataId, generation }: Renewal): void {
     this.#isDirty ||= holding.name !== name || holding.dataId !== dataId
     holding.name = name
@@ -111,7 +120,9 @@ export class Holdings {
     if (this.#byId.delete(volumeId)) this.#isDirty = true
   }
 
-  /** Writes what has changed. Does not reject: after a failure, the members know that they are not saved. */
+  /**
+   * Writes the state file if anything has changed. Never rejects: after a failure, the members stay marked as unsaved.
+   */
   save(): Promise<void> {
     return this.#writes.run(async () => {
       const all = this.all()

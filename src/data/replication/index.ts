@@ -1,15 +1,20 @@
 /**
- * The volume driver `replicated`, on one node. docs/design/replication.md describes the whole design.
+ * Implements the volume driver `replicated` on a node. See docs/design/replication.md.
  *
- * Promises: no packet of a container passes while the node has no lease for one of its volumes, also when essaimd is
- * dead. A snapshot counts only when all of it is on the disk. A volume whose data is gone is never created again empty.
+ * Guarantees:
+ * - A container's packets are dropped while the node lacks the lease for one of its volumes, even if essaimd is not
+ *   running.
+ * - A snapshot is used only after all its data is on disk.
+ * - A volume whose data is lost is never recreated empty.
  *
- * Callers: call `start` before the engine starts, and `beforeStart` for every container. Before essaimd restarts, call
- * `announceRestart` while the node can still call the leader. Call `stop` after the containers have ended and while
- * calls to other nodes still work.
+ * Callers must:
+ * - call `start` before the engine starts, and `beforeStart` for every container;
+ * - call `announceRestart` before essaimd restarts, while the node can still reach the leader;
+ * - call `stop` after the containers have exited, while the node can still reach other nodes.
  *
- * `protocol/` decides. `leases.ts` and `fences.ts` renew and enforce leases. `sender.ts` and `receiver.ts` copy
- * snapshots, which `snapshot-store.ts` keeps in the `pool.ts`. `operators.ts` moves volumes and takes them over.
+ * The protocol's decisions are in src/shared/replication. `leases.ts` renews leases, and `fences.ts` enforces them.
+ * `sender.ts` and `receiver.ts` transfer snapshots, which `snapshot-store.ts` keeps in the pool (`pool.ts`).
+ * `operators.ts` performs moves and failovers.
  */
 export type { ContainerExposure } from './contract.ts'
 export { REPLICATED } from '../../shared/replication/index.ts'

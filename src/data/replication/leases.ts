@@ -1,4 +1,4 @@
-/** Renews this node's leases, with the leader and with the copies. One call to each of them covers all volumes. */
+/** Renews this node's leases with the leader and with the replicas. Requests to a node are batched for all volumes. */
 import type { RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
 import { type Timer, endsWithin } from '../../shared/base/clock.ts'
 import { messageOf, unlessErrno } from '../../shared/base/errors.ts'
@@ -12,27 +12,30 @@ import type { PromiseGiven } from '../../shared/peer/calls/replication.ts'
 import { renewalPeriodMs, FAILED_DISK_MS } from '../../shared/replication/index.ts'
 import type { SnapshotStore } from './snapshot-store.ts'
 
-/** The lease of a volume whose terms the leader has not set yet. */
+/** The lease duration to assume until the leader has set a volume's terms. */
 const FIRST_LEASE_MS = 4_000
-/** So many requests fit into one call. */
+/** The number of promise requests that fit into one call. */
 const PROMISES_PER_CALL = 200
 const SHORTEST_CALL_LIMIT_MS = 3_000
-/** A renewal does not wait longer for the disk. Its report claims nothing that is not saved. */
+/**
+ * How long a renewal waits for the state file to be written. Continuing is safe, because the report acknowledges only
+ * saved state.
+ */
 const SAVE_TIMEOUT_MS = 1_000
 
 export interface LeaseParts {
   readonly holdings: Holdings
   readonly fences: Fences
-  /** Writes to the pool. */
+  /** Tests whether the pool is writable. */
   readonly probe: WriteProbe
   readonly snapshots: SnapshotStore
-  /** Called after each answer of the leader, with the volumes whose snapshots are no longer needed. */
-  answered(obsolete: readonly string[]): void
+  /** Called after each response from the leader, with the ids of the volumes whose snapshots are no longer needed. */
+  onResponse(obsolete: readonly string[]): void
 }
 
 export interface PromiseOptions {
   readonly isRestarting?: boolean
-  /** After a shutdown, the snapshots to which the volumes are equal, by volume id. */
+  /** Set at shutdown: the name of the snapshot that contains each volume's final data, by volume id. */
   readonly finalSnapshots?: ReadonlyMap<string, string>
 }
 
@@ -43,8 +46,10 @@ export class Leases {
   readonly #stopping = new AbortController()
   readonly #paused = new Set<string>()
   #timer: Timer | undefined
-  /** The leader may have a volume for this node that the node does not know yet. */
-  #isCurious = false
+  /**
+   * True if the leader must be asked even if this node holds no volumes, because a new volume may have been assigned.
+   */
+  #isRenewalRequested = false
   #hasLeader = true
   #saving: Promise<void> | undefined
 
@@ -53,15 +58,15 @@ export class Leases {
     this.#parts = parts
     this.#loop = new ReconcileLoop(components, {
       failed: 'cannot renew leases',
-      // `#tick` sets the pace. It does not wait for a call that hangs.
+      // Disable the loop's own timer. `#tick` schedules the renewals, and a call that hangs does not delay it.
       periodMs: 2 ** 30,
       round: () => this.#askLeader(false),
     })
   }
 
-  /** Asks the leader now. */
+  /** Sends a renewal to the leader immediately. */
   kick(): void {
-    this.#isCurious = true
+    this.#isRenewalRequested = true
     if (this.#timer === undefined) this.#tick()
     else this.#loop.kick()
   }
@@ -77,13 +82,16 @@ export class Leases {
     return [...this.#paused]
   }
 
-  /** Asks for leases that outlast a restart of essaimd. Resolves when all have answered or failed. */
+  /** Requests leases that outlast a restart of essaimd. Resolves when every request has succeeded or failed. */
   async extend(): Promise<void> {
     if (this.#parts.holdings.owned().every(({ member }) => member.deadlineMs() === Infinity)) return
-    await Promise.all([this.#askLeader(true), this.#askAllCopies({ isRestarting: true })])
+    await Promise.all([this.#askLeader(true), this.#askAllReplicas({ isRestarting: true })])
   }
 
-  /** Probes the pool while a replica is about to exceed `max-lag`. With a short one, the node's next probe comes too late. */
+  /**
+   * Tests whether the pool is writable if a replica is about to exceed `max-lag`. With a short `max-lag`, the node's
+   * next regular probe would come too late.
+   */
   probeIfLagging(): void {
     const { holdings, probe } = this.#parts
     const nowMs = this.#components.clock.monotonicMs()
@@ -106,10 +114,10 @@ export class Leases {
   #tick(): void {
     this.#timer?.clear()
     this.#timer = undefined
-    if (this.#stopping.signal.aborted || (!this.#isCurious && this.#parts.holdings.all().length === 0)) return
+    if (this.#stopping.signal.aborted || (!this.#isRenewalRequested && this.#parts.holdings.all().length === 0)) return
     this.#timer = this.#components.clock.after(renewalPeriodMs(this.#leaseMs), () => this.#tick())
     this.#loop.kick()
-    void this.#askAllCopies({}).then(() => this.#notePauses())
+    void this.#askAllReplicas({}).then(() => this.#notePauses())
   }
 
   async #askLeader(restarting: boolean): Promise<void> {
@@ -117,14 +125,14 @@ export class Leases {
     this.#saving ??= this.#parts.holdings.save().finally(() => (this.#saving = undefined))
     await endsWithin(clock, SAVE_TIMEOUT_MS, this.#saving)
     const askedAtMs = clock.monotonicMs()
-    const wasCurious = this.#isCurious
-    this.#isCurious = false
+    const wasRequested = this.#isRenewalRequested
+    this.#isRenewalRequested = false
     let response: RenewResponse
     try {
       const signal = AbortSignal.any([this.#stopping.signal, AbortSignal.timeout(this.#callLimitMs)])
       response = await this.#components.renew({ ...this.#report(askedAtMs), restarting }, signal)
     } catch (error) {
-      this.#isCurious ||= wasCurious
+      this.#isRenewalRequested ||= wasRequested
       if (this.#hasLeader && !this.#stopping.signal.aborted)
         logger.warn({ error: messageOf(error) }, 'cannot renew the leases of volumes with the leader')
       this.#hasLeader = false
@@ -134,7 +142,8 @@ export class Leases {
     const isNews = this.#take(response, askedAtMs)
     await this.#parts.fences.enforce()
     if (!isNews || restarting) return
-    // A new version voids the promises, may shorten the period, and the leader waits for this node's report about it.
+    // Renew again immediately. A new version of a record invalidates the promises and may shorten the renewal period,
+    // and the leader is waiting for this node to acknowledge it.
     this.#tick()
   }
 
@@ -142,7 +151,7 @@ export class Leases {
     const { holdings, snapshots, probe } = this.#parts
     const hasFailedDisk = Math.max(probe.unwritableMs, this.#components.dataRootProbe.unwritableMs) >= FAILED_DISK_MS
     return {
-      // An owner that has lost its data stays silent, so that a copy takes over.
+      // Omit the volumes whose data this owner has lost, so that a replica takes over.
       owned: holdings
         .owned()
         .filter((holding) => unlessErrno(['EIO'], () => pathExists(holdings.findData(holding)?.path ?? '')))
@@ -158,13 +167,13 @@ export class Leases {
         .map(({ id, member, problem }) => ({
           volumeId: id,
           problem,
-          ...member.reportAsCopy(snapshots.list(id), nowMs),
+          ...member.reportAsReplica(snapshots.list(id), nowMs),
         })),
       held: holdings.all().map(({ id }) => id),
     }
   }
 
-  /** Returns whether a record has changed. */
+  /** Applies the leader's response, and returns true if any record has a new version. */
   #take({ renewals, dropped, unknown, recoveredAtMs }: RenewResponse, askedAtMs: number): boolean {
     const { holdings, snapshots } = this.#parts
     let isNews = false
@@ -182,10 +191,10 @@ export class Leases {
       if (record.version === holding.member.record.version) holdings.identify(holding, renewal)
       this.#reportWhenFrozen(holding)
     }
-    // A recovered cluster may not know a volume that still exists.
+    // A cluster that was recovered from a backup may not know a volume that still exists, so keep its snapshots.
     const removed = unknown.filter((id) => holdings.get(id)?.member.record.recoveredAtMs === recoveredAtMs)
     for (const id of [...dropped, ...unknown]) holdings.drop(id)
-    this.#parts.answered([...dropped, ...removed])
+    this.#parts.onResponse([...dropped, ...removed])
     return isNews
   }
 
@@ -195,7 +204,7 @@ export class Leases {
     if (delayMs > 0 && delayMs < renewalPeriodMs(this.#leaseMs)) clock.after(delayMs + 1, () => this.#loop.kick())
   }
 
-  async #askAllCopies(options: PromiseOptions): Promise<void> {
+  async #askAllReplicas(options: PromiseOptions): Promise<void> {
     const { holdings } = this.#parts
     const byNode = new Map<string, HeldVolume[]>()
     for (const holding of holdings.owned())
@@ -203,19 +212,19 @@ export class Leases {
         byNode.set(nodeId, [...(byNode.get(nodeId) ?? []), holding])
     const calls = [...byNode].flatMap(([nodeId, all]) =>
       Array.from({ length: Math.ceil(all.length / PROMISES_PER_CALL) }, (_, index) =>
-        this.askCopy(nodeId, all.slice(index * PROMISES_PER_CALL, (index + 1) * PROMISES_PER_CALL), options),
+        this.askReplica(nodeId, all.slice(index * PROMISES_PER_CALL, (index + 1) * PROMISES_PER_CALL), options),
       ),
     )
-    // The lease of the leader remains, and the leader tells users about nodes that are down.
+    // Ignore failures. The lease from the leader still holds, and the leader tells users about nodes that are down.
     await Promise.allSettled(calls)
   }
 
   /**
-   * Asks one node for its promises, and tells it how current its copies are. Returns its answer for each volume.
+   * Requests promises from one node, and tells it how current its replicas are. Returns its response for each volume.
    *
-   * @throws as `Peers.call`
+   * @throws the errors of `Peers.call`
    */
-  async askCopy(
+  async askReplica(
     nodeId: string,
     volumes: readonly HeldVolume[],
     options: PromiseOptions = {},
@@ -238,7 +247,7 @@ export class Leases {
         member.markLost(nodeId)
       if (reply && member?.promised(nodeId, request, reply, askedAtMs, clock.monotonicMs()) === true) mustRepeat = true
     }
-    if (mustRepeat && mayRepeat) return await this.askCopy(nodeId, volumes, options, false)
+    if (mustRepeat && mayRepeat) return await this.askReplica(nodeId, volumes, options, false)
     await this.#parts.fences.enforce()
     return given
   }
@@ -255,7 +264,7 @@ export class Leases {
       this.#paused.add(volume)
       logger.warn(
         { volume },
-        'containers are paused: this node reaches neither the leader nor all copies of the volume, or its disk has failed',
+        'containers are paused: this node reaches neither the leader nor all replicas of the volume, or its disk has failed',
       )
       this.#components.emit('pause', volume)
     }

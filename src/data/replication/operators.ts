@@ -1,4 +1,4 @@
-/** Does the work of moves, takeovers and changes of the driver, on the node that owns the volume afterwards. */
+/** Performs moves, failovers and driver changes, on the node that will own the volume afterwards. */
 import type { Volume } from '../../../proto/gen/objects.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { failedPrecondition, hasCode, unavailable } from '../../shared/base/errors.ts'
@@ -13,10 +13,10 @@ import { REPLICATED } from '../../shared/replication/index.ts'
 import type { ReplicationSession } from './session.ts'
 import type { SnapshotStore } from './snapshot-store.ts'
 
-/** A pass that takes longer leaves many changes for the last one, so another one follows while the tasks run. */
+/** A slower pass is repeated while the tasks still run, because it would leave too many changes for the final pass. */
 const QUICK_PASS_MS = 1_000
 const MOST_PASSES = 4
-/** Both nodes hear from the leader that this one keeps a copy. It is tried so often, at this interval. */
+/** The retries of a move's request, while both nodes have yet to learn from the leader that this node is a replica. */
 const INTRODUCTION = { tries: 150, pauseMs: 200 }
 
 export class Operators {
@@ -24,7 +24,10 @@ export class Operators {
   readonly #pool: Pool
   readonly #snapshots: SnapshotStore
   readonly #session: () => ReplicationSession
-  /** The last pass of each conversion, by the id of the staged data. After a restart, all files are compared. */
+  /**
+   * The mark of the last copy pass of each driver change, by staged data id. The marks are lost at a restart, and the
+   * next pass then compares all files.
+   */
   readonly #marks = new Map<string, PassMark>()
 
   constructor(
@@ -55,7 +58,7 @@ export class Operators {
   async #copyFiles({ volume, staged, signal: cancelled }: VolumeJob, live: boolean): Promise<void> {
     const { disk, clock } = this.#components
     const source = disk.find(volume.name)
-    if (source?.dataId !== volume.secretHash || source.generation < volume.generation)
+    if (source?.dataId !== volume.dataId || source.generation < volume.generation)
       throw failedPrecondition('volume-missing', `this node does not have the data of volume ${volume.name}`)
     const bytes = live ? (await usedSpace(source.path)) - (await usedSpace(staged.path)) : 0
     // Nothing else makes the pool grow on a node that has no replicated volume yet.
@@ -78,7 +81,7 @@ export class Operators {
     }
   }
 
-  /** Makes the owner send its newest data. Returns the name of the snapshot. */
+  /** Asks the owner to send its newest data, and returns the name of the snapshot. */
   async #fetch({ volume, signal }: VolumeJob, lockedFor: string): Promise<string> {
     const { clock, peers } = this.#components
     const request = { volumeId: volume.id, lockedFor }
@@ -95,13 +98,17 @@ export class Operators {
 
   async #takeOver(job: VolumeJob, snapshot: string): Promise<void> {
     const holding = this.#session().holdings.get(job.volume.id)
-    // The operation may come from a restored store, and may have been given up in the history that the store has missed.
+    // Require a confirmed record. The operation may come from a restored store, and may have been aborted after that
+    // store was backed up.
     if (holding?.isConfirmed !== true)
       throw unavailable('no-lease', `the leader has not confirmed the state of volume ${job.volume.name}`)
     await this.#startFrom(job, snapshot)
   }
 
-  /** A received snapshot must stay as it is, or later differences would not apply to it. */
+  /**
+   * Replaces the staged volume with a writable snapshot of a received snapshot. The received snapshot must stay
+   * unchanged, because later incremental transfers build on it.
+   */
   async #startFrom({ volume, staged }: VolumeJob, snapshot: string): Promise<void> {
     await this.#session().receiver.whileQuiet(volume.id, async () => {
       if (!this.#snapshots.list(volume.id).includes(snapshot))

@@ -1,4 +1,4 @@
-/** What restore points need from the pool. */
+/** The pool operations that restore points need. */
 import type { DiskVolume } from '../../runtime/volume/index.ts'
 import { deleteSubvolume, readSubvolume, takeSnapshot } from './btrfs.ts'
 import { refuseNested } from './capture.ts'
@@ -17,30 +17,42 @@ export class PointSnapshots {
     return this.#pool.contains(directory)
   }
 
-  /** Does the slow part of `take`, for which no container has to be frozen. */
+  /**
+   * Flushes the pool. Call this before freezing containers for `take`, to keep the freeze short.
+   *
+   * @throws the errors of `Pool.sync`
+   */
   sync(): Promise<void> {
     return this.#pool.sync()
   }
 
-  /** Returns a text that differs after each change of the volume's files. Call `sync` first. */
+  /**
+   * Returns a value that changes whenever the volume's files change. Call `sync` first.
+   *
+   * @throws the error of a system call
+   */
   readChangeMark({ path }: Source): string {
     const { uuid, changedIn } = readSubvolume(path)
     return `${uuid}/${changedIn}`
   }
 
-  /** Replaces `target` by a snapshot. @throws failed-precondition `nested-subvolume` */
+  /**
+   * Replaces `target` with a snapshot of `source`.
+   *
+   * @throws failed-precondition `nested-subvolume`
+   */
   async take(source: Source, target: string, access: 'read-only' | 'writable'): Promise<void> {
     await deleteSubvolume(target)
     await takeSnapshot(source.path, target, access)
     refuseNested([source])
   }
 
-  /** See `Pool.settle`. */
+  /** Waits until the space of deleted snapshots is free. See `Pool.settle`. */
   settle(): Promise<void> {
     return this.#pool.settle()
   }
 
-  /** See `Pool.space` and `Pool.imageUsedBytes`. Undefined while the node has no pool. */
+  /** Returns `Pool.space` and `Pool.imageUsedBytes`, or undefined while the node has no pool. */
   measure(): (Pool['space'] & { readonly imageUsedBytes: number }) | undefined {
     return this.#pool.isOpen ? { ...this.#pool.space, imageUsedBytes: this.#pool.imageUsedBytes } : undefined
   }

@@ -1,14 +1,16 @@
 /**
- * The btrfs file system in which a node keeps its replicated volumes and its copies.
+ * The btrfs file system in which a node keeps its replicated volumes and its replicas of other nodes' volumes.
  *
- *     <pool>/data/<data id>               a volume that containers write, or a restore point
+ *     <pool>/data/<data id>                a volume that containers write, or a restore point
  *     <pool>/snapshots/<volume id>/<name>  see snapshot-store.ts
  *     <pool>/complete/<volume id>/<name>
- *     <pool>/readers/<random>             a snapshot that a backup reads
+ *     <pool>/readers/<random>              a snapshot that a backup reads
  *
- * The pool is the directory that `--volume-pool` names. Otherwise it is `<data-root>/pool`, on which Essaim mounts the file
- * `<data-root>/pool.img` unless the data root is on btrfs. All blocks of that file are allocated, because btrfs does
- * not survive a full disk below it. The file grows with its content.
+ * If `--volume-pool` is set, the pool is in that directory. Otherwise the pool is `<data-root>/pool`. Unless the data
+ * root is on btrfs, Essaim mounts the image file `<data-root>/pool.img` there.
+ *
+ * The image file grows with its content. All its blocks are allocated in advance, because btrfs does not survive
+ * running out of space on the underlying disk.
  */
 import { closeSync, mkdirSync, openSync, readdirSync, readFileSync, statfsSync, statSync } from 'node:fs'
 import { rename, rm, writeFile } from 'node:fs/promises'
@@ -25,11 +27,11 @@ import { BTRFS_MAGIC, deleteSubvolume, runDiskTool } from './btrfs.ts'
 
 const MIB = 1024 ** 2
 const GIB = 1024 ** 3
-/** `discard` would give blocks of the file back to the disk. A read must not count as a change. */
+/** `nodiscard` keeps all blocks of the image file allocated. `noatime` keeps reads from counting as changes. */
 const MOUNT_OPTIONS = 'loop,noatime,nodiscard'
 
-type Shelf = 'data' | 'snapshots' | 'complete' | 'readers'
-const SHELVES: readonly Shelf[] = ['data', 'snapshots', 'complete', 'readers']
+type PoolArea = 'data' | 'snapshots' | 'complete' | 'readers'
+const AREAS: readonly PoolArea[] = ['data', 'snapshots', 'complete', 'readers']
 
 export interface PoolOptions {
   readonly dataRoot: string
@@ -39,10 +41,13 @@ export interface PoolOptions {
 
 export class Pool {
   readonly #root: string
-  /** Undefined if the user has named the pool. */
+  /** The path of the image file. Undefined if `--volume-pool` is set. */
   readonly #image: string | undefined
   readonly #changes = new SerialQueue()
-  /** Keeps the pool busy, so that systemd cannot unmount it before essaimd has sent the last changes. */
+  /**
+   * An open descriptor keeps the mount busy, so that systemd cannot unmount it before essaimd has sent the last
+   * changes.
+   */
   #fd: number | undefined
 
   constructor({ dataRoot, directory }: PoolOptions) {
@@ -55,7 +60,10 @@ export class Pool {
     return pathExists(this.#root)
   }
 
-  /** Returns whether the machine has what the pool needs. `essaim system check` says what is missing. */
+  /**
+   * Returns true if the machine has the programs and kernel support for a pool. `essaim system check` lists missing
+   * parts.
+   */
   get isAvailable(): boolean {
     if (!isInstalled('btrfs') || !isInstalled('bwrap')) return false
     if (this.isOpen) return true
@@ -79,12 +87,13 @@ export class Pool {
     return directory.startsWith(`${this.#root}/`)
   }
 
-  path(shelf: Shelf, ...names: readonly string[]): string {
-    return join(this.#root, shelf, ...names)
+  path(area: PoolArea, ...names: readonly string[]): string {
+    return join(this.#root, area, ...names)
   }
 
   /**
-   * Creates and mounts the pool as far as needed. It stays mounted when essaimd ends, because containers use it.
+   * Opens the pool, after creating and mounting it if necessary. The pool stays mounted when essaimd exits, because
+   * containers use it.
    *
    * @throws failed-precondition `no-btrfs`, `program-missing`; resource-exhausted `pool-full`; data-loss `pool-missing`
    */
@@ -95,7 +104,7 @@ export class Pool {
       if (this.#image !== undefined) await this.#mountImage(this.#image)
       else if (!pathExists(dirname(this.#root)) || !isBtrfs(dirname(this.#root)))
         throw failedPrecondition('no-btrfs', `--volume-pool ${dirname(this.#root)} is not a directory on btrfs`)
-      for (const shelf of SHELVES) mkdirSync(this.path(shelf), { recursive: true, mode: 0o700 })
+      for (const area of AREAS) mkdirSync(this.path(area), { recursive: true, mode: 0o700 })
       for (const name of readdirSync(this.path('readers'))) await deleteSubvolume(this.path('readers', name))
       this.#fd = openSync(this.#root, 'r')
     })
@@ -109,7 +118,8 @@ export class Pool {
   async #mountImage(image: string): Promise<void> {
     if (!pathExists(image)) {
       if (isBtrfs(this.exists ? this.#root : dirname(this.#root))) return
-      // The mount point is made after the file. A new pool would be in the way when the user brings the old one back.
+      // The mount point is created after the image file, so an image must have existed. Do not create a new pool, which
+      // would be in the way when the user restores the old image.
       if (this.exists)
         throw dataLoss(
           'pool-missing',
@@ -121,12 +131,12 @@ export class Pool {
     if (statSync(this.#root).dev === statSync(dirname(this.#root)).dev) {
       // The loop device is released with the last mount.
       await runDiskTool('mount', '-t', 'btrfs', '-o', MOUNT_OPTIONS, image, this.#root)
-      // Without it, all data is cached twice. Some file systems do not support it.
+      // Without direct I/O, all data is cached twice. Some file systems do not support it, so a failure is ignored.
       await bestEffort('enable direct I/O for the pool', async () =>
         runDiskTool('losetup', '--direct-io=on', await this.#device()),
       )
     }
-    // An earlier process may have ended while the file grew.
+    // A previous process may have exited after growing the image file, but before resizing the file system.
     await this.#useWholeImage()
   }
 
@@ -139,20 +149,28 @@ export class Pool {
     await runDiskTool('btrfs', 'filesystem', 'resize', 'max', this.#root)
   }
 
-  /** Writes everything to the disk. This costs nothing while nothing has changed. */
+  /**
+   * Flushes the pool to disk. This is cheap if nothing has changed.
+   *
+   * @throws data-loss `pool-failed`; the errors of `open`
+   */
   async sync(): Promise<void> {
     await this.open()
     if ((await libc.syncfs(this.#fd ?? -1)) !== 0) throw dataLoss('pool-failed', `cannot write to ${this.#root}`)
   }
 
-  /** Resolves when the space of deleted subvolumes is free. btrfs frees it in the background. */
+  /**
+   * Waits until the space of deleted subvolumes is free. btrfs frees it in the background.
+   *
+   * @throws the errors of `runDiskTool` and `sync`
+   */
   async settle(): Promise<void> {
     await runDiskTool('btrfs', 'filesystem', 'sync', this.#root)
     await runDiskTool('btrfs', 'subvolume', 'sync', this.#root)
     await this.sync()
   }
 
-  /** The used part of the pool's file, which never shrinks; 0 if the pool has no such file. */
+  /** The bytes in use inside the pool's image file, or 0 if the pool has no image. The file itself never shrinks. */
   get imageUsedBytes(): number {
     if (!this.isOpen || this.#image === undefined || !pathExists(this.#image)) return 0
     const { totalBytes, freeBytes } = measure(this.#root)
@@ -171,7 +189,10 @@ export class Pool {
     return measure(this.#root).freeBytes + Math.max(0, growthBytes)
   }
 
-  /** The pool's size and free space if it grew as far as it can. It does not grow by less than `POOL_LIMITS.tightBytes`. */
+  /**
+   * The size and free space that the pool would have if it grew as far as the disk allows. Growth of less than
+   * `POOL_LIMITS.tightBytes` is ignored, because the pool never grows in such small steps.
+   */
   get space(): { readonly totalBytes: number; readonly freeBytes: number } {
     const now = measure(this.#root)
     const growthBytes = this.roomBytes - now.freeBytes
@@ -181,9 +202,9 @@ export class Pool {
   }
 
   /**
-   * Grows the pool as far as the disk allows, so that it has some free space, and room for the reservations.
+   * Grows the pool to hold the reserved space plus some headroom, as far as the disk allows.
    *
-   * @throws resource-exhausted `pool-full` if it is too small for the reservations
+   * @throws resource-exhausted `pool-full` if the reserved space does not fit; the errors of `open`
    */
   async provide(reservedBytes: number): Promise<void> {
     await this.open()
@@ -193,7 +214,7 @@ export class Pool {
       const headroomBytes = Math.max(POOL_LIMITS.headroomBytes, usedBytes / 4)
       const missingBytes = Math.max(usedBytes, reservedBytes) + headroomBytes - totalBytes
       if (missingBytes <= 0) return
-      // A reservation that cannot be kept must not take the whole disk.
+      // Grow only if the whole reservation fits, so that an impossible reservation does not fill the disk.
       const grownBytes = await this.#grow(reservedBytes - totalBytes, missingBytes + headroomBytes / 2)
       if (totalBytes + grownBytes >= reservedBytes) return
       if (freeBytes < headroomBytes) await this.#grow(0, headroomBytes)
@@ -204,23 +225,31 @@ export class Pool {
     })
   }
 
-  /** Grows the pool for data that is about to be written to `directory`. Does nothing if that is elsewhere, or cannot fit. */
+  /**
+   * Grows the pool for data that is about to be written to `directory`. Does nothing if the directory is outside the
+   * pool, or if the data cannot fit.
+   *
+   * @throws the errors of `open`
+   */
   async makeRoom(directory: string, bytes: number): Promise<void> {
     if (!this.contains(directory)) return
     await this.open()
     await this.#changes.run(async () => {
       const missingBytes = bytes - measure(this.#root).freeBytes
-      // The node's other volumes keep their headroom, and btrfs needs space for its own records.
-      const wantedBytes = missingBytes + Math.max(POOL_LIMITS.headroomBytes, bytes / 4)
-      if (wantedBytes > 0) await this.#grow(missingBytes, wantedBytes)
+      // Add a margin for the node's other volumes and for btrfs metadata.
+      const desiredBytes = missingBytes + Math.max(POOL_LIMITS.headroomBytes, bytes / 4)
+      if (desiredBytes > 0) await this.#grow(missingBytes, desiredBytes)
     })
   }
 
-  /** Returns the number of added bytes, which is 0 if the disk has less than `leastBytes`. */
-  async #grow(leastBytes: number, wantedBytes: number): Promise<number> {
+  /**
+   * Grows the image file, and returns the number of bytes added. Adds nothing if the disk cannot spare `leastBytes`.
+   */
+  async #grow(leastBytes: number, desiredBytes: number): Promise<number> {
     const image = this.#image
     if (image === undefined || !pathExists(image)) return 0
-    const bytes = Math.floor(Math.min(wantedBytes, measure(image).freeBytes - POOL_LIMITS.diskReserveBytes) / MIB) * MIB
+    const bytes =
+      Math.floor(Math.min(desiredBytes, measure(image).freeBytes - POOL_LIMITS.diskReserveBytes) / MIB) * MIB
     if (bytes < Math.max(leastBytes, POOL_LIMITS.tightBytes)) return 0
     await allocate(image, statSync(image).size + bytes)
     await this.#useWholeImage()
@@ -241,7 +270,7 @@ function measure(path: string): { readonly totalBytes: number; readonly freeByte
   return { totalBytes: blocks * bsize, freeBytes: bavail * bsize }
 }
 
-/** The new length is durable before btrfs relies on it. */
+/** Extends the file and syncs it, so that the new length is durable before btrfs relies on it. */
 async function allocate(file: string, bytes: number): Promise<void> {
   await runDiskTool('fallocate', '--length', String(bytes), file)
   await syncDirectory(file)

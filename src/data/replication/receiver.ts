@@ -1,4 +1,4 @@
-/** Serves the owners of the volumes of which this node keeps copies. */
+/** Handles the requests that volume owners send to the replicas on this node. */
 import type { Socket } from 'node:net'
 import { finished } from 'node:stream/promises'
 import {
@@ -14,12 +14,12 @@ import type { ReplicationComponents } from './contract.ts'
 import type { HeldVolume, Holdings } from './holdings.ts'
 import type { PromiseGiven, Receipt, SnapshotOffer } from '../../shared/peer/calls/replication.ts'
 import type { Pool } from './pool.ts'
-import { parseSnapshotName, planCopyPruning } from '../../shared/replication/index.ts'
+import { parseSnapshotName, planReplicaPruning } from '../../shared/replication/index.ts'
 import type { SnapshotStore } from './snapshot-store.ts'
 
-/** `btrfs send` may compare large trees for a long time without any output. */
+/** The idle timeout of a transfer. It is long because `btrfs send` writes nothing while it compares large trees. */
 export const STALL_LIMIT_MS = 10 * 60_000
-/** An owner that never confirms a snapshot cannot make a copy keep more than these. */
+/** The maximum number of snapshots that a replica keeps, even if the owner never confirms any of them. */
 const MOST_SNAPSHOTS = 16
 const POOL_IS_FULL = 'the pool of replicated volumes is full'
 
@@ -35,7 +35,7 @@ export class Receiver {
   readonly #components: ReplicationComponents
   readonly #parts: ReceiverParts
   readonly #changes = new KeyedQueue()
-  /** By volume id. */
+  /** The running transfers, by volume id. */
   readonly #transfers = new Map<string, AbortController>()
 
   constructor(components: ReplicationComponents, parts: ReceiverParts) {
@@ -43,7 +43,10 @@ export class Receiver {
     this.#parts = parts
   }
 
-  /** Handles `replication.promise`. */
+  /**
+   * Handles `replication.promise`, in which an owner asks this node not to take over its volumes for a time. Returns
+   * null for each volume whose request is rejected.
+   */
   async promise(
     requests: RequestOf<'replication.promise'>,
     senderId: string,
@@ -55,7 +58,7 @@ export class Receiver {
       const member = holdings.get(volumeId)?.member
       if (member?.accepts(senderId, request.epoch, nowMs) !== true) return undefined
       const reply = member.promise(senderId, request, snapshots.list(volumeId), nowMs)
-      const old = planCopyPruning(snapshots.list(volumeId), request.snapshot)
+      const old = planReplicaPruning(snapshots.list(volumeId), request.snapshot)
       if (old.length > 0) this.#inBackground(volumeId, () => snapshots.delete(volumeId, old))
       return () => ({ ...reply(), snapshots: snapshots.list(volumeId).filter((name) => !old.includes(name)) })
     })
@@ -63,11 +66,16 @@ export class Receiver {
     return replies.map((reply) => reply?.() ?? null)
   }
 
-  /** Handles `replication.receive`. */
+  /**
+   * Handles `replication.receive`: stores a snapshot from the owner, and responds with a receipt that reports any
+   * error.
+   *
+   * @throws permission-denied `not-the-owner`
+   */
   async receive(offer: SnapshotOffer, context: StreamContext): Promise<void> {
     const { volumeId, snapshot } = offer
     const holding = this.#admit(volumeId, snapshot, context.caller.nodeId)
-    // The owner sends one snapshot at a time, so it has given up the earlier one.
+    // The owner sends one snapshot at a time, so it has abandoned any earlier transfer.
     this.#transfers.get(volumeId)?.abort(new Error('the owner has started another transfer'))
     const transfer = new AbortController()
     this.#transfers.set(volumeId, transfer)
@@ -104,35 +112,37 @@ export class Receiver {
     signal.throwIfAborted()
     await pool.open()
     const present = snapshots.list(volumeId)
-    // A reservation that the disk cannot keep must not stop the copies that are here already.
+    // Check the reservations only for a new replica. A reservation that does not fit must not stop existing replicas.
     if (present.length === 0 && this.#admit(volumeId, name, senderId).member.record.terms?.sizeBytes)
       await this.#parts.provideSpace()
-    // The pool never shrinks, so it must not grow for a copy that cannot fit.
+    // The pool never shrinks, so it must not grow for a replica that cannot fit.
     if (pool.isTight || bytes > pool.roomBytes) throw resourceExhausted('pool-full', POOL_IS_FULL)
     if (present.includes(name))
       throw failedPrecondition('snapshot-exists', `this node already has the snapshot ${name}`)
-    // The oldest one is of the last moment that the owner has confirmed.
+    // Keep the oldest snapshot, because it belongs to the last group snapshot that the owner has confirmed.
     await snapshots.delete(volumeId, present.slice(1, 2 - MOST_SNAPSHOTS))
     await snapshots.receive(volumeId, name, data, signal)
     this.#admit(volumeId, name, senderId)
     await snapshots.mark(volumeId, name)
   }
 
-  /** Ends all transfers if they would take the last free space from this node's own volumes. */
+  /**
+   * Aborts all incoming transfers if the pool is nearly full, to leave the remaining space to this node's own volumes.
+   */
   guardSpace(): void {
     if (this.#transfers.size > 0 && this.#parts.pool.isOpen && this.#parts.pool.isTight)
       for (const transfer of this.#transfers.values()) transfer.abort(resourceExhausted('pool-full', POOL_IS_FULL))
   }
 
-  /** Deletes all snapshots of a volume, unless the node has to keep a copy again. */
+  /** Deletes all snapshots of a volume in the background, unless the volume is assigned to this node again by then. */
   discard(volumeId: string): void {
-    this.#transfers.get(volumeId)?.abort(new Error('this node no longer keeps a copy'))
+    this.#transfers.get(volumeId)?.abort(new Error('this node no longer keeps a replica'))
     this.#inBackground(volumeId, async () => {
       if (this.#parts.holdings.get(volumeId) === undefined) await this.#parts.snapshots.deleteAll(volumeId)
     })
   }
 
-  /** Runs `work` while no snapshot of the volume is received or deleted. */
+  /** Aborts any incoming transfer of the volume, and runs `work` while none of its snapshots is received or deleted. */
   whileQuiet<Result>(volumeId: string, work: () => Promise<Result>): Promise<Result> {
     this.#transfers.get(volumeId)?.abort(new Error('this node takes the volume over'))
     return this.#changes.run(volumeId, work)

@@ -19,9 +19,12 @@ import { REPLICATED } from '../../shared/replication/index.ts'
 import { ReplicationSession } from './session.ts'
 import { SnapshotStore } from './snapshot-store.ts'
 
-/** A restart does not wait longer for its leases, because essaimd must end within 5 s. The ordinary ones remain. */
+/**
+ * How long a restart waits for extended leases; essaimd must exit within 5 s. After a timeout, the normal leases still
+ * apply.
+ */
 const RESTART_LIMIT_MS = 2_000
-/** Time for sending the last changes when the machine shuts down. */
+/** The timeout for sending the last changes when the machine shuts down. */
 export const LAST_CHANGES_LIMIT_MS = 60_000
 const STATE_NAME = 'the state of replicated volumes'
 
@@ -52,7 +55,10 @@ export class Replicator {
     this.extension = { operator: (volume) => operators.find(volume) }
   }
 
-  /** Mounts the pool if the node has one. A failure only affects replicated volumes. */
+  /**
+   * Registers the request handlers, and mounts the pool if it exists. A failure to mount is logged instead of thrown,
+   * because it affects only replicated volumes.
+   */
   async start(): Promise<void> {
     const { peers, logger } = this.#components
     peers.onCall('replication.promise', (message, { caller }) => this.#need().receiver.promise(message, caller.nodeId))
@@ -76,7 +82,10 @@ export class Replicator {
     await endsWithin(this.#components.clock, RESTART_LIMIT_MS, this.#session?.leases.extend())
   }
 
-  /** Call this when the node's agent starts. Leases are renewed from then on, also while no agent runs. */
+  /**
+   * Starts replication under this node id. Call this when the node's agent starts. Leases are renewed from then on,
+   * even while the agent is not running.
+   */
   join(nodeId: string): void {
     if (this.#session?.holdings.nodeId === nodeId) return
     void this.leave()
@@ -91,12 +100,12 @@ export class Replicator {
     this.#quarantine.load(path, { name: STATE_NAME, path, fix: 'delete it' }, () => {
       this.#session = new ReplicationSession(this.#components, options)
       this.#session.start()
-      // Volumes may have been assigned meanwhile.
+      // Volumes may have been assigned while the state file was unreadable.
       if (this.#quarantine.has(path)) this.#session.leases.kick()
     })
   }
 
-  /** Volumes and copies stay in the pool: one of them may be the last. */
+  /** Stops replication. Volumes and replicas stay in the pool, because they may hold the last copy of the data. */
   async leave(): Promise<void> {
     this.#quarantine.delete(this.#stateFile)
     const session = this.#session
@@ -104,47 +113,56 @@ export class Replicator {
     await session?.stop()
   }
 
-  /** Reports to the leader now. Call this when the agent has a new session, so that a paused node resumes at once. */
+  /**
+   * Renews the leases immediately. Call this when the agent has a new session, so that paused containers resume without
+   * delay.
+   */
   reconnected(): void {
     if (this.#session?.holdings.all().length) this.#session.leases.kick()
   }
 
-  /** Undefined while the node has no pool. */
+  /** The probe that tests whether the pool is writable. Undefined while the node has no pool. */
   get poolProbe(): WriteProbe | undefined {
     return this.#pool.isOpen ? this.#probe : undefined
   }
 
-  /** Returns whether this node can have replicated volumes and copies. */
+  /** Returns true if this node can store replicated volumes and replicas. */
   get isAvailable(): boolean {
     return this.#pool.isAvailable
   }
 
-  /** Call this when the assignment of a volume has changed. `volume` is undefined if it was withdrawn. */
+  /**
+   * Renews the leases if a volume's assignment differs from the known record. Call this when an assignment changes.
+   *
+   * @param volume undefined if the assignment was withdrawn
+   */
   assigned(volumeId: string, volume: Volume | undefined): void {
     const member = this.#session?.holdings.get(volumeId)?.member
     if (member === undefined && volume?.driver?.name !== REPLICATED) return
     const { version, epoch } = member?.record ?? {}
     const isSame = version === volume?.replication?.version && epoch === volume?.epoch
-    if (!isSame || this.#session?.holdings.get(volumeId)?.dataId !== volume?.secretHash) this.#session?.leases.kick()
+    if (!isSame || this.#session?.holdings.get(volumeId)?.dataId !== volume?.dataId) this.#session?.leases.kick()
   }
 
   /**
-   * Waits for the leases of a container's replicated volumes, and gives them to the kernel.
+   * Waits for the leases of a container's replicated volumes, and sets up the container's fence.
    *
-   * @throws unavailable `no-lease`; failed-precondition `no-fence`
+   * @throws unavailable `no-lease`, `no-swarm`; failed-precondition `no-fence`
    */
   async beforeStart(containerId: string): Promise<void> {
     if (!this.#pool.isOpen) return
     const volumes = this.#components.disk
       .live()
       .filter(({ driver, referrers }) => driver.name === REPLICATED && referrers.includes(containerId))
-    // Outside a cluster, users must be able to get their data out.
+    // A node that has left its cluster needs no lease, so that users can still retrieve their data.
     if (volumes.length > 0 && !this.#components.hasLeftCluster()) await this.#need().admit(containerId, volumes)
   }
 
   /**
-   * Returns read-only snapshots of volumes, all of one moment, by name. They exist until they are disposed. Returns
-   * undefined unless all volumes are replicated.
+   * Takes read-only snapshots of the volumes at the same instant, and returns their directories by volume name.
+   * Disposing of the result deletes the snapshots. Returns undefined unless all the volumes are replicated.
+   *
+   * @throws failed-precondition `nested-subvolume`; the errors of `Pool.sync`
    */
   async snapshot(
     names: readonly string[],
@@ -162,17 +180,17 @@ export class Replicator {
     return { directories, [Symbol.asyncDispose]: () => kept.disposeAsync() }
   }
 
-  /** See `Pool.makeRoom`. */
+  /** Grows the pool for data that is about to be written to `directory`. See `Pool.makeRoom`. */
   makeRoom(directory: string, bytes: number): Promise<void> {
     return this.#pool.makeRoom(directory, bytes)
   }
 
-  /** Returns the size that the pool can grow to, and what would then be free. Undefined while the node has no pool. */
+  /** Returns the pool's size and free space if it grew as far as possible, or undefined while the node has no pool. */
   poolSpace(): Pool['space'] | undefined {
     return this.#pool.isOpen ? this.#pool.space : undefined
   }
 
-  /** Returns sentences for `docker info`. */
+  /** Returns warnings for `docker info`. */
   warnings(): readonly string[] {
     const problem = this.#pool.isOpen ? this.#session?.spaceProblem : this.#poolProblem
     return [
@@ -180,7 +198,7 @@ export class Replicator {
       ...(problem ? [`replicated volumes: ${problem}`] : []),
       ...(this.#session?.leases.paused ?? []).map(
         (name) =>
-          `the containers of volume ${name} are paused: this node reaches neither the leader nor all copies, ` +
+          `the containers of volume ${name} are paused: this node reaches neither the leader nor all replicas, ` +
           'or its disk has failed, so another node may take over',
       ),
     ]

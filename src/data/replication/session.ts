@@ -20,7 +20,7 @@ export interface SessionOptions {
   readonly nodeId: string
   readonly stateFile: string
   readonly pool: Pool
-  /** Writes to the pool. */
+  /** Tests whether the pool is writable. */
   readonly probe: WriteProbe
   readonly snapshots: SnapshotStore
 }
@@ -45,8 +45,8 @@ export class ReplicationSession {
     const holdings = new Holdings(components, { nodeId, file: stateFile })
     this.holdings = holdings
     this.#fences = new Fences(components, holdings)
-    const answered = (obsolete: readonly string[]): void => this.#follow(obsolete)
-    const leases = new Leases(components, { holdings, snapshots, probe, fences: this.#fences, answered })
+    const onResponse = (obsolete: readonly string[]): void => this.#follow(obsolete)
+    const leases = new Leases(components, { holdings, snapshots, probe, fences: this.#fences, onResponse })
     this.leases = leases
     this.receiver = new Receiver(components, { holdings, pool, snapshots, provideSpace: () => this.#provideSpace() })
     this.sender = new Sender(components, { holdings, pool, snapshots, leases, caughtUp: () => leases.kick() })
@@ -65,7 +65,7 @@ export class ReplicationSession {
     await this.holdings.save()
   }
 
-  /** Follows a change of the holdings. Without any, no timer runs. */
+  /** Reacts to a change of the volumes that this node holds. The timer runs only while the node holds a volume. */
   #follow(obsolete: readonly string[]): void {
     if (this.#isStopped) return
     this.sender.regroup()

@@ -1,8 +1,9 @@
 /**
- * The read-only snapshots of volumes on this node: those that it took as the owner, and those that it received.
+ * Stores the read-only snapshots of volumes that this node has taken as an owner or received as a replica.
  *
- * A snapshot counts only if it has a mark in `<pool>/complete`. The mark is written when all data is on the disk, and
- * `btrfs receive` cannot reach it. Whatever else is among the snapshots is left by a crash or by a hostile sender.
+ * A snapshot is valid only if it has a marker file in `<pool>/complete`. The marker is written once all data is on
+ * disk, and is outside the sandbox of `btrfs receive`. Any entry without a marker was left by a crash or by a malicious
+ * sender.
  */
 import { spawn } from 'node:child_process'
 import { lstatSync, mkdirSync, readdirSync } from 'node:fs'
@@ -28,7 +29,9 @@ const ERROR_LENGTH = 1_000
 
 const toStandIn = (name: string): string => `${name}.received`
 
-/** Calls that change the snapshots of one volume must not overlap, except `delete`. */
+/**
+ * The snapshots in the pool. Calls that change the snapshots of the same volume must not overlap, except for `delete`.
+ */
 export class SnapshotStore {
   readonly #pool: Pool
   readonly #names = new Map<string, readonly string[]>()
@@ -37,7 +40,7 @@ export class SnapshotStore {
     this.#pool = pool
   }
 
-  /** Returns the complete snapshots, the oldest first. There are none while the pool is closed. */
+  /** Returns the names of a volume's complete snapshots, oldest first. The list is empty while the pool is closed. */
   list(volumeId: string): readonly string[] {
     if (!this.#pool.isOpen) return []
     const known = this.#names.get(volumeId)
@@ -54,10 +57,16 @@ export class SnapshotStore {
     return this.#pool.path('snapshots', volumeId, name)
   }
 
-  /** Call this before `take`. It does the slow part, for which no container has to be frozen. */
+  /**
+   * Creates the volume's snapshot directories, and deletes incomplete snapshots. Call this before freezing containers
+   * for `take`, because it can be slow.
+   *
+   * @throws the errors of `Pool.open`
+   */
   async prepare(volumeId: string): Promise<void> {
     await this.#pool.open()
-    // `btrfs receive` finds a parent by its path from the subvolume that it sees as its root.
+    // The directory must be a subvolume, because `btrfs receive` resolves a parent's path from the subvolume at its
+    // root.
     const directory = this.#pool.path('snapshots', volumeId)
     if (!pathExists(directory)) await createSubvolume(directory)
     mkdirSync(this.#pool.path('complete', volumeId), { recursive: true })
@@ -65,12 +74,16 @@ export class SnapshotStore {
       if (!this.list(volumeId).includes(name)) await deleteSubvolume(this.path(volumeId, name))
   }
 
-  /** Takes a snapshot. Call `mark` afterwards. */
+  /**
+   * Takes a snapshot. Call `mark` afterwards.
+   *
+   * @throws the errors of `runDiskTool`
+   */
   take(volumeId: string, name: string, source: string): Promise<void> {
     return takeSnapshot(source, this.path(volumeId, name), 'read-only')
   }
 
-  /** Makes a snapshot count. */
+  /** Marks a snapshot as complete, so that `list` returns it. */
   async mark(volumeId: string, name: string): Promise<void> {
     await writeFile(this.#pool.path('complete', volumeId, name), '')
     await syncDirectory(this.#pool.path('complete', volumeId))
@@ -79,7 +92,7 @@ export class SnapshotStore {
 
   async delete(volumeId: string, names: readonly string[]): Promise<void> {
     for (const name of names) {
-      // The other order could leave a mark without data.
+      // Remove the marker first, so that a crash cannot leave a marker without data.
       await rm(this.#pool.path('complete', volumeId, name), { force: true })
       this.#names.delete(volumeId)
       await deleteSubvolume(this.path(volumeId, name))
@@ -96,8 +109,10 @@ export class SnapshotStore {
   }
 
   /**
-   * Returns the stream of a transfer, which the caller must read at once. The kernel writes it, so no program walks
-   * through the volume's files.
+   * Starts `btrfs send`, and returns its stream, which the caller must start reading immediately. No sandbox is needed:
+   * the kernel generates the stream, and no program traverses the volume's files.
+   *
+   * @throws internal `program-failed` (from `ended`)
    */
   send(
     volumeId: string,
@@ -124,7 +139,7 @@ export class SnapshotStore {
   }
 
   /**
-   * Receives a hostile stream, and writes it to the disk. Call `mark` afterwards.
+   * Receives a snapshot from an untrusted stream, and flushes it to disk. Call `mark` afterwards.
    *
    * @throws internal `program-failed`; invalid-argument `bad-stream`; the signal's reason
    */
@@ -135,8 +150,8 @@ export class SnapshotStore {
     const receiver = runConfined({
       command: ['btrfs', '--quiet', 'receive', '-e', '-m', '/snapshots', '/snapshots'],
       mounts: [{ source: this.#pool.path('snapshots', volumeId), target: '/snapshots', writable: true }],
-      // It searches the file system's tree for the parent.
-      rights: withSysAdmin(WRITE_FILES),
+      // `btrfs receive` needs CAP_SYS_ADMIN to search the file system's tree for the parent snapshot.
+      privileges: withSysAdmin(WRITE_FILES),
       signal,
     })
     receiver.stdout.resume()
@@ -147,7 +162,8 @@ export class SnapshotStore {
         throw invalidArgument('bad-stream', `the stream did not contain the snapshot ${name}`)
     } finally {
       data.unpipe(receiver.stdin)
-      // A stream can rename the earlier snapshots, and put links in their place.
+      // A malicious stream can rename earlier snapshots and put links in their place, so delete every entry that has
+      // changed.
       const replaced = [...before].filter(([each, uuid]) => this.#identify(volumeId, each) !== uuid)
       await this.delete(volumeId, [...replaced.map(([each]) => each), ...standIns])
     }
@@ -155,8 +171,11 @@ export class SnapshotStore {
   }
 
   /**
-   * A former owner gets differences from a snapshot that it has taken itself. If they share blocks with that parent,
-   * btrfs-progs 6.2 looks for it only among received snapshots. Returns the names of snapshots that it finds there.
+   * Creates a stand-in, marked as received, for each snapshot that this node has taken itself. Returns the stand-ins'
+   * names.
+   *
+   * A former owner receives incremental streams whose parent is its own snapshot. If a stream clones blocks from that
+   * parent, btrfs-progs 6.2 looks for the parent only among received snapshots.
    */
   async #createStandIns(volumeId: string): Promise<readonly string[]> {
     const own = this.list(volumeId).filter((name) => !readSubvolume(this.path(volumeId, name)).isReceived)
@@ -164,11 +183,11 @@ export class SnapshotStore {
     return own.map(toStandIn)
   }
 
-  /** Returns the id of a finished snapshot; undefined for anything else. */
+  /** Returns the UUID of a read-only snapshot without nested subvolumes, or undefined for any other entry. */
   #identify(volumeId: string, name: string): string | undefined {
     const path = this.path(volumeId, name)
     if (lstatSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) return undefined
-    // For a plain directory, this describes the writable subvolume around it.
+    // A plain directory is rejected too: `readSubvolume` then describes the enclosing subvolume, which is writable.
     const { isReadOnly, uuid } = readSubvolume(path)
     return isReadOnly && !hasNestedSubvolume(path) ? uuid : undefined
   }

@@ -28,7 +28,7 @@ import type { BuildParts, BuildRun, BuildServices, StageParts, TreeReader } from
 const SCRATCH: StageState = { imageId: '', config: { WorkingDir: '/' } }
 
 /** Stages beyond this number wait. Commands often wait for downloads, so more stages than cores are useful. */
-const MAX_STAGES_AT_ONCE = 8
+const MAX_CONCURRENT_STAGES = 8
 
 /**
  * Memory limit for the image configs of one build. Each step is an image with the whole config and history so far.
@@ -46,7 +46,12 @@ interface Running extends Pick<BuildParts, 'reporter' | 'signal'> {
   readonly index: number
 }
 
-/** Builds the target stage and tags its image. @returns the image's id */
+/**
+ * Builds the target stage and tags its image.
+ *
+ * @returns the image's id
+ * @throws invalid-argument `bad-dockerfile` if the Dockerfile cannot be parsed
+ */
 export async function runBuild(services: BuildServices, run: BuildRun): Promise<string> {
   const { request, scratch } = run
   // Check platform and tags first, so that a bad one fails before any work is done.
@@ -156,8 +161,8 @@ class Build {
     for (const step of globals) await reporter.begin(step)
     if (paths?.length !== 0) await this.#directoryOf(MAIN_CONTEXT)
     // Stages start in order and wait only for earlier ones, so the limit cannot cause a deadlock.
-    const atOnce = Math.min(reporter.stagesAtOnce, MAX_STAGES_AT_ONCE)
-    await allOrNone(needed, this.#parts.signal, (index, signal) => this.#result(index, signal), atOnce)
+    const concurrency = Math.min(reporter.maxConcurrentStages, MAX_CONCURRENT_STAGES)
+    await allOrNone(needed, this.#parts.signal, (index, signal) => this.#result(index, signal), concurrency)
     const { imageId, baseId } = await this.#result(target, this.#parts.signal)
     const unused = this.#plan.arguments.unused()
     if (unused.length > 0) await reporter.warn(`One or more build-args [${unused.join(' ')}] were not consumed`)

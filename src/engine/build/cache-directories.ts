@@ -5,8 +5,9 @@
  * <root>/<hash of id>/data        the directory itself
  * <root>/<hash of id>/cache.json  id, times, number of uses
  *
- * Builds do not sync what they write, so a power cut can leave empty files. A cache mount is therefore marked before each
- * use, synced in the background, and dropped if it is still marked after a boot. A context's owner checks it itself.
+ * Builds do not sync what they write, so a power cut can leave empty files. A cache mount is therefore marked before
+ * each use, synced in the background, and dropped if it is still marked after a boot. A context's owner checks it
+ * itself.
  */
 import { createHash } from 'node:crypto'
 import { chmodSync, chownSync, mkdirSync, readdirSync, renameSync, writeFileSync } from 'node:fs'
@@ -182,8 +183,9 @@ export class CacheDirectories {
   }
 
   /**
-   * Makes sure that a taken context's directory is never filled again. Call it before a process gets to see the directory. The
-   * process can pass a descriptor of it to one that outlives the build, and that would then read later contexts.
+   * Makes sure that a taken context's directory is never filled again. Call it before a process gets to see the
+   * directory. The process can pass a descriptor of it to one that outlives the build, and that would then read later
+   * contexts.
    */
   retire(directory: string): void {
     const name = basename(dirname(directory))
@@ -226,7 +228,8 @@ export class CacheDirectories {
 
   async #removeOldContexts(): Promise<void> {
     const contexts = this.#listIdle().filter(({ facts }) => facts.holds === 'context')
-    // Each `#remove` renames its directory before its first `await`. So no build can take a directory after the check above.
+    // Each `#remove` renames its directory before its first `await`. So no build can take a directory after the check
+    // above.
     await Promise.all(contexts.slice(KEPT_CONTEXTS).map(({ name }) => this.#remove(name)))
   }
 
@@ -273,7 +276,7 @@ export class CacheDirectories {
       bootId: this.#bootId,
       uses: (known?.uses ?? 0) + 1,
     }
-    // A write may be interrupted. A damaged file only means that the cache is lost.
+    // A write may be interrupted. A corrupt file only means that the cache is lost.
     writeFileSync(join(this.#root, name, 'cache.json'), JSON.stringify(facts))
   }
 
@@ -309,8 +312,9 @@ export class CacheDirectories {
     const before = left
     const deleted: string[] = []
     for (const { ID, Size, LastUsedAt } of records) {
-      const wanted = ids.length === 0 || ids.some((id) => ID.startsWith(id))
-      if (!wanted || this.#users.has(ID) || (untilMs !== undefined && Date.parse(LastUsedAt ?? '') >= untilMs)) continue
+      const isSelected = ids.length === 0 || ids.some((id) => ID.startsWith(id))
+      if (!isSelected || this.#users.has(ID) || (untilMs !== undefined && Date.parse(LastUsedAt ?? '') >= untilMs))
+        continue
       if (keepBytes > 0 && left <= keepBytes) break
       await this.#remove(ID)
       left -= Size

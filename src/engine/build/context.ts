@@ -79,8 +79,11 @@ export class ContextDirectories {
   }
 
   /**
-   * Returns a directory that holds these paths of a context, or all of them. Each call may return a different directory.
+   * Returns a directory that holds these paths of a context, or all of them. Each call may return a different
+   * directory.
    * @param named undefined for the main context
+   * @throws invalid-argument `bad-context` if the archive lacks the context's directory
+   * @throws resource-exhausted `no-space`
    */
   async files(named: NamedFiles | undefined, paths: readonly string[] | undefined): Promise<string> {
     if (named?.kind === 'files') return await this.#receive(named.source, paths)
@@ -90,7 +93,9 @@ export class ContextDirectories {
     return typeof context !== 'string' && 'receive' in context ? await this.#receive(context, paths) : this.#main
   }
 
-  /** Must be called before a directory of `files` is mounted in a container. No later build will then use the directory. */
+  /**
+   * Must be called before a directory of `files` is mounted in a container. No later build will then use the directory.
+   */
   expose(directory: string): void {
     if (this.#kept.has(directory)) this.#parts.caches.retire(directory)
   }

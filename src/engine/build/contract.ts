@@ -63,7 +63,9 @@ export interface BuildConfinement {
   readonly userNamespace?: string | undefined
   /** It gets no disk space at the cost of restore points or logs. */
   readonly isPreview?: boolean | undefined
-  /** Refuses `ADD` from addresses that are not public. It uses the host's network, which reaches more than a container. */
+  /**
+   * Refuses `ADD` from addresses that are not public. It uses the host's network, which reaches more than a container.
+   */
   readonly onlyPublicDownloads: boolean
   /** These do not count as public. */
   readonly nodeAddresses: readonly string[]
@@ -97,7 +99,8 @@ export interface ContextSource extends ContextFiles {
 
 export interface ContextFiles {
   /**
-   * Identifies the client's directory, the same in each build. '' if unknown: then no files are kept for the next build.
+   * Identifies the client's directory, the same in each build. '' if unknown: then no files are kept for the next
+   * build.
    */
   readonly key: string
   /**
@@ -147,7 +150,7 @@ export interface Builder {
   /** The cache mounts and contexts that no running build has used. */
   readonly spareCaches: {
     /** Removes the least recently used one. Returns false if there is none. */
-    yieldOne(): Promise<boolean>
+    evictOne(): Promise<boolean>
     /** Returns their size in bytes. */
     measure(): Promise<number>
   }

@@ -75,8 +75,8 @@ export async function unpackInto(
 }
 
 /**
- * Unpacks what `extractInto` cannot: sparse files, and files whose parent is no directory in the image. tar would follow the
- * image's links, so it writes to an empty directory.
+ * Unpacks what `extractInto` cannot: sparse files, and files whose parent is no directory in the image. tar would
+ * follow the image's links, so it writes to an empty directory.
  */
 async function unpackWithTar(
   tree: string,

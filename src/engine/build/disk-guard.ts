@@ -1,6 +1,6 @@
 /**
- * Keeps a build away from the node's reserve of disk space. overlayfs has no quotas, so this watches the free space, and
- * other writers count too.
+ * Keeps a build away from the node's reserve of disk space. overlayfs has no quotas, so this watches the free space,
+ * and other writers count too.
  */
 import type { HostConfig } from '../../shared/api-types/containers.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
@@ -34,7 +34,7 @@ const CHECK_MS = 50
 const CHECKS_AHEAD = 40
 /** With this much room, the limit for one file is not worth measuring the spare data. */
 const AMPLE_BYTES = 2 * 2 ** 30
-/** The exit code of a command that SIGXFSZ has ended. */
+/** The exit code of a command that SIGXFSZ has killed. */
 const FILE_TOO_LARGE = 153
 
 const ADVICE = '"essaim system df" on the node shows what uses the space'

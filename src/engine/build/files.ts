@@ -11,7 +11,7 @@ import { Glob } from '../../shared/base/glob.ts'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
 import {
-  ENTRIES_AT_ONCE,
+  ENTRIES_PER_BATCH,
   entriesBelow,
   keptAttributes,
   OPEN_DIRECTORY,
@@ -29,8 +29,8 @@ export interface CopySource {
   /** The directory that contains the files. */
   readonly directory: string
   /**
-   * Paths below the directory, parents first. If `isDirectory` is true, each character stands for one byte (latin1), because
-   * a file name need not be valid UTF-8.
+   * Paths below the directory, parents first. If `isDirectory` is true, each character stands for one byte (latin1),
+   * because a file name need not be valid UTF-8.
    */
   readonly names: readonly string[]
   readonly isDirectory: boolean
@@ -150,7 +150,9 @@ export class Search implements Disposable {
     return sources
   }
 
-  /** Returns the matching paths, sorted and without a leading slash. Links are followed only before the first wildcard. */
+  /**
+   * Returns the matching paths, sorted and without a leading slash. Links are followed only before the first wildcard.
+   */
   async #matching(pattern: string): Promise<readonly string[]> {
     const parts = splitCleanPath(pattern)
     const firstWild = parts.findIndex(isPattern)
@@ -182,7 +184,10 @@ export class Search implements Disposable {
     return found
   }
 
-  /** @param selected a pattern for the wanted paths in a directory; '' for all */
+  /**
+   * @param selected a pattern for the paths to include from a directory; '' for all
+   * @throws invalid-argument `no-such-source` unless the path is a file or a directory
+   */
   async sourceAt(path: string, selected = ''): Promise<CopySource> {
     await this.#letOthersRun()
     const { excluded, owners, isMount } = this.#options
@@ -264,7 +269,7 @@ export class Search implements Disposable {
 
   async #letOthersRun(): Promise<void> {
     this.#steps += 1
-    if (this.#steps % ENTRIES_AT_ONCE === 0) await setImmediate()
+    if (this.#steps % ENTRIES_PER_BATCH === 0) await setImmediate()
     this.#options.signal.throwIfAborted()
   }
 }
@@ -276,10 +281,10 @@ async function directorySource(
 ): Promise<CopySource> {
   const prefix = toBytes(directory)
   const all = createHash('sha256')
-  for (let at = 0; at < entries.length; at += ENTRIES_AT_ONCE) {
+  for (let at = 0; at < entries.length; at += ENTRIES_PER_BATCH) {
     await setImmediate()
     options.signal.throwIfAborted()
-    const batch = entries.slice(at, at + ENTRIES_AT_ONCE)
+    const batch = entries.slice(at, at + ENTRIES_PER_BATCH)
     const described = batch.map((entry) => describe(Buffer.from(`${prefix}/${entry.name}`, 'latin1'), entry, options))
     all.update((await Promise.all(described)).join(''))
   }

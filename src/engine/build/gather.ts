@@ -75,8 +75,8 @@ async function download(
   const checksum = parts.expand(action.checksum)
   const directory = await mkdtemp(join(scratch, 'remote-'))
   if (isRepository(url)) {
-    const wanted = { keepsGitDirectory: action.keepsGitDirectory, commit: checksum }
-    const checkout = await cloneRepository(url, directory, signal, loopback, wanted)
+    const cloneOptions = { keepsGitDirectory: action.keepsGitDirectory, commit: checksum }
+    const checkout = await cloneRepository(url, directory, signal, loopback, cloneOptions)
     await chmod(checkout, 0o755)
     return { ...(await findSource(checkout, '/', options)), isWhole: true }
   }
@@ -86,13 +86,13 @@ async function download(
   return await findSource(directory, name, options)
 }
 
-async function checkDigest(file: string, url: string, wanted: string): Promise<void> {
-  const algorithm = /^sha(?:384|512)(?=:)/.exec(wanted)?.[0] ?? 'sha256'
+async function checkDigest(file: string, url: string, expected: string): Promise<void> {
+  const algorithm = /^sha(?:384|512)(?=:)/.exec(expected)?.[0] ?? 'sha256'
   const hash = createHash(algorithm)
   for await (const chunk of createReadStream(file) as AsyncIterable<Buffer>) hash.update(chunk)
   const found = `${algorithm}:${hash.digest('hex')}`
-  if (found !== wanted)
-    throw invalidArgument('wrong-digest', `digest mismatch for ${url}: ${found}, expected: ${wanted}`)
+  if (found !== expected)
+    throw invalidArgument('wrong-digest', `digest mismatch for ${url}: ${found}, expected: ${expected}`)
 }
 
 async function writeDocument(

@@ -19,15 +19,15 @@ import { addAbortSignal, pipeline, type Duplex } from 'node:stream'
 import { unavailable } from '../../shared/base/errors.ts'
 import { bareHost, DownloadPolicy, type LoopbackAccess } from '../../runtime/registry/index.ts'
 
-/** git opens a few connections at once. Further ones are closed. */
+/** git opens a few connections at the same time. Further ones are closed. */
 const MAX_CONNECTIONS = 64
 /** Marks a tunnel for `git://` or SSH, which never uses the machine's proxy. */
 const DIRECT_HEADER = 'essaim-direct'
 
 /**
- * For `git://`, git calls a program (and so does ssh) with host and port, and talks to the server through its input and output. This
- * script is that program, and connects through the proxy. A shell script could not close only one direction of a
- * connection. So it is written in Perl, which git's package already depends on.
+ * For `git://`, git calls a program (and so does ssh) with host and port, and talks to the server through its input and
+ * output. This script is that program, and connects through the proxy. A shell script could not close only one
+ * direction of a connection. So it is written in Perl, which git's package already depends on.
  */
 export const TUNNEL_SCRIPT = String.raw`#!/usr/bin/perl
 use IO::Socket::INET;
@@ -60,9 +60,9 @@ export class GitProxy implements Disposable {
   constructor(host: string, loopback: LoopbackAccess) {
     this.#policy = new DownloadPolicy(host, loopback)
     this.#server.maxConnections = MAX_CONNECTIONS
-    // For example EMFILE when a connection is accepted. Without a listener, it would end essaimd.
+    // For example EMFILE when a connection is accepted. Without a listener, it would crash essaimd.
     this.#server.on('error', (error) => (this.failure = error))
-    this.#server.on('request', (asked, answer) => this.#serve(asked, answer, () => this.#forward(asked, answer)))
+    this.#server.on('request', (asked, response) => this.#serve(asked, response, () => this.#forward(asked, response)))
     this.#server.on('connect', (asked, client) => this.#serve(asked, client, () => this.#tunnel(asked, client)))
   }
 
@@ -96,7 +96,7 @@ export class GitProxy implements Disposable {
   }
 
   /** Passes on a request of plain HTTP. */
-  async #forward(asked: IncomingMessage, answer: ServerResponse): Promise<void> {
+  async #forward(asked: IncomingMessage, response: ServerResponse): Promise<void> {
     const url = new URL(asked.url ?? '')
     this.#policy.check(url.hostname)
     const { 'proxy-authorization': _, ...headers } = asked.headers
@@ -107,7 +107,7 @@ export class GitProxy implements Disposable {
       : request(url, { ...options, lookup: this.#policy.lookup })
     asked.pipe(call.on('error', () => undefined))
     const [reply] = (await once(call, 'response')) as [IncomingMessage]
-    pipeline(reply, answer.writeHead(reply.statusCode ?? 502, reply.headers), () => undefined)
+    pipeline(reply, response.writeHead(reply.statusCode ?? 502, reply.headers), () => undefined)
   }
 
   async #tunnel({ url: target = '', headers }: IncomingMessage, client: Duplex): Promise<void> {
@@ -137,7 +137,10 @@ export class GitProxy implements Disposable {
     const [reply, server] = (await once(requestThrough(proxy, options).end(), 'connect')) as [IncomingMessage, Duplex]
     if (reply.statusCode === 200) return addAbortSignal(this.#closed.signal, server)
     server.destroy()
-    throw unavailable('proxy-refused', `the proxy ${proxy.host} answers ${String(reply.statusCode)} for ${target}`)
+    throw unavailable(
+      'proxy-refused',
+      `the proxy ${proxy.host} responds with ${String(reply.statusCode)} for ${target}`,
+    )
   }
 }
 

@@ -25,7 +25,7 @@ export interface GitSandbox {
   readonly signal: AbortSignal
 }
 
-/** Runs git, and returns its output. When this returns or throws, git and its child processes have ended. */
+/** Runs git, and returns its output. When this returns or throws, git and its child processes have exited. */
 export type Git = (...args: readonly string[]) => Promise<string>
 
 /** The program through which git and ssh connect to a host and a port. */
@@ -64,7 +64,7 @@ export async function withGit<T>(sandbox: GitSandbox, work: (git: Git) => Promis
   using proxy = new GitProxy(sandbox.host, sandbox.loopback)
   const { SSH_KEY = '', CA_PEM = '', ...env } = sandbox.env
   const confinement = {
-    rights: asUser('git'),
+    privileges: asUser('git'),
     mounts: [{ source: directory, target: '/tmp', writable: true }],
     files: { [TUNNEL]: TUNNEL_SCRIPT, '/run/key': SSH_KEY, '/run/ca': CA_PEM },
     env: { ...ENVIRONMENT, ...(await proxy.listen()), ...env },

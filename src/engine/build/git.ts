@@ -12,7 +12,7 @@ import type { LoopbackAccess } from '../../runtime/registry/index.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
 import { withGit, type Git, type GitSandbox } from './git-sandbox.ts'
 
-/** Time limit for each call of git. */
+/** Timeout for each call of git. */
 const GIT_TIMEOUT_MS = 10 * 60_000
 
 export function isRepository(text: string): boolean {
@@ -28,8 +28,8 @@ export interface CloneOptions {
 /**
  * Clones a repository and its submodules into an empty directory.
  * @returns the requested subdirectory
- * @throws failed-precondition `git-missing`; invalid-argument `bad-context`, `wrong-digest`; permission-denied `link-local-address`,
- * `loopback-address`
+ * @throws failed-precondition `git-missing`; invalid-argument `bad-context`, `wrong-digest`; permission-denied
+ * `link-local-address`, `loopback-address`
  */
 export async function cloneRepository(
   text: string,
@@ -95,10 +95,10 @@ async function checkOut(
   }
 }
 
-async function checkCommit(git: Git, wanted: string): Promise<void> {
+async function checkCommit(git: Git, expected: string): Promise<void> {
   const found = (await git('rev-parse', 'HEAD')).trim()
-  if (!found.startsWith(wanted))
-    throw invalidArgument('wrong-digest', `expected checksum to match ${wanted}, got ${found}`)
+  if (!found.startsWith(expected))
+    throw invalidArgument('wrong-digest', `expected checksum to match ${expected}, got ${found}`)
 }
 
 /** Removes the user and password of the address from `.git`, which goes into an image. */

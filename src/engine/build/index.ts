@@ -56,7 +56,7 @@ class ImageBuilder implements Builder {
 
   readonly spareCaches = {
     // A later step of a running build may expect what an earlier one has put into a cache mount.
-    yieldOne: () => this.#caches.removeOldest(Math.min(...[...this.#running].map(({ startedMs }) => startedMs))),
+    evictOne: () => this.#caches.removeOldest(Math.min(...[...this.#running].map(({ startedMs }) => startedMs))),
     measure: async () => (await this.#caches.records()).reduce((sum, { InUse, Size }) => sum + (InUse ? 0 : Size), 0),
   }
 
@@ -114,7 +114,8 @@ class ImageBuilder implements Builder {
         ? new CacheDirectories(join(scratch, 'cache'), this.#options.clock)
         : this.#caches
       const id = await runBuild({ ...this.#options, caches }, { ...run, scratch })
-      // Remove the directory in the background. Wait for the previous build's removal, so that directories cannot pile up.
+      // Remove the directory in the background. Wait for the previous build's removal, so that directories cannot pile
+      // up.
       const before = this.#removing
       this.#removing = before.then(() => this.#remove(scratch))
       await before
@@ -148,9 +149,9 @@ class ImageBuilder implements Builder {
     return this.#caches.keepScopes(scopes)
   }
 
-  async prune(wanted: BuildCachePrune): Promise<BuildCachePruneReport> {
-    const steps = await this.#options.images.pruneSteps(wanted)
-    const directories = await this.#caches.prune(wanted)
+  async prune(criteria: BuildCachePrune): Promise<BuildCachePruneReport> {
+    const steps = await this.#options.images.pruneSteps(criteria)
+    const directories = await this.#caches.prune(criteria)
     return {
       deleted: [...steps.deleted, ...directories.deleted],
       spaceReclaimed: steps.spaceReclaimed + directories.spaceReclaimed,

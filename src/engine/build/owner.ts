@@ -5,8 +5,8 @@ import type { BuildReporter } from './reporter.ts'
 export const ROOT: Owner = { uid: 0, gid: 0 }
 
 /**
- * Parses `user[:group]`: numbers, or names from the tree's own files. Without a group, a name has its primary group, and
- * a number the same number. As in BuildKit, an unknown name is left out. It causes a warning.
+ * Parses `user[:group]`: numbers, or names from the tree's own files. Without a group, a name has its primary group,
+ * and a number the same number. As in BuildKit, an unknown name is left out. It causes a warning.
  *
  * @returns undefined for ''
  */

@@ -16,7 +16,7 @@ export type BuildOutput = (message: ProgressMessage) => Promise<void>
 const shownId = (imageId: string): string => shortId(imageId.replace(/^sha256:/, ''))
 
 export class Printer implements BuildReporter {
-  readonly stagesAtOnce = 1
+  readonly maxConcurrentStages = 1
   readonly #write: BuildOutput
   #step = 0
   #steps = 0

@@ -8,7 +8,7 @@ import type { Instruction } from '../../shared/dockerfile/index.ts'
 /** Methods that return a promise resolve when the client can take more. */
 export interface BuildReporter {
   /** Number of stages whose progress the client can show at the same time. */
-  readonly stagesAtOnce: number
+  readonly maxConcurrentStages: number
   /** Runs a stage with a reporter for its steps. */
   stage<T>(run: (reporter: BuildReporter) => Promise<T>): Promise<T>
   /**

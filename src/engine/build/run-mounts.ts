@@ -175,7 +175,7 @@ async function withSeed(cache: CacheRequest, mount: RunMount, parts: StageParts)
   return { ...cache, id: `${cache.id} from ${source.hash}`, uid, gid, mode: mode & 0o7777, seed }
 }
 
-/** Connections to an SSH agent beyond this number are closed at once. Each running ssh needs one. */
+/** Connections to an SSH agent beyond this number are closed immediately. Each running ssh needs one. */
 const MAX_CONNECTIONS = 64
 
 /**
@@ -210,7 +210,8 @@ async function serveAgent(
     for (const end of open) end()
   }
   try {
-    // Listen through the directory's descriptor: a socket's path has at most 107 bytes, and the real path may be longer.
+    // Listen through the directory's descriptor: a socket's path has at most 107 bytes, and the real path may be
+    // longer.
     await once(server.listen(`/proc/self/fd/${directoryFd}/agent`), 'listening')
     const path = join(directory, 'agent')
     chownSync(path, uid, gid)

@@ -35,7 +35,9 @@ const FREE_FILE_BYTES = 1 << 20
 /** The engine refuses a lower limit. */
 const MIN_MEMORY_BYTES = 6 << 20
 
-/** Each mounted secret is a file in the node's memory, outside the container's cgroup. So it lowers that cgroup's limit. */
+/**
+ * Each mounted secret is a file in the node's memory, outside the container's cgroup. So it lowers that cgroup's limit.
+ */
 function chargeMemoryFiles({ container, memoryFiles }: RunRequest): Partial<HostConfig> {
   const limitBytes = container.Memory ?? 0
   const swapBytes = container.MemorySwap ?? 0
@@ -49,8 +51,9 @@ function chargeMemoryFiles({ container, memoryFiles }: RunRequest): Partial<Host
 }
 
 /**
- * Runs the command, and calls `commit` with the id of the ended container.
- * @throws failed-precondition `command-failed`, with `exitCode` and `restriction`; resource-exhausted `secrets-too-large`, `build-evicted`; errors of the engine
+ * Runs the command, and calls `commit` with the id of the exited container.
+ * @throws failed-precondition `command-failed`, with `exitCode` and `restriction`; resource-exhausted
+ * `secrets-too-large`, `build-evicted`; errors of the engine
  */
 export async function runCommand<T>(
   parts: RunParts,

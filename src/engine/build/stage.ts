@@ -87,7 +87,7 @@ export class StageRun {
     return { imageId: this.#imageId, config: this.#config, declared, isSaved: this.#isSaved }
   }
 
-  /** Makes sure that an image has the stage's config, also if no instruction has made one. */
+  /** Makes sure that an image has the stage's config, even if no instruction has made one. */
   async save(): Promise<void> {
     if (this.#isSaved) return
     const step = this.#step(' FROM')

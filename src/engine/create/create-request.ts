@@ -95,7 +95,9 @@ function completeConfig(
   }
 }
 
-/** Docker keeps the names without a value in `Config.Env`. A client that creates the container again sends them back. */
+/**
+ * Docker keeps the names without a value in `Config.Env`. A client that creates the container again sends them back.
+ */
 function withRemoved(merged: readonly string[], own: readonly string[]): readonly string[] {
   const names = new Set(merged.map((entry) => entry.split('=', 1)[0]))
   return [...merged, ...new Set(own.filter((entry) => !entry.includes('=') && !names.has(entry)))]
@@ -119,7 +121,9 @@ function rooted(volumes: StringSet | null | undefined): StringSet {
   )
 }
 
-/** Each check starts a process, at the cost of essaimd. A deployer may not ask for more, so its image may not either. */
+/**
+ * Each check starts a process, at the cost of essaimd. A deployer may not ask for more, so its image may not either.
+ */
 function calmed(check: HealthConfig | null | undefined): HealthConfig | undefined {
   const atLeast = (key: 'Interval' | 'StartInterval') =>
     check?.[key] ? { [key]: Math.max(check[key], 500_000_000) } : {}

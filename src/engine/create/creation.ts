@@ -5,7 +5,7 @@ import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { EssaimError, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
 import { newLocalId, systemRandom } from '../../shared/base/ids.ts'
 import type { ContainerCreateRequest } from '../../shared/api-types/containers.ts'
-import { madeUpName, signalNumber } from '../../runtime/container/index.ts'
+import { generateName, signalNumber } from '../../runtime/container/index.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import {
   hasRecursiveReadOnly,
@@ -22,7 +22,7 @@ import { nowNs, type EngineContext } from '../context.ts'
 import type { CreateOptions } from '../contract.ts'
 import { completeRequest, type CompleteRequest } from './create-request.ts'
 import { deviceNumbers, deviceRequestsOf, grantedDevices } from '../lifecycle/devices.ts'
-import type { ContainerDirectory } from '../directory.ts'
+import type { ContainerIndex } from '../container-index.ts'
 import { prepareImages, withImageIds } from '../files/image-mounts.ts'
 import { checkLinks } from '../network/links.ts'
 import { asReadOnly, mountRequests, type MountRequest } from './mount-requests.ts'
@@ -33,7 +33,7 @@ import { removeOrphan } from '../lifecycle/orphans.ts'
 import { securityOptions } from '../lifecycle/spec-input.ts'
 import { planStackCgroup } from '../stack-cgroups.ts'
 import { grantNamespace } from '../user-namespaces.ts'
-import { validateAppArmor, validateContainer, validateProcessors, validateRemapped } from './validate.ts'
+import { validateAppArmor, validateContainer, validateCpus, validateRemapped } from './validate.ts'
 import { abandonVolumes, adoptVolumes } from '../files/volumes.ts'
 
 /** Number of attempts to find a free generated name. */
@@ -51,7 +51,7 @@ export async function createContainer(
   const image = images.resolve(request.Image)
   checkPlatform(image, request.Image, options.platform)
   const id = newLocalId()
-  const releaseImage = context.directory.holdImage(id, image.id)
+  const releaseImage = context.containerIndex.holdImage(id, image.id)
   try {
     await untilDiskResponds(context.options.dataRoot)
     return await createFromImage(context, id, image, options)
@@ -72,12 +72,12 @@ async function createFromImage(
     ...check(context, complete, options),
     ...(options.platform ? [] : platformWarnings(image, context.kernel.architecture)),
   ]
-  const name = options.name ? context.directory.reserve(options.name, id) : reserveGeneratedName(context, id)
+  const name = options.name ? context.containerIndex.reserve(options.name, id) : reserveGeneratedName(context, id)
   try {
     const container = await build(context, id, name, image, complete, options)
     return { container, warnings }
   } catch (error) {
-    context.directory.release(name)
+    context.containerIndex.release(name)
     throw error
   }
 }
@@ -126,14 +126,17 @@ function withDefaults(
   })
   const hostConfig = { ...complete.hostConfig }
   for (const key of ['NetworkMode', 'PidMode', 'IpcMode'] as const)
-    hostConfig[key] = withContainerId(context.directory, hostConfig[key])
+    hostConfig[key] = withContainerId(context.containerIndex, hostConfig[key])
   return { ...complete, hostConfig, endpoints: endpointsByName(options.plane, complete.endpoints) }
 }
 
-/** Replaces the name in `container:NAME` with the id, which a rename does not change. @throws invalid-argument `no-such-container` */
-function withContainerId(directory: ContainerDirectory, mode: string): string {
+/**
+ * Replaces the name in `container:NAME` with the id, which a rename does not change.
+ * @throws invalid-argument `no-such-container`
+ */
+function withContainerId(containerIndex: ContainerIndex, mode: string): string {
   const reference = /^container:(.+)$/.exec(mode)?.[1]
-  return reference === undefined ? mode : `container:${otherContainer(directory, reference).id}`
+  return reference === undefined ? mode : `container:${otherContainer(containerIndex, reference).id}`
 }
 
 /** Checks everything that can be checked before anything is created. @returns warnings */
@@ -142,7 +145,7 @@ function check(context: EngineContext, complete: CompleteRequest, options: Creat
   const { config, hostConfig } = complete
   if (!config.Entrypoint?.length && !config.Cmd?.length) throw invalidArgument('no-command', 'no command specified')
   validateContainer(config, hostConfig)
-  validateProcessors(hostConfig, context.kernel)
+  validateCpus(hostConfig, context.kernel)
   validateAppArmor(hostConfig, context.kernel)
   if (context.options.remappedIds !== undefined || options.userNamespace !== undefined) validateRemapped(hostConfig)
   context.runtime(hostConfig.Runtime)
@@ -190,10 +193,10 @@ function check(context: EngineContext, complete: CompleteRequest, options: Creat
 
 function reserveGeneratedName(context: EngineContext, id: string): string {
   for (let attempt = 0; attempt < NAME_ATTEMPTS; attempt += 1) {
-    const name = madeUpName(systemRandom, attempt)
-    if (context.directory.isFree(name)) return context.directory.reserve(name, id)
+    const name = generateName(systemRandom, attempt)
+    if (context.containerIndex.isFree(name)) return context.containerIndex.reserve(name, id)
   }
-  return context.directory.reserve(id.slice(0, 12), id)
+  return context.containerIndex.reserve(id.slice(0, 12), id)
 }
 
 /**
@@ -206,7 +209,7 @@ function hostNamesOf(
 ): { readonly Hostname: string; readonly Domainname?: string } {
   if (config.Hostname !== '') return { Hostname: config.Hostname }
   const other = hostConfig.NetworkMode.startsWith('container:')
-    ? context.directory.find(hostConfig.NetworkMode.slice('container:'.length))
+    ? context.containerIndex.find(hostConfig.NetworkMode.slice('container:'.length))
     : undefined
   return other === undefined
     ? { Hostname: hostHostname() }
@@ -221,7 +224,7 @@ async function build(
   complete: CompleteRequest,
   options: CreateOptions,
 ): Promise<Container> {
-  const { records, directory, options: services } = context
+  const { records, containerIndex, options: services } = context
   const inherited = inheritedMounts(context, complete.hostConfig.VolumesFrom ?? [])
   let mounts: readonly MountRecord[] = []
   await mkdir(records.directory(id), { recursive: true, mode: 0o700 })
@@ -278,7 +281,7 @@ async function build(
     container.secretEnv = options.secretEnv ?? []
     checkLinks(context, container)
     await records.create(record, { durable: mustBeDurable(record) })
-    directory.add(container)
+    containerIndex.add(container)
     context.events.container(container, 'create')
     return container
   } catch (error) {
@@ -314,7 +317,7 @@ function initialProgress(): ContainerRecord['progress'] {
 }
 
 /**
- * Returns whether the new record must be synced to disk at once. This is not needed for a container that removes
+ * Returns whether the new record must be synced to disk immediately. This is not needed for a container that removes
  * itself, because the daemon would remove it after a power failure anyway. It is not needed for a task either, because
  * the task is created again or replaced. The exception is a task with an anonymous volume: without the record, nothing
  * would remove that volume.
@@ -329,8 +332,8 @@ function mustBeDurable({ facts }: ContainerRecord): boolean {
  * then try to pull the image.
  * @throws invalid-argument `no-such-container`
  */
-function otherContainer(directory: ContainerDirectory, reference: string): Container {
-  const found = directory.find(reference)
+function otherContainer(containerIndex: ContainerIndex, reference: string): Container {
+  const found = containerIndex.find(reference)
   if (!found) throw invalidArgument('no-such-container', `No such container: ${reference}`)
   return found
 }
@@ -341,7 +344,7 @@ function inheritedMounts(context: EngineContext, references: readonly string[]):
     const [reference = '', mode] = text.split(':')
     if (mode !== undefined && !['ro', 'rw', 'z', 'Z'].includes(mode))
       throw invalidArgument('bad-mount', `invalid mode: ${mode} in volumes-from '${text}'`)
-    return otherContainer(context.directory, reference)
+    return otherContainer(context.containerIndex, reference)
       .mounts.filter((mount) => mount.kind !== 'tmpfs')
       .map((mount) => (mode === 'ro' ? asReadOnly(mount, context.options.dataRoot) : mount))
   })

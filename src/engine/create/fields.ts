@@ -72,7 +72,7 @@ export const HOST_CONFIG_FIELDS: Readonly<Record<string, FieldRule>> = {
     effect: 'real-time share, dropped with a warning where the machine lacks it',
     test: `${SPEC}/resources.test.ts`,
   },
-  CpusetCpus: { effect: 'processors', test: `${SPEC}/resources.test.ts` },
+  CpusetCpus: { effect: 'CPUs', test: `${SPEC}/resources.test.ts` },
   CpusetMems: { effect: 'memory nodes', test: `${SPEC}/resources.test.ts` },
   Devices: { effect: 'device nodes and their cgroup rules', test: `${SPEC}/devices.test.ts` },
   DeviceCgroupRules: { effect: 'rules of the devices cgroup', test: `${SPEC}/devices.test.ts` },

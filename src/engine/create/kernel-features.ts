@@ -19,7 +19,7 @@ export function readKernelFeatures(cgroups: Cgroups, apparmor: boolean): KernelF
   const status = readFileSync('/proc/self/status', 'utf8')
   const capabilities = capabilitiesOfMask(/CapBnd:\s*([0-9a-f]+)/.exec(status)?.[1] ?? '0')
   const resources = capabilities.includes('CAP_SYS_RESOURCE')
-  const processorSet = readList(cgroups, 'cpus')
+  const cpuSet = readList(cgroups, 'cpus')
   const memoryNodes = readList(cgroups, 'mems')
   return {
     cgroups: cgroups.features(),
@@ -30,14 +30,14 @@ export function readKernelFeatures(cgroups: Cgroups, apparmor: boolean): KernelF
     apparmor,
     apparmorChecksSockets: apparmor && isOwnAppArmorProfile(),
     lowerOomScore: resources,
-    processors: cpus().length,
-    ...(processorSet === undefined ? {} : { processorSet }),
+    cpuCount: cpus().length,
+    ...(cpuSet === undefined ? {} : { cpuSet }),
     ...(memoryNodes === undefined ? {} : { memoryNodes }),
     ...(resources ? {} : { hardCeiling: hardLimits(readFileSync('/proc/self/limits', 'utf8')) }),
   }
 }
 
-/** Returns the processors or memory nodes that cgroups can use. */
+/** Returns the CPUs or memory nodes that cgroups can use. */
 function readList(cgroups: Cgroups, kind: 'cpus' | 'mems'): string | undefined {
   return (
     cgroups.read('cpuset', '/', cgroups.version === 2 ? `cpuset.${kind}.effective` : `cpuset.${kind}`)?.trim() ||

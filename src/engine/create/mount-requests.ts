@@ -18,6 +18,7 @@ const PROPAGATIONS = ['private', 'rprivate', 'shared', 'rshared', 'slave', 'rsla
  * `--mount` and `--tmpfs`.
  *
  * @param dataRoot the daemon's data root, for `withPropagation`; undefined for mounts that the daemon has chosen itself
+ * @throws invalid-argument `bad-mount`, `duplicate-mount` for an invalid or repeated mount
  */
 export function mountRequests(
   config: ContainerConfig,
@@ -59,7 +60,8 @@ export function mountRequests(
  * Sets the propagation of a bind. As in Docker, a bind that contains the data root or lies in it follows the host's
  * mounts. A private copy would keep the file systems of other containers and of volumes mounted after their use.
  *
- * Unlike in Docker, read-only and non-recursive binds stay private, because later mounts would appear there as writable.
+ * Unlike in Docker, read-only and non-recursive binds stay private, because later mounts would appear there as
+ * writable.
  *
  * @throws invalid-argument `bad-mount`
  */

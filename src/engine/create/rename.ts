@@ -14,9 +14,9 @@ export async function rename(context: EngineContext, container: Container, name:
   if (container.removing) throw conflict('container-removing', 'container is marked for removal and cannot be renamed')
   if (name.replace(/^\//, '') === oldName)
     throw invalidArgument('bad-container-name', 'Renaming a container with the same name as its current name')
-  const bare = context.directory.reserve(name, container.id)
+  const bare = context.containerIndex.reserve(name, container.id)
   container.facts.name = bare
-  context.directory.release(oldName)
+  context.containerIndex.release(oldName)
   context.records.save(container.record)
   renameLinkTarget(context, oldName, bare)
   await context.records.sync(container.id)

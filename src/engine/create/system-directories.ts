@@ -7,7 +7,7 @@ import { OPEN_PATH, openInRoot, readLink, withRoot } from '../../runtime/tree/in
 const SYSTEM_DIRECTORIES = /^(dev|dev\/pts|proc(\/.*)?)$/
 
 /**
- * Refuses a volume at `/dev`, `/dev/pts` or in `/proc`, also if a link in the image leads there. An untrusted container
+ * Refuses a volume at `/dev`, `/dev/pts` or in `/proc`, even if a link in the image leads there. An untrusted container
  * or image can put symbolic links into a volume, and older runtimes follow them. For example, if `/dev/null` is a link,
  * runc before 1.2.8 exposes files that it should hide (CVE-2025-31133, CVE-2025-52565, CVE-2025-52881).
  * @throws invalid-argument `volume-in-system-folder`

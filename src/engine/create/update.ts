@@ -12,7 +12,7 @@ import type { OciResources } from '../../runtime/oci/runtime-spec.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
 import { deviceNumbers } from '../lifecycle/devices.ts'
-import { validateContainer, validateProcessors, validateResources } from './validate.ts'
+import { validateContainer, validateCpus, validateResources } from './validate.ts'
 
 /** The fields that can be changed. All others in the request must be empty. */
 export const CHANGEABLE_LIMITS = [
@@ -29,7 +29,7 @@ export const CHANGEABLE_LIMITS = [
   'PidsLimit',
 ] as const
 
-/** Limits for single block devices. A list in the request replaces the previous one, also if it is empty. */
+/** Limits for single block devices. A list in the request replaces the previous one, even if it is empty. */
 export const DEVICE_LIMITS: readonly (keyof Resources)[] = [
   'BlkioWeightDevice',
   'BlkioDeviceReadBps',
@@ -73,8 +73,8 @@ export function applyUpdate(
     )
   validateResources(updated)
   validateContainer(container.facts.config, updated)
-  // Check only the new values. The old ones may come from a time when the machine had more processors.
-  validateProcessors(changed as Partial<Resources>, context.kernel)
+  // Check only the new values. The old ones may come from a time when the machine had more CPUs.
+  validateCpus(changed as Partial<Resources>, context.kernel)
   const plan = planResources(updated, [], context.kernel.cgroups, deviceNumbers)
   if (container.running) writeLimits(context, cgroupOf(context, container), plan.resources, updated)
   if (container.running && DEVICE_LIMITS.some((key) => request[key]))

@@ -89,7 +89,11 @@ export function validateContainer(config: ContainerConfig, hostConfig: HostConfi
   }
 }
 
-/** Checks only the limits, for `docker update`. */
+/**
+ * Checks only the limits, for `docker update`.
+ *
+ * @throws invalid-argument `bad-container` for an invalid limit
+ */
 export function validateResources(resources: Resources): void {
   const problem = badResources(resources)
   if (problem !== undefined) throw invalidArgument('bad-container', problem)
@@ -131,32 +135,32 @@ export function validateAppArmor({ SecurityOpt }: HostConfig, { apparmor }: Pick
   )
 }
 
-type Processors = Pick<KernelFeatures, 'processors' | 'processorSet' | 'memoryNodes'>
+type CpuFeatures = Pick<KernelFeatures, 'cpuCount' | 'cpuSet' | 'memoryNodes'>
 
-/** Refuses processors and memory nodes that this machine does not have. @throws invalid-argument `bad-container` */
-export function validateProcessors(
+/** Refuses CPUs and memory nodes that this machine does not have. @throws invalid-argument `bad-container` */
+export function validateCpus(
   {
     NanoCpus = 0,
     CpusetCpus = '',
     CpusetMems = '',
   }: Partial<Pick<Resources, 'NanoCpus' | 'CpusetCpus' | 'CpusetMems'>>,
-  { processors, processorSet, memoryNodes }: Processors,
+  { cpuCount, cpuSet, memoryNodes }: CpuFeatures,
 ): void {
   const refuse = (problem: string): never => {
     throw invalidArgument('bad-container', problem)
   }
-  if (NanoCpus > processors * 1e9)
-    refuse(`range of CPUs is from 0.01 to ${processors}.00, as there are only ${processors} CPUs available`)
-  if (processorSet !== undefined && !within(CpusetCpus, processorSet))
-    refuse(`Requested CPUs are not available - requested ${CpusetCpus}, available: ${processorSet}`)
+  if (NanoCpus > cpuCount * 1e9)
+    refuse(`range of CPUs is from 0.01 to ${cpuCount}.00, as there are only ${cpuCount} CPUs available`)
+  if (cpuSet !== undefined && !within(CpusetCpus, cpuSet))
+    refuse(`Requested CPUs are not available - requested ${CpusetCpus}, available: ${cpuSet}`)
   if (memoryNodes !== undefined && !within(CpusetMems, memoryNodes))
     refuse(`Requested memory nodes are not available - requested ${CpusetMems}, available: ${memoryNodes}`)
 }
 
 /** @param available the kernel's list, in which adjacent numbers form one range */
-function within(wanted: string, available: string): boolean {
+function within(requested: string, available: string): boolean {
   const whole = parseRanges(available)
-  return parseRanges(wanted).every(([from, to]) =>
+  return parseRanges(requested).every(([from, to]) =>
     whole.some(([first, last]) => first <= from && from <= to && to <= last),
   )
 }

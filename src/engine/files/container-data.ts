@@ -6,7 +6,7 @@ import type { Database, DatabaseServer } from '../../shared/service-spec/databas
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { ContainerData, FoundDatabase } from '../contract.ts'
-import { findSuspect } from '../lifecycle/database-servers.ts'
+import { findPossibleServer } from '../lifecycle/database-servers.ts'
 import type { MountRecord } from '../record.ts'
 import { holdView } from './files-view.ts'
 
@@ -17,7 +17,7 @@ export async function findContainerData(context: EngineContext, container: Conta
   // This keeps the files of a stopped container mounted.
   using _root = await holdView(context, container, '/')
   const mounts = container.mounts.map((mount) => ({ ...mount, readOnly: !mount.rw }))
-  const server = (await findSuspect(context, container, mounts))?.server
+  const server = (await findPossibleServer(context, container, mounts))?.server
   const hostDirectories = await listHostDirectories(context, container)
   if (server === undefined) return { hostDirectories }
   const paths = server.directories.map((directory) => posix.resolve(directory))

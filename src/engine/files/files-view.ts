@@ -31,8 +31,8 @@ export interface HeldView extends Disposable {
 }
 
 /**
- * Mounts the part of a container's files that contains the path, until the result is disposed. Volumes and bound directories
- * are also found if the container is stopped.
+ * Mounts the part of a container's files that contains the path, until the result is disposed. Volumes and bound
+ * directories are also found if the container is stopped.
  * @throws conflict `container-removing`
  */
 export function holdView(context: EngineContext, container: Container, path: string): Promise<HeldView> {
@@ -81,7 +81,9 @@ function linkRulesOf(container: Container, view: FilesView): LinkRules | undefin
 
 type Found = Pick<HeldView, 'view' | 'mayHang'>
 
-/** Keeps a descriptor open for the view. Returns its path in /proc, which still works after the directory is unmounted. */
+/**
+ * Keeps a descriptor open for the view. Returns its path in /proc, which still works after the directory is unmounted.
+ */
 type Keep = (fd: number) => string
 
 function runningView(container: Container, path: string, keep: Keep): Found {

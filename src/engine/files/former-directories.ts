@@ -1,4 +1,6 @@
-/** Remembers the host directories that removed containers could write to. The links that they have left are still there. */
+/**
+ * Remembers the host directories that removed containers could write to. The links that they have left are still there.
+ */
 import { open, readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import pLimit from 'p-limit'
@@ -46,8 +48,8 @@ export class FormerDirectories {
   }
 
   /**
-   * Remembers the directories of a container, and resolves when they would survive a power failure. A full disk must not
-   * prevent the removal that makes room. So a failure is only logged, and the next call writes everything.
+   * Remembers the directories of a container, and resolves when they would survive a power failure. A full disk must
+   * not prevent the removal that makes room. So a failure is only logged, and the next call writes everything.
    *
    * @param removedMs milliseconds since the epoch
    */
@@ -102,10 +104,10 @@ export class FormerDirectories {
   }
 }
 
-/** Each entry starts a line, so that an incomplete one does not damage the next. */
+/** Each entry starts a line, so that an incomplete one does not corrupt the next. */
 const formatLines = (entries: readonly Entry[]): string => entries.map((entry) => `\n${JSON.stringify(entry)}`).join('')
 
-/** Returns nothing for a damaged line, such as an interrupted write leaves. */
+/** Returns nothing for a corrupt line, such as an interrupted write leaves. */
 function parseLine(line: string): readonly Entry[] {
   const [access, path, removedMs] = unlessMalformed(() => [...(JSON.parse(line) as readonly unknown[])]) ?? []
   const isEntry = (access === 'rw' || access === 'ro') && typeof path === 'string' && typeof removedMs === 'number'

@@ -18,14 +18,14 @@ const knownDirectories = new WeakMap<Container, MountedDirectories>()
 
 /** @throws permission-denied `bind-source-link` */
 export async function findHostSource(
-  { directory, formerDirectories, options: { clock } }: EngineContext,
+  { containerIndex, formerDirectories, options: { clock } }: EngineContext,
   container: Container,
   source: string,
   { rw }: MountRecord,
 ): Promise<BindSource> {
   // The builder resolves the mounts of its temporary containers itself.
   const { temporary } = container.facts
-  const all = temporary ? [] : directory.all().map(directoriesOf)
+  const all = temporary ? [] : containerIndex.all().map(directoriesOf)
   const writable = all.flatMap((directories) => directories.writable)
   const readOnly = rw ? all.flatMap((directories) => directories.readOnly) : []
   const isRemote = mayHang(source)
@@ -46,7 +46,9 @@ export function noteWritable(container: Container, directory: string): void {
   knownDirectories.delete(container)
 }
 
-/** Remembers the directories in which a container may have left links. Call it before the container's record is deleted. */
+/**
+ * Remembers the directories in which a container may have left links. Call it before the container's record is deleted.
+ */
 export async function rememberDirectories(
   { formerDirectories, options }: EngineContext,
   container: Container,

@@ -7,7 +7,7 @@ import { conflict } from '../../shared/base/errors.ts'
 
 /** A copy may finish within this time, because a container often ends as soon as it sees a copied file. */
 const GRACE_MS = 5_000
-/** An aborted copy ends at once, unless its file system hangs. The container's end is then reported without it. */
+/** An aborted copy ends immediately, unless its file system hangs. The container's end is then reported without it. */
 const ABORT_TIMEOUT_MS = 5_000
 
 export interface OpenCopy {

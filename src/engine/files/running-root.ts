@@ -43,8 +43,8 @@ export class RunningRoot implements Disposable {
   }
 
   /**
-   * Opens a copy of the container's mounts in which no device can be opened. The container's own filter of devices does not
-   * apply to other processes. Before Linux 5.12, opens the root itself.
+   * Opens a copy of the container's mounts in which no device can be opened. The container's own filter of devices does
+   * not apply to other processes. Before Linux 5.12, opens the root itself.
    *
    * @returns a descriptor that the caller closes
    * @throws conflict `container-not-running`

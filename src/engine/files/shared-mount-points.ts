@@ -9,19 +9,19 @@ import { resolveInRoot } from '../create/system-directories.ts'
 import { directoriesOf } from './host-sources.ts'
 
 /**
- * Refuses a mount inside a volume or host directory that a running container can write to. That container could exchange a
- * directory with a link, and the runtime would create the mount point on the host (CVE-2024-45310).
+ * Refuses a mount inside a volume or host directory that a running container can write to. That container could
+ * exchange a directory with a link, and the runtime would create the mount point on the host (CVE-2024-45310).
  *
  * @throws failed-precondition `runtime-too-old`
  */
 export async function refuseSharedMountPoints(
-  { directory }: EngineContext,
+  { containerIndex }: EngineContext,
   container: Container,
   runtime: OciRuntime,
   { root, mounts }: OciSpec,
 ): Promise<void> {
   if (container.mounts.length === 0 || !(await runtime.makesMountPointsByPath())) return
-  const writable = directory
+  const writable = containerIndex
     .all()
     .filter((other) => other !== container && ['running', 'restarting'].includes(other.progress.status))
     .flatMap((other) => directoriesOf(other).writable)

@@ -1,13 +1,13 @@
 /**
  * Finds data that a container writes beside its mount. An image declares /var/lib/db as a volume, the user mounts
- * /var/lib/db/data, and the program writes to /var/lib/db/18. That is an anonymous volume, which the next task does not get.
- * A database is also found if the mount is somewhere else, as after a typing error.
+ * /var/lib/db/data, and the program writes to /var/lib/db/18. That is an anonymous volume, which the next task does not
+ * get. A database is also found if the mount is somewhere else, as after a typing error.
  */
 import { closeSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
 import { ignoreErrno } from '../../shared/base/errors.ts'
-import type { StrayData } from '../../shared/base/volume-notices.ts'
+import type { StrayData } from '../../shared/volumes/volume-notices.ts'
 import { isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { entriesBelow, openSealed, toText } from '../../runtime/tree/index.ts'
 import { DATABASES } from '../../shared/service-spec/databases.ts'
@@ -21,7 +21,7 @@ export async function findStrayData(container: Container, clock: Clock): Promise
   return (await findWrittenAround(container)) ?? (await findUnkeptDatabase(container, clock))
 }
 
-/** Without a mount that is empty or above the database, nothing shows that the user has wanted to keep it. */
+/** Without a mount that is empty or above the database, nothing shows that the user intended to keep it. */
 async function findUnkeptDatabase(container: Container, clock: Clock): Promise<StrayData | undefined> {
   const { mounts, sources, progress } = container
   const files = DATABASES.find(({ kind }) => kind === progress.database?.kind)?.files

@@ -3,9 +3,9 @@ import { followLinks, statInRoot, toBytes, toText, withRoot } from '../../runtim
 import type { Rootfs } from '../../runtime/layers/contract.ts'
 
 /**
- * Returns the options with a mode. As with runc, a tmpfs gets the mode of the image's directory that it covers: sshd, for
- * example, refuses a directory that everybody may write. Without such a directory, the mode is 1777, also at later starts,
- * when the runtime has created one.
+ * Returns the options with a mode. As with runc, a tmpfs gets the mode of the image's directory that it covers: sshd,
+ * for example, refuses a directory that everybody may write. Without such a directory, the mode is 1777, also at later
+ * starts, when the runtime has created one.
  */
 export function withTmpfsMode(options: readonly string[], rootfs: Rootfs, destination: string): readonly string[] {
   if (options.some((option) => option.startsWith('mode='))) return options

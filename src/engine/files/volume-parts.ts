@@ -1,6 +1,6 @@
 /**
- * Bind-mounts a part of a volume or image (`subpath`), or of a host directory that containers can write to, below the exec
- * root. No container can change the paths there.
+ * Bind-mounts a part of a volume or image (`subpath`), or of a host directory that containers can write to, below the
+ * exec root. No container can change the paths there.
  */
 import { lstatSync, mkdirSync, rmdirSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,8 +14,8 @@ import { mount, MS_PRIVATE, MS_REC, MS_SHARED } from '../../runtime/layers/linux
 
 /**
  * Provides paths of directories within volumes to the OCI runtime. If the runtime got a path inside the volume, another
- * container could replace the directory with a symbolic link before the runtime mounts it. The runtime makes its own bind
- * mounts, so ours are removed once the container is created.
+ * container could replace the directory with a symbolic link before the runtime mounts it. The runtime makes its own
+ * bind mounts, so ours are removed once the container is created.
  */
 export class VolumeParts implements Disposable {
   readonly #directory: string

@@ -86,16 +86,20 @@ async function adoptVolume(volumes: VolumeService, containerId: string, requeste
 
 function findOwnerProblem(volume: Volume, { driver, driverOptions, labels = {} }: MountRequest): string | undefined {
   if (isOfAnotherOwner(volume.Labels ?? {}, labels)) return `exists and does not belong to ${ownerOf(labels)}`
-  // Only an admin can have created such a volume, or name its options in a mount. The stack's label is not enough for it.
+  // Only an admin can have created such a volume, or name its options in a mount. The stack's label is not enough for
+  // it.
   return OWNER_LABEL in labels && leadsOutside(volume.Driver, volume.Options) && !leadsOutside(driver, driverOptions)
     ? 'has a device or a plugin; an admin can allow it with "essaim user update --volume-add"'
     : undefined
 }
 
 /** A deployer's stack must not find another's volume under a name that it expects to be its own, nor the reverse. */
-function isOfAnotherOwner(stored: Readonly<Record<string, string>>, wanted: Readonly<Record<string, string>>): boolean {
-  const isOfDeployer = OWNER_LABEL in stored || OWNER_LABEL in wanted
-  return isOfDeployer && ownerOf(wanted) !== '' && ownerOf(wanted) !== ownerOf(stored)
+function isOfAnotherOwner(
+  stored: Readonly<Record<string, string>>,
+  requested: Readonly<Record<string, string>>,
+): boolean {
+  const isOfDeployer = OWNER_LABEL in stored || OWNER_LABEL in requested
+  return isOfDeployer && ownerOf(requested) !== '' && ownerOf(requested) !== ownerOf(stored)
 }
 
 function kindOf(path: string, clock: Clock): Promise<BindSource['kind']> {
@@ -264,7 +268,8 @@ export function memoryMounts(
 ): readonly PlannedMount[] {
   if (files.length === 0) return []
   detachMount(directory)
-  // The runtime clears the flags of its read-only binds, so that a config can be a script. In a user namespace it may not.
+  // The runtime clears the flags of its read-only binds, so that a config can be a script. In a user namespace it may
+  // not.
   mountMemory(directory, remapping ? 0 : undefined)
   return files.map((file, index) => {
     const source = join(directory, String(index))

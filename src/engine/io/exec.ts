@@ -106,7 +106,7 @@ export class ExecTable {
   }
 
   /**
-   * Resolves when no command in the container is running or starting. The kernel ends them together with the
+   * Resolves when no command in the container is running or starting. The kernel kills them together with the
    * container's first process, and conmon then reports it.
    */
   async allEnded(container: Container): Promise<void> {
@@ -141,13 +141,13 @@ export class ExecTable {
     requireRunning(exec.container)
     const { request } = exec
     const tty = request.Tty ?? false
-    const wanted = options.detach
+    const streamNames = options.detach
       ? []
       : [
           ...(request.AttachStdout ? ['stdout' as const] : []),
           ...(request.AttachStderr || tty ? ['stderr' as const] : []),
         ]
-    const subscription = options.detach ? undefined : exec.hub.subscribe(wanted)
+    const subscription = options.detach ? undefined : exec.hub.subscribe(streamNames)
     try {
       await this.#run(exec, options)
     } catch (error) {
@@ -188,7 +188,7 @@ export class ExecTable {
       release = launch.release
       await launch.attachable
       if (hostUser) giveStreams(await launch.monitor, hostUser)
-      if (exec.hub.wanted || !options.detach) exec.hub.connect(directory)
+      if (exec.hub.hasClients || !options.detach) exec.hub.connect(directory)
       launch.release()
       exec.pid = await launch.started
       exec.began.resolve(undefined)
@@ -227,7 +227,7 @@ export class ExecTable {
       accounts,
     )
     const tty = request.Tty ?? false
-    const linked = linkEnvironment(container, this.#context.options.plane, this.#context.directory)
+    const linked = linkEnvironment(container, this.#context.options.plane, this.#context.containerIndex)
     const requested = {
       privileged: container.facts.hostConfig.Privileged || (request.Privileged ?? false),
       add: container.facts.hostConfig.CapAdd ?? [],
@@ -276,6 +276,7 @@ export class ExecTable {
     )
   }
 
+  /** @throws not-found `no-such-exec` */
   inspect(id: string): ExecInspect {
     const exec = this.#get(id)
     const [entrypoint = '', ...args] = exec.request.Cmd ?? []
@@ -300,7 +301,11 @@ export class ExecTable {
     }
   }
 
-  /** Runs a command to its end. Kills it with its children if `signal` aborts, and returns its output until then. */
+  /**
+   * Runs a command to its end. Kills it with its children if `signal` aborts, and returns its output until then.
+   *
+   * @throws conflict `container-not-running`, `container-paused`; invalid-argument `no-command`
+   */
   async probe(
     container: Container,
     command: readonly string[],
@@ -316,7 +321,7 @@ export class ExecTable {
     signal.addEventListener('abort', kill, { once: true })
     try {
       const streams = await this.start(id, { detach: false, tty: false, deadline: signal }, signal)
-      // The time limit was reached before there was a process to kill.
+      // The timeout was reached before there was a process to kill.
       if (signal.aborted) kill()
       const chunks: Buffer[] = []
       let size = 0

@@ -55,7 +55,7 @@ export class LogForwarding {
 
   /**
    * Starts forwarding at the beginning of a run, or after a start of this process. Also sends the remaining lines of
-   * ended containers.
+   * exited containers.
    */
   begin(container: Container, opened: LogTarget | undefined): void {
     const plan = planPlan(container)
@@ -89,7 +89,7 @@ export class LogForwarding {
     return this.#forwarders.get(containerId)?.behind ?? false
   }
 
-  /** Waits until an ended container's log is sent. Call this before the log is deleted. */
+  /** Waits until an exited container's log is sent. Call this before the log is deleted. */
   async finish(containerId: string): Promise<void> {
     const forwarder = this.#forwarders.get(containerId)
     if (!forwarder) return

@@ -95,7 +95,7 @@ export class LogRotation {
     if (this.#busy) return
     this.#busy = true
     try {
-      for (const container of this.#context.directory.all()) await this.#rotate(container)
+      for (const container of this.#context.containerIndex.all()) await this.#rotate(container)
     } finally {
       this.#busy = false
     }
@@ -127,7 +127,7 @@ export class LogRotation {
 
 /**
  * @throws conflict `container-paused`, `container-restarting`, `container-not-running`; invalid-argument
- *   `no-stream`; not-implemented if its logs are wanted and cannot be read
+ *   `no-stream`; not-implemented if its logs are requested and cannot be read
  */
 export async function attach(
   context: EngineContext,
@@ -143,11 +143,11 @@ export async function attach(
       `container ${container.id} is restarting, wait until the container is running`,
     )
   const { config } = container.facts
-  const wanted = [...(options.stdout ? ['stdout' as const] : []), ...(options.stderr ? ['stderr' as const] : [])]
+  const streamNames = [...(options.stdout ? ['stdout' as const] : []), ...(options.stderr ? ['stderr' as const] : [])]
   const live =
     options.stream &&
     (container.running || container.progress.status === 'created' || container.progress.status === 'exited')
-  const subscription = live ? container.hub.subscribe(wanted) : undefined
+  const subscription = live ? container.hub.subscribe(streamNames) : undefined
   if (live && !container.running) container.hub.expectRun()
   if (live && container.running && !container.hub.connected) connectLate(context, container, subscription)
   const hasInput = live && options.stdin && config.OpenStdin

@@ -33,7 +33,7 @@ const SCRIPT = /^\S+\.sh( |$)/
 const INTERPRETER = /^((python[\d.]*|node|perl|ruby)|\S+\.(py|js|pl|rb))( |$)/
 
 /** A container that may run a database server. */
-export interface Suspect {
+export interface PossibleServer {
   /** Absent if its command hides what it starts. */
   readonly server?: DatabaseServer | undefined
   readonly isGuess?: boolean
@@ -42,12 +42,12 @@ export interface Suspect {
 
 export const formatCommand = ({ facts }: Container): string => [facts.path, ...facts.args].join(' ')
 
-/** Judges a container by what it is told to run. @param mounts may have its scripts */
-export async function findSuspect(
+/** Detects a possible database server from the container's command. @param mounts may contain its scripts */
+export async function findPossibleServer(
   { options }: EngineContext,
   container: Container,
   mounts: readonly PlannedMount[],
-): Promise<Suspect | undefined> {
+): Promise<PossibleServer | undefined> {
   const { merged: rootfs } = await options.snapshots.prepareRootfs(container.id, container.facts.imageId)
   const launch = toCommand(options.images, container)
   const command = formatCommand(container)

@@ -1,6 +1,7 @@
 /**
- * Keeps a second database server off the files that another one uses. Every start of a container passes here, whoever has
- * created it. The servers' own lock files do not help: they contain a process id, which means nothing in another container.
+ * Keeps a second database server off the files that another one uses. Every start of a container passes here, whoever
+ * has created it. The servers' own lock files do not help: they contain a process id, which means nothing in another
+ * container.
  */
 import { join, relative, resolve } from 'node:path'
 import { conflict } from '../../shared/base/errors.ts'
@@ -16,7 +17,7 @@ import {
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { MountRecord } from '../record.ts'
-import { findRunningDatabase, findSuspect, formatCommand, type Suspect } from './database-servers.ts'
+import { findRunningDatabase, findPossibleServer, formatCommand, type PossibleServer } from './database-servers.ts'
 
 export class DatabaseGuard {
   readonly #context: EngineContext
@@ -37,7 +38,7 @@ export class DatabaseGuard {
   async admit(container: Container, mounts: readonly PlannedMount[]): Promise<Disposable> {
     if (mayKeepData(container)) await this.#examine(container, mounts)
     if (container.progress.database)
-      for (const other of this.#context.directory.all())
+      for (const other of this.#context.containerIndex.all())
         if (other.running && mayKeepData(other)) await this.#observe(other)
     // Nothing is awaited from here on, so that two starts cannot both pass.
     this.refuseSecondServer(container)
@@ -45,11 +46,11 @@ export class DatabaseGuard {
     return { [Symbol.dispose]: () => void this.#starting.delete(container) }
   }
 
-  /** Judges a container by what its last start has found out. That is cheap. @throws conflict `database-in-use` */
+  /** Checks a container with the findings of its last start, which is cheap. @throws conflict `database-in-use` */
   refuseSecondServer(container: Container): void {
     const own = container.progress.database
     if (!own || container.facts.task?.sharesDatabase === true) return
-    for (const other of this.#context.directory.all()) {
+    for (const other of this.#context.containerIndex.all()) {
       if (other === container || !(other.running || this.#starting.has(other))) continue
       const contest = (theirs: DatabaseUse | null | undefined) => (theirs ? findContested(own, theirs) : undefined)
       const observed = contest(this.#observed.get(other))
@@ -61,8 +62,8 @@ export class DatabaseGuard {
   }
 
   async #examine(container: Container, mounts: readonly PlannedMount[]): Promise<void> {
-    const suspect = await findSuspect(this.#context, container, mounts)
-    container.progress.database = suspect ? await findUse(this.#context, container, suspect) : null
+    const candidate = await findPossibleServer(this.#context, container, mounts)
+    container.progress.database = candidate ? await findUse(this.#context, container, candidate) : null
   }
 
   /** Looks for a server that the command of a running container does not show. */
@@ -72,8 +73,8 @@ export class DatabaseGuard {
     const known = container.progress.database
     const database = known?.kind && !known.isGuess ? undefined : findRunningDatabase(this.#context, container)
     if (database === undefined) return
-    const suspect = { server: { database, directories: [] }, command: known?.command ?? formatCommand(container) }
-    this.#observed.set(container, await findUse(this.#context, container, suspect))
+    const candidate = { server: { database, directories: [] }, command: known?.command ?? formatCommand(container) }
+    this.#observed.set(container, await findUse(this.#context, container, candidate))
   }
 }
 
@@ -93,7 +94,7 @@ const writableMounts = ({ mounts }: Container): readonly MountRecord[] =>
 async function findUse(
   context: EngineContext,
   container: Container,
-  { server, ...suspect }: Suspect,
+  { server, ...candidate }: PossibleServer,
 ): Promise<DatabaseUse> {
   const declared = (server?.directories ?? []).flatMap((directory) => findMount(container, resolve(directory)) ?? [])
   // Without a mount for the usual directory, a configuration file or a script decides. Then only the files can tell.
@@ -108,7 +109,7 @@ async function findUse(
   const labels = places.map(({ mount }) => mount.name && context.options.volumes.inspect(mount.name).Labels)
   return {
     ...(server && { kind: server.database.kind }),
-    ...suspect,
+    ...candidate,
     ...(server &&
       places.every(({ mount }) => mount.anonymous) && { unkept: listUnkept(container, server.directories) }),
     directories: await Promise.all(places.map(toDirectory)),
@@ -153,7 +154,9 @@ async function findByFiles(
   return directories.map((below) => ({ mount, below }))
 }
 
-/** Returns a path that is the same for all mounts of one directory, also through a link or another volume's `device`. */
+/**
+ * Returns a path that is the same for all mounts of one directory, also through a link or another volume's `device`.
+ */
 async function identify({ options: { volumes, clock } }: EngineContext, mount: MountRecord): Promise<string> {
   const volume = mount.name === undefined ? undefined : volumes.inspect(mount.name)
   const { device = '', o = '', type } = volume?.Driver === 'local' ? (volume.Options ?? {}) : {}

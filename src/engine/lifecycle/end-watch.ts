@@ -1,8 +1,8 @@
 /**
  * Detects the end of containers that conmon cannot report, because it was killed or stopped.
  *
- * Normally conmon writes an exit file, and the end is known at once. This regular check of the processes ensures that
- * no end is missed.
+ * Normally conmon writes an exit file, and the end is known immediately. This regular check of the processes ensures
+ * that no end is missed.
  */
 import { isAlive, signalProcess } from '../../runtime/container/index.ts'
 import { bestEffortSync } from '../../shared/base/best-effort.ts'
@@ -21,7 +21,7 @@ const MAX_CHECKS = 15
 export class EndWatch {
   readonly #context: EngineContext
   readonly #onEnd: (container: Container, exitCode: number) => void
-  /** Number of checks since a process ended without a report from its conmon. */
+  /** Number of checks since a process exited without a report from its conmon. */
   readonly #checks = new WeakMap<ProcessIdentity, number>()
 
   constructor(context: EngineContext, onEnd: (container: Container, exitCode: number) => void) {
@@ -31,7 +31,7 @@ export class EndWatch {
 
   /** Checks all running containers. Call this every few seconds. */
   checkAll(): void {
-    for (const container of this.#context.directory.all())
+    for (const container of this.#context.containerIndex.all())
       if (container.running) bestEffortSync('check whether a container has ended', () => this.#check(container))
   }
 
@@ -41,7 +41,7 @@ export class EndWatch {
       if (monitor !== undefined && !isAlive(monitor)) this.#endWithoutMonitor(container, process)
       return
     }
-    // Check conmon before reading the exit file. If conmon has ended, the file is complete.
+    // Check conmon before reading the exit file. If conmon has exited, the file is complete.
     const mayReport = monitor === undefined || isAlive(monitor)
     const exitCode = this.#context.exits.exitCode(container.id)
     if (exitCode === undefined && mayReport && this.#waitsFor(monitor, process)) return

@@ -1,7 +1,7 @@
 /** Stops, restarts, kills and removes containers. */
 import { endsWithin, sleep } from '../../shared/base/clock.ts'
 import { conflict, EssaimError, hasClass, unlessErrno } from '../../shared/base/errors.ts'
-import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
+import { NODE_WENT_DOWN } from '../../shared/causes/node-down.ts'
 import { isAlive, isBusy, signalNumber } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
@@ -10,7 +10,7 @@ import type { Eraser } from './eraser.ts'
 import type { Lifecycle } from './lifecycle.ts'
 
 const DEFAULT_STOP_SECONDS = 10
-/** Time limit for a process to end after SIGKILL. It ends at once, unless it is blocked in a device driver. */
+/** Timeout for a process to exit after SIGKILL. It ends immediately, unless it is blocked in a device driver. */
 const KILL_TIMEOUT_MS = 10_000
 /**
  * The same limit while the machine shuts down. If the end of a container is not recorded by then, it counts as lost at
@@ -103,8 +103,8 @@ export class Ending {
   }
 
   /**
-   * Ends all containers because the machine shuts down. As in dockerd, they do not count as stopped by a user, so their
-   * restart policies apply at the next start.
+   * Stops all containers because the machine shuts down. As in dockerd, they do not count as stopped by a user, so
+   * their restart policies apply at the next start.
    */
   async endForShutdown(containers: readonly Container[], withinMs: number): Promise<void> {
     this.#lifecycle.restarts.suspend()
@@ -142,8 +142,9 @@ export class Ending {
 
   /**
    * Lets a program that has just started come to its first wait. A stop that has waited for the start would otherwise
-   * arrive before the program's first instruction, and the kernel discards a signal that a container's first process does
-   * not handle yet (pid_namespaces(7)). The signal cannot be repeated later, because nothing shows whether it has arrived.
+   * arrive before the program's first instruction, and the kernel discards a signal that a container's first process
+   * does not handle yet (pid_namespaces(7)). The signal cannot be repeated later, because nothing shows whether it has
+   * arrived.
    */
   async #finishLoading({ progress }: Container): Promise<void> {
     const { clock } = this.#context.options
@@ -173,17 +174,17 @@ export class Ending {
     await settled(container)
     await this.#settleRestart(container)
     container.restarts += 1
-    let isWanted = true
+    let isRestartDue = true
     try {
       await this.#stop(container, options)
       // Wait until the end is recorded, so that it counts as part of the restart. Otherwise the task would count as
       // ended.
       await container.ended
     } finally {
-      isWanted = container.restarts > 0
-      if (isWanted) container.restarts -= 1
+      isRestartDue = container.restarts > 0
+      if (isRestartDue) container.restarts -= 1
     }
-    if (!isWanted) {
+    if (!isRestartDue) {
       container.restartAbandoned()
       throw conflict('container-stopped', `container ${container.id} was stopped while it was being restarted`)
     }

@@ -31,7 +31,7 @@ export class Eraser {
     void whenSettled(container.queue.run(() => this.erase(container, { volumes: true })))
   }
 
-  /** Deletes an ended container with all its files. A failure is thrown, and also retried. */
+  /** Deletes an exited container with all its files. A failure is thrown, and also retried. */
   async erase(container: Container, options: { readonly volumes: boolean }): Promise<void> {
     const { id } = container
     try {
@@ -46,15 +46,16 @@ export class Eraser {
   }
 
   async #erase(container: Container, options: { readonly volumes: boolean }): Promise<void> {
-    const { records, exits, directory, events } = this.#context
-    if (directory.find(container.id) !== container) return
+    const { records, exits, containerIndex, events } = this.#context
+    if (containerIndex.find(container.id) !== container) return
     const services = this.#context.options
     this.#execs.forgetContainer(container)
     container.restartTimer?.clear()
     container.progress.status = 'removing'
     if (container.facts.hostConfig.AutoRemove) await untilDiskResponds(services.dataRoot)
     else await records.note(container.record)
-    // After a power failure, the next start completes the removal, and does not run the container on what is left of it.
+    // After a power failure, the next start completes the removal, and does not run the container on what is left of
+    // it.
     await syncRecord(this.#context, container)
     await this.#forwarding.finish(container.id)
     await container.copies.end(services.clock)
@@ -65,7 +66,7 @@ export class Eraser {
     await rememberDirectories(this.#context, container)
     await offerLog(this.#context, container)
     await records.remove(container.id)
-    directory.remove(container)
+    containerIndex.remove(container)
     removeStackCgroups(this.#context, container)
     container.hub.finish()
     events.container(container, 'destroy')

@@ -36,7 +36,7 @@ interface ProbeOutcome {
   readonly error?: unknown
 }
 
-/** Docker's exit code for a probe that could not run or exceeded its time limit. */
+/** Docker's exit code for a probe that could not run or exceeded its timeout. */
 const PROBE_FAILED = -1
 /** A probe may need so many processes and threads, which are free again when it has failed. */
 const PROBE_PROCESSES = 16

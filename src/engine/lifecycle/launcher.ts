@@ -104,7 +104,7 @@ export class ContainerLauncher {
     this.#memory.begin(container)
     const identity = identify(pid)
     const monitor = identify(monitorPid)
-    if (container.hub.wanted) container.hub.connect(bundle)
+    if (container.hub.hasClients) container.hub.connect(bundle)
     if (identity) progress.process = identity
     if (monitor) progress.monitor = monitor
     // From here on, a stop waits for the end of this run.

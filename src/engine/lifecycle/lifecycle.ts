@@ -80,7 +80,7 @@ export class Lifecycle {
           '"essaim service update --force" starts new tasks',
       )
     if (this.#context.retries.has(toRetryKey('clean up', container.id))) await this.release(container)
-    // A task that waits for another server tries again and again.
+    // A task that waits for another server tries repeatedly.
     if (progress.startedNs === '') this.#databases.refuseSecondServer(container)
     container.restartTimer?.clear()
     container.restartTimer = undefined
@@ -184,7 +184,7 @@ export class Lifecycle {
     if (removesItself || (await this.#noteEnd(container)))
       bestEffortSync('delete an exit file', () => exits.discard(container.id))
     // As in Docker, `die` is sent only after `release`, because a client that sees it may reuse the container's ports
-    // at once. Also, Compose 2.26 panics if it handles `die` before it gets the response to its stop request.
+    // immediately. Also, Compose 2.26 panics if it handles `die` before it gets the response to its stop request.
     events.container(container, 'die', { exitCode: String(exitCode), execDuration: String(Math.floor(ranMs / 1000)) })
     container.runEnded({ exitCode })
     if (decision.restart) this.restarts.startLater(container, decision.delayMs)
@@ -200,7 +200,9 @@ export class Lifecycle {
     }
   }
 
-  /** Returns whether the record was written. A hung disk must not hide the end, or the task would get no replacement. */
+  /**
+   * Returns whether the record was written. A hung disk must not hide the end, or the task would get no replacement.
+   */
   async #noteEnd({ record }: Container): Promise<boolean> {
     const { records, options } = this.#context
     const written = records.note(record)

@@ -8,7 +8,13 @@ import { bundleDirectory, retryLater, type EngineContext } from '../context.ts'
 import { containerOfSnapshot } from '../files/image-mounts.ts'
 
 /** Call this only during startup. Later, containers have resources before they have a record. */
-export function listOrphans({ options, records, runtimes, directory, quarantine }: EngineContext): readonly string[] {
+export function listOrphans({
+  options,
+  records,
+  runtimes,
+  containerIndex,
+  quarantine,
+}: EngineContext): readonly string[] {
   const owners = new Set([
     ...records.list(),
     ...runtimes.flatMap((runtime) => runtime.known()),
@@ -17,7 +23,7 @@ export function listOrphans({ options, records, runtimes, directory, quarantine 
     ...options.snapshots.list().map(containerOfSnapshot),
   ])
   // A hidden file among the snapshots gives an empty id, which would name the directory of all containers.
-  const kept = new Set(['', ...directory.all().map(({ id }) => id), ...quarantine.keys()])
+  const kept = new Set(['', ...containerIndex.all().map(({ id }) => id), ...quarantine.keys()])
   return [...owners.difference(kept)]
 }
 

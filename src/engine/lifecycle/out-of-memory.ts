@@ -1,15 +1,15 @@
 /** Finds out whether the kernel has killed a process of a container for lack of memory. */
 import { join } from 'node:path'
 import { outOfMemoryCause } from '../../runtime/container/index.ts'
-import { NODE_OUT_OF_MEMORY } from '../../shared/base/node-down.ts'
+import { NODE_OUT_OF_MEMORY } from '../../shared/causes/node-down.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import type { Container } from '../container.ts'
 import { bundleDirectory, cgroupOf, type EngineContext } from '../context.ts'
 
 /** See `ContainerControl.noticeMemoryKills`. */
 export function noticeMemoryKills(context: EngineContext): void {
-  const { directory, cgroups, events, records } = context
-  for (const container of directory.all()) {
+  const { containerIndex, cgroups, events, records } = context
+  for (const container of containerIndex.all()) {
     if (!container.running || container.progress.oomKilled) continue
     if ((outOfMemoryCause(cgroups, cgroupOf(context, container)) ?? 'none') === 'none') continue
     container.progress.oomKilled = true
@@ -18,7 +18,9 @@ export function noticeMemoryKills(context: EngineContext): void {
   }
 }
 
-/** Records in the progress of an ended container whether memory was the cause. Call this before its cgroup is removed. */
+/**
+ * Records in the progress of an exited container whether memory was the cause. Call this before its cgroup is removed.
+ */
 export function noteOutOfMemory(context: EngineContext, container: Container): void {
   const { progress } = container
   const cause = outOfMemoryCause(context.cgroups, cgroupOf(context, container))

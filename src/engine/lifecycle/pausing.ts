@@ -10,7 +10,9 @@ import type { Container } from '../container.ts'
 import { bundleDirectory, cgroupOf, retryLater, type EngineContext } from '../context.ts'
 import { startThawWatchdog } from './thaw-watchdog.ts'
 
-/** A process freezes when it next returns from the kernel. This is at once, unless it is blocked in a device driver. */
+/**
+ * A process freezes when it next returns from the kernel. This is immediately, unless it is blocked in a device driver.
+ */
 const FREEZE_TIMEOUT_MS = 5_000
 const FREEZE_POLL_MS = 5
 /** While essaimd works, it ends a freeze before the watchdog does. */
@@ -50,7 +52,7 @@ function interrupted(container: Container): Error {
   return conflict('pause-interrupted', `cannot pause container ${container.id}: it has ended or received a signal`)
 }
 
-/** Returns the outcome of a freeze; `partly` after the time limit. It polls, because the kernel does not notify. */
+/** Returns the outcome of a freeze; `partly` after the timeout. It polls, because the kernel does not notify. */
 async function awaitFreeze(context: EngineContext, cgroup: string): Promise<FreezerState> {
   for (let waitedMs = 0; waitedMs <= FREEZE_TIMEOUT_MS; waitedMs += FREEZE_POLL_MS) {
     const state = context.cgroups.freezing(cgroup)

@@ -1,4 +1,6 @@
-/** Prepares what a run needs besides its mounts: the network, the host files, and the namespaces of other containers. */
+/**
+ * Prepares what a run needs besides its mounts: the network, the host files, and the namespaces of other containers.
+ */
 import { chownSync, copyFileSync, linkSync } from 'node:fs'
 import { join } from 'node:path'
 import { conflict, invalidArgument } from '../../shared/base/errors.ts'
@@ -18,6 +20,7 @@ import type { Prepared } from './spec-input.ts'
 
 const NO_DNS = { nameservers: [], search: [], options: [] }
 
+/** @throws invalid-argument `bad-working-directory` if the path is not a directory */
 export function makeWorkingDirectory(rootfs: string, path: string, owner: Owner | undefined): void {
   try {
     makeDirectoryInRoot(rootfs, path, owner)
@@ -44,7 +47,12 @@ export async function prepareNetwork(
   return sandbox
 }
 
-/** Writes the container's host files, and mounts its /dev/shm if others may join it. */
+/**
+ * Writes the container's host files, and mounts its /dev/shm if others may join it.
+ *
+ * @throws conflict `container-not-running`, `other-user-namespace`, `not-shareable` if another container's namespace
+ * cannot be joined
+ */
 export function prepareRun(
   context: EngineContext,
   container: Container,
@@ -75,7 +83,7 @@ export function prepareRun(
     newNetwork: kind === 'none',
     remapping,
     hostFiles,
-    linkEnvironment: linkEnvironment(container, options.plane, context.directory),
+    linkEnvironment: linkEnvironment(container, options.plane, context.containerIndex),
     mounts,
     shmSource: prepareShm(context, container),
     pidOf: (reference, namespace) => findRunning(context, reference, namespace).progress.process?.pid ?? 0,
@@ -104,12 +112,12 @@ function prepareShm(context: EngineContext, container: Container): string | unde
 
 /** Returns another container, which must be running. @throws conflict `container-not-running` */
 function findRunning(context: EngineContext, reference: string, namespace: string): Container {
-  const other = context.directory.get(reference)
+  const other = context.containerIndex.get(reference)
   if (!other.running || !other.progress.process)
     throw conflict(
       'container-not-running',
       `failed to join ${namespace} namespace: container ${other.id} is not running`,
-      // Docker answers with this status for all namespaces except the network's.
+      // Docker responds with this status for all namespaces except the network's.
       namespace === 'network' ? {} : { facts: { status: 500 } },
     )
   return other

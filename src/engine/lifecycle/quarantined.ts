@@ -8,26 +8,31 @@ import { bundleDirectory, type EngineContext } from '../context.ts'
 import { removeResources } from './orphans.ts'
 
 /** Reserves the names of quarantined containers, and every unused volume that may be theirs. */
-export function reserveFor({ records, directory, options: { volumes } }: EngineContext, ids: readonly string[]): void {
+export function reserveFor(
+  { records, containerIndex, options: { volumes } }: EngineContext,
+  ids: readonly string[],
+): void {
   const unused = volumes.list(new Map([['dangling', ['true']]]))
   for (const id of ids) {
     for (const { Name } of unused) volumes.refer(Name, id)
     bestEffortSync('reserve the name of a quarantined container', () => {
       const name = records.findName(id)
-      if (name !== undefined) directory.reserve(name, id)
+      if (name !== undefined) containerIndex.reserve(name, id)
     })
   }
 }
 
 /** Undoes `reserveFor`. */
-export function releaseReserved({ directory, options: { volumes } }: EngineContext, id: string): void {
+export function releaseReserved({ containerIndex, options: { volumes } }: EngineContext, id: string): void {
   for (const { Name } of volumes.list(new Map())) volumes.unrefer(Name, id)
-  directory.releaseNamesOf(id)
+  containerIndex.releaseNamesOf(id)
 }
 
 /** Returns the id of the quarantined container with this name, short id or id. */
-export function findQuarantined({ quarantine, directory }: EngineContext, reference: string): string | undefined {
-  return quarantine.keys().find((id) => [id, shortId(id)].includes(reference) || directory.idOfName(reference) === id)
+export function findQuarantined({ quarantine, containerIndex }: EngineContext, reference: string): string | undefined {
+  return quarantine
+    .keys()
+    .find((id) => [id, shortId(id)].includes(reference) || containerIndex.idOfName(reference) === id)
 }
 
 /** Returns the id of a quarantined container that may be running. Its task and its volumes are unknown. */

@@ -5,7 +5,7 @@
  */
 import { ignoreErrno, messageOf } from '../../shared/base/errors.ts'
 import { shortId } from '../../shared/base/ids.ts'
-import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
+import { NODE_WENT_DOWN } from '../../shared/causes/node-down.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import { isAlive, signalProcess, startsWithDaemon } from '../../runtime/container/index.ts'
 import { Container } from '../container.ts'
@@ -31,7 +31,7 @@ interface RecoveryParts {
 
 export async function recover(parts: RecoveryParts): Promise<void> {
   const { context } = parts
-  const { records, quarantine, directory } = context
+  const { records, quarantine, containerIndex } = context
   const started = Promise.withResolvers<undefined>()
   for (const id of records.list()) {
     const subject = {
@@ -52,7 +52,7 @@ export async function recover(parts: RecoveryParts): Promise<void> {
   reserveFor(context, quarantine.keys())
   for (const id of listOrphans(context)) await removeOrphan(context, id)
   removeLeftParts(context.options.execRoot)
-  await recoverAll(parts, directory.all())
+  await recoverAll(parts, containerIndex.all())
   started.resolve(undefined)
 }
 
@@ -64,7 +64,7 @@ async function recoverLate(parts: RecoveryParts, id: string): Promise<void> {
   context.quarantine.delete(id)
   releaseReserved(context, id)
   // A name that was not legible may have been taken meanwhile.
-  if (!context.directory.isFree(record.facts.name)) record.facts.name += `-${shortId(id)}`
+  if (!context.containerIndex.isFree(record.facts.name)) record.facts.name += `-${shortId(id)}`
   await recoverAll(parts, [adopt(context, record)])
 }
 
@@ -89,8 +89,8 @@ async function recoverAll(parts: RecoveryParts, containers: readonly Container[]
   for (const container of restored) proceed(parts, container)
 }
 
-const isListed = ({ directory }: EngineContext, container: Container): boolean =>
-  directory.find(container.id) === container
+const isListed = ({ containerIndex }: EngineContext, container: Container): boolean =>
+  containerIndex.find(container.id) === container
 
 function proceed(parts: RecoveryParts, container: Container): void {
   if (!isListed(parts.context, container)) return
@@ -100,7 +100,7 @@ function proceed(parts: RecoveryParts, container: Container): void {
 
 function adopt(context: EngineContext, record: ContainerRecord): Container {
   const container = new Container(record)
-  context.directory.add(container)
+  context.containerIndex.add(container)
   for (const mount of container.mounts) {
     if (mount.name === undefined) continue
     try {
@@ -139,7 +139,7 @@ async function restoreState(parts: RecoveryParts, container: Container): Promise
   if (progress.process && isAlive(progress.process)) {
     await container.queue.run(() => resume(context, health, container))
     if (context.options.snapshots.hasLostLayers(container.id)) {
-      context.options.logger.warn({ container: container.id }, 'killing a container whose image has a damaged layer')
+      context.options.logger.warn({ container: container.id }, 'killing a container whose image has a corrupt layer')
       signalProcess(progress.process, 'SIGKILL')
     }
     return

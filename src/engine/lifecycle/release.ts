@@ -13,8 +13,8 @@ import { removePartsOf } from '../files/volume-parts.ts'
 import { unmountSources } from '../files/volumes.ts'
 
 /**
- * Time limit for the end of the commands of `docker exec`, which create files in the bundle while they start. conmon
- * reports their end at once, but a blocked command must not delay the report of the container's end.
+ * Timeout for the end of the commands of `docker exec`, which create files in the bundle while they start. conmon
+ * reports their end immediately, but a blocked command must not delay the report of the container's end.
  */
 const COMMANDS_TIMEOUT_MS = 5_000
 

@@ -20,7 +20,7 @@ export class RestartPolicies {
   /** Restarts no more containers, because the machine shuts down. Their policies apply again at the next boot. */
   suspend(): void {
     this.#isSuspended = true
-    for (const container of this.#context.directory.all()) container.restartTimer?.clear()
+    for (const container of this.#context.containerIndex.all()) container.restartTimer?.clear()
   }
 
   /**

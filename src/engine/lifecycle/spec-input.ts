@@ -63,6 +63,7 @@ export interface Prepared {
   }
 }
 
+/** @throws failed-precondition `no-init-program` if the container needs an init program and none is installed */
 export function specInput(container: Container, prepared: Prepared): SpecInput {
   const { config, hostConfig } = container.facts
   const user = resolveUser(config.User, hostConfig.GroupAdd ?? [], withRoot(prepared.rootfs, readAccounts))

@@ -11,7 +11,7 @@ export function startError(thrown: unknown, command: string): EssaimError {
   if (thrown instanceof EssaimError && thrown.code !== 'runtime-refused' && thrown.code !== 'conmon-died') return thrown
   const errorText = messageOf(thrown).trim()
   const reason = runtimeReason(errorText, command)
-  // Docker answers 400 for a command that cannot be run. Its client then exits with 126 or 127.
+  // Docker responds with 400 for a command that cannot be run. Its client then exits with 126 or 127.
   const wrongCommand = reason.includes('exec: "')
   return new EssaimError({
     class: wrongCommand ? 'invalid-argument' : 'internal',

@@ -8,7 +8,8 @@ const SCRIPT =
   '[ -z "$(timeout "$1" head -c 1)" ] || exit; value=$2; shift 2; for file; do echo "$value" >"$file"; done'
 
 /**
- * Starts a process that thaws the cgroups when this process ends, or after the limit. Disposing of the result dismisses it.
+ * Starts a process that thaws the cgroups when this process exits, or after the limit. Disposing of the result
+ * dismisses it.
  *
  * @throws the system's error; then nothing may be frozen
  */

@@ -1,4 +1,7 @@
-/** Keeps the state of the memory watch for the next essaimd. The file is in the exec root, so it lasts as long as the containers. */
+/**
+ * Keeps the state of the memory watch for the next essaimd. The file is in the exec root, so it lasts as long as the
+ * containers.
+ */
 import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { checkedJson, parseCheckedJson } from '../../shared/base/checked-file.ts'

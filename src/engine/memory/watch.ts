@@ -22,7 +22,7 @@ import {
   planOomScores,
   planStartScore,
   rankVictims,
-  SUSPECT_SCORE,
+  LIKELY_LEAK_SCORE,
   type MemoryRoom,
   type MemoryUser,
   type Victim,
@@ -85,7 +85,7 @@ export class MemoryWatch {
     this.#mayEvict = mayEvict
     this.#isScoring ||= isScoring
     this.#isStarted = true
-    for (const container of context.directory.all()) {
+    for (const container of context.containerIndex.all()) {
       if (!container.running || this.#watched.has(container.id)) continue
       const ageMs = Number(nowNs(context) - BigInt(container.progress.startedNs)) / 1e6
       const { residentBytes, swappedBytes } = readHeldMemory(context.cgroups, cgroupOf(context, container))
@@ -161,7 +161,8 @@ export class MemoryWatch {
     this.#endedPeaks.clear()
     const running = [...this.#watched.values()].flatMap((watched) => {
       const { task } = watched.container.facts
-      // Pages that were swapped out long ago are no pressure. The peak includes them, because another node may have no swap.
+      // Pages that were swapped out long ago are no pressure. The peak includes them, because another node may have no
+      // swap.
       const memory = { memoryBytes: watched.residentBytes, peakMemoryBytes: watched.takePeak() }
       return task ? [[task.taskId, memory] as const] : []
     })
@@ -231,13 +232,15 @@ export class MemoryWatch {
       this.#watched.get(id)?.setScore(score, room.totalBytes)
   }
 
-  /** Returns true if the kernel has followed the scores, and has killed a process of a container that may be evicted. */
+  /**
+   * Returns true if the kernel has followed the scores, and has killed a process of a container that may be evicted.
+   */
   #hasLostToKernel(watched: WatchedContainer): boolean {
     const { container, history } = watched
     if (!watched.wasJustKilled() || !this.#mayEvict || container.progress.eviction) return false
     const user = toMemoryUser(container, history)
     if (user.isPlain || watched.peakBytes < user.reservedBytes) return false
-    return !hasData(user) || container.oomScoreAdj === SUSPECT_SCORE
+    return !hasData(user) || container.oomScoreAdj === LIKELY_LEAK_SCORE
   }
 
   /** Ranks a container by what it used before the kernel killed its process. */
@@ -247,7 +250,7 @@ export class MemoryWatch {
     const history = addReading(killed.history, 0, killed.peakBytes)
     const users = this.#listUsers().map((user) => (user.id === id ? { ...user, history } : user))
     const victim = rankVictims(users).find(({ user }) => user.id === id)
-    if (victim !== undefined || killed.container.oomScoreAdj !== SUSPECT_SCORE) return victim
+    if (victim !== undefined || killed.container.oomScoreAdj !== LIKELY_LEAK_SCORE) return victim
     // While evictions were off, a leak has filled the node for so long that this became its baseline.
     const user = toMemoryUser(killed.container, history)
     return { user, reason: 'grown', culprit: user }

@@ -8,7 +8,7 @@ import {
   addReading,
   dependsOnProcessSize,
   EXPENDABLE_SCORE,
-  SUSPECT_SCORE,
+  LIKELY_LEAK_SCORE,
   toProcessScore,
   type MemoryHistory,
   type MemoryUser,
@@ -22,8 +22,11 @@ const MAX_SCORED_PROCESSES = 2_000
 const RESCORE_SHARE = 0.01
 /** A container that exits this soon after an OOM kill has exited because of it. */
 const KILL_EFFECT_MS = 5_000
-/** A leak that is not evicted looks steady while the kernel kills its workers. It stays the suspect this long after a kill. */
-const STAYS_SUSPECT_MS = 60_000
+/**
+ * A leak that is not evicted looks steady while the kernel kills its workers. It keeps its high score this long after a
+ * kill.
+ */
+const KEEP_LEAK_SCORE_MS = 60_000
 /** Readings can miss the peak of a shorter run. In a longer one, the kernel's peak includes too much page cache. */
 const SHORT_RUN_MS = 10_000
 
@@ -128,8 +131,8 @@ export class WatchedContainer {
     const needsSizes = dependsOnProcessSize(score)
     const isOutdated = needsSizes && Math.abs(this.history.usedBytes - this.#scoredBytes) > totalBytes * RESCORE_SHARE
     if (container.oomScoreAdj === score && !isOutdated) return
-    const isStillKilled = this.#context.options.clock.monotonicMs() - this.#killedAtMs < STAYS_SUSPECT_MS
-    if (isStillKilled && container.oomScoreAdj === SUSPECT_SCORE && score < SUSPECT_SCORE) return
+    const isStillKilled = this.#context.options.clock.monotonicMs() - this.#killedAtMs < KEEP_LEAK_SCORE_MS
+    if (isStillKilled && container.oomScoreAdj === LIKELY_LEAK_SCORE && score < LIKELY_LEAK_SCORE) return
     for (const pid of this.#context.cgroups.processes(this.#cgroup).slice(0, MAX_SCORED_PROCESSES)) {
       const adjustment = needsSizes ? toProcessScore(score, readProcessBytes(pid) / totalBytes) : score
       // The process may have exited, or essaimd may not be allowed to lower its score, as in LXC.

@@ -165,14 +165,14 @@ export async function disconnectNetwork(
  * @throws not-found `network-not-found`, `endpoint-not-found`
  */
 export async function removeStaleEndpoint(
-  { options: { plane }, directory }: EngineContext,
+  { options: { plane }, containerIndex }: EngineContext,
   reference: string,
   network: NetworkName,
 ): Promise<void> {
   const { id } = requireNetwork(plane, network.id)
   const stale = plane.sandboxes().find(({ containerId, endpoints }) => {
     const endpoint = endpoints.find(({ networkId }) => networkId === id)
-    return endpoint && [containerId, endpoint.dnsNames[0]].includes(reference) && !directory.find(containerId)
+    return endpoint && [containerId, endpoint.dnsNames[0]].includes(reference) && !containerIndex.find(containerId)
   })
   if (stale === undefined) throw notFound('endpoint-not-found', `endpoint ${reference} not found`)
   await plane.destroySandbox(stale.containerId)
@@ -184,7 +184,7 @@ export async function removeStaleEndpoint(
  */
 export async function leaveClusterNetworks(context: EngineContext): Promise<void> {
   const { plane, logger } = context.options
-  for (const container of [...context.directory.all()]) {
+  for (const container of [...context.containerIndex.all()]) {
     for (const { networkId } of container.progress.attachments ?? []) {
       const network = { id: networkId, name: plane.network(networkId)?.name ?? networkId }
       await disconnectNetwork(context, container, network, false).catch((error: unknown) =>

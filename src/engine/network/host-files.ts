@@ -46,7 +46,7 @@ export function writeHostFiles(context: EngineContext, container: Container, san
   const hosts = [
     ...firstLines(container),
     ...(hostConfig.ExtraHosts ?? []).flatMap((entry) => extraLines(context, entry)),
-    ...linksOf(container, context.directory).flatMap((link) => linkLines(context, container, link)),
+    ...linksOf(container, context.containerIndex).flatMap((link) => linkLines(context, container, link)),
     ...ownLines(container, sandbox),
   ]
   writeHostFile(paths.hosts, formatText(hosts))
@@ -55,7 +55,11 @@ export function writeHostFiles(context: EngineContext, container: Container, san
   updateLinksTo(context, container)
 }
 
-/** Updates the files of a running container whose networks have changed. It keeps the container's own edits. */
+/**
+ * Updates the files of a running container whose networks have changed. It keeps the container's own edits.
+ *
+ * @throws invalid-argument `link-not-running` if a linked container has no endpoint
+ */
 export function updateHostFiles(context: EngineContext, container: Container, before: SandboxState | undefined): void {
   const after = context.options.plane.sandbox(container.id)
   if (before === undefined || after === undefined) return
@@ -71,9 +75,9 @@ export function updateHostFiles(context: EngineContext, container: Container, be
 }
 
 function updateLinksTo(context: EngineContext, target: Container): void {
-  const { directory, options } = context
-  for (const owner of directory.all())
-    for (const link of linksOf(owner, directory))
+  const { containerIndex, options } = context
+  for (const owner of containerIndex.all())
+    for (const link of linksOf(owner, containerIndex))
       if (link.target === target && bridgeEndpoint(options.plane, target))
         replaceLinkLines(context, { ...link, owner }, linkLines(context, owner, link))
 }

@@ -8,7 +8,7 @@ import { conflict, invalidArgument, notFound } from '../../shared/base/errors.ts
 import type { EndpointState, NetworkPlane } from '../../overlay/contract.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
-import type { ContainerDirectory } from '../directory.ts'
+import type { ContainerIndex } from '../container-index.ts'
 import { exposedPorts } from './ports.ts'
 
 /** Parses `name`, `name:alias`, or `/name:/owner/alias` as `inspect` shows it. */
@@ -30,19 +30,19 @@ const linkTexts = ({ facts }: Container): readonly string[] =>
   'bridge' in facts.endpoints ? (facts.hostConfig.Links ?? []) : []
 
 /** Returns a container's links on the default bridge. Links to removed containers are left out. */
-export function linksOf(container: Container, directory: ContainerDirectory): readonly Link[] {
+export function linksOf(container: Container, containerIndex: ContainerIndex): readonly Link[] {
   return linkTexts(container)
     .map(parseLink)
     .flatMap(({ name, alias }) => {
-      const target = directory.find(name)
+      const target = containerIndex.find(name)
       return target === undefined ? [] : { target, alias }
     })
 }
 
 /** @throws invalid-argument `no-such-link` */
-export function checkLinks({ directory }: EngineContext, container: Container): void {
+export function checkLinks({ containerIndex }: EngineContext, container: Container): void {
   for (const { name } of linkTexts(container).map(parseLink))
-    if (directory.find(name) === undefined)
+    if (containerIndex.find(name) === undefined)
       throw invalidArgument('no-such-link', `could not get container for ${name}: No such container: ${name}`)
 }
 
@@ -51,7 +51,7 @@ export function checkLinks({ directory }: EngineContext, container: Container): 
  * despite `--icc=false`.
  */
 export async function openLinks(context: EngineContext, container: Container): Promise<void> {
-  const links = linksOf(container, context.directory)
+  const links = linksOf(container, context.containerIndex)
   if (links.length > 0) await setPassages(context, container, links)
 }
 
@@ -63,30 +63,30 @@ function setPassages({ options }: EngineContext, owner: Container, links: readon
 }
 
 /**
- * Returns links as Docker's `inspect` shows them: `/db:/web/cache` for `--link db:cache` of the container web. Programs that
- * recreate containers, such as Watchtower, read this form.
+ * Returns links as Docker's `inspect` shows them: `/db:/web/cache` for `--link db:cache` of the container web. Programs
+ * that recreate containers, such as Watchtower, read this form.
  */
-export function inspectedLinks(container: Container, directory: ContainerDirectory): readonly string[] | null {
-  const links = linksOf(container, directory)
+export function inspectedLinks(container: Container, containerIndex: ContainerIndex): readonly string[] | null {
+  const links = linksOf(container, containerIndex)
   return links.length === 0
     ? null
     : links.map(({ target, alias }) => `/${target.facts.name}:/${container.facts.name}/${alias}`)
 }
 
 /** Returns the names of all links, such as `/web/cache`, by the id of their target. */
-export function linkNames(directory: ContainerDirectory): ReadonlyMap<string, readonly string[]> {
+export function linkNames(containerIndex: ContainerIndex): ReadonlyMap<string, readonly string[]> {
   const names = new Map<string, readonly string[]>()
-  for (const owner of directory.all())
-    for (const { target, alias } of linksOf(owner, directory))
+  for (const owner of containerIndex.all())
+    for (const { target, alias } of linksOf(owner, containerIndex))
       names.set(target.id, [...(names.get(target.id) ?? []), `/${owner.facts.name}/${alias}`])
   return names
 }
 
 /** Finds a link by its name, such as `/web/cache`. */
-export function findLink(directory: ContainerDirectory, name: string): OwnedLink | undefined {
+export function findLink(containerIndex: ContainerIndex, name: string): OwnedLink | undefined {
   const [, ownerName, alias] = /^\/?([^/]+)\/([^/]+)$/.exec(name) ?? []
-  const owner = ownerName === undefined ? undefined : directory.find(ownerName)
-  const link = owner && linksOf(owner, directory).find((each) => each.alias === alias)
+  const owner = ownerName === undefined ? undefined : containerIndex.find(ownerName)
+  const link = owner && linksOf(owner, containerIndex).find((each) => each.alias === alias)
   return owner && link && { ...link, owner }
 }
 
@@ -95,16 +95,16 @@ export function findLink(directory: ContainerDirectory, name: string): OwnedLink
  * @throws not-found `no-such-link`; conflict `not-a-link`
  */
 export async function removeLink(context: EngineContext, name: string): Promise<OwnedLink> {
-  const { directory } = context
-  if (directory.find(name) !== undefined)
+  const { containerIndex } = context
+  if (containerIndex.find(name) !== undefined)
     throw conflict('not-a-link', 'Conflict, cannot remove the default link name of the container')
-  const link = findLink(directory, name)
+  const link = findLink(containerIndex, name)
   if (link === undefined) throw notFound('no-such-link', `No such container: ${name}`)
   const { owner } = link
   const stays = ({ alias }: { readonly alias: string }): boolean => alias !== link.alias
   await owner.queue.run(async () => {
     // In this order, a crash cannot leave ports open for a link that is gone.
-    await setPassages(context, owner, linksOf(owner, directory).filter(stays))
+    await setPassages(context, owner, linksOf(owner, containerIndex).filter(stays))
     saveLinks(
       context,
       owner,
@@ -116,7 +116,7 @@ export async function removeLink(context: EngineContext, name: string): Promise<
 
 /** Updates the links to a renamed container. */
 export function renameLinkTarget(context: EngineContext, before: string, after: string): void {
-  for (const owner of context.directory.all()) {
+  for (const owner of context.containerIndex.all()) {
     const links = linkTexts(owner).map(parseLink)
     if (!links.some(({ name }) => name === before)) continue
     saveLinks(
@@ -177,9 +177,9 @@ export function linkVariables(name: string, { alias, address, ports, env }: Link
 export function linkEnvironment(
   container: Container,
   plane: NetworkPlane,
-  directory: ContainerDirectory,
+  containerIndex: ContainerIndex,
 ): readonly string[] {
-  return linksOf(container, directory).flatMap(({ target: other, alias }) => {
+  return linksOf(container, containerIndex).flatMap(({ target: other, alias }) => {
     const address = bridgeEndpoint(plane, other)?.address
     return address === undefined
       ? []

@@ -28,8 +28,8 @@ export function portBindings(hostConfig: HostConfig): readonly HostPortBinding[]
   return Object.entries(hostConfig.PortBindings ?? {}).flatMap(([text, bindings]) => {
     const { port, protocol } = parsePort(text)
     // Clients may leave out the address, the port or both.
-    const wanted: readonly Partial<ApiBinding>[] = bindings?.length ? bindings : [{}]
-    return wanted.map(({ HostIp = '', HostPort = '' }) => ({
+    const requested: readonly Partial<ApiBinding>[] = bindings?.length ? bindings : [{}]
+    return requested.map(({ HostIp = '', HostPort = '' }) => ({
       protocol,
       containerPort: port,
       hostAddress: HostIp,

@@ -26,7 +26,7 @@ export function createContainerControl({ context, lifecycle, ending, memory, get
     noticeMemoryKills: () => noticeMemoryKills(context),
 
     async whileFrozen(ids, limitMs, work) {
-      const containers = ids.flatMap((id) => context.directory.find(id) ?? [])
+      const containers = ids.flatMap((id) => context.containerIndex.find(id) ?? [])
       return whileFrozen(context, containers, limitMs, work)
     },
 

@@ -12,7 +12,7 @@ export function createContainerNetworks({ context, get }: EngineParts): Containe
     leaveClusterNetworks: () => leaveClusterNetworks(context),
 
     async disconnectNetwork(reference, network, force) {
-      if (force && context.directory.find(reference) === undefined)
+      if (force && context.containerIndex.find(reference) === undefined)
         return removeStaleEndpoint(context, reference, network)
       return changeDurably(context, get(reference), (container) =>
         disconnectNetwork(context, container, network, force),
@@ -36,7 +36,7 @@ export function createContainerNetworks({ context, get }: EngineParts): Containe
     },
 
     findAttachedName(containerId, taskId) {
-      const container = context.directory.find(containerId)
+      const container = context.containerIndex.find(containerId)
       if (container === undefined) return undefined
       const isHeld = container.progress.attachments?.some((attachment) => attachment.taskId === taskId) === true
       return isHeld || container.attaching ? container.facts.name : undefined

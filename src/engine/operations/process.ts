@@ -18,7 +18,7 @@ import { grantNamespace, probeSandbox } from '../user-namespaces.ts'
  * a process if it has itself been killed or stopped.
  */
 const CHECK_PERIOD_MS = 2_000
-/** How long `stop` waits for changes in progress. The daemon must end within 5 s, even if a change hangs. */
+/** How long `stop` waits for changes in progress. The daemon must exit within 5 s, even if a change hangs. */
 const SETTLE_TIMEOUT_MS = 3_000
 
 export function createEngineProcess(parts: EngineParts): EngineProcess {
@@ -68,10 +68,10 @@ export function createEngineProcess(parts: EngineParts): EngineProcess {
       await settle(context)
       await forwarding.stop()
       await context.leaving.flush()
-      for (const container of context.directory.all()) container.hub.abandon()
+      for (const container of context.containerIndex.all()) container.hub.abandon()
     },
 
-    endContainers: (withinMs) => ending.endForShutdown(context.directory.all(), withinMs),
+    endContainers: (withinMs) => ending.endForShutdown(context.containerIndex.all(), withinMs),
   }
 }
 
@@ -100,8 +100,8 @@ function startChecks({ context, lifecycle, forwarding }: EngineParts, reserve: M
 }
 
 /** Waits for changes in progress, for a limited time. The next start completes the remaining ones. */
-async function settle({ directory, options }: EngineContext): Promise<void> {
-  const containers = directory.all()
+async function settle({ containerIndex, options }: EngineContext): Promise<void> {
+  const containers = containerIndex.all()
   for (const container of containers) container.restartTimer?.clear()
   const quiet = Promise.all(containers.map((container) => container.queue.run(() => Promise.resolve())))
   if (!(await endsWithin(options.clock, SETTLE_TIMEOUT_MS, quiet)))

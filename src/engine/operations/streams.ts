@@ -9,7 +9,7 @@ import type { EngineParts } from '../parts.ts'
 export function createContainerStreams({ context, execs, get }: EngineParts): ContainerStreams {
   return {
     logs: async (reference, options, signal) => openLog(context, get(reference), options, signal),
-    taskLogs: () => context.directory.all().flatMap((container) => toTaskLog(context, container) ?? []),
+    taskLogs: () => context.containerIndex.all().flatMap((container) => toTaskLog(context, container) ?? []),
     attach: async (reference, options, signal) => attach(context, get(reference), options, signal),
 
     async resize(reference, height, width) {

@@ -1,31 +1,31 @@
 /** The protocol of authorization plugins. Source: https://docs.docker.com/engine/extend/plugins_authorization/. */
 import { failedPrecondition, messageOf, permissionDenied } from '../../shared/base/errors.ts'
-import type { PluginDirectory } from './directory.ts'
+import type { PluginCatalog } from './catalog.ts'
 import { flag, object, text } from './shape.ts'
 
 const VERDICT = object({ Allow: flag, Msg: text })
 
 /** Asks the configured plugins in order. All must agree. An unreachable plugin counts as a refusal. */
 export class PluginAuthorization {
-  readonly #directory: PluginDirectory
+  readonly #catalog: PluginCatalog
   readonly #configured: () => readonly string[]
   /**
    * Managed plugins that a user has disabled, with a request that the plugins allowed. They are no longer asked: a
-   * disabled plugin cannot answer, so all requests would fail.
+   * disabled plugin cannot respond, so all requests would fail.
    */
   readonly #disabled = new Set<string>()
 
   /** @param configured returns the names of `--authorization-plugin`, which SIGHUP can change */
-  constructor(directory: PluginDirectory, configured: () => readonly string[]) {
-    this.#directory = directory
+  constructor(catalog: PluginCatalog, configured: () => readonly string[]) {
+    this.#catalog = catalog
     this.#configured = configured
   }
 
   /** @throws failed-precondition `authorization-plugin-missing` */
   async start(): Promise<void> {
     for (const name of this.names()) {
-      await this.#directory
-        .withRetries(() => this.#directory.find('authz', name))
+      await this.#catalog
+        .withRetries(() => this.#catalog.find('authz', name))
         .catch((error: unknown) => {
           throw failedPrecondition(
             'authorization-plugin-missing',
@@ -51,7 +51,7 @@ export class PluginAuthorization {
   /** @throws permission-denied `authorization-denied`; failed-precondition `authorization-failed` */
   async check(phase: 'AuthZReq' | 'AuthZRes', body: object): Promise<void> {
     for (const name of this.names()) {
-      const { Allow, Msg } = await this.#directory
+      const { Allow, Msg } = await this.#catalog
         .call('authz', name, { method: `AuthZPlugin.${phase}`, body, reply: VERDICT })
         .catch((error: unknown) => {
           throw failedPrecondition('authorization-failed', `plugin ${name} failed with error: ${messageOf(error)}`, {

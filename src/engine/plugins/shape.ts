@@ -39,7 +39,11 @@ const anyList = checked<readonly unknown[]>(
   (value) => Array.isArray(value) && value.length <= MAX_ITEMS,
 )
 
-/** An object whose content is passed on to clients. */
+/**
+ * An object whose content is passed on to clients.
+ *
+ * @throws invalid-argument `bad-plugin-json` if the value is nested too deeply
+ */
 export const shownObject: typeof anyObject = (value, path) => {
   if (!isShallow(value, MAX_DEPTH))
     throw invalidArgument('bad-plugin-json', `${path} must have at most ${MAX_DEPTH} levels`)
@@ -73,6 +77,7 @@ export function object<T>(fields: { readonly [K in keyof T]: Shape<T[K]> }): Sha
 
 export const nothing = object({})
 
+/** @throws invalid-argument `bad-plugin-json` if the text is malformed */
 export function parseJson<T>(json: string, shape: Shape<T>, path: string): T {
   let value: unknown
   try {

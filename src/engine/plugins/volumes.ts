@@ -2,7 +2,7 @@
 import { failedPrecondition, hasCode, ignoreFailedRequest, messageOf, notFound } from '../../shared/base/errors.ts'
 import type { ExternalVolume, VolumePlugins } from '../../runtime/volume/contract.ts'
 import { callPlugin, type Call } from './call.ts'
-import type { ActivePlugin, PluginDirectory } from './directory.ts'
+import type { ActivePlugin, PluginCatalog } from './catalog.ts'
 import { list, nothing, object, shownObject, text, type Shape } from './shape.ts'
 
 /** Attaching a cloud disk takes a while. Docker has the same limit. */
@@ -11,17 +11,17 @@ const CHANGE_TIMEOUT_MS = 120_000
 const QUERY_TIMEOUT_MS = 10_000
 const VOLUME = object({ Name: text, Status: shownObject })
 
-export function volumePlugins(directory: PluginDirectory): VolumePlugins {
-  const find = (driver: string): Promise<ActivePlugin> => directory.find('volumedriver', driver)
+export function volumePlugins(catalog: PluginCatalog): VolumePlugins {
+  const find = (driver: string): Promise<ActivePlugin> => catalog.find('volumedriver', driver)
   const change = <T>(driver: string, method: string, body: object, reply: Shape<T>): Promise<T> =>
-    directory.call('volumedriver', driver, {
+    catalog.call('volumedriver', driver, {
       method: `VolumeDriver.${method}`,
       body,
       reply,
       timeoutMs: CHANGE_TIMEOUT_MS,
     })
   return {
-    drivers: () => directory.scan().then(() => directory.names('volumedriver')),
+    drivers: () => catalog.scan().then(() => catalog.names('volumedriver')),
     resolve: (driver) =>
       find(driver).then(
         ({ name }) => name,
@@ -32,7 +32,7 @@ export function volumePlugins(directory: PluginDirectory): VolumePlugins {
     list: async (driver) => await listVolumes(await find(driver)),
     get: async (driver, name) => await getVolume(await find(driver), name),
     async provide(driver, name, options) {
-      const existing = await directory.withRetries(async () => await getVolume(await find(driver), name))
+      const existing = await catalog.withRetries(async () => await getVolume(await find(driver), name))
       if (existing) return existing
       await change(driver, 'Create', { Name: name, Opts: options }, nothing)
       return { name, driver, scope: await fetchScope(await find(driver)), status: {} }
@@ -79,6 +79,6 @@ async function getVolume(plugin: ActivePlugin, name: string): Promise<ExternalVo
 /** Plugins need not implement this call. */
 async function fetchScope(plugin: ActivePlugin): Promise<ExternalVolume['scope']> {
   const reply = object({ Capabilities: object({ Scope: text }) })
-  const answer = await query(plugin, { method: 'VolumeDriver.Capabilities', reply }).catch(ignoreFailedRequest)
-  return answer?.Capabilities.Scope.toLowerCase() === 'global' ? 'global' : 'local'
+  const response = await query(plugin, { method: 'VolumeDriver.Capabilities', reply }).catch(ignoreFailedRequest)
+  return response?.Capabilities.Scope.toLowerCase() === 'global' ? 'global' : 'local'
 }

@@ -6,8 +6,8 @@ import { statusOf } from './inspect.ts'
 
 const ACTIVE = ['running', 'restarting', 'paused']
 
-export function listImageUsers({ directory }: EngineContext, imageId: string): readonly ImageUser[] {
-  return directory.usersOf(imageId).map(({ id, container }) => ({
+export function listImageUsers({ containerIndex }: EngineContext, imageId: string): readonly ImageUser[] {
+  return containerIndex.usersOf(imageId).map(({ id, container }) => ({
     containerId: id,
     running: container !== undefined && ACTIVE.includes(statusOf(container)),
     references: container === undefined ? [] : imageReferences(container.facts),
@@ -15,16 +15,16 @@ export function listImageUsers({ directory }: EngineContext, imageId: string): r
 }
 
 /** Returns the exited containers of tasks, in the order in which they have ended. */
-export function listEndedTasks({ directory }: EngineContext): readonly { id: string; finishedMs: number }[] {
-  return directory
+export function listEndedTasks({ containerIndex }: EngineContext): readonly { id: string; finishedMs: number }[] {
+  return containerIndex
     .all()
     .filter(({ facts, progress, removing }) => facts.task !== undefined && progress.status === 'exited' && !removing)
     .map(({ id, progress }) => ({ id, finishedMs: Number(BigInt(progress.finishedNs || '0') / 1_000_000n) }))
     .sort((left, right) => left.finishedMs - right.finishedMs)
 }
 
-export function countByState({ directory }: EngineContext): { running: number; paused: number; stopped: number } {
-  const statuses = directory.all().map(statusOf)
+export function countByState({ containerIndex }: EngineContext): { running: number; paused: number; stopped: number } {
+  const statuses = containerIndex.all().map(statusOf)
   const active = statuses.filter((status) => ACTIVE.includes(status))
   const paused = active.filter((status) => status === 'paused').length
   return { running: active.length - paused, paused, stopped: statuses.length - active.length }

@@ -21,11 +21,11 @@ const CONTAINERS_PER_TURN = 20
 
 /** Measures the running containers. The memory watch gets the same readings. */
 export async function readUsage(context: EngineContext, memory: MemoryWatch): Promise<ContainerUsage> {
-  const { cgroups, directory, options } = context
+  const { cgroups, containerIndex, options } = context
   const containers = new Map<string, ResourceCounters>()
   let hostBytes = machineMemory(cgroups) - freeMemory(cgroups)
   let plainBytes = 0
-  const running = directory.all().filter((container) => container.running)
+  const running = containerIndex.all().filter((container) => container.running)
   for (const [index, container] of running.entries()) {
     if (index % CONTAINERS_PER_TURN === CONTAINERS_PER_TURN - 1) await setImmediate()
     const { task, temporary } = container.facts

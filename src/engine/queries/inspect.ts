@@ -52,7 +52,8 @@ function toState(container: Container): ContainerState {
 }
 
 function mountPoints(container: Container): readonly MountPoint[] {
-  // Docker shows these only in HostConfig.Tmpfs. A client that recreates the container would otherwise mount them twice.
+  // Docker shows these only in HostConfig.Tmpfs. A client that recreates the container would otherwise mount them
+  // twice.
   const tmpfs = Object.keys(container.facts.hostConfig.Tmpfs ?? {}).map(cleanDestination)
   const shown = container.mounts.filter(({ destination }) => !tmpfs.includes(destination))
   return shown.map((mount): MountPoint => ({
@@ -111,7 +112,7 @@ export function inspectContainer(
     ExecIDs: execIds.length > 0 ? execIds : null,
     HostConfig: {
       ...facts.hostConfig,
-      Links: inspectedLinks(container, context.directory),
+      Links: inspectedLinks(container, context.containerIndex),
       MaskedPaths: facts.hostConfig.MaskedPaths ?? (privileged ? null : DEFAULT_MASKED_PATHS),
       ReadonlyPaths: facts.hostConfig.ReadonlyPaths ?? (privileged ? null : DEFAULT_READONLY_PATHS),
     },

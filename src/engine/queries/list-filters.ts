@@ -85,12 +85,12 @@ function testFor(context: EngineContext, key: string, values: readonly string[])
     case 'before':
       return (container) =>
         values.every(
-          (value) => BigInt(container.facts.createdNs) < BigInt(context.directory.get(value).facts.createdNs),
+          (value) => BigInt(container.facts.createdNs) < BigInt(context.containerIndex.get(value).facts.createdNs),
         )
     case 'since':
       return (container) =>
         values.every(
-          (value) => BigInt(container.facts.createdNs) > BigInt(context.directory.get(value).facts.createdNs),
+          (value) => BigInt(container.facts.createdNs) > BigInt(context.containerIndex.get(value).facts.createdNs),
         )
     case 'publish':
       return any((container, value) =>
@@ -122,10 +122,10 @@ function integer(key: string, value: string): number {
   return Number(value)
 }
 
-function matchesPort(port: number, protocol: string, wanted: string): boolean {
-  const [range = '', wantedProtocol = 'tcp'] = wanted.split('/')
+function matchesPort(port: number, protocol: string, filter: string): boolean {
+  const [range = '', filterProtocol = 'tcp'] = filter.split('/')
   const [start, end = start] = range.split('-').map(Number)
-  return wantedProtocol === protocol && start !== undefined && end !== undefined && port >= start && port <= end
+  return filterProtocol === protocol && start !== undefined && end !== undefined && port >= start && port <= end
 }
 
 function imageIdOf(context: EngineContext, reference: string): string {

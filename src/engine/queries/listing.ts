@@ -34,12 +34,12 @@ export class Listing {
     const limited = options.limit !== undefined && options.limit > 0
     const anyState =
       options.all || limited || ['status', 'exited', 'before', 'since'].some((key) => options.filters.has(key))
-    const found = newestFirst(this.#context.directory.all()).filter(
+    const found = newestFirst(this.#context.containerIndex.all()).filter(
       (container) => (anyState || container.running || statusOf(container) === 'restarting') && test(container),
     )
     const shown = limited ? found.slice(0, options.limit) : found
     const summaries = await Promise.all(shown.map((container) => this.#summary(container, options.size)))
-    const links = linkNames(this.#context.directory)
+    const links = linkNames(this.#context.containerIndex)
     return summaries
       .filter((summary) => summary !== undefined)
       .map((summary) => ({ ...summary, Names: [...summary.Names, ...(links.get(summary.Id) ?? [])] }))
@@ -55,7 +55,7 @@ export class Listing {
       return summarise(this.#context, container, await this.sizeOf(container))
     } catch (error) {
       if (!container.removing) throw error
-      return this.#context.directory.find(container.id) === undefined
+      return this.#context.containerIndex.find(container.id) === undefined
         ? undefined
         : summarise(this.#context, container, undefined)
     }
@@ -83,7 +83,7 @@ export async function prune(
   const test = pruneTest(context, filters)
   const deleted: string[] = []
   let spaceReclaimed = 0
-  for (const container of context.directory.all()) {
+  for (const container of context.containerIndex.all()) {
     if (container.removing || !['created', 'exited', 'dead'].includes(statusOf(container)) || !test(container)) continue
     // The task has been prepared, and waits for its start. The agent removes the container if that never comes.
     if (statusOf(container) === 'created' && 'com.docker.swarm.task.id' in container.facts.config.Labels) continue

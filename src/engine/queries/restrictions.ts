@@ -43,15 +43,15 @@ export async function findRefusedDestination(
 export async function listBlockedTasks(context: EngineContext): Promise<readonly string[]> {
   return (await listRefusals(context))
     .filter(({ destination }) => destination === 'node-ports')
-    .flatMap(({ containerId }) => context.directory.find(containerId)?.facts.task?.taskId ?? [])
+    .flatMap(({ containerId }) => context.containerIndex.find(containerId)?.facts.task?.taskId ?? [])
 }
 
 /** Leaves out the attempts of earlier containers with the same address. */
-async function listRefusals({ options, directory }: EngineContext): Promise<readonly RefusedConnection[]> {
+async function listRefusals({ options, containerIndex }: EngineContext): Promise<readonly RefusedConnection[]> {
   const nowMs = options.clock.wallMs()
   try {
     return (await options.plane.refusedConnections()).filter(({ containerId, ageMs }) => {
-      const container = directory.find(containerId)
+      const container = containerIndex.find(containerId)
       return container !== undefined && nowMs - ageMs >= Number(container.facts.createdNs) / 1e6
     })
   } catch (error) {

@@ -1,6 +1,6 @@
 /**
- * The rules of the middleware `errors`. HAProxy cannot fetch a page for an answer that a rule has given. So a middleware
- * that refuses a request first offers its status to the error pages before it.
+ * The rules of the middleware `errors`. HAProxy cannot fetch a page for a response that a rule has generated. So a
+ * middleware that refuses a request first offers its status to the error pages before it.
  */
 import type { Middleware } from '../../shared/http-routes/index.ts'
 import { fingerprint, isSet, word } from './syntax.ts'
@@ -10,7 +10,7 @@ type ErrorPage = Extract<Middleware, { kind: 'errorPage' }>
 /** The status with which a middleware is about to refuse the request. The script reads it. */
 const REFUSAL = 'txn.refusal'
 
-/** Returns the rules that answer by `action` if the condition holds, unless an error page replaces that answer. */
+/** Returns the rules that respond by `action` if the condition holds, unless an error page replaces that response. */
 export function refuse(
   { pages }: { readonly pages: readonly string[] },
   status: number,
@@ -18,14 +18,14 @@ export function refuse(
   condition: string,
 ): readonly string[] {
   if (pages.length === 0) return [`http-request ${action} if ${condition}`]
-  return [`http-request set-var(${REFUSAL}) int(${status}) if ${condition}`, ...answerRefusal([...pages, action])]
+  return [`http-request set-var(${REFUSAL}) int(${status}) if ${condition}`, ...respondToRefusal([...pages, action])]
 }
 
 /** Returns the rules that try each action while a refusal is due. */
-export const answerRefusal = (actions: readonly string[]): readonly string[] =>
+export const respondToRefusal = (actions: readonly string[]): readonly string[] =>
   actions.map((action) => `http-request ${action} if ${isSet(REFUSAL)}`)
 
-/** Returns the action that answers with the page, if the status is one of the middleware's. */
+/** Returns the action that responds with the page, if the status is one of the middleware's. */
 export function pageAction({ statuses, service, path, rewrites }: ErrorPage, variable: string): string {
   const lists = [statuses, rewrites].map((ranges) => `,${ranges.map((range) => range.join('-')).join()}`)
   return `lua.error_page ${fingerprint(service)} ${word(path)} ${lists.join(' ')} ${variable}`

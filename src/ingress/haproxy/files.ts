@@ -1,13 +1,13 @@
 /**
  * Renders the files from which an HAProxy process starts. No I/O.
  *
- * HAProxy starts in the directory of its sockets, reads its files from the directory above, and then makes the directory of the
- * sockets its root. So all paths are relative, and the running process can open no file of the host.
+ * HAProxy starts in the directory of its sockets, reads its files from the directory above, and then makes the
+ * directory of the sockets its root. So all paths are relative, and the running process can open no file of the host.
  */
 import { CERTIFICATE_LIST } from './frontends.ts'
 import { listEntry, formatPem, formatServer, type Backend, type Layout } from './layout.ts'
 import { TABLE_FILE } from './matching.ts'
-import { PROXY_USER } from '../../shared/base/overlay-source.ts'
+import { PROXY_USER } from '../../shared/networks/overlay-source.ts'
 import { BUFFER_BYTES, script } from './script.ts'
 import { socketFile } from './syntax.ts'
 
@@ -22,7 +22,7 @@ gid ${PROXY_USER}
 stats timeout 24d
 # Another program on the same port must cause an error, and not get half of the clients.
 noreuseport
-# About 30,000 clients at once. Further clients wait in the kernel's queue.
+# About 30,000 clients at a time. Further clients wait in the kernel's queue.
 fd-hard-limit 65536
 # Ends the WebSockets and downloads that a replaced process still serves.
 hard-stop-after 6h
@@ -82,8 +82,8 @@ export function renderFiles(layout: Layout, adminSocket: string): ReadonlyMap<st
   ])
 }
 
-function backendSection(wanted: Omit<Backend, 'route'>): string {
-  const { backend, profile, servers } = wanted
-  const lines = servers.map((address) => `server ${address} ${formatServer(wanted, address)}`)
+function backendSection(desired: Omit<Backend, 'route'>): string {
+  const { backend, profile, servers } = desired
+  const lines = servers.map((address) => `server ${address} ${formatServer(desired, address)}`)
   return [`backend ${backend}`, ...profile.lines, ...lines].join('\n')
 }

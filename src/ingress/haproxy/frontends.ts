@@ -46,7 +46,7 @@ const CHECK_UPGRADE = [
 const IS_ORDINARY = `${IS_PLAIN_PATH} !{ req.hdr(upgrade) -m found }`
 
 const CHALLENGE = `path,concat(?),map_beg(${TABLE_FILE})`
-const ANSWER_CHALLENGE = [
+const SERVE_CHALLENGE = [
   `http-request return content-type text/plain lf-string %[${CHALLENGE}]`,
   `if { path -m beg ${CHALLENGE_PATH} } { ${CHALLENGE} -m found }`,
 ].join(' ')
@@ -63,7 +63,8 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
       ...bindPort(scheme, listeners),
       `bind unix@${socketFile(scheme)} mode 666 accept-proxy`,
       ...frontendRules(scheme, listeners, routes),
-      // A replaced process keeps its connections, but its routes and tasks no longer change. So it passes all requests on.
+      // A replaced process keeps its connections, but its routes and tasks no longer change. So it passes all requests
+      // on.
       ...successorBackend(scheme),
       ...tracer(scheme, matching[scheme]),
       `backend unrouted-${scheme}`,
@@ -111,7 +112,7 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Pl
     ...(scheme === 'http' ? redirectCertified(listeners) : []),
     ...(hasCapitals(routes) ? [] : [`http-request allow if ${IS_ORDINARY}`]),
     ...CHECK_UPGRADE,
-    ...(scheme === 'http' ? [ANSWER_CHALLENGE] : []),
+    ...(scheme === 'http' ? [SERVE_CHALLENGE] : []),
     `acl webhook path -m beg ${WEBHOOK_PATH}`,
     'http-request set-var(txn.route) str(webhooks) if webhook',
     `acl health path -m str ${HEALTH_PATH}`,
@@ -175,7 +176,9 @@ function redirectCertified({ redirectsToHttps, ports }: Listeners): readonly str
   ]
 }
 
-/** Returns a backend that passes requests to the newest process, with the address of their connection (PROXY protocol). */
+/**
+ * Returns a backend that passes requests to the newest process, with the address of their connection (PROXY protocol).
+ */
 function successorBackend(scheme: Scheme): readonly string[] {
   const socket = socketFile(scheme)
   return [
@@ -192,7 +195,7 @@ function successorBackend(scheme: Scheme): readonly string[] {
   ]
 }
 
-/** Returns a frontend that answers with the name of the request's backend, for `essaim http trace`. */
+/** Returns a frontend that responds with the name of the request's backend, for `essaim http trace`. */
 function tracer(scheme: Scheme, matching: readonly string[]): readonly string[] {
   return [
     `frontend trace-${scheme}`,

@@ -1,9 +1,9 @@
 /**
- * Keeps HAProxy in a wanted state. This directory is the only one that knows HAProxy.
+ * Keeps HAProxy in a desired state. This directory is the only one that knows HAProxy.
  *
- * `apply` changes the running process if it can (layout.ts), and otherwise replaces it (launcher.ts). No request is lost.
- * One bad service, one bad certificate or one busy port does not affect the others.
- * Calls of `apply`, `tidy` and `remove` must not overlap.
+ * `apply` changes the running process if it can (layout.ts), and otherwise replaces it (launcher.ts). No request is
+ * lost. One bad service, one bad certificate or one busy port does not affect the others. Calls of `apply`, `tidy` and
+ * `remove` must not overlap.
  */
 import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
@@ -20,7 +20,7 @@ import type { TrustedProxies } from './clients.ts'
 import { DASHBOARD_SOCKET, WEBHOOK_SOCKET } from './frontends.ts'
 import { Launcher, type MemoryDirectories } from './launcher.ts'
 import { listEntry, formatPem, planChange, planStart } from './layout.ts'
-import type { Backend, Wanted, WantedRoute } from './layout.ts'
+import type { Backend, DesiredProxy, DesiredRoute } from './layout.ts'
 import { isFree } from './ports.ts'
 import { HaproxyProcess, type ProcessListener, type RouteLoad, type ServerCounters } from './process.ts'
 import { toProfile } from './profile.ts'
@@ -33,7 +33,7 @@ export type { LoggedRequest, RouteLoad, ServerCounters } from './process.ts'
 export interface ProxyState {
   readonly listeners: HttpListeners
   readonly importedProxies: TrustedProxies['importedProxies']
-  readonly routes: readonly Omit<WantedRoute, 'profile'>[]
+  readonly routes: readonly Omit<DesiredRoute, 'profile'>[]
   readonly certificates: readonly HttpCertificate[]
   readonly challenges: readonly HttpChallenge[]
   /** Whether the health address fails. */
@@ -56,7 +56,9 @@ export interface Probe {
   readonly client: string
 }
 
-/** A start can fail for three reasons: the routes, a busy port, or an old process that hangs. Each attempt removes one. */
+/**
+ * A start can fail for three reasons: the routes, a busy port, or an old process that hangs. Each attempt removes one.
+ */
 const START_ATTEMPTS = 4
 const PROBE_TIMEOUT_MS = 5_000
 
@@ -135,7 +137,7 @@ export class Haproxy {
     this.#current = undefined
   }
 
-  /** Ends all processes, including those of an earlier essaimd. Their ports are free afterwards. */
+  /** Stops all processes, including those of an earlier essaimd. Their ports are free afterwards. */
   async remove(): Promise<void> {
     this.disconnect()
     this.busyPorts.clear()
@@ -179,7 +181,7 @@ export class Haproxy {
   async #change(state: ProxyState): Promise<boolean> {
     const process = this.#current
     if (process?.isConnected !== true || process === this.#retired) return false
-    const next = planChange(process.layout, this.#wanted(state))
+    const next = planChange(process.layout, this.#desired(state))
     if (next === undefined) return false
     await process.change(next)
     // Requests may now wait in a backend that has lost its route. Only a replaced process passes them on.
@@ -189,8 +191,8 @@ export class Haproxy {
   async #replace(state: ProxyState): Promise<void> {
     const { clock, logger, listener } = this.#components
     for (let attempt = 1; ; attempt += 1) {
-      const wanted = this.#wanted(state)
-      const layout = planStart(wanted)
+      const desired = this.#desired(state)
+      const layout = planStart(desired)
       const launch = await this.#launcher.start(layout)
       if ('adminSocket' in launch) {
         // Until the previous process has handled the launcher's signal, it gives new clients its old routes.
@@ -202,21 +204,21 @@ export class Haproxy {
         return
       }
       if (attempt === START_ATTEMPTS) throw unavailable('proxy-start', `HAProxy does not start: ${launch.error}`)
-      await this.#removeObstacles(wanted)
+      await this.#removeObstacles(desired)
     }
   }
 
   /** Finds out why a start has failed. HAProxy's error text cannot tell, because it quotes labels. */
-  async #removeObstacles(wanted: Wanted): Promise<void> {
+  async #removeObstacles(desired: DesiredProxy): Promise<void> {
     await this.#launcher.endIfSilent()
-    for (const port of Object.values(wanted.listeners.ports))
+    for (const port of Object.values(desired.listeners.ports))
       if (port !== 0 && (await this.#launcher.isTakenByOthers(port))) this.busyPorts.add(port)
-    await this.#quarantine.search(wanted.routes, (routes) =>
-      this.#launcher.check(planStart({ ...wanted, routes, certificates: new Map() })),
+    await this.#quarantine.search(desired.routes, (routes) =>
+      this.#launcher.check(planStart({ ...desired, routes, certificates: new Map() })),
     )
   }
 
-  #wanted({ listeners, importedProxies, routes, certificates, challenges, isLeaving }: ProxyState): Wanted {
+  #desired({ listeners, importedProxies, routes, certificates, challenges, isLeaving }: ProxyState): DesiredProxy {
     const { httpPort, httpsPort, trustedProxies, onlyImported, redirectsToHttps, dashboardDomain } = listeners
     for (const port of this.busyPorts) if (port !== httpPort && port !== httpsPort) this.busyPorts.delete(port)
     const usable = (port: number): number => (this.busyPorts.has(port) ? 0 : port)

@@ -1,9 +1,9 @@
 /**
- * Starts and ends the HAProxy processes of a node.
+ * Starts and stops the HAProxy processes of a node.
  *
- * They outlive essaimd, as containers do. Their pid files are the only record, so essaimd finds them again after a crash
- * at any moment. A new process takes over the listening sockets of the old one, so that no connection is
- * refused or lost. Source: HAProxy 2.6 management guide, section 4.
+ * They outlive essaimd, as containers do. Their pid files are the only record, so essaimd finds them again after a
+ * crash at any moment. A new process takes over the listening sockets of the old one, so that no connection is refused
+ * or lost. Source: HAProxy 2.6 management guide, section 4.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -37,7 +37,9 @@ interface Found {
   readonly identity: ProcessIdentity
 }
 
-/** Builds before feature level 6 also ran processes without ports, with `.interim-pid`. They are replaced like others. */
+/**
+ * Builds before feature level 6 also ran processes without ports, with `.interim-pid`. They are replaced like others.
+ */
 const PID_FILE = /^(.+)\.(?:interim-)?pid$/
 /** Replaced processes keep their open connections. Beyond this number, the oldest one is ended. */
 const REPLACED_LIMIT = 16
@@ -88,12 +90,16 @@ export class Launcher {
     return { adminSocket: this.path(`${name}.sock`) }
   }
 
-  /** Lets HAProxy check the configuration. Returns its message if it refuses it. */
+  /**
+   * Lets HAProxy check the configuration. Returns its message if it refuses it.
+   *
+   * @throws failed-precondition `haproxy-missing` if HAProxy is not installed
+   */
   check(layout: Layout): Promise<string | undefined> {
     return this.#run(layout, 'check', ['-c'])
   }
 
-  /** Kills the process that has the ports if it does not answer. It could not hand over its sockets. */
+  /** Kills the process that has the ports if it does not respond. It could not hand over its sockets. */
   async endIfSilent(): Promise<void> {
     const process = this.#accepting(this.#running())
     if (process === undefined) return
@@ -112,7 +118,7 @@ export class Launcher {
     return process === undefined || !(await listensOn(process.identity.pid, port))
   }
 
-  /** Ends all processes with their connections, and removes their files. */
+  /** Stops all processes with their connections, and removes their files. */
   async removeAll(): Promise<void> {
     if (!pathExists(this.#directory)) return
     await this.#kill(this.#running())
@@ -215,7 +221,7 @@ async function runHaproxy(args: readonly string[], cwd: string, clock: Clock): P
   return /^\[ALERT].*? : (.*)/m.exec(errors)?.[1] ?? 'it has ended without a message'
 }
 
-/** Returns '' if the process has ended. */
+/** Returns '' if the process has exited. */
 function readCommandLine(pid: number): string {
   return unlessErrno(['ENOENT', 'ESRCH'], () => readFileSync(`/proc/${pid}/cmdline`, 'utf8')) ?? ''
 }

@@ -1,20 +1,20 @@
 /**
  * Plans the state of an HAProxy process, and the commands that lead from one state to the next. No I/O.
  *
- * A new process costs time and memory, so most changes use HAProxy's runtime API: tasks, certificates, and entries of the
- * route table. That API cannot add backends, so each process starts with spare ones. A backend serves only one route in
- * its life, so another route never gets its counters or its waiting requests.
- * The API cannot add rules either, so a route with new rules needs a new process.
+ * A new process costs time and memory, so most changes use HAProxy's runtime API: tasks, certificates, and entries of
+ * the route table. That API cannot add backends, so each process starts with spare ones. A backend serves only one
+ * route in its life, so another route never gets its counters or its waiting requests. The API cannot add rules either,
+ * so a route with new rules needs a new process.
  */
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
-import { OVERLAY_SOURCE } from '../../shared/base/overlay-source.ts'
+import { OVERLAY_SOURCE } from '../../shared/networks/overlay-source.ts'
 import type { Route } from '../../shared/http-routes/index.ts'
 import { CERTIFICATE_LIST, CERTIFIED, CHALLENGE_PATH, frontendSections, type Listeners } from './frontends.ts'
 import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
 import { PLAIN_PROFILE, type Profile } from './profile.ts'
 import { GAP } from './script.ts'
 
-export interface WantedRoute {
+export interface DesiredRoute {
   readonly route: Route
   readonly profile: Profile
   /** `address:port` of the tasks that may get requests. These are also the names of HAProxy's servers. */
@@ -27,25 +27,25 @@ export interface WantedRoute {
 
 /** Returns the arguments of `server` and `add server` that follow the name. */
 export function formatServer(
-  { profile, onOverlays }: Pick<WantedRoute, 'profile' | 'onOverlays'>,
+  { profile, onOverlays }: Pick<DesiredRoute, 'profile' | 'onOverlays'>,
   address: string,
 ): string {
   return `${address} ${profile.serverOptions}${onOverlays?.has(address) === true ? ` source ${OVERLAY_SOURCE}` : ''}`
 }
 
-export interface Wanted {
+export interface DesiredProxy {
   readonly listeners: Listeners
-  readonly routes: readonly WantedRoute[]
+  readonly routes: readonly DesiredRoute[]
   /** The keys are file names. A name changes with the file's content. */
   readonly certificates: ReadonlyMap<string, HttpCertificate>
   readonly challenges: readonly HttpChallenge[]
 }
 
-export interface Backend extends WantedRoute {
+export interface Backend extends DesiredRoute {
   readonly backend: string
 }
 
-export interface Layout extends Pick<Wanted, 'listeners' | 'certificates'> {
+export interface Layout extends Pick<DesiredProxy, 'listeners' | 'certificates'> {
   readonly frontends: string
   /** The backends that serve a route, by name. */
   readonly backends: ReadonlyMap<string, Backend>
@@ -63,24 +63,24 @@ export interface Command {
 const PLAIN_SPARES = 32
 
 /** Plans a new process. */
-export function planStart(wanted: Wanted): Layout {
-  const backends = wanted.routes.map((route, index) => ({ ...route, backend: `b${index}` }))
+export function planStart(desired: DesiredProxy): Layout {
+  const backends = desired.routes.map((route, index) => ({ ...route, backend: `b${index}` }))
   const groups = Map.groupBy(backends, ({ profile }) => profile.key).values()
   const profiles = [
     ...Array.from({ length: PLAIN_SPARES }, () => PLAIN_PROFILE),
     ...groups.flatMap((group) => group.slice(0, Math.round(group.length / 4)).map(({ profile }) => profile)),
   ]
   const spares = profiles.map((profile, index) => ({ profile, backend: `b${backends.length + index}` }))
-  const frontends = frontendSections(wanted.listeners, backends).join('\n')
-  return toLayout(wanted, backends, { frontends, spares })
+  const frontends = frontendSections(desired.listeners, backends).join('\n')
+  return toLayout(desired, backends, { frontends, spares })
 }
 
 /** Plans a change of the running process. Returns undefined if the change needs a new process. */
-export function planChange(current: Layout, wanted: Wanted): Layout | undefined {
-  if (JSON.stringify(wanted.listeners) !== JSON.stringify(current.listeners)) return undefined
+export function planChange(current: Layout, desired: DesiredProxy): Layout | undefined {
+  if (JSON.stringify(desired.listeners) !== JSON.stringify(current.listeners)) return undefined
   const earlier = new Map(current.backends.values().map((backend) => [backend.route.id, backend]))
   const spares = [...current.spares]
-  const choose = ({ route, profile }: WantedRoute): string | undefined => {
+  const choose = ({ route, profile }: DesiredRoute): string | undefined => {
     const before = earlier.get(route.id)
     const conditions = conditionsKey(route)
     if (before?.profile.key === profile.key && conditionsKey(before.route) === conditions) {
@@ -91,18 +91,18 @@ export function planChange(current: Layout, wanted: Wanted): Layout | undefined 
     return at < 0 ? undefined : spares.splice(at, 1)[0]?.backend
   }
   const backends: Backend[] = []
-  for (const each of wanted.routes) {
+  for (const each of desired.routes) {
     const backend = choose(each)
     if (backend === undefined) return undefined
     backends.push({ ...each, backend })
   }
   // The conditions of a removed route would stay in the process.
   if (earlier.values().some(({ route }) => conditionsKey(route) !== '')) return undefined
-  return toLayout(wanted, backends, { frontends: current.frontends, spares })
+  return toLayout(desired, backends, { frontends: current.frontends, spares })
 }
 
 function toLayout(
-  { listeners, certificates, challenges }: Wanted,
+  { listeners, certificates, challenges }: DesiredProxy,
   backends: readonly Backend[],
   rest: Pick<Layout, 'frontends' | 'spares'>,
 ): Layout {
@@ -126,8 +126,8 @@ function toLayout(
 }
 
 /**
- * Returns the commands for a change, in groups that are sent together. New servers and certificates are added before the
- * table leads requests to them. Old servers are disabled last.
+ * Returns the commands for a change, in groups that are sent together. New servers and certificates are added before
+ * the table leads requests to them. Old servers are disabled last.
  */
 export function commandsFor(before: Layout, after: Layout): readonly (readonly Command[])[] {
   return [
@@ -186,8 +186,8 @@ function addServer({ id, settings, backend, profile }: Server): readonly Command
 }
 
 /**
- * Returns the commands that change the route table. Longer paths are added first and removed last. Otherwise, between two
- * commands, a request for `/admin` could reach a route for `/` that asks for no password.
+ * Returns the commands that change the route table. Longer paths are added first and removed last. Otherwise, between
+ * two commands, a request for `/admin` could reach a route for `/` that asks for no password.
  */
 function tableCommands(before: Layout['table'], after: Layout['table']): readonly Command[] {
   if (before === after) return []

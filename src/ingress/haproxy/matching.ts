@@ -2,15 +2,15 @@
  * Decides how HAProxy finds the route of a request.
  *
  * Almost every rule is a host with an optional path. These rules are entries of one table, in which HAProxy finds the
- * longest prefix of `<scheme>:<host>:<path>?`. The lookup does not get slower with more routes, and the table can change
- * while HAProxy runs:
+ * longest prefix of `<scheme>:<host>:<path>?`. The lookup does not get slower with more routes, and the table can
+ * change while HAProxy runs:
  *
  *     https:example.org:             b0:19       Host(`example.org`)
  *     https:example.org:/shop        b1:42       Host(`example.org`) && PathPrefix(`/shop`)
  *     https:example.org:/robots.txt? b2:42       Host(`example.org`) && Path(`/robots.txt`)
  *
- * The path is the decoded one (readings.ts). The value is the backend and the route's priority. All other rules become conditions in the configuration. They
- * replace the result of the table if their priority is higher.
+ * The path is the decoded one (readings.ts). The value is the backend and the route's priority. All other rules become
+ * conditions in the configuration. They replace the result of the table if their priority is higher.
  */
 import { isExactHost, isGuarded, isPlainTerm, mayRedirect, PRIORITY_LIMIT } from '../../shared/http-routes/index.ts'
 import type { Condition, Route, Router, Scheme, Term } from '../../shared/http-routes/index.ts'

@@ -1,7 +1,7 @@
 /** Translates middlewares to the rules of an HAProxy backend. */
 import { escapePattern, isLimit, type Headers, type LimitKey, type Middleware } from '../../shared/http-routes/index.ts'
 import { findClient } from './clients.ts'
-import { answerRefusal, errorPage, pageAction, refuse } from './error-pages.ts'
+import { respondToRefusal, errorPage, pageAction, refuse } from './error-pages.ts'
 import { ROUTED_HOST } from './matching.ts'
 import { NORMAL_PATH, NORMALISE, REFUSE_DOT_DOT } from './readings.ts'
 import { BUFFER_BYTES } from './script.ts'
@@ -39,7 +39,7 @@ interface Place {
   readonly variable: string
   /** The number of its counter, if it is a limit. */
   readonly counter: number
-  /** The actions of the earlier `errors` middlewares, which see its answers. */
+  /** The actions of the earlier `errors` middlewares, which see its responses. */
   readonly pages: readonly string[]
 }
 
@@ -101,7 +101,7 @@ function setHeaders(phase: string, headers: Headers): readonly string[] {
 }
 
 function hsts({ value, always, tlsHeaders }: Of<'hsts'>, isTls: string): Rules {
-  const signs = tlsHeaders.map(([name, wanted]) => matches(`req.fhdr(${name})`, 'str', wanted))
+  const signs = tlsHeaders.map(([name, expected]) => matches(`req.fhdr(${name})`, 'str', expected))
   return {
     request: [always ? 'TRUE' : matches(SCHEME, 'str', 'https'), ...signs].map(
       (condition) => `http-request set-var(${isTls}) bool(1) if ${condition}`,
@@ -182,7 +182,7 @@ function forwardAuth(login: Of<'forwardAuth'>, { variable, pages }: Place): Rule
   return {
     request: [
       `http-request lua.forward_auth ${words.join(' ')}`,
-      ...answerRefusal([...pages, 'lua.send_refusal']),
+      ...respondToRefusal([...pages, 'lua.send_refusal']),
       // HAProxy continues with the next rule if a script fails.
       ...refuse({ pages }, 503, 'deny deny_status 503', `!${isSet(variable)}`),
       ...withoutLookalikes(responseHeaders),
@@ -258,8 +258,8 @@ function allowHosts({ hosts }: Of<'allowHosts'>, acl: string, place: Place): Rul
 const BUFFERED_BYTES = BUFFER_BYTES - 8_192
 
 /**
- * HAProxy cannot count a body while it passes. So a body without `Content-Length` must fit into the buffer. (A filter in
- * Lua could count it, but cannot abort the request.)
+ * HAProxy cannot count a body while it passes. So a body without `Content-Length` must fit into the buffer. (A filter
+ * in Lua could count it, but cannot abort the request.)
  */
 function bodyLimit({ requestBytes, responseBytes }: Of<'bodyLimit'>, place: Place): Rules {
   const hasNoLength = '!{ req.hdr(content-length) -m found }'

@@ -15,7 +15,7 @@ export function isFree(port: number): Promise<boolean> {
 export async function listensOn(pid: number, port: number): Promise<boolean> {
   const listeners = (await listTcpListeners(process.pid)).filter((each) => each.port === port)
   const sockets = listeners.map(({ inode }) => `socket:[${inode}]`)
-  // The process may end, or close a file, at any moment.
+  // The process may exit, or close a file, at any moment.
   for (const fd of (await readdir(`/proc/${pid}/fd`).catch(ignoreErrno('ENOENT', 'ESRCH', 'EACCES'))) ?? [])
     if (
       sockets.includes((await readlink(`/proc/${pid}/fd/${fd}`).catch(ignoreErrno('ENOENT', 'ESRCH', 'EACCES'))) ?? '')

@@ -14,7 +14,7 @@ export interface LoggedRequest {
   /** How many requests this entry represents. It is above 1 if the route's requests are sampled. */
   readonly weight: number
   readonly status: number
-  /** How long the task took until the headers of its response. -1 if no task answered. */
+  /** How long the task took until the headers of its response. -1 if no task responded. */
   readonly latencyMs: number
   /** How long the proxy held it before that: in a planned gap, or while its service woke up. */
   readonly heldMs: number
@@ -34,7 +34,7 @@ export interface ProcessListener {
   waiting(): void
   /** Somebody has called the node's health address. */
   healthChecked(): void
-  /** The process has ended, or does not answer. */
+  /** The process has exited, or does not respond. */
   lost(): void
 }
 
@@ -50,7 +50,7 @@ export interface ServerCounters {
   /** `address:port` of the task. */
   readonly server: string
   /** Responses that have begun since the server was added. */
-  readonly answered: number
+  readonly responses: number
   /** Requests whose response has not ended. */
   readonly open: number
   /** Open requests whose response has not begun. It is too low after clients have broken off responses. */
@@ -64,7 +64,10 @@ const FAILURE_COLUMNS = ['cli_abrt', 'econ', 'eresp', 'wretr', 'wredis']
 /** A line in the `log-format` of frontends.ts. */
 const LOG_LINE = /^(\S+) (\S+) (\S+) (-?\d+) (-?\d+) (-?\d+) (\d+) (\S+) (\S+) (\S+) (https?):([^:]*):([^?]*)/
 
-/** A process that was told to stop closes its listeners within milliseconds. If it does not, new routes do not wait for it. */
+/**
+ * A process that was told to stop closes its listeners within milliseconds. If it does not, new routes do not wait for
+ * it.
+ */
 const STOP_TIMEOUT_MS = 2_000
 const STOP_POLL_MS = 2
 
@@ -103,12 +106,18 @@ export class HaproxyProcess {
     return this.#api.isOpen
   }
 
-  /** Closes the connections to the process, which keeps running. A replaced process ends only after they are closed. */
+  /**
+   * Closes the connections to the process, which keeps running. A replaced process exits only after they are closed.
+   */
   disconnect(): void {
     this.#api.close()
   }
 
-  /** Applies the layout. A failure leaves the process in an unknown state: it is disconnected and must be replaced. */
+  /**
+   * Applies the layout. A failure leaves the process in an unknown state: it is disconnected and must be replaced.
+   *
+   * @throws internal `proxy-command` if HAProxy rejects a command
+   */
   async change(next: Layout): Promise<void> {
     const before = this.#layout
     this.#layout = next
@@ -160,7 +169,10 @@ export class HaproxyProcess {
     return new Set(down.map((row) => `${row('pxname')}/${row('svname')}`))
   }
 
-  /** Returns the load of the chosen routes. It is counted at the tasks, so requests that a middleware answers are no load. */
+  /**
+   * Returns the load of the chosen routes. It is counted at the tasks, so requests that a middleware responds to are no
+   * load.
+   */
   async load(isChosen: (route: Route) => boolean): Promise<readonly RouteLoad[]> {
     const chosen = new Map(this.#routes.entries().filter(([, route]) => isChosen(route)))
     const uncounted = this.#uncounted
@@ -197,15 +209,17 @@ export class HaproxyProcess {
     const ofTasks = rows.filter((row) => row('svname') !== HANDOVER_SERVER)
     return ofTasks.map((row) => {
       const sum = (columns: readonly string[]): number => columns.reduce((total, name) => total + Number(row(name)), 0)
-      const answered = sum(RESPONSE_COLUMNS)
+      const responses = sum(RESPONSE_COLUMNS)
       const failed = sum(FAILURE_COLUMNS) + Math.ceil(withoutColumn.get(`${row('pxname')}/${row('svname')}`) ?? 0)
       // HAProxy has no such counter: `scur` includes the WebSockets and downloads.
-      const waiting = Math.min(Number(row('scur')), Number(row('stot')) - answered - failed)
-      return { server: row('svname'), answered, open: Number(row('scur')), waiting: Math.max(0, waiting) }
+      const waiting = Math.min(Number(row('scur')), Number(row('stot')) - responses - failed)
+      return { server: row('svname'), responses, open: Number(row('scur')), waiting: Math.max(0, waiting) }
     })
   }
 
-  /** Debian 12's HAProxy 2.6 has the requests that the script ends in no column of `show stat`. 2.8 and 3.0 count them. */
+  /**
+   * Debian 12's HAProxy 2.6 has the requests that the script ends in no column of `show stat`. 2.8 and 3.0 count them.
+   */
   async #failuresWithoutColumn(): Promise<ReadonlyMap<string, number>> {
     if (this.#endedByScript.size === 0) return this.#endedByScript
     const isOld = /^Version: 2\.[0-6]\./m.test(await this.#api.ask('show info'))

@@ -31,7 +31,7 @@ const SAMPLING = [
 export const SAFE_METHODS = ['GET', 'HEAD', 'OPTIONS']
 
 /**
- * If a task closes the connection without an answer, HAProxy may do the same to the client, or refuse its stream. The
+ * If a task closes the connection without a response, HAProxy may do the same to the client, or refuse its stream. The
  * client then sends the request again. That is right only for safe methods (RFC 9110, section 9.2), so others get 502.
  */
 const NO_REPETITION = [
@@ -42,7 +42,10 @@ const NO_REPETITION = [
 
 export const HANDOVER_SERVER = 'successor'
 
-/** For each route and node. Further requests are not held, so that one site cannot take the proxy's connections and memory. */
+/**
+ * For each route and node. Further requests are not held, so that one site cannot take the proxy's connections and
+ * memory.
+ */
 const MAX_HELD_REQUESTS = 1_000
 
 const WAIT_FOR_WAKING = 'http-request lua.wait_for_task if { nbsrv eq 0 }'
@@ -50,8 +53,8 @@ const IS_IN_GAP = `{ be_name,concat(${GAP}),map_beg(${TABLE_FILE}) -m found }`
 const WAIT_IN_GAP = `http-request lua.wait_in_gap if ${IS_IN_GAP} { be_conn le ${MAX_HELD_REQUESTS} }`
 
 /**
- * Requests wait for a task after the middlewares, so that only accepted requests wake a service. If the process is replaced
- * meanwhile, they go to the same route in its successor, and skip the middlewares there.
+ * Requests wait for a task after the middlewares, so that only accepted requests wake a service. If the process is
+ * replaced meanwhile, they go to the same route in its successor, and skip the middlewares there.
  */
 function waitingRules({ wakes = false, hasMiddlewares = false, isH2c = false }) {
   const isResumed = '{ fe_name -m str internal }'
@@ -80,8 +83,9 @@ const hasRegularGaps = ({ targets }: Route): boolean => targets.some(({ hasGaps 
 const POOL = 'pool-max-conn -1 pool-purge-delay 1s'
 
 /**
- * The requests of a gap leave many idle connections to a task that is busy. gunicorn closes those after two seconds, also
- * if the next request has just arrived. So routes with a gap in each update open a connection for each request, as nginx does.
+ * The requests of a gap leave many idle connections to a task that is busy. gunicorn closes those after two seconds,
+ * also if the next request has just arrived. So routes with a gap in each update open a connection for each request, as
+ * nginx does.
  */
 function reuseOptions(route: Route): readonly string[] {
   const holdsInGaps = hasRegularGaps(route) && !scalesToZero(route)
@@ -184,8 +188,9 @@ function balancerLines(balancer: Balancer): readonly string[] {
       `http-check send meth ${method} uri ${word(path)} ver HTTP/1.1 hdr host ${host}`,
       `http-check expect status ${status ?? '200-399'}`,
       `timeout check ${timeoutMs}`,
-      // If the connection is not established at once, HAProxy 2.6 applies `timeout check` up to 3 s late, and accepts an
-      // answer in between. A late answer leaves this variable empty, and an empty header name fails the check.
+      // If the connection is not established immediately, HAProxy 2.6 applies `timeout check` up to 3 s late, and
+      // accepts a response in between. A late response leaves this variable empty, and an empty header name fails the
+      // check.
       `http-check set-var(check.name) ${word(`date(0,ms),sub(check.start),div(${timeoutMs}),regsub("^[^0].*",)`)}`,
       'http-check expect ! hdr name-lf %[var(check.name)]',
     )
@@ -195,7 +200,7 @@ function balancerLines(balancer: Balancer): readonly string[] {
 
 /**
  * Returns the options for a server's health check. `waits` is true for a service that scales to zero. Its new task runs
- * before the application listens, while requests wait. So it is checked every 20 ms until it answers.
+ * before the application listens, while requests wait. So it is checked every 20 ms until it responds.
  */
 function checkOptions(balancer: Balancer | undefined, waits: boolean): readonly string[] {
   const check = balancer?.healthCheck

@@ -5,19 +5,19 @@
  * of HAProxy.
  */
 import { isPlainTerm } from '../../shared/http-routes/index.ts'
-import type { WantedRoute } from './layout.ts'
+import type { DesiredRoute } from './layout.ts'
 import { conditionsKey } from './matching.ts'
 import { PLAIN_PROFILE } from './profile.ts'
 import { fingerprint } from './syntax.ts'
 
 /** Returns HAProxy's message if it refuses a configuration with these routes. */
-type Check = (routes: readonly WantedRoute[]) => Promise<string | undefined>
+type Check = (routes: readonly DesiredRoute[]) => Promise<string | undefined>
 
 /** The routes of one service or container. */
-type Group = readonly WantedRoute[]
+type Group = readonly DesiredRoute[]
 
-const toGroups = (routes: readonly WantedRoute[]): Group[] => [...Map.groupBy(routes, sourceId).values()]
-const sourceId = ({ route }: WantedRoute): string => route.source.id
+const toGroups = (routes: readonly DesiredRoute[]): Group[] => [...Map.groupBy(routes, sourceId).values()]
+const sourceId = ({ route }: DesiredRoute): string => route.source.id
 
 /** Changes with everything that the routes put into the configuration. */
 const toVersion = (group: Group): string =>
@@ -28,19 +28,19 @@ export class Quarantine {
   readonly #refused = new Map<string, { readonly version: string; readonly message: string }>()
 
   /** Returns the routes, with those of refused services closed. A service is released when its routes change. */
-  filter(routes: readonly WantedRoute[]): readonly WantedRoute[] {
+  filter(routes: readonly DesiredRoute[]): readonly DesiredRoute[] {
     if (this.#refused.size === 0) return routes
     const groups = Map.groupBy(routes, sourceId)
     for (const [id, { version }] of this.#refused)
       if (toVersion(groups.get(id) ?? []) !== version) this.#refused.delete(id)
-    return routes.map((wanted) => {
-      const refusal = this.#refused.get(sourceId(wanted))
-      return refusal === undefined ? wanted : close(wanted, refusal.message)
+    return routes.map((desired) => {
+      const refusal = this.#refused.get(sourceId(desired))
+      return refusal === undefined ? desired : close(desired, refusal.message)
     })
   }
 
   /** Finds the services that HAProxy refuses, by bisection. */
-  async search(routes: readonly WantedRoute[], check: Check): Promise<void> {
+  async search(routes: readonly DesiredRoute[], check: Check): Promise<void> {
     const bisect = async (groups: readonly Group[]): Promise<void> => {
       const message = await check(groups.flat())
       if (message === undefined) return
@@ -57,8 +57,11 @@ export class Quarantine {
   }
 }
 
-/** Makes a route answer 503. All routes of a service are closed together, so none gets the requests of a protected one. */
-function close({ route }: WantedRoute, message: string): WantedRoute {
+/**
+ * Makes a route respond with 503. All routes of a service are closed together, so none gets the requests of a protected
+ * one.
+ */
+function close({ route }: DesiredRoute, message: string): DesiredRoute {
   const terms = route.router.terms.filter(isPlainTerm)
   // A router without terms would count as an internal one.
   const router = terms.length > 0 ? { ...route.router, terms } : { ...route.router, schemes: [] }

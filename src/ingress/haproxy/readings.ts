@@ -2,9 +2,9 @@
  * The ways in which applications read a request.
  *
  * Path and query reach the application as the client has sent them, because signed URLs depend on that. Routers see a
- * decoded copy. Applications disagree about the rest: nginx merges slashes and decodes `%2F`, Tomcat drops `;x`, Express
- * ignores case and decodes nothing, and `new URL()` takes the start of `//x/admin` for a host. So an unusual request is matched once for each
- * reading (matching.ts), and refused if the routes differ.
+ * decoded copy. Applications disagree about the rest: nginx merges slashes and decodes `%2F`, Tomcat drops `;x`,
+ * Express ignores case and decodes nothing, and `new URL()` takes the start of `//x/admin` for a host. So an unusual
+ * request is matched once for each reading (matching.ts), and refused if the routes differ.
  *
  * No pattern here repeats a group: a long path would exhaust PCRE's stack, which HAProxy takes for "no match".
  */
@@ -44,7 +44,9 @@ export const loosen = (path: string): string =>
 
 const LOOSEN = LOOSENING.map(([pattern, replacement]) => `regsub("${pattern}",${replacement},gi)`).join()
 const DECODE = [...KEPT_ESCAPES.map((escape) => `regsub(${escape},%25${escape.slice(1)},gi)`), 'url_dec'].join()
-/** A path with escapes grows by up to two thirds while it is decoded. If it outgrew the buffer, it would stay undecoded. */
+/**
+ * A path with escapes grows by up to two thirds while it is decoded. If it outgrew the buffer, it would stay undecoded.
+ */
 const ESCAPED_PATH_LIMIT = BUFFER_BYTES / 2
 const PATH = `var(${DECODED.path})`
 
@@ -53,7 +55,9 @@ const IS_ORIGIN_FORM = '{ url -m beg / }'
 const IS_ASTERISK_FORM = 'METH_OPTIONS { url -m str * }'
 const IS_ABSOLUTE_FORM = `${matches('url', 'reg', `(?i)^https?://(?!/)${HOST}(/|$)`)} { req.fhdr(host) -m len gt 0 }`
 
-/** Rules for every request: they check its host and the form of its target (RFC 9112, section 3.2), and decode its path. */
+/**
+ * Rules for every request: they check its host and the form of its target (RFC 9112, section 3.2), and decode its path.
+ */
 export const READ_TARGET = [
   // For `private.example.org:@open.example.org`, routers would see the private host, and a login service the open one.
   `${REFUSE} if { req.fhdr(host) -m found } !${matches('req.fhdr(host)', 'reg', `^${HOST}$`)}`,
@@ -92,8 +96,8 @@ export const READ_LOOSELY = [
 ]
 
 /**
- * Rules for a middleware that matches paths. They set `NORMAL_PATH` to the current path without needless escapes, repeated
- * slashes and `/./`. Unlike the decoded path, it can be sent on.
+ * Rules for a middleware that matches paths. They set `NORMAL_PATH` to the current path without needless escapes,
+ * repeated slashes and `/./`. Unlike the decoded path, it can be sent on.
  */
 export const NORMALISE = [
   'http-request set-var(txn.normal) path',

@@ -8,7 +8,10 @@ import { SerialQueue, whenSettled } from '../../shared/base/lifecycle.ts'
 const REPLY_TIMEOUT_MS = 15_000
 /** HAProxy faces the internet, so a longer reply closes the connection. Statistics need 400 bytes per task. */
 const REPLY_LIMIT = 64 * 1024 * 1024
-/** Each reply has a header as long as four tasks. For more backends, one command asks for the tasks of the whole cluster. */
+/**
+ * Each reply has a header as long as four tasks. For more backends, one command asks for the tasks of the whole
+ * cluster.
+ */
 const MAX_SINGLE_BACKENDS = 20
 const PROMPT = '\n> '
 
@@ -84,7 +87,7 @@ export class RuntimeApi {
   }
 }
 
-const lost = (): Error => unavailable('proxy-lost', 'HAProxy has ended or does not answer')
+const lost = (): Error => unavailable('proxy-lost', 'HAProxy has exited or does not respond')
 
 /** Calls `onLine` for each line of the process's log, until the returned socket is destroyed. */
 export function followLog(path: string, onLine: (line: string) => void): Socket {

@@ -1,6 +1,7 @@
 /**
- * The actions that HAProxy's rules cannot express, in Lua: read a query, wait for a task, check a password, fetch an error
- * page, and ask a login service. Ordinary requests never run Lua. Source: https://www.arpalert.org/haproxy-api.html
+ * The actions that HAProxy's rules cannot express, in Lua: read a query, wait for a task, check a password, fetch an
+ * error page, and ask a login service. Ordinary requests never run Lua. Source:
+ * https://www.arpalert.org/haproxy-api.html
  */
 
 /** Size of HAProxy's buffers. It limits the headers of a request, an error page, and a certificate with its chain. */
@@ -210,7 +211,7 @@ end
 local HOP_HEADERS = set_of("connection,keep-alive,proxy-connection,te,trailer,transfer-encoding,upgrade,content-length")
 
 -- Sends a GET through an internal route. Headers are tables from a name in lower case to the list of its values.
--- Returns nil without an answer. The answer has no body if it is too large.
+-- Returns nil without a response. The response has no body if it is too large.
 local function fetch(route, path, headers, timeout_seconds)
   headers["essaim-route"] = { route }
   local lines = { ("GET %s HTTP/1.0"):format(path) }
@@ -228,17 +229,17 @@ local function fetch(route, path, headers, timeout_seconds)
   socket:close()
   local status, head, body = text:match("^HTTP/1.. (%d%d%d)(.-\r\n)\r\n(.*)$")
   if not status then return end
-  local answer = { status = tonumber(status), headers = {}, body = #text < RESPONSE_LIMIT_BYTES and body or nil }
+  local response = { status = tonumber(status), headers = {}, body = #text < RESPONSE_LIMIT_BYTES and body or nil }
   for name, value in head:gmatch("\n([^:]+): ([^\r]*)") do
     if not HOP_HEADERS[name] then
-      answer.headers[name] = answer.headers[name] or {}
-      table.insert(answer.headers[name], value)
+      response.headers[name] = response.headers[name] or {}
+      table.insert(response.headers[name], value)
     end
   end
-  return answer
+  return response
 end
 
-local function is_success(answer) return answer.status // 100 == 2 end
+local function is_success(response) return response.status // 100 == 2 end
 
 -- Finds the status in a list such as ",404-404,500-599". Returns the third number of that range, or "".
 local function find_range(list, status)
@@ -304,24 +305,24 @@ local function login_headers(txn, host, chosen, is_trusting)
   return headers
 end
 
--- Sets the variable if the login service allows the request. Otherwise keeps its answer for send_refusal.
+-- Sets the variable if the login service allows the request. Otherwise keeps its response for send_refusal.
 core.register_action("forward_auth", { "http-req" }, function(txn, route, host, path, asked, copied, cookies, variable, trust)
-  local answer = fetch(route, path, login_headers(txn, host, set_of(asked), trust == "true"), 30)
-  if not answer then return end
-  if not is_success(answer) then
-    local challenges = answer.headers["www-authenticate"]
+  local response = fetch(route, path, login_headers(txn, host, set_of(asked), trust == "true"), 30)
+  if not response then return end
+  if not is_success(response) then
+    local challenges = response.headers["www-authenticate"]
     if challenges then txn:set_var("txn.challenge", table.concat(challenges, ", ")) end
-    txn:set_priv(answer)
-    return txn:set_var("txn.refusal", answer.status)
+    txn:set_priv(response)
+    return txn:set_var("txn.refusal", response.status)
   end
   for name in pairs(set_of(copied)) do
     txn.http:req_del_header(name)
-    for _, value in ipairs(answer.headers[name] or {}) do txn.http:req_add_header(name, value) end
+    for _, value in ipairs(response.headers[name] or {}) do txn.http:req_add_header(name, value) end
   end
   local position = 0
   for name in cookies:gmatch("[^,]+") do
     position = position + 1
-    for _, cookie in ipairs(answer.headers["set-cookie"] or {}) do
+    for _, cookie in ipairs(response.headers["set-cookie"] or {}) do
       if cookie:match("^[^=]*") == name then txn:set_var(variable .. "_cookie" .. position, cookie) end
     end
   end

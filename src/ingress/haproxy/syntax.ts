@@ -27,7 +27,8 @@ export const bounded = (pattern: string): string => `(*LIMIT_MATCH=100000)${patt
 
 /** Returns a condition that compares a sample with a value. */
 export function matches(sample: string, method: string, value: string): string {
-  // HAProxy takes a closing brace for the end of the condition even inside quotes, and an empty word for the line's end.
+  // HAProxy takes a closing brace for the end of the condition even inside quotes, and an empty word for the line's
+  // end.
   if (value === '}') return matches(sample, 'reg', method === 'beg' ? '^[}]' : '^[}]$')
   if (value === '') return `{ ${sample} -m len 0 }`
   return `{ ${sample} -m ${method} -- ${word(method === 'ip' ? toAddressPattern(value) : value)} }`

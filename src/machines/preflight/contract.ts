@@ -3,7 +3,7 @@
 /** `fit`: Essaim works. `limited`: Essaim works, but a feature is missing or at risk. `unfit`: Essaim does not work. */
 export type Verdict = 'fit' | 'limited' | 'unfit'
 
-export interface Judgement {
+export interface CheckResult {
   readonly verdict: Verdict
   /** What the check found. */
   readonly detail: string
@@ -19,10 +19,10 @@ export interface Check {
   readonly name: string
   /** Why Essaim needs it. */
   readonly purpose: string
-  run(machine: Machine): Judgement | Promise<Judgement>
+  run(machine: Machine): CheckResult | Promise<CheckResult>
 }
 
-export interface Finding extends Judgement {
+export interface Finding extends CheckResult {
   readonly name: string
   readonly purpose: string
 }
@@ -52,6 +52,6 @@ export interface Machine {
   freeBytes(directory: string): number
 }
 
-export const fit = (detail: string): Judgement => ({ verdict: 'fit', detail, remedy: '' })
-export const limited = (detail: string, remedy: string): Judgement => ({ verdict: 'limited', detail, remedy })
-export const unfit = (detail: string, remedy: string): Judgement => ({ verdict: 'unfit', detail, remedy })
+export const fit = (detail: string): CheckResult => ({ verdict: 'fit', detail, remedy: '' })
+export const limited = (detail: string, remedy: string): CheckResult => ({ verdict: 'limited', detail, remedy })
+export const unfit = (detail: string, remedy: string): CheckResult => ({ verdict: 'unfit', detail, remedy })

@@ -1,5 +1,5 @@
 /** Checks whether the host's firewalls drop traffic of nodes or containers. */
-import { fit, limited, type Check, type Judgement } from './contract.ts'
+import { fit, limited, type Check, type CheckResult } from './contract.ts'
 
 type Hook = 'input' | 'forward'
 
@@ -52,7 +52,7 @@ function bypassesUfw(ruleset: string, legacy: string): boolean {
 }
 
 /** @param legacy output of `iptables-legacy -S`, or '' when it has no table */
-export function judgeFirewall(ruleset: string, legacy: string): Judgement {
+export function assessFirewall(ruleset: string, legacy: string): CheckResult {
   const droppersAt = (hook: Hook): readonly string[] => {
     const tables = droppingTables(ruleset, hook).map((table) => `nftables table ${table}`)
     const accepts =
@@ -91,6 +91,6 @@ export const FIREWALL: Check = {
     // The iptables-legacy command would load kernel modules. So run it only if its table is already in use.
     const used = machine.read('/proc/net/ip_tables_names')?.split('\n').includes('filter') ?? false
     const legacy = used ? ((await machine.output('iptables-legacy', '-S')) ?? '') : ''
-    return judgeFirewall((await machine.output('nft', 'list', 'ruleset')) ?? '', legacy)
+    return assessFirewall((await machine.output('nft', 'list', 'ruleset')) ?? '', legacy)
   },
 }

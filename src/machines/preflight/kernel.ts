@@ -1,5 +1,5 @@
 /** Checks kernel features by trying them. The kernel's configuration is less reliable, and often cannot be read. */
-import { fit, limited, unfit, type Check, type Judgement } from './contract.ts'
+import { fit, limited, unfit, type Check, type CheckResult } from './contract.ts'
 
 /** Oldest kernel version whose nftables supports all our rules. */
 const OLDEST = [5, 10] as const
@@ -114,11 +114,11 @@ const check = ({ name, purpose, script, remedy, optional }: Feature): Check => (
     const failure = await machine.attempt(script)
     if (failure === undefined) return fit('works')
     const tool = missingTool(failure)
-    const judge = optional ? limited : unfit
+    const toFailure = optional ? limited : unfit
     return tool === undefined
-      ? judge(failure, remedy)
+      ? toFailure(failure, remedy)
       : {
-          ...judge(`cannot be checked without ${tool}`, `apt-get install ${TOOLS[tool]}`),
+          ...toFailure(`cannot be checked without ${tool}`, `apt-get install ${TOOLS[tool]}`),
           lacksPackage: true,
           isUnchecked: true,
         }
@@ -126,7 +126,7 @@ const check = ({ name, purpose, script, remedy, optional }: Feature): Check => (
 })
 
 /** @param release output of `uname -r` */
-export function judgeRelease(release: string): Judgement {
+export function assessRelease(release: string): CheckResult {
   const [major = 0, minor = 0] = release.split('.').map(Number.parseFloat)
   const enough = major > OLDEST[0] || (major === OLDEST[0] && minor >= OLDEST[1])
   return enough ? fit(release) : unfit(release, `Linux ${OLDEST.join('.')} or newer`)
@@ -135,7 +135,7 @@ export function judgeRelease(release: string): Judgement {
 const RELEASE: Check = {
   name: 'kernel',
   purpose: 'everything',
-  run: (machine) => judgeRelease(machine.read('/proc/sys/kernel/osrelease')?.trim() ?? '0'),
+  run: (machine) => assessRelease(machine.read('/proc/sys/kernel/osrelease')?.trim() ?? '0'),
 }
 
 const SECCOMP: Check = {
@@ -153,7 +153,7 @@ export const KERNEL: readonly Check[] = [RELEASE, ...FEATURES.map(check), SECCOM
 
 /** Controllers that Essaim needs for resource limits, for killing a whole container and for pausing it. */
 const NEEDED = { 1: ['cpu', 'memory', 'pids', 'devices', 'freezer'], 2: ['cpu', 'memory', 'pids'] } as const
-const WANTED = { 1: ['cpuset', 'blkio', 'cpuacct'], 2: ['cpuset', 'io'] } as const
+const OPTIONAL_CONTROLLERS = { 1: ['cpuset', 'blkio', 'cpuacct'], 2: ['cpuset', 'io'] } as const
 
 /**
  * Checks that the needed controllers are available.
@@ -161,7 +161,7 @@ const WANTED = { 1: ['cpuset', 'blkio', 'cpuacct'], 2: ['cpuset', 'io'] } as con
  * @param mountinfo text of /proc/self/mountinfo
  * @param unified text of cgroup.controllers at the root of version 2, or '' when there is none
  */
-export function judgeControlGroups(mountinfo: string, unified: string): Judgement {
+export function assessControlGroups(mountinfo: string, unified: string): CheckResult {
   const mounts = mountinfo.split('\n').map((line) => line.split(' - ')[1]?.split(' ') ?? [])
   const first = new Set(mounts.flatMap(([type, , options = '']) => (type === 'cgroup' ? options.split(',') : [])))
   const version = first.has('memory') || !mounts.some(([type]) => type === 'cgroup2') ? 1 : 2
@@ -174,9 +174,9 @@ export function judgeControlGroups(mountinfo: string, unified: string): Judgemen
   if (version === 1 && first.size === 0) return unfit('no hierarchy is mounted', 'mount -t cgroup2 none /sys/fs/cgroup')
   if (missing(NEEDED[version]).length > 0)
     return unfit(`version ${version} without ${missing(NEEDED[version]).join(', ')}`, remedy)
-  if (missing(WANTED[version]).length > 0)
+  if (missing(OPTIONAL_CONTROLLERS[version]).length > 0)
     return limited(
-      `version ${version} without ${missing(WANTED[version]).join(', ')}: those limits are refused`,
+      `version ${version} without ${missing(OPTIONAL_CONTROLLERS[version]).join(', ')}: those limits are refused`,
       remedy,
     )
   return fit(`version ${version}`)
@@ -186,7 +186,7 @@ export const CONTROL_GROUPS: Check = {
   name: 'control groups',
   purpose: 'limits of memory, CPU and processes',
   run: (machine) =>
-    judgeControlGroups(
+    assessControlGroups(
       machine.read('/proc/self/mountinfo') ?? '',
       machine.read('/sys/fs/cgroup/cgroup.controllers') ?? '',
     ),

@@ -1,5 +1,5 @@
 /** Checks settings and sizes that cause problems only under load. */
-import { fit, limited, unfit, type Check, type Judgement } from './contract.ts'
+import { fit, limited, unfit, type Check, type CheckResult } from './contract.ts'
 
 const MIB = 1024 ** 2
 const GIB = 1024 ** 3
@@ -12,14 +12,14 @@ const DISK = 2 * GIB
 const DATA_ROOT = '/var/lib/essaim'
 
 /** @param text content of /proc/self/limits */
-export function judgeOpenFiles(text: string): Judgement {
+export function assessOpenFiles(text: string): CheckResult {
   const hard = /^Max open files\s+\S+\s+(\S+)/m.exec(text)?.[1] ?? '0'
   if (hard === 'unlimited' || Number(hard) >= OPEN_FILES) return fit(hard)
   return limited(`${hard} files at most`, `LimitNOFILE=${OPEN_FILES * 16} in the unit of essaimd, or ulimit -Hn`)
 }
 
 /** @param maximum content of nf_conntrack_max, or undefined when connection tracking is not loaded yet */
-export function judgeTracking(maximum: string | undefined): Judgement {
+export function assessTracking(maximum: string | undefined): CheckResult {
   if (maximum === undefined) return fit('not loaded yet')
   const most = Number(maximum)
   if (most >= TRACKED_CONNECTIONS) return fit(`${most} connections`)
@@ -33,7 +33,7 @@ export function judgeTracking(maximum: string | undefined): Judgement {
  * Strict reverse path filtering drops replies on machines with several links. The value 1 means strict, 2 means loose
  * (Linux documentation, ip-sysctl).
  */
-export function judgeReversePath(value: string | undefined): Judgement {
+export function assessReversePath(value: string | undefined): CheckResult {
   if (value?.trim() !== '1') return fit(value?.trim() === '2' ? 'loose' : 'off')
   return limited(
     'strict: drops packets whose replies would leave through another interface',
@@ -41,10 +41,10 @@ export function judgeReversePath(value: string | undefined): Judgement {
   )
 }
 
-/** @param answer output of `timedatectl show --property NTPSynchronized --value` */
-export function judgeClock(answer: string | undefined): Judgement {
-  if (answer === 'yes') return fit('synchronised')
-  const detail = answer === 'no' ? 'not synchronised' : 'cannot be determined'
+/** @param output output of `timedatectl show --property NTPSynchronized --value` */
+export function assessClock(output: string | undefined): CheckResult {
+  if (output === 'yes') return fit('synchronised')
+  const detail = output === 'no' ? 'not synchronised' : 'cannot be determined'
   const remedy = 'apt-get install systemd-timesyncd, or chrony: with a wrong clock, certificates are refused'
   return { ...limited(detail, remedy), lacksPackage: true }
 }
@@ -58,23 +58,23 @@ export const LIMITS: readonly Check[] = [
   {
     name: 'open files',
     purpose: 'connections and containers',
-    run: (machine) => judgeOpenFiles(machine.read('/proc/self/limits') ?? ''),
+    run: (machine) => assessOpenFiles(machine.read('/proc/self/limits') ?? ''),
   },
   {
     name: 'connection tracking',
     purpose: 'published ports and load balancing',
-    run: (machine) => judgeTracking(machine.read('/proc/sys/net/netfilter/nf_conntrack_max')),
+    run: (machine) => assessTracking(machine.read('/proc/sys/net/netfilter/nf_conntrack_max')),
   },
   {
     name: 'reverse path filter',
     purpose: 'packets between nodes',
-    run: (machine) => judgeReversePath(machine.read('/proc/sys/net/ipv4/conf/all/rp_filter')),
+    run: (machine) => assessReversePath(machine.read('/proc/sys/net/ipv4/conf/all/rp_filter')),
   },
   {
     name: 'clock',
     purpose: 'certificates',
     run: async (machine) =>
-      judgeClock(await machine.ask('timedatectl', 'show', '--property', 'NTPSynchronized', '--value')),
+      assessClock(await machine.ask('timedatectl', 'show', '--property', 'NTPSynchronized', '--value')),
   },
   {
     name: 'memory',

@@ -1,5 +1,5 @@
 /** Checks that the ports for traffic between nodes are free, or already used by Essaim. */
-import { fit, limited, type Check, type Judgement } from './contract.ts'
+import { fit, limited, type Check, type CheckResult } from './contract.ts'
 
 const LISTEN = '0A'
 const OURS = /\/dist\/(essaimd|manager)\.js\b/
@@ -21,7 +21,7 @@ export function boundSocket(port: number, protocol: 'tcp' | 'udp', ...tables: re
  * @param holder command line of the process that uses the port, or undefined for the kernel: VXLAN devices have sockets
  * without a process
  */
-export function judgePort(bound: boolean, holder: string | undefined, otherwise: string): Judgement {
+export function assessPort(bound: boolean, holder: string | undefined, otherwise: string): CheckResult {
   if (!bound) return fit('free')
   if (holder === undefined) return fit('in use by the kernel')
   return OURS.test(holder) ? fit('in use by essaimd') : limited(`in use by ${holder}`, otherwise)
@@ -37,7 +37,7 @@ const port = (number: number, protocol: 'tcp' | 'udp', purpose: string, otherwis
       machine.read(`/proc/net/${protocol}`) ?? '',
       machine.read(`/proc/net/${protocol}6`) ?? '',
     )
-    return judgePort(inode !== undefined, inode === undefined ? undefined : machine.holderOf(inode), otherwise)
+    return assessPort(inode !== undefined, inode === undefined ? undefined : machine.holderOf(inode), otherwise)
   },
 })
 
@@ -48,7 +48,7 @@ const port = (number: number, protocol: 'tcp' | 'udp', purpose: string, otherwis
  * @param pid process id of dockerd, or undefined when it does not run
  * @param bridge output of `ip -o link` for docker0
  */
-export function judgeDocker(pid: string | undefined, bridge: string): Judgement {
+export function assessDocker(pid: string | undefined, bridge: string): CheckResult {
   if (pid === undefined) return fit('no dockerd runs here')
   if (!bridge.includes('alias essaim ')) return fit(`dockerd runs here, too (process ${pid}), with a bridge of its own`)
   return limited(
@@ -62,7 +62,7 @@ const DOCKER: Check = {
   purpose: 'the bridge docker0 and its addresses',
   async run(machine) {
     const pid = await machine.ask('pgrep', '--exact', 'dockerd')
-    return judgeDocker(pid, (await machine.ask('ip', '-o', 'link', 'show', 'docker0')) ?? '')
+    return assessDocker(pid, (await machine.ask('ip', '-o', 'link', 'show', 'docker0')) ?? '')
   },
 }
 

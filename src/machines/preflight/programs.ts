@@ -5,7 +5,7 @@ const program = (
   name: string,
   purpose: string,
   debianPackage: string,
-  judge = unfit,
+  toFailure = unfit,
   versionFlag = '--version',
 ): Check => ({
   name,
@@ -13,7 +13,7 @@ const program = (
   async run(machine) {
     const version = await machine.ask(name, versionFlag)
     return version === undefined
-      ? { ...judge('not found', `apt-get install ${debianPackage}`), lacksPackage: true }
+      ? { ...toFailure('not found', `apt-get install ${debianPackage}`), lacksPackage: true }
       : fit(version)
   },
 })

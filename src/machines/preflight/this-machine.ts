@@ -36,8 +36,8 @@ async function run(program: string, args: readonly string[]): Promise<Result> {
 }
 
 /**
- * Returns the targets of all symbolic links in a directory. Returns none when the directory is deleted meanwhile or belongs
- * to another user.
+ * Returns the targets of all symbolic links in a directory. Returns none when the directory is deleted meanwhile or
+ * belongs to another user.
  */
 function readLinks(directory: string): readonly string[] {
   const names = unlessErrno(HIDDEN, () => readdirSync(directory)) ?? []

@@ -18,7 +18,7 @@ const COMMAND_LIMIT_SECONDS = 120
 /** The exit code of timeout(1) in that case. */
 const TIMED_OUT = 124
 /**
- * Time limit for the record to appear on the name servers. Then the authority is asked to validate anyway, because it
+ * Timeout for the record to appear on the name servers. Then the authority is asked to validate anyway, because it
  * may reach other name servers than this machine does.
  */
 const VISIBLE_LIMIT_MS = 180_000
@@ -40,7 +40,7 @@ export interface DnsAccess {
 export async function recordNameFor({ settings, signal }: DnsAccess, domain: string): Promise<string> {
   let name = `_acme-challenge.${withoutWildcard(domain)}`
   for (let followed = 0; followed < MAX_ALIASES; followed += 1) {
-    const [target = ''] = await answers(resolverAt(settings.dnsResolver).resolveCname(name), signal)
+    const [target = ''] = await recordsOf(resolverAt(settings.dnsResolver).resolveCname(name), signal)
     if (!RECORD_NAME.test(target)) break
     name = target
   }
@@ -71,7 +71,7 @@ async function runCommand(
   record: TxtRecord,
 ): Promise<void> {
   const command = [settings.dnsProvider, action, `${record.name}.`, record.value]
-  // timeout(1) also ends the command if this process is killed meanwhile.
+  // timeout(1) also kills the command if this process is killed meanwhile.
   const { exitCode } = await runProgram('timeout', ['--kill-after=5', String(COMMAND_LIMIT_SECONDS), ...command], {
     timeoutMs: (COMMAND_LIMIT_SECONDS + 10) * 1_000,
     env: { PATH: process.env['PATH'], ESSAIM_DNS_SECRET: credential },
@@ -103,7 +103,7 @@ async function callWebhook(
   const headers = { 'content-type': 'application/json', ...(credential === '' ? {} : { authorization: credential }) }
   const json = { fqdn: `${record.name}.`, value: record.value }
   const { status } = await webRequest(url, { method: 'POST', headers, json, caPem: settings.caPem, signal })
-  if (status >= 300) throw new Error(`the webhook answers with HTTP status ${status}`)
+  if (status >= 300) throw new Error(`the webhook responds with HTTP status ${status}`)
 }
 
 /** Waits until all name servers of the zone have the record. The authority asks any of them, and only once. */
@@ -113,7 +113,7 @@ export async function untilVisible({ settings, clock, signal }: DnsAccess, { nam
   for (const resolver of servers.map(resolverAt)) {
     while (
       clock.monotonicMs() < limitMs &&
-      !(await answers(resolver.resolveTxt(name), signal)).flat().includes(value)
+      !(await recordsOf(resolver.resolveTxt(name), signal)).flat().includes(value)
     ) {
       await sleep(clock, VISIBLE_POLL_MS, signal)
     }
@@ -124,8 +124,8 @@ export async function untilVisible({ settings, clock, signal }: DnsAccess, { nam
 async function resolveNameServers(name: string, signal: AbortSignal): Promise<readonly string[]> {
   const resolver = resolverAt('')
   for (let zone = name; zone.includes('.'); zone = zone.slice(zone.indexOf('.') + 1)) {
-    const hosts = await answers(resolver.resolveNs(zone), signal)
-    const addresses = await Promise.all(hosts.map((host) => answers(resolver.resolve4(host), signal)))
+    const hosts = await recordsOf(resolver.resolveNs(zone), signal)
+    const addresses = await Promise.all(hosts.map((host) => recordsOf(resolver.resolve4(host), signal)))
     if (addresses.flat().length > 0) return addresses.flatMap((each) => each.slice(0, 1))
   }
   return ['']
@@ -138,9 +138,9 @@ function resolverAt(server: string): Resolver {
   return resolver
 }
 
-/** A query that fails has no answers. */
+/** A query that fails returns no records. */
 // eslint-disable-next-line essaim/no-discarded-errors -- the caller repeats the query
-const answers = <T>(query: Promise<T[]>, signal: AbortSignal): Promise<T[]> =>
+const recordsOf = <T>(query: Promise<T[]>, signal: AbortSignal): Promise<T[]> =>
   untilAborted(
     query.catch(() => []),
     signal,

@@ -11,7 +11,7 @@ import type { Change, LeaderLoop, ReadView } from '../store/contract.ts'
 import type { AcmeComponents } from './orders.ts'
 import { planCertificates, type PlanInput, type CertificateStep } from './plan.ts'
 import { acmeSettingsOf, directoryOf } from './settings.ts'
-import { wantedNames } from './wanted.ts'
+import { desiredNames } from './desired-names.ts'
 
 /** Changes within this time share a plan, which reads all services and nodes. */
 const GATHER_MS = 100
@@ -72,7 +72,7 @@ class AcmeLoop extends RoundLoop {
     return {
       settings,
       account: settings && view.get('acmeAccount', directoryOf(settings)),
-      wanted: wantedNames(view),
+      desired: desiredNames(view),
       certificates: new Map([...view.list('acmeCertificate')].map((certificate) => [certificate.id, certificate])),
       running: [...this.#running.keys()],
       nowMs: this.#components.store.clock.wallMs(),

@@ -23,7 +23,7 @@ import { chargeOrder, countFailure, type CertificateStep } from './plan.ts'
 import { credentialIn, directoryOf } from './settings.ts'
 
 /**
- * Time limit for all nodes to receive the challenge. Then the authority is asked to validate anyway, because its
+ * Timeout for all nodes to receive the challenge. Then the authority is asked to validate anyway, because its
  * request may go to a node that has the challenge.
  */
 const NODES_LIMIT_MS = 15_000
@@ -122,7 +122,7 @@ async function fetchAuthorization({ client }: Authority, order: Order): Promise<
   return authorization
 }
 
-/** Publishes the answer to the challenge, and asks the authority to check it, unless that has been done. */
+/** Publishes the response to the challenge, and asks the authority to check it, unless that has been done. */
 async function prove(
   context: Context,
   { client }: Authority,
@@ -133,13 +133,13 @@ async function prove(
   if (status !== 'pending' || challenges.some((each) => each.status !== 'pending')) return
   const challenge = challenges.find(({ type, token }) => type === step.challenge && TOKEN.test(token))
   if (!challenge) throw refusal({ detail: `it offers no ${step.challenge} challenge` })
-  const answer = await client.getChallengeKeyAuthorization(challenge)
+  const response = await client.getChallengeKeyAuthorization(challenge)
   if (step.challenge === 'http-01') {
-    await changeOrder(context, step.domain, { httpToken: challenge.token, httpKeyAuthorization: answer })
-    await untilNodesAnswer(context)
+    await changeOrder(context, step.domain, { httpToken: challenge.token, httpKeyAuthorization: response })
+    await untilNodesRespond(context)
   } else {
     const dns = dnsAccessOf(context)
-    const record = { name: await recordNameFor(dns, step.domain), value: answer }
+    const record = { name: await recordNameFor(dns, step.domain), value: response }
     await changeOrder(context, step.domain, { dnsName: record.name, dnsValue: record.value })
     await changeRecord(dns, 'present', record)
     await untilVisible(dns, record)
@@ -147,7 +147,7 @@ async function prove(
   await client.completeChallenge(challenge)
 }
 
-async function untilNodesAnswer({ store, clock, programmed, signal }: Context): Promise<void> {
+async function untilNodesRespond({ store, clock, programmed, signal }: Context): Promise<void> {
   const index = store.view((view) => view.index)
   const limitMs = clock.monotonicMs() + NODES_LIMIT_MS
   while (!programmed.allProgrammedSince(index) && clock.monotonicMs() < limitMs)
@@ -170,7 +170,9 @@ async function untilChanged({ clock, signal }: Context, authority: Authority, or
   }
 }
 
-/** Removes the order with its challenge. A TXT record that cannot be removed is harmless, so it only causes a warning. */
+/**
+ * Removes the order with its challenge. A TXT record that cannot be removed is harmless, so it only causes a warning.
+ */
 async function endOrder(context: Context, domain: string, result: Partial<AcmeCertificate>): Promise<void> {
   const { dnsName: name = '', dnsValue: value = '' } = certificateOf(context, domain).order ?? {}
   try {

@@ -11,13 +11,13 @@ import type {
 } from '../../../proto/gen/objects.ts'
 import { withoutWildcard } from './names.ts'
 import { directoryOf } from './settings.ts'
-import type { CertificateSource, WantedOrder } from './wanted.ts'
+import type { CertificateSource, DesiredOrder } from './desired-names.ts'
 
 const MINUTE_MS = 60_000
 /** Further steps wait until one has ended. */
 export const MAX_RUNNING_STEPS = 4
 /**
- * Let's Encrypt allows an account 300 orders at once, and then one every 36 seconds. A token bucket keeps the orders
+ * Let's Encrypt allows an account 300 orders in a burst, and then one every 36 seconds. A token bucket keeps the orders
  * below that.
  */
 const ORDER_REFILL_MS = 36_000
@@ -26,14 +26,14 @@ const ORDER_BURST = 250
  * Domains that only a worker's containers ask for may use only this many tokens, so that tokens remain for services.
  */
 const WORKER_ORDER_BURST = 50
-/** A name may fail five validations per hour. This back-off allows four attempts in the first hour. */
+/** A name may fail five validations per hour. This backoff allows four attempts in the first hour. */
 const AFTER_REFUSAL = { firstMs: MINUTE_MS, factor: 4, maxMs: 6 * 60 * MINUTE_MS }
 const AFTER_INTERRUPTION = { firstMs: 2_000, factor: 2, maxMs: 10 * MINUTE_MS }
 
 export type CertificateStep =
   | { readonly kind: 'register' }
   /** Begins an order, or continues the stored one. */
-  | { readonly kind: 'order'; readonly domain: string; readonly challenge: WantedOrder['challenge'] }
+  | { readonly kind: 'order'; readonly domain: string; readonly challenge: DesiredOrder['challenge'] }
   /** Ends an order that nobody needs any more. */
   | { readonly kind: 'abandon'; readonly domain: string }
   | { readonly kind: 'forget'; readonly domain: string }
@@ -42,10 +42,10 @@ export interface PlanInput {
   readonly settings: AcmeSettings | undefined
   /** The account at the authority of the settings. */
   readonly account: AcmeAccount | undefined
-  readonly wanted: ReadonlyMap<string, CertificateSource>
+  readonly desired: ReadonlyMap<string, CertificateSource>
   readonly certificates: ReadonlyMap<string, AcmeCertificate>
   readonly running: readonly CertificateStep[]
-  /** By the store's clock, for back-offs. */
+  /** By the store's clock, for backoffs. */
   readonly nowMs: number
   /** By the machine's clock, for the dates in certificates. */
   readonly dateMs: number
@@ -80,7 +80,7 @@ const subjectOf = (step: CertificateStep): string => (step.kind === 'register' ?
 
 function ordering(input: PlanInput): readonly Scheduled[] {
   const { settings, account, nowMs } = input
-  const orders = [...input.wanted].flatMap(([domain, source]) =>
+  const orders = [...input.desired].flatMap(([domain, source]) =>
     source.from === 'authority' ? [{ domain, ...source }] : [],
   )
   if (!settings || orders.length === 0) return []
@@ -108,25 +108,28 @@ function renewalInMs(issued: AcmeCertificate_Issued, { nowMs, dateMs }: PlanInpu
   return Math.max(issued.notAfterMs - lifeMs / 3 - dateMs, issued.receivedAtMs + lifeMs / 10 - nowMs)
 }
 
-/** Certificates and back-offs outlive their routes, so that removing and deploying a stack causes no new order. */
+/** Certificates and backoffs outlive their routes, so that removing and deploying a stack causes no new order. */
 function cleaning(input: PlanInput): readonly Scheduled[] {
-  const { certificates, wanted, settings, account, nowMs, earliestDateMs = input.dateMs } = input
+  const { certificates, desired, settings, account, nowMs, earliestDateMs = input.dateMs } = input
   return [...certificates.values()].flatMap(({ id: domain, issued, order, failure }): Scheduled[] => {
-    const isWanted = wanted.get(domain)?.from === 'authority'
-    if (order && (!isWanted || order.accountId !== account?.id)) return [{ step: { kind: 'abandon', domain }, inMs: 0 }]
-    if (isWanted) return []
+    const isDesired = desired.get(domain)?.from === 'authority'
+    if (order && (!isDesired || order.accountId !== account?.id))
+      return [{ step: { kind: 'abandon', domain }, inMs: 0 }]
+    if (isDesired) return []
     const inMs = Math.max((issued?.notAfterMs ?? 0) - earliestDateMs, retryAtMs(failure, settings) - nowMs)
     return [{ step: { kind: 'forget', domain }, inMs }]
   })
 }
 
-/** Returns the time of the next attempt. New settings end our own back-off, but not the wait that the authority demands. */
+/**
+ * Returns the time of the next attempt. New settings end our own backoff, but not the wait that the authority demands.
+ */
 export function retryAtMs(failure: AcmeFailure | undefined, settings: AcmeSettings | undefined): number {
   if (!failure || (settings && failure.accountId !== directoryOf(settings))) return 0
   const { firstMs, factor, maxMs } = failure.refused ? AFTER_REFUSAL : AFTER_INTERRUPTION
   const current = failure.settingsRevision === settings?.revision
-  const backOffMs = current ? Math.min(maxMs, firstMs * factor ** (failure.count - 1)) : 0
-  return failure.atMs + Math.max(backOffMs, failure.retryAfterMs)
+  const backoffMs = current ? Math.min(maxMs, firstMs * factor ** (failure.count - 1)) : 0
+  return failure.atMs + Math.max(backoffMs, failure.retryAfterMs)
 }
 
 /** Returns the failure with `count`, the number of similar failures in a row. */

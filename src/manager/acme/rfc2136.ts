@@ -39,6 +39,7 @@ interface Server {
   readonly signal: AbortSignal
 }
 
+/** @throws Error if the server does not reply, has no such zone, or rejects the update */
 export async function updateRecord(server: Server, action: RecordAction, { name, value }: TxtRecord): Promise<void> {
   // A server names the zone even if the name does not exist yet (RFC 2308, 3).
   const { answers = [], authorities = [] } = await exchange(server, encodeMessage(FLAGS.query, name, []))
@@ -47,7 +48,7 @@ export async function updateRecord(server: Server, action: RecordAction, { name,
   const change = encodeRecord({ name, type: TYPE.txt, data: encodeText(value), ...CHANGES[action] })
   const update = signMessage(encodeMessage(FLAGS.update, zone, [change]), server.key, server.clock.wallMs())
   const code = ((await exchange(server, update)).flags ?? 0) & 0xf
-  if (code !== 0) throw new Error(`${server.url.host} answers ${RESPONSE_CODES[code] ?? `with code ${code}`}`)
+  if (code !== 0) throw new Error(`${server.url.host} responds with ${RESPONSE_CODES[code] ?? `code ${code}`}`)
 }
 
 /** An update has the form of a query for the zone's SOA record, with the changes in the third section. */

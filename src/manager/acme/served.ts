@@ -6,7 +6,7 @@ import { wildcardOf } from './names.ts'
 import { OwnCertificates } from './own.ts'
 import { retryAtMs } from './plan.ts'
 import { acmeSettingsOf, directoryOf } from './settings.ts'
-import { wantedNames, type CertificateSource } from './wanted.ts'
+import { desiredNames, type CertificateSource } from './desired-names.ts'
 
 /**
  * Returns the certificates for the proxies. Each name is in the `domains` of only one certificate. Certificates from
@@ -46,7 +46,7 @@ function issuedFor(view: ReadView, domain: string): AcmeCertificate_Issued | und
   return exact && exact.receivedAtMs >= (wildcard?.receivedAtMs ?? 0) ? exact : wildcard
 }
 
-/** Returns the HTTP-01 challenges that every node has to answer. */
+/** Returns the HTTP-01 challenges that every node has to serve. */
 export function pendingChallenges(view: ReadView): readonly HttpChallenge[] {
   return [...view.list('acmeCertificate')].flatMap(({ order }) =>
     order && order.httpToken !== '' ? [{ token: order.httpToken, keyAuthorization: order.httpKeyAuthorization }] : [],
@@ -60,7 +60,7 @@ export function pendingChallenges(view: ReadView): readonly HttpChallenge[] {
  */
 export function certificateStates(view: ReadView, dateMs: number): readonly CertificateState[] {
   const own = new OwnCertificates(view)
-  return [...wantedNames(view)]
+  return [...desiredNames(view)]
     .sort(([left], [right]) => (left < right ? -1 : 1))
     .map(([domain, source]) => {
       const facts = CertificateState.create({ domain, ...factsOf(view, own, domain, source, dateMs) })

@@ -27,7 +27,7 @@ export interface Holding {
 
 /**
  * An address (CIDR), or the reason why there is none, as a text for a task's status. The reason is '' while an IPAM
- * plugin has not answered.
+ * plugin has not responded.
  */
 export type AddressOutcome = { readonly address: string } | { readonly reason: string }
 
@@ -100,7 +100,9 @@ export class Allocations {
 
   // Addresses.
 
-  /** Reserves a free address of an allocated network, or the one `asked` for. It belongs to an owner only after `hold`. */
+  /**
+   * Reserves a free address of an allocated network, or the one `asked` for. It belongs to an owner only after `hold`.
+   */
   assign(network: Network, owner: AllocationOwner, asked?: string): AddressOutcome {
     const external = this.#external.assign(network.id, owner, asked)
     if (external !== undefined) return external

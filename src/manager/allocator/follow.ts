@@ -131,7 +131,7 @@ export class Follower {
       return
     }
     this.#failedNetworks.delete(network.id)
-    // Its plugin may have answered.
+    // Its plugin may have responded.
     if (network.spec?.globalPlugin === true) this.#unblock(network.id, Number.POSITIVE_INFINITY)
     if (this.allocations.hasNetwork(network.id)) return
     this.allocations.openNetwork(network)

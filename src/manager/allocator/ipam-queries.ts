@@ -4,5 +4,5 @@ import { Queries } from '../queries.ts'
 
 export class IpamQueries extends Queries<IpamQuery, IpamAnswer> {
   /** The handlers of the control API that essaimd calls. */
-  readonly handlers = { watchIpamQueries: this.watch, answerIpamQuery: this.answer }
+  readonly handlers = { watchIpamQueries: this.watch, answerIpamQuery: this.respond }
 }

@@ -77,7 +77,7 @@ class AllocatorLoop extends RoundLoop {
       logger: this.#logger,
       ipam: this.#ipam,
       lingering: () => follower.allocations.lingeringSubnets(),
-      onAnswer: (owner) => {
+      onResponse: (owner) => {
         follower.retry(owner)
         this.wake()
       },

@@ -99,8 +99,8 @@ function subnetsFor(
   const taken = others.flatMap((other) => prefixesOf(other))
   const configs: IpamConfig[] = []
   const all = network.spec?.ipam?.configs ?? []
-  const wanted = pools ?? all.filter((config) => !isIpv6Text(config.subnet))
-  for (const config of wanted.length === 0 ? [{ subnet: '', range: '', gateway: '', reserved: {} }] : wanted) {
+  const requested = pools ?? all.filter((config) => !isIpv6Text(config.subnet))
+  for (const config of requested.length === 0 ? [{ subnet: '', range: '', gateway: '', reserved: {} }] : requested) {
     const subnet = config.subnet === '' ? freeSubnet(view, network, [...taken, ...lingering]) : parseCidr(config.subnet)
     if (subnet === undefined)
       return config.subnet === ''

@@ -2,8 +2,8 @@
  * Gets the subnets and addresses of one network from its IPAM plugin, outside of all transactions.
  *
  * A transaction that needs an address leaves a request, and its task, service or node waits. When the plugin has
- * answered, the address is kept for that owner, and the transaction runs again. Only a committed change gives an address
- * back. So a transaction that fails, or whose outcome is unknown, needs no cleanup.
+ * responded, the address is kept for that owner, and the transaction runs again. Only a committed change gives an
+ * address back. So a transaction that fails, or whose outcome is unknown, needs no cleanup.
  */
 import type { IpamConfig, Network } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
@@ -21,7 +21,7 @@ export interface PluginNetworkComponents extends PluginPoolsComponents {
   /** Returns the subnets of removed networks on which tasks still have addresses. */
   lingering(): readonly Cidr[]
   /** Called when `assign` has a new result for an owner. */
-  onAnswer(owner: AllocationOwner): void
+  onResponse(owner: AllocationOwner): void
   /** Called when a removed network has given everything back. */
   onReleased(): void
 }
@@ -32,7 +32,7 @@ interface Request {
   reason: string
 }
 
-/** Every change starts a round at once. */
+/** Every change starts a round immediately. */
 const PERIOD_MS = 60_000
 /** The plugin's refusal of one address, or our own. It says nothing about other requests. */
 const OWN_FAULTS = ['ipam-refused', 'ipam-bad-answer', 'address-unavailable']
@@ -154,7 +154,7 @@ export class PluginNetwork {
       if (this.#requests.get(owner) === request) {
         this.#requests.delete(owner)
         this.#leases.set(owner, { address, isStored: false })
-        this.#components.onAnswer(owner)
+        this.#components.onResponse(owner)
       } else this.#pools.free(address)
     } catch (error) {
       if (request.asked === undefined || !OWN_FAULTS.some((code) => hasCode(error, code))) throw error
@@ -168,7 +168,7 @@ export class PluginNetwork {
     const reason = `no address in network ${nameOf(this.#network)}: ${messageOf(error)}`
     if (reason === request.reason) return
     request.reason = reason
-    this.#components.onAnswer(owner)
+    this.#components.onResponse(owner)
   }
 
   /** Allocates the network with its pools, or stores the ids that the plugin has given them since. */

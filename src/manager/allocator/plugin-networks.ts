@@ -1,11 +1,11 @@
 /** The networks with an IPAM plugin, during one term of a leader. Each has its own loop, so none waits for another. */
 import type { Network } from '../../../proto/gen/objects.ts'
-import { ipamPluginOf } from '../../shared/base/plugin-names.ts'
+import { ipamPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import type { AllocationOwner, AddressOutcome, ExternalAddresses, Holding } from './allocations.ts'
 import type { IpamQueries } from './ipam-queries.ts'
 import { PluginNetwork, type PluginNetworkComponents } from './plugin-network.ts'
 
-type Shared = Pick<PluginNetworkComponents, 'store' | 'clock' | 'logger' | 'lingering' | 'onAnswer'>
+type Shared = Pick<PluginNetworkComponents, 'store' | 'clock' | 'logger' | 'lingering' | 'onResponse'>
 
 export interface PluginNetworksComponents extends Shared {
   readonly ipam: IpamQueries

@@ -1,5 +1,5 @@
 /**
- * The pools and addresses that one network has from an IPAM plugin. It checks the plugin's answers against its own
+ * The pools and addresses that one network has from an IPAM plugin. It checks the plugin's responses against its own
  * record, so no address is used twice, whatever the plugin says. Source of the calls: moby, libnetwork/cnmallocator.
  *
  * Callers run one asynchronous method at a time. After an error they can call it again, and it continues.
@@ -13,7 +13,9 @@ import { addressPart, cidrTextsOverlap, isIpv6Text, parseCidr, Prefix } from '..
 export interface PluginPoolsComponents {
   readonly logger: Logger
   ask(query: IpamQuery): Promise<IpamAnswer>
-  /** Returns the pools that all networks have from this plugin. Removed networks count until they have released them. */
+  /**
+   * Returns the pools that all networks have from this plugin. Removed networks count until they have released them.
+   */
   allPools(): readonly IpamConfig[]
   /** Called when the plugin has offered a subnet that a network has already. The plugin may have forgotten that. */
   onOfferedTwice(subnet: string): void
@@ -79,46 +81,57 @@ export class PluginPools {
     for (const address of this.#used) this.#unannounced.add(address)
   }
 
-  /** Requests the pools of a new network, with their gateways and reserved addresses. */
+  /**
+   * Requests the pools of a new network, with their gateways and reserved addresses.
+   *
+   * @throws unavailable `ipam-unreachable`, `pool-in-use`
+   * @throws failed-precondition `ipam-refused`, `ipam-bad-answer`, `ipam-duplicate` if the plugin returns no usable
+   * pool or address
+   */
   async acquire(): Promise<void> {
     await this.releaseAll()
     const configs = (this.#network.spec?.ipam?.configs ?? []).filter(({ subnet }) => !isIpv6Text(subnet))
-    for (const wanted of configs.length > 0 ? configs : [IpamConfig.fromPartial({})]) {
-      if (this.#isTaken(wanted.subnet))
-        throw unavailable('pool-in-use', `subnet ${wanted.subnet} is not yet released by another network`)
-      const { poolId, subnet, address: offered, needsReplay } = await this.#requestPool(wanted)
-      const pool = { ...wanted, poolId, subnet, gateway: '', isAnnounced: true, mayBeUnknown: needsReplay }
-      // Checked without a pause before the pool is recorded, because other networks get their answers meanwhile.
+    for (const requested of configs.length > 0 ? configs : [IpamConfig.fromPartial({})]) {
+      if (this.#isTaken(requested.subnet))
+        throw unavailable('pool-in-use', `subnet ${requested.subnet} is not yet released by another network`)
+      const { poolId, subnet, address: offered, needsReplay } = await this.#requestPool(requested)
+      const pool = { ...requested, poolId, subnet, gateway: '', isAnnounced: true, mayBeUnknown: needsReplay }
+      // Checked without a pause before the pool is recorded, because other networks get their responses meanwhile.
       if (this.#isTaken(subnet))
         await this.#refusePool(pool, 'which another network has').finally(() => this.#components.onOfferedTwice(subnet))
       this.#pools.push(pool)
       pool.gateway =
-        wanted.gateway === '' && offered !== ''
+        requested.gateway === '' && offered !== ''
           ? this.#accept(pool, offered, '')
-          : await this.#requestAddress(pool, addressPart(wanted.gateway), AS_GATEWAY)
-      for (const address of Object.values(wanted.reserved).map(addressPart))
+          : await this.#requestAddress(pool, addressPart(requested.gateway), AS_GATEWAY)
+      for (const address of Object.values(requested.reserved).map(addressPart))
         if (!this.#used.has(address)) await this.#requestAddress(pool, address)
     }
   }
 
-  /** Requests again what the plugin may not know. It may refuse what it knows already. */
+  /**
+   * Requests again what the plugin may not know. It may refuse what it knows already.
+   *
+   * @throws unavailable `ipam-unreachable` if the plugin cannot be reached
+   */
   async announce(): Promise<void> {
     for (const pool of this.#pools.filter(({ isAnnounced }) => !isAnnounced)) {
-      const answer = await this.#requestPool(pool).catch((error: unknown) =>
+      const response = await this.#requestPool(pool).catch((error: unknown) =>
         hasCode(error, 'ipam-bad-answer') ? undefined : unlessRefused(error),
       )
-      pool.poolId = answer?.poolId ?? pool.poolId
-      pool.mayBeUnknown = answer?.needsReplay ?? true
+      pool.poolId = response?.poolId ?? pool.poolId
+      pool.mayBeUnknown = response?.needsReplay ?? true
       pool.isAnnounced = true
-      if (answer === undefined) continue
+      if (response === undefined) continue
       for (const address of this.#used) if (this.#poolOf(address) === pool) this.#unannounced.add(address)
     }
     for (const address of this.#unannounced) {
       const pool = this.#poolOf(address)
       const options = address === pool?.gateway ? AS_GATEWAY : {}
-      const answer = pool && (await this.#callForAddress(pool, address, options).catch(unlessRefused))
+      const response = pool && (await this.#callForAddress(pool, address, options).catch(unlessRefused))
       // The plugin has ignored the request and chosen another address.
-      if (pool && answer && answer !== address && isHostIn(pool, answer) && !this.#used.has(answer)) this.free(answer)
+      if (pool && response && response !== address && isHostIn(pool, response) && !this.#used.has(response))
+        this.free(response)
       this.#unannounced.delete(address)
     }
   }
@@ -130,26 +143,27 @@ export class PluginPools {
    * unavailable `ipam-unreachable`; the errors of `ask`
    */
   async request(asked = ''): Promise<string> {
-    const wanted = addressPart(asked)
-    if (wanted !== '' && (this.#used.has(wanted) || this.#poolOf(wanted) === undefined)) {
-      const why = this.#used.has(wanted) ? 'is already in use' : "is outside the network's subnets"
+    const requested = addressPart(asked)
+    if (requested !== '' && (this.#used.has(requested) || this.#poolOf(requested) === undefined)) {
+      const why = this.#used.has(requested) ? 'is already in use' : "is outside the network's subnets"
       throw failedPrecondition('address-unavailable', `address ${asked} ${why}`)
     }
     try {
-      return await this.#fromPools(wanted)
+      return await this.#fromPools(requested)
     } catch (error) {
       // The plugin may have started again and forgotten everything. It gets one more chance.
-      const isAnswer = hasCode(error, 'ipam-refused') || hasCode(error, 'ipam-bad-answer')
+      const hasResponded = hasCode(error, 'ipam-refused') || hasCode(error, 'ipam-bad-answer')
       if (hasCode(error, 'ipam-duplicate')) this.assumeForgotten()
-      else if (isAnswer && this.#pools.some(({ mayBeUnknown }) => mayBeUnknown))
+      else if (hasResponded && this.#pools.some(({ mayBeUnknown }) => mayBeUnknown))
         // A full pool is refused too. So the addresses follow only if the plugin accepts the pool again.
         for (const pool of this.#pools) pool.isAnnounced = false
       else throw error
       await this.announce()
-      return await this.#fromPools(wanted)
+      return await this.#fromPools(requested)
     }
   }
 
+  /** @throws unavailable `ipam-unreachable` if the plugin cannot be reached */
   async releaseFreed(): Promise<void> {
     for (const address of this.#freed) {
       const pool = this.#poolOf(address)
@@ -158,6 +172,7 @@ export class PluginPools {
     }
   }
 
+  /** @throws unavailable `ipam-unreachable` if the plugin cannot be reached */
   async releaseAll(): Promise<void> {
     for (const address of this.#used) this.free(address)
     await this.releaseFreed()
@@ -168,12 +183,12 @@ export class PluginPools {
   }
 
   /** Tries the pools in order, because the first may be full. */
-  async #fromPools(wanted: string): Promise<string> {
+  async #fromPools(requested: string): Promise<string> {
     let refusal: unknown
     for (const pool of this.#pools) {
-      if (wanted !== '' && this.#poolOf(wanted) !== pool) continue
+      if (requested !== '' && this.#poolOf(requested) !== pool) continue
       try {
-        return `${await this.#requestAddress(pool, wanted)}/${parseCidr(pool.subnet)?.prefixLength ?? 32}`
+        return `${await this.#requestAddress(pool, requested)}/${parseCidr(pool.subnet)?.prefixLength ?? 32}`
       } catch (error) {
         unlessRefused(error)
         refusal = error
@@ -184,14 +199,14 @@ export class PluginPools {
 
   async #requestPool({ subnet, range }: IpamConfig): Promise<IpamAnswer> {
     const options = this.#network.spec?.ipam?.driver?.options ?? {}
-    const answer = await this.#call({ method: Method.REQUEST_POOL, subnet, range, options })
-    const prefix = Prefix.parse(answer.subnet)
+    const response = await this.#call({ method: Method.REQUEST_POOL, subnet, range, options })
+    const prefix = Prefix.parse(response.subnet)
     if (subnet !== '' && prefix?.text !== Prefix.parse(subnet)?.text)
-      await this.#refusePool(answer, `instead of ${subnet}`)
+      await this.#refusePool(response, `instead of ${subnet}`)
     const isUsable = prefix?.family === 4 && prefix.length >= 8 && prefix.length <= 29
-    if (subnet === '' && (!isUsable || SPECIAL_SUBNETS.some((each) => cidrTextsOverlap(each, answer.subnet))))
-      await this.#refusePool(answer, 'which is not a unicast IPv4 subnet from /8 to /29')
-    return answer
+    if (subnet === '' && (!isUsable || SPECIAL_SUBNETS.some((each) => cidrTextsOverlap(each, response.subnet))))
+      await this.#refusePool(response, 'which is not a unicast IPv4 subnet from /8 to /29')
+    return response
   }
 
   /** Gives a pool back, unless that would release a pool that is in use. Then throws. */
@@ -201,19 +216,21 @@ export class PluginPools {
     throw failedPrecondition('ipam-bad-answer', `IPAM plugin ${this.#plugin} has returned the pool ${subnet}, ${why}`)
   }
 
-  async #requestAddress(pool: Pool, wanted: string, options = {}): Promise<string> {
-    return this.#accept(pool, await this.#callForAddress(pool, wanted, options), wanted)
+  async #requestAddress(pool: Pool, requested: string, options = {}): Promise<string> {
+    return this.#accept(pool, await this.#callForAddress(pool, requested, options), requested)
   }
 
-  /** Records an address from the plugin. A duplicate or a foreign address is not given back: somebody else may have it. */
-  #accept(pool: Pool, address: string, wanted: string): string {
-    const answered = `IPAM plugin ${this.#plugin} has returned the address ${address}`
+  /**
+   * Records an address from the plugin. A duplicate or a foreign address is not given back: somebody else may have it.
+   */
+  #accept(pool: Pool, address: string, requested: string): string {
+    const returned = `IPAM plugin ${this.#plugin} has returned the address ${address}`
     if (!isHostIn(pool, address))
-      throw failedPrecondition('ipam-bad-answer', `${answered}, which no host of ${pool.subnet} can have`)
-    if (this.#used.has(address)) throw failedPrecondition('ipam-duplicate', `${answered}, which is in use`)
-    if (wanted === '' || address === wanted) return this.#use(address)
+      throw failedPrecondition('ipam-bad-answer', `${returned}, which no host of ${pool.subnet} can have`)
+    if (this.#used.has(address)) throw failedPrecondition('ipam-duplicate', `${returned}, which is in use`)
+    if (requested === '' || address === requested) return this.#use(address)
     this.free(address)
-    throw failedPrecondition('ipam-bad-answer', `${answered} instead of ${wanted}`)
+    throw failedPrecondition('ipam-bad-answer', `${returned} instead of ${requested}`)
   }
 
   #use(address: string): string {
@@ -236,10 +253,10 @@ export class PluginPools {
   }
 
   async #call(fields: Partial<IpamQuery>): Promise<IpamAnswer> {
-    const answer = await this.#components.ask(IpamQuery.fromPartial({ ...fields, plugin: this.#plugin }))
-    if (answer.error === '') return answer
-    const message = `IPAM plugin ${this.#plugin}: ${answer.error}`
-    throw answer.refused ? failedPrecondition('ipam-refused', message) : unavailable('ipam-unreachable', message)
+    const response = await this.#components.ask(IpamQuery.fromPartial({ ...fields, plugin: this.#plugin }))
+    if (response.error === '') return response
+    const message = `IPAM plugin ${this.#plugin}: ${response.error}`
+    throw response.refused ? failedPrecondition('ipam-refused', message) : unavailable('ipam-unreachable', message)
   }
 
   #isTaken(subnet: string): boolean {

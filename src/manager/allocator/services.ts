@@ -8,7 +8,7 @@ import {
   type PortConfig,
   type Service,
 } from '../../../proto/gen/objects.ts'
-import { ipamPluginOf } from '../../shared/base/plugin-names.ts'
+import { ipamPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import { hasRoutes, isOnHostNetwork } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 import { nameOf, type Allocations } from './allocations.ts'
@@ -23,8 +23,8 @@ const isRouted = (service: Service, view: ReadView, isLogin: boolean): boolean =
   (isLogin || hasRoutes(service, view)) && !isOnHostNetwork(service, view)
 
 /**
- * Returns the network ids of a service's tasks. The ingress network comes first if the service needs it. Whether a service
- * without routes is a login service depends on all others, so by default its allocated endpoint tells.
+ * Returns the network ids of a service's tasks. The ingress network comes first if the service needs it. Whether a
+ * service without routes is a login service depends on all others, so by default its allocated endpoint tells.
  */
 export function networksOf(
   service: Service,
@@ -42,7 +42,7 @@ export type ServiceOutcome =
   /** `reason` is a text for the task's status. */
   | { readonly kind: 'failed'; readonly reason: string }
 
-/** Returns the service's endpoint. New addresses and ports are reserved at once. */
+/** Returns the service's endpoint. New addresses and ports are reserved immediately. */
 export function allocateService(
   service: Service,
   view: ReadView,
@@ -68,23 +68,23 @@ export function isServiceAllocated(service: Service, view: ReadView): boolean {
   if (JSON.stringify(endpoint.spec ?? null) !== JSON.stringify(spec?.endpoint ?? null)) return false
   if (endpoint.routed !== true && isRouted(service, view, false)) return false
   if (spec?.endpoint?.mode === ResolutionMode.DNSRR) return true
-  const wanted = networksOf(service, view).filter((id) => view.get('network', id)?.nodeLocal === false)
-  return wanted.every((id) => endpoint.virtualIps.some((virtual) => virtual.networkId === id))
+  const requested = networksOf(service, view).filter((id) => view.get('network', id)?.nodeLocal === false)
+  return requested.every((id) => endpoint.virtualIps.some((virtual) => virtual.networkId === id))
 }
 
 function choosePorts(
-  wanted: readonly PortConfig[],
+  requested: readonly PortConfig[],
   current: readonly PortConfig[],
   allocations: Allocations,
 ): readonly PortConfig[] | undefined {
   const isFixed = (protocol: PortConfig['protocol'], published: number): boolean =>
-    wanted.some((port) => port.protocol === protocol && port.publishedPort === published)
+    requested.some((port) => port.protocol === protocol && port.publishedPort === published)
   // Entries without a port number keep their earlier port, unless another entry now names that port.
   const spare = current.filter(
     (port) => port.mode === PublishMode.INGRESS && !isFixed(port.protocol, port.publishedPort),
   )
   const ports: PortConfig[] = []
-  for (const port of wanted) {
+  for (const port of requested) {
     if (port.mode === PublishMode.HOST || port.publishedPort !== 0) {
       ports.push(port)
       continue

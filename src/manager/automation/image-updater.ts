@@ -15,7 +15,7 @@ import { withChosenOrder } from '../task-rules/start-first.ts'
 import type { SampleFeed } from '../usage.ts'
 
 /** Further checks wait, so that a new leader does not flood a registry. */
-const CHECKS_AT_ONCE = 8
+const MAX_CONCURRENT_CHECKS = 8
 /** Longest pause after a failed check. */
 const RETRY_MS = 60_000
 /** The registry writes part of the error, and the error is stored and printed on terminals. */
@@ -32,7 +32,9 @@ interface Check {
 
 export class ImageUpdater extends PolicyLoop {
   readonly #registry: Pick<TagQueries, 'digestOf'>
-  /** By service id. Only in memory, so that a check without a change writes nothing. A new leader checks at once. */
+  /**
+   * By service id. Only in memory, so that a check without a change writes nothing. A new leader checks immediately.
+   */
   readonly #checks = new Map<string, Check>()
   readonly #usage: SampleFeed | undefined
   #checking = 0
@@ -61,7 +63,7 @@ export class ImageUpdater extends PolicyLoop {
     // Start with the service that has waited longest, so that a slow registry cannot block the other checks.
     const checkedAtMs = (id: string): number => this.#checks.get(id)?.result?.atMs ?? 0
     for (const id of [...ids].sort((left, right) => checkedAtMs(left) - checkedAtMs(right))) {
-      if (this.#checking >= CHECKS_AT_ONCE) break
+      if (this.#checking >= MAX_CONCURRENT_CHECKS) break
       const service = this.store.view((view) => view.get('service', id))
       const policy = parsePolicies(service?.spec).image
       if (service && policy && this.#isDue(service, policy)) void this.#check(service, policy, signal)

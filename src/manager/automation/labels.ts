@@ -34,7 +34,11 @@ export class LabelReader {
     return text
   }
 
-  /** Returns undefined if the label is absent. Throws if `parse` returns undefined. */
+  /**
+   * Returns undefined if the label is absent. Throws if `parse` returns undefined.
+   *
+   * @throws invalid-argument `bad-label` if the value is invalid or too long
+   */
   read<T>(name: string, expected: string, parse: (text: string) => T | undefined): T | undefined {
     const text = this.text(name)
     if (text === undefined) return undefined
@@ -43,13 +47,18 @@ export class LabelReader {
     return value
   }
 
+  /** @throws invalid-argument `bad-label` if the value is invalid or too long */
   count(name: string, least: number): number | undefined {
     return this.read(name, `a whole number from ${least} to 99999`, (text) =>
       /^(0|[1-9]\d{0,4})$/.test(text) && Number(text) >= least ? Number(text) : undefined,
     )
   }
 
-  /** Reads a boolean as Go does. An absent label is false. */
+  /**
+   * Reads a boolean as Go does. An absent label is false.
+   *
+   * @throws invalid-argument `bad-label` if the value is invalid or too long
+   */
   flag(name: string): boolean {
     const parse = (text: string): boolean | undefined =>
       /^(1|t|true|0|f|false)$/i.test(text) ? /^[1t]/i.test(text) : undefined

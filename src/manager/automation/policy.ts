@@ -61,7 +61,7 @@ export function checkAutomation(spec: ServiceSpec, cluster: Cluster | undefined)
   ]
 }
 
-/** Refuses a label such as `essaim.schedul`. If it were ignored, the job would have no schedule and run at once. */
+/** Refuses a label such as `essaim.schedul`. If it were ignored, the job would have no schedule and run immediately. */
 function refuseMisspelled(name: string): void {
   const prefix = name.split('.', 2).join('.')
   const known = [...OWN_PREFIXES, 'essaim.backup']

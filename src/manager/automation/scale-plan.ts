@@ -8,7 +8,7 @@ import { METRICS, type Metric, type ScalePolicy } from './scale-policy.ts'
 
 /** The sums over all nodes and tasks of a service. */
 export type Load = Readonly<Record<Metric, number>> & {
-  /** Tasks that run but whose processor and memory use is not known yet. */
+  /** Tasks that run but whose CPU and memory use is not known yet. */
   readonly unmeasured: number
 }
 
@@ -40,9 +40,9 @@ export function needOf(policy: ScalePolicy, replicas: number, load: Load): Need 
     const target = policy.targets[metric]
     if (target === undefined) continue
     const unknown = metric === 'cpu' || metric === 'memory' ? load.unmeasured : 0
-    const wanted = Math.max(1, replicasFor(load[metric] / target, unknown, replicas))
+    const desired = Math.max(1, replicasFor(load[metric] / target, unknown, replicas))
     const reason = `${AMOUNTS[metric](load[metric])}, target ${AMOUNTS[metric](target)} per task`
-    if (wanted > need.replicas) need = { replicas: wanted, reason }
+    if (desired > need.replicas) need = { replicas: desired, reason }
   }
   if (need.replicas > policy.max) return { replicas: policy.max, reason: `${need.reason}, limited by the maximum` }
   return { ...need, replicas: Math.max(need.replicas, policy.min, 1) }

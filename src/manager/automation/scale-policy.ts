@@ -4,7 +4,7 @@ import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { sizeBytes } from '../../shared/base/units.ts'
 import { badLabel, PERIOD, periodMs, type LabelReader } from './labels.ts'
 
-/** Units: requests per second, open requests, processors, bytes. */
+/** Units: requests per second, open requests, CPUs, bytes. */
 export const METRICS = ['requests', 'concurrency', 'cpu', 'memory'] as const
 export type Metric = (typeof METRICS)[number]
 

@@ -1,8 +1,8 @@
 /**
- * Starts scheduled jobs. One transaction starts a run and stores the time of the next one. So no run is lost or repeated
- * when the leader changes, and all times that were missed during an outage lead to one run.
+ * Starts scheduled jobs. One transaction starts a run and stores the time of the next one. So no run is lost or
+ * repeated when the leader changes, and all times that were missed during an outage lead to one run.
  */
-import { MAX_RUNS_AT_ONCE } from '../../shared/base/cluster-defaults.ts'
+import { MAX_CONCURRENT_RUNS } from '../../shared/base/cluster-defaults.ts'
 import { TaskState, type ScheduleStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { effectiveMode, isAutomationPaused, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -13,7 +13,8 @@ import { SCHEDULE, type SchedulePolicy, type Times } from './schedule-policy.ts'
 type Scheduled = Service & { readonly schedule: ScheduleStatus }
 
 /**
- * If the clock goes back by more than this, it was wrong before, and the next run is planned again. As in Vixie cron.
+ * If the clock moves backwards by more than this, it was wrong before, and the next run is planned again. As in Vixie
+ * cron.
  */
 const CORRECTION_MS = 3 * 3_600_000
 
@@ -67,7 +68,7 @@ function wasSetBack({ plannedAtMs, nextRunMs }: ScheduleStatus, times: Times, no
 
 function maybeRun(service: Scheduled, { overlap }: SchedulePolicy, view: ReadView, nowMs: number): Service {
   const { jobStatus, spec } = service
-  const limit = { skip: 1, allow: MAX_RUNS_AT_ONCE, replace: Infinity }[overlap]
+  const limit = { skip: 1, allow: MAX_CONCURRENT_RUNS, replace: Infinity }[overlap]
   if (service.suspended === true || isUpdating(service) || unfinishedRuns(service, view).size >= limit)
     return withSchedule(service, { lastSkipMs: nowMs })
   const started = withSchedule(service, { lastRunMs: nowMs, running: jobStatus !== undefined })

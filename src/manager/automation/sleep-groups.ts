@@ -18,8 +18,8 @@ export interface SleepGroup {
 }
 
 /**
- * A task that never starts must not keep the site down, and one that never stops must not keep the others awake. The proxy holds
- * a request for a minute.
+ * A task that never starts must not keep the site down, and one that never stops must not keep the others awake. The
+ * proxy holds a request for a minute.
  */
 const WAIT_LIMIT_MS = 40_000
 

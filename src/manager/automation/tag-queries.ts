@@ -8,7 +8,7 @@ import { Queries } from '../queries.ts'
 
 export class TagQueries extends Queries<TagQuery, TagAnswer> {
   /** The handlers of the control API that essaimd calls. */
-  readonly handlers = { watchTagQueries: this.watch, answerTagQuery: this.answer }
+  readonly handlers = { watchTagQueries: this.watch, answerTagQuery: this.respond }
 
   /** @throws unavailable `tag-query` with the registry's error; the errors of `ask` */
   async digestOf(tag: string, registryAuth: string, signal: AbortSignal): Promise<string> {

@@ -70,7 +70,7 @@ export function planCopies(view: ReadView, request: StackCopy): readonly VolumeC
   if (plans.length === 0) throw refuse(`it has no volume that ${to} would mount too`)
   if (plans.length > MAX_COPIES) throw refuse(`it has more than ${MAX_COPIES} volumes`)
   for (const { source } of plans) {
-    const obstacle = source.secretHash === '' ? `volume ${source.name} has no data yet` : obstacleOf(view, source)
+    const obstacle = source.dataId === '' ? `volume ${source.name} has no data yet` : obstacleOf(view, source)
     if (obstacle !== '') throw refuse(obstacle)
   }
   const complete = plans.map((plan) => ({ ...plan, replaced: findReplaced(view, plan, plans) }))
@@ -124,7 +124,10 @@ export function listUncopied({ specs }: StackCopy, plans: readonly VolumeCopyPla
   return [...new Set(volumes.map(({ source }) => source)).difference(copied)]
 }
 
-/** Returns the places to which both stacks would write, such as "the host directory /srv/uploads". No copy protects them. */
+/**
+ * Returns the places to which both stacks would write, such as "the host directory /srv/uploads". No copy protects
+ * them.
+ */
 export function findSharedWrites(view: ReadView, { from, specs }: StackCopy): readonly string[] {
   const listWrites = (spec: ServiceSpec | undefined) => {
     const task = { ...toUser({ ...Service.create(), spec }, 1), nodeId: '' }
@@ -169,7 +172,9 @@ function planCopy({ from, to, specs }: StackCopy, source: Volume): VolumeCopyPla
   return { source, mounts, name, claims, labels, driver: { ...driver, options: expandAll(driver.options) } }
 }
 
-/** A slot gets the data of the same slot in the other stack. A service that only the new stack has gets that of slot 1. */
+/**
+ * A slot gets the data of the same slot in the other stack. A service that only the new stack has gets that of slot 1.
+ */
 function findSlots({ mode }: ServiceSpec, claimed: readonly number[], { claims }: Volume): readonly number[] {
   const kind = mode?.mode
   if (kind?.$case === 'global' || kind?.$case === 'globalJob') return [GLOBAL_SLOT]
@@ -196,12 +201,12 @@ export function startCopies(
     const shared = { volumes: group.length, maxPauseMs: limits.length > 0 ? Math.min(...limits) : MAX_PAUSE_MS }
     const operation = { id: newId(), startedAtMs: nowMs }
     for (const plan of plans.filter(({ source }) => group.includes(source))) {
-      const { name, secretHash, generation, nodeId } = plan.source
-      const kind = { $case: 'copy', value: { name, dataId: secretHash, generation, ...shared } } as const
+      const { name, dataId, generation, nodeId } = plan.source
+      const kind = { $case: 'copy', value: { name, dataId, generation, ...shared } } as const
       const target = withSourceStack(view, plan.replaced ?? createTarget(view, plan, newId()), plan.source)
       const oldData = plan.replaced ? { keepAs: () => plan.name + suffix } : { fenced: true }
       startOperation(view, [target], { ...operation, ...oldData, nodeId, kind })
-      if (plan.replaced) replacedData[target.id] = target.secretHash
+      if (plan.replaced) replacedData[target.id] = target.dataId
       else volumeIds.push(target.id)
     }
   }
@@ -233,7 +238,7 @@ const listTargets = ({ volumeIds, replacedData }: StartedCopies): readonly strin
 /** Returns the names of the volumes that are not complete yet, and the first error, or ''. */
 export function followCopies(view: ReadView, copies: StartedCopies) {
   const volumes = listTargets(copies).flatMap((id) => view.get('volume', id) ?? [])
-  const unfilled = volumes.filter(({ id, secretHash }) => secretHash === (copies.replacedData[id] ?? ''))
+  const unfilled = volumes.filter(({ id, dataId }) => dataId === (copies.replacedData[id] ?? ''))
   const open = unfilled.map(({ name }) => name)
   if (volumes.length < listTargets(copies).length) return { open, error: 'a copied volume was removed' }
   const failed = unfilled.find(({ operation }) => operation?.kind?.$case !== 'copy')
@@ -253,7 +258,7 @@ export function dropCopies(view: WriteView, copies: StartedCopies, nowMs: number
   for (const id of copies.volumeIds) {
     const volume = view.get('volume', id)
     if (volume === undefined || volume.operation || volume.hasContainers || findNeedingService(view, volume)) continue
-    if (volume.secretHash === '') view.remove('volume', id)
+    if (volume.dataId === '') view.remove('volume', id)
     else view.update('volume', { ...volume, removing: true })
   }
 }

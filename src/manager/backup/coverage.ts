@@ -47,7 +47,7 @@ export function usersOf(view: ReadView, volume: Volume): readonly MountingServic
 }
 
 /** Returns the users that want backups of the volume. One is enough, so no service can end the backups of another. */
-export function wantingBackups(users: readonly MountingService[]): readonly MountingService[] {
+export function listBackupUsers(users: readonly MountingService[]): readonly MountingService[] {
   return users.filter(({ mounts, policy }) => mounts.some((mount) => !policy.excluded.includes(mount)))
 }
 
@@ -67,12 +67,12 @@ export function parseSchedule(text: string): Times {
 }
 
 /**
- * Returns what the cluster and the users keep. A user that wants backups and has no rule counts as having the cluster's.
- * A rule also counts if its service has excluded the volume, because a deployer may do that.
+ * Returns what the cluster and the users keep. A user that wants backups and has no rule counts as having the
+ * cluster's. A rule also counts if its service has excluded the volume, because a deployer may do that.
  */
 export function retentionOf(settings: BackupSettings, users: readonly MountingService[]): RetentionRule {
   const usual = parseRetention(settings.keep) ?? [{ period: 'last', count: Infinity }]
-  const wanting = wantingBackups(users)
+  const wanting = listBackupUsers(users)
   const rules = users.flatMap(({ policy }) => policy.keep ?? [])
   return wanting.length > 0 && wanting.every(({ policy }) => policy.keep) ? rules : [...rules, ...usual]
 }
@@ -103,9 +103,9 @@ export function groupVolumes(volumes: readonly Volume[]): readonly (readonly Vol
 
 /** Returns the existing volumes with the services that use them, and the groups of those that are backed up. */
 export function listCovered(view: ReadView) {
-  const existing = [...view.list('volume')].filter(({ secretHash, removing }) => secretHash !== '' && !removing)
+  const existing = [...view.list('volume')].filter(({ dataId, removing }) => dataId !== '' && !removing)
   const users = new Map(existing.map((volume) => [volume, usersOf(view, volume)]))
-  const wanting = (volume: Volume): readonly MountingService[] => wantingBackups(users.get(volume) ?? [])
+  const wanting = (volume: Volume): readonly MountingService[] => listBackupUsers(users.get(volume) ?? [])
   return { existing, users, wanting, groups: groupVolumes(existing.filter((volume) => wanting(volume).length > 0)) }
 }
 
@@ -113,7 +113,7 @@ export function listCovered(view: ReadView) {
 export function isHourly(view: ReadView, settings: BackupSettings, group: readonly Volume[]): boolean {
   if (settings.scheduleSet || settings.schedule !== DEFAULT_SCHEDULE) return false
   if (!group.every(({ driver }) => driver?.name === REPLICATED)) return false
-  const policies = group.flatMap((volume) => wantingBackups(usersOf(view, volume))).map(({ policy }) => policy)
+  const policies = group.flatMap((volume) => listBackupUsers(usersOf(view, volume))).map(({ policy }) => policy)
   return policies.every(({ dump }) => dump === undefined) && policies.some(({ times }) => times === undefined)
 }
 
@@ -138,7 +138,10 @@ export function findUncovered(view: ReadView, service: Service): UncoveredData |
   return places.length === 0 ? undefined : { service, places, labelProblem: '' }
 }
 
-/** Returns a volume of the image that lies inside a named volume. Its data looks safe, but goes into an anonymous volume. */
+/**
+ * Returns a volume of the image that lies inside a named volume. Its data looks safe, but goes into an anonymous
+ * volume.
+ */
 export function findShadowed(view: ReadView, service: Service): ShadowedData | undefined {
   const named = trackedMounts(service.spec?.task).filter(({ readOnly }) => !readOnly)
   if (service.spec === undefined || named.length === 0) return undefined

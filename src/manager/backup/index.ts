@@ -1,7 +1,7 @@
 /**
  * The managers' part of `essaim backup`: the settings, the list of backups, and all decisions about them. The work is
- * done by essaimd (src/data/backup), which asks for the overview and reports results. docs/design/backups.md has the whole
- * picture.
+ * done by essaimd (src/data/backup), which asks for the overview and reports results. docs/design/backups.md has the
+ * whole picture.
  *
  * The control API must pass every service spec to `checkBackupLabels`.
  */
@@ -112,7 +112,7 @@ function changeSettings(view: ReadView, request: UpdateBackupsRequest, nowMs: nu
   }
   const mayWrite = request.takeOver || !isReadOnly(view)
   if (request.enabled === true && !mayWrite) {
-    const advice = 'if the old cluster is gone for good, add --take-over'
+    const advice = 'if the old cluster is gone permanently, add --take-over'
     throw failedPrecondition('backups-read-only', `this cluster was restored, and may only read its backups; ${advice}`)
   }
   const starts = enabled && (!current.enabled || isReadOnly(view))

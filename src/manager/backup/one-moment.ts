@@ -1,4 +1,6 @@
-/** Keeps a restore from leaving the volumes of a task at different times, such as a database's tables and its log. Pure. */
+/**
+ * Keeps a restore from leaving the volumes of a task at different times, such as a database's tables and its log. Pure.
+ */
 import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import type { ReadView } from '../store/index.ts'

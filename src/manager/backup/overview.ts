@@ -10,7 +10,7 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import { createdDateOf, isInFuture, toWaitStart } from '../../shared/base/dates.ts'
-import { formatStrayData } from '../../shared/base/volume-notices.ts'
+import { formatStrayData } from '../../shared/volumes/volume-notices.ts'
 import { findBackupProblems, formatProblem, type BackupFacts } from '../../shared/problems/index.ts'
 import type { Times } from '../automation/index.ts'
 import { isSameTask } from '../task-rules/same-spec.ts'
@@ -262,10 +262,12 @@ function toSource(view: ReadView, volume: Volume, users: readonly MountingServic
     obstacle: obstacleOf(view, volume),
   }
   const dumper = findDumper(users)
-  const wanted = dumper ? tasksOf(view, dumper, volume).filter((task) => task.desiredState <= TaskState.RUNNING) : []
+  const activeTasks = dumper
+    ? tasksOf(view, dumper, volume).filter((task) => task.desiredState <= TaskState.RUNNING)
+    : []
   // The files of a service that is scaled to zero are saved instead.
-  if (dumper === undefined || wanted.length === 0) return source
-  const running = wanted.filter(({ status }) => status?.state === TaskState.RUNNING)
+  if (dumper === undefined || activeTasks.length === 0) return source
+  const running = activeTasks.filter(({ status }) => status?.state === TaskState.RUNNING)
   const containerId = running.find((task) => mayRunDump(dumper.service, task))?.status?.container?.containerId
   if (containerId !== undefined) return { ...source, containerId, dumpCommand: dumper.policy.dump?.command ?? '' }
   return {
@@ -310,7 +312,9 @@ function formatAge(ms: number): string {
   return minutes < 48 * 60 ? `${Math.floor(minutes / 60)}h` : `${Math.floor(minutes / (24 * 60))}d`
 }
 
-/** The author of a dump command was authorised for the service's present spec. An older task may have more privileges. */
+/**
+ * The author of a dump command was authorised for the service's present spec. An older task may have more privileges.
+ */
 function mayRunDump({ spec }: Service, task: Task): boolean {
   const label = `${BACKUP}.dump`
   if (task.serviceAnnotations?.labels[label] === spec?.annotations?.labels[label]) return true

@@ -8,6 +8,8 @@ import type { ReadView } from '../store/index.ts'
 /**
  * Returns the labels of a copy with this name. Without `stack`, the name decides: `staging_db` is a volume of the stack
  * `staging`, if that stack is known or the original is `shop_db`. With any other name, the owner stays.
+ *
+ * @throws invalid-argument `bad-restore` if the name lacks the stack's prefix
  */
 export function toCopyLabels(
   view: ReadView,

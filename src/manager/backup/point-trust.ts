@@ -1,4 +1,7 @@
-/** Decides whether the node of a restore point is believed. It describes the point itself, and may have invented it. Pure. */
+/**
+ * Decides whether the node of a restore point is believed. It describes the point itself, and may have invented it.
+ * Pure.
+ */
 import { NodeRole, type BackupRepository, type Node, type Volume } from '../../../proto/gen/objects.ts'
 import { listAssignedNodes, listBackedUpNodes, refusal, type Deployer } from '../../shared/access/index.ts'
 import type { ReadView } from '../store/index.ts'
@@ -34,7 +37,11 @@ export function findPointSupplier(view: ReadView, { node, original }: RestoreSou
  * Leaves it to an admin to prefer such a point to a backup, or to give it to services that exclude its node.
  * @throws permission-denied `not-granted`
  */
-export function judgePointNode(view: ReadView, { user }: Deployer, { node, original, replaced }: RestoreSource): void {
+export function authorizePointNode(
+  view: ReadView,
+  { user }: Deployer,
+  { node, original, replaced }: RestoreSource,
+): void {
   if (node === undefined || isTrustedFor(view, node, original.name)) return
   if (listRepositories(view, original.name).length === 0 && meetsPlacement(replaced?.origin, node)) return
   const source = `node ${nameOfNode(node).hostname}, because the managers have no record that it was there`

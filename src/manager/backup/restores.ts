@@ -11,7 +11,12 @@ import {
   type Service,
   type Volume,
 } from '../../../proto/gen/objects.ts'
-import { judgeDumpNode, judgeRestore, judgeRestoredVolume, type Deployer } from '../../shared/access/index.ts'
+import {
+  authorizeDumpNode,
+  authorizeRestore,
+  authorizeRestoredVolume,
+  type Deployer,
+} from '../../shared/access/index.ts'
 import {
   alreadyExists,
   failedPrecondition,
@@ -36,7 +41,7 @@ import { storedRepository } from './overview.ts'
 import { toCopyLabels } from './owner.ts'
 import { BACKUP } from './policy.ts'
 import { toReader } from './reader.ts'
-import { findPointSupplier, judgePointNode } from './point-trust.ts'
+import { findPointSupplier, authorizePointNode } from './point-trust.ts'
 
 /** A backup or a restore point. */
 export interface DataSource {
@@ -83,7 +88,7 @@ export function startRestore(
   const volumes = choices.map((choice) => {
     const { replaced, name, node, kind, origin } = choice
     const volumeId = replaced?.id ?? newId()
-    const hasData = replaced !== undefined && replaced.secretHash !== '' && !replaced.missing
+    const hasData = replaced !== undefined && replaced.dataId !== '' && !replaced.missing
     const fenced = !hasData || !isReady(view.get('node', replaced.nodeId))
     if (hasData && fenced) refuseBeforeFailover(view, replaced)
     if (!request.dryRun) {
@@ -143,7 +148,7 @@ export function listSources(view: ReadView, request: StartRestoreRequest, named?
   const repositories = [...new Set(request.repositories)]
   const deployer = findRestorer(view, request)
   const stored = [...request.points, ...repositories.map((id) => storedRepository(view, id))]
-  if (deployer) for (const { volume } of stored) judgeRestoredVolume(deployer, volume)
+  if (deployer) for (const { volume } of stored) authorizeRestoredVolume(deployer, volume)
   return [
     ...request.points.map((point) => toPointSource(view, point, named)),
     ...repositories.map((repository) => findBackup(view, repository, request)),
@@ -154,8 +159,8 @@ function planRestore(view: ReadView, request: StartRestoreRequest, named: Node |
   const deployer = findRestorer(view, request)
   const sources = listSources(view, request, named)
   const choices = sources.map((source) => choose(view, source, request, source.node ?? named))
-  if (deployer) for (const choice of choices) judgeRestore(deployer, { ...choice, isNew: request.asName !== '' })
-  if (deployer) for (const choice of choices) judgePointNode(view, deployer, choice)
+  if (deployer) for (const choice of choices) authorizeRestore(deployer, { ...choice, isNew: request.asName !== '' })
+  if (deployer) for (const choice of choices) authorizePointNode(view, deployer, choice)
   if (request.asName !== '') checkNewName(view, request.asName, choices.length)
   if (request.checksCompanions) requireOneMoment(view, choices, request.keep)
   const backups = choices.filter(({ node }) => node === undefined)
@@ -172,7 +177,7 @@ function planRestore(view: ReadView, request: StartRestoreRequest, named: Node |
       : 'it is not ready'
     if (obstacle !== undefined)
       throw failedPrecondition('restore-node', `cannot restore to node ${hostnameOf(node)}: ${obstacle}`)
-    if (deployer && isDump) judgeDumpNode(deployer, labels, node)
+    if (deployer && isDump) authorizeDumpNode(deployer, labels, node)
   }
   return placed
 }
@@ -186,8 +191,8 @@ function findSeparation(
   if (kind.$case !== 'point' || replaced === undefined || replaced.nodeId === node.id) return undefined
   const left = groupOf(view, replaced).volumes.find(({ id }) => here.every((choice) => choice.replaced?.id !== id))
   if (left === undefined) return undefined
-  const cure = `run "essaim volume move ${replaced.name} ${hostnameOf(node)}" first, or restore with --as NAME`
-  return `it has the restore point, but the tasks also need volume ${left.name} on node ${left.hostname}; ${cure}`
+  const fix = `run "essaim volume move ${replaced.name} ${hostnameOf(node)}" first, or restore with --as NAME`
+  return `it has the restore point, but the tasks also need volume ${left.name} on node ${left.hostname}; ${fix}`
 }
 
 function toPointSource(view: ReadView, point: RestorePoint, named: Node | undefined): DataSource {
@@ -229,8 +234,8 @@ function refuseBeforeFailover(view: ReadView, { id, name, hostname, replication 
 }
 
 /**
- * Ends an operation that waits for a lost node. A restored cluster has such operations, until it has marked the old nodes
- * as down.
+ * Ends an operation that waits for a lost node. A restored cluster has such operations, until it has marked the old
+ * nodes as down.
  */
 function endHopeless(view: WriteView, volumeId: string, nowMs: number): void {
   const { operation, nodeId = '' } = view.get('volume', volumeId) ?? {}
@@ -242,9 +247,9 @@ function endHopeless(view: WriteView, volumeId: string, nowMs: number): void {
 
 function findBackup(view: ReadView, repository: string, { atMs, snapshotIds }: StartRestoreRequest): DataSource {
   const { volume: original, backups } = storedRepository(view, repository)
-  const wanted = snapshotIds[repository]
+  const requestedId = snapshotIds[repository]
   const backup = backups.findLast(({ timeMs, snapshotId }) =>
-    wanted === undefined ? atMs === 0 || timeMs <= atMs : snapshotId === wanted,
+    requestedId === undefined ? atMs === 0 || timeMs <= atMs : snapshotId === requestedId,
   )
   if (original === undefined || backup === undefined) {
     const oldest = backups[0] ? ` that old; the oldest is from ${new Date(backups[0].timeMs).toISOString()}` : ''
@@ -312,8 +317,8 @@ function obstacleOn(view: ReadView, node: Node, choices: readonly Choice[]): str
 }
 
 /**
- * Prefers the node that has the volume or the other volumes of its task, then one that meets the constraints. If none does,
- * the data waits on a manager, which can read every backup anyway.
+ * Prefers the node that has the volume or the other volumes of its task, then one that meets the constraints. If none
+ * does, the data waits on a manager, which can read every backup anyway.
  */
 function chooseNode(view: ReadView, choices: readonly Choice[]): Node {
   const volumes = choices.map(({ original, replaced }) => replaced ?? view.get('volume', original.id) ?? original)

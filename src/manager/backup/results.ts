@@ -58,7 +58,9 @@ function withCorrectDates(repository: BackupRepository, date: DateRange, nextMs:
   return { ...repository, backups }
 }
 
-/** After the clock has jumped forward, new backups count separately. Their new day or month must not evict an old one. */
+/**
+ * After the clock has jumped forward, new backups count separately. Their new day or month must not evict an old one.
+ */
 function selectKeptAt({ earliestMs }: DateRange, backups: readonly Backup[], rule: RetentionRule): readonly Backup[] {
   const series = Map.groupBy(backups, ({ timeMs }) => isInFuture(timeMs, earliestMs, CLOCK_SKEW_MS))
   const kept = new Set([...series.values()].flatMap((each) => selectKept(each, rule)))
@@ -137,7 +139,9 @@ function keepOnly(repository: BackupRepository, kept: readonly Backup[]): Backup
   return { ...repository, backups: kept, expired: [...repository.expired, ...dropped].slice(-MOST_EXPIRED) }
 }
 
-/** Keeps an image while a service or a kept release uses it, or a kept backup of the state is from the time of its use. */
+/**
+ * Keeps an image while a service or a kept release uses it, or a kept backup of the state is from the time of its use.
+ */
 function withNeededImages(view: ReadView, nowMs: number): BackupRepository {
   const used = new Set(listNeededImages(view).map(({ reference }) => reference))
   const states = storedRepository(view, STATE_REPOSITORY).backups

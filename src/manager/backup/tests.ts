@@ -5,7 +5,7 @@ import { toWaitStart } from '../../shared/base/dates.ts'
 import { DATABASES, findServiceDatabase, needsPeers } from '../../shared/service-spec/databases.ts'
 import type { ReadView } from '../store/index.ts'
 import { isVolumeOf, toUser, trackedMounts } from '../volumes/mounts.ts'
-import { tasksOf, usersOf, wantingBackups, type MountingService } from './coverage.ts'
+import { tasksOf, usersOf, listBackupUsers, type MountingService } from './coverage.ts'
 import { toReader } from './reader.ts'
 
 const HOUR_MS = 3_600_000
@@ -27,7 +27,7 @@ export function planTest({ backups: [oldest], test, testPostponed }: BackupRepos
 
 /** Returns the known databases and the services with a restore command that use the volumes. */
 export function findTestedServices(view: ReadView, volumes: readonly Volume[]): RestoreTestPlan {
-  const uses = volumes.flatMap((volume) => wantingBackups(usersOf(view, volume)).map((user) => ({ user, volume })))
+  const uses = volumes.flatMap((volume) => listBackupUsers(usersOf(view, volume)).map((user) => ({ user, volume })))
   const byService = new Map(uses.toReversed().map((use) => [use.user.service.id, use]))
   return {
     services: [...byService.values()].flatMap(({ user, volume }) => toTested(view, user, volume, volumes) ?? []),

@@ -153,6 +153,8 @@ export function checkPair(root: RootMaterial): void {
  * Signs the next root with the current root, as an intermediate certificate. So nodes that trust only the current root
  * also accept certificates from the next one. The result has the name and key of the next root and expires with the
  * earlier of the two roots.
+ *
+ * @throws invalid-argument `invalid-root-ca` if the certificate and key are unreadable or do not match
  */
 export async function crossSign(
   components: { readonly random: Random },
@@ -182,7 +184,11 @@ export async function crossSign(
   return pem(certificate)
 }
 
-/** Creates a request for an external CA to cross-sign a root whose key is available here. */
+/**
+ * Creates a request for an external CA to cross-sign a root whose key is available here.
+ *
+ * @throws invalid-argument `invalid-root-ca` if the certificate and key are unreadable or do not match
+ */
 export async function crossSignRequest(next: RootMaterial): Promise<string> {
   checkPair(next)
   const certificate = new x509.X509Certificate(next.certificatePem)

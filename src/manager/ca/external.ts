@@ -12,7 +12,7 @@ import type { LeafSubject, Signer } from './authority.ts'
 import { parseCertificates, leadsTo, normalPem } from '../../shared/base/certificate-chain.ts'
 
 const TIMEOUT_MS = 10_000
-/** Time limit for a TLS handshake. */
+/** Timeout for a TLS handshake. */
 const PROBE_TIMEOUT_MS = 5_000
 /** Limit for a reply. A chain of several certificates fits. */
 const MAX_REPLY_BYTES = 256 * 1024
@@ -44,7 +44,11 @@ export function externalSigner(components: Components, cas: readonly ExternalCaO
   }
 }
 
-/** Asks the external CA of the old root to sign the next root. */
+/**
+ * Asks the external CA of the old root to sign the next root.
+ *
+ * @throws unavailable `external-ca-failed` if no CA returns a certificate
+ */
 export function externalCrossSign(
   components: Components,
   cas: readonly ExternalCaOptions[],
@@ -120,7 +124,7 @@ function checkSigned(pem: string, rootPem: string, subject: LeafSubject): void {
   if (signed?.ca === true || (subject.role === 'worker' && signed?.checkHost(MANAGER_UNIT) !== undefined))
     throw internalError(
       'external-ca-refused',
-      'the external CA gave the node the rights of a CA or a manager: its profile must not copy extensions of requests',
+      'the external CA gave the node the privileges of a CA or a manager: its profile must not copy extensions of requests',
     )
   if (!leadsTo(pem, rootPem))
     throw internalError(

@@ -15,6 +15,10 @@ export type Issuance =
   | { readonly kind: 'join'; readonly role: NodeRoleName }
   | { readonly kind: 'renewal'; readonly nodeId: string; readonly role: NodeRoleName }
 
+/**
+ * @throws invalid-argument or unauthenticated `join-token-refused` without a valid token
+ * @throws not-found `node-not-found` if the calling node was removed
+ */
 export function decideIssuance(
   cluster: Cluster,
   token: string,

@@ -10,7 +10,7 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Cluster, ClusterSpec, ExternalCa, RootCa } from '../../../proto/gen/objects.ts'
 import { parseCertificates, normalPem, samePem } from '../../shared/base/certificate-chain.ts'
 
-/** As in swarm. A root that expires sooner would have to be replaced again almost at once. */
+/** As in swarm. A root that expires sooner would have to be replaced again almost immediately. */
 const MIN_ROOT_LIFE_MS = 365 * 24 * 3_600_000
 
 export type RootPlan =
@@ -25,6 +25,7 @@ export type RootPlan =
  * Returns the plan for a new spec. Errors are meant for the user.
  *
  * @param nowMs wall-clock time
+ * @throws invalid-argument `ca-key-alone`, `ca-certificate`, `external-ca-missing` if the requested root is unusable
  */
 export function planRoot(cluster: Cluster, spec: ClusterSpec, nowMs: number): RootPlan {
   const { signingCaCertificatePem: given, signingCaKeyPem: keyPem } = spec

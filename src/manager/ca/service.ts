@@ -58,7 +58,8 @@ export function createCaHandlers(components: CaComponents): Handlers<typeof CASe
     getRootCaCertificate: async () => ({ rootCaPem: trustRoot(cluster()), timeMs: components.clock.wallMs() }),
     issueCertificate: async (request, call) => issuer.issue(cluster(), request, call),
     getCertificateStatus: async (_request, call) => {
-      // A manager deletes its log if it is told that it is a worker now. A store that is behind could say so by mistake.
+      // A manager deletes its log if it is told that it is a worker now. A store that is behind could say so by
+      // mistake.
       await components.confirm(call.signal)
       const nodeId = call.caller.kind === 'node' ? call.caller.nodeId : ''
       const node = components.store.view((view) => view.get('node', nodeId))

@@ -9,17 +9,17 @@ import {
   claimObject,
   claimService,
   hasRole,
-  judgeChange,
-  judgeShell,
-  judgeSize,
-  judgeEntry,
+  authorizeChange,
+  authorizeShell,
+  checkSpecSize,
+  authorizeEntry,
 } from '../../shared/access/index.ts'
 import { findDeployer, isStackAccount, listStackAccounts, mayDeploy, withGrantsOf } from '../../shared/access/index.ts'
-import { judgeVariables, refusal, toVisible, type Deployer } from '../../shared/access/index.ts'
+import { authorizeVariables, refusal, toVisible, type Deployer } from '../../shared/access/index.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasClass, invalidArgument, notFound, permissionDenied } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
-import { ProcessorShare } from '../../shared/base/processor-share.ts'
+import { CpuShare } from '../../shared/base/cpu-share.ts'
 import type { CallContext, RpcCaller, MountedService } from '../rpc/contract.ts'
 import { containIfNew } from '../stack-settings.ts'
 import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
@@ -36,14 +36,14 @@ type UserCaller = Extract<RpcCaller, { kind: 'user' }>
  */
 export function withUsers(store: Store, clock: Clock, createService: (store: Store) => MountedService): MountedService {
   const { definition, handlers } = createService(store)
-  const share = new ProcessorShare(clock)
+  const share = new CpuShare(clock)
   const wrapped = Object.entries(handlers).map(([name, handler]) => {
     const serve = (caller: UserCaller, request: never, rest: never[]): unknown => {
       if (name === 'findContainer') return store.view((view) => findContainer(toDeployer(view, caller), view, request))
-      if (name === 'issueWebhook') store.view((view) => judgeWebhook(toDeployer(view, caller), view, request))
+      if (name === 'issueWebhook') store.view((view) => authorizeWebhook(toDeployer(view, caller), view, request))
       // The user's view would only look as if the stack had no variables.
       if (name.endsWith('StackVariables'))
-        store.view((view) => judgeVariables(toDeployer(view, caller), (request as StackVariablesRequest).stack))
+        store.view((view) => authorizeVariables(toDeployer(view, caller), (request as StackVariablesRequest).stack))
       const claimed = store.view((view) => claim(toDeployer(view, caller), view, name, request))
       return createService(scopedStore(store, caller, share)).handlers[name]?.(claimed as never, ...rest)
     }
@@ -58,11 +58,11 @@ export function withUsers(store: Store, clock: Clock, createService: (store: Sto
   return { definition, handlers: Object.fromEntries(wrapped) }
 }
 
-/** The rights of whoever has asked for a change, within one transaction. */
+/** The permissions of the user who requests a change, within one transaction. */
 export interface Actor {
   /** Undefined for an admin. */
   readonly user: StoredUser | undefined
-  /** Finds only what the user may see, and judges each write. */
+  /** Finds only what the user may see, and authorises each write. */
   readonly view: WriteView
   /** Return the spec with its owner. */
   claimService(spec: ServiceSpec, currentId: string | undefined): ServiceSpec
@@ -81,7 +81,7 @@ export function actAs(view: WriteView, userId: string, images: readonly string[]
   const deployer = toDeployer(view, { kind: 'user', userId, images })
   return {
     user: deployer.user,
-    view: judgedView(view, deployer),
+    view: authorizingView(view, deployer),
     claimService: (spec, reference) =>
       claim(deployer, view, 'updateService', { spec, ...(reference !== undefined && { reference }) }).spec ?? spec,
     claimObject: (spec) => claimObject(deployer, spec),
@@ -97,7 +97,7 @@ function toDeployer(view: ReadView, { userId, images }: UserCaller): Deployer {
   throw permissionDenied('user-removed', 'the user was removed, or the API was disabled')
 }
 
-function scopedStore(store: Store, caller: UserCaller, share: ProcessorShare): Store {
+function scopedStore(store: Store, caller: UserCaller, share: CpuShare): Store {
   const refuse = (): never => {
     throw permissionDenied('method-unknown', 'this call is not available to users')
   }
@@ -138,7 +138,7 @@ function visibleView(view: ReadView, stored: StoredUser): ReadView {
 }
 
 /** Objects are found among the visible ones. Lists are complete, because handlers look for conflicts in them. */
-function judgedView(view: WriteView, deployer: Deployer): WriteView {
+function authorizingView(view: WriteView, deployer: Deployer): WriteView {
   if (!hasRole(deployer.user, 'deployer')) throw refusal(deployer.user, '', 'change anything')
   const visible = visibleView(view, deployer.user)
   const isOthers = (service: Service | undefined): boolean =>
@@ -156,28 +156,31 @@ function judgedView(view: WriteView, deployer: Deployer): WriteView {
     tasks: (query) => view.tasks(query),
     servicesUsing: (kind, id) => view.servicesUsing(kind, id),
     create(kind, after) {
-      judgeChange(deployer, { kind, before: undefined, after })
+      authorizeChange(deployer, { kind, before: undefined, after })
       view.create(kind, after)
     },
     update(kind, after) {
-      judgeChange(deployer, { kind, before: view.get(kind, after.id) ?? {}, after })
+      authorizeChange(deployer, { kind, before: view.get(kind, after.id) ?? {}, after })
       view.update(kind, after)
     },
     remove(kind, id) {
-      judgeChange(deployer, { kind, before: view.get(kind, id) ?? {}, after: undefined })
+      authorizeChange(deployer, { kind, before: view.get(kind, id) ?? {}, after: undefined })
       view.remove(kind, id)
     },
   }
 }
 
-/** As `judgedView`, for a deployer's own call: its first service makes a stack. A release decides that at its start. */
+/**
+ * As `authorizingView`, for a deployer's own call: its first service makes a stack. A release decides that at its
+ * start.
+ */
 function containingView(view: WriteView, deployer: Deployer): WriteView {
-  const judged = judgedView(view, deployer)
+  const authorizing = authorizingView(view, deployer)
   return {
-    ...judged,
+    ...authorizing,
     create(kind, object) {
       if (kind === 'service') containIfNew(view, ownerOf((object as Service).spec?.annotations?.labels))
-      judged.create(kind, object)
+      authorizing.create(kind, object)
     },
   }
 }
@@ -198,7 +201,7 @@ function claim(deployer: Deployer, view: ReadView, method: string, request: Spec
   const findCurrent = <K extends (typeof KINDS)[typeof noun]>(kind: K) =>
     reference === undefined ? undefined : find(visible, kind, reference)
   if (noun !== 'Service') return { ...request, spec: claimObject(deployer, spec, findCurrent(KINDS[noun])) }
-  judgeSize(deployer, spec)
+  checkSpecSize(deployer, spec)
   const findNetwork = (name: string) => {
     try {
       return find(visible, 'network', name)
@@ -211,9 +214,9 @@ function claim(deployer: Deployer, view: ReadView, method: string, request: Spec
 }
 
 /** The token lets its holder start new code in the service, as a shell would. */
-function judgeWebhook(deployer: Deployer, view: ReadView, { reference }: WebhookRequest): void {
+function authorizeWebhook(deployer: Deployer, view: ReadView, { reference }: WebhookRequest): void {
   const { spec } = find(visibleView(view, deployer.user), 'service', reference)
-  judgeShell(deployer, { spec: spec?.task, serviceAnnotations: spec?.annotations })
+  authorizeShell(deployer, { spec: spec?.task, serviceAnnotations: spec?.annotations })
 }
 
 /** Of several tasks of a service or slot, chooses the lowest slot, and there the newest task. */
@@ -225,6 +228,6 @@ function findContainer(deployer: Deployer, view: ReadView, { reference, enters }
   if (tasks.length > 1 && tasks.every((each) => containerOf(each).startsWith(reference)))
     throw invalidArgument('container-ambiguous', `Multiple IDs found with provided prefix: ${reference}`)
   // The user sees only a part of the spec of a preview's task.
-  if (enters) judgeEntry(deployer, findTask(view, task.id))
+  if (enters) authorizeEntry(deployer, findTask(view, task.id))
   return redactTask(task)
 }

@@ -23,7 +23,7 @@ export function toAuthorField(
  * Returns a client's spec with its authors.
  *
  * @param view the whole store
- * @throws failed-precondition `deployer-image` if a deployer's image would get more rights than that deployer has
+ * @throws failed-precondition `deployer-image` if a deployer's image would get more permissions than that deployer has
  */
 export function recordAuthors<S extends ServiceSpec>(
   view: ReadView,
@@ -42,12 +42,12 @@ export function recordAuthors<S extends ServiceSpec>(
 /** Docker's client keeps the running image with `--resolve-image changed`, and cannot answer a question. */
 function requireTrustedImage(view: ReadView, writer: string, authors: readonly string[], spec: ServiceSpec): void {
   const author = authors.find((each) => each !== writer && !mayAuthorRun(view, each, spec))
-  // A writer who lacks the rights too gets the refusal that names the grant.
+  // A writer who lacks the permissions too gets the refusal that names the grant.
   if (author === undefined || !mayAuthorRun(view, writer, spec)) return
   const [image = ''] = (containerOf(spec)?.image ?? '').split('@')
   throw failedPrecondition(
     'deployer-image',
-    `the service would have more rights than ${formatAuthor(view, author)}, who has chosen its image ${image}; ` +
+    `the service would have more permissions than ${formatAuthor(view, author)}, who has chosen its image ${image}; ` +
       'name the image that it should run, deploy with --resolve-image always, or confirm it in "essaim stack deploy"',
   )
 }

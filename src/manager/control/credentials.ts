@@ -1,4 +1,7 @@
-/** Finds the credential of a call, passes its terms on to new ones, and removes credentials with all that they have made. */
+/**
+ * Finds the credential of a call, passes its terms on to new ones, and removes credentials with all that they have
+ * made.
+ */
 import type { RemoveAccessRequest, UserCaller } from '../../../proto/gen/control.ts'
 import { Credential } from '../../../proto/gen/objects.ts'
 import { describeCredential, hasRole, isLasting, listCredentials, refusal } from '../../shared/access/index.ts'
@@ -12,8 +15,8 @@ export const MAX_VALID_MS = 10 * 365 * 24 * 3_600_000
 const MAX_CREATORS = 50
 
 /**
- * Returns undefined for the local socket. A request with a stolen key may be on its way while an admin removes the key, so
- * call this in the transaction.
+ * Returns undefined for the local socket. A request with a stolen key may be on its way while an admin removes the key,
+ * so call this in the transaction.
  *
  * @throws unauthenticated `certificate-unknown`
  */
@@ -27,7 +30,11 @@ export function findCaller(view: ReadView, caller: UserCaller | undefined, nowMs
 
 export const isAdmin = (caller: HeldCredential | undefined): boolean => !caller || hasRole(caller.user, 'admin')
 
-/** Returns the terms of a credential that is made with another one. An admin may then choose other dates. */
+/**
+ * Returns the terms of a credential that is made with another one. An admin may then choose other dates.
+ *
+ * @throws failed-precondition `too-many-creators` if the chain of credentials is too long
+ */
 export function inherit(creator: HeldCredential | undefined, userId: string, nowMs: number): Credential {
   if (creator === undefined) return Credential.create({ createdAtMs: nowMs })
   const { id, user, lastDateMs, keyLifeMs } = creator
@@ -37,7 +44,11 @@ export function inherit(creator: HeldCredential | undefined, userId: string, now
   return Credential.create({ createdAtMs: nowMs, creatorIds, lastDateMs, keyLifeMs })
 }
 
-/** Admins read these names on their terminals. */
+/**
+ * Admins read these names on their terminals.
+ *
+ * @throws invalid-argument `bad-spec` for an invalid name
+ */
 export function checkName(name: string): string {
   if (/^[\p{L}\p{N}][\p{L}\p{N} .,'()@_-]{0,63}$/u.test(name)) return name
   throw badField('Name', 'Name must be up to 64 letters, digits, spaces and .,()@_-')
@@ -65,8 +76,8 @@ export function endLinksOf(view: WriteView, userId: string): void {
 }
 
 /**
- * Returns what goes with a credential or a user. Nobody shall lock out colleagues or itself by accident, so that needs a
- * choice.
+ * Returns what goes with a credential or a user. Nobody shall lock out colleagues or itself by accident, so that needs
+ * a choice.
  *
  * @throws conflict `made-with-it`
  */

@@ -1,4 +1,6 @@
-/** Handlers for the dashboard's domain, links and sessions. essaimd has checked whose they are, and sends only hashes. */
+/**
+ * Handlers for the dashboard's domain, links and sessions. essaimd has checked whose they are, and sends only hashes.
+ */
 import type { CreateLinkRequest, Empty, RemoveRequest } from '../../../proto/gen/control.ts'
 import type { StartSessionRequest, UpdateDashboardRequest } from '../../../proto/gen/control.ts'
 import { UserSession, type Credential, type Passkey, type StoredUser } from '../../../proto/gen/objects.ts'
@@ -155,9 +157,9 @@ function checkDomain(view: ReadView, domain: string): void {
     throw badField('Domain', `${owner.name} serves ${domain}; the dashboard needs a domain of its own`)
 }
 
-function findSession(view: ReadView, isWanted: (session: UserSession) => boolean) {
+function findSession(view: ReadView, predicate: (session: UserSession) => boolean) {
   for (const user of view.list('user')) {
-    const session = user.sessions.find(isWanted)
+    const session = user.sessions.find(predicate)
     if (session !== undefined) return { user, session }
   }
   return undefined

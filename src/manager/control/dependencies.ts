@@ -50,9 +50,11 @@ export function checkReferences(view: ReadView, task: TaskSpec): void {
 /**
  * Checks that no other service publishes the same ports. Several services may use the same host-mode port, because the
  * scheduler places them on different nodes.
+ *
+ * @throws invalid-argument `port-in-use`
  */
 export function checkPorts(view: ReadView, ports: readonly PortConfig[], serviceId: string): void {
-  const wanted = new Map(
+  const requested = new Map(
     ports
       .filter((port) => port.publishedPort !== 0)
       .map((port) => [`${port.protocol}/${port.publishedPort}`, port.mode]),
@@ -60,7 +62,7 @@ export function checkPorts(view: ReadView, ports: readonly PortConfig[], service
   for (const service of new Set(ports.flatMap((port) => listPublishers(view, port)))) {
     if (service.id === serviceId) continue
     for (const port of publishedBy(service)) {
-      const mode = wanted.get(`${port.protocol}/${port.publishedPort}`)
+      const mode = requested.get(`${port.protocol}/${port.publishedPort}`)
       if (mode === undefined || (mode === PublishMode.HOST && port.mode === PublishMode.HOST)) continue
       const how = port.mode === PublishMode.HOST ? 'a host-published' : 'an ingress'
       // The view of a deployer lists all services, but finds only its own.

@@ -34,11 +34,11 @@ export class ListFilters {
 
   /** Matches values of the form `key` or `key=value`. As in swarm, all of them must match. */
   labels(key: string, labels: Readonly<Record<string, string>>): boolean {
-    return this.values(key).every((wanted) => {
-      const at = wanted.indexOf('=')
-      const name = at < 0 ? wanted : wanted.slice(0, at)
+    return this.values(key).every((filter) => {
+      const at = filter.indexOf('=')
+      const name = at < 0 ? filter : filter.slice(0, at)
       if (!Object.hasOwn(labels, name)) return false
-      return at < 0 || wanted.slice(at + 1) === '' || labels[name] === wanted.slice(at + 1)
+      return at < 0 || filter.slice(at + 1) === '' || labels[name] === filter.slice(at + 1)
     })
   }
 }

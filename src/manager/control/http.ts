@@ -9,7 +9,7 @@ import type {
 } from '../../../proto/gen/control.ts'
 import { AcmeSettings, HttpSettings, type Cluster, type Service } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { asksForEncryption } from '../../shared/base/overlay-encryption.ts'
+import { asksForEncryption } from '../../shared/networks/overlay-encryption.ts'
 import { addImport, importedItems, itemOf } from '../../shared/http-routes/index.ts'
 import {
   isAddressRange,

@@ -1,6 +1,6 @@
 /**
- * The `Control` service for services, tasks, networks, volumes, secrets and configs. The calls for the cluster and its nodes are
- * in `../membership`.
+ * The `Control` service for services, tasks, networks, volumes, secrets and configs. The calls for the cluster and its
+ * nodes are in `../membership`.
  *
  * A spec is validated completely before anything is written. Errors have swarm's texts, and their facts name the field.
  * Checks against other objects run in the transaction that writes. Replies never contain registry credentials or the

@@ -2,7 +2,7 @@
  * Makes reads linearizable: they include every change that was acknowledged before they began. A majority confirms the
  * leader first (Raft thesis 6.4).
  *
- * After a partition or a pause, a manager may believe for up to an election time-out that it is still the leader. The
+ * After a partition or a pause, a manager may believe for up to an election timeout that it is still the leader. The
  * Raft node confirms all waiting reads in one round, so many reads cost as much as one.
  */
 import { hasCode } from '../../shared/base/errors.ts'
@@ -11,7 +11,9 @@ import { onlyReads } from '../../shared/peer/authorisation.ts'
 import type { CallContext, MountedService, UnaryHandler } from '../rpc/contract.ts'
 import { noLeader } from '../rpc/leader-proxy.ts'
 
-/** How long a read that allows stale data waits for a majority. While there is one, it sees the client's own changes. */
+/**
+ * How long a read that allows stale data waits for a majority. While there is one, it sees the client's own changes.
+ */
 const STALE_AFTER_MS = 1_000
 
 /**

@@ -1,8 +1,8 @@
 /**
  * Keeps what `essaim migrate` has added to a service to protect its data. The user's Compose file knows nothing of it.
  *
- * Labels of the service list the additions. A spec without such a label was written without knowing them, so it gets them
- * back. `service update` keeps labels, so a user who removes an addition that way gives it up. Pure.
+ * Labels of the service list the additions. A spec without such a label was written without knowing them, so it gets
+ * them back. `service update` keeps labels, so a user who removes an addition that way gives it up. Pure.
  */
 import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import {
@@ -10,7 +10,7 @@ import {
   ADDED_VOLUMES_LABEL,
   formatAddedVolume,
   toAdditionLabels,
-} from '../../shared/base/migration-labels.ts'
+} from '../../shared/api-types/migration-labels.ts'
 import { containerOf } from '../service-state.ts'
 
 interface KeptAdditions {

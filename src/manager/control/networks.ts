@@ -12,7 +12,7 @@ import type {
 import { Network, TaskState, type NetworkAttachment, type NetworkSpec } from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
-import { hasPlugin, networkPluginOf } from '../../shared/base/plugin-names.ts'
+import { hasPlugin, networkPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import { cidrTextsOverlap } from '../../shared/ipam/index.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import { PREDEFINED_LABEL, findIngress, needsIngress } from '../allocator/index.ts'

@@ -19,6 +19,6 @@ export interface ControlParts {
   readonly logBroker: { readonly logs: ServerStreamHandler<LogsRequest, LogsReply> }
   /** Without it, nodes count with the estimates of their tasks. */
   readonly usage?: SampleFeed
-  /** Knows how far the copies of a volume are behind. Without it, that is unknown. */
+  /** Knows how far the replicas of a volume are behind. Without it, that is unknown. */
   readonly replication?: { readLagsMs(volume: Volume): Readonly<Record<string, number>> }
 }

@@ -2,7 +2,8 @@
  * Checks who may send the PROXY protocol, and so claim any visitor's address. No container may.
  *
  * A container calls another node with an address of its own node, and the managers do not know all of those. So subnets
- * are refused. A container that calls its own node with a balancer's address is stopped there (src/overlay/rules/host.ts).
+ * are refused. A container that calls its own node with a balancer's address is stopped there
+ * (src/overlay/rules/host.ts).
  */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'

@@ -25,7 +25,11 @@ export function find<K extends keyof Named>(view: ReadView, kind: K, reference: 
   return begun[0] as Named[K]
 }
 
-/** Finds a task by its name (`web.1.<id>`, the id may be shortened), its id, or the beginning of its id. */
+/**
+ * Finds a task by its name (`web.1.<id>`, the id may be shortened), its id, or the beginning of its id.
+ *
+ * @throws not-found if no task matches; invalid-argument if the reference is empty or ambiguous
+ */
 export function findTask(view: ReadView, reference: string): Task {
   if (reference === '') throw badField('ID', 'task ID must be provided')
   const id = reference.slice(reference.lastIndexOf('.') + 1)

@@ -27,10 +27,10 @@ export function nameTaken(kind: string, message: string): Error {
 export function requireFreeName(
   view: ReadView,
   kind: 'service' | 'network' | 'secret' | 'config',
-  wanted: Annotations | undefined,
+  requested: Annotations | undefined,
   message: string,
 ): void {
-  const { name = '', labels } = wanted ?? {}
+  const { name = '', labels } = requested ?? {}
   const [holder] = view.byName(kind, name)
   if (holder === undefined) return
   const owner = ownerOf(holder.spec?.annotations?.labels)

@@ -138,7 +138,11 @@ export function serviceHandlers({ store, wholeStore = store, clock, random, usag
 type ValidSpec = ServiceSpec & { readonly task: TaskSpec }
 type ServiceUpdate = Pick<UpdateServiceRequest, 'spec' | 'rollback' | 'toVersion' | 'registryAuthFrom' | 'choosesOrder'>
 
-/** Checks a new service against the other objects, and creates it. Returns warnings. Writes nothing if it throws. */
+/**
+ * Checks a new service against the other objects, and creates it. Returns warnings. Writes nothing if it throws.
+ *
+ * @throws failed-precondition `no-ingress` if the service needs the ingress network and there is none
+ */
 export function addService(
   view: WriteView,
   id: string,
@@ -261,10 +265,10 @@ function requireIngress(view: ReadView, service: Service): void {
 const CREATE_AGAIN = 'remove the service and create it again; its volumes stay'
 
 function withNewSpec(view: ReadView, service: Service, request: ServiceUpdate, nowMs: number): Service {
-  const wanted = request.toVersion === undefined ? request.spec : restoreVersion(view, service, request.toVersion)
-  validateServiceSpec(wanted)
+  const requested = request.toVersion === undefined ? request.spec : restoreVersion(view, service, request.toVersion)
+  validateServiceSpec(requested)
   const spec = withRegistryAuth(
-    withOwnReplicas(acceptSpec(view, wanted, service.id), service),
+    withOwnReplicas(acceptSpec(view, requested, service.id), service),
     service,
     request.registryAuthFrom,
   )
@@ -292,7 +296,7 @@ function withNewSpec(view: ReadView, service: Service, request: ServiceUpdate, n
   }
 }
 
-/** A job starts again at once, so it has no update whose progress could be reported. */
+/** A job starts again immediately, so it has no update whose progress could be reported. */
 function toRollbackStatus({ jobStatus }: Service, nowMs: number): Service['updateStatus'] {
   if (jobStatus !== undefined) return undefined
   const message = 'manually requested rollback'
@@ -393,16 +397,16 @@ function countTasks(view: ReadView, service: Service): ServiceList_TaskCounts {
   const job = service.jobStatus
   let running = 0
   let completed = 0
-  let wanted = 0
+  let desired = 0
   for (const task of view.tasks({ serviceId: service.id })) {
     if (job !== undefined && task.jobIteration !== job.iteration) continue
     if (task.status?.state === TaskState.RUNNING && !isAbsent(task.nodeId)) running += 1
     if (task.status?.state === TaskState.COMPLETE) completed += 1
     // Completed tasks are not counted as desired, because clients add the two numbers.
-    if (task.desiredState <= TaskState.COMPLETE && task.status?.state !== TaskState.COMPLETE) wanted += 1
+    if (task.desiredState <= TaskState.COMPLETE && task.status?.state !== TaskState.COMPLETE) desired += 1
   }
   if (job !== undefined && service.schedule?.running === false) return { running, completed, desired: 0 }
   if (mode?.$case === 'replicated') return { running, completed, desired: mode.value.replicas }
   if (mode?.$case === 'replicatedJob') return { running, completed, desired: mode.value.maxConcurrent }
-  return { running, completed, desired: wanted }
+  return { running, completed, desired }
 }

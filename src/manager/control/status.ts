@@ -28,7 +28,7 @@ import { certificateStates } from '../acme/index.ts'
 import { lacksProtection } from '../containment-change.ts'
 import { findDeployerDomains } from '../http-services.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
-import { isWanted, newestFirst } from '../task-rules/task-life.ts'
+import { shouldRun, newestFirst } from '../task-rules/task-life.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import { findRouteConflicts } from '../route-conflicts.ts'
 import { effectiveMode } from '../service-state.ts'
@@ -199,7 +199,7 @@ function toCheckedService(view: ReadView, service: Service): CheckedService {
   for (const slot of slots) slot.sort(newestFirst)
   if (mode?.$case === 'replicated') {
     // After scaling down, a slot may still have old tasks.
-    const rank = (slot: readonly Task[]): number => Number(slot.some(isWanted))
+    const rank = (slot: readonly Task[]): number => Number(slot.some(shouldRun))
     return { service, isJob: false, slots: slots.sort((a, b) => rank(b) - rank(a)).slice(0, mode.value.replicas) }
   }
   if (mode?.$case !== 'global') return { service, isJob: true, slots }

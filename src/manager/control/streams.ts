@@ -22,7 +22,7 @@ export function streamHandlers({ store, logBroker }: ControlParts) {
     /** Ends when the client disconnects. A client that reads too slowly gets the error `watch-overrun`. */
     async watch(request: WatchRequest, replies: MessageSink<WatchEvent>, call: CallContext): Promise<void> {
       const kinds = request.kinds.length === 0 ? KINDS : request.kinds.map(kindNamed)
-      const isWanted = (change: Change): boolean =>
+      const isSelected = (change: Change): boolean =>
         kinds.includes(change.kind) &&
         (change.kind !== 'task' || request.onlyTaskEnds !== true || hasJustEnded(change as Change<'task'>))
       const { initial, watch } = store.watch((view) => view.index, { kinds })
@@ -38,7 +38,7 @@ export function streamHandlers({ store, logBroker }: ControlParts) {
         }
         await replies.write({ storeIndex: initial, action: undefined, previous: undefined, established: true })
         for await (const commit of watch.commits) {
-          for (const event of eventsOf(commit, isWanted)) await replies.write(event)
+          for (const event of eventsOf(commit, isSelected)) await replies.write(event)
         }
       } finally {
         call.signal.removeEventListener('abort', close)
@@ -63,9 +63,9 @@ function kindNamed(name: string): ObjectKind {
   return kind
 }
 
-function* eventsOf(commit: Commit, isWanted: (change: Change) => boolean): Generator<WatchEvent> {
+function* eventsOf(commit: Commit, isSelected: (change: Change) => boolean): Generator<WatchEvent> {
   for (const change of commit.changes) {
-    if (!isWanted(change)) continue
+    if (!isSelected(change)) continue
     yield {
       storeIndex: commit.index,
       action: redactAction(toAction(change, change.object, ACTION_KINDS[change.type])),

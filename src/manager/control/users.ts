@@ -111,13 +111,18 @@ async function grantToStack(parts: ControlParts, { reference, version, spec }: P
 
 const formatReach = (spec: UserSpec | undefined): string => spec?.grants['Reach']?.values.join() ?? ''
 
-/** An id prefix is not accepted: a typo must not give another user's rights to somebody. */
+/**
+ * An id prefix is not accepted: a typo must not give another user's permissions to somebody.
+ *
+ * @throws not-found if there is no such user
+ */
 export function findUser(view: ReadView, reference: string): StoredUser {
   const user = view.byName('user', reference)[0] ?? view.get('user', reference)
   if (user === undefined || isStackAccount(user)) throw missing('user', reference)
   return user
 }
 
+/** @throws failed-precondition `api-disabled` unless the API for users is enabled */
 export function requireSettings(view: ReadView): ApiSettings {
   const api = view.cluster()?.api
   if (api === undefined)

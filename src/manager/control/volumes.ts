@@ -18,7 +18,7 @@ import { summarizeBackups } from '../backup/index.ts'
 import { hostnameOf } from '../volumes/binding.ts'
 import { abortOperation, findVolume, tasksUsing } from '../volumes/index.ts'
 import { findNeedingService, servicesUsing, slotsClaiming, listVolumeNames } from '../volumes/mounts.ts'
-import { groupOf, isSettled, needsMove, startMove, whyFixed, whyNotTo } from '../volumes/moves.ts'
+import { groupOf, isSettled, needsMove, startMove, explainImmovable, explainUnsuitableNode } from '../volumes/moves.ts'
 import { formatLags, formatStatus } from '../volumes/status.ts'
 import { recordsProvenance, withAcceptance } from '../volumes/provenance.ts'
 import { ListFilters } from './filters.ts'
@@ -125,9 +125,9 @@ export function removeVolume(view: WriteView, volume: Volume, force: boolean): v
     throw failedPrecondition(
       'node-down',
       `volume ${name} cannot be removed while node ${hostname} is down; with --force, the swarm ` +
-        (volume.replication?.copies.length ? 'forgets it and deletes its copies' : 'only forgets it'),
+        (volume.replication?.copies.length ? 'forgets it and deletes its replicas' : 'only forgets it'),
     )
-  if (volume.secretHash === '') view.remove('volume', id)
+  if (volume.dataId === '') view.remove('volume', id)
   else view.update('volume', { ...volume, removing: true })
 }
 
@@ -161,9 +161,9 @@ function moveVolume(view: WriteView, volume: Volume, nodeReference: string, move
   if (volume.operation === undefined && volume.nodeId === target.id) return
   const busy = group.volumes.find((member) => !isSettled(member))
   const reason =
-    whyFixed(view, group, false) ??
+    explainImmovable(view, group, false) ??
     (busy && `volume ${busy.name} is being created, moved, replaced or removed`) ??
-    whyNotTo(view, group, target)
+    explainUnsuitableNode(view, group, target)
   if (reason !== undefined) throw refuse(reason)
   startMove(view, group, { ...move, nodeId: target.id, automatic: false })
 }
@@ -177,7 +177,12 @@ function acceptData(view: WriteView, volume: Volume): void {
   view.update('volume', { ...stacks.reduce(withAcceptance, volume), suppliedBy: undefined })
 }
 
-/** Also ends a restore, a copy or a conversion. A service's restore command may never end. */
+/**
+ * Also ends a restore, a copy or a conversion. A service's restore command may never end.
+ *
+ * @throws failed-precondition `volume-not-moving`
+ * @throws failed-precondition `move-needed` if the move would start again
+ */
 export function cancelMove(view: WriteView, volume: Volume, nowMs: number): void {
   const { name, hostname, operation } = volume
   if (operation && ['restore', 'point', 'copy', 'convert'].includes(operation.kind?.$case ?? '')) {

@@ -99,7 +99,7 @@ export function clientChannel<In, Out>(
   }
 }
 
-/** Returns two connected channels inside one process. Frames arrive at once and in order. */
+/** Returns two connected channels inside one process. Frames arrive immediately and in order. */
 export function channelPair<A, B>(peerAddress = ''): { readonly near: Channel<A, B>; readonly far: Channel<B, A> } {
   const near = end<A, B>(peerAddress)
   const far = end<B, A>(peerAddress)

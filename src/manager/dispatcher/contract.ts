@@ -55,7 +55,7 @@ export interface DispatcherOptions extends Partial<HeartbeatTimings> {
   /** How long statuses are collected while earlier ones are being sent to the leader. Default 20. */
   readonly statusMergeMs?: number
   /**
-   * Heartbeats are answered as unhealthy after this time without a leader or without progress of the store. Default
+   * Heartbeats get an unhealthy response after this time without a leader or without progress of the store. Default
    * 2,000.
    */
   readonly leaderlessAfterMs?: number
@@ -83,7 +83,9 @@ export interface Dispatcher extends Startable {
   relay(channel: Channel<RelayUp, RelayDown>, caller: PeerIdentity): void
   readonly programmed: ProgrammedTracker
   readonly usage: ClusterUsage
-  /** Returns the time since the node's last heartbeat. Returns Infinity unless this manager has had one as the leader. */
+  /**
+   * Returns the time since the node's last heartbeat. Returns Infinity unless this manager has had one as the leader.
+   */
   silenceMs(nodeId: string): number
   /** The log broker's access to the agents that have their session here. */
   readonly logs: SessionLogs

@@ -242,14 +242,14 @@ class ManagerDispatcher implements Dispatcher {
     for (const other of this.#sessions.values()) other.send({ $case: 'managers', value: managers })
   }
 
-  /** Sends a new heartbeat period to the agents at once, because their next heartbeat may be seconds away. */
+  /** Sends a new heartbeat period to the agents immediately, because their next heartbeat may be seconds away. */
   #retime(): void {
     const timings = this.#timingsNow()
     if (isDeepStrictEqual(timings, this.#timings)) return
     this.#timings = timings
     this.#startTimers()
     this.#link.hub?.retime(timings)
-    for (const stream of this.#heartbeatStreams) this.#answer(stream, this.#problem())
+    for (const stream of this.#heartbeatStreams) this.#respond(stream, this.#problem())
   }
 
   #timingsNow(): HeartbeatTimings {
@@ -456,12 +456,12 @@ class ManagerDispatcher implements Dispatcher {
 
   heartbeat(channel: Channel<HeartbeatRequest, HeartbeatReply>, caller: PeerIdentity): void {
     this.#heartbeatStreams.add(channel)
-    channel.onFrame((request) => this.#answer(channel, this.#beat(request, caller)))
+    channel.onFrame((request) => this.#respond(channel, this.#beat(request, caller)))
     channel.onClosed(() => this.#heartbeatStreams.delete(channel))
   }
 
-  #answer(stream: Channel<HeartbeatRequest, HeartbeatReply>, reason: string): void {
-    // Answers for an agent that does not read them would fill the memory.
+  #respond(stream: Channel<HeartbeatRequest, HeartbeatReply>, reason: string): void {
+    // Responses for an agent that does not read them would fill the memory.
     if (!stream.writable) return
     const { heartbeatMs, urgentHeartbeatMs } = this.#timings
     const healthy = reason === ''

@@ -5,7 +5,7 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Channel } from './channel.ts'
 import type { AgentSession } from './session.ts'
 
-/** Time limit for the first frame of an agent. */
+/** Timeout for the first frame of an agent. */
 const HELLO_MS = 10_000
 /** Limit of frames from an agent that wait until its session is open. */
 const MAX_EARLY_FRAMES = 1_000

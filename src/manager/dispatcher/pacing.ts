@@ -4,8 +4,8 @@ import type { DispatcherComponents } from './contract.ts'
 
 /**
  * After a flush, the next one waits this long for each node that was sent a frame. Changes are collected meanwhile. A
- * frame costs the manager about 0.1 ms. When thousands of tasks start, a node then receives several at once, and frames
- * take at most a third of the CPU time.
+ * frame costs the manager about 0.1 ms. When thousands of tasks start, a node then receives several together, and
+ * frames take at most a third of the CPU time.
  */
 const PAUSE_PER_FRAME_MS = 0.25
 const LONGEST_PAUSE_MS = 250

@@ -202,7 +202,7 @@ export class RelayOutbox {
     })
   }
 
-  /** Sends a usage report with the next regular message, or at once if HTTP requests wait for a task to start. */
+  /** Sends a usage report with the next regular message, or immediately if HTTP requests wait for a task to start. */
   usage(session: RelayedSession, report: UsageReport): void {
     const sample = report.sample ?? this.#usage.get(session.nodeId)?.sample
     this.#usage.set(session.nodeId, { ...report, sample })

@@ -1,8 +1,10 @@
-/** Computes the heartbeat period and the time limits of the failure detection. Pure. */
+/** Computes the heartbeat period and the timeouts of the failure detection. Pure. */
 
 export interface HeartbeatTimings {
   readonly heartbeatMs: number
-  /** The period while a session is new or its manager has a problem. It is shorter than `heartbeatMs` for a single node. */
+  /**
+   * The period while a session is new or its manager has a problem. It is shorter than `heartbeatMs` for a single node.
+   */
   readonly urgentHeartbeatMs: number
   /**
    * Interval of the failure detection, and so the precision of the limits below. The dispatcher's other timers are
@@ -12,8 +14,8 @@ export interface HeartbeatTimings {
   /** Time without a heartbeat after which a node is down. */
   readonly downAfterMs: number
   /**
-   * The same limit after an outage of the managers, for a node that loses its connection while a manager restarts, or if
-   * more than a third of at least three nodes are silent.
+   * The same limit after an outage of the managers, for a node that loses its connection while a manager restarts, or
+   * if more than a third of at least three nodes are silent.
    */
   readonly massDownAfterMs: number
   /**
@@ -49,7 +51,9 @@ export interface ClusterPace {
   /** `--dispatcher-heartbeat` in the cluster's spec; 0 if not set. */
   readonly periodNs: number
   readonly nodes: number
-  /** This manager runs on the only node. Its tasks have nowhere to fail over to, so fast detection would only cost CPU. */
+  /**
+   * This manager runs on the only node. Its tasks have nowhere to fail over to, so fast detection would only cost CPU.
+   */
   readonly isAlone?: boolean
 }
 
@@ -85,7 +89,7 @@ function paceOf(nodes: number): number {
 }
 
 /**
- * After an outage, a distant node needs a handshake of several round trips, and each lost packet costs TCP's back-off.
+ * After an outage, a distant node needs a handshake of several round trips, and each lost packet costs TCP's backoff.
  * With 110 ms, this gives 4.4 s.
  */
 const EXTRA_ROUND_TRIPS = 40

@@ -27,7 +27,7 @@ export function isPlausible(report: UsageReport): boolean {
   return (
     report.tasks.every(({ cpus, memoryBytes }) => isAmount(cpus) && isAmount(memoryBytes)) &&
     report.traffic.every(({ requestsPerSecond }) => isAmount(requestsPerSecond)) &&
-    report.answers.every(({ requests, errors }) => errors <= requests) &&
+    report.responses.every(({ requests, errors }) => errors <= requests) &&
     (report.sample === undefined || isPlausibleSample(report.sample)) &&
     UsageReport.encode(report).pos <= MAX_REPORT_BYTES
   )
@@ -103,7 +103,7 @@ export class UsageTable implements ClusterUsage {
 }
 
 /**
- * The services that are scaled by processor or memory use. Agents cannot tell this from their tasks, because a task
+ * The services that are scaled by CPU or memory use. Agents cannot tell this from their tasks, because a task
  * keeps the labels that its service had when the task was created.
  */
 export class MeasuredSet {
@@ -122,9 +122,9 @@ export class MeasuredSet {
     let changed = false
     for (const { kind, type, object } of changes) {
       if (kind !== 'service') continue
-      const wanted = type !== 'remove' && isMeasured(object as Service)
-      changed ||= wanted !== this.#ids.has(object.id)
-      if (wanted) this.#ids.add(object.id)
+      const shouldMeasure = type !== 'remove' && isMeasured(object as Service)
+      changed ||= shouldMeasure !== this.#ids.has(object.id)
+      if (shouldMeasure) this.#ids.add(object.id)
       else this.#ids.delete(object.id)
     }
     return changed

@@ -6,7 +6,7 @@ import { MAX_TASK_BYTES, memoryForTasks } from '../placement/index.ts'
 import { isBeingReleased } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
-import { isWanted, stateOf, wasEvicted } from '../task-rules/task-life.ts'
+import { shouldRun, stateOf, wasEvicted } from '../task-rules/task-life.ts'
 import { isPaused, isUpdating } from '../task-rules/update-status.ts'
 import { NodePeaks } from './peaks.ts'
 
@@ -143,7 +143,7 @@ function hadEviction(view: ReadView, service: Service, specVersion: number): boo
   return [...view.tasks({ serviceId: service.id })].some((task) => task.specVersion === specVersion && wasEvicted(task))
 }
 
-const isRunning = (task: Task): boolean => isWanted(task) && stateOf(task) === TaskState.RUNNING
+const isRunning = (task: Task): boolean => shouldRun(task) && stateOf(task) === TaskState.RUNNING
 
 const ROLLBACK_STATES: readonly (UpdateState | undefined)[] = [
   UpdateState.ROLLBACK_STARTED,

@@ -1,4 +1,4 @@
-/** Answers "do we need another machine?" from the estimates. Pure. */
+/** Decides from the estimates whether the cluster needs another machine. Pure. */
 import { Capacity, type Capacity_NodeLoss as NodeLoss } from '../../../proto/gen/forecast.ts'
 import { capEstimate, computeBalance, findEstimate, takesTasks, toDeclaredResources } from '../placement/index.ts'
 import type { MemoryBalance, SamplesByNode } from '../placement/index.ts'

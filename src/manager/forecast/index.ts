@@ -1,8 +1,9 @@
 /**
  * Predicts what a drain or a failure of a node does to its tasks and volumes.
  *
- * It changes the node in a draft of the store, and then asks the code that the leader's loops use: the planner of moves,
- * the orchestrator's decision for a slot, and the scheduler. So there is no second set of rules that could disagree.
+ * It changes the node in a draft of the store, and then asks the code that the leader's loops use: the planner of
+ * moves, the orchestrator's decision for a slot, and the scheduler. So there is no second set of rules that could
+ * disagree.
  *
  * The loops work at the same time, and here they take turns. Among equally good nodes, the cluster may choose another.
  */

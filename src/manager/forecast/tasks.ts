@@ -4,7 +4,7 @@ import { TaskState, TaskStatus, type Service, type Task } from '../../../proto/g
 import { slotInput } from '../orchestrator/slot-input.ts'
 import { decideSlot } from '../orchestrator/slot.ts'
 import { newTask } from '../orchestrator/task-factory.ts'
-import { isDead, isWanted } from '../task-rules/task-life.ts'
+import { isDead, shouldRun } from '../task-rules/task-life.ts'
 import { loadCore } from '../scheduler/load.ts'
 import { effectiveMode } from '../service-state.ts'
 import { hostnameOf } from '../volumes/binding.ts'
@@ -18,7 +18,7 @@ type Outcome = Partial<Pick<TaskFate, 'hostname' | 'reason' | 'ends'>>
 export function forecastTasks(scenario: Scenario): readonly TaskFate[] {
   const { draft, nodeId } = scenario
   const slots = new Map<string, { readonly serviceName: string; readonly next: Task | Outcome }>()
-  for (const task of [...draft.tasks({ nodeId })].filter((each) => isWanted(each) && !isDead(each))) {
+  for (const task of [...draft.tasks({ nodeId })].filter((each) => shouldRun(each) && !isDead(each))) {
     const service = draft.get('service', task.serviceId)
     if (service === undefined) continue
     const serviceName = service.spec?.annotations?.name ?? ''
@@ -50,7 +50,7 @@ function replace(scenario: Scenario, service: Service, task: Task): Task | Outco
   const { steps } = decideSlot({ ...input, job: service.jobStatus !== undefined })
   const created = steps.find((step) => step.type === 'create')?.task
   if (created !== undefined) draft.create('task', created)
-  const successor = created ?? input.tasks.find((each) => isWanted(each) && !isDead(each) && each.nodeId !== nodeId)
+  const successor = created ?? input.tasks.find((each) => shouldRun(each) && !isDead(each) && each.nodeId !== nodeId)
   if (successor !== undefined) return successor
   if (standingOf(draft, task) !== 'anchored') return { ends: true, reason: 'its restart policy allows no new task' }
   const names = task.volumeIds.flatMap((id) => draft.get('volume', id)?.name ?? [])

@@ -48,7 +48,7 @@ function move({ draft, nowMs, random }: Scenario, volume: Volume): string | unde
 }
 
 /**
- * Returns why the volume stays, or undefined if its failover has started. Of several copies that may take over, the
+ * Returns why the volume stays, or undefined if its failover has started. Of several replicas that may take over, the
  * cluster chooses the newest one, which only the moment of the failure decides.
  */
 function failOver({ draft, random }: Scenario, volume: Volume): string | undefined {
@@ -61,12 +61,14 @@ function failOver({ draft, random }: Scenario, volume: Volume): string | undefin
       node !== undefined &&
       takesTasks(node) &&
       services.every(({ spec }) => belongsOn(spec?.task, node)) &&
-      volumes.every(({ replication }) => replication?.copies.some((copy) => copy.nodeId === nodeId && isReady(copy)))
+      volumes.every(({ replication }) =>
+        replication?.copies.some((replica) => replica.nodeId === nodeId && isReady(replica)),
+      )
     )
   }
   const { copies = [], notice = '' } = volume.replication ?? {}
   const successor = copies.find(({ nodeId }) => mayTakeOver(nodeId))
-  if (successor === undefined) return `no copy may take over by itself${notice === '' ? '' : `: ${notice}`}`
+  if (successor === undefined) return `no replica may take over by itself${notice === '' ? '' : `: ${notice}`}`
   const kind = { $case: 'takeover', value: Takeover.create() } as const
   startOperation(draft, volumes, { id: newClusterObjectId(random), nodeId: successor.nodeId, kind, fenced: true })
   return undefined

@@ -122,7 +122,7 @@ export function describeBackups({ type, object, previous }: Change<'backupReposi
   if (failure && failure.atMs !== previous?.failure?.atMs)
     sentences.push(['error', `The backup of ${what} failed: ${failure.reason}`])
   if (damage !== '' && damage !== previous?.damage)
-    sentences.push(['error', `The backups of ${what} are damaged: ${damage}`])
+    sentences.push(['error', `The backups of ${what} are corrupt: ${damage}`])
   if ((backups.at(-1)?.timeMs ?? 0) > (previous?.backups.at(-1)?.timeMs ?? 0))
     sentences.push(['info', `A backup of ${what} was saved`])
   if (test && test.atMs !== previous?.test?.atMs)

@@ -36,7 +36,9 @@ function describeState(release: Release): Pick<HistoryEvent, 'Kind' | 'Level' | 
   const reverts = steps.filter(({ kind }) => kind === StepKind.REVERT)
   const count = reverts.filter((step) => step.state === StepState.DONE).length
   const result =
-    count === 0 ? 'has ended' : `has ended, and ${count === 1 ? 'one service has' : `${count} services have`} gone back`
+    count === 0
+      ? 'has ended'
+      : `has ended, and ${count === 1 ? 'one service has' : `${count} services have`} rolled back`
   return { Kind: 'rollback', Level: 'warning', Text: [result, ...release.notes].join('; ') }
 }
 

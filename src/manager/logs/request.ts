@@ -14,7 +14,7 @@ export interface LogManagers {
   open(): readonly Channel<LogBatch, LogSubscription>[]
 }
 
-/** How long to wait until the managers have reported which tasks they can answer for. */
+/** How long to wait until the managers have reported which tasks they can serve logs for. */
 const ACCEPT_MS = 1_500
 /** Without `follow`: how long to wait for lines of an accepted task before it counts as missing. */
 const SILENT_MS = 10_000
@@ -34,14 +34,14 @@ export class LogRequest {
   readonly #id: string
   readonly #request: LogsRequest
   readonly #options: LogOptions
-  readonly #wanted = new Map<string, string>()
+  readonly #nodeIdByTask = new Map<string, string>()
   readonly #accepted = new Set<string>()
   readonly #finished = new Set<string>()
   readonly #sources = new Map<string, LineSource>()
   readonly #timers = new Set<Timer>()
   readonly #order: LineOrder
-  #channels: { readonly channel: Channel<LogBatch, LogSubscription>; answered: boolean }[] = []
-  /** The tasks of the first subscription. The first answer of each manager is about these. */
+  #channels: { readonly channel: Channel<LogBatch, LogSubscription>; responded: boolean }[] = []
+  /** The tasks of the first subscription. The first response of each manager is about these. */
   #firstTaskIds: readonly string[] | undefined
   #heardMs = 0
   #queue: LogsReply[] = []
@@ -72,7 +72,7 @@ export class LogRequest {
     signal.addEventListener('abort', onAbort, { once: true })
     try {
       this.#heardMs = clock.monotonicMs()
-      this.#channels = managers.open().map((channel) => ({ channel, answered: false }))
+      this.#channels = managers.open().map((channel) => ({ channel, responded: false }))
       for (const member of this.#channels) this.#listen(member)
       this.#addNewTasks()
       this.#timers.add(clock.every(1_000, () => this.#checkSilence()))
@@ -86,16 +86,16 @@ export class LogRequest {
     }
   }
 
-  #listen(member: { readonly channel: Channel<LogBatch, LogSubscription>; answered: boolean }): void {
-    const answered = (): void => {
-      member.answered = true
-      if (this.#channels.every((other) => other.answered)) this.#acceptancesDue(this.#firstTaskIds ?? [])
+  #listen(member: { readonly channel: Channel<LogBatch, LogSubscription>; responded: boolean }): void {
+    const responded = (): void => {
+      member.responded = true
+      if (this.#channels.every((other) => other.responded)) this.#acceptancesDue(this.#firstTaskIds ?? [])
       this.#wake?.()
     }
-    member.channel.onClosed(answered)
+    member.channel.onClosed(responded)
     member.channel.onFrame((received) => {
       this.#received({ ...received, lines: received.lines.filter((line) => this.#isNew(line, member.channel)) })
-      answered()
+      responded()
     })
   }
 
@@ -127,7 +127,7 @@ export class LogRequest {
   #done(): boolean {
     // A service that is followed may get new tasks at any time.
     if (this.#options.follow && (this.#request.serviceIds.length > 0 || this.#request.selector)) return false
-    return [...this.#wanted.keys()].every((taskId) => this.#finished.has(taskId))
+    return [...this.#nodeIdByTask.keys()].every((taskId) => this.#finished.has(taskId))
   }
 
   #tasks(): readonly Task[] {
@@ -141,17 +141,17 @@ export class LogRequest {
   /** Spares most commits the search through all services. */
   #mayAddTasks({ kind, type, object }: Change): boolean {
     if (kind === 'service') return true
-    return kind === 'task' && type !== 'remove' && hasLog(object as Task) && !this.#wanted.has(object.id)
+    return kind === 'task' && type !== 'remove' && hasLog(object as Task) && !this.#nodeIdByTask.has(object.id)
   }
 
   /** Subscribes to tasks that have or had a container: first to all, and with `follow` also to new ones. */
   #addNewTasks(): void {
-    const first = this.#wanted.size === 0
+    const first = this.#nodeIdByTask.size === 0
     if (!first && !this.#options.follow) return
     const fresh: string[] = []
     for (const task of this.#tasks()) {
-      if (this.#wanted.has(task.id) || !hasLog(task)) continue
-      this.#wanted.set(task.id, task.nodeId)
+      if (this.#nodeIdByTask.has(task.id) || !hasLog(task)) continue
+      this.#nodeIdByTask.set(task.id, task.nodeId)
       fresh.push(task.id)
     }
     if (fresh.length === 0 && !first) return
@@ -173,7 +173,7 @@ export class LogRequest {
     for (const taskId of received.acceptedTaskIds) this.#accepted.add(taskId)
     const missing: Missing[] = []
     for (const taskId of received.finishedTaskIds) {
-      if (!this.#wanted.has(taskId) || this.#finished.has(taskId)) continue
+      if (!this.#nodeIdByTask.has(taskId) || this.#finished.has(taskId)) continue
       this.#finished.add(taskId)
       if (received.error !== '') missing.push(this.#missing(taskId, received.error))
     }
@@ -181,13 +181,13 @@ export class LogRequest {
     this.#put(missing)
   }
 
-  /** Reports the tasks for which no manager has answered in time as missing. */
+  /** Reports the tasks for which no manager has responded in time as missing. */
   #acceptancesDue(taskIds: readonly string[]): void {
     const missing: Missing[] = []
     for (const taskId of taskIds) {
       if (this.#accepted.has(taskId) || this.#finished.has(taskId)) continue
       this.#finished.add(taskId)
-      missing.push(this.#missing(taskId, `node ${this.#wanted.get(taskId) ?? ''} is not available`))
+      missing.push(this.#missing(taskId, `node ${this.#nodeIdByTask.get(taskId) ?? ''} is not available`))
     }
     this.#put(missing)
   }
@@ -200,21 +200,21 @@ export class LogRequest {
     )
       return
     const missing: Missing[] = []
-    for (const [taskId, nodeId] of this.#wanted) {
+    for (const [taskId, nodeId] of this.#nodeIdByTask) {
       if (this.#finished.has(taskId)) continue
       this.#finished.add(taskId)
-      missing.push(this.#missing(taskId, `node ${nodeId} does not answer`))
+      missing.push(this.#missing(taskId, `node ${nodeId} does not respond`))
     }
     this.#put(missing)
   }
 
   #missing(taskId: string, reason: string): Missing {
-    return { taskId, nodeId: this.#wanted.get(taskId) ?? '', reason }
+    return { taskId, nodeId: this.#nodeIdByTask.get(taskId) ?? '', reason }
   }
 
   /** Queues the missing tasks and the lines that are ready. */
   #put(missing: readonly Missing[]): void {
-    const open = [...this.#wanted.keys()].filter((taskId) => !this.#finished.has(taskId))
+    const open = [...this.#nodeIdByTask.keys()].filter((taskId) => !this.#finished.has(taskId))
     const reply = { lines: this.#order.take(open, this.#components.clock.monotonicMs()), missing }
     if (reply.lines.length > 0 || reply.missing.length > 0) {
       this.#queue.push(reply)

@@ -11,7 +11,7 @@ import type { SessionLogs } from '../dispatcher/session-logs.ts'
 import type { Store } from '../store/contract.ts'
 import { RepeatFilter } from './line-order.ts'
 
-interface WantedTask {
+interface SubscribedTask {
   readonly id: string
   readonly nodeId: string
   readonly serviceId: string
@@ -24,7 +24,7 @@ interface Subscription {
   readonly id: string
   readonly options: LogOptions
   readonly channel: Channel<LogSubscription, LogBatch>
-  readonly tasks: Map<string, WantedTask>
+  readonly tasks: Map<string, SubscribedTask>
 }
 
 /** Limit of simultaneous subscriptions. Further ones are refused. */
@@ -43,7 +43,7 @@ const batch = (subscriptionId: string, parts: Partial<LogBatch>): LogBatch => ({
 const LATEST_S = 253_402_300_799
 
 /** Returns the line with its true origin and a valid time. A hostile worker could name another service or node. */
-function checkedLine(line: LogLine, { nodeId, serviceId }: WantedTask): LogLine {
+function checkedLine(line: LogLine, { nodeId, serviceId }: SubscribedTask): LogLine {
   const timestampS = Math.min(Math.max(line.timestampS, 0), LATEST_S)
   return { ...line, nodeId, serviceId, timestampS, timestampNanos: Math.min(line.timestampNanos, 999_999_999) }
 }
@@ -93,11 +93,11 @@ export class SessionSide {
   }
 
   #add(subscription: Subscription, taskIds: readonly string[]): void {
-    const fresh: WantedTask[] = []
+    const fresh: SubscribedTask[] = []
     for (const id of taskIds) {
       if (subscription.tasks.has(id)) continue
       const { nodeId = '', serviceId = '' } = this.#store.view((view) => view.get('task', id)) ?? {}
-      const task: WantedTask = { id, nodeId, serviceId, asked: false, finished: false, repeats: new RepeatFilter() }
+      const task: SubscribedTask = { id, nodeId, serviceId, asked: false, finished: false, repeats: new RepeatFilter() }
       subscription.tasks.set(id, task)
       fresh.push(task)
     }
@@ -106,11 +106,11 @@ export class SessionSide {
   }
 
   /** Requests the logs of tasks. Returns the ids of the tasks on nodes with a session here. */
-  #ask(subscription: Subscription, tasks: readonly WantedTask[]): readonly string[] {
+  #ask(subscription: Subscription, tasks: readonly SubscribedTask[]): readonly string[] {
     const accepted: string[] = []
-    for (const [nodeId, wanted] of Map.groupBy(tasks, (task) => task.nodeId)) {
+    for (const [nodeId, nodeTasks] of Map.groupBy(tasks, (task) => task.nodeId)) {
       if (nodeId === '' || !this.#sessions.hasSession(nodeId)) continue
-      for (const [resumeMs, group] of Map.groupBy(wanted, (task) => task.repeats.lastMs)) {
+      for (const [resumeMs, group] of Map.groupBy(nodeTasks, (task) => task.repeats.lastMs)) {
         const options = resumeMs === 0 ? subscription.options : { ...subscription.options, sinceMs: resumeMs, tail: -1 }
         const taskIds = group.map((task) => task.id)
         if (!this.#sessions.send(nodeId, { subscriptionId: subscription.id, cancel: false, taskIds, options })) continue
@@ -128,7 +128,7 @@ export class SessionSide {
   #received(nodeId: string, received: LogBatch): void {
     const subscription = this.#subscriptions.get(received.subscriptionId)
     if (subscription === undefined) return
-    const own = (taskId: string): WantedTask | undefined => {
+    const own = (taskId: string): SubscribedTask | undefined => {
       const task = subscription.tasks.get(taskId)
       return task?.nodeId === nodeId ? task : undefined
     }

@@ -6,7 +6,7 @@ import type { Random } from '../../shared/base/random.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { forecastTasks } from '../forecast/index.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
-import { isStuck, isWanted, mayRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
+import { isStuck, shouldRun, mayRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
 import { isStartFirst } from '../task-rules/update-status.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 import { effectiveMode } from '../service-state.ts'
@@ -48,7 +48,7 @@ const hostnameOf = (node: Node): string => toPlainText(node.description?.hostnam
 const nameOf = ({ spec }: Service): string => spec?.annotations?.name ?? ''
 
 const listRunning = (view: ReadView, serviceId: string): readonly Task[] =>
-  [...view.tasks({ serviceId })].filter((task) => isWanted(task) && stateOf(task) === TaskState.RUNNING)
+  [...view.tasks({ serviceId })].filter((task) => shouldRun(task) && stateOf(task) === TaskState.RUNNING)
 
 /** Returns the tasks that may have processes on the node. */
 function groupTasks(view: ReadView, nodeId: string): ReadonlyMap<Service, readonly Task[]> {
@@ -106,7 +106,7 @@ function findVolumeObstacle(view: ReadView, nodeId: string): string {
   for (const { name, operation, replication } of view.byName('volume', volumeKeys.node(nodeId))) {
     if (operation) return `volume ${name} is being moved or restored`
     if (replication?.copies.some(({ current, excluded }) => !current && !excluded))
-      return `a copy of volume ${name} is not up to date`
+      return `a replica of volume ${name} is not up to date`
   }
   return ''
 }
@@ -124,8 +124,8 @@ function evict(view: ReadView, turn: Turn): ReturnType<MaintenanceFacts['evict']
     // Nothing would replace the others, so they run until the machine stops.
     else if (isRestarted(service)) {
       const isStarting = (task: Task): boolean =>
-        isWanted(task) && task.nodeId !== turn.nodeId && stateOf(task) < TaskState.RUNNING && !isStuck(task)
-      const isLeaving = tasks.some((task) => taskIds.has(task.id) || !isWanted(task))
+        shouldRun(task) && task.nodeId !== turn.nodeId && stateOf(task) < TaskState.RUNNING && !isStuck(task)
+      const isLeaving = tasks.some((task) => taskIds.has(task.id) || !shouldRun(task))
       const isBusy = !isLeaving && [...view.tasks({ serviceId: service.id })].some(isStarting)
       if (!isLeaving && !isBusy && tasks[0]) taskIds.add(tasks[0].id)
       waits.push(isBusy ? `service ${nameOf(service)} is starting a task on another node` : leaves)
@@ -165,7 +165,7 @@ export function forecastReboot(
     if (node.spec?.availability === NodeAvailability.PAUSE)
       return 'is down until you activate the node: a paused node starts no task'
     if (volumes.length > 0 && volumes.every((volume) => volume?.replication?.copies.some(({ excluded }) => !excluded)))
-      return 'is down until the node is back, or a copy of its data takes over'
+      return 'is down until the node is back, or a replica of its data takes over'
     return `is down until the node is back: ${volumes.length > 0 ? 'its data is there' : 'no other node can run it'}`
   }
   return alone

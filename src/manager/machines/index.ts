@@ -37,7 +37,7 @@ export function createMaintenanceHandlers({ store, random, raft, usage }: Mainte
       return write(view, cluster, edit(cluster))
     })
   return {
-    startMaintenance: (wanted: Maintenance) => change((cluster) => start(cluster, wanted, store.clock.wallMs())),
+    startMaintenance: (requested: Maintenance) => change((cluster) => start(cluster, requested, store.clock.wallMs())),
     changeMaintenance: ({ action }: MaintenanceChange) =>
       change(({ maintenance }) => applyAction(maintenance, action, store.clock.wallMs())),
 
@@ -73,8 +73,8 @@ export function createMaintenanceHandlers({ store, random, raft, usage }: Mainte
 }
 
 /**
- * Returns a function that returns when the clock was last seen to jump forward. Its first call counts as a jump, because
- * the previous leader may have had another date.
+ * Returns a function that returns when the clock was last seen to jump forward. Its first call counts as a jump,
+ * because the previous leader may have had another date.
  */
 function watchJumps(clock: Clock): () => number {
   let offsetMs = -Infinity
@@ -88,19 +88,19 @@ function watchJumps(clock: Clock): () => number {
   }
 }
 
-function start({ maintenance, spec }: Cluster, wanted: Maintenance, nowMs: number): Maintenance {
+function start({ maintenance, spec }: Cluster, requested: Maintenance, nowMs: number): Maintenance {
   if (maintenance && isOpen(maintenance.state))
     throw conflict(
       'maintenance-open',
       `only one upgrade or reboot can run at a time. ${describeMaintenance(maintenance)}`,
     )
-  if (wanted.upgrade && spec?.autoLockManagers)
+  if (requested.upgrade && spec?.autoLockManagers)
     throw failedPrecondition(
       'swarm-autolocked',
       'each manager would be locked after its restart: run "essaim swarm update --autolock=false" until the upgrade is finished',
     )
   const id = String(Math.max(Math.floor(nowMs), Number(maintenance?.id ?? 0) + 1))
-  return { ...wanted, id, state: wanted.upgrade ? 'preparing' : 'running', changedAtMs: nowMs }
+  return { ...requested, id, state: requested.upgrade ? 'preparing' : 'running', changedAtMs: nowMs }
 }
 
 /** @throws failed-precondition `no-maintenance` */

@@ -1,8 +1,8 @@
 /**
  * Decides the next step of an upgrade or a reboot. Pure.
  *
- * The caller stores the record before it sends the orders, and passes the answers to the next call. A missing answer
- * only repeats an order. So any process may die at any time, and another leader continues from the record.
+ * The caller stores the record before it sends the orders, and passes the responses to the next call. A missing
+ * response only repeats an order. So any process may die at any time, and another leader continues from the record.
  */
 import type { MachineReport } from '../../../proto/gen/maintenance.ts'
 import type { Eviction, Maintenance, Maintenance_Member, Maintenance_Turn } from '../../../proto/gen/objects.ts'
@@ -23,7 +23,7 @@ export interface MaintenanceFacts {
   /** When the store's clock has last jumped forward. Timeouts begin again at that time. */
   readonly jumpedAtMs?: number
   readonly nodes: ReadonlyMap<string, NodeHealth>
-  /** The answers to the last orders, by node id. */
+  /** The responses to the last orders, by node id. */
   readonly reports: ReadonlyMap<string, MachineReport>
   /** Notes what works on the node now. */
   beginTurn(report: MachineReport): Turn
@@ -42,10 +42,10 @@ export interface MaintenanceStep {
 
 /** A daemon counts as healthy only when it has run for so long. Probes between nodes need this time, too. */
 const SETTLE_MS = 10_000
-/** A node goes back by itself at the time limit. It gets this much longer, so that it can tell why. */
+/** A node rolls back by itself at the timeout. It gets this much longer, so that it can tell why. */
 const NODE_FIRST_MS = 30_000
 /** Limits the downloads from one manager or repository. */
-const PREPARE_AT_ONCE = 8
+const MAX_CONCURRENT_PREPARATIONS = 8
 const PREPARE_TIMEOUT_MS = 20 * 60_000
 
 export function planMaintenance(record: Maintenance, facts: MaintenanceFacts): MaintenanceStep {
@@ -59,7 +59,7 @@ export function planMaintenance(record: Maintenance, facts: MaintenanceFacts): M
   const done = having(record, 'done')
   for (const { nodeId, hostname } of done) {
     const report = facts.reports.get(nodeId)
-    if (report && hasGoneBack(report)) return fail(record, facts, `on ${hostname}, ${report.error}`)
+    if (report && hasRolledBack(report)) return fail(record, facts, `on ${hostname}, ${report.error}`)
   }
   if (state === 'trial') return { record, orders: orderAll(done, 'report') }
   if (current === undefined || turn === undefined) return beginNext(record, facts)
@@ -76,7 +76,7 @@ function prepare(record: Maintenance, facts: MaintenanceFacts): MaintenanceStep 
       return fail(record, facts, `${member.hostname} has got version ${version}, and not ${next.upgrade.version}`)
     next = mark({ ...next, upgrade: { ...next.upgrade, version } }, member, state === 'prepared' ? state : 'skipped')
   }
-  const asked = having(next, 'pending').slice(0, PREPARE_AT_ONCE)
+  const asked = having(next, 'pending').slice(0, MAX_CONCURRENT_PREPARATIONS)
   if (asked.length === 0) return advance({ ...next, state: 'running' }, facts)
   const orders = orderAll(asked, 'prepare')
   if (next !== record) return advance(next, facts, orders)
@@ -98,12 +98,12 @@ function beginNext(record: Maintenance, facts: MaintenanceFacts): MaintenanceSte
   const obstacle =
     watched.map(({ nodeId }) => findAbsence(facts, nodeId)).find(Boolean) ?? (next && findObstacle(record, facts, next))
   if (obstacle) return ask(obstacle)
-  if (silent) return ask(`${silent.hostname} does not answer`)
+  if (silent) return ask(`${silent.hostname} does not respond`)
   if (reports.length < watched.length) return ask(record.waiting)
   const report = facts.reports.get(next?.nodeId ?? '')
   if (next === undefined || report === undefined) {
     if (upgrade?.trial && watched.length > 0) return advance({ ...record, state: 'trial' }, facts)
-    // The end raises the feature level, so no node may be able to go back by itself.
+    // The end raises the feature level, so no node may be able to roll back by itself.
     return reports.some(({ state }) => state === 'kept') ? ask('', 'seal') : end(record, facts, 'done')
   }
   const turn = { ...facts.beginTurn(report), eviction: upgrade ? undefined : { taskIds: [], global: false } }
@@ -117,7 +117,7 @@ function install(record: Maintenance, facts: MaintenanceFacts, member: Member, t
   const { state, error } = report
   if (state === 'kept') return advance(leave(record, member, 'done'), facts)
   const seen = record.waiting && ` (${record.waiting})`
-  if (hasGoneBack(report)) return fail(record, facts, `on ${hostname}, ${error}${seen}`)
+  if (hasRolledBack(report)) return fail(record, facts, `on ${hostname}, ${error}${seen}`)
   if (state === 'none') return fail(record, facts, `${hostname} has lost its packages`)
   if (elapsedMs(facts, turn.sinceMs) > record.timeoutMs + NODE_FIRST_MS)
     return fail(record, facts, `${hostname} has not become healthy in time${seen}`)
@@ -130,7 +130,10 @@ function install(record: Maintenance, facts: MaintenanceFacts, member: Member, t
   return wait(record, problem, member, problem === '' && report.uptimeMs >= SETTLE_MS ? 'keep' : 'report')
 }
 
-/** Takes the managers first, so that old managers meet new workers as on the way up. A silent node does not hold up the others. */
+/**
+ * Takes the managers first, so that old managers meet new workers as on the way up. A silent node does not hold up the
+ * others.
+ */
 function undo(record: Maintenance, facts: MaintenanceFacts, current: Member | undefined): MaintenanceStep {
   const order = (member: Member): number =>
     (findAbsence(facts, member.nodeId) ? 6 : 0) + ((rank(facts, member) + 2) % 3)
@@ -156,7 +159,7 @@ function undo(record: Maintenance, facts: MaintenanceFacts, current: Member | un
   return wait(record, obstacle || absence, current, obstacle ? 'report' : 'undo')
 }
 
-/** Once a node has gone, there is no time limit: the next one must never go while it is away. */
+/** Once a node has gone, there is no timeout: the next one must never go while it is away. */
 function reboot(record: Maintenance, facts: MaintenanceFacts, member: Member, turn: Turn): MaintenanceStep {
   const { nodeId, hostname, state } = member
   const isLate = elapsedMs(facts, record.changedAtMs) > record.timeoutMs
@@ -171,7 +174,7 @@ function reboot(record: Maintenance, facts: MaintenanceFacts, member: Member, tu
   }
   const report = facts.reports.get(nodeId)
   if (report === undefined) return { record, orders: { [nodeId]: 'report' } }
-  if (report.state === 'silent') return wait(record, `${hostname} does not answer`, member, 'report')
+  if (report.state === 'silent') return wait(record, `${hostname} does not respond`, member, 'report')
   if (report.bootId === member.bootId) {
     if (isLate)
       return fail(record, facts, `${hostname} does not reboot: ${obstacle || report.error || 'it still runs'}`)
@@ -188,7 +191,7 @@ function reboot(record: Maintenance, facts: MaintenanceFacts, member: Member, tu
 function findAbsence({ nodes }: MaintenanceFacts, nodeId: string): string {
   const { hostname = nodeId, isReady = false, manager } = nodes.get(nodeId) ?? {}
   if (!isReady) return `${hostname} is not ready`
-  return manager?.isReachable === false ? `the manager on ${hostname} does not answer, or is locked` : ''
+  return manager?.isReachable === false ? `the manager on ${hostname} does not respond, or is locked` : ''
 }
 
 /** One or two managers cannot keep their majority. The user has agreed to that. */
@@ -208,7 +211,7 @@ function rank({ nodes }: MaintenanceFacts, { nodeId }: Member): number {
 const elapsedMs = ({ nowMs, jumpedAtMs = 0 }: MaintenanceFacts, sinceMs: number): number =>
   nowMs - Math.max(sinceMs, jumpedAtMs)
 
-const hasGoneBack = ({ state }: MachineReport): boolean => state === 'undoing' || state === 'undone'
+const hasRolledBack = ({ state }: MachineReport): boolean => state === 'undoing' || state === 'undone'
 
 const having = ({ members }: Maintenance, ...states: readonly MemberState[]): Member[] =>
   members.filter(({ state }) => states.includes(state as MemberState))

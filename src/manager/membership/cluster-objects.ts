@@ -13,8 +13,8 @@ import { newJoinToken, newUnlockKey } from '../ca/tokens.ts'
 const DEFAULT_DATA_PATH_PORT = 4789
 /**
  * Containers cannot reach machines that have an address of their overlay. So these ranges avoid the defaults of clouds,
- * VPNs, home routers, Kubernetes and Docker. They are private (RFC 1918), because applications trust proxies from there.
- * The second is for nodes that have a route to all of 10.0.0.0/8.
+ * VPNs, home routers, Kubernetes and Docker. They are private (RFC 1918), because applications trust proxies from
+ * there. The second is for nodes that have a route to all of 10.0.0.0/8.
  */
 const DEFAULT_ADDRESS_POOLS = ['10.72.0.0/13', '172.16.128.0/17']
 const DEFAULT_SUBNET_SIZE = 24

@@ -1,4 +1,7 @@
-/** The filters of `node ls`. A node must match every key. As in swarm, it needs all labels, but only one value of other keys. */
+/**
+ * The filters of `node ls`. A node must match every key. As in swarm, it needs all labels, but only one value of other
+ * keys.
+ */
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ListRequest } from '../../../proto/gen/control.ts'
 import { NodeRole, type Node } from '../../../proto/gen/objects.ts'
@@ -17,7 +20,7 @@ const TESTS: Readonly<Record<string, Test>> = {
   membership: (_node, value) => parseMembership(value) === 'accepted',
 }
 
-/** Returns a function that tests a node. Throws at once if a key or value is invalid. */
+/** Returns a function that tests a node. Throws immediately if a key or value is invalid. */
 export function nodeFilter(request: ListRequest): (node: Node) => boolean {
   const entries = Object.entries(request.filters).map(([key, { values }]) => {
     const test = Object.hasOwn(TESTS, key) ? TESTS[key] : undefined

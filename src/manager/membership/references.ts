@@ -3,7 +3,11 @@ import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
 
-/** Finds a node by id, by name or hostname, or by a unique prefix of its id. */
+/**
+ * Finds a node by id, by name or hostname, or by a unique prefix of its id.
+ *
+ * @throws not-found `node-not-found`; invalid-argument `node-reference-empty`, `node-ambiguous`
+ */
 export function resolveNode(view: ReadView, reference: string): Node {
   if (reference === '') throw invalidArgument('node-reference-empty', 'invalid empty node name or ID')
   const exact = view.get('node', reference)

@@ -18,7 +18,7 @@ import { keepExistingSharing } from '../volumes/index.ts'
 /** Pause until a step is tried again after it failed or had to wait for a quorum. */
 const RETRY_MS = 1_000
 /**
- * Time limit for one step. A learner that has not caught up by then is tried again in the next round, so that a slow
+ * Timeout for one step. A learner that has not caught up by then is tried again in the next round, so that a slow
  * manager does not delay a demotion.
  */
 const STEP_TIMEOUT_MS = 10_000
@@ -116,7 +116,7 @@ class RoleManager extends RoundLoop {
   #whenDue(handover: readonly RoleStep[]): readonly RoleStep[] {
     const nowMs = this.#components.clock.monotonicMs()
     const isDue = this.#handoverAtMs !== undefined && this.#handoverAtMs <= nowMs
-    // Writes fail during an attempt, so one that fails is not repeated at once.
+    // Writes fail during an attempt, so one that fails is not repeated immediately.
     if (isDue || handover.length === 0) this.#handoverAtMs = undefined
     if (handover.length > 0) this.wakeWithin((this.#handoverAtMs ??= nowMs + HANDOVER_DELAY_MS) - nowMs)
     return isDue ? handover : []

@@ -11,7 +11,9 @@ export type RoleStep =
    * stops the manager.
    */
   | { readonly kind: 'set-role'; readonly nodeId: string; readonly role: NodeRole }
-  /** The leader is to be demoted, or its essaimd is down. The new leader continues. Without `raftId`, Raft chooses it. */
+  /**
+   * The leader is to be demoted, or its essaimd is down. The new leader continues. Without `raftId`, Raft chooses it.
+   */
   | { readonly kind: 'transfer'; readonly raftId?: number }
   | { readonly kind: 'remove-member'; readonly nodeId: string; readonly raftId: number }
   /** Writes a member's changed address to the node object, from which agents learn the managers' addresses. */
@@ -69,8 +71,8 @@ function planNode(
 }
 
 /**
- * Hands the leadership to a manager whose node is ready, if the leader's own node is down. The manager's process outlives
- * essaimd, but it is the leader's essaimd that sends alerts, makes backups and writes the history.
+ * Hands the leadership to a manager whose node is ready, if the leader's own node is down. The manager's process
+ * outlives essaimd, but it is the leader's essaimd that sends alerts, makes backups and writes the history.
  */
 export function planHandover(
   findNode: (id: string) => Node | undefined,
@@ -79,7 +81,7 @@ export function planHandover(
 ): readonly RoleStep[] {
   const isIn = (state: NodeState, { nodeId }: MemberStatus): boolean => findNode(nodeId)?.status?.state === state
   if (!members.some((member) => member.raftId === selfRaftId && isIn(NodeState.DOWN, member))) return []
-  // A manager with a full disk answers too, but takes no entries.
+  // A manager with a full disk responds too, but takes no entries.
   const [next] = members
     .filter((member) => member.voter && member.reachable && isIn(NodeState.READY, member))
     .sort((left, right) => right.matchIndex - left.matchIndex)

@@ -15,7 +15,7 @@ import { isRelevant } from './eligibility.ts'
 import { createKeyedLoop } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import type { StoreStep } from './steps.ts'
-import { isDrained, isWanted, mayRun } from '../task-rules/task-life.ts'
+import { isDrained, shouldRun, mayRun } from '../task-rules/task-life.ts'
 
 export interface PlacedTask {
   readonly task: Task
@@ -30,7 +30,7 @@ export function decideEviction(node: Node, tasks: readonly PlacedTask[], nowMs: 
   const left = { ...(node.description?.resources ?? NOTHING_KNOWN) }
   const evicted: StoreStep[] = []
   for (const { task, service, followsVolumes = false } of tasks) {
-    if (!isWanted(task) || !mayRun(task)) continue
+    if (!shouldRun(task) || !mayRun(task)) continue
     const needs = task.spec?.resources?.reservations
     const fits = (followsVolumes || belongsOn(currentSpec(task, service), node)) && hasRoom(left, needs)
     if (!fits) evicted.push(reject(task, nowMs))

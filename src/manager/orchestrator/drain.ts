@@ -4,14 +4,14 @@
  * The phases of a `Handover` wait for the nodes in the same way.
  */
 import { HandoverPhase, TaskState, type Task } from '../../../proto/gen/objects.ts'
-import { FINISH_TIMEOUT_MS } from '../../shared/base/running-requests.ts'
+import { FINISH_TIMEOUT_MS } from '../../shared/http-routes/running-requests.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import type { StoreStep } from './steps.ts'
 import { isDead, isLost, stateOf } from '../task-rules/task-life.ts'
 
-/** Time limit for the nodes to apply the change. A node that does not answer must not keep the task from stopping. */
+/** Timeout for the nodes to apply the change. A node that does not respond must not keep the task from stopping. */
 const DRAIN_LIMIT_MS = 2_000
 
 /** Tracks which network changes the nodes have applied. */

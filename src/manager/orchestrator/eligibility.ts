@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { isWanted } from '../task-rules/task-life.ts'
+import { shouldRun } from '../task-rules/task-life.ts'
 
 /** Returns true if the change may affect eligibility. Heartbeats do not. */
 export function isRelevant(node: Node, previous: Node | undefined): boolean {
@@ -21,7 +21,7 @@ export function isRelevant(node: Node, previous: Node | undefined): boolean {
 /** Returns the steps that stop a service's tasks on a node that is no longer eligible. */
 export function leaveNode(tasks: readonly Task[], fate: 'excludes' | 'lost', nowMs: number): readonly StoreStep[] {
   return tasks
-    .filter((task) => isWanted(task))
+    .filter((task) => shouldRun(task))
     .map((task): StoreStep =>
       fate === 'lost'
         ? { type: 'desire', taskId: task.id, state: TaskState.SHUTDOWN }

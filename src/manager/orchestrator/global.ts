@@ -9,7 +9,7 @@ import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
 import { nodeInput } from './slot-input.ts'
 import { nodeIds } from './slot-tasks.ts'
 import { createReplacement, decideSlot } from './slot.ts'
-import { endedByItself, newestFirst, isBlockedByNode, isWanted } from '../task-rules/task-life.ts'
+import { endedByItself, newestFirst, isBlockedByNode, shouldRun } from '../task-rules/task-life.ts'
 import type { SlotKey } from './update.ts'
 
 const mode: ModeStrategy = {
@@ -36,7 +36,7 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   const input = nodeInput(context, key)
   if (fate === 'excludes' || fate === 'lost') return { ...EMPTY, steps: leaveNode(input.tasks, fate, nowMs) }
   // An update must not wait for this node. It gets its task when it works again.
-  const blocked = input.tasks.find((task) => isWanted(task) && isBlockedByNode(task, input.nodeOf(task)))
+  const blocked = input.tasks.find((task) => shouldRun(task) && isBlockedByNode(task, input.nodeOf(task)))
   if (blocked !== undefined) return { ...EMPTY, steps: [{ type: 'displace', taskId: blocked.id }] }
   const decision = decideSlot(input)
   if (fate === 'keeps') return { ...decision, outdated: false }

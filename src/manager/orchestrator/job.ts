@@ -12,13 +12,15 @@ import { nodeIds } from './slot-tasks.ts'
 import { decideSlot, createReplacement, type SlotInput } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
 import type { SlotKey } from './update.ts'
-import { endedByItself, isDrained, isLost, isWanted, mayRun, stateOf } from '../task-rules/task-life.ts'
+import { endedByItself, isDrained, isLost, shouldRun, mayRun, stateOf } from '../task-rules/task-life.ts'
 
 function iterationOf(service: Service): number {
   return service.jobStatus?.iteration ?? 0
 }
 
-/** Returns true between the runs of a scheduled job, and for a stopped one. Empty slots and new nodes then get no task. */
+/**
+ * Returns true between the runs of a scheduled job, and for a stopped one. Empty slots and new nodes then get no task.
+ */
 function isBetweenRuns(service: Service): boolean {
   return service.schedule?.running === false || service.jobStatus?.stopped === true
 }
@@ -36,7 +38,7 @@ function decideJobSlot(service: Service, input: SlotInput): KeyDecision {
     .flatMap((task) => endFormer(service, task, input))
   if (current.some((task) => stateOf(task) === TaskState.COMPLETE)) return { ...DONE, steps: clearing }
   if (service.jobStatus?.stopped === true) {
-    const stops = current.filter(isWanted).map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
+    const stops = current.filter(shouldRun).map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
     return { ...DONE, steps: [...clearing, ...stops] }
   }
   const waiting = service.jobStatus?.awaitsNode === true && { standingOf: anchoredWhileDown(input) }
@@ -77,11 +79,11 @@ function endFormer({ schedule }: Service, task: Task, { nodeOf, nowMs }: SlotInp
   if (schedule === undefined) return [stopStep(task, TaskState.REMOVE, nowMs)]
   const node = nodeOf(task)
   const canFinish = mayRun(task) && task.desiredState > TaskState.READY && !isLost(node) && !isDrained(node)
-  if (!isWanted(task) || (canFinish && !schedule.replacesEarlierRuns)) return []
+  if (!shouldRun(task) || (canFinish && !schedule.replacesEarlierRuns)) return []
   return [stopStep(task, TaskState.SHUTDOWN, nowMs)]
 }
 
-// Replicated jobs: a number of completions, with a limit of tasks that run at once.
+// Replicated jobs: a number of completions, with a limit of tasks that run concurrently.
 
 const REPLICATED_JOB: ModeStrategy = {
   name: 'replicated-job-orchestrator',
@@ -94,8 +96,8 @@ const REPLICATED_JOB: ModeStrategy = {
   replace: (context, key) => createReplacement(asJob(slotInput(context, key)), 0),
   balance({ service, make }, slotState, limit) {
     if (isBetweenRuns(service)) return { steps: [], done: true }
-    const { total, atOnce } = sizeOf(service)
-    const missing = Math.max(0, Math.min(total - slotState.occupied.size, atOnce - slotState.active.size))
+    const { total, concurrency } = sizeOf(service)
+    const missing = Math.max(0, Math.min(total - slotState.occupied.size, concurrency - slotState.active.size))
     const slots = freeSlots(slotState.occupied, Math.min(missing, limit), slotState.lowestFree)
     slotState.lowestFree = (slots.at(-1) ?? slotState.lowestFree - 1) + 1
     for (const slot of slots) {
@@ -112,11 +114,11 @@ export function createReplicatedJobOrchestrator(components: LoopComponents): Lea
 }
 
 /** Returns the size of the job. `--max-concurrent` defaults to the number of completions. */
-function sizeOf(service: Service): { readonly total: number; readonly atOnce: number } {
+function sizeOf(service: Service): { readonly total: number; readonly concurrency: number } {
   const kind = effectiveMode(service)
-  if (kind?.$case !== 'replicatedJob') return { total: 0, atOnce: 0 }
+  if (kind?.$case !== 'replicatedJob') return { total: 0, concurrency: 0 }
   const { totalCompletions, maxConcurrent } = kind.value
-  return { total: totalCompletions, atOnce: maxConcurrent === 0 ? totalCompletions : maxConcurrent }
+  return { total: totalCompletions, concurrency: maxConcurrent === 0 ? totalCompletions : maxConcurrent }
 }
 
 // Global jobs: run once on every eligible node, including nodes that join later.

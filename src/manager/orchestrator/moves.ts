@@ -1,13 +1,14 @@
 /**
  * Decides which task leaves a node that is short of memory, and where it goes. Pure.
  *
- * Pressure is read from what a node uses now, never from estimates: other nodes influence those, and could otherwise draw
- * tasks away from a healthy node. The target must also have room for the peaks of all its tasks, so no task comes back.
+ * Pressure is read from what a node uses now, never from estimates: other nodes influence those, and could otherwise
+ * draw tasks away from a healthy node. The target must also have room for the peaks of all its tasks, so no task comes
+ * back.
  */
 import { MountType, PublishMode, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
 import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
-import { isTimeZonePath } from '../../shared/base/harmless-mounts.ts'
+import { isTimeZonePath } from '../../shared/volumes/harmless-mounts.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
 import { nodeAttribute } from '../constraint/index.ts'
 import { isOnHostNetwork } from '../http-services.ts'
@@ -15,7 +16,7 @@ import { computeCrowdingLimit, ESTIMATE_MARGIN, refusalOn, takesTasks } from '..
 import type { Footprint, MemoryBalance } from '../placement/index.ts'
 import { containerOf, effectiveMode, isBeingReleased, TASK_MOVE_LABEL } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { createdAtMs, isWanted, stateOf } from '../task-rules/task-life.ts'
+import { createdAtMs, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { isPaused, isUpdating } from '../task-rules/update-status.ts'
 import { keepsData, runsDatabase } from '../volumes/index.ts'
 
@@ -121,15 +122,18 @@ function usesItsHost(view: ReadView, service: Service): boolean {
 /** Returns true if every slot has exactly one running task, so that a service loses at most one replica at a time. */
 function isAtRest(view: ReadView, service: Service): boolean {
   if (isUpdating(service) || isPaused(service) || isBeingReleased(view, service)) return false
-  const wanted = [...view.tasks({ serviceId: service.id })].filter(isWanted)
-  const slots = new Set(wanted.map(({ slot }) => slot))
-  return slots.size === wanted.length && wanted.every((task) => stateOf(task) === TaskState.RUNNING)
+  const activeTasks = [...view.tasks({ serviceId: service.id })].filter(shouldRun)
+  const slots = new Set(activeTasks.map(({ slot }) => slot))
+  return slots.size === activeTasks.length && activeTasks.every((task) => stateOf(task) === TaskState.RUNNING)
 }
 
-/** The check passes if the target, and each of its branches in the placement preferences, has fewer replicas than the source. */
+/**
+ * The check passes if the target, and each of its branches in the placement preferences, has fewer replicas than the
+ * source.
+ */
 function createSpreadCheck(view: ReadView, service: Service, source: Node): (target: Node) => boolean {
-  const wanted = [...view.tasks({ serviceId: service.id })].filter(isWanted)
-  const homes = wanted.flatMap(({ nodeId }) => view.get('node', nodeId) ?? [])
+  const activeTasks = [...view.tasks({ serviceId: service.id })].filter(shouldRun)
+  const homes = activeTasks.flatMap(({ nodeId }) => view.get('node', nodeId) ?? [])
   const preferences = service.spec?.task?.placement?.preferences ?? []
   const keys = [...preferences.map(({ spreadDescriptor }) => spreadDescriptor), 'node.id']
   const toBranches = (node: Node): readonly string[] => {

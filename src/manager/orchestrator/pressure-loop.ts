@@ -1,8 +1,9 @@
 /**
  * Moves tasks away from nodes that stay short of memory, one at a time for each node. `moves.ts` chooses them.
  *
- * A move is a replacement in the same slot, created for the target node, and `slot.ts` stops the old task. If the new task
- * cannot start, it is removed and the old one stays. Samples drive this loop, and it reads no tasks without pressure.
+ * A move is a replacement in the same slot, created for the target node, and `slot.ts` stops the old task. If the new
+ * task cannot start, it is removed and the old one stays. Samples drive this loop, and it reads no tasks without
+ * pressure.
  */
 import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
@@ -12,7 +13,7 @@ import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { mayRelievePressure } from '../service-state.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { followsEviction } from '../task-rules/predecessor.ts'
-import { createdAtMs, isDead, isStuck, isWanted, stateOf, wasEvicted } from '../task-rules/task-life.ts'
+import { createdAtMs, isDead, isStuck, shouldRun, stateOf, wasEvicted } from '../task-rules/task-life.ts'
 import type { SampleFeed } from '../usage.ts'
 import { isUnderPressure, planRelief, type TaskMove } from './moves.ts'
 import type { LoopComponents } from './service-loop.ts'
@@ -87,7 +88,9 @@ export class PressureLoop extends RoundLoop {
     this.wakeWithin(ROUND_MS)
   }
 
-  /** Returns the memory that the tasks evicted from this node still need there, because no other node has taken them. */
+  /**
+   * Returns the memory that the tasks evicted from this node still need there, because no other node has taken them.
+   */
   #sumEvictedBytes(view: ReadView, nodeId: string, sample: NodeSample | undefined): number {
     let bytes = 0
     for (const task of this.#listReplacements(view)) {
@@ -130,7 +133,7 @@ export class PressureLoop extends RoundLoop {
     if (isStuck(task)) return true
     const old = view.get('task', task.predecessor?.taskId ?? '')
     const isOverdue = this.#components.clock.wallMs() - createdAtMs(task) > MOVE_TIMEOUT_MS
-    return isOverdue && old !== undefined && isWanted(old)
+    return isOverdue && old !== undefined && shouldRun(old)
   }
 
   #relieve(view: WriteView, moving: readonly Task[]): void {
@@ -189,9 +192,9 @@ const toRemoval = ({ id }: Task): StoreStep => ({ type: 'desire', taskId: id, st
 
 /** Returns true if a replacement has ended, or has taken over from its predecessor. */
 function hasSettled(view: ReadView, task: Task | undefined, nowMs: number): boolean {
-  if (task === undefined || isDead(task) || !isWanted(task)) return true
+  if (task === undefined || isDead(task) || !shouldRun(task)) return true
   if (stateOf(task) !== TaskState.RUNNING) return false
   if (followsEviction(task)) return nowMs - (task.status?.appliedAtMs ?? 0) >= SETTLED_MS
   const old = view.get('task', task.predecessor?.taskId ?? '')
-  return old === undefined || !isWanted(old)
+  return old === undefined || !shouldRun(old)
 }

@@ -18,7 +18,7 @@ import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { newTask } from './task-factory.ts'
-import { isStuck, isWanted, nsToMs, stateOf } from '../task-rules/task-life.ts'
+import { isStuck, shouldRun, nsToMs, stateOf } from '../task-rules/task-life.ts'
 import { isPaused, isStartFirst, isUpdating, updateConfigOf } from '../task-rules/update-status.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
 import type { SampleFeed } from '../usage.ts'
@@ -45,16 +45,16 @@ export function decideBalance(
   nodes: readonly Node[],
   hasRoom: RoomCheck = () => true,
 ): Balance {
-  const wanted = tasks.filter((task) => isWanted(task))
-  const refused = wanted.find((task) => task.nodeId !== '' && isStuck(task))
+  const activeTasks = tasks.filter((task) => shouldRun(task))
+  const refused = activeTasks.find((task) => task.nodeId !== '' && isStuck(task))
   if (refused !== undefined) return { kind: 'drop', taskId: refused.id }
   const mode = effectiveMode(service)
   const replicas = mode?.$case === 'replicated' ? mode.value.replicas : 0
   const isAtRest =
-    wanted.length === replicas &&
-    wanted.every((task) => stateOf(task) === TaskState.RUNNING && task.desiredState === TaskState.RUNNING)
+    activeTasks.length === replicas &&
+    activeTasks.every((task) => stateOf(task) === TaskState.RUNNING && task.desiredState === TaskState.RUNNING)
   if (!isAtRest || isUpdating(service) || isPaused(service)) return { kind: 'unsettled' }
-  return planMove(service, wanted, nodes, hasRoom)
+  return planMove(service, activeTasks, nodes, hasRoom)
 }
 
 function planMove(service: Service, running: readonly Task[], nodes: readonly Node[], hasRoom: RoomCheck): Balance {

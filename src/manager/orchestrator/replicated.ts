@@ -10,7 +10,7 @@ import { slotInput } from './slot-input.ts'
 import { slotTasks } from './slot-tasks.ts'
 import { createReplacement, decideSlot } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { isWanted } from '../task-rules/task-life.ts'
+import { shouldRun } from '../task-rules/task-life.ts'
 import type { SlotKey } from './update.ts'
 import { isRollingBack } from '../task-rules/update-status.ts'
 
@@ -24,7 +24,7 @@ const mode: ModeStrategy = {
   decide(context, key) {
     const decision = decideSlot(slotInput(context, key))
     // A rollback must restore all replicas, so tasks that ended under the restored spec run again.
-    const keepsDecision = decision.outdated || !isRollingBack(context.service) || hasWanted(context, key)
+    const keepsDecision = decision.outdated || !isRollingBack(context.service) || hasDesiredTask(context, key)
     return keepsDecision ? decision : { ...decision, occupied: false }
   },
   replace: (context, key) => createReplacement(slotInput(context, key), 0),
@@ -46,8 +46,8 @@ function replicasOf(service: Service): number {
   return kind?.$case === 'replicated' ? kind.value.replicas : 0
 }
 
-function hasWanted({ view, service }: ModeContext, key: SlotKey): boolean {
-  return slotTasks(view, service.id, key).some((task) => isWanted(task))
+function hasDesiredTask({ view, service }: ModeContext, key: SlotKey): boolean {
+  return slotTasks(view, service.id, key).some((task) => shouldRun(task))
 }
 
 function scaleUp(

@@ -34,7 +34,7 @@ import {
   isDrained,
   isLost,
   isStuck,
-  isWanted,
+  shouldRun,
   mayRun,
   newestFirst,
   stateOf,
@@ -153,7 +153,7 @@ export function createReplacement(
 
 function classify(input: SlotInput): Classes {
   const classes: Record<keyof Classes, Task[]> = { fit: [], leaving: [], failed: [], lost: [], evicted: [], held: [] }
-  for (const task of input.tasks.filter(isWanted).sort(newestFirst)) classes[classOf(task, input)].push(task)
+  for (const task of input.tasks.filter(shouldRun).sort(newestFirst)) classes[classOf(task, input)].push(task)
   const rank = (task: Task): number => (input.isDirty(task) ? 1 : 0)
   classes.fit.sort((left, right) => rank(left) - rank(right))
   return classes
@@ -316,7 +316,7 @@ function decideStart(
   return { step: [], wakeAtMs: waits.length === inTheWay.length ? Math.max(...waits) : undefined }
 }
 
-/** Returns true if the task still runs on a reachable node and the time limit for stopping it has not passed. */
+/** Returns true if the task still runs on a reachable node and the timeout for stopping it has not passed. */
 function isInTheWay(task: Task, { nodeOf, standingOf, job, nowMs }: SlotInput): boolean {
   if (!mayRun(task) || isLost(nodeOf(task))) return false
   // An unhealthy node may never confirm the stop. Only a task that can still change data is worth the wait.

@@ -9,7 +9,7 @@ import { planLeaving, withJoining } from './handover.ts'
 
 export type StoreStep =
   | { readonly type: 'create'; readonly task: Task }
-  /** Sets a new desired state at once. */
+  /** Sets a new desired state immediately. */
   | { readonly type: 'desire'; readonly taskId: string; readonly state: TaskState }
   /** Stops a task that its node cannot start. That uses up no restart attempt. */
   | { readonly type: 'displace'; readonly taskId: string }

@@ -5,7 +5,7 @@
  */
 import { FailureAction, TaskState, type Service, type Task, type UpdateConfig } from '../../../proto/gen/objects.ts'
 import { OLD_TASK_WAIT_MS } from '../task-rules/restart.ts'
-import { hasCrashed, isDead, isStuck, isWanted, nsToMs, stateOf } from '../task-rules/task-life.ts'
+import { hasCrashed, isDead, isStuck, shouldRun, nsToMs, stateOf } from '../task-rules/task-life.ts'
 import {
   isPaused,
   isRollingBack,
@@ -92,14 +92,17 @@ export class UpdateProgress {
     if (isStuck(task) && !attempt.stuck) attempt.waitsUntilMs = Math.max(attempt.waitsUntilMs, nowMs)
     attempt.stuck = isStuck(task)
     if (isDead(task)) this.#ended(task.id, attempt, hasCrashed(task), config, nowMs)
-    else if (!isWanted(task)) this.#settle(attempt, config, nowMs)
+    else if (!shouldRun(task)) this.#settle(attempt, config, nowMs)
     else if (stateOf(task) === TaskState.RUNNING && attempt.runningSinceMs === undefined) {
       attempt.runningSinceMs = nowMs
       this.#release(attempt, config, nowMs)
     }
   }
 
-  /** An excused eviction or a node's fault proves nothing about the new spec, so the update follows the slot's next task. */
+  /**
+   * An excused eviction or a node's fault proves nothing about the new spec, so the update follows the slot's next
+   * task.
+   */
   restarted(key: SlotKey, task: Task, nowMs: number): void {
     const last = this.#byKey.get(key)
     if (last === undefined || last.failed) return
@@ -109,7 +112,8 @@ export class UpdateProgress {
 
   #observeOld(key: SlotKey, task: Task, nowMs: number): void {
     const attempt = this.#byKey.get(key)
-    if (attempt !== undefined && !isWanted(task)) attempt.waitsUntilMs = isDead(task) ? nowMs : nowMs + OLD_TASK_WAIT_MS
+    if (attempt !== undefined && !shouldRun(task))
+      attempt.waitsUntilMs = isDead(task) ? nowMs : nowMs + OLD_TASK_WAIT_MS
   }
 
   /** Handles the removal of a task. */

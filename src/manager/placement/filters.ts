@@ -4,7 +4,7 @@
  */
 import type { Node, TaskSpec } from '../../../proto/gen/objects.ts'
 import { requestText, selectDevices } from '../../shared/base/device-requests.ts'
-import { hasPlugin } from '../../shared/base/plugin-names.ts'
+import { hasPlugin } from '../../shared/service-spec/plugin-names.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import { cidrTextsOverlap } from '../../shared/ipam/index.ts'
 import { matchesConstraint } from '../constraint/index.ts'
@@ -16,7 +16,7 @@ export interface NodeRoom {
   readonly node: Node
   /** The node is up and accepts tasks. */
   readonly ready: boolean
-  /** In billionths of a processor. */
+  /** In billionths of a CPU. */
   readonly freeCpu: number
   /** In bytes. */
   readonly freeMemory: number
@@ -188,10 +188,10 @@ const platform: Filter = ({ platforms }) =>
             const has = node.description?.platform
             if (has === undefined) return false
             return platforms.some(
-              (wanted) =>
-                (wanted.os === '' || wanted.os.toLowerCase() === has.os.toLowerCase()) &&
-                (wanted.architecture === '' ||
-                  imageArchitecture(wanted.architecture) === imageArchitecture(has.architecture)),
+              (required) =>
+                (required.os === '' || required.os.toLowerCase() === has.os.toLowerCase()) &&
+                (required.architecture === '' ||
+                  imageArchitecture(required.architecture) === imageArchitecture(has.architecture)),
             )
           },
           explain: (nodes) => `unsupported platform ${onNodes(nodes)}`,
@@ -199,13 +199,13 @@ const platform: Filter = ({ platforms }) =>
       ]
 
 /** Refuses nodes on which another task uses one of the task's fixed host-mode ports. */
-const hostPorts: Filter = ({ hostPorts: wanted }) =>
-  wanted.length === 0
+const hostPorts: Filter = ({ hostPorts: required }) =>
+  required.length === 0
     ? []
     : [
         {
           kind: 'host-port',
-          passes: (entry) => !wanted.some((port) => entry.hostPorts?.has(port) ?? false),
+          passes: (entry) => !required.some((port) => entry.hostPorts?.has(port) ?? false),
           explain: (nodes) => `host-mode port already in use ${onNodes(nodes)}`,
         },
       ]
@@ -286,7 +286,7 @@ const NO_NETWORKS: ClusterFacts = { subnetsOf: () => [], pluginOf: () => undefin
 /** All tasks of a service version share one spec object. */
 const lastingChecks = new WeakMap<TaskSpec, readonly NodeCheck[]>()
 
-/** Returns true if tasks with this spec may run on the node for good, whatever else runs there. */
+/** Returns true if tasks with this spec may run on the node permanently, whatever else runs there. */
 export function belongsOn(spec: TaskSpec | undefined, node: Node): boolean {
   if (spec === undefined) return true
   let checks = lastingChecks.get(spec)

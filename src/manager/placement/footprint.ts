@@ -1,5 +1,6 @@
 /**
- * How much memory and CPU a task counts for on its node. The scheduler's table and `headroom.ts` add up the same figures.
+ * How much memory and CPU a task counts for on its node. The scheduler's table and `headroom.ts` add up the same
+ * figures.
  *
  * Unlike a reservation, a footprint only ranks nodes. It never refuses one.
  */

@@ -59,8 +59,9 @@ function needsMemory({ spec, status, desiredState, draining }: Task): boolean {
 const CROWDING_FACTOR = 4
 
 /**
- * Returns the number of tasks from which a node is crowded: it has over four times as many as the other nodes on average.
- * Nodes report their own size and use. This limits the share of the tasks, and of their secrets, that a lie can win.
+ * Returns the number of tasks from which a node is crowded: it has over four times as many as the other nodes on
+ * average. Nodes report their own size and use. This limits the share of the tasks, and of their secrets, that a lie
+ * can win.
  */
 export function computeCrowdingLimit(tasks: number, nodes: number): number {
   return Math.ceil((CROWDING_FACTOR * tasks) / (nodes + CROWDING_FACTOR - 1)) + 1

@@ -1,5 +1,5 @@
 /**
- * Answers one question for all loops: can this task run on this node, and if not, why?
+ * Decides for all loops whether a task can run on a node, and if not, why.
  *
  * Pure. `filters.ts` has every rule once. The scheduler applies them to its table of nodes, and the orchestrator to the
  * store (`refusalOn`). A refusal has a `kind` for code and a text for people. No code reads the text.

@@ -36,7 +36,7 @@ export function computeGroupKey(task: Task): string {
   return `${task.serviceId === '' ? task.id : task.serviceId}:${task.specVersion}`
 }
 
-/** Caches the newest key of each service, because map look-ups with newly created strings are slow. */
+/** Caches the newest key of each service, because map lookups with newly created strings are slow. */
 export class GroupKeys {
   readonly #newest = new Map<string, { readonly specVersion: number; readonly key: string }>()
 

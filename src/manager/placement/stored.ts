@@ -8,7 +8,7 @@ import {
   type Node,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { networkPluginOf } from '../../shared/base/plugin-names.ts'
+import { networkPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import type { ReadView } from '../store/index.ts'
 import { checksFor, firstRefusal, type ClusterFacts, type NodeCheck, type NodeRoom } from './filters.ts'
 import { computeFreeResources } from './generic-resources.ts'

@@ -25,7 +25,7 @@ export interface MemberStatus extends Member {
   readonly voter: boolean
   readonly leader: boolean
   /**
-   * On the leader: the member answered within an election time-out. On others: a connection to it is open. Always true
+   * On the leader: the member responded within an election timeout. On others: a connection to it is open. Always true
    * for this member itself.
    */
   readonly reachable: boolean
@@ -105,8 +105,8 @@ export type RaftStart =
   /** Starts the first member of a new cluster. Throws `raft-state-exists` if the directory already holds a log. */
   | { readonly mode: 'bootstrap' }
   /**
-   * Starts a new member, which the leader adds. `peers` are used until the configuration arrives. If the directory already
-   * holds a log, this is the same as `restart`.
+   * Starts a new member, which the leader adds. `peers` are used until the configuration arrives. If the directory
+   * already holds a log, this is the same as `restart`.
    */
   | { readonly mode: 'join'; readonly peers: readonly Member[] }
   /** Starts a member that has a log. Throws `raft-state-missing` if the directory is empty. */
@@ -119,7 +119,7 @@ export interface RaftTimings {
   readonly tickMs: number
   /** Default 100. */
   readonly heartbeatMs: number
-  /** Default 600, and at least ten round trips. Each election time-out is random in [electionMs, 2 × electionMs). */
+  /** Default 600, and at least ten round trips. Each election timeout is random in [electionMs, 2 × electionMs). */
   readonly electionMs: number
 }
 
@@ -157,7 +157,10 @@ export interface RaftSettings {
 }
 
 export interface RaftEvents {
-  /** The node can no longer work correctly: an fsync failed, the log is corrupt, or `apply` threw. End the process. */
+  /**
+   * The node can no longer work correctly: an fsync failed, the log is corrupt, or `apply` threw. Terminate the
+   * process.
+   */
   onFatal(error: Error): void
   /** A committed change removed this member. The node no longer takes part; call `stop`. */
   onRemoved(): void
@@ -169,7 +172,7 @@ export interface RaftEvents {
  * - `proposal-dropped`: the proposal was not committed and can be retried
  * - `proposal-too-large` (facts: `bytes`, `limit`)
  * - `lost-leadership`: the outcome is unknown
- * - `no-quorum`: no majority answered in time; the outcome of a proposal is unknown
+ * - `no-quorum`: no majority responded in time; the outcome of a proposal is unknown
  * - `membership-change-pending`, `member-exists`, `member-unknown`, `learner-behind`, `last-member`
  * - `raft-stopped`, `disk-full`
  */
@@ -208,7 +211,7 @@ export interface RaftNode {
   /**
    * Leader only. Makes a learner a voter, after waiting until its log has caught up.
    *
-   * When this or `removeMember` resolves, all voters that answer already use the new majority. So even the leader may
+   * When this or `removeMember` resolves, all voters that respond already use the new majority. So even the leader may
    * then be lost without blocking elections.
    *
    * @throws `learner-behind` if the learner has not caught up within 30 s

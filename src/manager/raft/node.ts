@@ -115,7 +115,7 @@ class ThreadedRaftNode implements RaftNode {
     this.#worker = worker
     worker.on('message', (message: FromThread) => this.#receive(message))
     worker.on('error', (error) => this.#threadEnded(error instanceof Error ? error : new Error(messageOf(error))))
-    worker.on('exit', (code) => this.#threadEnded(new Error(`the raft thread ended with code ${code}`)))
+    worker.on('exit', (code) => this.#threadEnded(new Error(`the raft thread exited with code ${code}`)))
     try {
       await new Promise<unknown>((resolve, reject) => {
         this.#starting = { resolve, reject }
@@ -194,7 +194,7 @@ class ThreadedRaftNode implements RaftNode {
           this.#settleAll(message.results)
         })
         break
-      case 'snapshot-wanted':
+      case 'snapshot-needed':
         this.#inOrder(() => this.#cut(message.id))
         break
       case 'restore':
@@ -220,7 +220,7 @@ class ThreadedRaftNode implements RaftNode {
     }
   }
 
-  /** Runs `action` at once, or after the restore in progress. */
+  /** Runs `action` immediately, or after the restore in progress. */
   #inOrder(action: () => void | Promise<void>): void {
     if (this.#work !== undefined) {
       this.#follow(this.#work.then(action))
@@ -354,7 +354,7 @@ class ThreadedRaftNode implements RaftNode {
 
   async readIndex(signal?: AbortSignal): Promise<number> {
     const index = (await this.#call('readIndex', undefined, signal)) as number
-    // The entries arrived before the answer. Only a restore in progress may delay them.
+    // The entries arrived before the response. Only a restore in progress may delay them.
     await this.#work
     return index
   }

@@ -1,7 +1,7 @@
 /**
  * Measures for how long a Raft node has made no progress. Pure.
  *
- * A node makes no progress while its thread sends no messages, for example because the disk does not answer. The same
+ * A node makes no progress while its thread sends no messages, for example because the disk does not respond. The same
  * holds while committed entries are not applied, for example during a long restore. In both cases the manager's copy of
  * the store becomes out of date, although the manager itself is running.
  */

@@ -183,7 +183,7 @@ class RaftThread {
         const id = this.#request
         return new Promise((resolve, reject) => {
           this.#cuts.set(id, { resolve, reject })
-          this.#post({ kind: 'snapshot-wanted', id })
+          this.#post({ kind: 'snapshot-needed', id })
         })
       },
       restore: (chunks, index) => {

@@ -8,14 +8,14 @@ import {
   type ServiceSpec,
 } from '../../../proto/gen/objects.ts'
 import { unlessMalformed } from '../../shared/base/errors.ts'
-import { hasPlugin } from '../../shared/base/plugin-names.ts'
+import { hasPlugin } from '../../shared/service-spec/plugin-names.ts'
 import * as protocol from '../../shared/replication/index.ts'
 import { belongsOn } from '../placement/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { meetsPlacement } from '../volumes/origin.ts'
 import { nameOfNode, servicesUsing } from '../volumes/mounts.ts'
 import { recordsProvenance } from '../volumes/provenance.ts'
-import type { CopyNeeds } from './needs.ts'
+import type { ReplicaNeeds } from './needs.ts'
 
 /** Copies are spread over the values of this label of nodes. */
 const ZONE_LABEL = 'zone'
@@ -93,13 +93,13 @@ export function describeNodes(
 }
 
 /** What is the same for all groups. */
-export interface Surroundings {
+export interface ReviewContext {
   readonly nodes: protocol.Group['nodes']
   /** Ids of the managers that vote. */
   readonly voters: readonly string[]
   /** The store's time. */
   readonly wallMs: number
-  readonly needs: Pick<CopyNeeds, 'findLack'>
+  readonly needs: Pick<ReplicaNeeds, 'findLack'>
   readonly findUsers: FindUsers
 }
 
@@ -107,7 +107,7 @@ export interface Surroundings {
 export function toGroup(
   view: ReadView,
   volumeIds: readonly string[],
-  { nodes, voters, wallMs, needs, findUsers }: Surroundings,
+  { nodes, voters, wallMs, needs, findUsers }: ReviewContext,
 ): protocol.Group | undefined {
   const volumes = volumeIds.flatMap((id) => view.get('volume', id) ?? []).filter(isReplicated)
   const ownerId = volumes[0]?.nodeId

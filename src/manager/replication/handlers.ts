@@ -75,7 +75,7 @@ function requireConvertible(view: WriteView, volume: Volume, driverName: string)
     failedPrecondition('volume-not-convertible', `cannot change the driver of volume ${volume.name}: ${reason}`)
   const node = view.get('node', volume.nodeId)
   if (node === undefined || !isUp(node)) throw refuse(`its node ${volume.hostname} is down`)
-  if (volume.missing || volume.secretHash === '') throw refuse(`its data is not on ${volume.hostname}`)
+  if (volume.missing || volume.dataId === '') throw refuse(`its data is not on ${volume.hostname}`)
   if (volume.hasContainers) throw refuse('containers outside services use it')
   if (driverName !== REPLICATED) return
   if (!hasBtrfs(node)) throw refuse(`${volume.hostname} has no btrfs; see "essaim system check" there`)
@@ -91,20 +91,20 @@ function forceTakeover(view: WriteView, request: ForceTakeoverRequest, { loop, r
   const node = find(view, 'node', request.node)
   const refuse = (reason: string): Error =>
     failedPrecondition('no-takeover', `cannot fail over volume ${volume.name}: ${reason}`)
-  const { group, sightings = [] } = (isReplicated(volume) ? loop.inspect(view, volume) : undefined) ?? {}
+  const { group, observations = [] } = (isReplicated(volume) ? loop.inspect(view, volume) : undefined) ?? {}
   if (group === undefined) throw refuse('it is not replicated')
   if (group.operation?.isTakeover === true) throw refuse('a failover is in progress')
-  const isInDoubt = sightings.some(({ record }) => record.recoveredAtMs !== recoveredAtMs)
+  const isInDoubt = observations.some(({ record }) => record.recoveredAtMs !== recoveredAtMs)
   const owner = view.get('node', volume.nodeId)
-  const isHeard = sightings.every(({ silentForMs }) => silentForMs < group.options.waitMs)
+  const isHeard = observations.every(({ silentForMs }) => silentForMs < group.options.waitMs)
   if (node.id === volume.nodeId) {
     if (!isInDoubt) throw refuse(`it is on ${volume.hostname} already`)
   } else if (owner !== undefined && owner.status?.state !== NodeState.DOWN && isHeard) {
     throw refuse(`its node ${volume.hostname} is running; "essaim volume move" loses nothing`)
-  } else if (!sightings.every(({ copies }) => (copies.get(node.id)?.snapshots.length ?? 0) > 0)) {
-    throw refuse(`${node.description?.hostname ?? node.id} has not reported a complete copy`)
+  } else if (!observations.every(({ copies }) => (copies.get(node.id)?.snapshots.length ?? 0) > 0)) {
+    throw refuse(`${node.description?.hostname ?? node.id} has not reported a complete replica`)
   }
-  for (const { id, record } of sightings) {
+  for (const { id, record } of observations) {
     const member = findVolume(view, id)
     view.update('volume', { ...member, replication: { ...record, forcedNodeId: node.id } })
   }

@@ -1,4 +1,4 @@
-/** Grants the leases of replicated volumes, places their copies, and starts takeovers. */
+/** Grants the leases of replicated volumes, places their replicas, and starts takeovers. */
 import { NodeState, Replication, type Volume } from '../../../proto/gen/objects.ts'
 import type { Renewal, RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
 import type { Clock } from '../../shared/base/clock.ts'
@@ -7,13 +7,19 @@ import { CONDITIONS_LEVEL } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
-import { Arbiter, type Group, type Review, type Sighting, listReceivers } from '../../shared/replication/index.ts'
+import {
+  Arbiter,
+  type Group,
+  type Review,
+  type VolumeObservation,
+  listReceivers,
+} from '../../shared/replication/index.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { volumeKeys, type Commit, type ReadView, type Store, type WriteView } from '../store/index.ts'
 import { abortOperation, startOperation } from '../volumes/operations.ts'
-import { createUserFinder, describeNodes, findGroups, isReplicated, toGroup, type Surroundings } from './groups.ts'
-import { CopyNeeds } from './needs.ts'
+import { createUserFinder, describeNodes, findGroups, isReplicated, toGroup, type ReviewContext } from './groups.ts'
+import { ReplicaNeeds } from './needs.ts'
 
 /** While an owner is silent, its volumes are reviewed at this interval. Otherwise its renewals cause the reviews. */
 const SILENT_ROUND_MS = 500
@@ -35,7 +41,7 @@ export interface ReplicationLoopComponents {
 interface Reign {
   readonly term: number
   readonly arbiter: Arbiter
-  readonly needs: CopyNeeds
+  readonly needs: ReplicaNeeds
 }
 
 export class ReplicationLoop extends RoundLoop {
@@ -55,7 +61,7 @@ export class ReplicationLoop extends RoundLoop {
   protected override follow(): readonly Cleanup[] {
     const { store, raft, clock, recoveredAtMs, issueTicket } = this.#components
     const arbiter = new Arbiter(clock.monotonicMs(), recoveredAtMs)
-    this.#reign = { term: raft.status().term, arbiter, needs: new CopyNeeds(issueTicket) }
+    this.#reign = { term: raft.status().term, arbiter, needs: new ReplicaNeeds(issueTicket) }
     this.#downSinceMs.clear()
     this.#volumeIds.clear()
     store.view((view) => {
@@ -96,7 +102,11 @@ export class ReplicationLoop extends RoundLoop {
     ])
   }
 
-  /** Handles `Leases.Renew`. The order of the steps is what `Arbiter` demands. */
+  /**
+   * Handles `Leases.Renew`. The order of the steps is what `Arbiter` demands.
+   *
+   * @throws unavailable `not-leader`
+   */
   async renew(nodeId: string, request: RenewRequest, signal: AbortSignal): Promise<RenewResponse> {
     const { store, raft, clock, recoveredAtMs } = this.#components
     const reign = this.#need()
@@ -105,7 +115,12 @@ export class ReplicationLoop extends RoundLoop {
     const find = (id: string): Volume | undefined => store.view((view) => view.get('volume', id))
     const actsOnDisks = store.view((view) => view.cluster()?.featureLevel ?? 0) >= CONDITIONS_LEVEL
     const owned = actsOnDisks ? request.owned : request.owned.map((report) => ({ ...report, hasFailedDisk: false }))
-    const hearing = reign.arbiter.hear(nodeId, { ...request, owned }, (id) => findRecord(find(id)), clock.monotonicMs())
+    const requestedLeases = reign.arbiter.hear(
+      nodeId,
+      { ...request, owned },
+      (id) => findRecord(find(id)),
+      clock.monotonicMs(),
+    )
     reign.needs.hear(nodeId, request.needs)
     await this.#review(findVolumes(), signal)
     await raft.readIndex(signal)
@@ -115,27 +130,36 @@ export class ReplicationLoop extends RoundLoop {
     const renewals = findVolumes().flatMap((volume): Renewal[] => {
       const record = findRecord(volume)
       if (record === undefined || !takesPart(record, nodeId)) return []
-      const leaseMs = reign.arbiter.grant(hearing, volume.id, record)
-      const { id: volumeId, name, secretHash: dataId, generation } = volume
+      const leaseMs = reign.arbiter.grant(requestedLeases, volume.id, record)
+      const { id: volumeId, name, dataId, generation } = volume
       return [{ volumeId, record, leaseMs, name, dataId, generation }]
     })
     const copied = findVolumes().filter(({ replication }) => replication && listReceivers(replication).includes(nodeId))
     const needs = store.view((view) => reign.needs.listFor(view, nodeId, copied))
-    return { renewals, ...sortOut(request.held, find, nodeId, recoveredAtMs), recoveredAtMs, needs }
+    return { renewals, ...findObsoleteHoldings(request.held, find, nodeId, recoveredAtMs), recoveredAtMs, needs }
   }
 
-  /** Returns the group of a replicated volume, with what this leader has heard about it. */
+  /**
+   * Returns the group of a replicated volume, with what this leader has heard about it.
+   *
+   * @throws unavailable `not-leader`
+   */
   inspect(
     view: ReadView,
     volume: Volume,
-  ): { readonly group: Group; readonly sightings: readonly Sighting[] } | undefined {
+  ): { readonly group: Group; readonly observations: readonly VolumeObservation[] } | undefined {
     const around = this.#survey(view)
     const volumeIds = findGroups(view, volume.nodeId, around.findUsers).find((ids) => ids.includes(volume.id)) ?? []
     const group = toGroup(view, volumeIds, around)
-    return group && { group, sightings: this.#need().arbiter.sight(group, this.#components.clock.monotonicMs()) }
+    return (
+      group && {
+        group,
+        observations: this.#need().arbiter.listObservations(group, this.#components.clock.monotonicMs()),
+      }
+    )
   }
 
-  /** Returns how far each copy is behind, by node id. Empty unless this manager is the leader. */
+  /** Returns how far each replica is behind, by node id. Empty unless this manager is the leader. */
   readLagsMs(volume: Volume): Readonly<Record<string, number>> {
     const record = findRecord(volume)
     return (record && this.#reign?.arbiter.readLagsMs(volume.id, record, this.#components.clock.monotonicMs())) ?? {}
@@ -146,7 +170,7 @@ export class ReplicationLoop extends RoundLoop {
     return this.#reign
   }
 
-  #survey(view: ReadView): Surroundings {
+  #survey(view: ReadView): ReviewContext {
     const { clock, raft, store } = this.#components
     const nowMs = clock.monotonicMs()
     const nodes = describeNodes(view, (nodeId) => {
@@ -207,7 +231,7 @@ export class ReplicationLoop extends RoundLoop {
         fenced: true,
         keepAs,
       })
-      logger.warn({ volume: volume.name, outcome: value.message }, 'a copy takes over a volume')
+      logger.warn({ volume: volume.name, outcome: value.message }, 'a replica takes over a volume')
     }
   }
 }
@@ -221,7 +245,7 @@ function findRecord(volume: Volume | undefined): Replication | undefined {
 }
 
 /** Returns the volumes that a node holds and should not. See `RenewResponse`. */
-export function sortOut(
+export function findObsoleteHoldings(
   held: readonly string[],
   find: (id: string) => Volume | undefined,
   nodeId: string,
@@ -236,7 +260,7 @@ export function sortOut(
 }
 
 function takesPart({ ownerId, copies }: Replication, nodeId: string): boolean {
-  return ownerId === nodeId || copies.some((copy) => copy.nodeId === nodeId)
+  return ownerId === nodeId || copies.some((replica) => replica.nodeId === nodeId)
 }
 
 /** A takeover replaces a move and a conversion, which need the owner. A restore does not need it, and goes on. */

@@ -1,6 +1,6 @@
 /**
- * Decides whether the node of a copy has everything that the volume's tasks need. A failover to another node would leave the
- * service down, also after the old node has returned.
+ * Decides whether the node of a replica has everything that the volume's tasks need. A failover to another node would
+ * leave the service down, also after the old node has returned.
  */
 import { MountType, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { TaskNeed, type TaskNeeds } from '../../../proto/gen/replication.ts'
@@ -13,8 +13,8 @@ import { groupOf } from '../volumes/moves.ts'
 /** Limits for what a node can make the leader keep. */
 const MAX_NEEDS = 1_000
 const MAX_TEXT_LENGTH = 300
-/** The protocol judges these itself. */
-const JUDGED_ELSEWHERE: readonly RefusalKind[] = ['unavailable', 'constraint']
+/** The protocol checks these itself. */
+const CHECKED_ELSEWHERE: readonly RefusalKind[] = ['unavailable', 'constraint']
 
 function listNeeds({ spec }: Task): readonly TaskNeed[] {
   if (spec?.runtime?.$case !== 'container') return []
@@ -30,7 +30,7 @@ function listNeeds({ spec }: Task): readonly TaskNeed[] {
 const keyOf = ({ image, hostPath }: TaskNeed): string => (image === '' ? `host path ${hostPath}` : `image ${image}`)
 
 /** Remembers what the nodes have reported to this leader. */
-export class CopyNeeds {
+export class ReplicaNeeds {
   /** By node id, and then by `keyOf`: why the node lacks it, or ''. Undefined for a node of an earlier version. */
   readonly #reports = new Map<string, ReadonlyMap<string, string> | undefined>()
   readonly #issueTicket: (nodeId: string, digest: string) => string
@@ -48,7 +48,7 @@ export class CopyNeeds {
     this.#reports.set(nodeId, report && new Map(report.items.slice(0, MAX_NEEDS).map(toEntry)))
   }
 
-  /** Returns what a node must have for its copies. It gets credentials only for the images that it lacks. */
+  /** Returns what a node must have for its replicas. It gets credentials only for the images that it lacks. */
   listFor(view: ReadView, nodeId: string, copied: readonly Volume[]): TaskNeeds {
     const needs = copied.flatMap((volume) => groupOf(view, volume).tasks.flatMap(listNeeds))
     const items = [...new Map(needs.map((need) => [keyOf(need), need]))].slice(0, MAX_NEEDS).map(([key, need]) => {
@@ -69,10 +69,10 @@ export class CopyNeeds {
     // During a move, the replacements already hold the room on that node.
     const bound = volume.operation ? [] : tasks.map((task) => ({ ...task, volumeNodeId: nodeId }))
     const refusal = refusalOfAll(view, bound, node)
-    if (refusal && !JUDGED_ELSEWHERE.includes(refusal.kind))
+    if (refusal && !CHECKED_ELSEWHERE.includes(refusal.kind))
       return `cannot take the tasks: ${refusal.explain(1).replace(/ on 1 node$/, '')}`
     if (!this.#reports.has(nodeId))
-      return volume.replication?.copies.find((copy) => copy.nodeId === nodeId)?.lacks ?? ''
+      return volume.replication?.copies.find((replica) => replica.nodeId === nodeId)?.lacks ?? ''
     const report = this.#reports.get(nodeId)
     if (report === undefined) return ''
     const key = tasks.flatMap((task) => listNeeds(task).map(keyOf)).find((each) => report.get(each) !== '')

@@ -66,7 +66,7 @@ function localChannelOptions(): ChannelOptions {
 
 export interface CallOptions {
   readonly signal?: AbortSignal
-  /** Time limit of the call. */
+  /** Timeout of the call. */
   readonly timeoutMs: number
   readonly metadata?: Metadata
 }

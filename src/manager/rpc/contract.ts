@@ -22,7 +22,7 @@ export interface CallContext {
   readonly caller: RpcCaller
   /** The manager that forwarded the call. */
   readonly forwardedBy?: string
-  /** True for a read whose client prefers an old answer to none. This manager serves it, also without a majority. */
+  /** True for a read whose client prefers an old response to none. This manager serves it, also without a majority. */
   readonly allowsStale?: boolean
   /** Aborts when the client disconnects or its deadline passes. */
   readonly signal: AbortSignal

@@ -53,7 +53,11 @@ export interface AdapterComponents {
   ) => Promise<unknown>
 }
 
-/** Registers all methods of a service. Throws if one has no authorisation rule or no handler. */
+/**
+ * Registers all methods of a service.
+ *
+ * @throws Error if a method has no authorisation rule or no handler
+ */
 export function addService(server: Server, service: MountedService, components: AdapterComponents): void {
   const implementation: Record<string, UntypedHandleCall> = {}
   for (const [name, method] of Object.entries(service.definition)) {

@@ -7,7 +7,7 @@
  *   start if a rule is missing. Calls for the leader are forwarded with the identity of the original client.
  * - Errors are transferred with code, facts and hint (`status.ts`).
  *
- * The caller must close its channels and give each call a time limit.
+ * The caller must close its channels and give each call a timeout.
  */
 export { callUnary, serverStream, openLocalChannel, openManagerChannel } from './client.ts'
 export { mount } from './contract.ts'

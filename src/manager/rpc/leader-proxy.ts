@@ -12,7 +12,7 @@ import { callUnary, openManagerChannel } from './client.ts'
 import type { CallContext, RpcCaller, ServiceDefinitionOf } from './contract.ts'
 import { FORWARDED_CALLER_KEY, onlyReads } from '../../shared/peer/authorisation.ts'
 import type { CredentialSource } from '../../shared/peer/credentials.ts'
-import { FORWARD_TIMEOUT_MS, LAST_ANSWER_MS, LEADER_WAIT_MS } from './limits.ts'
+import { FORWARD_TIMEOUT_MS, LAST_RESPONSE_MS, LEADER_WAIT_MS } from './limits.ts'
 import { fromServiceError } from './status.ts'
 
 /** The current leader as this manager knows it; undefined if unknown. */
@@ -54,6 +54,7 @@ export class LeaderProxy {
     this.#components = components
   }
 
+  /** @throws unavailable `no-leader` if no leader is found in time */
   async serve(
     method: ServiceDefinitionOf[string],
     request: unknown,
@@ -79,7 +80,7 @@ export class LeaderProxy {
 
   /**
    * Forwards a call and aborts it if another manager becomes leader. A replaced leader normally reports that itself. A
-   * paused or disconnected leader does not answer, and the caller would wait although there is a new leader.
+   * paused or disconnected leader does not respond, and the caller would wait although there is a new leader.
    */
   async #passOn(
     address: string,
@@ -89,7 +90,7 @@ export class LeaderProxy {
   ): Promise<unknown> {
     const { clock, leadership, managers } = this.#components
     const replaced = new AbortController()
-    const graceMs = onlyReads(method.path) ? READ_GRACE_MS : LAST_ANSWER_MS
+    const graceMs = onlyReads(method.path) ? READ_GRACE_MS : LAST_RESPONSE_MS
     let timer: Timer | undefined
     const unsubscribe = leadership.onChange(() => {
       const now = leadership.leader()
@@ -134,8 +135,8 @@ export class LeaderProxy {
 }
 
 /**
- * How long a read waits for the answer of a replaced leader. That leader learns of its successor at about the same time
- * as this manager, and then answers all waiting calls. A change waits longer, because it cannot be repeated.
+ * How long a read waits for the response of a replaced leader. That leader learns of its successor at about the same
+ * time as this manager, and then responds to all waiting calls. A change waits longer, because it cannot be repeated.
  */
 const READ_GRACE_MS = 250
 
@@ -202,13 +203,17 @@ export class ChannelManagerCaller implements ManagerCaller {
   }
 }
 
-/** Returns the original client of a forwarded call; undefined if the call is direct. */
+/**
+ * Returns the original client of a forwarded call; undefined if the call is direct.
+ *
+ * @throws unauthenticated `caller-unknown` for an unknown kind of client
+ */
 export function forwardedCaller(metadata: Metadata): RpcCaller | undefined {
   const text = metadata.get(FORWARDED_CALLER_KEY)[0]
   if (typeof text !== 'string') return undefined
   const parsed: unknown = JSON.parse(text)
   if (isCaller(parsed)) return parsed
-  // Otherwise the call would have the rights of the manager that has forwarded it.
+  // Otherwise the call would have the permissions of the manager that has forwarded it.
   throw unauthenticated('caller-unknown', 'the call was forwarded for an unknown kind of client')
 }
 

@@ -40,7 +40,7 @@ export const MAX_MANAGER_SESSION_MEMORY_MB = 4_096
 export const KEEPALIVE_TIME_MS = 30_000
 export const KEEPALIVE_TIMEOUT_MS = 10_000
 /**
- * Time limit for a ping between essaimd and its manager process. The kernel reports when either ends, so this only
+ * Timeout for a ping between essaimd and its manager process. The kernel reports when either ends, so this only
  * detects a process that hangs. On an overloaded machine, a healthy one can take many seconds.
  */
 export const LOCAL_KEEPALIVE_TIMEOUT_MS = 30_000
@@ -56,7 +56,7 @@ export const ANONYMOUS_BURST = 60
  * waiting user.
  */
 export const LEADER_WAIT_MS = 5_000
-/** Time limit for a call that was forwarded to the leader. */
+/** Timeout for a call that was forwarded to the leader. */
 export const FORWARD_TIMEOUT_MS = 30_000
-/** How long a manager that stops, or a leader that was replaced, has to answer the changes that it has begun. */
-export const LAST_ANSWER_MS = 1_000
+/** How long a manager that stops, or a leader that was replaced, has to respond to the changes that it has begun. */
+export const LAST_RESPONSE_MS = 1_000

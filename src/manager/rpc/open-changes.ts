@@ -1,17 +1,17 @@
 /**
- * Follows the calls that change something, until their answers have left the process.
+ * Follows the calls that change something, until their responses have left the process.
  *
- * A client can repeat a read, but not a change: without the answer, it does not know whether the change was made. And a
- * change can itself stop the manager, as a demotion does. So a server waits for these calls before it closes its
+ * A client can repeat a read, but not a change: without the response, it does not know whether the change was made. And
+ * a change can itself stop the manager, as a demotion does. So a server waits for these calls before it closes its
  * connections.
  */
 import type { EventEmitter } from 'node:events'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
-import { LAST_ANSWER_MS } from './limits.ts'
+import { LAST_RESPONSE_MS } from './limits.ts'
 
 /**
- * Turns of the event loop until an answer is in the socket: Node submits the trailers in the next one, and writes them
+ * Turns of the event loop until a response is in the socket: Node submits the trailers in the next one, and writes them
  * in the one after. grpc-js does not report that. Its `tryShutdown` would also wait for the agents' endless streams.
  */
 const TURNS_UNTIL_WRITTEN = 3
@@ -26,9 +26,9 @@ export class OpenChanges {
     void end.then(() => this.#ends.delete(end))
   }
 
-  /** Resolves when the calls that are open now have ended, or after `LAST_ANSWER_MS`. */
+  /** Resolves when the calls that are open now have ended, or after `LAST_RESPONSE_MS`. */
   async ended(): Promise<void> {
-    await whenSettled(untilAborted(Promise.all(this.#ends), AbortSignal.timeout(LAST_ANSWER_MS)))
+    await whenSettled(untilAborted(Promise.all(this.#ends), AbortSignal.timeout(LAST_RESPONSE_MS)))
     for (let turn = 0; turn < TURNS_UNTIL_WRITTEN; turn++) await nextTurn()
   }
 }

@@ -61,13 +61,13 @@ function innerServer(options: ServerOptions): { readonly server: Server; readonl
   return { server, injector: server.createConnectionInjector(ServerCredentials.createInsecure()) }
 }
 
-/** Answers the first call of a dockerd that wants to join. Its user sees this text. */
+/** Responds to the first call of a dockerd that wants to join. Its user sees this text. */
 function explainToDockerd(server: Server): void {
   const details =
     'this is a cluster of Essaim, which dockerd cannot join, because their nodes use other protocols. ' +
     'Install Essaim on this machine and join with "essaim swarm join"; "essaim migrate" brings your stacks over'
-  const refuse: handleUnaryCall<unknown, never> = (_call, answer) =>
-    answer({ code: status.FAILED_PRECONDITION, details })
+  const refuse: handleUnaryCall<unknown, never> = (_call, respond) =>
+    respond({ code: status.FAILED_PRECONDITION, details })
   const nothing = (): Buffer => Buffer.alloc(0)
   server.register('/docker.swarmkit.v1.CA/GetRootCACertificate', refuse, nothing, nothing, 'unary')
 }
@@ -183,7 +183,7 @@ export class ControlServer {
   #accept(socket: TLSSocket, client: Handshake): void {
     const address = `${socket.remoteAddress ?? ''}:${String(socket.remotePort ?? 0)}`
     // Two connections can share the client's address and port if they lead to different addresses of this machine. The
-    // calls of one would then get the rights of the other.
+    // calls of one would then get the permissions of the other.
     if (this.#connections.has(address)) {
       this.#listener.logRefusal(socket.remoteAddress, 'another connection comes from the same port')
       socket.destroy()

@@ -1,6 +1,6 @@
 /**
- * How long the replacements of evicted tasks wait for room. After that they start anyway: the measured need may be wrong,
- * for example after a leak. The times are not stored, so a new leader begins each wait again.
+ * How long the replacements of evicted tasks wait for room. After that they start anyway: the measured need may be
+ * wrong, for example after a leak. The times are not stored, so a new leader begins each wait again.
  */
 import type { Task } from '../../../proto/gen/objects.ts'
 import { evictionBackoffMs, followsEviction } from '../task-rules/predecessor.ts'

@@ -45,14 +45,14 @@ export interface CandidateOptions {
   /** The room that each task looks for. */
   readonly footprint: Footprint
   readonly strategy: Strategy
-  /** Wanted number of tasks; 0 if unknown. */
+  /** Desired number of tasks; 0 if unknown. */
   readonly replicas: number
   readonly cluster: ClusterFacts
   /** Returns the current failure count per node for this version; 0 below the limit. */
   readonly failures: () => (row: number) => number
 }
 
-/** A service and its wanted number of tasks; 0 if unknown. */
+/** A service and its desired number of tasks; 0 if unknown. */
 export interface ServiceSize {
   readonly id: string
   readonly replicas: number
@@ -265,7 +265,7 @@ export class Candidates {
       const tasks = tally?.get(row) ?? 0
       const leaf = this.#leafOf(entry)
       leaf.addTasks(tasks)
-      this.#judge(entry, leaf, { tasks, refusedBy: this.#refusedBy(entry, tasks), failures: failuresOn(row) })
+      this.#recordVerdict(entry, leaf, { tasks, refusedBy: this.#refusedBy(entry, tasks), failures: failuresOn(row) })
       if (this.#countRefusal(row, 1)) continue
       if (!leaf.hasCandidate) open.push(leaf)
       this.#heapOf(row, leaf).append(row)
@@ -295,7 +295,7 @@ export class Candidates {
       known?.addTasks(-before)
       leaf.addTasks(tasks)
     }
-    this.#judge(entry, leaf, { tasks, refusedBy, failures: this.#options.failures()(row) })
+    this.#recordVerdict(entry, leaf, { tasks, refusedBy, failures: this.#options.failures()(row) })
     if (!stays) this.#list(row, leaf)
     else if (refusedBy === ACCEPTED) this.#heapOf(row, leaf).update(row)
   }
@@ -308,7 +308,7 @@ export class Candidates {
   }
 
   /** Stores the node's tasks, refusal, failures and score. */
-  #judge(entry: NodeEntry, leaf: Branch, { tasks, refusedBy, failures }: Verdict): void {
+  #recordVerdict(entry: NodeEntry, leaf: Branch, { tasks, refusedBy, failures }: Verdict): void {
     const { row } = entry
     this.#leaves[row] = leaf
     this.#verdicts.tasks[row] = tasks

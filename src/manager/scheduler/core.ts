@@ -1,7 +1,7 @@
 /**
  * The decisions of the scheduler: which pending task goes to which node, or why no node fits.
  *
- * It uses no clock and no I/O: objects and the time go in, decisions come out. Each decision counts at once for the
+ * It uses no clock and no I/O: objects and the time go in, decisions come out. Each decision counts immediately for the
  * next ones. The commit confirms it (`setTask`). `reject` reverts a decision that could not be written.
  */
 import {
@@ -157,10 +157,10 @@ export class SchedulerCore {
   /** Applies a task's state from the store. Call it again when the binding of a pending task changes. */
   setTask(task: Task, nowMs: number, binding: Binding = UNBOUND): void {
     const state = task.status?.state ?? TaskState.NEW
-    const wanted = task.desiredState <= TaskState.COMPLETE
+    const shouldRun = task.desiredState <= TaskState.COMPLETE
     if (state > TaskState.RUNNING) this.#end(task, nowMs)
-    else if (state >= TaskState.ASSIGNED) this.#reserve(task, wanted)
-    else if (state === TaskState.PENDING && wanted) {
+    else if (state >= TaskState.ASSIGNED) this.#reserve(task, shouldRun)
+    else if (state === TaskState.PENDING && shouldRun) {
       this.#enqueue(task, binding)
       this.#backoffs.start(task, nowMs)
     } else if (!this.#isTentative(task.id)) this.removeTask(task.id)
@@ -199,7 +199,9 @@ export class SchedulerCore {
     return this.#backoffs.nextEndMs
   }
 
-  /** Decides on at most `limit` assignments. The largest tasks come first, so that small tasks fill the remaining space. */
+  /**
+   * Decides on at most `limit` assignments. The largest tasks come first, so that small tasks fill the remaining space.
+   */
   decide(nowMs: number, limit: number): Decisions {
     this.#nowMs = nowMs
     this.#ledger.catchUp()

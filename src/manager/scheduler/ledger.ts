@@ -1,8 +1,9 @@
 /**
  * The scheduler's tasks, and what each counts for in the node table.
  *
- * A task's footprint changes with its service's estimate, with its node's samples, and when it gets a replacement. Estimates
- * and samples are only noted as they arrive, and applied before the next decision. So they cost an idle cluster nothing.
+ * A task's footprint changes with its service's estimate, with its node's samples, and when it gets a replacement.
+ * Estimates and samples are only noted as they arrive, and applied before the next decision. So they cost an idle
+ * cluster nothing.
  */
 import type { Estimate_Amounts as Amounts } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
@@ -10,7 +11,10 @@ import { ESTIMATE_MARGIN, NO_FOOTPRINT, toFootprint, type Footprint, type Requir
 import type { NodeTable } from './node-table.ts'
 import type { TaskPlacement } from './placement.ts'
 
-/** A task that was never measured may be large, and a volume would tie it to its first node. It looks for this much room. */
+/**
+ * A task that was never measured may be large, and a volume would tie it to its first node. It looks for this much
+ * room.
+ */
 const UNKNOWN_TASK_ROOM_BYTES = 512 * 2 ** 20
 
 export class TaskLedger {

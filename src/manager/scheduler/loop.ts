@@ -35,7 +35,7 @@ export interface SchedulerComponents {
 
 /** Limit of assignments per round. They take some tens of milliseconds, and then other work gets its turn. */
 const ROUND_LIMIT = 4_000
-/** Minimum time between two reasons written for the same waiting tasks. The first reason is written at once. */
+/** Minimum time between two reasons written for the same waiting tasks. The first reason is written immediately. */
 const EXPLAIN_PERIOD_MS = 5_000
 /** Pause after a proposal was dropped. */
 const RETRY_DELAY_MS = 100
@@ -181,7 +181,7 @@ class SchedulerLoop extends RoundLoop {
     }
   }
 
-  /** Writes the reasons that are due: the first of each group at once, later ones once per period. */
+  /** Writes the reasons that are due: the first of each group immediately, later ones once per period. */
   async #explain(signal: AbortSignal): Promise<void> {
     if (this.#refusals.size === 0 || signal.aborted) return
     const nowMs = this.#clock.monotonicMs()

@@ -211,8 +211,8 @@ export class NodeTable {
   }
 
   /**
-   * Brings `isCrowded` of all nodes up to date. Call it before each decision. With n nodes, the limit changes once in n / 4
-   * tasks, so the pass over the nodes adds only a constant cost to each task.
+   * Brings `isCrowded` of all nodes up to date. Call it before each decision. With n nodes, the limit changes once in n
+   * / 4 tasks, so the pass over the nodes adds only a constant cost to each task.
    */
   reviewCrowding(): void {
     const limit = computeCrowdingLimit(this.#tasksOnReadyNodes, this.#readyNodes)

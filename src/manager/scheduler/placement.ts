@@ -37,7 +37,7 @@ const FEW = 64
 
 /**
  * Tasks of one service version that wait for a node, in the order of their arrival. It is a list, so that taking the
- * next task needs no look-up, even with a hundred thousand waiting. A task that is removed from the middle stays in the
+ * next task needs no lookup, even with a hundred thousand waiting. A task that is removed from the middle stays in the
  * list until the list is read, or until half of it is removed tasks.
  */
 export class TaskGroup {

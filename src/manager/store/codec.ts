@@ -132,7 +132,7 @@ const TYPES: Readonly<Partial<Record<number, DecodedAction['type']>>> = {
 function unknownEntry(what: string): Error {
   return failedPrecondition(
     'store-entry-unknown',
-    `the swarm's log was written by a later version of Essaim (${what}): a manager cannot go back to this one`,
+    `the swarm's log was written by a later version of Essaim (${what}): a manager cannot be downgraded to this one`,
     {
       facts: { what, supported: FEATURE_LEVEL },
       hint: 'Install the version that the other managers run.',

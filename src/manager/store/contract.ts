@@ -70,8 +70,8 @@ export interface TaskQuery {
 }
 
 /**
- * A secondary index, which the code that needs it defines. The store builds it at the first lookup, and then keeps it up
- * to date. It identifies an index by its function, so define it at the top level of a module.
+ * A secondary index, which the code that needs it defines. The store builds it at the first lookup, and then keeps it
+ * up to date. It identifies an index by its function, so define it at the top level of a module.
  */
 export interface StoreIndex<K extends ObjectKind> {
   readonly kind: K

@@ -9,7 +9,7 @@ const LENGTH_BYTES = 4
 /** Size of the emitted chunks, below Raft's limit of 1 MiB. */
 const SLICE_BYTES = 512 * 1024
 
-/** A frame contains one transaction. A greater length means damage. */
+/** A frame contains one transaction. A greater length means corruption. */
 const MAX_FRAME_BYTES = 8 * 1024 * 1024
 
 export async function* framed(contents: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
@@ -63,5 +63,5 @@ function concatenated(left: Uint8Array, right: Uint8Array): Uint8Array {
 }
 
 function corrupt(why: string): Error {
-  return dataLoss('snapshot-corrupt', `the snapshot is damaged: ${why}`)
+  return dataLoss('snapshot-corrupt', `the snapshot is corrupt: ${why}`)
 }

@@ -1,6 +1,6 @@
 /**
  * A sorted set of ids. It consists of sorted chunks, so that an insertion moves a few hundred references instead of up
- * to a million. It can store a value with each id, so that iterating in order needs no look-ups.
+ * to a million. It can store a value with each id, so that iterating in order needs no lookups.
  */
 
 /** A chunk with more ids is split. With larger chunks, insertions are slower and the list of chunks is shorter. */

@@ -34,7 +34,7 @@ function nodeNames(node: ObjectKinds['node']): readonly string[] {
 
 /** Keys for `byName`. They cannot be names of volumes, which start with a letter or digit. */
 export const volumeKeys = {
-  /** Finds the volumes that a node owns, works on, or has former data or a copy of. */
+  /** Finds the volumes that a node owns, works on, or has former data or a replica of. */
   node: (nodeId: string): string => `@${nodeId}`,
   /** Finds the volumes that slots of the service claim. */
   service: (serviceName: string): string => `#${serviceName}`,

@@ -20,8 +20,8 @@ export interface TransactionLimits {
 export const DEFAULT_TRANSACTION: TransactionLimits = { changes: MAX_TRANSACTION_CHANGES, bytes: MAX_TRANSACTION_BYTES }
 
 /**
- * For a rare change that must be atomic, such as a release with all its configs. Together with the transactions that share
- * its entry, it stays below the 8 MiB that Raft accepts.
+ * For a rare change that must be atomic, such as a release with all its configs. Together with the transactions that
+ * share its entry, it stays below the 8 MiB that Raft accepts.
  */
 export const LARGE_TRANSACTION: TransactionLimits = { changes: 2_000, bytes: 6 * 1024 * 1024 }
 
@@ -34,7 +34,7 @@ export const MAX_WAITING_TRANSACTIONS = 50_000
 /**
  * Transactions without changes run for at most this time without a pause. Then other work of the manager gets its turn.
  * A new leader checks all tasks, and most need no change. With a million tasks, no heartbeat would otherwise be
- * answered for half a minute.
+ * responded for half a minute.
  */
 export const MAX_BUSY_MS = 10
 

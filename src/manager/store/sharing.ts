@@ -114,7 +114,7 @@ export interface SharingContext {
 
 /**
  * Replaces equal parts of a decoded task by the objects of its service, its node or its previous version. This saves
- * three quarters of its size. It also makes map look-ups faster, because identical strings need no comparison. Every
+ * three quarters of its size. It also makes map lookups faster, because identical strings need no comparison. Every
  * manager does the same, and no value changes.
  */
 export function intern(task: Task, { previous, serviceOf, node }: SharingContext): void {

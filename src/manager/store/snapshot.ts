@@ -59,6 +59,7 @@ export class OpenSnapshot {
     this.#superseded = true
   }
 
+  /** @throws failed-precondition `snapshot-superseded` */
   async *chunks(): AsyncGenerator<Uint8Array, void> {
     try {
       for (; this.#kindAt < KIND_ORDER.length; this.#kindAt += 1, this.#lastId = '') {

@@ -1,4 +1,4 @@
-/** The store: runs transactions, proposes entries, applies committed entries and answers reads. */
+/** The store: runs transactions, proposes entries, applies committed entries and serves reads. */
 import { sleep, type Clock, type DateRange, type Timer } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { canceled, resourceExhausted } from '../../shared/base/errors.ts'
@@ -195,8 +195,8 @@ class MemoryStore implements Store {
 class Batch {
   readonly ran: Ran[] = []
   /**
-   * Transactions that have thrown after seeing changes of this entry. Their refusals hold only if it is committed, and the
-   * caller's next read must show their reason.
+   * Transactions that have thrown after seeing changes of this entry. Their refusals hold only if it is committed, and
+   * the caller's next read must show their reason.
    */
   readonly refused: { readonly waiting: Waiting; readonly refusal: unknown }[] = []
   readonly #overlay: Overlay
@@ -282,9 +282,9 @@ const SLOWED = 0.9
 const MAX_SLOWED_LEAD_MS = 2 * 3_600_000
 
 /**
- * A clock that never goes back. Deadlines in the store are wall-clock times. If the clock were set back by an hour, a
- * restart would be delayed by an hour. The same would happen with a new leader whose clock is behind the previous
- * leader's.
+ * A clock that never moves backwards. Deadlines in the store are wall-clock times. If the clock were set back by an
+ * hour, a restart would be delayed by an hour. The same would happen with a new leader whose clock is behind the
+ * previous leader's.
  *
  * This clock follows the machine's clock and is never behind the latest time in the store. After a leader's clock was
  * years ahead, this one stays ahead. So its times only order events and measure delays. `readDate` returns the date.

@@ -5,10 +5,10 @@ import { IdIndex, type IdSet } from './id-set.ts'
 
 /** Returns the ids of the networks on which the task has an address or that its spec requests. */
 function taskNetworks(task: Task): readonly string[] {
-  const wanted = task.spec?.networks ?? []
-  if (wanted.length === 0 && task.networks.length === 0) return []
+  const requested = task.spec?.networks ?? []
+  if (requested.length === 0 && task.networks.length === 0) return []
   return [
-    ...new Set([...task.networks.map((network) => network.networkId), ...wanted.map((network) => network.target)]),
+    ...new Set([...task.networks.map((network) => network.networkId), ...requested.map((network) => network.target)]),
   ]
 }
 

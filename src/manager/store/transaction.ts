@@ -110,6 +110,7 @@ export class Overlay implements WriteView {
 
   // Writes.
 
+  /** @throws already-exists `already-exists`, `name-conflict` if the id or name is in use */
   create<K extends ObjectKind>(kind: K, object: ObjectKinds[K]): void {
     const { before, base, stored } = this.#known(kind, object.id)
     if (stored !== undefined) {
@@ -128,6 +129,11 @@ export class Overlay implements WriteView {
     this.#set({ kind, id: object.id, base, object: next, encoded: undefined }, before)
   }
 
+  /**
+   * @throws not-found `not-found`
+   * @throws conflict `out-of-sequence` for a stale version
+   * @throws already-exists `name-conflict`
+   */
   update<K extends ObjectKind>(kind: K, object: ObjectKinds[K]): void {
     const { before, base, stored } = this.#known(kind, object.id)
     if (stored === undefined) throw missing(kind, object.id)
@@ -146,6 +152,7 @@ export class Overlay implements WriteView {
     this.#set({ kind, id: stored.id, base, object: next, encoded: undefined }, before)
   }
 
+  /** @throws not-found `not-found` */
   remove(kind: ObjectKind, id: string): void {
     const { before, base, stored } = this.#known(kind, id)
     if (stored === undefined) throw missing(kind, id)

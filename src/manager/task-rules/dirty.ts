@@ -20,10 +20,10 @@ export function isTaskDirty(service: Service, task: Task, node: Node | undefined
   if (isOutOfProxyReach(service, task)) return true
   if (task.specVersion === service.specVersion) return false
   if (waitsInVain(service, task)) return true
-  const wanted = service.spec?.task
-  if (hasOtherEndpoint(service, task) || needsOtherLogin(wanted, task)) return true
-  if (isSameTask(wanted, task.spec)) return false
-  return !(differsInPlacementAlone(wanted, task.spec) && node !== undefined && belongsOn(wanted, node))
+  const desired = service.spec?.task
+  if (hasOtherEndpoint(service, task) || needsOtherLogin(desired, task)) return true
+  if (isSameTask(desired, task.spec)) return false
+  return !(differsInPlacementAlone(desired, task.spec) && node !== undefined && belongsOn(desired, node))
 }
 
 /** Returns true if the task is not on the ingress network, because its service got HTTP routes only later. */
@@ -32,15 +32,18 @@ function isOutOfProxyReach(service: Service, { endpoint, status }: Task): boolea
   return !(endpoint?.ports ?? []).some((port) => port.mode === PublishMode.INGRESS)
 }
 
-/** A task keeps the labels that its service had. So one that waits for a database must be replaced to get the permission. */
+/**
+ * A task keeps the labels that its service had. So one that waits for a database must be replaced to get the
+ * permission.
+ */
 function waitsInVain({ spec }: Service, task: Task): boolean {
   if (!isHeldBack(task.status)) return false
   return hasSharedLabel({ spec: spec?.task, serviceAnnotations: spec?.annotations }) && !hasSharedLabel(task)
 }
 
 /** Only a task that has not fetched its image yet needs the registry's login. */
-function needsOtherLogin(wanted: TaskSpec | undefined, { spec, status }: Task): boolean {
-  const [own, current] = [spec, wanted].map((each) =>
+function needsOtherLogin(desired: TaskSpec | undefined, { spec, status }: Task): boolean {
+  const [own, current] = [spec, desired].map((each) =>
     each?.runtime?.$case === 'container' ? each.runtime.value.registryAuth : '',
   )
   const state = status?.state ?? TaskState.NEW
@@ -51,7 +54,7 @@ function hasOtherEndpoint(service: Service, task: Task): boolean {
   return task.endpoint !== undefined && !isSameEndpoint(service.spec?.endpoint, task.endpoint.spec)
 }
 
-function differsInPlacementAlone(wanted: TaskSpec | undefined, actual: TaskSpec | undefined): boolean {
-  if (wanted === undefined || actual === undefined) return false
-  return isSameTask({ ...wanted, placement: undefined }, { ...actual, placement: undefined })
+function differsInPlacementAlone(desired: TaskSpec | undefined, actual: TaskSpec | undefined): boolean {
+  if (desired === undefined || actual === undefined) return false
+  return isSameTask({ ...desired, placement: undefined }, { ...actual, placement: undefined })
 }

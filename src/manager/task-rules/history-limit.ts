@@ -14,7 +14,7 @@ export function historyLimit(cluster: Cluster | undefined, service: Service | un
   return limit >= 0 && attempts > 0 ? Math.max(limit, attempts + 1) : limit
 }
 
-/** As `historyLimit`. But a release judges a service by its ended tasks, so they stay for as long as it runs. */
+/** As `historyLimit`. But a release needs a service's ended tasks to verify it, so they stay for as long as it runs. */
 export function countKeptTasks(view: ReadView, service: Service): number {
   const limit = historyLimit(view.cluster(), service)
   return limit >= 0 && limit < DEFAULT_HISTORY_LIMIT && isBeingReleased(view, service) ? DEFAULT_HISTORY_LIMIT : limit

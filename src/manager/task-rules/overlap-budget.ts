@@ -5,7 +5,7 @@ import { formatSize } from '../../shared/base/units.ts'
 import { computeBalance, ESTIMATE_MARGIN, findFootprint, refusalOn, type SamplesByNode } from '../placement/index.ts'
 import { usesEstimates } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { isWanted, mayRun } from './task-life.ts'
+import { shouldRun, mayRun } from './task-life.ts'
 
 /** This share of a node's memory stays free during the overlap, because the node evicts a task before it is full. */
 const SPARE_SHARE = 0.05
@@ -23,12 +23,12 @@ export class OverlapBudget {
   }
 
   /**
-   * Takes the memory for the second tasks of a start-first update, by what the running tasks use now, or else by their estimate.
-   * Returns a sentence for the plan, and takes nothing, if there is not enough.
+   * Takes the memory for the second tasks of a start-first update, by what the running tasks use now, or else by their
+   * estimate. Returns a sentence for the plan, and takes nothing, if there is not enough.
    */
   claim(service: Service): string | undefined {
     if (!usesEstimates(this.#view)) return undefined
-    const tasks = [...this.#view.tasks({ serviceId: service.id })].filter((task) => isWanted(task) && mayRun(task))
+    const tasks = [...this.#view.tasks({ serviceId: service.id })].filter((task) => shouldRun(task) && mayRun(task))
     const byNode = Map.groupBy(tasks, ({ nodeId }) => nodeId)
     const parallelism = service.spec?.update?.parallelism ?? 1
     const claims = new Map<string, number>()

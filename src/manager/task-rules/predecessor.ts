@@ -2,7 +2,7 @@
 import { TaskState, type Task, type Task_Predecessor as Predecessor } from '../../../proto/gen/objects.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { MAX_TASK_BYTES } from '../placement/index.ts'
-import { createdAtMs, isWanted, mayRun, newestFirst, wasEvicted } from './task-life.ts'
+import { createdAtMs, shouldRun, mayRun, newestFirst, wasEvicted } from './task-life.ts'
 
 /** How long the replacement of an evicted task waits for room, before it starts without. Each eviction doubles this. */
 const FIRST_BACKOFF_MS = 10_000
@@ -14,7 +14,7 @@ const BACKOFF_RESET_MS = 2 * MAX_BACKOFF_MS
 export function findPredecessor(tasks: readonly Task[]): Predecessor | undefined {
   const placed = tasks.filter((task) => task.nodeId !== '' && task.desiredState < TaskState.REMOVE).sort(newestFirst)
   // If a start-first replacement has failed, the older task still runs.
-  const replaced = placed.find((task) => isWanted(task) && mayRun(task)) ?? placed[0]
+  const replaced = placed.find((task) => shouldRun(task) && mayRun(task)) ?? placed[0]
   if (replaced === undefined) return undefined
   return { taskId: replaced.id, nodeId: replaced.nodeId, evictions: 0, usedBytes: 0, isMove: false, overlaps: false }
 }

@@ -47,7 +47,7 @@ export function restartDelayMs(task: Task): number {
 }
 
 /** A task that ran for less than this before its node was lost may be the cause. */
-const SUSPECT_MS = 2 * 60_000
+const NODE_LOSS_WINDOW_MS = 2 * 60_000
 /** Long enough for the previous node to return, so that the managers keep their majority. */
 const FIRST_LOSS_DELAY_MS = 15_000
 const LAST_LOSS_DELAY_MS = 5 * 60_000
@@ -57,7 +57,7 @@ export function countLostNodes(task: Task, nowMs: number): number {
   const before = task.lostNodes ?? 0
   // It has not run on this node, and so tells nothing about itself.
   if (task.desiredState < TaskState.RUNNING || stateOf(task) < TaskState.READY) return Math.min(before, 1)
-  return nowMs - Math.max(createdAtMs(task), task.startAfterMs) < SUSPECT_MS ? before + 1 : 1
+  return nowMs - Math.max(createdAtMs(task), task.startAfterMs) < NODE_LOSS_WINDOW_MS ? before + 1 : 1
 }
 
 /** One lost node causes no delay. After the second in a row, the task could bring down one node after the other. */

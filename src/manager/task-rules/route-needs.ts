@@ -48,7 +48,9 @@ export function listNeededServices(view: ReadView, routed: Service): readonly Se
   return listReachable(routed, services, needs)
 }
 
-/** Combines the links of a service's tasks. The newest one decides whether it listens. Undefined if nothing is known. */
+/**
+ * Combines the links of a service's tasks. The newest one decides whether it listens. Undefined if nothing is known.
+ */
 export function findLinks(view: ReadView, { id, earlierLinks }: Service): TaskLinks | undefined {
   const tasks = [...view.tasks({ serviceId: id })].filter(({ status }) => status?.links !== undefined)
   const all = tasks.sort(newestFirst).flatMap(({ status }) => status?.links ?? [])
@@ -59,7 +61,9 @@ export function findLinks(view: ReadView, { id, earlierLinks }: Service): TaskLi
   }
 }
 
-/** Returns the other services whose routes need this one. Empty unless it listens: no request waits for a queue worker. */
+/**
+ * Returns the other services whose routes need this one. Empty unless it listens: no request waits for a queue worker.
+ */
 export function listDependentRoutes(view: ReadView, service: Service): readonly Service[] {
   if (view.cluster()?.http?.enabled !== true || stackOf(service) === '') return []
   if (service.jobStatus !== undefined || (findLinks(view, service)?.sockets ?? 0) === 0) return []

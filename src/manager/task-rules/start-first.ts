@@ -21,7 +21,10 @@ export function mayStartFirst(view: ReadView, service: Service): boolean {
   return listDependentRoutes(view, service).length > 0
 }
 
-/** Gives an update outside of a release the order that a release would choose. Only for a service that a release has deployed. */
+/**
+ * Gives an update outside of a release the order that a release would choose. Only for a service that a release has
+ * deployed.
+ */
 export function withChosenOrder(view: ReadView, service: Service, samples = NO_SAMPLES): Service {
   const entry = findReleaseEntry(view, service)
   if (entry === undefined || entry.hasOrder || (entry.hasRollbackOrder && isRollingBack(service))) return service

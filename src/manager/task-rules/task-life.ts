@@ -26,7 +26,7 @@ export function endedByItself(task: Task): boolean {
 }
 
 /** Returns true if the task is meant to run once, such as a migration, and has succeeded. */
-export function hasDoneItsWork(task: Task): boolean {
+export function isCompletedOneShot(task: Task): boolean {
   const runsForEver = (task.spec?.restart?.condition ?? RestartCondition.ANY) === RestartCondition.ANY
   return stateOf(task) === TaskState.COMPLETE && (task.jobIteration !== undefined || !runsForEver)
 }
@@ -34,7 +34,7 @@ export function hasDoneItsWork(task: Task): boolean {
 /** Returns true if the task has ended in a way for which its spec is to blame, and not its machine. */
 export function hasCrashed(task: Task): boolean {
   if (isEvictionExcused(task)) return false
-  return endedByItself(task) && !hasDoneItsWork(task) && !hasEndedWithNode(task)
+  return endedByItself(task) && !isCompletedOneShot(task) && !hasEndedWithNode(task)
 }
 
 export function hasEndedWithNode(task: Task): boolean {
@@ -55,7 +55,9 @@ export function wasEvicted(task: Task): boolean {
   return isDead(task) && findTaskCause(task.status)?.code === 'evicted'
 }
 
-/** Each eviction tells the scheduler more about the task's size. After so many in a row, the cluster has no room for it. */
+/**
+ * Each eviction tells the scheduler more about the task's size. After so many in a row, the cluster has no room for it.
+ */
 const EXCUSED_EVICTIONS = 2
 
 /** Returns true if the scheduler may have chosen too small a node, and gets another attempt. */
@@ -65,7 +67,7 @@ function isEvictionExcused(task: Task): boolean {
 }
 
 /** Returns true if the task is meant to run, now or later. Tasks of jobs have the desired state COMPLETE. */
-export function isWanted(task: Task): boolean {
+export function shouldRun(task: Task): boolean {
   return task.desiredState <= TaskState.COMPLETE && !task.draining
 }
 

@@ -35,13 +35,13 @@ import {
 } from './provenance.ts'
 
 export interface Binding {
-  /** The only node that the task may run on; '' for any. */
+  /** The only node that the task may run on; '' if it may run on any node. */
   readonly nodeId: string
-  /** Why the task cannot be assigned at all. */
+  /** The reason why the task cannot be assigned to any node yet. */
   readonly waitsFor?: string
-  /** What `waitsFor` means. Default: `volume-unavailable`. */
+  /** The machine-readable cause that goes with `waitsFor`. Default: `volume-unavailable`. */
   readonly cause?: TaskCause
-  /** Returns the task's status if the node refuses it for this reason. */
+  /** Formats the task's status message when the bound node cannot take the task for `reason`. */
   readonly explain?: (reason: string) => string
 }
 
@@ -49,13 +49,14 @@ export const UNBOUND: Binding = { nodeId: '' }
 
 type Placed = VolumeUser & Pick<Task, 'nodeId' | 'sharesDatabase' | 'oneOff'>
 
+/** Returns the node to which the task's data binds it, or the reason why the task must wait. */
 export function bindingOf(view: ReadView, task: Placed): Binding {
   const first = findFirstReplica(view, task)
   if (first !== undefined) return { nodeId: '', waitsFor: first.error, cause: first.cause }
   const ofVolumes = bindToData(view, task)
   const binding = ofVolumes === UNBOUND ? bindToDirectory(view, task) : ofVolumes
   const [untrusted] = listUntrustedOn(view, task, binding.nodeId || task.nodeId)
-  // With a node, the slot would claim the volume, which would then move.
+  // Bind the task to no node. Otherwise its slot would claim the untrusted volume, and the volume would then move.
   if (untrusted !== undefined)
     return {
       nodeId: '',
@@ -70,7 +71,10 @@ export function listUntrustedVolumes(view: ReadView, user: VolumeUser): readonly
   return listUntrustedOn(view, user, bindToData(view, { ...user, nodeId: '' }).nodeId)
 }
 
-/** Returns why a further replica of a database gets no node. A slot that has data already keeps it. */
+/**
+ * Returns the error that keeps an additional replica of a single-server database from being scheduled. A slot that
+ * already has data is not held back.
+ */
 function findFirstReplica(view: ReadView, task: Placed): TaskError | undefined {
   const service = task.slot > 1 && task.sharesDatabase === false ? view.get('service', task.serviceId) : undefined
   const volume = service && findLoneVolume(view, service)
@@ -80,7 +84,7 @@ function findFirstReplica(view: ReadView, task: Placed): TaskError | undefined {
     : explainSecondReplica(serviceNameOf(task), volume)
 }
 
-/** Another node may have a directory of the same name, without the files. */
+/** Binds the task to the node that has its host directory. Another node may have the same path, but not the files. */
 function bindToDirectory(view: ReadView, task: Placed): Binding {
   const directory = findHomeDirectory(view, task)
   if (directory === undefined) return UNBOUND
@@ -97,7 +101,7 @@ function bindToData(view: ReadView, task: Placed): Binding {
   const claimed = leavesData ? [] : claimedBy(view, task)
   const directories =
     service && !leavesData ? listDirectories(view, service).filter((each) => mountsVolume(task, each)) : []
-  // Any node can report a replicated volume of any name. That must not keep a slot from the data that it has.
+  // Any node can report a replicated volume of any name, so the volumes that the slot has claimed take precedence.
   const shared = [...sharedByCluster(view, task), ...directories].filter(({ name }) =>
     claimed.every((volume) => volume.name !== name),
   )
@@ -108,7 +112,9 @@ function bindToData(view: ReadView, task: Placed): Binding {
   return findUnclaimed(view, task, service) ?? bindToPartners(view, service)
 }
 
-/** A one-off task finds the data that its service would find, also if that does not exist. */
+/**
+ * Returns the service whose data a one-off task uses. If that service does not exist, builds a stand-in from the task.
+ */
 function findModel(view: ReadView, task: Placed): Service {
   const name = serviceNameOf(task)
   const spec = { annotations: task.serviceAnnotations, task: task.spec }
@@ -123,7 +129,10 @@ function bindToPartners(view: ReadView, service: Service): Binding {
   return { nodeId, explain }
 }
 
-/** The tasks of a global service share one slot number, so their volumes differ by the node. */
+/**
+ * Returns the volumes that the task's slot has claimed and still mounts. All tasks of a global service have the same
+ * slot number, so their volumes are told apart by node.
+ */
 function claimedBy(view: ReadView, task: Placed): readonly Volume[] {
   const serviceName = serviceNameOf(task)
   const isGlobal = task.slot === 0
@@ -155,8 +164,9 @@ function bindTo(view: ReadView, task: Placed, first: Volume, volumes: readonly V
 }
 
 /**
- * Returns why the only replica of a service must wait: the node lacks one of its volumes, and exactly one other node has
- * it. Further replicas are expected to get new volumes.
+ * Returns why the only replica of a service must wait: the node lacks one of its volumes, and exactly one other node
+ * has that volume. Services with several replicas are not checked, because additional replicas normally get new
+ * volumes.
  */
 function findLeftBehind(view: ReadView, task: Placed, nodeId: string): string | undefined {
   const service = view.get('service', task.serviceId)
@@ -187,8 +197,10 @@ function obstacleOf(view: ReadView, volume: Volume): string | undefined {
   if (destinationOf(volume) !== volume.nodeId) return undefined
   if (isHeld(volume) || (operation && volume.missing)) return `the data of volume ${name} is being replaced`
   if (volume.removing) return `volume ${name} is being removed`
-  // Removing the volume also deletes its copies.
-  const failover = volume.replication?.copies.length ? `continue with a copy (essaim volume failover ${id} NODE), ` : ''
+  // Suggest a failover first, because removing the volume also deletes its replicas.
+  const failover = volume.replication?.copies.length
+    ? `continue with a replica (essaim volume failover ${id} NODE), `
+    : ''
   if (volume.setBack)
     return (
       `the disk of node ${hostname} was set back, so volume ${name} has older data; bring the newer disk back, ` +
@@ -219,15 +231,17 @@ function explainer(view: ReadView, task: VolumeUser, volume: Pick<Volume, 'name'
 interface Holding {
   readonly node: Node
   readonly name: string
-  /** Undefined if only the node's description names it: the node has not reported it yet. */
+  /** Undefined if the node lists the volume in its description, but has not sent a volume report for it yet. */
   readonly volume: Volume | undefined
   /** How many of the task's volumes the node has. */
   readonly count: number
 }
 
 /**
- * Looks for data for a slot without claims. A slot keeps the node of its earlier tasks. A new slot takes a volume of the
- * right name that no other slot of the service needs, so it finds what a user or another service has put there.
+ * Looks for existing data for a slot that has no claims.
+ *
+ * A slot stays on the node of its earlier tasks. A new slot takes a volume of the right name that no other slot of the
+ * service needs. This is how it finds data that a user or another service has created.
  */
 function findUnclaimed(view: ReadView, task: Placed, service: Service): Binding | undefined {
   const holdings = [...view.list('node')].flatMap((node) => holdingOn(view, task, node) ?? [])
@@ -239,7 +253,10 @@ function findUnclaimed(view: ReadView, task: Placed, service: Service): Binding 
   return { nodeId: found.node.id, explain: explainer(view, task, { name: found.name, unmovable: '' }, found.node.id) }
 }
 
-/** The node refuses the task. The slot then claims the volume, which moves. */
+/**
+ * Binds the task of a renamed service to the volume of the old service, on a node that the new constraints exclude. The
+ * task cannot run there, but its slot claims the volume, and the claim makes the volume move.
+ */
 function bindToInherited(view: ReadView, task: Placed, service: Service, holdings: readonly Holding[]) {
   const excluded = holdings.flatMap(({ node, volume }) => (volume && !belongsOn(task.spec, node) ? volume : []))
   const { volume, waitsFor } = findInheritance(view, service, excluded) ?? {}
@@ -259,7 +276,7 @@ function holdingOn(view: ReadView, task: Placed, node: Node): Holding | undefine
   return found[0] && { ...found[0], count: found.length }
 }
 
-/** Returns the slots of these tasks, each with the node of its newest task that had one; '' if none had. */
+/** Maps each slot to the node of its newest assigned task, or to '' if none of its tasks was assigned. */
 function nodesBySlot(tasks: Iterable<Task>): ReadonlyMap<number, string> {
   const oldestFirst = [...tasks]
     .filter(({ desiredState }) => desiredState !== TaskState.REMOVE)
@@ -269,7 +286,10 @@ function nodesBySlot(tasks: Iterable<Task>): ReadonlyMap<number, string> {
   return slots
 }
 
-/** Prefers the service's own data, then more of its volumes, then data that was in use, and only then a node that is up. */
+/**
+ * Scores a node's volumes for the task; the highest score wins. The criteria are, in order: the data belongs to this
+ * service, the node has more of the task's volumes, the data has been in use, and the node accepts tasks.
+ */
 function rankOf(task: Placed, { node, volume, count }: Holding): number {
   const isOwn = volume !== undefined && slotsClaiming(volume, serviceNameOf(task)).length > 0
   const wasUsed = (volume?.claims.length ?? 0) > 0
@@ -277,14 +297,16 @@ function rankOf(task: Placed, { node, volume, count }: Holding): number {
   return 4 * volumes + 2 * Number(wasUsed) + Number(takesTasks(node))
 }
 
-/** Gives the first unused volume to the first new slot, the second one to the second, and so on. */
+/**
+ * Picks an unused volume for the task. The first new slot gets the best volume, the second slot the next, and so on.
+ */
 function pickUnused(view: ReadView, holdings: readonly Holding[], task: Placed, service: Service): Holding | undefined {
   const mode = effectiveMode(service)
   const replicas = mode?.$case === 'replicated' ? mode.value.replicas : 0
   const claimsOf = ({ volume }: Holding): readonly number[] =>
-    // A service that was global before has left such claims.
+    // Ignore claims of the global slot that remain from a time when the service was global.
     volume ? slotsClaiming(volume, serviceNameOf(task)).filter((slot) => slot !== GLOBAL_SLOT || replicas === 0) : []
-  // This spares a large service a pass over its tasks for each new one.
+  // Return early, so that a large service does not scan all its tasks for each new task.
   if (holdings.every((holding) => claimsOf(holding).some((slot) => slot <= replicas))) return undefined
   const slots = nodesBySlot(view.tasks({ serviceId: service.id }))
   const isPerSlot = trackedMounts(task.spec).every(({ source }) => source.includes('.Task.Slot'))
@@ -299,9 +321,9 @@ function pickUnused(view: ReadView, holdings: readonly Holding[], task: Placed, 
 }
 
 /**
- * Records that the task's slot uses its volumes on this node, and returns their ids.
+ * Records that the task's slot uses its volumes on this node, and returns the ids of the volumes.
  *
- * @param newId creates the volumes that the node lacks. Without it, they are left out.
+ * @param newId generates ids for the volumes that the node does not have yet. If omitted, those volumes are skipped.
  */
 export function claimVolumes(view: WriteView, task: Placed, node: Node, newId?: () => string): readonly string[] {
   const ids = new Set<string>()
@@ -322,7 +344,7 @@ export function claimVolumes(view: WriteView, task: Placed, node: Node, newId?: 
       ids.add(fields.id)
     }
   }
-  // Only a slot that may leave its data has claims on other nodes.
+  // Release the slot's claims on other nodes. It has such claims only if it was allowed to leave its data behind.
   if (newId !== undefined)
     for (const volume of claimedBy(view, task)) if (!ids.has(volume.id)) setClaim(view, volume, task, false)
   return [...ids]

@@ -1,4 +1,4 @@
-/** The calls by which nodes report where tasks have their data, and work on the upgrades of databases. */
+/** Handles the RPCs with which nodes report the locations of their tasks' data and carry out database upgrades. */
 import { DumpReader } from '../../../proto/gen/backup.ts'
 import { Task, type Node, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { UpgradePlan, VolumesService } from '../../../proto/gen/volumes.ts'
@@ -9,6 +9,11 @@ import type { ReadView, Store } from '../store/index.ts'
 import { recordPlaces } from './places.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
 
+/**
+ * Creates the handlers for data locations and database upgrades.
+ *
+ * @throws permission-denied `role-not-authorized`, `no-permit` (from the handlers)
+ */
 export function createDatabaseHandlers(store: Store): Omit<Handlers<typeof VolumesService>, 'report'> {
   return {
     async reportPlaces(report, { caller, signal }) {
@@ -35,7 +40,11 @@ function requireNode(view: ReadView, caller: RpcCaller): Node {
   return node
 }
 
-/** @throws permission-denied unless the caller is the working node of an upgrade of that volume */
+/**
+ * Returns the volume with its running database upgrade.
+ *
+ * @throws permission-denied `role-not-authorized`, `no-permit` unless the caller is the upgrade's working node
+ */
 function requireUpgrade(view: ReadView, caller: RpcCaller, volumeId: string) {
   const volume = view.get('volume', volumeId)
   const operation = volume?.operation
@@ -44,7 +53,10 @@ function requireUpgrade(view: ReadView, caller: RpcCaller, volumeId: string) {
   return { volume, operation, upgrade: operation.kind.value }
 }
 
-/** The node gets only the secrets that the old and the new task would bring there too. */
+/**
+ * Builds the upgrade plan for the working node. The plan contains only the secrets and configs that the node would
+ * receive anyway with the old and the new task.
+ */
 function toPlan(view: ReadView, caller: RpcCaller, volumeId: string): UpgradePlan {
   const { operation, upgrade } = requireUpgrade(view, caller, volumeId)
   const entry = view.get('releaseContent', upgrade.releaseId)?.services.find(({ name }) => name === upgrade.serviceName)

@@ -1,6 +1,8 @@
 /**
- * The leader's part of the rule that one server uses a database. Pure. Each node enforces the rule among its own containers
- * (src/engine/lifecycle/databases.ts). The leader adds what no node can see, and warns before a task has to wait.
+ * Enforces, on the leader, the rule that only one server at a time uses a database's files. Pure.
+ *
+ * Each node enforces the rule among its own containers (src/engine/lifecycle/databases.ts). The leader detects the
+ * conflicts that no single node can see, and warns before a task has to wait.
  */
 import {
   MountType,
@@ -26,10 +28,10 @@ import { driverOfMount, expandFor, serviceNameOf, trackedMounts, writableMounts,
 
 const PER_TASK = /\.Task\.(ID|Name)/
 
-/** Stored specs are immutable, and shared by the tasks of a version. */
+/** A cache by spec object. Stored specs are immutable, and all tasks of a service version share the same object. */
 const dataDirectories = new WeakMap<TaskSpec, readonly DataDirectory[]>()
 
-/** Returns where a known database server keeps its files, if that is in a named volume or a host directory. */
+/** Returns the data directories of a known database server that are in a named volume or a bind mount. */
 export function listDataDirectories(spec: TaskSpec | undefined): readonly DataDirectory[] {
   if (spec === undefined) return []
   const directories = dataDirectories.get(spec) ?? findDataDirectories(spec)
@@ -42,17 +44,17 @@ function findDataDirectories(spec: TaskSpec): readonly DataDirectory[] {
   return (findServiceDatabase(spec)?.directories ?? []).flatMap((directory) => locateDirectory(spec, directory) ?? [])
 }
 
-/** Returns true if the service runs a database server, by its spec or as the node of its newest tasks has found. */
+/** Returns true if the service runs a database server, according to its spec or to the status of its current tasks. */
 export function runsDatabase(view: ReadView, { id, spec }: Service): boolean {
   if (findServiceDatabase(spec?.task) !== undefined) return true
   const tasks = [...view.tasks({ serviceId: id })].filter(({ desiredState }) => desiredState <= TaskState.COMPLETE)
   return tasks.some(({ status }) => status?.container?.database !== undefined)
 }
 
-/** Returns a sentence if `next` takes a database away from the volume or directory that has its data. */
+/** Describes the loss if the spec `next` separates a database from the volume or directory that has its data. */
 export function describeLostData(database: ServiceSpec | undefined, next: ServiceSpec | undefined): string | undefined {
   const known = listDataDirectories(database?.task)
-  // If the spec does not show where the server keeps its data, that may be in any of its mounts.
+  // If the spec does not show the server's data directory, the data may be in any writable mount.
   const sources = (known.length > 0 ? known.map(({ mount }) => mount) : writableMounts(database?.task)).map(
     ({ source }) => source,
   )
@@ -75,12 +77,16 @@ export function mayShareDatabase({ spec, keepsSharing }: Service): boolean {
   return keepsSharing === true || hasSharedLabel({ spec: spec?.task, serviceAnnotations: spec?.annotations })
 }
 
-/** The members of a database's own cluster must tell themselves apart, or find each other. */
+/**
+ * Matches settings that suggest a clustered database, whose members need distinct names or must discover each other.
+ */
 const MEMBER = /\.(Task|Node)\.|\btasks\.|replSet|replication/i
 
 /**
- * Returns the volume of a database that can have only one replica. On another node, a second one would create an empty
- * database, and get every other connection. Redis may be a cache, for which that does no harm.
+ * Returns the volume name of a database service that can have only one replica.
+ *
+ * A second replica on another node would create an empty database, and receive half of the connections. Redis is
+ * exempt: it may be a cache, and an empty cache does no harm.
  */
 export function findLoneVolume(view: ReadView, service: Service): string | undefined {
   const { spec } = service
@@ -91,7 +97,7 @@ export function findLoneVolume(view: ReadView, service: Service): string | undef
   if (mounts.length === 0 || mayShareDatabase(service)) return undefined
   const first = [...view.tasks({ serviceId: service.id, slot: 1 })]
   const { command = [], args = [], env = [], hostname = '' } = containerOf(spec) ?? {}
-  // Only the node can tell whether an entrypoint of the user starts the server or a backup.
+  // With a custom entrypoint, only the node can tell whether the container runs the server or, for example, a backup.
   const server = command.length === 0 ? findServiceDatabase(spec?.task) : undefined
   const kind = server?.database.kind ?? first.map(({ status }) => status?.container?.database).find(Boolean)
   if (kind === undefined || kind === 'redis' || needsPeers(kind, spec?.task)) return undefined
@@ -106,7 +112,9 @@ export function findLoneVolume(view: ReadView, service: Service): string | undef
   return [...texts, ...directories].some((text) => MEMBER.test(text)) ? undefined : mounts[0]?.source
 }
 
-/** Returns true if a new task must not start before the old one of its slot has ended, whatever the update order says. */
+/**
+ * Returns true if a slot's old task must stop before its new task starts, regardless of the configured update order.
+ */
 export function needsStopFirst(service: Service): boolean {
   return listDataDirectories(service.spec?.task).length > 0 && !mayShareDatabase(service)
 }
@@ -121,7 +129,7 @@ export function isRemote(mount: Mount): boolean {
 export const hasRemoteDatabase = ({ spec }: Pick<Task, 'spec'>): boolean =>
   listDataDirectories(spec).some(({ mount }) => isRemote(mount))
 
-/** Returns a text that is equal for tasks that use the same files. */
+/** Returns a key for a data directory. Tasks that use the same files get the same key. */
 export function identify(task: VolumeUser & Pick<Task, 'nodeId'>, { mount, below }: DataDirectory): string {
   const { device = '', o = '', type } = driverOfMount(mount).options
   const source = device === '' || type === 'tmpfs' ? mount.source : `${/\baddr=([^,]*)/.exec(o)?.[1] ?? ''}${device}`
@@ -135,8 +143,8 @@ const mayRun = ({ status }: Task): boolean =>
   status !== undefined && status.state >= TaskState.ASSIGNED && status.state <= TaskState.RUNNING
 
 /**
- * Returns why a task must not be assigned: a server on any node may be using its remote database. A server on a node that
- * is down counts, because that node may only be cut off.
+ * Returns the error that keeps a task from being assigned while another server may be using its database on shared
+ * storage. A server on a node that is down also counts, because the node may only be partitioned from the managers.
  */
 export function findRemoteServer(view: ReadView, task: VolumeUser & Pick<Task, 'nodeId' | 'sharesDatabase'>) {
   if (task.sharesDatabase !== false || !hasRemoteDatabase(task) || hasSharedLabel(task)) return undefined
@@ -161,8 +169,10 @@ const toParty = (task: VolumeUser & Pick<Task, 'nodeId'>): { readonly name: stri
 })
 
 /**
- * Returns the running tasks that write to the same files as a task of another slot, in groups. Tasks of other programs than
- * known databases count if they have the same image and command, because their node may recognise a server in them.
+ * Returns groups of running tasks from different slots that write to the same files.
+ *
+ * Tasks that do not run a known database are grouped only if they have the same image and command. They are included
+ * because their node may still detect a database server in them.
  */
 function listSharingTasks(tasks: Iterable<Task>): readonly (readonly Task[])[] {
   const uses = [...tasks]
@@ -184,7 +194,7 @@ export function listSharingServers(view: ReadView): readonly (readonly Task[])[]
   const isUnlabelled = (task: Task): boolean =>
     !hasSharedLabel({ spec: task.spec, serviceAnnotations: view.get('service', task.serviceId)?.spec?.annotations }) &&
     task.volumeIds.every((id) => view.get('volume', id)?.labels[SHARED_LABEL] !== 'true')
-  // A node that enforces the rule has read the scripts, and would not have started a second server.
+  // A node that enforces the rule has inspected the task's start scripts, and would not have started a second server.
   const isChecked = ({ sharesDatabase }: Task): boolean => sharesDatabase === false
   const isServer = (task: Task): boolean =>
     task.status?.container?.database === undefined
@@ -193,17 +203,23 @@ export function listSharingServers(view: ReadView): readonly (readonly Task[])[]
   return listSharingTasks([...view.list('task')].filter(isServer)).filter((tasks) => tasks.every(isUnlabelled))
 }
 
-/** Lets the services that share files now continue to. Call this when the cluster begins to enforce the rule. */
+/**
+ * Exempts the services that already share files from the one-server rule. Call this when the cluster begins to enforce
+ * the rule.
+ */
 export function keepExistingSharing(view: WriteView): void {
   const ids = new Set(listSharingTasks(view.list('task')).flatMap((tasks) => tasks.map(({ serviceId }) => serviceId)))
   const services = [...ids].flatMap((id) => view.get('service', id) ?? [])
-  // The transaction is limited. Databases come first, because no node holds back other programs.
+  // A transaction has a size limit. Exempt known databases first, because nodes never block other programs.
   const rank = ({ spec }: Service): number => listDataDirectories(spec?.task).length
   for (const service of services.sort((a, b) => rank(b) - rank(a)).slice(0, MAX_TRANSACTION_CHANGES - 1))
     view.update('service', { ...service, keepsSharing: true })
 }
 
-/** Ends the permission of `keepExistingSharing` at an update, unless the service needs it both before and after. */
+/**
+ * Removes the exemption of `keepExistingSharing` from an updated service, unless the service needs the exemption both
+ * before and after the update.
+ */
 export function withNeededSharing(view: ReadView, service: Service): Service {
   if (service.keepsSharing !== true) return service
   const sourcesOf = ({ spec }: Service): readonly string[] => writableMounts(spec?.task).map(({ source }) => source)

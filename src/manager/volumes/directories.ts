@@ -1,6 +1,8 @@
 /**
- * In Compose, a named volume is one directory for all containers. In Swarm, each node has its own. The services with
- * `joinsVolumes` get Compose's meaning: their tasks run on the node that has the volume. Pure.
+ * Keeps the services that share a named volume on the same node. Pure.
+ *
+ * In Compose, a named volume is one directory for all containers. In Swarm, each node has a separate volume of that
+ * name. Services with `joinsVolumes` behave as in Compose: their tasks run on the node that has the volume.
  */
 import { PublishMode, ReleaseState, Service, type ServiceSpec, type Volume } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
@@ -25,24 +27,27 @@ function isSpread({ mode, task, endpoint }: ServiceSpec): boolean {
   return hasReplicas && endpoint?.ports.some((port) => port.mode === PublishMode.HOST) === true
 }
 
-/** Returns the names of the volumes that the service's author probably takes for one directory. */
+/** Returns the names of the volumes that the service's author probably expects to be a single shared directory. */
 export function listDirectoryNames(service: Service): readonly string[] {
   const { spec } = service
   if (spec === undefined || isSpread(spec) || movePolicyOf(service) === 'cache') return []
-  // Each server of a database needs files of its own.
+  // Each replica of a database server needs its own files.
   if (hasSeveralTasks(service) && listDataDirectories(spec.task).length > 0) return []
   return trackedMounts(spec.task)
     .map(({ source }) => source)
     .filter((source) => !source.includes('{{'))
 }
 
-/** Returns the one volume that a name means, unless the service's constraints keep it from that node. */
+/**
+ * Returns the volume that `name` refers to. Returns undefined if the name is ambiguous, or if the volume belongs to
+ * other services and this service's constraints exclude its node.
+ */
 function findDirectory(view: ReadView, service: Service, name: string): Volume | undefined {
   const all = view.byName('volume', name).filter(({ removing }) => !removing)
   const [only, another] = all.length > 1 ? all.filter(({ claims }) => claims.length > 0) : all
   if (only === undefined || another !== undefined) return undefined
   const node = view.get('node', destinationOf(only))
-  // The service's own data follows its new constraints.
+  // The service's own volume counts on any node, because it will move to meet the new constraints.
   const isOwn = only.claims.some(({ serviceName }) => serviceName === service.spec?.annotations?.name)
   return isOwn || node === undefined || belongsOn(service.spec?.task, node) ? only : undefined
 }
@@ -54,8 +59,8 @@ export function listDirectories(view: ReadView, service: Service): readonly Volu
 }
 
 /**
- * Returns the node on which a service must create its first volumes, so that their other users can run there too.
- * Undefined if any node will do.
+ * Returns the node on which a service must create its first volumes, so that the other services that mount them can run
+ * there too. Returns undefined if any node is suitable.
  */
 export function chooseDirectoryNode(view: ReadView, service: Service): string | undefined {
   if (service.joinsVolumes !== true || listDirectoryNames(service).length === 0) return undefined
@@ -69,7 +74,7 @@ export function chooseDirectoryNode(view: ReadView, service: Service): string | 
   return common.length < possible.length ? best?.id : undefined
 }
 
-/** Returns the services of a stack, also if its release has not written them yet. */
+/** Returns the services of a stack, including services that a running release has not created yet. */
 export function listStackMembers(view: ReadView, stack: string): readonly Service[] {
   const release = view.byName('release', stack).find(({ state }) => state === ReleaseState.RUNNING)
   const planned = view
@@ -78,7 +83,7 @@ export function listStackMembers(view: ReadView, stack: string): readonly Servic
   return planned ?? listOwned(view, 'service', stack)
 }
 
-/** Returns the service and those that a chain of shared volumes links to it. */
+/** Returns the service and all services that share a volume with it, directly or transitively. */
 function listPartners(view: ReadView, service: Service): readonly Service[] {
   const members = listStackMembers(view, stackOf(service))
   const mounts = members.flatMap((member) => listDirectoryNames(member).map((name) => ({ name, member })))
@@ -93,7 +98,10 @@ function listPartners(view: ReadView, service: Service): readonly Service[] {
   return [...partners]
 }
 
-/** Returns the groups of volumes that a stack uses under one name on several nodes, although nothing in its file asks for that. */
+/**
+ * Returns groups of volumes that have the same name on different nodes and are in use by a stack, although the Compose
+ * file does not ask for separate volumes.
+ */
 export function listSplitVolumes(view: ReadView): readonly (readonly Volume[])[] {
   return [...Map.groupBy(view.list('volume'), ({ name }) => name).values()]
     .filter((volumes) => volumes.length > 1)

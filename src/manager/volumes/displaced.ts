@@ -1,4 +1,4 @@
-/** Tells beforehand what other constraints of a service mean for its volumes. Pure. */
+/** Predicts how a change of a service's placement constraints affects its volumes. Pure. */
 import { NodeState, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { belongsOn } from '../placement/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
@@ -7,7 +7,10 @@ import { groupOf, planMove, type VolumeGroup } from './moves.ts'
 
 const nameOf = (spec: ServiceSpec | undefined): string => spec?.annotations?.name ?? ''
 
-/** Returns the volumes that must leave their node when the service goes from `before` to `after`. The view may have either. */
+/**
+ * Returns the volumes that must leave their node when the service's spec changes from `before` to `after`. The view may
+ * contain either spec.
+ */
 export function listDisplaced(
   view: ReadView,
   before: ServiceSpec | undefined,
@@ -27,9 +30,10 @@ export function listDisplaced(
 }
 
 /**
- * Returns why a service stops after a change of its constraints: a volume cannot follow it.
+ * Explains why a volume cannot follow its service after a change of constraints, which stops the service. Returns
+ * undefined if no move is known to be impossible.
  *
- * @param view has the service after the change
+ * @param view contains the service after the change
  */
 export function describeStranding(view: ReadView, before: ServiceSpec | undefined, nowMs: number): string | undefined {
   const after = view.byName('service', nameOf(before))[0]?.spec

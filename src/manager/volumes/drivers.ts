@@ -1,4 +1,4 @@
-/** What the leader knows about the drivers whose volumes it keeps track of. Volumes of plugins are not among them. */
+/** Describes the volume drivers whose volumes the leader tracks. The leader does not track volumes of plugins. */
 import type { Driver, Volume } from '../../../proto/gen/objects.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 
@@ -12,17 +12,17 @@ export interface DriverTraits {
   /** Returns a text for `volume ls` and for the volume's tasks in `service ps`; '' for none. */
   notice?(volume: Volume): string
   /** Returns true if the data would survive the loss of its owner. */
-  hasCopy?(volume: Volume): boolean
+  hasReplica?(volume: Volume): boolean
 }
 
-const findCurrentCopies = ({ replication }: Volume): readonly string[] =>
+const findCurrentReplicas = ({ replication }: Volume): readonly string[] =>
   replication?.copies.filter(({ current }) => current).map(({ nodeId }) => nodeId) ?? []
 
 const REPLICATED_TRAITS: DriverTraits = {
   tracks: () => true,
   oneForCluster: true,
-  preferredNodes: findCurrentCopies,
-  hasCopy: (volume) => findCurrentCopies(volume).length > 0,
+  preferredNodes: findCurrentReplicas,
+  hasReplica: (volume) => findCurrentReplicas(volume).length > 0,
   notice({ replication, epoch }) {
     const failover = replication?.takeover?.epoch === epoch ? replication.takeover.message : ''
     return [failover, replication?.epoch === epoch ? replication.notice : ''].filter((text) => text !== '').join('; ')
@@ -34,7 +34,9 @@ const DRIVERS = new Map<string, DriverTraits>([
   [REPLICATED, REPLICATED_TRAITS],
 ])
 
-/** Returns undefined if the cluster does not keep track of volumes with this driver and these options. */
+/**
+ * Returns the driver's traits, or undefined if the cluster does not track volumes with this driver and these options.
+ */
 export function traitsOf(driver: Driver | undefined): DriverTraits | undefined {
   const traits = DRIVERS.get(driver?.name ?? '')
   return traits?.tracks(driver?.options ?? {}) === true ? traits : undefined

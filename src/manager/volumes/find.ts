@@ -1,14 +1,16 @@
-/** Finds the volume that a user means. */
+/** Resolves a user's reference to a volume. */
 import type { Volume } from '../../../proto/gen/objects.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { ReadView } from '../store/index.ts'
 
-/** Shorter texts are taken as names only. Otherwise `rm db` could remove a volume whose id starts with `db`. */
+/**
+ * A shorter reference is matched only against names. Otherwise `rm db` could remove a volume whose id starts with `db`.
+ */
 const SHORTEST_ID_PREFIX = 8
 const LISTED_MATCHES = 10
 
 /**
- * Accepts an id, the beginning of an id, a name, or `NAME@NODE` with a hostname or a node's id.
+ * Finds a volume by id, id prefix, name, or `NAME@NODE`, where NODE is a hostname or a node id.
  *
  * @throws not-found `volume-not-found`; invalid-argument `volume-ambiguous`
  */

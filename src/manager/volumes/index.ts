@@ -1,11 +1,12 @@
 /**
- * What the leader knows and decides about volumes. docs/design/volumes.md explains the design.
+ * Tracks volumes on the leader, and decides where they and their tasks go. See docs/design/volumes.md.
  *
- * Promises: a slot that has claimed a volume is assigned only to the node that has its current data, or that is about to
- * receive it. The owner of a volume changes only when an operation commits, or when a node proves that it has the data.
+ * Guarantees:
+ * - A slot that has claimed a volume is assigned only to the node that has the current data, or is about to receive it.
+ * - The owner of a volume changes only when an operation commits, or when a node proves that it has the data.
  *
- * The scheduler asks `bindingOf`, and calls `claimVolumes` in the transaction that assigns a task. The orchestrator asks
- * `standingOf`. Neither imports the loop, which plans moves and drives operations.
+ * The scheduler calls `bindingOf` to find a task's node, and `claimVolumes` in the transaction that assigns the task.
+ * The orchestrator calls `standingOf`. Neither imports the volume loop, which plans moves and drives operations.
  */
 export { bindingOf, claimVolumes, hostnameOf, UNBOUND, type Binding } from './binding.ts'
 export { hasRemoteDatabase, hasSharedLabel, keepExistingSharing, needsStopFirst, runsDatabase } from './databases.ts'

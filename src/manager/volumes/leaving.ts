@@ -4,12 +4,16 @@ import { volumeKeys, type WriteView, type ReadView } from '../store/index.ts'
 import { MOVE_LABEL, movePolicyOf, slotsClaiming } from './mounts.ts'
 import { listPlaces, withPermissionToLeave } from './places.ts'
 
-/** The permissions must fit into the transaction of the update. */
+/** At most this many volumes get the permission, because the changes must fit into the service update's transaction. */
 const MAX_PERMITTED = 90
 
 const nameOf = (service: Service | undefined): string => service?.spec?.annotations?.name ?? ''
 
-/** @param volumes those of one slot */
+/**
+ * Returns true if a slot may leave its data behind and start with empty volumes.
+ *
+ * @param volumes the volumes that the slot has claimed
+ */
 export function mayLeaveData(service: Service | undefined, volumes: readonly Volume[]): boolean {
   const policy = movePolicyOf(service)
   if (policy !== 'empty') return policy === 'cache'
@@ -17,10 +21,13 @@ export function mayLeaveData(service: Service | undefined, volumes: readonly Vol
 }
 
 /**
- * Gives the permission when a service gets the label `empty`, and only for the volumes that its tasks wait for at that
- * moment. It ends when the slot is assigned. Returns a note for the user.
+ * Allows slots to start with empty volumes when an update sets `essaim.volume.move=empty`, and returns a note for the
+ * user.
  *
- * @param service the new state; the view still has the old one
+ * The permission covers only the volumes that the tasks are waiting for at that moment. It expires when the slot is
+ * assigned to a node.
+ *
+ * @param service the service after the update; the view still contains the previous version
  */
 export function permitEmptyStart(view: WriteView, service: Service): readonly string[] {
   const isNew = getsEmptyLabel(view, service)
@@ -55,7 +62,10 @@ export function permitEmptyStart(view: WriteView, service: Service): readonly st
 const getsEmptyLabel = (view: ReadView, service: Service): boolean =>
   movePolicyOf(service) === 'empty' && movePolicyOf(view.get('service', service.id)) !== 'empty'
 
-/** As `permitEmptyStart`, for the service's databases and host directories. The next report of a running task ends it. */
+/**
+ * Grants the same permission as `permitEmptyStart` for the service's databases and host directories. The permission
+ * expires when a node next reports the data locations of a running task.
+ */
 export function withEmptyStart(view: ReadView, service: Service): Service {
   return getsEmptyLabel(view, service) ? withPermissionToLeave(service, true) : service
 }

@@ -15,11 +15,13 @@ import { decideOwnPhase } from './phases.ts'
 import { computeOrigin } from './origin.ts'
 import { hasAbandonedOrder } from './points.ts'
 
-/** A volume that cannot move is checked this often: other tasks may have made room, or a back-off may have ended. */
+/**
+ * The interval for rechecking a volume that cannot move. Other tasks may have made room, or a backoff may have expired.
+ */
 const RECHECK_MS = 5_000
-/** Longer than the election of a new leader. */
+/** How long a new volume is kept after its restore has failed. This is longer than a leader election takes. */
 const FAILURE_KEPT_MS = 30_000
-/** Each volume has a transaction of its own. The store groups them. */
+/** Each volume is reconciled in its own transaction, and the store batches the transactions of a round. */
 const VOLUMES_PER_ROUND = 100
 
 export interface VolumeLoopComponents {
@@ -32,7 +34,7 @@ export interface VolumeLoopComponents {
 export class VolumeLoop extends RoundLoop {
   readonly #components: VolumeLoopComponents
   readonly #dirty = new Set<string>()
-  /** Volumes that must move and have not started to, and those with a fresh failure. */
+  /** The ids of volumes to recheck periodically: their move has not started yet, or their restore has just failed. */
   readonly #waiting = new Set<string>()
   #recheckAtMs = 0
 
@@ -80,7 +82,7 @@ export class VolumeLoop extends RoundLoop {
     if (volume === undefined) return
     const needed = findNeedingService(view, volume) !== undefined
     const origin = computeOrigin(view, volume)
-    // Each of these changes marks the volume again.
+    // One change per round is enough, because each change marks the volume dirty again.
     if (needed !== volume.needed) view.update('volume', { ...volume, needed })
     else if (!isDeepStrictEqual(origin, volume.origin)) view.update('volume', { ...volume, origin })
     else if (hasAbandonedOrder(view, volume)) view.update('volume', { ...volume, pointOrder: undefined })
@@ -121,15 +123,21 @@ export class VolumeLoop extends RoundLoop {
   }
 }
 
-/** A new volume that a restore could not fill stays for a moment, so that the client can read why. */
-function hasFreshFailure({ secretHash, claims, failures }: Volume, nowMs: number): boolean {
-  return secretHash === '' && claims.length === 0 && failures.some(({ atMs }) => nowMs - atMs < FAILURE_KEPT_MS)
+/**
+ * Returns true for a new volume whose restore has just failed. The volume is kept briefly, so that the client can read
+ * the error.
+ */
+function hasFreshFailure({ dataId, claims, failures }: Volume, nowMs: number): boolean {
+  return dataId === '' && claims.length === 0 && failures.some(({ atMs }) => nowMs - atMs < FAILURE_KEPT_MS)
 }
 
-/** Returns true if the data is out of reach, and no slot has to wait for it. A node that still has it reports it again. */
+/**
+ * Returns true if the volume's record can be removed: its data is unreachable, and no slot has to wait for it. If a
+ * node still has the data, the node reports the volume again.
+ */
 export function isObsolete(view: ReadView, { nodeId, claims, missing, removing, replication }: Volume): boolean {
-  // Nodes delete their copies of a volume that the store has dropped, and these may be the last.
-  if (!removing && replication?.copies.some((copy) => view.get('node', copy.nodeId) !== undefined)) return false
+  // Nodes delete their replicas when the record is removed, and those replicas may be the only data that is left.
+  if (!removing && replication?.copies.some((replica) => view.get('node', replica.nodeId) !== undefined)) return false
   if (view.get('node', nodeId) !== undefined) return missing && claims.length === 0
   return removing || claims.every(({ slots }) => slots.every((slot) => slot === GLOBAL_SLOT))
 }
@@ -143,7 +151,7 @@ const listUpgrading = defineSelection('volume', ({ operation }) => operation?.ki
 const listWithPointOrder = defineSelection('volume', ({ pointOrder }) => pointOrder !== undefined)
 
 function concernedVolumes(view: ReadView, { kind, object, previous }: Change): readonly Pick<Volume, 'id'>[] {
-  // A service that claims this volume no longer looks for others of its name.
+  // Once a service claims this volume, it no longer needs the unclaimed volumes of the same name.
   if (kind === 'volume')
     return [object, ...findUnclaimedNamesakes(view, object as Volume, previous as Volume | undefined)]
   if (kind === 'node') return view.byName('volume', volumeKeys.node((object as Node).id))

@@ -34,13 +34,16 @@ export function listMigrationRuns(view: ReadView, { id, number, steps }: Release
     }))
 }
 
-/** Newest first. */
+/** Returns the stack's completed releases, newest first. */
 function listCompleteReleases(view: ReadView, stack: string): readonly Release[] {
   const complete = view.byName('release', stack).filter(({ state }) => state === ReleaseState.COMPLETE)
   return complete.sort((a, b) => b.number - a.number)
 }
 
-/** Returns the last run of each migration before the code of release `number` was first deployed. */
+/**
+ * Returns the migration runs that the code of release `number` expects: the last completed run of each migration, up to
+ * the release that first deployed this code.
+ */
 export function listExpectedRuns(view: ReadView, stack: string, number = Infinity): readonly MigrationRun[] {
   const expected = new Map<string, MigrationRun>()
   let limit = number
@@ -53,7 +56,10 @@ export function listExpectedRuns(view: ReadView, stack: string, number = Infinit
   return [...expected.values()]
 }
 
-/** Returns true if a restore has taken the data back to before the end of this run. A later run makes up for that. */
+/**
+ * Returns true if a restore has reverted the data to a time before this run finished, and the migration has not run
+ * again since.
+ */
 export function isUndone({ migrations, restoredAtMs }: DataOrigin, run: MigrationRun): boolean {
   if (run.startedAtMs > restoredAtMs) return false
   const sameOrLater = migrations.filter(({ name, startedAtMs }) => name === run.name && startedAtMs >= run.startedAtMs)
@@ -63,7 +69,7 @@ export function isUndone({ migrations, restoredAtMs }: DataOrigin, run: Migratio
 /** Returns true if the migration mounts the volume, or can reach it through a database. */
 export function mayWriteTo(view: ReadView, { name }: MigrationRun, volume: Volume): boolean {
   if (volume.claims.some(({ serviceName }) => serviceName === name)) return true
-  // After `stack rm`, only the volume knows of its database.
+  // After `stack rm`, the services are gone, and only the volume's record shows that it holds a database.
   return volume.database !== undefined || servicesUsing(view, volume).some((service) => runsDatabase(view, service))
 }
 
@@ -75,7 +81,11 @@ export const VOLUMES_BY_STACK: StoreIndex<'volume'> = {
 export const listStackVolumes = (view: ReadView, stack: string): readonly Volume[] =>
   view.byKey(VOLUMES_BY_STACK, stack).filter(({ removing }) => !removing)
 
-/** Returns the runs that the code of a release expects, and the volume lacks. @param number default: what runs now */
+/**
+ * Returns the migration runs that a release's code expects, but that are missing from the volume's data.
+ *
+ * @param number the release number; defaults to the current release
+ */
 export function listMissingRuns(view: ReadView, volume: Volume, number = Infinity): readonly MigrationRun[] {
   const { origin } = volume
   if (origin === undefined || origin.restoredAtMs === 0) return []
@@ -86,7 +96,10 @@ export function listMissingRuns(view: ReadView, volume: Volume, number = Infinit
 
 export const formatRun = ({ name, release }: MigrationRun): string => `${name} of release ${release}`
 
-/** Says that a restored volume is older than its code, and names both ways out. Returns '' if it is not. */
+/**
+ * Returns a warning that a restored volume lacks migrations that the code expects, with the possible fixes. Returns ''
+ * if no migration is missing.
+ */
 export function describeMissingRuns(view: ReadView, volume: Volume): string {
   const missing = listMissingRuns(view, volume)
   if (missing.length === 0) return ''

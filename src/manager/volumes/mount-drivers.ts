@@ -1,4 +1,7 @@
-/** Compares the drivers that a service's mounts ask for with those of the existing volumes. A deployment changes no volume. Pure. */
+/**
+ * Compares the drivers in a service's mounts with the drivers of the existing volumes. A deployment never changes an
+ * existing volume, so a mismatch causes a warning or an error. Pure.
+ */
 import { MountType, type Driver, type Mount, type Service, type Volume } from '../../../proto/gen/objects.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { containerOf } from '../service-state.ts'
@@ -13,10 +16,11 @@ const toFlags = ({ options }: Driver): readonly string[] =>
 const formatDriver = (driver: Driver): string => [`--driver ${driver.name}`, ...toFlags(driver).toSorted()].join(' ')
 
 /**
- * Returns warnings about settings that have no effect.
+ * Checks the drivers of the service's mounts, and returns warnings about settings that have no effect.
  *
- * @param service the new state; the view still has the old one
- * @throws failed-precondition `volume-driver-differs` if a mount begins to ask for another driver than its volume has
+ * @param service the service after the update; the view still contains the previous version
+ * @throws failed-precondition `volume-driver-differs` if a new or changed mount specifies a different driver than its
+ *   volume has
  */
 export function checkMountDrivers(view: ReadView, service: Service): readonly string[] {
   const earlier = listNamed(view.get('service', service.id))
@@ -40,29 +44,33 @@ function findVolumes(view: ReadView, service: Service, { source }: Mount): reado
 }
 
 function compare(volume: Volume, mount: Mount, before: Mount | undefined): readonly string[] {
-  const wanted = driverOfMount(mount)
+  const requested = driverOfMount(mount)
   const present = volume.operation?.driver ?? volume.driver
-  const isChanged = before !== undefined && formatDriver(driverOfMount(before)) !== formatDriver(wanted)
-  const isTracked = traitsOf(wanted) !== undefined
-  const cure = `"essaim volume update ${formatDriver(wanted)} ${volume.name}@${volume.hostname}"`
-  if (isTracked && wanted.name === present?.name)
-    return Object.entries(wanted.options).some(([key, value]) => present.options[key] !== value)
-      ? [`volume ${volume.name} keeps its options; to change them, run ${cure}`]
+  const isChanged = before !== undefined && formatDriver(driverOfMount(before)) !== formatDriver(requested)
+  const isTracked = traitsOf(requested) !== undefined
+  const fix = `"essaim volume update ${formatDriver(requested)} ${volume.name}@${volume.hostname}"`
+  if (isTracked && requested.name === present?.name)
+    return Object.entries(requested.options).some(([key, value]) => present.options[key] !== value)
+      ? [`volume ${volume.name} keeps its options; to change them, run ${fix}`]
       : []
-  // A mount without a driver takes the volume as it is.
+  // A mount that specifies no driver accepts the volume's current driver.
   if (isTracked && (mount.volume?.driverName ?? '') === '')
-    return isChanged ? [`volume ${volume.name} keeps the driver ${present?.name ?? ''}; to change it, run ${cure}`] : []
+    return isChanged ? [`volume ${volume.name} keeps the driver ${present?.name ?? ''}; to change it, run ${fix}`] : []
   const text =
     `volume ${volume.name} exists on node ${volume.hostname} with the driver ${present?.name ?? ''}, and a deployment does not ` +
     (isTracked
-      ? `convert it; to keep its data, first run ${cure}`
+      ? `convert it; to keep its data, first run ${fix}`
       : `change its driver or options; take another name, or remove it with "essaim volume rm ${volume.name}@${volume.hostname}"`)
-  // The volume was converted after the service was deployed, or is a leftover that the tasks need not meet.
+  // Only warn if the volume was converted after the service was deployed, or if it is an unclaimed leftover that the
+  // tasks may never use.
   if (before === undefined ? !isTracked && volume.claims.length === 0 : !isChanged) return [text]
   throw failedPrecondition('volume-driver-differs', text, { facts: { field: 'TaskTemplate.ContainerSpec.Mounts' } })
 }
 
-/** Only the nodes know the volumes of plugins and file servers, so the user may have removed them there. */
+/**
+ * Warns if the driver or the options of an untracked volume change. This is not an error: only the nodes know the
+ * volumes of plugins and file servers, and the user may already have removed the old volume.
+ */
 function warnOfUntracked(mount: Mount, before: Mount | undefined): readonly string[] {
   const old = before && driverOfMount(before)
   if (old === undefined || traitsOf(old) !== undefined || formatDriver(old) === formatDriver(driverOfMount(mount)))

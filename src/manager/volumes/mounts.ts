@@ -16,11 +16,13 @@ import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 
 /**
- * With `never` on a service or a volume, the volume does not move by itself. With `cache` on a service, its tasks leave
- * their data behind. With `empty`, they do so once: see leaving.ts.
+ * The label that controls automatic moves. Its values are:
+ * - `never`, on a service or a volume: the volume does not move automatically.
+ * - `cache`, on a service: its tasks may always leave their data behind.
+ * - `empty`, on a service: its tasks may leave their data behind once. See leaving.ts.
  */
 export const MOVE_LABEL = 'essaim.volume.move'
-/** The slot of the tasks of global services. */
+/** The slot number that all tasks of a global service have. */
 export const GLOBAL_SLOT = 0
 
 /** The fields of a task that decide which volumes it mounts. */
@@ -48,7 +50,10 @@ export function driverOfMount({ volume }: Mount): Driver {
 const mountsOf = (spec: TaskSpec | undefined): readonly Mount[] =>
   spec?.runtime?.$case === 'container' ? spec.runtime.value.mounts : []
 
-/** Returns the mounts of volumes that the cluster keeps track of. A volume that is named after one task or a platform is not among them. */
+/**
+ * Returns the mounts of volumes that the cluster tracks. A volume is not tracked if its name template contains the
+ * task's id or name, or the node's platform.
+ */
 export function trackedMounts(spec: TaskSpec | undefined): readonly Mount[] {
   return mountsOf(spec).filter(
     (mount) =>
@@ -78,7 +83,10 @@ export function writableMounts(spec: TaskSpec | undefined): readonly Mount[] {
   )
 }
 
-/** Expands a template of a mount as the node would. An invalid one is returned as it is: the node rejects the task. */
+/**
+ * Expands a template in a mount as the node would. Returns an invalid template unchanged, because the node will reject
+ * the task anyway.
+ */
 export function expandFor(text: string, user: VolumeUser, { nodeId, hostname }: NodeName): string {
   try {
     return expandTemplate(text, {
@@ -94,24 +102,31 @@ export function expandFor(text: string, user: VolumeUser, { nodeId, hostname }: 
 
 type NamedVolume = NodeName & Pick<Volume, 'name' | 'namedFor'>
 
-/** Returns true if a mount's source means this volume. A volume keeps its name when its node gets another name or id. */
+/**
+ * Returns true if a mount's source refers to this volume. A volume keeps its name when its owner's hostname or id
+ * changes, so a template is also expanded for the node in `namedFor`.
+ */
 export function isVolumeOf(source: string, user: VolumeUser, volume: NamedVolume): boolean {
   return [volume, volume.namedFor ?? volume].some((node) => expandFor(source, user, node) === volume.name)
 }
 
-/** Returns true if the task would mount a volume of this name on that node. */
+/** Returns true if the task would mount this volume when it runs on the volume's node. */
 export function mountsVolume(user: VolumeUser, volume: NamedVolume): boolean {
   return trackedMounts(user.spec).some(({ source }) => isVolumeOf(source, user, volume))
 }
 
-/** Returns the name of the volume that a mount gets on the node. The slot's own data comes before that of a newer name. */
+/**
+ * Returns the name of the volume that a mount uses on the node. A volume that the slot has claimed takes precedence,
+ * even if the template now expands to a different name.
+ */
 export function findNameOn(view: ReadView, user: VolumeUser, source: string, node: Node): string {
   const name = expandFor(source, user, nameOfNode(node))
   if (!source.includes('{{')) return name
   const known = view
     .byName('volume', volumeKeys.node(node.id))
     .filter((volume) => volume.nodeId === node.id && isVolumeOf(source, user, volume))
-  // All tasks of a global service have the same slot, so the restored volume of another node has its claim too.
+  // The slot may have several matches. All tasks of a global service have the same slot number, so a volume that was
+  // restored from another node carries the same claim.
   const own = known.filter((volume) => slotsClaiming(volume, serviceNameOf(user)).includes(user.slot))
   const names = (own.length > 0 ? own : known).map((volume) => volume.name)
   return names.includes(name) ? name : (names[0] ?? name)
@@ -129,12 +144,12 @@ export function slotsClaiming({ claims }: Volume, serviceName: string): readonly
   return claims.find((claim) => claim.serviceName === serviceName)?.slots ?? []
 }
 
-/** Returns the volume with the slot's claim, or without it. Returns the same object if nothing changes. */
+/** Returns the volume with the slot's claim added or removed. Returns the same object if nothing changes. */
 export function withClaim(volume: Volume, user: Slot, isClaimed: boolean): Volume {
   const serviceName = serviceNameOf(user)
   const before = slotsClaiming(volume, serviceName)
   const mayLeave = volume.claims.some((claim) => claim.serviceName === serviceName && claim.mayLeave)
-  // A slot that comes back to its data has used up the permission to leave it.
+  // When a slot is assigned to its data again, its permission to leave the data expires.
   if (before.includes(user.slot) === isClaimed && !(isClaimed && mayLeave)) return volume
   const rest = before.filter((slot) => slot !== user.slot)
   const slots = isClaimed ? [...rest, user.slot].sort((a, b) => a - b) : rest
@@ -143,10 +158,13 @@ export function withClaim(volume: Volume, user: Slot, isClaimed: boolean): Volum
   return { ...volume, claims: slots.length === 0 ? others : [...others, claim] }
 }
 
-/** Stored objects are immutable. */
+/** A cache by service object. It never goes stale, because stored objects are immutable. */
 const volumeNames = new WeakMap<Service, ReadonlySet<string>>()
 
-/** Returns the names of the volumes that the first task of the service would mount, as far as they fit any node. */
+/**
+ * Returns the names of the volumes that slot 1 of the service would mount. Templates are expanded without a node, so
+ * only names that are the same on every node are meaningful.
+ */
 export function listVolumeNames(service: Service): ReadonlySet<string> {
   const user = toUser(service, 1)
   const names =
@@ -157,8 +175,8 @@ export function listVolumeNames(service: Service): ReadonlySet<string> {
 }
 
 /**
- * Returns a service that needs the volume's data: one that uses it, or one that has not had a task since it began to
- * mount this name, and so will look for it.
+ * Returns a service that needs the volume's data. Either the service uses the volume, or it mounts this name without a
+ * claim yet, so that its next task will look for the volume.
  */
 export function findNeedingService(view: ReadView, volume: Volume): Service | undefined {
   const [user] = servicesUsing(view, volume)

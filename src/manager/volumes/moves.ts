@@ -1,6 +1,6 @@
-/** Decides which volumes move together, whether they can, and where to. Pure. */
+/** Decides which volumes move together, whether they can move, and to which node. Pure. */
 import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
-import { hasPlugin } from '../../shared/base/plugin-names.ts'
+import { hasPlugin } from '../../shared/service-spec/plugin-names.ts'
 import { CONDITIONS, findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { belongsOn, computeBalance, findFootprint, NO_SAMPLES, refusalOfAll, takesTasks } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
@@ -22,9 +22,9 @@ import { mustLeave } from './standing.ts'
 
 /** A node on which a move has failed is not chosen again for this long. */
 const RETRY_AFTER_MS = 60_000
-/** All volumes of a move change in one transaction. */
+/** A group is limited because all volumes of a move must change in one transaction. */
 const MAX_GROUP_SIZE = 100
-/** Reasons are given for this many nodes. */
+/** The message about an impossible move lists the reasons for at most this many nodes. */
 const EXPLAINED_NODES = 5
 
 /** Volumes of one node that must move together, because slots use several of them. */
@@ -36,6 +36,7 @@ export interface VolumeGroup {
   readonly tasks: readonly Task[]
 }
 
+/** Returns the volumes that must move together with `first`, and the services and tasks that use them. */
 export function groupOf(view: ReadView, first: Volume): VolumeGroup {
   const volumes = new Map([[first.id, first]])
   const neighbours = view
@@ -49,7 +50,7 @@ export function groupOf(view: ReadView, first: Volume): VolumeGroup {
   }
   const members = [...volumes.values()]
   const services = [...new Set(members.flatMap((volume) => servicesUsing(view, volume)))]
-  const tasks = services.flatMap((service) => wantedTasks(view, service, members))
+  const tasks = services.flatMap((service) => desiredTasks(view, service, members))
   return { owner: view.get('node', first.nodeId), volumes: members, services, tasks }
 }
 
@@ -60,7 +61,10 @@ function shareClaim(volume: Volume, other: Volume): boolean {
   )
 }
 
-/** Returns the slots that need the volume, as `service.slot`. Those of a removed service may come back. */
+/**
+ * Returns the slots that need the volume, as `service.slot`. The slots of a removed service are included, because the
+ * service may be deployed again.
+ */
 function slotsOf(view: ReadView, volume: Volume): ReadonlySet<string> {
   return new Set(
     volume.claims.flatMap(({ serviceName, slots }) => {
@@ -71,7 +75,7 @@ function slotsOf(view: ReadView, volume: Volume): ReadonlySet<string> {
   )
 }
 
-function wantedTasks(view: ReadView, service: Service, volumes: readonly Volume[]): readonly Task[] {
+function desiredTasks(view: ReadView, service: Service, volumes: readonly Volume[]): readonly Task[] {
   const slots = new Set(volumes.flatMap((volume) => slotsClaiming(volume, service.spec?.annotations?.name ?? '')))
   return [...slots].flatMap((slot) => {
     const tasks = [...view.tasks({ serviceId: service.id, slot })].filter(isAlive)
@@ -97,8 +101,8 @@ export function needsMove(view: ReadView, volume: Volume): boolean {
   )
 }
 
-/** Returns why the group cannot leave its node, wherever it would go. */
-export function whyFixed(view: ReadView, group: VolumeGroup, automatic: boolean): string | undefined {
+/** Returns why the group cannot leave its node for any target, or undefined if it can leave. */
+export function explainImmovable(view: ReadView, group: VolumeGroup, automatic: boolean): string | undefined {
   const { owner, volumes, services } = group
   const hostname = volumes[0]?.hostname ?? ''
   if (owner === undefined) return `node ${hostname} was removed from the swarm`
@@ -118,8 +122,12 @@ function whyVolumeIsFixed(view: ReadView, volume: Volume, automatic: boolean): s
   return global && `the global service ${global.spec?.annotations?.name ?? ''} uses volume ${name}`
 }
 
-/** Returns why the group cannot move to this node. */
-export function whyNotTo(view: ReadView, { volumes, services, tasks }: VolumeGroup, node: Node): string | undefined {
+/** Returns why the group cannot move to this node, or undefined if it can. */
+export function explainUnsuitableNode(
+  view: ReadView,
+  { volumes, services, tasks }: VolumeGroup,
+  node: Node,
+): string | undefined {
   if (!takesTasks(node)) return 'it is not available for new tasks'
   if (node.description?.diskNearlyFull === true) return 'its disk is nearly full'
   const condition = findBlockingCondition(node)
@@ -148,18 +156,21 @@ export function whyNotTo(view: ReadView, { volumes, services, tasks }: VolumeGro
 export type MovePlan =
   | { readonly kind: 'move'; readonly target: Node }
   | { readonly kind: 'impossible'; readonly reason: string }
-  /** It will soon be known. The tasks keep running meanwhile. */
+  /** A volume is busy or a node is reconnecting, so the decision is postponed. The tasks keep running meanwhile. */
   | { readonly kind: 'undecided' }
 
-/** Chooses the target of a move that the leader starts by itself: a node with memory for the tasks, and few others. */
+/**
+ * Chooses the target node of an automatic move. The criteria are, in order: enough memory for the tasks, a current
+ * replica of the data, and the lowest load.
+ */
 export function planMove(view: ReadView, group: VolumeGroup, nowMs: number): MovePlan {
-  const fixed = whyFixed(view, group, true)
+  const fixed = explainImmovable(view, group, true)
   if (fixed !== undefined) return { kind: 'impossible', reason: fixed }
   const others = [...view.list('node')].filter(({ id }) => id !== group.owner?.id)
   if (!group.volumes.every(isSettled)) return { kind: 'undecided' }
   const verdicts = others.map((node) => ({
     node,
-    reason: whyNotTo(view, group, node) ?? recentFailure(group, node, nowMs),
+    reason: explainUnsuitableNode(view, group, node) ?? recentFailure(group, node, nowMs),
   }))
   const preferred = new Set(group.volumes.flatMap((volume) => traitsOf(volume.driver)?.preferredNodes?.(volume) ?? []))
   const [best] = verdicts
@@ -177,14 +188,17 @@ export function planMove(view: ReadView, group: VolumeGroup, nowMs: number): Mov
 }
 
 /** Returns false while the volume is being created, changed or removed. */
-export function isSettled({ secretHash, operation, removing, former }: Volume): boolean {
-  return secretHash !== '' && operation === undefined && !removing && former.every(({ released }) => released)
+export function isSettled({ dataId, operation, removing, former }: Volume): boolean {
+  return dataId !== '' && operation === undefined && !removing && former.every(({ released }) => released)
 }
 
 const isReconnecting = ({ status }: Node): boolean =>
   status?.state !== NodeState.READY && status?.state !== NodeState.DOWN
 
-/** Viewers read this text, so it does not quote the failure. */
+/**
+ * Returns a reason to skip the node if a move to it has failed recently. The text omits the error, because users with
+ * the viewer role can read it.
+ */
 function recentFailure({ volumes }: VolumeGroup, node: Node, nowMs: number): string | undefined {
   const failed = volumes.find(({ failures }) =>
     failures.some(({ nodeId, atMs, cancelled }) => nodeId === node.id && !cancelled && nowMs - atMs < RETRY_AFTER_MS),
@@ -192,13 +206,19 @@ function recentFailure({ volumes }: VolumeGroup, node: Node, nowMs: number): str
   return failed && `the last attempt has failed, see "essaim history ${failed.name}"`
 }
 
-/** Returns by how many bytes the estimates of the group's tasks exceed the node's headroom; 0 if they fit or are unknown. */
+/**
+ * Returns by how many bytes the estimated memory use of the group's tasks exceeds the node's headroom. Returns 0 if the
+ * tasks fit or have no estimates.
+ */
 function findMissingMemory(view: ReadView, { tasks }: VolumeGroup, node: Node): number {
   const needed = tasks.reduce((sum, task) => sum + findFootprint(view, task).currentMemory, 0)
   return needed === 0 ? 0 : Math.max(0, needed - computeBalance(view, node, NO_SAMPLES).headroom)
 }
 
-/** Counts incoming volumes too, so that the volumes of a drained node do not all choose the same target. */
+/**
+ * Counts the node's live tasks and incoming volumes. Incoming volumes count so that the volumes of a drained node do
+ * not all move to the same target.
+ */
 function loadOf(view: ReadView, node: Node): number {
   const incoming = view
     .byName('volume', volumeKeys.node(node.id))
@@ -206,6 +226,11 @@ function loadOf(view: ReadView, node: Node): number {
   return [...view.tasks({ nodeId: node.id })].filter(isAlive).length + incoming.length
 }
 
+/**
+ * Starts moving the group's volumes to another node.
+ *
+ * @throws conflict `volume-busy`
+ */
 export function startMove(
   view: WriteView,
   { volumes, services }: VolumeGroup,

@@ -1,6 +1,8 @@
 /**
- * The steps of an operation, which replaces the data of volumes: a move, a restore, a change of the driver or a failover.
- * All volumes of an operation take each step in one transaction. docs/design/volumes.md describes the phases.
+ * Starts, advances, commits and aborts volume operations.
+ *
+ * An operation replaces the data of volumes: it is a move, a restore, a driver change or a failover. All volumes of an
+ * operation take each step in one transaction. docs/design/volumes.md describes the phases.
  */
 import { OperationPhase, Volume, VolumeOperation, type Node, NodeState } from '../../../proto/gen/objects.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
@@ -11,9 +13,12 @@ import { withOwner } from './mounts.ts'
 import { toRestoredOrigin } from './origin.ts'
 import { carryOrder } from './points.ts'
 
-/** Failures are kept for this many nodes. The oldest is dropped. */
+/** A volume keeps the last failure of at most this many nodes. The oldest failure is dropped first. */
 const FAILURES_KEPT = 16
-/** Only nodes that never return leave so many entries. Data of a dropped one would be adopted as another volume. */
+/**
+ * The maximum length of `Volume.former`. The list grows this long only if former owners never return. If an entry is
+ * dropped and its node does return, the old data is adopted as a separate volume.
+ */
 const FORMER_KEPT = 32
 
 export interface NewOperation extends Partial<Pick<VolumeOperation, 'driver' | 'fenced' | 'startedAtMs'>> {
@@ -22,16 +27,20 @@ export interface NewOperation extends Partial<Pick<VolumeOperation, 'driver' | '
   /** The node that does the work, and owns the volumes afterwards. */
   readonly nodeId: string
   readonly kind: NonNullable<VolumeOperation['kind']>
-  /** Returns the name under which the old data stays a volume. Without this, it is deleted after a day. */
+  /** Returns the name under which the old data is kept as a volume. By default, the old data is deleted after a day. */
   keepAs?(volume: Volume): string
 }
 
-/** Returns a volume that its node has not created yet. */
+/** Returns the record for a volume that its node has not created yet. */
 export function newVolume(fields: Pick<Volume, 'id' | 'name' | 'driver' | 'labels'>, node: Node): Volume {
   return Volume.fromPartial({ ...fields, nodeId: node.id, hostname: node.description?.hostname ?? '', sizeBytes: -1 })
 }
 
-/** @throws conflict `volume-busy` if one of the volumes has an operation or is being removed */
+/**
+ * Starts an operation on the volumes.
+ *
+ * @throws conflict `volume-busy` if a volume already has an operation or is being removed
+ */
 export function startOperation(view: WriteView, volumes: readonly Volume[], operation: NewOperation): void {
   for (const volume of volumes) {
     if (volume.operation !== undefined || volume.removing)
@@ -43,7 +52,7 @@ export function startOperation(view: WriteView, volumes: readonly Volume[], oper
   }
 }
 
-/** Returns an ending such as `.before-restore-20270131T030000` for `keepAs`, which none of the volumes has used yet. */
+/** Returns a name suffix for `keepAs`, such as `.before-restore-20270131T030000`, that is free for all the volumes. */
 export function keptSuffix(
   view: ReadView,
   volumes: readonly Pick<Volume, 'name'>[],
@@ -55,7 +64,7 @@ export function keptSuffix(
   return isTaken ? keptSuffix(view, volumes, word, nowMs + 1_000) : suffix
 }
 
-/** Returns true if the operation brings earlier data back, from a backup or from a restore point. */
+/** Returns true if the operation restores data from a backup or from a restore point. */
 export const isRestore = ({ kind }: VolumeOperation): boolean => kind?.$case === 'restore' || kind?.$case === 'point'
 
 export function volumesOfOperation(view: ReadView, operationId: string): readonly Volume[] {
@@ -79,18 +88,18 @@ export function enterPhase(view: WriteView, operationId: string, phase: Operatio
 export function commitOperation(view: WriteView, operationId: string): void {
   for (const volume of volumesOfOperation(view, operationId)) {
     if (volume.operation === undefined) continue
-    const { nodeId, secretHash, driver, keepAs } = volume.operation
+    const { nodeId, dataId, driver, keepAs } = volume.operation
     const { replication: record, epoch } = volume
     const hasOtherFiles =
       isRestore(volume.operation) || ['upgrade', 'copy'].includes(volume.operation.kind?.$case ?? '')
-    const old = { nodeId: volume.nodeId, secretHash: volume.secretHash, keepAs, released: false }
+    const old = { nodeId: volume.nodeId, dataId: volume.dataId, keepAs, released: false }
     view.update('volume', {
       ...withOwner(volume, { nodeId, hostname: view.get('node', nodeId)?.description?.hostname ?? '' }),
-      secretHash,
+      dataId,
       driver,
       epoch: epoch + 1,
       replication: hasOtherFiles && record?.ownerId ? followRestore(record, epoch + 1, nodeId) : record,
-      former: old.secretHash === '' ? volume.former : [...volume.former, old].slice(-FORMER_KEPT),
+      former: old.dataId === '' ? volume.former : [...volume.former, old].slice(-FORMER_KEPT),
       ...(volume.origin &&
         isRestore(volume.operation) && { origin: toRestoredOrigin(volume.origin, volume.operation) }),
       pointOrder: carryOrder(volume),
@@ -104,7 +113,8 @@ export function commitOperation(view: WriteView, operationId: string): void {
 }
 
 /**
- * Makes the data of a disk that was set back the current data. The new epoch makes it replace the newer data of copies.
+ * Accepts the older data on a disk that was rolled back as the volume's current data. Increments the epoch, so that
+ * this data replaces the newer data of the replicas.
  *
  * @throws failed-precondition `volume-not-set-back`
  */
@@ -117,7 +127,10 @@ export function acceptOlderData(view: WriteView, volume: Volume): void {
   view.update('volume', { ...volume, epoch, replication, generation: 0, missing: false, setBack: false })
 }
 
-/** Ends an operation without a change. The owner unlocks its data, and the working node deletes the staged volumes. */
+/**
+ * Aborts an operation, leaving the data unchanged, and records the reason. The owner then unlocks its data, and the
+ * working node deletes the staged volumes.
+ */
 export function abortOperation(
   view: WriteView,
   operationId: string,

@@ -1,4 +1,7 @@
-/** Keeps track of what has written a volume's data: the release, the migrations, and their placement. Pure. */
+/**
+ * Tracks the origin of a volume's data: the release and the migrations that wrote it, and the placement constraints of
+ * its services. Pure.
+ */
 import {
   DataOrigin,
   ReleaseState,
@@ -21,14 +24,17 @@ import { hasSeveralTasks, runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'
 import { mayBeUnsaved } from './writers.ts'
 
-/** With `off`, a service's volumes get no restore points. With `required`, a release fails if it cannot make one. */
+/**
+ * The service label that controls restore points. With `off`, the service's volumes get no restore points. With
+ * `required`, a release fails if it cannot take a restore point.
+ */
 export const POINTS_LABEL = 'essaim.restore-points'
 
 /** Beyond these numbers, the oldest entries are dropped. */
 const MIGRATIONS_KEPT = 32
 const NODES_KEPT = 16
 
-/** Returns the origin that the volume should have now. Without services, it keeps what they have left. */
+/** Computes the volume's current origin. A volume that no service uses keeps the values from its last services. */
 export function computeOrigin(view: ReadView, volume: Volume): DataOrigin | undefined {
   if ((view.cluster()?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL) return undefined
   if (volume.origin === undefined && volume.claims.length === 0) return undefined
@@ -61,7 +67,10 @@ export function computeOrigin(view: ReadView, volume: Volume): DataOrigin | unde
 export const hasIncrementalPoints = (view: ReadView): boolean =>
   (view.cluster()?.featureLevel ?? 0) >= INCREMENTAL_POINTS_LEVEL
 
-/** The peers of a database could take a pause for a failure. */
+/**
+ * Returns true if the service's containers may be paused for a periodic restore point. A clustered database is never
+ * paused, because its peers could mistake the pause for a failure.
+ */
 function mayPauseUnasked(view: ReadView, service: Service, stack: string): boolean {
   const { annotations, task } = service.spec ?? {}
   if (ownerOf(annotations?.labels) !== stack || annotations?.labels[POINTS_LABEL] === 'off') return false
@@ -69,7 +78,7 @@ function mayPauseUnasked(view: ReadView, service: Service, stack: string): boole
   return !hasSeveralTasks(service) || !runsDatabase(view, service)
 }
 
-/** Among several stacks that use a volume, its owner counts. */
+/** Returns the stack that uses the volume. If several stacks do, prefers the stack that owns the volume. */
 function findStack({ labels }: Volume, services: readonly Service[]): string {
   const stacks = services.map(({ spec }) => ownerOf(spec?.annotations?.labels))
   return stacks.find((stack) => stack === ownerOf(labels)) ?? stacks[0] ?? ''
@@ -77,7 +86,7 @@ function findStack({ labels }: Volume, services: readonly Service[]): string {
 
 function listConstraints({ origin, claims, nodeId }: Volume, services: readonly Service[]): readonly string[] {
   const current = services.flatMap(({ spec }) => spec?.task?.placement?.constraints ?? [])
-  // A stack's services are removed one by one. The constraints of a removed one count until the volume moves.
+  // A stack's services are removed one at a time. Keep the constraints of a removed service until the volume moves.
   const left = services.length < claims.length && origin?.nodeIds.at(-1) === nodeId ? origin.constraints : []
   return [...new Set([...left, ...current])].sort()
 }
@@ -94,7 +103,7 @@ function listMigrations({ migrations, restoredAtMs }: DataOrigin, releases: read
       })),
   )
   const all = [...migrations, ...started].sort((a, b) => a.startedAtMs - b.startedAtMs || (a.name < b.name ? -1 : 1))
-  // A failed run does not hide the completed one before it.
+  // Keep the last completed run of a migration even if a later run has failed.
   const isLast = (run: Migration): boolean =>
     run === all.findLast(({ name, completed }) => name === run.name && (completed || !run.completed))
   return all.filter(isLast).slice(-MIGRATIONS_KEPT)
@@ -108,24 +117,27 @@ export function toRestoredOrigin(
   const point = kind?.$case === 'point' ? kind.value : undefined
   const backup = kind?.$case === 'restore' ? kind.value.backup : undefined
   const recorded = point?.volume?.origin ?? backup?.origin
-  // A backup of an earlier version of Essaim knows only its time.
+  // Backups from earlier versions of Essaim record no origin, so infer their migrations from the time of the backup.
   const earlier = current.migrations.filter((run) => run.startedAtMs < ((point ?? backup)?.timeMs ?? 0))
   return { ...current, migrations: recorded?.migrations ?? earlier, restoredAtMs: startedAtMs }
 }
 
-/** Returns the origin of a copy that no service uses. It may be only where the original may be. */
+/**
+ * Returns the origin for a copy of a volume that no service uses. The copy inherits the placement constraints, so that
+ * it is stored only on nodes that may store the original.
+ */
 export function toCopyOrigin(original: DataOrigin | undefined): DataOrigin | undefined {
   return original?.constraints.length ? DataOrigin.create({ constraints: original.constraints }) : undefined
 }
 
-/** Returns the origin for data that a failover, a restore or an upgrade has kept under this name. */
+/** Returns the origin for old data that a failover, a restore or an upgrade has kept as the volume `name`. */
 export function findKeptOrigin(view: ReadView, name: string, nodeId: string): DataOrigin | undefined {
   const [, originalName = ''] = /^(.+)\.(?:lost|before)-[^.]+$/.exec(name) ?? []
   const originals = view.byName('volume', originalName)
   return toCopyOrigin((originals.find(({ origin }) => origin?.nodeIds.includes(nodeId)) ?? originals[0])?.origin)
 }
 
-/** Returns true if the node meets the constraints that the data's services have left. */
+/** Returns true if the node meets the placement constraints that are recorded in the data's origin. */
 export function meetsPlacement(origin: DataOrigin | undefined, node: Node): boolean {
   return belongsOn(TaskSpec.create({ placement: { constraints: origin?.constraints ?? [] } }), node)
 }

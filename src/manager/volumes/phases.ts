@@ -1,4 +1,4 @@
-/** Decides when an operation enters its next phase, commits, or ends without a change. Pure. */
+/** Decides when a volume operation enters its next phase, commits or aborts. Pure. */
 import {
   NodeAvailability,
   NodeState,
@@ -21,17 +21,21 @@ export type PhaseStep =
   | { readonly type: 'commit' }
   | { readonly type: 'abort'; readonly reason: string; readonly cancelled?: boolean }
 
-/** @param volumes all volumes of the operation */
+/**
+ * Returns the next step of an operation.
+ *
+ * @param volumes all volumes of the operation
+ */
 export function decidePhase(view: ReadView, operation: VolumeOperation, volumes: readonly Volume[]): PhaseStep {
   const isDone = volumes.every((volume) => volume.operation?.done === true)
-  // Even complete data is not committed to a node that is down: the owner can serve it sooner.
+  // Abort if the working node is down, even if it has all the data: the current owner can serve the volume sooner.
   const reason = whyHopeless(view, operation, volumes)
   if (reason !== undefined) return { type: 'abort', reason }
   if (operation.kind?.$case === 'upgrade') {
     const { releaseId, isNeedless } = operation.kind.value
     if (view.get('release', releaseId)?.state !== ReleaseState.RUNNING)
       return { type: 'abort', reason: 'its release has ended', cancelled: true }
-    // The release ends the operation when it writes the service.
+    // The release finishes the operation itself, when it updates the service.
     if (isNeedless || operation.phase === OperationPhase.FINISHING) return { type: 'wait' }
   }
   switch (operation.phase) {
@@ -44,7 +48,10 @@ export function decidePhase(view: ReadView, operation: VolumeOperation, volumes:
   }
 }
 
-/** Like `decidePhase`, but leaves it to a release to stop the tasks of its own operation, and to commit that. */
+/**
+ * Returns the next step for the volume loop. This differs from `decidePhase` for an operation that belongs to a
+ * release: the release decides when the tasks stop and when the operation commits.
+ */
 export function decideOwnPhase(view: ReadView, operation: VolumeOperation, volumes: readonly Volume[]): PhaseStep {
   const step = decidePhase(view, operation, volumes)
   if (operation.releaseId === undefined || step.type === 'abort') return step
@@ -53,13 +60,16 @@ export function decideOwnPhase(view: ReadView, operation: VolumeOperation, volum
   return operation.phase === OperationPhase.STOPPING ? step : { type: 'wait' }
 }
 
-/** A restore can replace a lost volume, which nobody can lock, together with one that is in use. */
+/**
+ * Returns true if the owner has locked the volume, or the volume is fenced. This is checked per volume, because a
+ * restore can replace both a volume in use and a lost volume, which no node can lock.
+ */
 const isOutOfUse = ({ operation }: Volume): boolean => operation?.done === true || operation?.fenced === true
 
 function whyHopeless(view: ReadView, operation: VolumeOperation, volumes: readonly Volume[]): string | undefined {
   const isLost = (nodeId: string): boolean =>
     (view.get('node', nodeId)?.status?.state ?? NodeState.DOWN) === NodeState.DOWN
-  // A restore from points works on each node that has one of them.
+  // A restore from restore points can have several working nodes: each node that stores one of the points.
   const lost = [operation.nodeId, ...volumes.map(destinationOf)].find(isLost)
   if (lost !== undefined) return `node ${hostnameOf(view, lost)} is down`
   const needsOwner = operation.phase !== OperationPhase.FINISHING
@@ -114,7 +124,10 @@ function hasFailedOn(task: Task, { nodeId, startedAtMs }: VolumeOperation): bool
   return state === TaskState.REJECTED && task.nodeId === nodeId && appliedAtMs > startedAtMs
 }
 
-/** Returns the running tasks whose replacements are not ready on the target. Stopping them now would lengthen the pause. */
+/**
+ * Returns the running tasks whose replacements are not ready on the target node. Stopping these tasks now would
+ * lengthen the downtime.
+ */
 export function unpreparedTasks(
   view: ReadView,
   { nodeId }: VolumeOperation,

@@ -1,6 +1,6 @@
 /**
- * Remembers where the nodes have found the data of a service's slots: their databases, and their host directories. Pure.
- * docs/design/data-guards.md says what follows from these records.
+ * Records the places where nodes have found the data of a service's slots. A place is a database directory or a host
+ * directory. docs/design/data-guards.md describes the checks that use these records. Pure.
  */
 import { isDeepStrictEqual } from 'node:util'
 import {
@@ -23,7 +23,9 @@ import { hasSeveralTasks } from './databases.ts'
 import { expandFor, GLOBAL_SLOT, listVolumeNames, movePolicyOf, nameOfNode, toUser, writableMounts } from './mounts.ts'
 import type { VolumeUser } from './mounts.ts'
 
-/** Further places of a service are not recorded. They are part of the service, which is written often. */
+/**
+ * Places beyond this number are not recorded, because they are stored in the service object, which is written often.
+ */
 const MAX_PLACES = 32
 const PLAIN_PATH = /^\P{Cc}{0,512}$/u
 
@@ -40,14 +42,14 @@ export function listPlaces(view: ReadView, service: Service | undefined): readon
   return places.filter(({ volumeId }) => volumeId === '' || view.get('volume', volumeId)?.removing === false)
 }
 
-/** Stores what a node has found in a task that runs there. The node is not trusted. */
+/** Stores the places that a node reports for one of its tasks. Validates each place, because nodes are not trusted. */
 export function recordPlaces(view: WriteView, node: Node, report: PlaceReport): void {
   const task = view.get('task', report.taskId)
   const service = view.get('service', task?.serviceId ?? '')
   if (task?.nodeId !== node.id || service === undefined || isBeingReplaced(task, service)) return
   if ((view.cluster()?.featureLevel ?? 0) < DATA_PLACES_LEVEL) return
   const found = report.places.slice(0, MAX_PLACES).flatMap((place) => acceptPlace(view, task, node, place) ?? [])
-  // A task for maintenance runs no server. The slot has had its database all the same.
+  // A maintenance task runs no server, so it reports no database. Keep the record of the slot's database anyway.
   const outlasts = (place: DataPlace): boolean => place.isDeclared && !place.mayLeave && !found.some(isDatabasePlace)
   const kept = listPlaces(view, service).filter((place) => !isOfSlot(place, task) || outlasts(place))
   const places = [...kept, ...found]
@@ -59,7 +61,10 @@ export function recordPlaces(view: WriteView, node: Node, report: PlaceReport): 
   if (volume && !isDeepStrictEqual(volume.database, database)) view.update('volume', { ...volume, database })
 }
 
-/** The report of such a task would take back the permission that its successor has got. */
+/**
+ * Returns true if the task is being stopped or updated. Its report must be ignored, because the report would revoke the
+ * next task's permission to start without the data.
+ */
 function isBeingReplaced(task: Task, { specVersion, updateStatus }: Service): boolean {
   if (task.desiredState > TaskState.RUNNING) return true
   const isUpdating = updateStatus?.state === UpdateState.UPDATING || updateStatus?.state === UpdateState.PAUSED
@@ -76,30 +81,33 @@ function acceptPlace(view: ReadView, task: Task, node: Node, place: DataPlace): 
   return { ...place, slot: task.slot, nodeId: node.id, volumeId, mayLeave: false }
 }
 
-/** Returns a volume's name as it is, and a host directory's path as the engine writes it. */
+/** Normalises the path of a host directory as the engine does. Returns a volume name unchanged. */
 export const cleanSource = (source: string): string => (source.startsWith('/') ? resolvePath('/', source) : source)
 
-const mountsSource = (task: VolumeUser, node: Node, wanted: string): boolean =>
-  writableMounts(task.spec).some(({ source }) => cleanSource(expandFor(source, task, nameOfNode(node))) === wanted)
+const mountsSource = (task: VolumeUser, node: Node, expected: string): boolean =>
+  writableMounts(task.spec).some(({ source }) => cleanSource(expandFor(source, task, nameOfNode(node))) === expected)
 
-/** Returns the database that the task's slot has had. */
+/** Returns the database that was last recorded for the task's slot. */
 export function findEarlierDatabase(view: ReadView, task: Slot): DataPlace | undefined {
   const service = view.get('service', task.serviceId)
   const place = listPlaces(view, service).find((each) => isDatabasePlace(each) && isOfSlot(each, task))
   if (place === undefined) return undefined
-  // A member of a database's own cluster gets its data from the others.
+  // A member of a clustered database may start empty, because it gets its data from its peers.
   return {
     ...place,
     mayLeave: place.mayLeave || movePolicyOf(service) === 'cache' || needsPeers(place.kind, task.spec),
   }
 }
 
-/** Returns the host directory to whose node a task returns, as long as that node takes tasks and meets its constraints. */
+/**
+ * Returns the host directory that ties a task to its previous node. The tie holds only while that node accepts tasks
+ * and meets the task's constraints.
+ */
 export function findHomeDirectory(view: ReadView, task: Slot): DataPlace | undefined {
   const service = view.get('service', task.serviceId)
   if (service === undefined || task.nodeId !== '' || movePolicyOf(service) === 'cache') return undefined
   const own = listPlaces(view, service).filter((place) => isOfSlot(place, task) && !place.mayLeave)
-  // Replicas that only write their logs to a directory must still spread.
+  // Replicas without a database may only write logs to the directory, and must still spread across nodes.
   if (hasSeveralTasks(service) && !own.some(isDatabasePlace)) return undefined
   return own.find((place) => {
     const node = view.get('node', place.nodeId)
@@ -108,13 +116,16 @@ export function findHomeDirectory(view: ReadView, task: Slot): DataPlace | undef
   })
 }
 
-/** Gives or takes the permission to start without the data. It ends for each slot when its next task runs. */
+/** Grants or revokes the permission to start without the data. A slot's permission expires when its next task runs. */
 export function withPermissionToLeave(service: Service, mayLeave: boolean): Service {
   if (service.data === undefined) return service
   return { ...service, data: { places: service.data.places.map((place) => ({ ...place, mayLeave })) } }
 }
 
-/** Gives a new service the database in a volume and the host directories that a removed one has left, as after `stack rm`. */
+/**
+ * Returns a new service with the places that a removed service has left behind, for example after `stack rm`. These are
+ * the database in one of its volumes, and its host directories.
+ */
 export function withInheritedPlaces(view: ReadView, service: Service): Service {
   const database = findLeftDatabase(view, service)
   const directories = listLeftDirectories(view, service).filter(({ nodeId, slot, source }) => {

@@ -1,4 +1,7 @@
-/** Orders restore points from nodes, and reads their answers. See docs/design/restore-points.md. Pure. */
+/**
+ * Requests restore points from nodes, and records the results. A request is stored in the volume as a point order. See
+ * docs/design/restore-points.md. Pure.
+ */
 import {
   NodeState,
   PointFailure,
@@ -17,18 +20,20 @@ import type { PointReport } from '../../../proto/gen/volumes.ts'
 import { RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { formatSize } from '../../shared/base/units.ts'
-import { MAX_COPIED_POINT_BYTES } from '../../shared/base/volume-limits.ts'
+import { MAX_COPIED_POINT_BYTES } from '../../shared/volumes/volume-limits.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 
-/** Clients wait this long for a frozen database without failing. */
+/** Database clients tolerate a pause of this length without failing. */
 const DEFAULT_MAX_PAUSE_MS = 10_000
 const MAX_REASON_LENGTH = 1_000
 
 export interface NewPointOrder extends Partial<
   Pick<PointOrder, 'image' | 'required' | 'maxBytes' | 'maxPauseMs' | 'isBestEffort'>
 > {
-  /** The id of the point: up to 64 letters, digits and hyphens. A volume must not get the same one twice. */
+  /**
+   * The id of the restore point: up to 64 letters, digits and hyphens. An id must not be reused for the same volume.
+   */
   readonly id: string
   readonly goal: PointGoal
   /** The id of the release. */
@@ -50,7 +55,9 @@ const unavailable = (reason: string): PointObstacle => ({ cause: PointFailure.UN
 
 const isMove = (operation: VolumeOperation | undefined): boolean => operation?.kind?.$case === 'move'
 
-/** Returns why the volume would get no point now. Only its node knows whether there is enough space. */
+/**
+ * Returns why no restore point of the volume can be taken now. Does not check free space, which only the node knows.
+ */
 export function findPointObstacle(
   view: ReadView,
   volume: Volume,
@@ -61,7 +68,7 @@ export function findPointObstacle(
     return unavailable(`its node ${volume.hostname} is down`)
   if (Math.min(view.cluster()?.featureLevel ?? 0, node.description?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL)
     return unavailable('the upgrade of Essaim is not finished')
-  if (volume.secretHash === '' || volume.missing) return unavailable('it has no data')
+  if (volume.dataId === '' || volume.missing) return unavailable('it has no data')
   const isReplaced = volume.operation !== undefined && !isMove(volume.operation)
   if (isReplaced || volume.removing) return unavailable('it is being replaced or removed')
   if (volume.driver?.name === REPLICATED || volume.sizeBytes <= maxBytes) return undefined
@@ -70,8 +77,10 @@ export function findPointObstacle(
 }
 
 /**
- * Asks the volumes' nodes for a point, or sets the next goal of that order. Repeating a call changes nothing. A volume
- * has one order at a time, so an order with another id fails.
+ * Orders a restore point from the volumes' nodes, or sets the next goal of an existing order. Idempotent.
+ *
+ * A volume has one order at a time. An earlier order with a different id is replaced, and `followPoint` reports it as
+ * failed.
  */
 export function orderPoint(view: WriteView, volumes: readonly Pick<Volume, 'id'>[], order: NewPointOrder): void {
   if ((view.cluster()?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL) return
@@ -84,7 +93,7 @@ export function orderPoint(view: WriteView, volumes: readonly Pick<Volume, 'id'>
     maxPauseMs = DEFAULT_MAX_PAUSE_MS,
   } = order
   const release = view.get('release', order.release)?.number ?? 0
-  const wanted = {
+  const requested = {
     id,
     goal,
     image,
@@ -101,12 +110,15 @@ export function orderPoint(view: WriteView, volumes: readonly Pick<Volume, 'id'>
     const result = PointResult.create(obstacle && { state: PointState.FAILED, ...obstacle })
     view.update('volume', {
       ...volume,
-      pointOrder: { ...wanted, nodeId: volume.nodeId, dataId: volume.secretHash, result },
+      pointOrder: { ...requested, nodeId: volume.nodeId, dataId: volume.dataId, result },
     })
   }
 }
 
-/** Returns how far the order `id` has come. Store a taken point before the next job starts: it has the current origin. */
+/**
+ * Returns the progress of the order `id`. The caller must store a taken point before the next job starts, because the
+ * point is built from the volume's current origin, which a job changes.
+ */
 export function followPoint(view: ReadView, volumeId: string, id: string): PointProgress {
   const volume = view.get('volume', volumeId)
   const order = volume?.pointOrder
@@ -115,7 +127,7 @@ export function followPoint(view: ReadView, volumeId: string, id: string): Point
   const result = order.result ?? PointResult.create()
   if (result.state === PointState.FAILED) return { state: 'failed', cause: result.cause, reason: result.reason }
   if (result.state === PointState.TAKEN) return { state: 'taken', point: toPoint(volume, order, result) }
-  if (order.dataId !== volume.secretHash) return { state: 'failed', ...unavailable('its data was replaced') }
+  if (order.dataId !== volume.dataId) return { state: 'failed', ...unavailable('its data was replaced') }
   if (result.state === PointState.UNCHANGED) return { state: 'unchanged' }
   if (result.state === PointState.CHANGED) return { state: 'changed' }
   const obstacle = findPointObstacle(view, volume, Infinity)
@@ -123,19 +135,22 @@ export function followPoint(view: ReadView, volumeId: string, id: string): Point
   return { state: result.state === PointState.READY ? 'ready' : 'working' }
 }
 
-/** Returns true while the order `id` keeps the tasks with its image from starting. */
+/** Returns true while the order `id` blocks the start of tasks that use the order's image. */
 export function holdsStart(view: ReadView, volumeId: string, id: string): boolean {
-  const { pointOrder: order, secretHash } = view.get('volume', volumeId) ?? {}
-  if (order?.id !== id || order.dataId !== secretHash) return false
+  const { pointOrder: order, dataId } = view.get('volume', volumeId) ?? {}
+  if (order?.id !== id || order.dataId !== dataId) return false
   return order.goal === PointGoal.TAKE_AT_START && order.required && order.result?.state !== PointState.TAKEN
 }
 
-/** Returns the order that a volume has after its operation. An open one follows a move, which its own release may cause. */
+/**
+ * Returns the point order that a volume has after its operation commits. An unfinished order follows a move to the new
+ * owner, because the release that placed the order may itself cause the move.
+ */
 export function carryOrder({ pointOrder: order, operation }: Volume): PointOrder | undefined {
   if (order === undefined || operation === undefined || !isMove(operation)) return order
   if (order.goal === PointGoal.COMPARE || order.result?.state === PointState.TAKEN) return order
   const result = order.result?.state === PointState.FAILED ? order.result : PointResult.create()
-  return { ...order, nodeId: operation.nodeId, dataId: operation.secretHash, result }
+  return { ...order, nodeId: operation.nodeId, dataId: operation.dataId, result }
 }
 
 function toPoint(volume: Volume, order: PointOrder, { timeMs, sizeBytes }: PointResult): RestorePoint {
@@ -152,7 +167,10 @@ function toPoint(volume: Volume, order: PointOrder, { timeMs, sizeBytes }: Point
   }
 }
 
-/** A point that was taken stays. The node deletes an unfinished one, and starts the tasks that the order held back. */
+/**
+ * Removes the order `id` from the volumes. The node keeps a finished restore point, deletes an unfinished point, and
+ * starts the tasks that the order has blocked.
+ */
 export function endPointOrder(view: WriteView, volumeIds: readonly string[], id: string): void {
   for (const volume of volumeIds.flatMap((volumeId) => view.get('volume', volumeId) ?? []))
     if (volume.pointOrder?.id === id) view.update('volume', { ...volume, pointOrder: undefined })
@@ -165,14 +183,14 @@ export function hasAbandonedOrder(view: ReadView, { pointOrder }: Volume): boole
   return state !== ReleaseState.RUNNING && state !== ReleaseState.REVERTING
 }
 
-/** Stores a node's answer. The first final answer to a goal stays. */
+/** Stores the result that a node reports for an order. The first final result for a goal is never overwritten. */
 export function writePointResult(view: WriteView, node: Node, { volumeId, pointId, goal, result }: PointReport): void {
   const volume = view.get('volume', volumeId)
   const order = volume?.pointOrder
   if (volume?.nodeId !== node.id || order?.id !== pointId || order.goal !== goal || result === undefined) return
   const state = order.result?.state ?? PointState.WORKING
   if (state > PointState.READY || result.state <= state || result.state > PointState.FAILED) return
-  // The move has locked the volume. Its next owner makes the point.
+  // Ignore a failure during a move, which locks the volume. The new owner will take the restore point.
   if (result.state === PointState.FAILED && isMove(volume.operation)) return
   if (Number.isNaN(new Date(result.timeMs).getTime())) return
   const reason = toSafeText(result.reason.slice(0, MAX_REASON_LENGTH))

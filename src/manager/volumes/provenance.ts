@@ -1,6 +1,8 @@
 /**
- * Keeps a worker's data out of services whose constraints exclude that worker. Any node can report a volume of any name,
- * and a service may run what it finds there. See "Data that a worker supplies" in docs/design/volumes.md. Pure.
+ * Keeps a worker's data away from services whose constraints exclude that worker. Pure.
+ *
+ * Any node can report a volume of any name, and a service may execute files from its volumes. See "Data that a worker
+ * supplies" in docs/design/volumes.md.
  */
 import { NodeRole, type Node, type TaskSpec, type Volume } from '../../../proto/gen/objects.ts'
 import { NODE_TRUST_LEVEL } from '../../shared/base/feature-level.ts'
@@ -22,21 +24,30 @@ export const recordsProvenance = (view: ReadView): boolean => (view.cluster()?.f
 
 const stackOfTask = ({ serviceAnnotations }: VolumeUser): string => ownerOf(serviceAnnotations?.labels)
 
-/** Returns the value of `Volume.suppliedBy` for data that only this node vouches for. */
+/**
+ * Returns `Volume.suppliedBy` for data that is known only from this node's report. Managers are trusted, so they are
+ * not recorded as suppliers.
+ */
 export function toSupplier(view: ReadView, node: Node): NodeName | undefined {
   return recordsProvenance(view) && node.role !== NodeRole.MANAGER ? nameOfNode(node) : undefined
 }
 
-/** Returns the node from which the data comes, unless the managers have assigned it to that node for this stack. */
+/**
+ * Returns the node that supplied the volume's data. Returns undefined if the data was accepted for this stack, or if
+ * the managers placed the volume on its node for this stack.
+ */
 export function findSupplier(view: ReadView, volume: Volume, stack: string): NodeName | undefined {
   if (volume.acceptedBy.includes(stack)) return undefined
   if (volume.suppliedBy !== undefined) return volume.suppliedBy
-  // Without claims, only a user's move or restore raises the epoch.
+  // The epoch of an unclaimed volume rises only when a user moves or restores it, so the user has chosen the node.
   const isAssigned = volume.claims.length === 0 ? volume.epoch > 0 : isClaimedBy(view, volume, stack)
   return isAssigned ? undefined : { nodeId: volume.nodeId, hostname: volume.hostname }
 }
 
-/** The volume's labels do not count, because its node reports them. */
+/**
+ * Returns true if a service of the stack has claimed the volume. Ignores the volume's labels, because they come from
+ * its node, which is not trusted.
+ */
 function isClaimedBy(view: ReadView, { origin, claims }: Volume, stack: string): boolean {
   if (origin?.stack === stack) return true
   return claims.some(({ serviceName }) => {
@@ -48,15 +59,22 @@ function isClaimedBy(view: ReadView, { origin, claims }: Volume, stack: string):
 
 const hasConstraints = (spec: TaskSpec | undefined): boolean => (spec?.placement?.constraints.length ?? 0) > 0
 
-/** Nobody knows any more which constraints a removed node has met. */
+/**
+ * Returns true if the node is a worker that the spec's constraints exclude. Any constraint excludes a removed node,
+ * because its labels and role are no longer known.
+ */
 function excludesWorker(view: ReadView, spec: TaskSpec | undefined, { nodeId }: NodeName): boolean {
   const node = view.get('node', nodeId)
   return node === undefined ? hasConstraints(spec) : node.role !== NodeRole.MANAGER && !belongsOn(spec, node)
 }
 
-/** @param nodeId the node to which the task is bound; '' if it may run on any */
+/**
+ * Returns the volumes that the task would mount, and whose data comes from a worker that its constraints exclude.
+ *
+ * @param nodeId the node to which the task is bound; '' if the task may run on any node
+ */
 export function listUntrustedOn(view: ReadView, task: VolumeUser, nodeId: string): readonly UntrustedVolume[] {
-  // Before that level, a consent could not be stored, so the task would wait for the end of the upgrade.
+  // Below that feature level, consent cannot be stored, so the task would have to wait until the upgrade has finished.
   if (!recordsProvenance(view) || !hasConstraints(task.spec)) return []
   const bound = view.get('node', nodeId)
   const toName = (source: string): string =>
@@ -90,8 +108,9 @@ export function withAcceptance(volume: Volume, stack: string): Volume {
 }
 
 /**
- * Accepts the data for the stack of a task that claims it, if all services of the stack that mount it may run on its
- * supplier. The scheduler could have created the volume there, so later moves need no consent.
+ * Marks the data as accepted for the stack of the claiming task, if every service of the stack that mounts the volume
+ * may run on the supplier. The scheduler could have created the volume on that node anyway, so later moves need no
+ * consent.
  */
 export function withImpliedAcceptance(view: ReadView, volume: Volume, task: VolumeUser): Volume {
   const { suppliedBy } = volume

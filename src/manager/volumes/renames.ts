@@ -1,20 +1,27 @@
-/** Finds the data of a service that has got a new name and other constraints in one edit of its stack. Pure. */
+/** Finds the data of a service whose name and placement constraints were both changed in one deployment. Pure. */
 import type { Service, Volume } from '../../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { ReadView } from '../store/index.ts'
 import { listDataDirectories, runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'
 
-/** The members of a database's own cluster may use one volume name on several nodes. They are deployed together. */
+/**
+ * A service that is created within this time after the volume is not treated as renamed. The members of a clustered
+ * database are deployed together, and may use the same volume name on different nodes.
+ */
 const TOGETHER_MS = 30_000
 
 interface Inheritance {
   readonly volume: Volume
-  /** Set while the old service still exists. */
+  /** The reason why the task must wait. Set while the old service still exists. */
   readonly waitsFor?: string
 }
 
-/** @param volumes have a name that the service mounts, and are on nodes that its constraints exclude */
+/**
+ * Returns the volume that the service used under its previous name, if there is exactly one candidate.
+ *
+ * @param volumes the volumes whose names the service mounts, on nodes that its constraints exclude
+ */
 export function findInheritance(view: ReadView, service: Service, volumes: readonly Volume[]): Inheritance | undefined {
   const stack = service.spec?.annotations?.labels[STACK_LABEL]
   if (stack === undefined) return undefined

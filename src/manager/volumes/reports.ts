@@ -1,6 +1,8 @@
 /**
- * Writes what nodes report about their volumes. A node is not trusted: it changes only volumes that it owns or works on,
- * and takes over another node's volume only with that volume's secret.
+ * Applies the nodes' volume reports to the store.
+ *
+ * Nodes are not trusted. A node can change only the volumes that it owns or works on. To take over another node's
+ * volume, it must present that volume's secret.
  */
 import { hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
@@ -10,7 +12,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { invalidArgument, permissionDenied } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
-import { MAX_REPORT_ITEMS } from '../../shared/base/volume-limits.ts'
+import { MAX_REPORT_ITEMS } from '../../shared/volumes/volume-limits.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { volumeKeys, type Store, type WriteView } from '../store/index.ts'
@@ -25,16 +27,21 @@ import { tasksUsing } from './standing.ts'
 import { writePointResult } from './points.ts'
 import { toSupplier } from './provenance.ts'
 
-/** Further volumes of a node are not adopted. Those that the scheduler creates are not limited. */
+/** Once a node has this many volumes, no more are adopted from its reports. The scheduler can still create volumes. */
 const MAX_ADOPTED_PER_NODE = 2_000
-/** Larger labels and options are not stored. */
+/** Labels or driver options whose JSON is longer than this are not stored. */
 const MAX_TEXTS_LENGTH = 4_096
 const MAX_ERROR_LENGTH = 1_000
-/** Ended tasks beyond this number get no claim at an adoption, so that it fits into a transaction. */
+/** An adoption updates at most this many tasks, so that it fits into a transaction. Stopped tasks are skipped first. */
 const MAX_ADOPTED_TASKS = 90
 const VOLUME_NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$/
 const HASH = /^[0-9a-f]{64}$/
 
+/**
+ * Creates the handlers of the volumes RPC service.
+ *
+ * @throws permission-denied `role-not-authorized`, `no-permit`; invalid-argument `report-too-large` (from the handlers)
+ */
 export function createReportHandlers(components: {
   readonly store: Store
   readonly clock: Clock
@@ -62,7 +69,8 @@ export function createReportHandlers(components: {
         ),
         ...found.map((item) =>
           write((view, node) => {
-            // A late report may list data that has since moved away or was removed. It would be adopted again.
+            // Ignore a stale report. It may list data that has since been moved or removed, which would be adopted
+            // again.
             if (storeIndex >= node.volumesReportedAt) writeFound(view, node, item, () => newClusterObjectId(random))
           }),
         ),
@@ -74,23 +82,24 @@ export function createReportHandlers(components: {
   }
 }
 
+/** Records a volume that a node has found on its disk. Updates the matching record, or adopts an unknown volume. */
 export function writeFound(view: WriteView, node: Node, found: FoundVolume, newId: () => string): void {
   if (!VOLUME_NAME.test(found.name) || traitsOf(found.driver) === undefined || found.secret === '') return
-  const secretHash = hash('sha256', found.secret)
+  const dataId = hash('sha256', found.secret)
   const named = view.byName('volume', found.name)
-  const current = named.find((volume) => volume.secretHash === secretHash)
-  const superseded = named.find(({ former }) => former.some((data) => data.secretHash === secretHash))
+  const current = named.find((volume) => volume.dataId === dataId)
+  const superseded = named.find(({ former }) => former.some((data) => data.dataId === dataId))
   const here = named.find((volume) => [volume.nodeId, destinationOf(volume)].includes(node.id))
-  // The report is late, or comes from a disk that was set back. Only the node can tell which: see `writeAbsent`.
+  // The report is stale, or the node's disk was rolled back. Only the node can tell which: see `writeAbsent`.
   if (current !== undefined && found.generation < current.generation) return
   if (current?.nodeId === node.id) refresh(view, current, node, found)
   else if (current) takeOver(view, current, node, here)
-  else if (superseded) relocateFormer(view, superseded, node, secretHash)
-  else if (here === undefined) adopt(view, node, found, { id: newId(), secretHash })
-  else if (isUncreated(here)) refresh(view, { ...here, ...describe(found), secretHash }, node, found)
+  else if (superseded) relocateFormer(view, superseded, node, dataId)
+  else if (here === undefined) adopt(view, node, found, { id: newId(), dataId })
+  else if (isUncreated(here)) refresh(view, { ...here, ...describe(found), dataId }, node, found)
 }
 
-const isUncreated = (volume: Volume): boolean => volume.secretHash === '' && !volume.missing && !volume.operation
+const isUncreated = (volume: Volume): boolean => volume.dataId === '' && !volume.missing && !volume.operation
 
 function describe({ driver, labels }: FoundVolume): Pick<Volume, 'driver' | 'labels'> {
   const fits = (texts: object): boolean => JSON.stringify(texts).length <= MAX_TEXTS_LENGTH
@@ -115,17 +124,23 @@ function refresh(view: WriteView, volume: Volume, node: Node, found: FoundVolume
   claimForEarlierUsers(view, next)
 }
 
-/** While a node may be up, another machine with its secrets is a copy of it, and has older data. */
+/**
+ * Returns true if the node is down or was removed. While the node may still be up, another machine with its volume
+ * secrets must be a clone with older data.
+ */
 function hasLeft(view: WriteView, nodeId: string): boolean {
   return (view.get('node', nodeId)?.status?.state ?? NodeState.DOWN) === NodeState.DOWN
 }
 
-/** Gives a volume to the node that has its secret: the old owner has joined again with a new id. */
+/**
+ * Transfers a volume to the node that has presented its secret. This happens when the owner rejoins with a new node id.
+ */
 function takeOver(view: WriteView, volume: Volume, node: Node, here: Volume | undefined): void {
   if (!hasLeft(view, volume.nodeId) || volume.operation || (here && !isUncreated(here))) return
   let next: Volume = { ...withOwner(volume, nameOfNode(node)), missing: false, setBack: false, unmovable: '' }
   if (volume.suppliedBy?.nodeId === volume.nodeId) next = { ...next, suppliedBy: toSupplier(view, node) }
-  // A task was assigned to the node before this report. Its slot gets the volume that it would have found there.
+  // A task may have been assigned to the node before this report, with a new volume record. Transfer its claims to the
+  // real volume, which the task would have found there.
   for (const { serviceName, slots } of here?.claims ?? [])
     for (const slot of slots)
       next = withClaim(next, { serviceAnnotations: { name: serviceName, labels: {} }, slot }, true)
@@ -133,14 +148,14 @@ function takeOver(view: WriteView, volume: Volume, node: Node, here: Volume | un
   view.update('volume', next)
 }
 
-function relocateFormer(view: WriteView, volume: Volume, node: Node, secretHash: string): void {
-  const moved = volume.former.find((data) => data.secretHash === secretHash && data.nodeId !== node.id)
+function relocateFormer(view: WriteView, volume: Volume, node: Node, dataId: string): void {
+  const moved = volume.former.find((data) => data.dataId === dataId && data.nodeId !== node.id)
   if (moved === undefined || !hasLeft(view, moved.nodeId)) return
   const former = volume.former.map((data) => (data === moved ? { ...data, nodeId: node.id } : data))
   view.update('volume', { ...volume, former })
 }
 
-function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<Volume, 'id' | 'secretHash'>): void {
+function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<Volume, 'id' | 'dataId'>): void {
   if (view.byName('volume', volumeKeys.node(node.id)).length >= MAX_ADOPTED_PER_NODE) return
   const { name, sizeBytes, hasContainers, generation } = found
   const isTaken = (volume: Volume): boolean => traitsOf(volume.driver)?.oneForCluster === true
@@ -165,9 +180,12 @@ function claimForEarlierUsers(view: WriteView, volume: Volume): void {
   }
 }
 
-/** Returns the tasks that an earlier version has assigned to the volume's node, if their slots belong there. */
+/**
+ * Returns the tasks that mount the volume but do not record its id, because an earlier version of Essaim assigned them.
+ * Skips tasks whose slots are bound to another node.
+ */
 function earlierUsers(view: WriteView, volume: Volume): readonly Task[] {
-  // A task with the id of a removed volume, or of another one with this name, has used other data.
+  // A task has used different data if it records the id of a removed volume, or of another volume with this name.
   const isEarlier = ({ volumeIds }: Task): boolean =>
     volumeIds.every((id) => (view.get('volume', id)?.name ?? volume.name) !== volume.name)
   const belongsHere = (task: Task): boolean =>
@@ -179,25 +197,29 @@ function earlierUsers(view: WriteView, volume: Volume): readonly Task[] {
     .slice(0, MAX_ADOPTED_TASKS)
 }
 
+/** Records that a node does not have a volume's data: the data was removed, is missing, or is older than expected. */
 export function writeAbsent(
   view: WriteView,
   node: Node,
-  { volumeId, secretHash, removed, foreign, lackedGeneration }: AbsentVolume,
+  { volumeId, dataId, removed, foreign, lackedGeneration }: AbsentVolume,
 ): void {
   const volume = view.get('volume', volumeId)
   if (volume === undefined) return
   const setBack = lackedGeneration > 0
   // A user has accepted the older data, or removed the volume, since the report was sent.
   if (setBack && (lackedGeneration !== volume.generation || volume.removing)) return
-  const former = volume.former.filter((data) => data.nodeId !== node.id || data.secretHash !== secretHash)
+  const former = volume.former.filter((data) => data.nodeId !== node.id || data.dataId !== dataId)
   if (former.length < volume.former.length) view.update('volume', { ...volume, former })
-  else if (volume.nodeId !== node.id || volume.secretHash !== secretHash) return
+  else if (volume.nodeId !== node.id || volume.dataId !== dataId) return
   else if (foreign && isUncreated(volume)) forget(view, volume)
   else if (volume.removing || (removed && !volume.operation)) writeRemoval(view, volume)
   else if (!volume.missing || setBack !== volume.setBack) view.update('volume', { ...volume, missing: true, setBack })
 }
 
-/** The volume's backups remember its nodes. A restore then knows which of them can have the removed data. */
+/**
+ * Removes the volume's record, and saves its origin in its backup repository. The origin tells a later restore which
+ * nodes may still have the removed data.
+ */
 function writeRemoval(view: WriteView, { id, origin }: Volume): void {
   view.remove('volume', id)
   const repository = [...view.list('backupRepository')].find(({ volume }) => volume?.id === id)
@@ -205,7 +227,7 @@ function writeRemoval(view: WriteView, { id, origin }: Volume): void {
     view.update('backupRepository', { ...repository, volume: { ...repository.volume, origin } })
 }
 
-/** Lets the tasks use a volume that is not the cluster's concern. */
+/** Stops tracking a volume that turned out not to be managed by the cluster. Its tasks continue to use it. */
 function forget(view: WriteView, volume: Volume): void {
   for (const task of tasksUsing(view, volume).filter(isAlive).slice(0, MAX_ADOPTED_TASKS))
     view.update('task', { ...task, volumeIds: task.volumeIds.filter((id) => id !== volume.id) })
@@ -223,9 +245,9 @@ export function writeProgress(view: WriteView, node: Node, report: OperationRepo
     return
   }
   const isLast = report.done && operation.phase === OperationPhase.FINISHING
-  if (isLast && !HASH.test(report.secretHash)) return
+  if (isLast && !HASH.test(report.dataId)) return
   const copiedBytes = Math.max(operation.copiedBytes, report.copiedBytes)
-  const secretHash = isLast ? report.secretHash : ''
+  const dataId = isLast ? report.dataId : ''
   if (report.done || copiedBytes !== operation.copiedBytes)
-    view.update('volume', { ...volume, operation: { ...operation, done: report.done, copiedBytes, secretHash } })
+    view.update('volume', { ...volume, operation: { ...operation, done: report.done, copiedBytes, dataId } })
 }

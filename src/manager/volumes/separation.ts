@@ -1,4 +1,4 @@
-/** Tells from which of its data a new spec would separate a service. Pure. */
+/** Determines which data a service would no longer see with a new spec. Pure. */
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, type DataPlace, type Mount, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import {
@@ -17,7 +17,7 @@ import { describeLostData, runsDatabase } from './databases.ts'
 import { expandFor, isVolumeOf, movePolicyOf, toUser, trackedMounts } from './mounts.ts'
 import { cleanSource, isDatabasePlace, listPlaces } from './places.ts'
 
-/** Returns true if the node has said that it has no files in the volume or host directory. */
+/** Returns true if the node has reported that the volume or host directory is empty. */
 export type IsEmpty = (nodeId: string, source: string) => boolean
 
 type NodeDirectory = Pick<DataPlace, 'nodeId' | 'source'>
@@ -29,7 +29,7 @@ const isRenamed = ({ spec }: Service, next: ServiceSpec): boolean => spec?.annot
 /** Returns a clause such as "would start without its data in db", if the service runs a database and would lose it. */
 export function describeLostDatabase(view: ReadView, service: Service, next: ServiceSpec): string | undefined {
   const places = listPlaces(view, service).filter((place) => isDatabasePlace(place) && !place.mayLeave)
-  // No node has seen its files yet.
+  // No node has reported the location of the database yet, so only the specs can be compared.
   if (places.length === 0) return runsDatabase(view, service) ? describeLostData(service.spec, next) : undefined
   const lost = places.find((place) => !findsDatabase(view, service, next, place))
   if (lost === undefined) return undefined
@@ -38,7 +38,10 @@ export function describeLostDatabase(view: ReadView, service: Service, next: Ser
   return `would start without its data in ${lost.source}${reason}`
 }
 
-/** The image may name another directory too. Only the node sees that. */
+/**
+ * Returns true if the server would still find its database with the spec `next`. A new image may also change the data
+ * directory, but only the node can detect that.
+ */
 function findsDatabase(view: ReadView, service: Service, next: ServiceSpec, place: DataPlace): boolean {
   const before = listServerDirectories(service.spec, place)
   const after = listServerDirectories(next, place)
@@ -66,7 +69,10 @@ function isSourceOf(view: ReadView, service: Service, { source }: Mount, place: 
   return cleanSource(expandIn(view, service, source, place)) === place.source
 }
 
-/** Returns the mounts that may have files, and that `next` lacks or has at another path. Leaves out that of a database. */
+/**
+ * Returns the mounts that may contain files, and that `next` removes or mounts at a different path. Skips database
+ * mounts, which `describeLostDatabase` covers.
+ */
 export function listLeftMounts(
   view: ReadView,
   service: Service,
@@ -82,7 +88,10 @@ export function listLeftMounts(
     .filter((mount) => mayHaveFiles(view, service, mount, isEmpty))
 }
 
-/** Returns the directories that may have files, and that a new mount of `next` would cover: `shop_data/uploads`. */
+/**
+ * Returns the directories that may contain files and that a new mount in `next` would hide, such as
+ * `shop_data/uploads`.
+ */
 export function listHiddenDirectories(
   view: ReadView,
   service: Service,
@@ -105,7 +114,7 @@ function mayHaveFiles(view: ReadView, service: Service, mount: Mount, isEmpty: I
     const users = [...view.tasks({ serviceId: service.id }), ...listPlaces(view, service)]
     return users.some(({ nodeId }) => view.get('node', nodeId) !== undefined && !isEmpty(nodeId, source))
   }
-  // No node looks into the volume of a file server or a plugin.
+  // Nodes do not inspect the volumes of file servers or plugins, so assume that these contain files.
   if (!trackedMounts(service.spec?.task).includes(mount)) return true
   const name = service.spec?.annotations?.name ?? ''
   const claimed = view.byName('volume', volumeKeys.service(name))
@@ -113,7 +122,10 @@ function mayHaveFiles(view: ReadView, service: Service, mount: Mount, isEmpty: I
   return volumes.some(({ nodeId }) => !isEmpty(nodeId, source))
 }
 
-/** Returns a host directory with files whose node `next` excludes, or to whose node it no longer ties the service. */
+/**
+ * Returns a non-empty host directory that the service could lose with the spec `next`. That is the case if `next`
+ * excludes the directory's node, or no longer pins the service to it.
+ */
 export function findLeftDirectory(
   view: ReadView,
   service: Service,
@@ -135,7 +147,7 @@ export function findLeftDirectory(
       .flatMap((nodeId) => directories.map(({ source }) => ({ nodeId, source })))
       .find(({ nodeId, source }) => !isEmpty(nodeId, source))
   }
-  // A service with a new name does not know the node of its predecessor.
+  // A renamed service is a new object, which has no record of the node that the old service ran on.
   const isUnpinned = (earlierNodes.length === 1 || isRenamed(service, next)) && laterNodes.length > 1
   return listPlaces(view, service)
     .filter((place) => !isDatabasePlace(place) && !isEmpty(place.nodeId, place.source))

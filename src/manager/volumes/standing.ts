@@ -1,4 +1,4 @@
-/** Tells the orchestrator what the volumes of an assigned task mean for that task. Pure. */
+/** Tells the orchestrator whether the volumes of an assigned task require the task to stay, move or stop. Pure. */
 import {
   NodeAvailability,
   TaskState,
@@ -16,11 +16,11 @@ import { destinationOf, isHeld } from './operations.ts'
 export type VolumeStanding =
   /** No data ties the task to its node. */
   | 'free'
-  /** A replacement could run only on the same node. So the task stays, also while that node is down. */
+  /** A replacement could run only on the same node, so the task stays even while that node is down. */
   | 'anchored'
   /** The task must leave its node, and its data cannot follow. */
   | 'stranded'
-  /** Its data is being copied to another node. The task runs on, and a replacement is prepared there. */
+  /** The data is being copied to another node. The task keeps running while its replacement is prepared there. */
   | 'moving'
   /** The task must stop now and be replaced: its data is being replaced, or is not on its node. */
   | 'evicted'
@@ -28,7 +28,8 @@ export type VolumeStanding =
 export function standingOf(view: ReadView, task: Task): VolumeStanding {
   if (task.volumeIds.length === 0) return 'free'
   const volumes = task.volumeIds.flatMap((id) => view.get('volume', id) ?? [])
-  // A running container keeps its mounts, even if its node no longer finds the volume. But it must not go on with older data.
+  // A running container keeps its mounts, so it can continue even if its node no longer finds the volume. It must stop,
+  // however, if the disk was rolled back to older data.
   const isRunning = task.status?.state === TaskState.RUNNING
   const isUsable = (volume: Volume): boolean =>
     volume.nodeId === task.nodeId
@@ -43,7 +44,7 @@ export function standingOf(view: ReadView, task: Task): VolumeStanding {
   return volumes.some(({ unmovable }) => unmovable !== '') && mustLeave(service, node) ? 'stranded' : 'anchored'
 }
 
-/** Returns true if the user wants the service's tasks off this node. */
+/** Returns true if the service's tasks must leave this node, because of a drain or a constraint. */
 export function mustLeave(service: Service, node: Node): boolean {
   return node.spec?.availability === NodeAvailability.DRAIN || !belongsOn(service.spec?.task, node)
 }
@@ -55,7 +56,7 @@ export function tasksUsing(view: ReadView, volume: Volume): readonly Task[] {
   )
 }
 
-/** Returns false for changes that no binding and no standing depends on, such as a new size. */
+/** Returns true if a volume change can affect `bindingOf` or `standingOf`. A new size, for example, cannot. */
 export function affectsTasks({ type, object, previous }: Change<'volume'>): boolean {
   const facts = (volume: Volume): string =>
     [

@@ -1,4 +1,4 @@
-/** Describes volumes to users: their state, and what their tasks wait for. Pure. */
+/** Describes to users the state of volumes, and the reasons why their tasks are waiting. Pure. */
 import {
   NodeState,
   OperationPhase,
@@ -22,13 +22,13 @@ import { POINTS_LABEL } from './origin.ts'
 import { TASK_MOVE_LABEL } from '../service-state.ts'
 
 const LISTED_NAMES = 20
-/** A copy is usually one period and one transfer behind. */
+/** A smaller lag is not reported, because a replica is normally one period plus one transfer behind. */
 const NOTABLE_LAG_PERIODS = 3
 const MIN_NOTABLE_LAG_MS = 10_000
 
 const isDown = (view: ReadView, nodeId: string): boolean => view.get('node', nodeId)?.status?.state === NodeState.DOWN
 
-/** Returns '' if there is nothing to say. */
+/** Formats the volume's status for users. Returns '' if there is nothing to report. */
 export function formatStatus(view: ReadView, volume: Volume): string {
   if (volume.operation) return formatOperation(view, volume)
   if (view.get('node', volume.nodeId) === undefined) return 'its node was removed'
@@ -41,7 +41,11 @@ export function formatStatus(view: ReadView, volume: Volume): string {
   return 'its node is down'
 }
 
-/** Returns a text for each copy that is unusually far behind. @param lagsMs by node id */
+/**
+ * Returns a message for each replica that is unusually far behind.
+ *
+ * @param lagsMs the lag of each replica, by node id
+ */
 export function formatLags(
   view: ReadView,
   { replication }: Volume,
@@ -50,13 +54,13 @@ export function formatLags(
   const usualMs = Math.max(NOTABLE_LAG_PERIODS * (replication?.terms?.everyMs ?? 0), MIN_NOTABLE_LAG_MS)
   return Object.entries(lagsMs)
     .filter(([, lagMs]) => lagMs > usualMs)
-    .map(([nodeId, lagMs]) => `the copy on ${hostnameOf(view, nodeId)} is ${Math.round(lagMs / 1_000)} s behind`)
+    .map(([nodeId, lagMs]) => `the replica on ${hostnameOf(view, nodeId)} is ${Math.round(lagMs / 1_000)} s behind`)
 }
 
 function formatFailure(view: ReadView, { failures }: Volume): string {
   const last = failures.at(-1)
   if (last === undefined || last.cancelled) return ''
-  // The history keeps a failure whose cause is gone.
+  // Hide a failure that a lost node has caused once that node is no longer down. The history still shows it.
   const lost = last.lostHostname ?? translateVolumeFailure(last.reason)
   const isStillDown = ({ id }: Node): boolean => hostnameOf(view, id) === lost && isDown(view, id)
   if (lost !== undefined && ![...view.list('node')].some(isStillDown)) return ''
@@ -72,15 +76,15 @@ function formatOperation(view: ReadView, { operation, sizeBytes }: Volume): stri
   if (operation.phase === OperationPhase.STOPPING) return `${what}: stopping its tasks`
   if (operation.phase === OperationPhase.FINISHING) return `${what}: copying the last changes`
   if (operation.done) return `${what}: preparing its tasks`
-  // Nothing counts the bytes of a replicated volume, and the first report of a small one is its last.
+  // There may be no byte count: replicated volumes report none, and a small volume reports only when it is done.
   if (operation.copiedBytes === 0) return `${what}: copying`
   const total = sizeBytes >= operation.copiedBytes ? ` of ${formatSize(sizeBytes)}` : ''
   return `${what}: copied ${formatSize(operation.copiedBytes)}${total}`
 }
 
 /**
- * Returns the task with what its volumes are doing, as its error, because `docker service ps` shows no other text. This is
- * computed for each reader and not stored.
+ * Returns the task with the status of its volumes in its error field, which is the only text that `docker service ps`
+ * shows. The text is computed on each read and never stored.
  */
 export function withVolumeNotice(view: ReadView, task: Task): Task {
   const { status } = task
@@ -103,16 +107,19 @@ function noticeFor(view: ReadView, task: Task, volume: Volume): string {
     : ''
 }
 
-/** Returns why the node should not be removed: it has the only copy of volumes. Those of global services do not count. */
+/**
+ * Returns the error `node-has-volumes` if removing the node would lose the only copy of a volume. Volumes of global
+ * services are ignored.
+ */
 export function dataRefusal(view: ReadView, node: Node): Error | undefined {
   const isOfNode = ({ claims }: Volume): boolean =>
     claims.length > 0 && claims.every(({ slots }) => slots.every((slot) => slot === GLOBAL_SLOT))
-  // Older data may be the only data that is left.
+  // A disk that was rolled back still counts, because its older data may be the only data that is left.
   const hasData = ({ missing, setBack, removing }: Volume): boolean => (!missing || setBack) && !removing
   const names = view
     .byName('volume', volumeKeys.node(node.id))
     .filter((volume) => volume.nodeId === node.id && hasData(volume) && !isOfNode(volume))
-    .filter((volume) => traitsOf(volume.driver)?.hasCopy?.(volume) !== true)
+    .filter((volume) => traitsOf(volume.driver)?.hasReplica?.(volume) !== true)
     .map(({ name }) => name)
     .sort()
   if (names.length === 0) return undefined
@@ -132,7 +139,11 @@ const LABEL_VALUES = {
   [POINTS_LABEL]: ['off', 'required'],
 }
 
-/** @throws invalid-argument `bad-spec` */
+/**
+ * Validates the values of the service labels in `LABEL_VALUES`.
+ *
+ * @throws invalid-argument `bad-spec`
+ */
 export function checkLabelValues({ spec }: Service): void {
   for (const [label, allowed] of Object.entries(LABEL_VALUES)) {
     const value = spec?.annotations?.labels[label]

@@ -39,26 +39,38 @@ export function volumeWarnings(view: ReadView, service: Service): readonly strin
   ].map((text) => `${nameOf(service)}: ${text}`)
 }
 
-/** For clients that cannot ask, as a release does. Call this after the update. @param old the service before it */
+/**
+ * Returns warnings about data that an update has separated from the service. They are for direct service updates, which
+ * cannot ask for confirmation as a release does. Call this after the update.
+ *
+ * @param old the service before the update
+ */
 export function warnOfLostData(view: ReadView, old: Service): readonly string[] {
   const next = view.get('service', old.id)?.spec
   if (next === undefined) return []
   const name = nameOf(old)
-  const remedy = `the files stay there, and "essaim service rollback ${name}" goes back to them`
+  const remedy = `the files stay there, and "essaim service rollback ${name}" returns to them`
   const loss = describeLostDatabase(view, old, next)
   if (loss !== undefined) return [`${name}: the database ${loss}; ${remedy}`]
-  // A host directory may be a socket, and no node is asked here.
+  // Treat bind mounts as empty: the source may be a socket, and this function cannot query the nodes.
   const left = listLeftMounts(view, old, next, (_nodeId, source) => source.startsWith('/'))
   return left.map(({ source, target }) => `${name}: the volume ${source} is no longer at ${target}; ${remedy}`)
 }
 
-/** As `warnOfLostData`. */
+/**
+ * Returns a warning if an update stops the service because a volume cannot follow it. Call this after the update.
+ *
+ * @param old the service before the update
+ */
 export function warnOfStranding(view: ReadView, old: Service, nowMs: number): readonly string[] {
   const cause = describeStranding(view, old.spec, nowMs)
   return cause === undefined ? [] : [`${nameOf(old)}: the service stops for as long as ${cause}`]
 }
 
-/** Compose hands the image's anonymous volume on to the next container, so such a file seems to work. */
+/**
+ * Warns about a database without a named volume. The mistake is easy to miss, because Docker Compose reuses the image's
+ * anonymous volume for the next container.
+ */
 function warnOfNoVolume({ spec }: Service): readonly string[] {
   const { database, directories = [] } = findServiceDatabase(spec?.task) ?? {}
   const mayKeep = containerOf(spec)?.mounts.some(
@@ -72,7 +84,7 @@ function warnOfNoVolume({ spec }: Service): readonly string[] {
 
 function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Mount[]): readonly string[] {
   const isCommon = ({ source }: Mount): boolean => !/\.(Task|Node)\./.test(source)
-  // A mount need not name the driver of a volume that exists.
+  // Check the existing volumes too, because a mount may omit the driver of a volume that already exists.
   const isSingle = (mount: Mount): boolean =>
     [driverOfMount(mount), ...view.byName('volume', mount.source).map(({ driver }) => driver)].some(
       (driver) => traitsOf(driver)?.oneForCluster === true,
@@ -80,7 +92,7 @@ function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Moun
   const contested = guarded.filter((mount) => isCommon(mount) && (isSingle(mount) || isRemote(mount)))
   if (contested.length > 0)
     return [
-      `only one replica runs, because a second server would damage the database in volume ${listSources(contested)}; ` +
+      `only one replica runs, because a second server would corrupt the database in volume ${listSources(contested)}; ` +
         'the other replicas wait, so use one',
     ]
   const lone = service.spec?.mode?.mode?.$case === 'replicated' ? findLoneVolume(view, service) : undefined
@@ -96,8 +108,8 @@ function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Moun
   return [
     ...(single.length > 0 && !isLabelled
       ? [
-          `all replicas run on one node and share the files of volume ${listSources(single)}; its copies are for a ` +
-            `failover, not for the replicas; if the application allows this, set the label ${SHARED_LABEL}=true`,
+          `all replicas run on one node and share the files of volume ${listSources(single)}; the volume's replicas are for a ` +
+            `failover, not for the tasks; if the application allows this, set the label ${SHARED_LABEL}=true`,
         ]
       : []),
     ...(separate.length > 0 && service.spec?.mode?.mode?.$case === 'replicated'
@@ -106,19 +118,22 @@ function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Moun
   ]
 }
 
-/** Other files get no warning: both tasks run on the volume's node, where uploads and SQLite can be shared. */
+/**
+ * Warns that a database is updated stop-first although its spec says start-first. Other data needs no warning: both
+ * tasks run on the volume's node, where they can share uploads or SQLite files.
+ */
 function warnOfStartFirst(service: Service, guarded: readonly Mount[]): readonly string[] {
   const { update, rollback } = service.spec ?? {}
   if (![update, rollback].some((config) => config?.order === UpdateOrder.START_FIRST)) return []
   if (guarded.length === 0) return []
   return [
-    `the order stop-first is used instead of start-first, because two servers would damage the database in ${listSources(guarded)}`,
+    `the order stop-first is used instead of start-first, because two servers would corrupt the database in ${listSources(guarded)}`,
   ]
 }
 
 /**
- * Warns if another service keeps a database in the same volume, or the data that its image declares, at the same path. That
- * happens when the service of a database is renamed.
+ * Warns if another service keeps a database in the same volume, or mounts it at the same path and its image declares a
+ * volume there. This typically happens when a database service is renamed.
  */
 function warnOfSecondWriters(view: ReadView, service: Service, guarded: readonly Mount[]): readonly string[] {
   return listWritten(service).flatMap((mount) => {
@@ -139,7 +154,7 @@ function warnOfSecondWriters(view: ReadView, service: Service, guarded: readonly
     const twin = server ? undefined : others.find(isTwin)
     return twin === undefined
       ? []
-      : `service ${nameOf(twin)} also writes to volume ${source}; two servers on the same files damage a database, ` +
+      : `service ${nameOf(twin)} also writes to volume ${source}; two servers on the same files corrupt a database, ` +
           'so remove the old service first if you have renamed it'
   })
 }

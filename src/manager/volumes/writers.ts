@@ -1,4 +1,4 @@
-/** What the services that write to a volume need from a restore of it. Pure. */
+/** Inspects the services that write to a volume, to find out whether a restore gives them complete data. Pure. */
 import type { Service, Volume } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
 import { findServiceDatabase } from '../../shared/service-spec/databases.ts'
@@ -18,20 +18,26 @@ function listWritingSlots(service: Service, volume: Volume): readonly number[] {
 const listWriters = (view: ReadView, volume: Volume): readonly Service[] =>
   servicesUsing(view, volume).filter((service) => listWritingSlots(service, volume).length > 0)
 
-/** Returns the other volumes to which the volume's tasks write. Jobs do not count, because a restore does not restart them. */
+/**
+ * Returns the other volumes to which the volume's tasks write. Jobs do not count, because a restore does not restart
+ * them.
+ */
 export function listCompanions(view: ReadView, volume: Volume): readonly Volume[] {
   const services = listWriters(view, volume).filter(({ spec }) => !isJobMode(spec))
   const companions = services.flatMap((service) => {
     const slots = listWritingSlots(service, volume)
     return view
       .byName('volume', volumeKeys.service(nameOf(service)))
-      .filter(({ id, nodeId, secretHash }) => id !== volume.id && nodeId === volume.nodeId && secretHash !== '')
+      .filter(({ id, nodeId, dataId }) => id !== volume.id && nodeId === volume.nodeId && dataId !== '')
       .filter((other) => listWritingSlots(service, other).some((slot) => slots.includes(slot)))
   })
   return [...new Set(companions)]
 }
 
-/** Returns true if the files of a running task may lack its data. By default, Redis waits up to an hour before it saves. */
+/**
+ * Returns true if the volume's files may lack data that a running task holds in memory. This applies to Redis, which by
+ * default waits up to an hour before it saves.
+ */
 export function mayBeUnsaved(view: ReadView, volume: Volume): boolean {
   const writers = listWriters(view, volume)
   return writers.length > 0 && writers.every((service) => runsRedis(view, service) && !hasAppendOnlyFile(service))

@@ -13,7 +13,9 @@ const TIMEOUT_MS = 15_000
 /** OpenSSL's words. */
 const UNKNOWN_AUTHORITY = /self.signed certificate|unable to (get local issuer|verify the first) certificate/
 
-/** Returns why the target has not accepted the message, or ''. Never rejects, and never quotes the URL's secret parts. */
+/**
+ * Returns why the target has not accepted the message, or ''. Never rejects, and never quotes the URL's secret parts.
+ */
 export async function deliver(target: AlertTarget, message: AlertMessage, stopping: AbortSignal): Promise<string> {
   const limit = AbortSignal.timeout(TIMEOUT_MS)
   const signal = AbortSignal.any([stopping, limit])
@@ -25,9 +27,9 @@ export async function deliver(target: AlertTarget, message: AlertMessage, stoppi
     }
     const { format, caPem } = target
     const { status } = await webRequest(url, { ...toWebhookRequest(format, message), caPem, signal })
-    return status >= 200 && status < 300 ? '' : `${url.origin} answers with status ${status}`
+    return status >= 200 && status < 300 ? '' : `${url.origin} responds with status ${status}`
   } catch (error) {
-    if (limit.aborted) return `${url.host} does not answer in time`
+    if (limit.aborted) return `${url.host} does not respond in time`
     const reason = toSafeText(messageOf(error)).slice(0, 300) || `cannot reach ${url.host}`
     return UNKNOWN_AUTHORITY.test(reason) ? `${reason}; add the target again with "--ca-cert FILE"` : reason
   }
@@ -39,7 +41,8 @@ async function sendMail(url: URL, target: AlertTarget, message: AlertMessage, si
   const host = url.hostname.replace(/^\[(.*)\]$/, '$1')
   const isLocal = /^(localhost|127\.[\d.]+|::1)$/.test(host)
   const hasLogin = url.username !== ''
-  // With a socket of our own, we can end the call. A server that sends one byte at a time would outlast every idle limit.
+  // With a socket of our own, we can end the call. A server that sends one byte at a time would outlast every idle
+  // limit.
   const socket = new Socket().on('error', () => undefined)
   const transport = nodemailer.createTransport({
     host,

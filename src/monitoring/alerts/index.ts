@@ -1,5 +1,6 @@
 /**
- * Sends a message when problems begin, and when they end: one for each round. The daemon loads this code once the cluster has a target.
+ * Sends a message when problems begin, and when they end: one for each round. The daemon loads this code once the
+ * cluster has a target.
  *
  * The leader watches the problems and sends. A manager without a majority sends only the alert about that. Each alert
  * is written to the ledger before its first message, and each message is marked there after it has arrived. So a crash
@@ -13,7 +14,7 @@ import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { toApiProblem } from '../../shared/problems/index.ts'
 import { deliver } from './deliver.ts'
 import { LedgerCopies, type CopyComponents } from './ledger-copies.ts'
-import { listDueMessages, observe, selectRound, type Alert, type DueMessage, type Sightings } from './ledger.ts'
+import { listDueMessages, observe, selectRound, type Alert, type DueMessage, type ProblemDurations } from './ledger.ts'
 import { createTestMessage, toMessage } from './messages.ts'
 
 export interface AlertComponents extends CopyComponents {
@@ -24,7 +25,9 @@ export interface AlertComponents extends CopyComponents {
   readProblems(signal: AbortSignal): Promise<ProblemList | undefined>
 }
 
-/** For a target that refuses the combined message. The others wait, which keeps below the rate limits of chat services. */
+/**
+ * For a target that refuses the combined message. The others wait, which keeps below the rate limits of chat services.
+ */
 const MESSAGES_PER_ROUND = 10
 const HEARTBEAT_PERIOD_MS = 60_000
 
@@ -38,7 +41,7 @@ export class Alerts {
    * spam filter may refuse one text for ever.
    */
   readonly #failed = new Map<string, readonly string[]>()
-  #sightings: Sightings = new Map()
+  #durations: ProblemDurations = new Map()
   #observedMs = 0
 
   constructor(components: AlertComponents) {
@@ -61,7 +64,7 @@ export class Alerts {
   /** Call it several times within `delayMs`. Rounds must not overlap. */
   async round(targets: readonly AlertTarget[], signal: AbortSignal): Promise<void> {
     const list = await this.#components.readProblems(signal)
-    if (list === undefined) this.#sightings = new Map()
+    if (list === undefined) this.#durations = new Map()
     else this.#observe(list)
     await this.copies.spread(signal)
     if (list === undefined) return
@@ -73,7 +76,7 @@ export class Alerts {
     const { clock, delayMs } = this.#components
     const covered = new Set(problems.flatMap(({ covers }) => covers))
     const listed = new Set(problems.map(({ id }) => id))
-    const { alerts, sightings } = observe(this.copies.ledger.alerts, this.#sightings, {
+    const { alerts, durations } = observe(this.copies.ledger.alerts, this.#durations, {
       problems: problems.map(toApiProblem),
       isHidden: (id) => !listed.has(id) && (covered.has(id) || !hasMajority),
       // After a long pause, one observation must not decide alone.
@@ -83,7 +86,7 @@ export class Alerts {
       createId: newClusterObjectId,
     })
     this.#observedMs = clock.monotonicMs()
-    this.#sightings = sightings
+    this.#durations = durations
     this.copies.add({ alerts })
   }
 
@@ -128,7 +131,7 @@ export class Alerts {
     const error = await deliver(target, message, signal)
     if (signal.aborted || error === this.findError(target)) return error
     if (error !== '') logger.warn({ target: target.name, reason: error }, 'cannot send an alert')
-    // The newer attempt wins in a merge, also if a clock was set back.
+    // The newer attempt wins in a merge, even if a clock was set back.
     const atMs = Math.max(clock.wallMs(), (this.copies.ledger.attempts[target.id]?.atMs ?? 0) + 1)
     this.copies.add({ attempts: { [target.id]: { atMs, error } } })
     return error

@@ -40,7 +40,7 @@ export class LedgerCopies {
     return this.#ledger
   }
 
-  /** A damaged file is ignored: the other managers have its content. */
+  /** A corrupt file is ignored: the other managers have its content. */
   async load(): Promise<void> {
     const { file, logger } = this.#components
     try {

@@ -24,7 +24,7 @@ export interface Ledger {
 }
 
 /** For how long each problem was seen, and for how long it has been gone since. Each manager has its own. */
-export type Sightings = ReadonlyMap<string, { readonly presentMs: number; readonly absentMs: number }>
+export type ProblemDurations = ReadonlyMap<string, { readonly presentMs: number; readonly absentMs: number }>
 
 export interface ProblemObservation {
   readonly problems: readonly Problem[]
@@ -53,12 +53,12 @@ const MAX_ALERTS = 700
 const FLAP_WINDOW_MS = 6 * 3_600_000
 const MAX_FLAP_FACTOR = 60
 
-export function observe(before: readonly Alert[], seen: Sightings, observation: ProblemObservation) {
+export function observe(before: readonly Alert[], seen: ProblemDurations, observation: ProblemObservation) {
   const { problems, nowMs, delayMs } = observation
-  const sightings = updateSightings(before, seen, observation)
+  const durations = updateProblemDurations(before, seen, observation)
   const current = new Map(problems.map((problem) => [problem.ID, problem]))
   const updated = before.map((alert): Alert => {
-    const { absentMs = 0 } = sightings.get(alert.problem.ID) ?? {}
+    const { absentMs = 0 } = durations.get(alert.problem.ID) ?? {}
     const problem = current.get(alert.problem.ID)
     if (alert.endedMs !== 0) return alert
     if (problem?.Severity === 'critical' && !isCritical(alert)) return { ...alert, problem }
@@ -66,7 +66,7 @@ export function observe(before: readonly Alert[], seen: Sightings, observation: 
     return isOver ? { ...alert, endedMs: Math.max(alert.startedMs, nowMs - absentMs) } : alert
   })
   const open = listOpenProblems(updated)
-  const lastedMs = ({ ID }: Problem): number => (open.has(ID) ? -1 : (sightings.get(ID)?.presentMs ?? 0))
+  const lastedMs = ({ ID }: Problem): number => (open.has(ID) ? -1 : (durations.get(ID)?.presentMs ?? 0))
   // Services that fail for one cause do so some seconds apart, so the first takes the others along.
   const isDue =
     withinQuotas(
@@ -81,8 +81,8 @@ export function observe(before: readonly Alert[], seen: Sightings, observation: 
     endedMs: 0,
     sent: [],
   }))
-  const remembered = [...sightings].filter(([id, { absentMs }]) => open.has(id) || absentMs < delayMs)
-  return { alerts: [...updated, ...begun], sightings: new Map(remembered) as Sightings }
+  const remembered = [...durations].filter(([id, { absentMs }]) => open.has(id) || absentMs < delayMs)
+  return { alerts: [...updated, ...begun], durations: new Map(remembered) as ProblemDurations }
 }
 
 /** Returns the groups to which a problem belongs, each with the number of alerts that may be open in it. */
@@ -95,7 +95,9 @@ function listQuotas({ Stack, Severity, Subject, Kind }: Problem): readonly (read
   ]
 }
 
-/** Further problems wait for the end of an alert in their group. So no stack floods a target, or silences the others. */
+/**
+ * Further problems wait for the end of an alert in their group. So no stack floods a target, or silences the others.
+ */
 function withinQuotas(problems: readonly Problem[], alerts: readonly Alert[]): readonly Problem[] {
   const counts = new Map<string, number>()
   const add = (problem: Problem): void => {
@@ -115,7 +117,11 @@ const listOpenProblems = (alerts: readonly Alert[]): ReadonlySet<string> =>
   new Set(alerts.filter(({ endedMs }) => endedMs === 0).map(({ problem }) => problem.ID))
 
 /** Short gaps do not reset `presentMs`, so a problem that flickers is reported too. */
-function updateSightings(alerts: readonly Alert[], seen: Sightings, observation: ProblemObservation): Sightings {
+function updateProblemDurations(
+  alerts: readonly Alert[],
+  seen: ProblemDurations,
+  observation: ProblemObservation,
+): ProblemDurations {
   const { problems, elapsedMs } = observation
   const present = new Set(problems.map(({ ID }) => ID))
   const ids = new Set([...seen.keys(), ...present, ...listOpenProblems(alerts)])

@@ -13,7 +13,11 @@ const isOfMachine = ({ Subject, Kind }: Problem): boolean =>
 const rank = ({ alert: { problem } }: DueMessage): number =>
   (problem.Severity === 'critical' ? 0 : 2) + (isOfMachine(problem) || problem.Subject.Type === 'cluster' ? 0 : 1)
 
-/** Returns one message about problems that have all begun, or all ended. */
+/**
+ * Returns one message about problems that have all begun, or all ended.
+ *
+ * @throws Error if there are no alerts
+ */
 export function toMessage(round: readonly DueMessage[], clusterId: string): AlertMessage {
   const sorted = round.toSorted((a, b) => rank(a) - rank(b))
   const Alerts = sorted.map((due) => toNotice(due, clusterId))
@@ -108,7 +112,7 @@ export function toWebhookRequest(format: string, message: AlertMessage): Webhook
   }
 }
 
-/** A recovery answers its alert, so mail programs show both in one thread. */
+/** A recovery is a reply to its alert, so mail programs show both in one thread. */
 export function toMail({ ID, State, Text, Cluster, Problem }: AlertMessage) {
   const formatId = (state: string): string => `<${ID}.${state}.${Problem?.Severity ?? 'none'}@${Cluster}.essaim>`
   return {

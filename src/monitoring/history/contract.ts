@@ -39,7 +39,7 @@ export interface RecordQuery {
   readonly limit: number
 }
 
-export interface RecordAnswer {
+export interface RecordResponse {
   /** Oldest first. */
   readonly records: readonly HistoryRecord[]
   /** Whether a limit has left out older records. */
@@ -58,13 +58,13 @@ export interface HistoryStore {
    *
    * @throws unavailable `not-a-manager`, `timeline-failed`
    */
-  query(query: RecordQuery): Promise<RecordAnswer>
+  query(query: RecordQuery): Promise<RecordResponse>
 }
 
 /** Half of what fits into one call between nodes. */
 export const MAX_RECORD_BYTES = 30_000
 export { MAX_QUERY_RECORDS } from '../../shared/api-types/history.ts'
-/** An answer is copied into the event loop. 10,000 usual records fit, but only some 200 of the largest. */
+/** A response is copied into the event loop. 10,000 usual records fit, but only some 200 of the largest. */
 export const MAX_QUERY_BYTES = 6_000_000
 
 /** What a file has received: the highest sequence number of each origin. Deleting a record does not lower it. */

@@ -12,7 +12,7 @@ import {
   MAX_RECORD_BYTES,
   type NewRecord,
   type CopyProgress,
-  type RecordAnswer,
+  type RecordResponse,
   type RecordQuery,
   type HistoryRecord,
 } from './contract.ts'
@@ -83,7 +83,9 @@ export class HistoryDatabase {
     this.#insert(records.map((record) => ({ ...record, origin: this.#origin, sequence: next(record.atMs) })))
   }
 
-  /** Stores what `missing` has returned on another node. Records that were chosen for an earlier file would leave a gap. */
+  /**
+   * Stores what `missing` has returned on another node. Records that were chosen for an earlier file would leave a gap.
+   */
   receive(forOrigin: string, records: readonly HistoryRecord[]): CopyProgress {
     if (forOrigin === this.#origin) this.#insert(records)
     return this.progress()
@@ -108,7 +110,7 @@ export class HistoryDatabase {
     return records
   }
 
-  query(query: RecordQuery): RecordAnswer {
+  query(query: RecordQuery): RecordResponse {
     const { kinds, subjects, stacks, users, nodes, visibleStacks, sinceMs, untilMs, limit } = query
     const isListed = 'IN (SELECT value FROM json_each(?))'
     const lists = Object.entries({
@@ -214,7 +216,7 @@ interface Share {
 
 const sumBytes = (items: readonly Pick<Share, 'bytes'>[]): number => items.reduce((sum, { bytes }) => sum + bytes, 0)
 
-/** Makes room for a new file, which the other managers fill. The last damaged file is kept for repairs by hand. */
+/** Makes room for a new file, which the other managers fill. The last corrupt file is kept for repairs by hand. */
 export function setAside(path: string): void {
   for (const suffix of ['-wal', '-shm']) rmSync(path + suffix, { force: true })
   renameSync(path, `${path}.damaged`)

@@ -1,7 +1,7 @@
 /**
  * Keeps a node's events for `docker events --since`, as lines of JSON in a few files.
  *
- * Nothing is synced, and a damaged line costs only itself. On a full disk, the newest events stay in memory.
+ * Nothing is synced, and a corrupt line costs only itself. On a full disk, the newest events stay in memory.
  */
 import { createReadStream } from 'node:fs'
 import { appendFile, mkdir, readdir, rm, stat } from 'node:fs/promises'
@@ -148,7 +148,7 @@ function shorten(event: EngineEvent): EngineEvent {
   return { ...event, Actor: { ...event.Actor, Attributes: Object.fromEntries(main) } }
 }
 
-/** Returns no event for a damaged line. */
+/** Returns no event for a corrupt line. */
 function parseEvent(line: string): readonly EngineEvent[] {
   if (line === '') return []
   return (

@@ -9,7 +9,13 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { Peers, RequestOf } from '../../shared/peer/index.ts'
-import { MAX_RECORD_BYTES, type NewRecord, type HistoryStore, type RecordAnswer, type RecordQuery } from './contract.ts'
+import {
+  MAX_RECORD_BYTES,
+  type NewRecord,
+  type HistoryStore,
+  type RecordResponse,
+  type RecordQuery,
+} from './contract.ts'
 import { DatabaseThread } from './database-thread.ts'
 import type { HistoryDatabase, HistorySettings } from './database.ts'
 
@@ -37,7 +43,10 @@ const IDLE_CHECK_MS = 8_000
 const WAIT_MS = 50_000
 const MAX_REMEMBERED = 20
 const EXPIRY_PERIOD_MS = 3_600_000
-/** For each kind, so that a flood of refusals cannot push out a change. Further records are lost until these are written. */
+/**
+ * For each kind, so that a flood of refusals cannot push out a change. Further records are lost until these are
+ * written.
+ */
 const MAX_UNSAVED_RECORDS = 2_000
 /** A warning that never ended would keep the node's alert open, and so hide its later faults. */
 const LOSS_WARNING_MS = 3_600_000
@@ -49,7 +58,9 @@ export class ManagerHistoryStore implements HistoryStore {
   /** One loop for each other manager, so that a silent one does not delay the rest. */
   readonly #copying = new Map<string, ReconcileLoop>()
   readonly #unsaved: Required<NewRecord>[] = []
-  /** Results since the file last changed. The managers compare their files all the time, which must not need the thread. */
+  /**
+   * Results since the file last changed. The managers compare their files all the time, which must not need the thread.
+   */
   readonly #remembered = new Map<string, unknown>()
   readonly #saves = new SerialQueue()
   #database: DatabaseThread<HistoryDatabase, HistorySettings> | undefined
@@ -115,13 +126,14 @@ export class ManagerHistoryStore implements HistoryStore {
     if (!waits) this.#saving.kick()
   }
 
-  async query(query: RecordQuery): Promise<RecordAnswer> {
+  /** @throws unavailable `not-a-manager` on a worker */
+  async query(query: RecordQuery): Promise<RecordResponse> {
     // On a full disk, the older records can still be read.
     await bestEffort('save the history', () => this.#save())
     try {
       return await this.#open().call('query', query)
     } catch (error) {
-      // A damaged file has been replaced.
+      // A corrupt file has been replaced.
       this.#remembered.clear()
       throw error
     }

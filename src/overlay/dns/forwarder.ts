@@ -5,17 +5,17 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { RateLimit } from '../../shared/base/rate-limit.ts'
 import { SilentServers } from './silent-servers.ts'
 
-/** Time limit for one server. Three servers fit into a client's usual time-out of 5 s. */
+/** Timeout for one server. Three servers fit into a client's usual timeout of 5 s. */
 const SERVER_TIMEOUT_MS = 1_500
 /** Maximum number of servers that are asked for one query, as in resolv.conf(5). */
 const SERVER_LIMIT = 3
 /**
  * Maximum number of concurrent queries on this node. Beyond it, the container with the most queries loses its oldest
- * one, which is answered with SERVFAIL.
+ * one, which gets SERVFAIL.
  */
 const CONCURRENCY_LIMIT = 1_024
 /**
- * Rate limit for one container. Further queries are answered with SERVFAIL. Each query uses an entry of the host's
+ * Rate limit for one container. Further queries get SERVFAIL. Each query uses an entry of the host's
  * connection table for 30 s. It comes from the host's address, so the connection limits for containers do not apply.
  */
 const RATE = { perSecond: 1_000, burst: 3_000, maxKeys: 4_096 }
@@ -47,8 +47,8 @@ export class Forwarder {
   }
 
   /**
-   * Asks the servers in order, and returns the first answer that is no failure, or else the last failure.
-   * Returns undefined when none has answered,
+   * Asks the servers in order, and returns the first response that is no failure, or else the last failure.
+   * Returns undefined when none has responded,
    * when the client asks too often, or when the query was ended in favour of another client.
    *
    * @param servers addresses, each optionally with a port (`address:port`)
@@ -69,13 +69,13 @@ export class Forwarder {
       let failure: Buffer | undefined
       for (const server of this.#silent.sort(client, servers.slice(0, SERVER_LIMIT))) {
         const upstream = { ...parseServer(server), source: sourceFor?.(server) }
-        const answer = await this.#ask(query, upstream, transport, controller.signal)
+        const response = await this.#ask(query, upstream, transport, controller.signal)
         if (controller.signal.aborted) return undefined
-        if (!isAnswerTo(query, answer)) silent.push(server)
-        else if (isFailure(answer)) failure = answer
+        if (!isResponseTo(query, response)) silent.push(server)
+        else if (isFailure(response)) failure = response
         else {
           this.#silent.record(client, server, silent)
-          return answer
+          return response
         }
       }
       return failure
@@ -117,24 +117,24 @@ export class Forwarder {
     return transport === 'udp' ? this.#askUdp(query, upstream, signal) : this.#askTcp(query, upstream, signal)
   }
 
-  /** Uses a new socket for each query: its random port makes forged answers harder. */
+  /** Uses a new socket for each query: its random port makes forged responses harder. */
   #askUdp(query: Buffer, { address, port, source }: Upstream, signal: AbortSignal): Promise<Buffer | undefined> {
     return new Promise((resolve) => {
       const socket = createSocket(address.includes(':') ? 'udp6' : 'udp4')
       let settled = false
-      const settle = (answer: Buffer | undefined): void => {
+      const settle = (response: Buffer | undefined): void => {
         if (settled) return
         settled = true
         timer.clear()
         socket.close()
-        resolve(answer)
+        resolve(response)
       }
       const timer = this.#clock.after(SERVER_TIMEOUT_MS, () => settle(undefined))
       signal.addEventListener('abort', () => settle(undefined), { once: true })
       socket.on('error', () => settle(undefined))
-      socket.on('message', (answer) => settle(answer))
+      socket.on('message', (response) => settle(response))
       if (source !== undefined) socket.bind(0, source)
-      // On a connected socket, the kernel drops packets from other addresses and reports a refusal at once.
+      // On a connected socket, the kernel drops packets from other addresses and reports a refusal immediately.
       socket.connect(port, address, (unreachable?: Error) => {
         if (unreachable) settle(undefined)
         else if (!settled) socket.send(query, (failure) => failure && settle(undefined))
@@ -146,10 +146,10 @@ export class Forwarder {
     return new Promise((resolve) => {
       const socket = connect({ host: address, port, localAddress: source })
       const parts = new DnsFrameReader()
-      const settle = (answer: Buffer | undefined): void => {
+      const settle = (response: Buffer | undefined): void => {
         timer.clear()
         socket.destroy()
-        resolve(answer)
+        resolve(response)
       }
       const timer = this.#clock.after(SERVER_TIMEOUT_MS, () => settle(undefined))
       signal.addEventListener('abort', () => settle(undefined), { once: true })
@@ -164,10 +164,10 @@ export class Forwarder {
   }
 }
 
-const isAnswerTo = (query: Buffer, answer: Buffer | undefined): answer is Buffer =>
-  answer !== undefined && answer.length >= HEADER_BYTES && answer.readUInt16BE(0) === query.readUInt16BE(0)
+const isResponseTo = (query: Buffer, response: Buffer | undefined): response is Buffer =>
+  response !== undefined && response.length >= HEADER_BYTES && response.readUInt16BE(0) === query.readUInt16BE(0)
 
-const isFailure = (answer: Buffer): boolean => FAILURE_CODES.includes(answer.readUInt8(3) & 0x0f)
+const isFailure = (response: Buffer): boolean => FAILURE_CODES.includes(response.readUInt8(3) & 0x0f)
 
 function parseServer(server: string): { address: string; port: number } {
   const match = /^(\d+\.\d+\.\d+\.\d+):(\d+)$/.exec(server)

@@ -86,7 +86,7 @@ export class SocketHolder {
         { do: 'holder.put', name, fds: [udp, tcp] },
       ])) as [readonly number[]]
       this.#names.add(name)
-      // Another program has ended the holder. This process still has the queues, so it starts a new holder.
+      // Another program has killed the holder. This process still has the queues, so it starts a new holder.
       if (this.#holder === undefined || !isAlive(this.#holder)) this.#start(queues)
     } catch (error) {
       this.#o.logger.warn({ error, container: name }, 'DNS sockets of a container will not survive a daemon restart')

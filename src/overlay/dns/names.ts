@@ -4,8 +4,9 @@
  * Several services and containers can claim one name. A client then gets, in this order: the claims of its own stack,
  * the claims with the best `Rank`, and those on its first network. The addresses of equal claims are joined.
  *
- * A deployer may choose any alias on a network of its own, and an admin may add other stacks to that network later. So for
- * those stacks, its aliases and hostnames come last, and cannot stand for a domain or for the full name of a service.
+ * A deployer may choose any alias on a network of its own, and an admin may add other stacks to that network later. So
+ * for those stacks, its aliases and hostnames come last, and cannot stand for a domain or for the full name of a
+ * service.
  */
 import { isPublicAlias } from '../../shared/base/stack-labels.ts'
 import { isIpv6Text } from '../../shared/ipam/ipv6.ts'

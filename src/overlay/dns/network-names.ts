@@ -45,7 +45,7 @@ export class NetworkNames {
   readonly sources: NameSources
   readonly name: string
   readonly claims = new Map<string, NameClaim[]>()
-  /** Names for PTR answers, by address. */
+  /** Names for PTR responses, by address. */
   readonly pointers = new Map<string, string>()
   readonly #pair: SubnetPair | undefined
 

@@ -13,7 +13,7 @@ import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { drained } from '../../shared/base/streams.ts'
 import type { SandboxRecord } from '../plan/model.ts'
-import { answerLocally, encodeAnswer, fitAnswer, parseQuery, serverFailure } from './answer.ts'
+import { resolveLocally, encodeResponse, fitResponse, parseQuery, serverFailure } from './response.ts'
 import { Forwarder, toFrame, DnsFrameReader, type DnsTransport } from './forwarder.ts'
 import type { NameTable } from './names.ts'
 
@@ -60,11 +60,11 @@ export class DnsServer {
     const tcp = createServer((socket) => this.#accept(containerId, socket, connections))
     tcp.maxConnections = TCP_CONNECTION_LIMIT
     udp.on('message', (message, peer) => {
-      // Port 0 cannot receive an answer (RFC 768), but a container can send from it.
+      // Port 0 cannot receive a response (RFC 768), but a container can send from it.
       if (peer.port === 0) return
-      void this.#answer(containerId, message, 'udp', (answer) => {
+      void this.#respond(containerId, message, 'udp', (response) => {
         // The sockets may have been closed while the query was running.
-        if (this.#sockets.get(containerId)?.udp === udp) udp.send(answer, peer.port, peer.address, () => undefined)
+        if (this.#sockets.get(containerId)?.udp === udp) udp.send(response, peer.port, peer.address, () => undefined)
       })
     })
     udp.on('error', (error) => this.#logger.warn({ error, container: containerId }, 'error on a DNS socket'))
@@ -107,42 +107,42 @@ export class DnsServer {
     socket.setTimeout(TCP_IDLE_MS, () => socket.destroy())
     socket.on('data', (chunk: Buffer) => {
       socket.pause()
-      void this.#answerEach(containerId, socket, frames.push(chunk)).then(() => socket.resume())
+      void this.#respondToEach(containerId, socket, frames.push(chunk)).then(() => socket.resume())
     })
   }
 
   /**
-   * Answers several messages concurrently. Stops while the client does not read the answers, and lets other work run
+   * Responds several messages concurrently. Stops while the client does not read the responses, and lets other work run
    * after each message.
    */
-  async #answerEach(containerId: string, socket: TcpSocket, messages: readonly Buffer[]): Promise<void> {
+  async #respondToEach(containerId: string, socket: TcpSocket, messages: readonly Buffer[]): Promise<void> {
     for (const message of messages) {
       if (socket.destroyed) return
-      void this.#answer(containerId, message, 'tcp', (answer) => {
-        if (!socket.destroyed) socket.write(toFrame(answer))
+      void this.#respond(containerId, message, 'tcp', (response) => {
+        if (!socket.destroyed) socket.write(toFrame(response))
       })
       await nextTurn()
       if (socket.writableNeedDrain) await drained(socket)
     }
   }
 
-  /** Passes the answer to `send`, if there is one. Never rejects, also when `send` throws. */
-  async #answer(
+  /** Passes the response to `send`, if there is one. Never rejects, also when `send` throws. */
+  async #respond(
     containerId: string,
     message: Buffer,
     transport: DnsTransport,
-    send: (answer: Buffer) => void,
+    send: (response: Buffer) => void,
   ): Promise<void> {
     try {
       const sandbox = this.#source.sandbox(containerId)
       const query = parseQuery(message)
       if (sandbox === undefined || query === undefined) return
-      const answer = answerLocally(query, this.#source.names(), sandbox, {
+      const response = resolveLocally(query, this.#source.names(), sandbox, {
         next: () => (this.#turn = (this.#turn + 1) % 65_536),
       })
-      if (answer !== 'forward') {
-        send(encodeAnswer(answer, query, transport))
-        const [first] = answer.answers ?? []
+      if (response !== 'forward') {
+        send(encodeResponse(response, query, transport))
+        const [first] = response.answers ?? []
         if (first?.type === 'A') this.#source.resolved?.(sandbox.taskId, first.data)
         return
       }
@@ -150,7 +150,9 @@ export class DnsServer {
       const forwarded = await this.#forwarder.forward(containerId, message, servers, transport, (server) =>
         this.#source.sourceFor?.(sandbox, server),
       )
-      send(forwarded ? fitAnswer(forwarded, query, transport) : encodeAnswer(serverFailure(query), query, transport))
+      send(
+        forwarded ? fitResponse(forwarded, query, transport) : encodeResponse(serverFailure(query), query, transport),
+      )
     } catch (thrown) {
       this.#logger.debug({ container: containerId, reason: messageOf(thrown) }, 'DNS query failed')
     }

@@ -1,8 +1,8 @@
 /**
- * Remembers which name servers do not answer, so that not every look-up waits for them.
+ * Remembers which name servers do not respond, so that not every lookup waits for them.
  *
- * Each container has its own record. Otherwise one could send the others to the second server by asking for slow names, and
- * that server may not know their private names.
+ * Each container has its own record. Otherwise one could send the others to the second server by asking for slow names,
+ * and that server may not know their private names.
  */
 import type { Clock } from '../../shared/base/clock.ts'
 
@@ -31,9 +31,9 @@ export class SilentServers {
     return servers.toSorted((a, b) => Number(isSilent(a)) - Number(isSilent(b)))
   }
 
-  /** Records that one server has answered a query to which others were silent. */
-  record(client: string, answering: string, silent: readonly string[]): void {
-    this.#entries.delete(toKey(client, answering))
+  /** Records that one server has responded to a query to which others were silent. */
+  record(client: string, responding: string, silent: readonly string[]): void {
+    this.#entries.delete(toKey(client, responding))
     for (const server of silent) {
       const key = toKey(client, server)
       const misses = (this.#entries.get(key)?.misses ?? 0) + 1

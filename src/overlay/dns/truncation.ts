@@ -11,7 +11,8 @@ const POINTER = 0xc0
 
 /**
  * Returns a response with the complete records that fit into `maxBytes`. If any is missing, the response is marked as
- * truncated, so that the client can retry over TCP. Clients such as busybox do not retry, and cannot parse half a record.
+ * truncated, so that the client can retry over TCP. Clients such as busybox do not retry, and cannot parse half a
+ * record.
  *
  * @param response has at least a header
  */

@@ -1,9 +1,10 @@
 /**
- * Makes the client of a forwarded connection send a packet. The rule for dead addresses then answers it with a reset.
+ * Makes the client of a forwarded connection send a packet. The rule for dead addresses then responds to it with a
+ * reset.
  *
- * A reset needs the connection's sequence numbers, which only the two ends know. But a client answers a segment outside
- * its window with an acknowledgement (RFC 9293, 3.10.7.4). This acknowledgement passes through this host on its way to
- * the dead address.
+ * A reset needs the connection's sequence numbers, which only the two ends know. But a client responds to a segment
+ * outside its window with an acknowledgement (RFC 9293, 3.10.7.4). This acknowledgement passes through this host on its
+ * way to the dead address.
  */
 import { libc } from '../../shared/base/libc.ts'
 import { addressBytes } from './addresses.ts'

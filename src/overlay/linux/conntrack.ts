@@ -55,7 +55,7 @@ export interface Flow {
   readonly original: Tuple
   readonly reply: Tuple
   /** Whether the destination has sent a packet back. */
-  readonly answered: boolean
+  readonly hasReply: boolean
   /** Time until the kernel deletes the flow, if no further packet comes. */
   readonly expiresInS: number
   /** See `CONNECTION`. */
@@ -120,7 +120,7 @@ export function visitFlows(
     visit({
       original: parseTuple(original),
       reply,
-      answered: ((attributes.get(CTA_STATUS)?.readUInt32BE(0) ?? 0) & IPS_SEEN_REPLY) !== 0,
+      hasReply: ((attributes.get(CTA_STATUS)?.readUInt32BE(0) ?? 0) & IPS_SEEN_REPLY) !== 0,
       expiresInS: attributes.get(CTA_TIMEOUT)?.readUInt32BE(0) ?? 0,
       mark: attributes.get(CTA_MARK)?.readUInt32BE(0) ?? 0,
       id: attributes.get(CTA_ID)?.readUInt32BE(0) ?? 0,
@@ -148,8 +148,8 @@ const socketAddress = (address: string): Buffer =>
   Buffer.concat([addressBytes(address), Buffer.alloc(12)]).subarray(0, 16)
 
 /**
- * Closes the local TCP socket of a flow, so that a client that waits for an answer fails at once. Returns false when
- * the socket is not in this namespace.
+ * Closes the local TCP socket of a flow, so that a client that waits for a response fails immediately. Returns false
+ * when the socket is not in this namespace.
  */
 export function destroyTcpSocket(socket: NetlinkSocket, original: Tuple): boolean {
   const message = new MessageWriter(SOCK_DESTROY, NLM_F_ACK)

@@ -2,7 +2,12 @@
  * Stores open files in the queue of a socket pair, as messages with descriptors (unix(7), SCM_RIGHTS) that are never
  * received. A process that keeps both ends of the pair open also keeps these files open, without running any code.
  */
-import { HEADER_BYTES, SocketMessage, MSG_CMSG_CLOEXEC, rightsMessage } from '../../shared/base/descriptor-messages.ts'
+import {
+  HEADER_BYTES,
+  SocketMessage,
+  MSG_CMSG_CLOEXEC,
+  encodeScmRights,
+} from '../../shared/base/descriptor-messages.ts'
 import { libc } from '../../shared/base/libc.ts'
 import {
   AF_UNIX,
@@ -79,7 +84,7 @@ export class DescriptorQueue {
    * @throws `kernel-refused` with errno EAGAIN when the queue is full
    */
   put(parked: Parked): void {
-    const message = new SocketMessage(Buffer.from(parked.name), rightsMessage(parked.fds))
+    const message = new SocketMessage(Buffer.from(parked.name), encodeScmRights(parked.fds))
     check(libc.sendmsg(this.#in, message.header, MSG_DONTWAIT), `queue the descriptors of ${parked.name}`)
   }
 

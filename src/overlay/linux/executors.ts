@@ -15,7 +15,7 @@ import { forwardRules, openForward } from './host-firewall.ts'
 import { HOST_NAMESPACE, type Namespaces } from './namespaces.ts'
 import { enlargeNeighbourTables, trimConnectionTable } from './shared-tables.ts'
 import { createTcpSocket, openBoundSocket } from './sockets.ts'
-import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, KernelResult } from '../model/steps.ts'
+import type { Batch, BatchResponse, FailureRecord, Observation, KernelStep, KernelResult } from '../model/steps.ts'
 import { redirectFlows } from './udp-flows.ts'
 import { FAMILY_NUMBERS, listSenders } from './nftables/index.ts'
 
@@ -189,7 +189,7 @@ function resetFlows(spaces: Namespaces, step: StepOf<'flows.reset'>): void {
     // The host may also be connected to a machine that has the same address.
     if (step.ns === HOST_NAMESPACE && (flow.mark & CONNECTION.toOverlay) === 0) continue
     const target = flow.reply.source
-    if (flow.original.protocol === IPPROTO_UDP || (!flow.answered && silent.has(target))) deleteFlow(netfilter, flow)
+    if (flow.original.protocol === IPPROTO_UDP || (!flow.hasReply && silent.has(target))) deleteFlow(netfilter, flow)
     if (flow.original.protocol !== IPPROTO_TCP || !dead.has(target)) continue
     // Clients on other hosts come through the mesh, which only supports IPv4.
     if (!destroyTcpSocket(spaces.diagnostics(step.ns), flow.original) && familyOf(flow.original.source) === AF_INET)
@@ -247,7 +247,7 @@ function toFailure(thrown: unknown, group: number, index: number): FailureRecord
 }
 
 /** Runs each group of a batch until its end or its first failure. */
-export function runBatch(namespaces: Namespaces, batch: Batch): BatchAnswer {
+export function runBatch(namespaces: Namespaces, batch: Batch): BatchResponse {
   const results: KernelResult[] = []
   const failures: FailureRecord[] = []
   namespaces.startBatch()

@@ -3,7 +3,8 @@
  * rule accepts them. An `accept` in the plane's own table does not change that.
  *
  * The chain is called at the end of FORWARD, right before the policy. Forwarded packets that an administrator,
- * DOCKER-USER or ufw refuses are therefore still refused. Packets that the chain accepts are also checked by the plane's own table.
+ * DOCKER-USER or ufw refuses are therefore still refused. Packets that the chain accepts are also checked by the
+ * plane's own table.
  */
 import { hasCode, unlessErrno } from '../../shared/base/errors.ts'
 import { runProgramSync } from '../../shared/base/program.ts'

@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { libc } from '../../shared/base/libc.ts'
-import { OVERLAY_SOURCE } from '../../shared/base/overlay-source.ts'
+import { OVERLAY_SOURCE } from '../../shared/networks/overlay-source.ts'
 import { addressBytes } from './addresses.ts'
 import { AF_INET, check, SOCK_CLOEXEC, SOCK_NONBLOCK, SOCK_RAW } from './libc.ts'
 import { socketAddress } from './sockets.ts'
@@ -23,8 +23,8 @@ const FRAGMENTATION_NEEDED = 4
 const PAUSES_MS = [5, 45, 200, 250, 500]
 
 /**
- * Sends an echo request of each size (of the IP packet) to an address in an overlay. Returns the largest that is answered;
- * 0 for none.
+ * Sends an echo request of each size (of the IP packet) to an address in an overlay. Returns the largest that gets a
+ * response; 0 for none.
  */
 export async function largestEcho(clock: Clock, address: string, sizes: readonly number[]): Promise<number> {
   using socket = openIcmp(address, OVERLAY_SOURCE)

@@ -4,7 +4,7 @@ import { bestEffort } from '../../shared/base/best-effort.ts'
 import { EssaimError, unavailable, type ErrorClass } from '../../shared/base/errors.ts'
 import type {
   Batch,
-  BatchAnswer,
+  BatchResponse,
   FailureRecord,
   Observation,
   ObservationDepth,
@@ -20,7 +20,7 @@ export interface KernelBatchOptions {
 }
 
 interface Waiting {
-  readonly resolve: (answer: BatchAnswer) => void
+  readonly resolve: (response: BatchResponse) => void
   readonly reject: (error: Error) => void
 }
 
@@ -36,21 +36,25 @@ export class Kernel {
       stdin: false,
       resourceLimits: { maxOldGenerationSizeMb: 256, maxYoungGenerationSizeMb: 3 },
     })
-    this.#worker.on('message', (answer: BatchAnswer) => this.#settle(answer))
+    this.#worker.on('message', (response: BatchResponse) => this.#settle(response))
     this.#worker.on('error', (error: Error) => this.#fail(error))
     this.#worker.on('exit', () => this.#fail(unavailable('kernel-thread-ended', 'the kernel thread has ended')))
   }
 
-  /** Runs the steps in order. After a failure, it runs the undo steps and rejects with the failure. */
+  /**
+   * Runs the steps in order. After a failure, it runs the undo steps and rejects with the failure.
+   *
+   * @throws the error of the failed step
+   */
   async run(steps: readonly KernelStep[], options: KernelBatchOptions = {}): Promise<readonly KernelResult[]> {
     if (steps.length === 0) return []
-    const answer = await this.#send(
+    const response = await this.#send(
       options.continueAfterFailure === true ? steps.map((step) => [step]) : [steps],
       options.undo ?? [],
     )
-    const [failure] = answer.failures
+    const [failure] = response.failures
     if (failure !== undefined) throw revive(failure)
-    return answer.results
+    return response.results
   }
 
   /**
@@ -65,7 +69,7 @@ export class Kernel {
     return groups.map((_, index) => byGroup.get(index))
   }
 
-  #send(groups: Batch['groups'], undo: readonly KernelStep[]): Promise<BatchAnswer> {
+  #send(groups: Batch['groups'], undo: readonly KernelStep[]): Promise<BatchResponse> {
     if (this.#ended) return Promise.reject(unavailable('kernel-thread-ended', 'the kernel thread has ended'))
     const batch: Batch = { id: this.#next, groups, undo }
     this.#next += 1
@@ -75,7 +79,11 @@ export class Kernel {
     })
   }
 
-  /** Returns the network objects of a namespace; '' is the host's. */
+  /**
+   * Returns the network objects of a namespace; '' is the host's.
+   *
+   * @throws as `run`
+   */
   async observe(ns: string, depth: ObservationDepth): Promise<Observation> {
     const [result] = await this.run([{ do: 'observe', ns, depth }])
     return result as Observation
@@ -88,9 +96,9 @@ export class Kernel {
     await this.#worker.terminate()
   }
 
-  #settle(answer: BatchAnswer): void {
-    this.#waiting.get(answer.id)?.resolve(answer)
-    this.#waiting.delete(answer.id)
+  #settle(response: BatchResponse): void {
+    this.#waiting.get(response.id)?.resolve(response)
+    this.#waiting.delete(response.id)
   }
 
   #fail(error: Error): void {

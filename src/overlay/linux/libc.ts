@@ -86,7 +86,11 @@ export function kernelError(action: string, errno: number, detail?: string): Ess
   })
 }
 
-/** Returns the result of a call. Throws its error when the result is negative. */
+/**
+ * Returns the result of a system call.
+ *
+ * @throws the `kernelError` for errno if the result is negative
+ */
 export function check(result: number, action: string): number {
   if (result < 0) throw kernelError(action, errno())
   return result

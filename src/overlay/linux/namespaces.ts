@@ -32,7 +32,7 @@ const OPEN_LIMIT = 1_024
 
 /**
  * Maximum number of sockets that wait to be closed, because they keep their namespaces alive. When there are more, all
- * are closed at once, even if that takes long.
+ * are closed at the same time, even if that takes long.
  */
 const RETIRED_LIMIT = 256
 
@@ -279,7 +279,7 @@ export class Namespaces {
   }
 
   /**
-   * Removes the bind mount and closes the sockets. The kernel deletes the namespace when its last process has ended.
+   * Removes the bind mount and closes the sockets. The kernel deletes the namespace when its last process has exited.
    */
   remove(path: string): void {
     this.forget(path)

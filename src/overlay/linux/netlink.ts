@@ -221,8 +221,8 @@ export function attributeString(data: Buffer | undefined): string {
   return data.toString('utf8', 0, end < 0 ? data.length : end)
 }
 
-/** The kernel's answer to one message of a transaction. `errno` is 0 for success. */
-export interface Answer {
+/** The kernel's response to one message of a transaction. `errno` is 0 for success. */
+export interface NetlinkResponse {
   readonly sequence: number
   readonly errno: number
   /** The kernel's error message, if there is one. */
@@ -245,7 +245,7 @@ export class NetlinkSocket {
     const one = Uint8Array.of(1, 0, 0, 0)
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_EXT_ACK, one, 4)
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_CAP_ACK, one, 4)
-    // The kernel answers while it handles the send. The time-out only prevents an endless wait after a bug.
+    // The kernel responds while it handles the send. The timeout only prevents an endless wait after a bug.
     const seconds = Buffer.alloc(16)
     seconds.writeBigInt64LE(5n, 0)
     libc.setsockopt(this.#fd, SOL_SOCKET, SO_RCVTIMEO, seconds, 16)
@@ -264,18 +264,23 @@ export class NetlinkSocket {
     this.#exchange(message, action, () => undefined)
   }
 
-  /** Sends one request and calls `visit` with the type and payload of each answer. */
+  /**
+   * Sends one request and calls `visit` with the type and payload of each response.
+   *
+   * @throws a `kernelError` if the exchange with the kernel fails
+   */
   query(message: MessageWriter, action: string, visit: (type: number, payload: Buffer) => void): void {
     this.#exchange(message, action, visit)
   }
 
   /**
-   * Sends several messages at once. The kernel handles them during the call.
+   * Sends several messages together. The kernel handles them during the call.
    *
-   * @param last sequence number of the last message; it must request an answer
-   * @returns the kernel's answers up to this message
+   * @param last sequence number of the last message; it must request a response
+   * @returns the kernel's responses up to this message
+   * @throws a `kernelError` if the exchange with the kernel fails
    */
-  transact(data: Buffer, last: number, action: string): readonly Answer[] {
+  transact(data: Buffer, last: number, action: string): readonly NetlinkResponse[] {
     if (data.length > this.#sendBufferBytes) {
       const bytes = Buffer.alloc(4)
       bytes.writeInt32LE(data.length * 2)
@@ -283,19 +288,19 @@ export class NetlinkSocket {
       this.#sendBufferBytes = data.length
     }
     check(libc.send(this.#fd, data, data.length, 0), action)
-    const answers: Answer[] = []
-    // There is at most one answer for each message, and all have arrived by now.
+    const responses: NetlinkResponse[] = []
+    // There is at most one response for each message, and all have arrived by now.
     for (;;) {
       const received = libc.recv(this.#fd, this.#receive, this.#receive.length, MSG_DONTWAIT)
       if (received < 0) {
         const errno = lastErrno()
-        if (errno === EAGAIN) return answers
+        if (errno === EAGAIN) return responses
         throw kernelError(action, errno)
       }
       for (const { type, flags, sequence, payload } of parseMessages(this.#receive.subarray(0, received))) {
         if (type !== NLMSG_ERROR) continue
-        answers.push({ sequence, ...parseOutcome(payload, flags) })
-        if (sequence === last) return answers
+        responses.push({ sequence, ...parseOutcome(payload, flags) })
+        if (sequence === last) return responses
       }
     }
   }
@@ -312,7 +317,7 @@ export class NetlinkSocket {
     }
   }
 
-  /** Returns true when the answer is complete. Skips late answers to earlier requests. */
+  /** Returns true when the response is complete. Skips late responses to earlier requests. */
   #consume(data: Buffer, expected: number, action: string, visit: (type: number, payload: Buffer) => void): boolean {
     for (const { type, flags, sequence, payload } of parseMessages(data)) {
       if (sequence !== expected) continue

@@ -111,7 +111,7 @@ export class RouteSocket {
 
   /**
    * Blocks while a link has a carrier but is not running yet, for about a second at most. Since Linux 6.8, the first
-   * question already ends this state.
+   * request already ends this state.
    */
   settleLink(name: string): void {
     for (let tries = 0; tries < SETTLE.tries; tries += 1) {
@@ -391,7 +391,7 @@ export class RouteSocket {
     this.#socket.change(ruleMessage(change, rule), `rule fwmark ${rule.mark} lookup ${rule.table}`)
   }
 
-  /** Answers neighbour solicitations for an address, as a router. The link needs the setting `proxy_ndp`. */
+  /** Responds to neighbour solicitations for an address, as a router. The link needs the setting `proxy_ndp`. */
   setNeighbourProxy(link: string, address: string): void {
     this.#neighbour(RTM_NEWNEIGH, NLM_F_CREATE, AF_INET6, link, NTF_PROXY | NTF_ROUTER, NUD_PERMANENT, (writer) =>
       writer.attr(NDA_DST, addressBytes(address)),
@@ -479,7 +479,7 @@ export class RouteSocket {
   }
 }
 
-/** Requests an acknowledgement, because a single answer has no end mark. */
+/** Requests an acknowledgement, because a single response has no end mark. */
 function withAcknowledgement(message: MessageWriter): MessageWriter {
   return message.addFlags(NLM_F_ACK)
 }

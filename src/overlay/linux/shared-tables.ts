@@ -26,9 +26,9 @@ const numberIn = (path: string): number => Number(readFileSync(path, 'utf8'))
  */
 export function enlargeNeighbourTables(entries: number): void {
   for (const family of ['ipv4', 'ipv6'])
-    for (const [name, wanted] of Object.entries({ gc_thresh3: entries, gc_thresh2: entries >> 1 })) {
+    for (const [name, desired] of Object.entries({ gc_thresh3: entries, gc_thresh2: entries >> 1 })) {
       const path = `/proc/sys/net/${family}/neigh/default/${name}`
-      if (pathExists(path) && numberIn(path) < wanted) writeFileSync(path, String(wanted))
+      if (pathExists(path) && numberIn(path) < desired) writeFileSync(path, String(desired))
     }
 }
 
@@ -57,8 +57,8 @@ export function trimConnectionTable(
   visitFlows(socket, (flow) => {
     const own = expiries.get(ownerOf(flow) ?? '')
     own?.push(flow.expiresInS)
-    // The kernel replaces unanswered flows by itself. A flood of them from outside must not harm a container.
-    if (own !== undefined || flow.answered) used += 1
+    // The kernel replaces unreplied flows by itself. A flood of them from outside must not harm a container.
+    if (own !== undefined || flow.hasReply) used += 1
   })
   const [owner, seconds = []] = [...expiries].sort(([, left], [, right]) => right.length - left.length)[0] ?? []
   const surplus = Math.floor(Math.min(used - size * TRIMMED, seconds.length - size * GUARANTEED))

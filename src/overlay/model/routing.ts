@@ -4,7 +4,7 @@
  * The host's own tables know nothing of the overlays, so the host's networks may have the same addresses. See
  * docs/design/network.md. rules/steering.ts sets the marks.
  */
-import { OVERLAY_SOURCE } from '../../shared/base/overlay-source.ts'
+import { OVERLAY_SOURCE } from '../../shared/networks/overlay-source.ts'
 import { addressPart } from '../../shared/ipam/cidr.ts'
 import { Prefix } from '../../shared/ipam/prefix.ts'
 import type { ObservedRoute, ObservedRule, RoutedBridge, RouteOptions, RuleOptions } from './links.ts'
@@ -55,7 +55,7 @@ function routeChanges(
   const index = host.links.find(({ name }) => name === link)?.index
   const subnets = gateways.flatMap((gateway) => Prefix.parse(gateway) ?? [])
   const route = { link, gateway: '', table: OVERLAY_TABLE }
-  const wanted: readonly RouteOptions[] = [
+  const desired: readonly RouteOptions[] = [
     ...subnets.map(({ text }) => ({ ...route, destination: text })),
     ...gateways.map((gateway) => ({ ...route, destination: toHostPrefix(gateway), type: 'local' as const })),
     ...subnets
@@ -69,24 +69,24 @@ function routeChanges(
     (table === MAIN_TABLE && subnets.some(({ text }) => text === destination)) ||
     (table === LOCAL_TABLE && type !== undefined && subnets.some((subnet) => subnet.member(destination)))
   return {
-    missing: wanted.filter((each) => !found.some((other) => isSame(each, other))),
+    missing: desired.filter((each) => !found.some((other) => isSame(each, other))),
     stray: found
-      .filter((each) => isOfPlane(each) && !wanted.some((other) => isSame(other, each)))
+      .filter((each) => isOfPlane(each) && !desired.some((other) => isSame(other, each)))
       .map(({ destination, table, metric, type }) => ({ ...route, destination, table, metric, ...(type && { type }) })),
   }
 }
 
-const isSame = (wanted: RouteOptions, found: ObservedRoute): boolean =>
-  wanted.table === found.table &&
-  wanted.destination === found.destination &&
-  (wanted.metric ?? found.metric) === found.metric
+const isSame = (desired: RouteOptions, found: ObservedRoute): boolean =>
+  desired.table === found.table &&
+  desired.destination === found.destination &&
+  (desired.metric ?? found.metric) === found.metric
 
 const toHostPrefix = (cidr: string): string => `${addressPart(cidr)}/${cidr.includes(':') ? 128 : 32}`
 
 /**
  * Returns whether the host refuses to send to a subnet, as with `ip route add blackhole 10.0.0.0/8`. The kernel would
- * then drop packets from the overlay, and replies to it, before any mark counts. The host has no use for these addresses,
- * so the overlay gets a route in the main table.
+ * then drop packets from the overlay, and replies to it, before any mark counts. The host has no use for these
+ * addresses, so the overlay gets a route in the main table.
  */
 function isRefused(subnet: Prefix, bridgeIndex: number | undefined, host: Observation): boolean {
   const covering = [...host.routes, ...host.specialRoutes].flatMap((route) => {
@@ -126,8 +126,8 @@ function ruleSteps(ipv6: boolean, isNeeded: boolean, all: readonly ObservedRule[
 
 /**
  * Moves the kernel's rule for the host's own addresses behind the plane's rules, because a container may have such an
- * address. Its priority stays 0: rules of one priority apply in the order of their creation. The copy is added first, and
- * a deletion removes the first match.
+ * address. Its priority stays 0: rules of one priority apply in the order of their creation. The copy is added first,
+ * and a deletion removes the first match.
  *
  * @param tables the tables of the rules with priority 0, in order
  */

@@ -62,8 +62,8 @@ const sorted = <T>(entries: Iterable<readonly [string, T]>): (readonly [string, 
   [...entries].sort(([left], [right]) => (left < right ? -1 : 1))
 
 /**
- * Returns the change that replaces a whole table in a single transaction. Tracked connections stay. But a packet that is
- * inside an old chain at that moment finds its maps empty, so a failed lookup must not lead to a reset.
+ * Returns the change that replaces a whole table in a single transaction. Tracked connections stay. But a packet that
+ * is inside an old chain at that moment finds its maps empty, so a failed lookup must not lead to a reset.
  */
 export function planWhole(ruleset: Ruleset): TableChange {
   return { family: ruleset.family, table: ruleset.table, commands: [{ do: 'remove' }, { do: 'fill', ruleset }] }

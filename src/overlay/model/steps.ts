@@ -127,7 +127,7 @@ export type KernelStep = Tolerant &
     | ({ readonly do: 'rule.delete'; readonly ns: string } & RuleOptions)
     /** Reads the host's routing, and runs the steps of `planRouting`. Returns their number. */
     | { readonly do: 'routing.set'; readonly bridges: readonly RoutedBridge[] }
-    /** Answers neighbour solicitations on a link of the host for an IPv6 address that the link does not have. */
+    /** Responds to neighbour solicitations on a link of the host for an IPv6 address that the link does not have. */
     | { readonly do: 'neighbour.proxy'; readonly link: string; readonly address: string }
     | {
         readonly do: 'neighbour.set'
@@ -220,7 +220,9 @@ export type KernelStep = Tolerant &
     | { readonly do: 'flows.trim'; readonly size: number; readonly owners: ReadonlyMap<string, string> }
     | { readonly do: 'neighbours.enlarge'; readonly entries: number }
     | { readonly do: 'observe'; readonly ns: string; readonly depth: ObservationDepth }
-    /** Returns the host's links that have this address. Unlike `observe`, it does not read the port of each container. */
+    /**
+     * Returns the host's links that have this address. Unlike `observe`, it does not read the port of each container.
+     */
     | { readonly do: 'link.find'; readonly address: string }
     /** Returns one of the plane's tables as text that can be compared; '' when it does not exist. */
     | {
@@ -305,7 +307,7 @@ export interface Batch {
   readonly undo: readonly KernelStep[]
 }
 
-export interface BatchAnswer {
+export interface BatchResponse {
   readonly id: number
   /** Results of all steps in order. Undefined for steps that failed or did not run. */
   readonly results: readonly KernelResult[]
@@ -347,6 +349,6 @@ export interface FlowsToEnd {
   readonly dead: readonly string[]
   /** Addresses whose UDP flows end. TCP connections continue. */
   readonly moved: readonly string[]
-  /** Addresses whose unanswered TCP connections are deleted. The client's next packet then goes to another endpoint. */
+  /** Addresses whose unreplied TCP connections are deleted. The client's next packet then goes to another endpoint. */
   readonly silent?: readonly string[]
 }

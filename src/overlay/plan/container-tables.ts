@@ -15,7 +15,7 @@ import {
 } from '../rules/container.ts'
 import { IPV4, IPV6 } from '../rules/words.ts'
 import { neighbourLimitOf, type Model, type SandboxRecord } from './model.ts'
-import { deadOf6, rulesIngress } from './rules-input.ts'
+import { listDeadAddresses6, rulesIngress } from './rules-input.ts'
 import { isSameData } from './same-data.ts'
 import { VipTable } from './vips.ts'
 
@@ -93,16 +93,16 @@ export class ContainerTablePlanner {
     const balancedIds = endpoints.filter(({ ingress }) => !ingress).map(({ networkId }) => networkId)
     const overlays = (model.cluster?.networks ?? []).filter(({ id }) => overlayIds.includes(id))
     const { vips, vips6 } = this.#vips.of(model.cluster, balancedIds)
-    const wanted = {
+    const desired = {
       ip: { vips, dead: overlayIds.flatMap((id) => model.dead.get(id) ?? []) },
-      ip6: { vips: vips6, dead: overlays.flatMap((network) => deadOf6(model, network)) },
+      ip6: { vips: vips6, dead: overlays.flatMap((network) => listDeadAddresses6(model, network)) },
     }
     const key = endpoints.map(({ networkId }) => networkId).join(' ')
     const known = this.#shared.get(key)
-    if (known !== undefined && isSameData(known, wanted)) return known
+    if (known !== undefined && isSameData(known, desired)) return known
     if (this.#shared.size >= SHARED_LIMIT) this.#shared.clear()
-    this.#shared.set(key, wanted)
-    return wanted
+    this.#shared.set(key, desired)
+    return desired
   }
 }
 

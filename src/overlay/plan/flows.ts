@@ -1,4 +1,6 @@
-/** Decides where flows to removed backends can be. Looking into a namespace reads the whole machine's connection table. */
+/**
+ * Decides where flows to removed backends can be. Looking into a namespace reads the whole machine's connection table.
+ */
 import { Prefix } from '../../shared/ipam/index.ts'
 import type { NetworkDefinition } from '../contract.ts'
 import { planFresh } from '../model/ruleset.ts'
@@ -7,7 +9,10 @@ import { contactsRuleset } from '../rules/contacts.ts'
 import { IPV4, IPV6 } from '../rules/words.ts'
 import type { EndpointRecord, Model, SandboxRecord } from './model.ts'
 
-/** Returns the sandboxes that can have flows to tasks with these addresses. Those through a published port are the host's. */
+/**
+ * Returns the sandboxes that can have flows to tasks with these addresses. Those through a published port are the
+ * host's.
+ */
 export function findPossibleClients(
   { cluster, sandboxes }: Pick<Model, 'cluster' | 'sandboxes'>,
   addresses: readonly string[],

@@ -17,11 +17,11 @@ export function routableAddresses(observation: Observation): readonly string[] {
 /**
  * Returns the first of the host's addresses that matches, or undefined.
  *
- * @param wanted an IPv4 address or subnet
+ * @param requested an IPv4 address or subnet
  */
-export function addressWithin(wanted: string, own: readonly string[]): string | undefined {
+export function addressWithin(requested: string, own: readonly string[]): string | undefined {
   // All addresses of 127.0.0.0/8 are local, but the loopback lists only one.
-  if (/^127\.[\d.]+$/.test(wanted)) return wanted
-  const subnet = Prefix.parse(wanted.includes('/') ? wanted : `${wanted}/32`)
+  if (/^127\.[\d.]+$/.test(requested)) return requested
+  const subnet = Prefix.parse(requested.includes('/') ? requested : `${requested}/32`)
   return own.find((address) => subnet?.member(address) !== undefined)
 }

@@ -1,4 +1,4 @@
-/** Plans the steps that change the links in the host's namespace from their current to their wanted state. */
+/** Plans the steps that change the links in the host's namespace from their current to their desired state. */
 import { isIpv6Text } from '../../shared/ipam/ipv6.ts'
 import { WIREGUARD_LINK } from '../model/names.ts'
 import type { RoutedBridge } from '../model/links.ts'
@@ -17,7 +17,7 @@ export interface BridgePlan {
   readonly address6?: string
   readonly multicastSnooping: boolean
   readonly alias: string
-  /** Whether loopback addresses may be routed to the bridge. Published ports need this to answer on 127.0.0.1. */
+  /** Whether loopback addresses may be routed to the bridge. Published ports need this to respond on 127.0.0.1. */
   readonly loopback: boolean
   /** Set for an overlay that is not internal. */
   readonly routing?: RoutedBridge
@@ -194,7 +194,7 @@ function bridgeSteps(name: string, before: BridgePlan | undefined, after: Bridge
 function addressSteps(link: string, { address: cidr, routing }: BridgePlan): KernelStep[] {
   const address = { do: 'address.add', ns: NS, link, ...parseAddress(cidr) } as const
   if (routing === undefined) return [address]
-  // Until the kernel's local route is gone, the host answers for a machine that has the gateway's address.
+  // Until the kernel's local route is gone, the host responds for a machine that has the gateway's address.
   const route = { link, destination: `${address.address}/32`, gateway: '', table: LOCAL_TABLE, type: 'local' } as const
   return [
     { ...address, withoutRoute: true },
@@ -209,7 +209,7 @@ function gatewaySteps({ name, gateways }: RoutedBridge): KernelStep[] {
   return [
     // The way back to a container seems to be another interface. The kernel uses the higher of this value and `all`.
     sysctl(`net/ipv4/conf/${name}/rp_filter`, '2'),
-    // Otherwise the host would answer for its address on another interface.
+    // Otherwise the host would respond for its address on another interface.
     sysctl(`net/ipv4/conf/${name}/arp_ignore`, '1'),
     // If the bridge had the IPv6 address, the host could not use a router that has it too.
     ...gateways
@@ -396,8 +396,8 @@ function entryRemovals(before: HostLinks, after: HostLinks, removedLinks: Readon
 /** Returns the steps that add entries. All entries of a newly created link are written. */
 function entryAdditions(before: HostLinks, after: HostLinks, removedLinks: ReadonlySet<string>): KernelStep[] {
   const steps: KernelStep[] = []
-  const added = <T extends Forward, K extends keyof T>(wanted: RecordSet<T, K>, old: RecordSet<T, K>): T[] =>
-    wanted.difference(removedLinks.size === 0 ? old : old.filter(({ link }) => !removedLinks.has(link)))
+  const added = <T extends Forward, K extends keyof T>(desired: RecordSet<T, K>, old: RecordSet<T, K>): T[] =>
+    desired.difference(removedLinks.size === 0 ? old : old.filter(({ link }) => !removedLinks.has(link)))
   for (const forward of added(after.forwards, before.forwards)) {
     // The port's namespace may have been removed in the meantime. The next audit handles that, and the other entries
     // must still be written.

@@ -1,6 +1,6 @@
 /** Plans a new local network: validates names, drivers and subnets, and chooses a subnet and gateway if necessary. */
 import { conflict, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../shared/base/errors.ts'
-import { checkIpv6Mtu } from '../../shared/base/network-mtu.ts'
+import { checkIpv6Mtu } from '../../shared/networks/network-mtu.ts'
 import type { NetworkDefinition, SubnetDefinition } from '../contract.ts'
 import { addressPart, familyOf, Prefix, type Family } from '../../shared/ipam/index.ts'
 import type { ObservedLink } from '../model/links.ts'
@@ -96,11 +96,11 @@ function subnetsOfBridge(
   const name = network.options[OPTION_BRIDGE_NAME] ?? ''
   const own = addressesOfLink(host, name, family)
   if (own.length === 0) return asked ? [asked] : []
-  const wanted = asked && checkedSubnet(asked, false)
+  const requested = asked && checkedSubnet(asked, false)
   const fits = (cidr: string): boolean =>
-    Prefix.parse(cidr)?.text === wanted?.subnet && [undefined, addressPart(cidr)].includes(wanted?.gateway)
-  const found = wanted ? own.find(fits) : own[0]
-  if (found !== undefined) return [{ ...wanted, subnet: found, gateway: found }]
+    Prefix.parse(cidr)?.text === requested?.subnet && [undefined, addressPart(cidr)].includes(requested?.gateway)
+  const found = requested ? own.find(fits) : own[0]
+  if (found !== undefined) return [{ ...requested, subnet: found, gateway: found }]
   throw invalidArgument(
     'bridge-address-differs',
     `bridge ${name} has the address ${own.join(', ')}, which does not fit the subnet and gateway`,

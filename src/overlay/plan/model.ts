@@ -1,6 +1,6 @@
-/** Defines the node's networking as data. The wanted links and rules are computed from it. */
-import { IPV6_MIN_MTU, OPTION_MTU } from '../../shared/base/network-mtu.ts'
-import { asksForEncryption } from '../../shared/base/overlay-encryption.ts'
+/** Defines the node's networking as data. The desired links and rules are computed from it. */
+import { IPV6_MIN_MTU, OPTION_MTU } from '../../shared/networks/network-mtu.ts'
+import { asksForEncryption } from '../../shared/networks/overlay-encryption.ts'
 import type {
   BlockedDestinations,
   ClusterNetworkState,
@@ -148,7 +148,10 @@ export function isDefaultBridge(network: NetworkDefinition): boolean {
   return network.driver === 'bridge' && isTrue(network.options[OPTION_DEFAULT_BRIDGE], false)
 }
 
-/** Returns the MTU of the network's interfaces. If IPv6 needs more than the path allows, the tunnel's packets are fragmented. */
+/**
+ * Returns the MTU of the network's interfaces. If IPv6 needs more than the path allows, the tunnel's packets are
+ * fragmented.
+ */
 export function mtuOf(model: Pick<Model, 'defaultMtu' | 'pathMtu'>, network: NetworkDefinition): number {
   const asked = Number(network.options[OPTION_MTU] ?? '')
   const overhead = VXLAN_OVERHEAD + (isEncrypted(network) ? WIREGUARD_OVERHEAD : 0)

@@ -8,7 +8,7 @@ import { ROUTER_ADDRESS } from './links.ts'
 import { macOfAddress } from '../model/names.ts'
 import type { EndpointRecord, Model, SandboxRecord } from './model.ts'
 import { passagesOf } from './publishing.ts'
-import { isApart } from './rules-input.ts'
+import { isolatesContainers } from './rules-input.ts'
 
 /** Returns undefined when no container is on a bridge: the table is then not needed. */
 export function bridgeRulesInput(model: Model): BridgeRulesInput | undefined {
@@ -18,8 +18,8 @@ export function bridgeRulesInput(model: Model): BridgeRulesInput | undefined {
       .map((endpoint) => rulesPort(model, sandbox, endpoint)),
   )
   if (ports.length === 0) return undefined
-  const gateways = (wanted: (port: RulesPort) => boolean): BridgeRulesInput['gateways'] =>
-    [...new Set(ports.filter(wanted).map((port) => port.networkId))]
+  const gateways = (isSelected: (port: RulesPort) => boolean): BridgeRulesInput['gateways'] =>
+    [...new Set(ports.filter(isSelected).map((port) => port.networkId))]
       .sort()
       .flatMap((id) => gatewaysOf(findNetwork(model, id)))
   return {
@@ -52,7 +52,7 @@ function rulesPort(model: Model, sandbox: SandboxRecord, endpoint: EndpointRecor
     ],
     isOnOverlay: driver === 'overlay',
     routes: isLocal && sandbox.routes !== false,
-    apart: ingress || isApart(findNetwork(model, networkId)),
+    apart: ingress || isolatesContainers(findNetwork(model, networkId)),
   }
 }
 

@@ -1,5 +1,5 @@
 /** Decides how clients reach the published ports of a container, and how linked containers reach its exposed ports. */
-import { OVERLAY_SOURCE } from '../../shared/base/overlay-source.ts'
+import { OVERLAY_SOURCE } from '../../shared/networks/overlay-source.ts'
 import type { NetworkDefinition, HostPortBinding } from '../contract.ts'
 import { addressPart, familyOf, Prefix, type Family } from '../../shared/ipam/index.ts'
 import type { HiddenSources } from '../rules/forgery.ts'

@@ -46,10 +46,10 @@ export function planSandboxRepair(
       ? !context.isFinished(link)
       : !context.hostInterfaces.has(endpoint.hostInterface)
   }
-  const wanted = record.endpoints.filter((endpoint) => endpoint.interfaceName !== '')
-  const lost = wanted.filter(isLost)
+  const desired = record.endpoints.filter((endpoint) => endpoint.interfaceName !== '')
+  const lost = desired.filter(isLost)
   const endpoints: KernelStep[] = []
-  for (const endpoint of wanted) {
+  for (const endpoint of desired) {
     const link = links.get(endpoint.interfaceName)
     if (link !== undefined && !lost.includes(endpoint))
       endpoints.push(...endpointRepair(record.netnsPath, endpoint, link, observation))

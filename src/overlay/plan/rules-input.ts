@@ -154,7 +154,7 @@ export function hostRulesInput6(model: Model): HostRulesInput | undefined {
     selfPairs: published.map(({ target }) => [target, target] as const),
     apart: endpointsApart(model).flatMap((endpoint) => endpoint.ipv6?.address ?? []),
     outgoing: [],
-    dead: networks.flatMap((network) => deadOf6(model, network)),
+    dead: networks.flatMap((network) => listDeadAddresses6(model, network)),
     relayed: relayedPorts(model),
     balancers: model.cluster?.balancers?.filter(isIpv6Text) ?? [],
     ...hiddenSources(model, 6),
@@ -169,13 +169,13 @@ export function hostRulesInput6(model: Model): HostRulesInput | undefined {
 }
 
 /** Returns true for a bridge network whose containers can only reach each other through published ports. */
-export const isApart = (network: NetworkDefinition | undefined): boolean =>
+export const isolatesContainers = (network: NetworkDefinition | undefined): boolean =>
   network?.driver === 'bridge' && !isTrue(network.options[OPTION_INTER_CONTAINER], true)
 
 const endpointsApart = (model: Model): readonly EndpointRecord[] =>
   model.sandboxes
     .flatMap((sandbox) => sandbox.endpoints)
-    .filter((endpoint) => isApart(findNetwork(model, endpoint.networkId)))
+    .filter((endpoint) => isolatesContainers(findNetwork(model, endpoint.networkId)))
 
 /**
  * Returns the other nodes' VXLAN addresses. Invalid ones are left out: each node reports its own address, and one
@@ -200,7 +200,7 @@ const proxyPorts = ({ cluster }: Model): HostRulesInput['relayed'] =>
   (cluster?.proxyPorts ?? []).map((port) => ({ protocol: 'tcp', port }))
 
 /** Returns the IPv6 addresses of ended endpoints on a network. */
-export function deadOf6(model: Pick<Model, 'dead'>, network: NetworkDefinition): readonly string[] {
+export function listDeadAddresses6(model: Pick<Model, 'dead'>, network: NetworkDefinition): readonly string[] {
   const pair = network.ipv6 ? pairOf(network.subnets) : undefined
   return pair === undefined
     ? []
@@ -208,7 +208,7 @@ export function deadOf6(model: Pick<Model, 'dead'>, network: NetworkDefinition):
 }
 
 /**
- * Returns how a sandbox's replies go back through the mesh. Returns undefined when it is not on the ingress network.
+ * Returns how a sandbox's replies return through the mesh. Returns undefined when it is not on the ingress network.
  */
 export function rulesIngress(model: Pick<Model, 'cluster'>, sandbox: SandboxRecord): RulesIngress | undefined {
   const ingress = sandbox.endpoints.find((endpoint) => endpoint.ingress)

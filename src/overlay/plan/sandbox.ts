@@ -17,7 +17,7 @@ const LOOPBACK = 'lo'
 
 /**
  * Creates the namespace and sets its loopback up. The loopback must be up before the DNS sockets are bound, or they
- * would answer late.
+ * would respond late.
  */
 export function namespaceSteps(
   path: string,
@@ -85,8 +85,8 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ker
 }
 
 /**
- * Returns the step that adds an endpoint's IPv4 address. The ingress network gets no route to its subnet: tasks send only
- * to gateways there, and can so reach machines that have an address of that subnet.
+ * Returns the step that adds an endpoint's IPv4 address. The ingress network gets no route to its subnet: tasks send
+ * only to gateways there, and can so reach machines that have an address of that subnet.
  */
 export function addressStep(
   ns: string,

@@ -21,8 +21,8 @@ export function balanceRules(backends: readonly string[], port?: number): readon
 }
 
 /**
- * Returns the verdict for a packet to a balanced address that NAT has not translated. Without backends, it is refused at
- * once. With backends, it has met a change of the table (see `planWhole`), or connection tracking has found it invalid.
- * A reset would then end a healthy connection, while a dropped packet is sent again.
+ * Returns the verdict for a packet to a balanced address that NAT has not translated. Without backends, it is refused
+ * immediately. With backends, it has met a change of the table (see `planWhole`), or connection tracking has found it
+ * invalid. A reset would then end a healthy connection, while a dropped packet is sent again.
  */
 export const untranslatedVerdict = (hasBackends: boolean): string => (hasBackends ? 'drop' : 'goto e_reset')

@@ -99,7 +99,7 @@ export function bridgeRuleset(input: BridgeRulesInput): Ruleset {
   const onOverlays = namesOf(ports.filter((port) => port.isOnOverlay))
   if (onOverlays.length > 0) {
     builder.set('e_overlay_ports', 'type ifname', onOverlays)
-    // The kernel answers only for local addresses, and only the overlays' routing table has their gateways.
+    // The kernel responds only for local addresses, and only the overlays' routing table has their gateways.
     builder.chain('e_arp', [`ether type arp iifname @e_overlay_ports ${MARK}`], 'type filter hook input priority 0')
   }
   return builder.build()

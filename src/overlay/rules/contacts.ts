@@ -1,9 +1,10 @@
 /**
  * The table in which a container's namespace records its contacts: the next hops to which it has ever opened a flow.
  *
- * A search for flows reads the connection table of the whole machine, so it is worth skipping the containers that cannot
- * have any. That needs a complete record. The table is therefore created only with the namespace and never repaired: a
- * namespace without it is always searched. The kernel limits the set to 65,535 elements, and ignores further contacts.
+ * A search for flows reads the connection table of the whole machine, so it is worth skipping the containers that
+ * cannot have any. That needs a complete record. The table is therefore created only with the namespace and never
+ * repaired: a namespace without it is always searched. The kernel limits the set to 65,535 elements, and ignores
+ * further contacts.
  */
 import { RulesetBuilder, type Ruleset } from '../model/ruleset.ts'
 import { CONTACTS } from '../model/names.ts'

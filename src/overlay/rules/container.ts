@@ -47,7 +47,9 @@ function vipChainName(address: string): string {
   return `e_v_${address.replaceAll(/[.:]/g, '_')}`
 }
 
-/** Returns whether a container's table contains `balancingRuleset`. Its other rules then do not depend on `Balancing`. */
+/**
+ * Returns whether a container's table contains `balancingRuleset`. Its other rules then do not depend on `Balancing`.
+ */
 export function hasBalancing({ dns, ingress }: Partial<ContainerRulesInput>, { vips, dead }: Balancing): boolean {
   return dns !== undefined || ingress !== undefined || vips.length > 0 || dead.length > 0
 }
@@ -69,7 +71,7 @@ export function containerRuleset(input: ContainerRulesInput): Ruleset | undefine
   const inbound =
     input.ingress?.serverAddress === undefined
       ? []
-      : // Otherwise a UDP server that is bound to 0.0.0.0 would answer with the wrong source address.
+      : // Otherwise a UDP server that is bound to 0.0.0.0 would respond with the wrong source address.
         [
           `iifname "${input.ingress.interfaceName}" ip daddr ${input.ingress.address} dnat to ${input.ingress.serverAddress}`,
         ]
@@ -168,8 +170,9 @@ function addIngress(builder: RulesetBuilder, ingress: RulesIngress | undefined):
     ],
     'type filter hook prerouting priority -150',
   )
-  // While the table is replaced, a packet can miss its zone or mark (see `planWhole`). It would start a second entry for
-  // its connection, and get it reset. A chain of its own runs after the change, so these rules cannot be missed as well.
+  // While the table is replaced, a packet can miss its zone or mark (see `planWhole`). It would start a second entry
+  // for its connection, and get it reset. A chain of its own runs after the change, so these rules cannot be missed as
+  // well.
   builder.chain(
     'e_unmarked',
     ['ct zone 0', 'ct mark 0'].map((isMissing) => `${from} ct state new ${isMissing} drop`),

@@ -61,7 +61,7 @@ export function addContainment(builder: RulesetBuilder, input: ContainmentRulesI
     'tcp dport 53 accept',
     `${SENDER} @e_no_metadata jump e_metadata`,
   ]
-  // These chains follow `e_in` and `e_forward`, so they answer no packet that is dropped there.
+  // These chains follow `e_in` and `e_forward`, so they respond to no packet that is dropped there.
   builder.chain(
     'e_contain_in',
     [...common, `${SENDER} @e_no_nodes goto e_this_node`],

@@ -104,8 +104,8 @@ export function hideSources(
 
 /**
  * Drops VXLAN packets that a user other than root has made. Other nodes would accept them, also through WireGuard
- * (CVE-2026-92542). When the kernel wraps a user's packet, the result still belongs to that user's socket. It also keeps
- * its priority, which tells the two apart.
+ * (CVE-2026-92542). When the kernel wraps a user's packet, the result still belongs to that user's socket. It also
+ * keeps its priority, which tells the two apart.
  */
 export function vxlanOfUsers(
   builder: RulesetBuilder,

@@ -26,7 +26,9 @@ export interface RulesBridge extends GuardedBridge {
 }
 
 export interface DirectAccess {
-  /** `routed` opens published ports and ICMP, also to other networks of this host. `nat-unprotected` opens all ports. */
+  /**
+   * `routed` opens published ports and ICMP, also to other networks of this host. `nat-unprotected` opens all ports.
+   */
   readonly mode: GatewayMode
   /** In the mode `nat`, published ports are open on these interfaces of the host. */
   readonly interfaces: 'all' | readonly string[]

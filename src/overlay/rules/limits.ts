@@ -25,7 +25,7 @@ const rateOver = (perSecond: number, burst: number): string =>
   `limit rate over ${perSecond}/second burst ${burst} packets`
 
 /**
- * Matches new next hops above the allowed rate. At `NEIGHBOUR_TABLE_SIZE`, it allows 4,096 at once and then 128 per
+ * Matches new next hops above the allowed rate. At `NEIGHBOUR_TABLE_SIZE`, it allows 4,096 in a burst and then 128 per
  * second. That is less than a fifth of the table in a minute.
  */
 const tooManyHops = (tableSize: number): string => rateOver(Math.ceil(tableSize / 512), Math.ceil(tableSize / 16))

@@ -3,7 +3,7 @@
  * the host's own tables. The first packet of a connection records in the connection's mark which of its ends are in an
  * overlay. Each packet towards such an end then gets the mark that selects the overlays' table.
  */
-import { FORMER_PROXY_USER, PROXY_USER } from '../../shared/base/overlay-source.ts'
+import { FORMER_PROXY_USER, PROXY_USER } from '../../shared/networks/overlay-source.ts'
 import { CONNECTION, OVERLAY_MARK } from '../model/routing.ts'
 import type { RulesetBuilder } from '../model/ruleset.ts'
 import type { GuardedBridge } from './forgery.ts'
@@ -16,8 +16,8 @@ export const MARK = `meta mark set meta mark or ${hex(OVERLAY_MARK)}`
 const UNMARK = `meta mark set meta mark and ${hex(~OVERLAY_MARK)}`
 
 /**
- * Statements for the first packet of a connection whose destination is translated to an address in an overlay. The host's
- * own packets need their mark at once, because NAT routes them again.
+ * Statements for the first packet of a connection whose destination is translated to an address in an overlay. The
+ * host's own packets need their mark immediately, because NAT routes them again.
  */
 export const INTO_OVERLAY = `${record(CONNECTION.toOverlay)} ${MARK}`
 
@@ -112,7 +112,7 @@ function addSides(builder: RulesetBuilder, input: SteeringInput, words: FamilyWo
 }
 
 /**
- * Refuses connections that other nodes use to check whether this node answers (node-probe.ts). This must happen here,
+ * Refuses connections that other nodes use to check whether this node responds (node-probe.ts). This must happen here,
  * because a host firewall may drop them.
  */
 function refuseNodeProbes({ bridges, vxlanPort }: SteeringInput, words: FamilyWords): readonly string[] {
@@ -127,8 +127,8 @@ function refuseNodeProbes({ bridges, vxlanPort }: SteeringInput, words: FamilyWo
 
 /**
  * Lets the host's rules for source addresses (`ip rule from`) apply to the replies of published ports. NAT restores the
- * address that the client has called only after routing. So if a reply would leave by another interface than its request
- * came in, these rules restore the address earlier.
+ * address that the client has called only after routing. So if a reply would leave by another interface than its
+ * request came in, these rules restore the address earlier.
  */
 function routeBySource({ family: ip }: FamilyWords): readonly string[] {
   const isReply = 'ct direction reply iifname . ether daddr @e_own_macs meta l4proto { tcp, udp }'

@@ -34,8 +34,8 @@ export const lacks = (bit: number): string => `ct mark and ${hex(bit)} == 0`
 export const quoted = (name: string): string => `"${name}"`
 
 /**
- * An output rule for each namespace that translates addresses. NAT skips a segment that connection tracking finds invalid,
- * such as one outside the window. It then matches no socket, and the kernel's reset would end a healthy connection.
- * That reset belongs to no tracked connection either. See docs/design/network.md for the alternatives.
+ * An output rule for each namespace that translates addresses. NAT skips a segment that connection tracking finds
+ * invalid, such as one outside the window. It then matches no socket, and the kernel's reset would end a healthy
+ * connection. That reset belongs to no tracked connection either. See docs/design/network.md for the alternatives.
  */
 export const DROP_STRAY_RESETS = 'ct state invalid tcp flags rst drop'

@@ -88,9 +88,11 @@ export class DeviceCatalog {
   }
 
   #refuse(request: RequestedDevices, problems: readonly string[]): never {
-    const wanted = `${requestText(request)}${request.count > 1 ? ` (${request.count} of them)` : ''}`
+    const requested = `${requestText(request)}${request.count > 1 ? ` (${request.count} of them)` : ''}`
     const known = `the files in ${this.#directories.join(', ')} describe ${[...this.#devices.keys()].join(', ') || 'no device'}`
-    const message = [`CDI device injection failed: unresolvable CDI devices ${wanted}`, known, ...problems].join('; ')
+    const message = [`CDI device injection failed: unresolvable CDI devices ${requested}`, known, ...problems].join(
+      '; ',
+    )
     throw invalidArgument('no-such-device', message)
   }
 

@@ -44,9 +44,9 @@ export function applyEdits(spec: OciSpec, edits: readonly ContainerEdits[], find
 }
 
 /**
- * Makes a hook that runs on the host independent of the container. runc would start it in the container's root directory,
- * and with the container's variables if it has none of its own. An image could then run its code on the host with
- * `LD_PRELOAD` (CVE-2025-23266). Only `startContainer` hooks run inside the container.
+ * Makes a hook that runs on the host independent of the container. runc would start it in the container's root
+ * directory, and with the container's variables if it has none of its own. An image could then run its code on the host
+ * with `LD_PRELOAD` (CVE-2025-23266). Only `startContainer` hooks run inside the container.
  */
 function isolate({ path, args: [name = path, ...args] = [], env = [], ...rest }: OciHook): OciHook {
   // The hook's variables apply only after the directory has changed. bash is there to pass on the hook's `args[0]`.

@@ -1,4 +1,4 @@
-/** Turns the description of a sandbox into a command line. Each program in it replaces itself with the next one. */
+/** Converts a sandbox spec into a command line: a chain of programs, each of which executes the next. */
 import { closeSync, readFileSync, writeSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { formatCoreLimit } from '../../shared/base/core-dumps.ts'
@@ -14,31 +14,38 @@ import { createFilter } from './seccomp.ts'
 const APPARMOR_PROFILES = '/sys/kernel/security/apparmor/profiles'
 const SECCOMP_SETTINGS = '/proc/sys/kernel/seccomp'
 const MFD_CLOEXEC = 1
-/** The descriptors below it belong to the caller. */
+/** File descriptors below this number belong to the caller. */
 const FIRST_OWN_FD = 4
 
-/** For the processes and threads of all jobs of one user together. The kernel refuses further ones. */
+/** The limit on processes and threads (RLIMIT_NPROC), shared by all sandboxes of a user. Beyond it, fork(2) fails. */
 const MAX_PROCESSES = 4_096
 
-/** Closes the descriptors from `$0` on. LevelDB opens its files so that every child of essaimd inherits them. */
+/**
+ * A bash script that closes all file descriptors from `$0` upwards. LevelDB opens its files without O_CLOEXEC, so every
+ * child of essaimd inherits them.
+ */
 const CLOSE_OTHERS = 'for fd in /proc/self/fd/*; do fd=${fd##*/}; ((fd < $0)) || exec {fd}>&-; done; exec "$@"'
 /** If the machine's memory runs out, the kernel kills this program first. */
-const YIELD_MEMORY = ['choom', '-n', '1000', '--']
+const OOM_KILL_FIRST = ['choom', '-n', '1000', '--']
 
 /**
- * What `spawn` needs. Start it `detached`, end it with `killGroup`, and dispose of this after the start.
+ * The arguments for `spawn`. Start the process `detached`, kill it with `killGroup`, and dispose of this object once
+ * the process has started.
  *
- * Descriptors 0 to 2 must not be `ignore`: that is the host's /dev/null, whose mode the program could change.
+ * Do not set file descriptors 0 to 2 to `ignore`. That would pass the host's /dev/null, whose mode the program could
+ * change.
  */
 export interface SandboxLaunch extends Disposable {
   readonly program: string
   readonly args: readonly string[]
   readonly env: NodeJS.ProcessEnv
-  /** They follow descriptor 3, which the caller may use. */
+  /** The file descriptors to pass as numbers 4 and up. Descriptor 3 is free for the caller. */
   readonly descriptors: readonly number[]
 }
 
-/** Collects the descriptors for the new process. The methods return their numbers there. */
+/**
+ * Collects the file descriptors to pass to the child process. Each method returns the descriptor's number in the child.
+ */
 class Descriptors extends DisposableStack {
   readonly all: number[] = []
 
@@ -55,10 +62,14 @@ class Descriptors extends DisposableStack {
   }
 }
 
-/** @throws the system's error */
+/**
+ * Builds the command line, environment and file descriptors that start a program in a sandbox.
+ *
+ * @throws the error of a system call
+ */
 export function prepareSandbox(sandbox: SandboxSpec): SandboxLaunch {
   using descriptors = new Descriptors()
-  const { options, prefix } = planRights(sandbox, descriptors)
+  const { options, prefix } = planPrivileges(sandbox, descriptors)
   const command = [
     ...planLimits(sandbox),
     ...bwrapWithoutProfile(),
@@ -67,7 +78,8 @@ export function prepareSandbox(sandbox: SandboxSpec): SandboxLaunch {
     ...planFilter(sandbox, descriptors),
     ...options,
     ...planFiles(sandbox, descriptors),
-    // The root is in memory. A program that needs temporary files gets a directory for them from its caller.
+    // The root file system is in memory, so make it read-only. If a program needs temporary files, its caller mounts a
+    // directory for them.
     ...['--remount-ro', '/', '--chdir', sandbox.workingDirectory ?? '/', '--'],
     ...prefix,
     ...planInnerLimits(sandbox),
@@ -83,27 +95,32 @@ export function prepareSandbox(sandbox: SandboxSpec): SandboxLaunch {
   }
 }
 
-function planLimits({ rights, maxMemoryBytes }: SandboxSpec): readonly string[] {
+function planLimits({ privileges, maxMemoryBytes }: SandboxSpec): readonly string[] {
   return [
-    ...(rights.kind === 'user' ? YIELD_MEMORY : []),
+    ...(privileges.kind === 'user' ? OOM_KILL_FIRST : []),
     ...['prlimit', formatCoreLimit()],
     ...(maxMemoryBytes === undefined ? [] : [`--data=${maxMemoryBytes}`]),
   ]
 }
 
-/** These would hinder bwrap: it writes the `files`, and counts among root's processes. */
-function planInnerLimits({ rights, maxFileBytes }: SandboxSpec): readonly string[] {
+/**
+ * Returns the command that sets the limits on processes and file size inside the sandbox. Set earlier, they would break
+ * bwrap, which writes the spec's `files` and counts as one of root's processes.
+ */
+function planInnerLimits({ privileges, maxFileBytes }: SandboxSpec): readonly string[] {
   const limits = [
-    // The kernel does not apply this limit to the host's user 0.
-    ...(rights.kind === 'files' ? [] : [`--nproc=${Math.min(MAX_PROCESSES, readHardLimit('processes'))}`]),
+    // The kernel does not apply this limit to the host's root.
+    ...(privileges.kind === 'files' ? [] : [`--nproc=${Math.min(MAX_PROCESSES, readHardLimit('processes'))}`]),
     ...(maxFileBytes === undefined ? [] : [`--fsize=${Math.floor(maxFileBytes)}`]),
   ]
   return limits.length === 0 ? [] : ['prlimit', ...limits, '--']
 }
 
 /**
- * Ubuntu's AppArmor profile for bwrap takes all capabilities from its children, so that users gain none in a user
- * namespace. It applies to root too, whose tar could then not give a file its owner.
+ * Returns the command that runs bwrap without its AppArmor profile.
+ *
+ * Ubuntu's profile removes all capabilities from bwrap's children, so that users cannot gain any in a user namespace.
+ * The profile also applies to root, so tar could not set the owners of files.
  */
 function bwrapWithoutProfile(): readonly string[] {
   const profiles = unlessErrno(['ENOENT', 'EACCES'], () => readFileSync(APPARMOR_PROFILES, 'utf8')) ?? ''
@@ -112,47 +129,48 @@ function bwrapWithoutProfile(): readonly string[] {
     : ['bwrap']
 }
 
-function planFilter({ rights }: SandboxSpec, descriptors: Descriptors): readonly string[] {
+function planFilter({ privileges }: SandboxSpec, descriptors: Descriptors): readonly string[] {
   const { arch } = process
   if ((arch !== 'x64' && arch !== 'arm64') || !pathExists(SECCOMP_SETTINGS)) return []
-  return ['--seccomp', descriptors.addContent(createFilter(arch, rights.kind === 'namespace'))]
+  return ['--seccomp', descriptors.addContent(createFilter(arch, privileges.kind === 'namespace'))]
 }
 
-interface RightsPlan {
-  /** For bwrap, which needs the host's root to reach the directories. */
+interface PrivilegePlan {
+  /** The options for bwrap, which must run as the host's root to reach the directories that it mounts. */
   readonly options: readonly string[]
-  /** Gives up the host's root in the finished sandbox. */
+  /** The command prefix that drops root privileges once the sandbox is set up. */
   readonly prefix: readonly string[]
 }
 
 const PROC = ['--proc', '/proc', '--remount-ro', '/proc']
 
-function planRights({ rights, proc }: SandboxSpec, descriptors: Descriptors): RightsPlan {
-  switch (rights.kind) {
+function planPrivileges({ privileges, proc }: SandboxSpec, descriptors: Descriptors): PrivilegePlan {
+  switch (privileges.kind) {
     case 'user':
       return {
         options: [...keepOnly(['setuid', 'setgid', 'setpcap', 'dac_override']), ...PROC, '--dev', '/dev'],
-        prefix: becomeUser({ uid: rights.id, gid: rights.id }, []),
+        prefix: becomeUser({ uid: privileges.id, gid: privileges.id }, []),
       }
     case 'namespace': {
-      const { directory } = rights
+      const { directory } = privileges
       const link = directory ? ['--symlink', `/proc/self/fd/${descriptors.add(directory.fd)}`, directory.target] : []
-      const namespace = `/proc/self/fd/${descriptors.add(rights.namespaceFd)}`
+      const namespace = `/proc/self/fd/${descriptors.add(privileges.namespaceFd)}`
       return {
         options: [...keepOnly(['setgid']), ...PROC, ...link],
-        prefix: ['nsenter', `--user=${namespace}`, '--', ...becomeUser(rights.user, WRITE_FILES.capabilities)],
+        prefix: ['nsenter', `--user=${namespace}`, '--', ...becomeUser(privileges.user, WRITE_FILES.capabilities)],
       }
     }
     case 'files':
-      // Through /dev, or the /proc/1/exe of bwrap's own first process, a link could lead to a file of the host.
+      // Mount no /dev, and run no bwrap process as PID 1 if /proc is mounted. A symbolic link could otherwise reach a
+      // host file through /dev or /proc/1/exe.
       return {
-        options: [...keepOnly(rights.capabilities), ...(proc === true ? [...PROC, '--as-pid-1'] : [])],
+        options: [...keepOnly(privileges.capabilities), ...(proc === true ? [...PROC, '--as-pid-1'] : [])],
         prefix: [],
       }
   }
 }
 
-/** Returns options of bwrap. */
+/** Returns the bwrap options that drop all capabilities except these. */
 function keepOnly(capabilities: readonly string[]): readonly string[] {
   return ['--cap-drop', 'ALL', ...capabilities.flatMap((name) => ['--cap-add', `CAP_${name.toUpperCase()}`])]
 }
@@ -164,12 +182,12 @@ function becomeUser({ uid, gid }: Owner, capabilities: readonly string[]): reado
   return ['setpriv', `--reuid=${uid}`, `--regid=${gid}`, '--clear-groups', ...sets, '--']
 }
 
-/** bubblewrap mounts everything with `nodev` and `nosuid`. */
+/** Returns the bwrap options that build the sandbox's file system. bwrap adds `nodev` and `nosuid` to every mount. */
 function planFiles(sandbox: SandboxSpec, descriptors: Descriptors): readonly string[] {
-  const { rights, mounts = [], network, env } = sandbox
+  const { privileges, mounts = [], network, env } = sandbox
   // ssh refuses to run as a user without a name.
-  const account = rights.kind === 'user' && {
-    '/etc/passwd': `essaim:x:${rights.id}:${rights.id}::/nonexistent:/bin/sh\n`,
+  const account = privileges.kind === 'user' && {
+    '/etc/passwd': `essaim:x:${privileges.id}:${privileges.id}::/nonexistent:/bin/sh\n`,
   }
   const files = Object.entries({ ...account, ...sandbox.files }).flatMap(([path, content]) => [
     ...['--dir', dirname(path)],
@@ -180,6 +198,6 @@ function planFiles(sandbox: SandboxSpec, descriptors: Descriptors): readonly str
 }
 
 function toMountOptions({ source, target, writable }: SandboxMount): readonly string[] {
-  // Only root could pass through the parent directories that bwrap creates by itself.
+  // Create the parent directory explicitly, because only root can enter the directories that bwrap creates implicitly.
   return ['--dir', dirname(target), writable === true ? '--bind' : '--ro-bind', source, target]
 }

@@ -14,30 +14,34 @@ import { prepareSandbox } from './launcher.ts'
 const ERROR_TEXT_LENGTH = 1_000
 
 export interface ConfinedRequest extends SandboxSpec {
-  /** Gives the program a socket as descriptor 3: a new one, or the one with this descriptor. */
+  /** Passes a socket to the program as file descriptor 3: a new socket for `true`, or else the given descriptor. */
   readonly socket?: true | number
   /** Exit codes that mean success, in addition to 0. */
   readonly tolerated?: readonly number[]
-  /** Kills the program. */
+  /** Aborting this signal kills the program. */
   readonly signal: AbortSignal
 }
 
 export interface ConfinedProgram {
   readonly stdin: Writable
-  /** The caller must read or `resume` it. */
+  /** The caller must read this stream or call `resume`, or the program blocks. */
   readonly stdout: Readable
-  /** It yields text. `ended` quotes its end. */
+  /** A text stream. If the program fails, the error from `ended` quotes the last part of this output. */
   readonly stderr: Readable
   readonly socket: Duplex | undefined
   /**
-   * Resolves with the exit code when no process of the program is left.
+   * Resolves with the exit code when all processes of the program have exited.
    *
    * @throws internal `program-failed` with the fact `exitCode`; the signal's reason
    */
   readonly ended: Promise<number>
 }
 
-/** Starts a program whose input or output is a stream. @throws failed-precondition `program-missing` */
+/**
+ * Starts a program in a sandbox, and returns its input and output as streams.
+ *
+ * @throws failed-precondition `program-missing`
+ */
 export function runConfined(request: ConfinedRequest): ConfinedProgram {
   checkInstalled(request)
   using launch = prepareSandbox(request)
@@ -46,21 +50,21 @@ export function runConfined(request: ConfinedRequest): ConfinedProgram {
     spawn(launch.program, launch.args, {
       env: launch.env,
       stdio: ['pipe', 'pipe', 'pipe', third, ...launch.descriptors],
-      // See `killGroup`.
+      // `killGroup` needs the child to have its own process group.
       detached: true,
     }),
   )
   const [stdin, stdout, stderr, socket] = child.stdio as unknown as [Writable, Readable, Readable, Duplex | null]
-  // If the program stops reading, its exit has the real error.
+  // Ignore write errors. If the program stops reading, `ended` reports the real cause.
   for (const stream of [stdin, socket]) stream?.on('error', () => undefined)
   const ended = awaitEnd(child, request)
-  // The caller may await it only after other work.
+  // Avoid an unhandled rejection, because the caller may await `ended` only after other work.
   void whenSettled(ended)
   return { stdin, stdout, stderr, socket: socket ?? undefined, ended }
 }
 
 /**
- * Works as `runProgram`, in a sandbox.
+ * Runs a program in a sandbox until it exits, and returns its result as `runProgram` does.
  *
  * @throws failed-precondition `program-missing`; internal `program-failed`; the signal's reason
  */
@@ -71,7 +75,7 @@ export async function runConfinedToEnd(
   checkInstalled(sandbox)
   using launch = prepareSandbox(sandbox)
   const { program, args, env, descriptors } = launch
-  // Without any input, the program would get the host's /dev/null.
+  // Always pass an input. Otherwise stdin would be the host's /dev/null, whose mode the program could change.
   const input = Buffer.from(options.input ?? '')
   return await runProgram(program, args, { ...options, input, env, descriptors: ['ignore', ...descriptors] })
 }
@@ -97,7 +101,8 @@ async function awaitEnd(child: ChildProcess, { command, tolerated = [], signal }
   })
   const kill = (): void => {
     killGroup(child)
-    // `close` waits for unread output. Standard error stays open: its end shows that all processes are gone.
+    // Discard unread output, which would delay the `close` event. Keep stderr open, because its EOF shows that all
+    // processes have exited.
     for (const stream of [child.stdout, child.stdio[3]]) stream?.destroy()
   }
   if (signal.aborted) kill()
@@ -106,7 +111,7 @@ async function awaitEnd(child: ChildProcess, { command, tolerated = [], signal }
     const code = await new Promise<number | null>((resolve, reject) => child.on('close', resolve).on('error', reject))
     signal.throwIfAborted()
     if (code === 0 || (code !== null && tolerated.includes(code))) return code
-    // The text may contain names of hostile files, and users' terminals would obey their escape sequences.
+    // The text may contain untrusted file names, whose escape sequences the user's terminal would interpret.
     const reason = toSafeText(errorText.trim()) || `exit code ${String(code)}`
     throw internalError('program-failed', `${command[0] ?? ''} failed: ${reason}`, { facts: { exitCode: code ?? -1 } })
   } finally {

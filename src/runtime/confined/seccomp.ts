@@ -1,6 +1,6 @@
 /**
- * Writes the sandbox's filter of system calls, as classic BPF. It refuses the calls that lead out of a sandbox, and the
- * large parts of the kernel that no work on files needs. Source: seccomp(2).
+ * Generates the sandbox's seccomp filter, as classic BPF. The filter denies the system calls that can escape a sandbox,
+ * and large kernel interfaces that file processing never needs. Source: seccomp(2).
  */
 
 export type Architecture = 'x64' | 'arm64'
@@ -37,18 +37,25 @@ const REFUSED: Readonly<Record<string, PerArchitecture>> = {
 }
 
 /**
- * From this number on, calls are the same on all architectures, and seem not to exist unless they are listed below. That
- * covers io_uring, the new calls for mounts, clone3, the x32 interface, and whatever later kernels add.
+ * System calls from this number upwards have the same numbers on all architectures. They fail with ENOSYS unless they
+ * are in `ALLOWED_NEW_CALLS`. This blocks io_uring, the new mount API, clone3, the x32 ABI, and all calls that future
+ * kernels add.
  */
 const FIRST_NEW_CALL = 424
 const ALLOWED_NEW_CALLS = { close_range: 436, openat2: 437, faccessat2: 439, epoll_pwait2: 441, fchmodat2: 452 }
 
 /** All CLONE_NEW* flags. */
 const NEW_NAMESPACES = 0x7e02_0000
-/** AF_INET and AF_INET6. Without AF_UNIX, a program cannot call a socket in its directories, such as the Engine API's. */
+/**
+ * AF_INET and AF_INET6. AF_UNIX is denied, so that a program cannot connect to a socket in a mounted directory, such as
+ * the Engine API socket.
+ */
 const SOCKET_FAMILIES = [2, 10]
 
-/** Offsets in struct seccomp_data. Only the lower half of an argument is read: the kernel ignores the other one. */
+/**
+ * Offsets in struct seccomp_data. The filter reads only the low 32 bits of the argument, because the kernel ignores the
+ * high bits for these calls.
+ */
 const FIELDS = { number: 0, architecture: 4, firstArgument: 16 }
 const VERDICTS = { allow: 0x7fff_0000, EPERM: 0x5_0001, ENOSYS: 0x5_0026, EAFNOSUPPORT: 0x5_0061 }
 const TESTS = { equals: 0x15, isAtLeast: 0x35, hasBitOf: 0x45 }
@@ -56,27 +63,39 @@ const LOAD = 0x20
 const RETURN = 0x06
 const INSTRUCTION_BYTES = 8
 
-/** @param entersNamespace allows setns(2), with which the launcher gives up the host's root */
+/**
+ * Returns the BPF program for an architecture.
+ *
+ * @param entersNamespace allows setns(2), which the launcher needs to drop root privileges by entering a user namespace
+ */
 export function createFilter(architecture: Architecture, entersNamespace: boolean): Buffer {
   const refused = [...Object.values(REFUSED), ...(entersNamespace ? [] : [SETNS])]
-  const clone = [load('firstArgument'), when('hasBitOf', NEW_NAMESPACES, answer('EPERM')), answer('allow')]
-  const families = SOCKET_FAMILIES.map((family) => when('equals', family, answer('allow')))
+  const clone = [
+    load('firstArgument'),
+    when('hasBitOf', NEW_NAMESPACES, returnVerdict('EPERM')),
+    returnVerdict('allow'),
+  ]
+  const families = SOCKET_FAMILIES.map((family) => when('equals', family, returnVerdict('allow')))
   const calls = [
     load('number'),
-    ...Object.values(ALLOWED_NEW_CALLS).map((call) => when('equals', call, answer('allow'))),
-    when('isAtLeast', FIRST_NEW_CALL, answer('ENOSYS')),
-    ...refused.map((call) => when('equals', call[architecture], answer('EPERM'))),
+    ...Object.values(ALLOWED_NEW_CALLS).map((call) => when('equals', call, returnVerdict('allow'))),
+    when('isAtLeast', FIRST_NEW_CALL, returnVerdict('ENOSYS')),
+    ...refused.map((call) => when('equals', call[architecture], returnVerdict('EPERM'))),
     when('equals', CLONE[architecture], ...clone),
-    when('equals', SOCKET[architecture], load('firstArgument'), ...families, answer('EAFNOSUPPORT')),
-    answer('allow'),
+    when('equals', SOCKET[architecture], load('firstArgument'), ...families, returnVerdict('EAFNOSUPPORT')),
+    returnVerdict('allow'),
   ]
-  return Buffer.concat([load('architecture'), when('equals', AUDIT_ARCH[architecture], ...calls), answer('ENOSYS')])
+  return Buffer.concat([
+    load('architecture'),
+    when('equals', AUDIT_ARCH[architecture], ...calls),
+    returnVerdict('ENOSYS'),
+  ])
 }
 
 const load = (field: keyof typeof FIELDS): Buffer => toInstruction(LOAD, FIELDS[field])
-const answer = (verdict: keyof typeof VERDICTS): Buffer => toInstruction(RETURN, VERDICTS[verdict])
+const returnVerdict = (verdict: keyof typeof VERDICTS): Buffer => toInstruction(RETURN, VERDICTS[verdict])
 
-/** Runs the steps if the loaded field passes the test, and skips them otherwise. */
+/** Returns instructions that run `steps` if the loaded field passes the test, and skip them otherwise. */
 function when(test: keyof typeof TESTS, value: number, ...steps: readonly Buffer[]): Buffer {
   const body = Buffer.concat(steps)
   return Buffer.concat([toInstruction(TESTS[test], value, body.length / INSTRUCTION_BYTES), body])

@@ -16,7 +16,9 @@ export interface OutputChunk {
   readonly data: Buffer
 }
 
-/** conmon reads at most this much at once and drops the rest of a larger packet. It sends no larger packets itself. */
+/**
+ * conmon reads at most this much at a time and drops the rest of a larger packet. It sends no larger packets itself.
+ */
 const MAX_PACKET_BYTES = 8192
 const STDERR_MARK = 3
 

@@ -18,7 +18,7 @@ const QUIET_MS = 500
 const LONGEST_MS = 5_000
 /** The kernel stores only this many characters of a process name. */
 const COMM_LENGTH = 15
-/** Errors that mean that the process has ended: ENOENT when reading its files, ESRCH when moving it. */
+/** Errors that mean that the process has exited: ENOENT when reading its files, ESRCH when moving it. */
 const HAS_ENDED = ['ENOENT', 'ESRCH']
 
 export class CgroupLeaving {

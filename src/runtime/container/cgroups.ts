@@ -83,8 +83,8 @@ export class Cgroups {
   }
 
   /**
-   * Returns the directory of a cgroup for a controller, or undefined without that controller. Version 2 has one directory for
-   * all controllers.
+   * Returns the directory of a cgroup for a controller, or undefined without that controller. Version 2 has one
+   * directory for all controllers.
    */
   path(controller: string, cgroup: string): string | undefined {
     const directory = this.#directory(controller)
@@ -162,7 +162,7 @@ export class Cgroups {
       const key = hierarchy.version === 2 ? '' : hierarchy.controllers.join(',')
       const path = own.get(key) ?? own.get(`name=${key}`)
       if (path === undefined || path === '/') continue
-      // A new cpuset cgroup of version 1 has no processors and refuses processes.
+      // A new cpuset cgroup of version 1 has no CPUs and refuses processes.
       if (hierarchy.version === 1 && hierarchy.controllers.includes('cpuset')) continue
       const directory = join(hierarchy.mountPoint, cgroup)
       // In a container, a hierarchy may be read-only.
@@ -236,8 +236,8 @@ export class Cgroups {
   }
 
   /**
-   * Kills all processes in the cgroup and removes it from every hierarchy. An empty cgroup is removed at once. A killed
-   * process keeps its cgroup until the kernel has cleaned it up, so this retries.
+   * Kills all processes in the cgroup and removes it from every hierarchy. An empty cgroup is removed immediately. A
+   * killed process keeps its cgroup until the kernel has cleaned it up, so this retries.
    *
    * @throws internal `cgroup-busy`
    */
@@ -280,8 +280,8 @@ export function controllersToMount(mountinfo: string, unified: readonly string[]
 
 /**
  * Mounts the hierarchies that `controllersToMount` returns. Calling it again changes nothing. When two engines in one
- * mount namespace do this at once, the kernel refuses the second mount (EBUSY), and the second engine uses the first
- * mount.
+ * mount namespace do this concurrently, the kernel refuses the second mount (EBUSY), and the second engine uses the
+ * first mount.
  *
  * The mounts stay when the engine stops: running containers and other engines use them. The kernel would not return a
  * controller to version 2 while containers have cgroups in it. A hierarchy without limits has no effect on processes.

@@ -13,7 +13,7 @@ let timer: NodeJS.Timeout | undefined
 export function reapWhenEnded(pid: number): void {
   running.add(pid)
   if (running.size === 1) process.on('SIGCHLD', scheduleReaping)
-  // The child may have ended before the signal handler was installed.
+  // The child may have exited before the signal handler was installed.
   reapAll([pid])
 }
 
@@ -40,7 +40,7 @@ function listDescendants(pid: number): readonly number[] {
     .flatMap((child) => [...listDescendants(Number(child)), Number(child)])
 }
 
-/** Sends SIGKILL to a process that may have ended. */
+/** Sends SIGKILL to a process that may have exited. */
 export function killQuietly(pid: number): void {
   bestEffortSync('kill a process', () => unlessErrno(['ESRCH'], () => process.kill(pid, 'SIGKILL')))
 }

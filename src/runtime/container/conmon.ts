@@ -24,7 +24,7 @@ export interface ConmonRequest {
   readonly cwd: string
   /** For an exec: delay the runtime until `release` is called, so that streams can be attached first. */
   readonly attachFirst: boolean
-  /** For an exec: called with the exit code, or undefined when conmon ended without reporting one. */
+  /** For an exec: called with the exit code, or undefined when conmon exited without reporting one. */
   readonly onExecExit?: (exitCode: number | undefined) => void
 }
 
@@ -172,7 +172,7 @@ function readOutcome(
     })
     reader.on('error', () => undefined)
     reader.on('close', () => {
-      if (seen === 0) reject(internalError('conmon-died', 'conmon ended before the OCI runtime did'))
+      if (seen === 0) reject(internalError('conmon-died', 'conmon exited before the OCI runtime did'))
       else if (seen === 1 && !failed) onExecExit?.(undefined)
     })
   })

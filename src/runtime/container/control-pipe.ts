@@ -6,7 +6,7 @@ import { join } from 'node:path'
 /** Message type of conmon's `ctl` pipe. */
 const REOPEN_LOGS = 2
 /**
- * conmon reads this much at once. Before version 2.2, it takes every line that it has read for a copy of the first.
+ * conmon reads this much at a time. Before version 2.2, it takes every line that it has read for a copy of the first.
  * Each line is therefore padded to this length, so that it is read alone.
  */
 const READ_BYTES = 199
@@ -23,7 +23,7 @@ export async function reopenLog(bundle: string): Promise<void> {
 }
 
 async function writeLine(path: string, line: string): Promise<void> {
-  // Without a reader (conmon has ended), a non-blocking open fails at once instead of waiting.
+  // Without a reader (conmon has exited), a non-blocking open fails immediately instead of waiting.
   const pipe = await open(path, constants.O_WRONLY | constants.O_NONBLOCK)
   try {
     await pipe.write(`${line.padEnd(READ_BYTES - 1)}\n`)

@@ -1,7 +1,7 @@
 /**
  * Runs the processes of one container: conmon and the OCI runtime, attach, exec, cgroups, health and restart decisions.
  *
- * Promises: containers keep running when this process ends, for any reason. Their exit codes stay in files on the exec
+ * Promises: containers keep running when this process exits, for any reason. Their exit codes stay in files on the exec
  * root. The spec alone decides what a container may do.
  *
  * Callers own the directories (a bundle on the exec root, the log on the data root). They run the operations on one
@@ -17,7 +17,7 @@ export { afterProbe, nextProbeMs, PROBE_OUTPUT_LIMIT_BYTES, probePlan, STARTING,
 export { resizeTerminal } from './control-pipe.ts'
 export type { FreezerState } from './freezer.ts'
 export { detachMount, mountFilesystem } from './libc.ts'
-export { madeUpName } from './names.ts'
+export { generateName } from './names.ts'
 export { identify, isAlive, isBusy, signalProcess, type ProcessIdentity } from '../../shared/base/process-identity.ts'
 export { decideRestart, startsWithDaemon } from './restart-policy.ts'
 export { OciRuntime, type CreatedProcess, type CreateRequest } from './oci-runtime.ts'

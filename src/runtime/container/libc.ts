@@ -51,8 +51,8 @@ export interface SpawnRequest {
 }
 
 /** libuv's pool has 4 threads. Each further call would hold some hundred KB while it waits for a thread. */
-const SPAWNS_AT_ONCE = 4
-const spawns = pLimit(SPAWNS_AT_ONCE)
+const MAX_CONCURRENT_SPAWNS = 4
+const spawns = pLimit(MAX_CONCURRENT_SPAWNS)
 
 /** Starts a program and resolves with the child's pid once the program runs. The caller reaps the child with `reap`. */
 export function spawnProcess(request: SpawnRequest): Promise<number> {
@@ -95,13 +95,17 @@ async function spawn(request: SpawnRequest): Promise<number> {
   }
 }
 
-/** Returns true once the child has ended and is reaped. Never waits. */
+/** Returns true once the child has exited and is reaped. Never waits. */
 export function reap(pid: number): boolean {
   const status: [number] = [0]
   return libc.waitpid(pid, status, WNOHANG) !== 0
 }
 
-/** Creates a pipe whose two ends are closed in child processes. */
+/**
+ * Creates a pipe whose two ends are closed in child processes.
+ *
+ * @throws a system error if a system call fails
+ */
 export function makePipe(): { readonly readEnd: number; readonly writeEnd: number } {
   const fds: [number, number] = [-1, -1]
   checked('pipe2', libc.pipe2(fds, O_CLOEXEC))
@@ -149,6 +153,7 @@ export function sendDatagram(fd: number, data: Buffer): void {
  * of two stream sockets. Afterwards `dup3` replaces both with the packet socket.
  *
  * @param adopt creates the handles while the descriptors are still stream sockets; it must not read
+ * @throws a system error if a system call fails
  */
 export function connectSeqpacket<T>(path: string, adopt: (reading: number, writing: number) => T): T {
   const packetSocket = connectUnix(SOCK_SEQPACKET, path)
@@ -163,14 +168,22 @@ export function connectSeqpacket<T>(path: string, adopt: (reading: number, writi
   }
 }
 
-/** Creates an empty file in memory that can be executed and sealed. The name only appears in process listings. */
+/**
+ * Creates an empty file in memory that can be executed and sealed. The name only appears in process listings.
+ *
+ * @throws a system error if a system call fails
+ */
 export function makeMemoryFile(name: string): number {
   const flags = MFD_CLOEXEC | MFD_ALLOW_SEALING
   const fd = libc.memfdCreate(name, flags | MFD_EXEC)
   return fd >= 0 ? fd : checked('memfd_create', libc.memfdCreate(name, flags))
 }
 
-/** Makes the file permanently read-only. */
+/**
+ * Makes the file permanently read-only.
+ *
+ * @throws a system error if a system call fails
+ */
 export function sealFile(fd: number): void {
   checked('fcntl F_ADD_SEALS', libc.fcntl(fd, F_ADD_SEALS, 'int', ALL_SEALS))
 }

@@ -21,7 +21,7 @@ const SURNAMES =
   weber wiles wing wright wu yalow yukawa zeeman`.split(/\s+/)
 
 /** Returns a name such as `brisk_lovelace`. From the second attempt on, a random number follows it. */
-export function madeUpName(random: Random, attempt: number): string {
+export function generateName(random: Random, attempt: number): string {
   const pick = (words: readonly string[]): string => words[random.below(words.length)] ?? 'plain'
   const suffix = attempt === 0 ? '' : String(random.below(10 ** Math.min(attempt, 6)))
   return `${pick(ADJECTIVES)}_${pick(SURNAMES)}${suffix}`

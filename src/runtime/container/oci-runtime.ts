@@ -25,10 +25,10 @@ import { SeccompFilters } from './seccomp-filters.ts'
 
 export type RuntimeName = 'crun' | 'runc'
 
-/** Time limit for the runtime's start and delete commands. */
+/** Timeout for the runtime's start and delete commands. */
 const RUNTIME_TIMEOUT_MS = 30_000
 /**
- * Time limit for creating a process. A container can block the runtime: it can stop the new process with a signal, and
+ * Timeout for creating a process. A container can block the runtime: it can stop the new process with a signal, and
  * runc reads its /etc/passwd, which may be a pipe.
  */
 const LAUNCH_TIMEOUT_MS = 60_000
@@ -105,13 +105,13 @@ export class OciRuntime {
   async makesMountPointsByPath(): Promise<boolean> {
     if (this.name !== 'runc' || this.#isFixedRunc) return false
     // If the program is missing, `create` reports that.
-    const answer = await runProgram(this.#path, ['--version'], { timeoutMs: RUNTIME_TIMEOUT_MS }).catch(
+    const response = await runProgram(this.#path, ['--version'], { timeoutMs: RUNTIME_TIMEOUT_MS }).catch(
       (error: unknown) => {
         if (!hasCode(error, 'program-missing')) throw error
       },
     )
-    if (answer === undefined) return false
-    this.#isFixedRunc = !RUNC_WITH_MOUNT_RACE.test(answer.stdout)
+    if (response === undefined) return false
+    this.#isFixedRunc = !RUNC_WITH_MOUNT_RACE.test(response.stdout)
     return !this.#isFixedRunc
   }
 
@@ -174,7 +174,7 @@ export class OciRuntime {
     return { ...launch, started }
   }
 
-  /** Waits for the pid of the new process. After the time limit, kills the runtime. conmon then ends by itself. */
+  /** Waits for the pid of the new process. After the timeout, kills the runtime. conmon then exits by itself. */
   async #awaitStart(started: Promise<number>, monitor: Promise<number>, signal?: AbortSignal): Promise<number> {
     const timeout = new AbortController()
     const timer = this.#clock.after(LAUNCH_TIMEOUT_MS, () => {
@@ -227,7 +227,11 @@ export class OciRuntime {
     ]
   }
 
-  /** Lets the first process of a created container run. */
+  /**
+   * Lets the first process of a created container run.
+   *
+   * @throws internal `runtime-refused` if the OCI runtime fails
+   */
   async start(id: string): Promise<void> {
     const fifo = join(this.#stateRoot, id, 'exec.fifo')
     if (!pathExists(fifo) || pathExists(this.#lateHooksMark(id))) {
@@ -248,7 +252,7 @@ export class OciRuntime {
     unlinkSync(fifo)
   }
 
-  /** Deletes the runtime's state of a container whose processes have ended. The caller removes its cgroups. */
+  /** Deletes the runtime's state of a container whose processes have exited. The caller removes its cgroups. */
   async forget(id: string): Promise<void> {
     // The OCI specification says that the removal continues if a hook fails.
     if (pathExists(this.#lateHooksMark(id)))
@@ -264,7 +268,8 @@ export class OciRuntime {
   /**
    * Kills a container, and deletes its state.
    *
-   * @throws internal `program-failed` if the runtime cannot run. The state then stays, because only it names the processes
+   * @throws internal `program-failed` if the runtime cannot run. The state then stays, because only it names the
+   * processes
    */
   async destroy(id: string): Promise<void> {
     if (!pathExists(join(this.#stateRoot, id))) return
@@ -288,10 +293,10 @@ export class OciRuntime {
  * files would replace the system directories, which the runtime trusts.
  */
 function requireOwnRoot(pid: number, rootfs: string): void {
-  const wanted = statSync(rootfs, { bigint: true })
+  const expected = statSync(rootfs, { bigint: true })
   // eslint-disable-next-line no-restricted-syntax -- no path below the root is resolved
   const actual = statSync(`/proc/${pid}/root`, { bigint: true, throwIfNoEntry: false })
-  if (actual !== undefined && (actual.dev !== wanted.dev || actual.ino !== wanted.ino))
+  if (actual !== undefined && (actual.dev !== expected.dev || actual.ino !== expected.ino))
     throw invalidArgument('root-covered', 'a link in the image or in a volume directs a mount to /')
 }
 

@@ -3,7 +3,7 @@ import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { readKernelFile } from '../../shared/base/read-state.ts'
 import { killQuietly } from './children.ts'
 
-/** Enough for nested scripts on a busy machine. In the last round, all are killed at once. */
+/** Enough for nested scripts on a busy machine. In the last round, all are killed at the same time. */
 const ROUNDS = 20
 const ROUND_MS = 50
 

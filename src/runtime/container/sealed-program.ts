@@ -6,8 +6,8 @@
  * exec with dynamic linking, three mount calls and a file: a fifth of a start's CPU time. crun itself suggests a shared
  * sealed copy to avoid this.
  *
- * The copy also gets no AppArmor profile. Under `no-new-privileges`, crun would stack its own on the container's. Docker's
- * profile, which may be the one that is loaded, then forbids signals within the container.
+ * The copy also gets no AppArmor profile. Under `no-new-privileges`, crun would stack its own on the container's.
+ * Docker's profile, which may be the one that is loaded, then forbids signals within the container.
  */
 import { closeSync, readFileSync, statSync, writeSync } from 'node:fs'
 import { messageOf } from '../../shared/base/errors.ts'
@@ -15,7 +15,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { runProgram } from '../../shared/base/program.ts'
 import { makeMemoryFile, sealFile } from './libc.ts'
 
-/** Time limit for the program to print its version. */
+/** Timeout for the program to print its version. */
 const TRIAL_TIMEOUT_MS = 5_000
 
 export class SealedProgram {

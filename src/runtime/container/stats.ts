@@ -30,7 +30,7 @@ const UNLIMITED = 9_223_372_036_854_771_712
 const NS_PER_TICK = 10_000_000
 const NS_PER_US = 1000
 
-/** Returns the sample of a container that does not run: zeros, as Docker answers. */
+/** Returns the sample of a container that does not run: zeros, as in Docker. */
 export function idleSample(id: string, name: string): ContainerStats {
   return {
     name,
@@ -243,7 +243,9 @@ export function readMemoryUse(cgroups: Cgroups, cgroup: string): number {
   return readHeldMemory(cgroups, cgroup).memoryBytes
 }
 
-/** Returns the memory of a cgroup that the kernel cannot drop, and the figure for the metrics. All are 0 if it is gone. */
+/**
+ * Returns the memory of a cgroup that the kernel cannot drop, and the figure for the metrics. All are 0 if it is gone.
+ */
 export function readHeldMemory(cgroups: Cgroups, cgroup: string): HeldMemory & Pick<ResourceCounters, 'memoryBytes'> {
   const usage = cgroups.read('memory', cgroup, cgroups.version === 2 ? 'memory.current' : 'memory.usage_in_bytes')
   const stat = table(cgroups.read('memory', cgroup, 'memory.stat'))
@@ -281,7 +283,9 @@ function isStacked(device: string): boolean {
   return stacked
 }
 
-/** Leaves out the rows of LVM, RAID and loop devices, because the kernel counts their bytes again on the disks below. */
+/**
+ * Leaves out the rows of LVM, RAID and loop devices, because the kernel counts their bytes again on the disks below.
+ */
 function withoutStacked(text = ''): string {
   const rows = [...text.matchAll(/^(\d+:\d+) .*/gm)].filter(([, device = '']) => !isStacked(device))
   return rows.length === 0 ? text : rows.map(([row]) => row).join('\n')

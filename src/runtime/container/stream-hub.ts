@@ -91,7 +91,7 @@ export class StreamHub {
   /**
    * True when a client waits for output or has sent input. The hub must then be connected before the container runs.
    */
-  get wanted(): boolean {
+  get hasClients(): boolean {
     return this.#subscribers.size > 0 || this.#early.length > 0 || this.#earlyEnd
   }
 
@@ -99,7 +99,7 @@ export class StreamHub {
     return this.#socket !== undefined
   }
 
-  /** @throws the system's error when conmon does not answer */
+  /** @throws the system's error when conmon does not respond */
   connect(directory: string): void {
     if (this.#socket) return
     this.#finished = false
@@ -154,7 +154,9 @@ export class StreamHub {
     else if (!this.#finished) await this.#keep(data)
   }
 
-  /** Stores input for the start. Resolves at once while there is room, otherwise when the container starts or ends. */
+  /**
+   * Stores input for the start. Resolves immediately while there is room, otherwise when the container starts or ends.
+   */
   async #keep(data: Buffer): Promise<void> {
     this.#early.push(data)
     this.#earlyBytes += data.length
@@ -179,7 +181,7 @@ export class StreamHub {
     if (!this.#socket) this.#endAll()
   }
 
-  /** Disconnects from conmon and ends all subscriptions at once. The container keeps running. */
+  /** Disconnects from conmon and ends all subscriptions immediately. The container keeps running. */
   abandon(): void {
     const socket = this.#socket
     this.#socket = undefined

@@ -118,7 +118,11 @@ function pathInContainer({ rootFd, base }: OpenView, fd: number): string {
   return posix.join(base, posix.relative(root, path))
 }
 
-/** Describes a path. Clients follow `linkTarget` themselves, so a link that `GuardedLinks` refuses is an error. */
+/**
+ * Describes a path. Clients follow `linkTarget` themselves, so a link that `GuardedLinks` refuses is an error.
+ *
+ * @throws not-found `no-such-path`; invalid-argument `not-a-folder`
+ */
 export function statArchive(request: ReadRequest): PathStat {
   using opened = open(request.source, request)
   const fd = openAsked(opened, request.path, request.reference)
@@ -156,6 +160,7 @@ function goMode(facts: Stats): number {
   return kinds.reduce((mode, [holds, bit]) => (holds ? mode + 2 ** bit : mode), facts.mode & 0o777)
 }
 
+/** @throws not-found `no-such-path`; invalid-argument `not-a-folder` */
 export function getArchive(request: ReadRequest): {
   readonly stat: PathStat
   readonly archive: Readable
@@ -183,7 +188,9 @@ function nameInArchive(path: string): string {
   return posix.basename(path) === '.' ? '.' : posix.basename(posix.join('/', path))
 }
 
-/** Returns the device numbers of the kernel's filesystems in a running container. Their directories are copied empty. */
+/**
+ * Returns the device numbers of the kernel's filesystems in a running container. Their directories are copied empty.
+ */
 function kernelDevices({ rootFd }: OpenView): readonly number[] {
   const own = fstatSync(rootFd).dev
   return ['/proc', '/sys', '/dev'].flatMap((path) => statInRoot(rootFd, path)?.dev ?? []).filter((dev) => dev !== own)
@@ -195,6 +202,11 @@ export interface PutRequest extends CopyRequest {
   readonly owner: Owner | undefined
 }
 
+/**
+ * @throws not-found `no-such-path`
+ * @throws invalid-argument `not-a-folder`, `device-refused`, `id-not-mapped` if the target cannot hold the files
+ * @throws resource-exhausted `no-space`
+ */
 export async function putArchive(
   request: PutRequest & { readonly target: string },
   { upload, makeNode }: JobParts,
@@ -235,7 +247,9 @@ export async function putArchive(
   }
 }
 
-/** Clients send their own ids, which are very large in a company's directory. Root replaces an id beyond the namespace. */
+/**
+ * Clients send their own ids, which are very large in a company's directory. Root replaces an id beyond the namespace.
+ */
 function fitOwner({ uid, gid }: Owner, { uids, gids }: IdRanges): Owner {
   return { uid: uid < uids.count ? uid : 0, gid: gid < gids.count ? gid : 0 }
 }

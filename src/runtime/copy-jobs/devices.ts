@@ -1,4 +1,7 @@
-/** Creates a device file for the helper, which may not. The helper cannot open it: its directories are mounted with `nodev`. */
+/**
+ * Creates a device file for the helper, which may not. The helper cannot open it: its directories are mounted with
+ * `nodev`.
+ */
 import { closeSync, constants, fstatSync } from 'node:fs'
 import { conflict, invalidArgument } from '../../shared/base/errors.ts'
 import { makeNodeIn, ON_PATH, openEntry, toText, type Owner } from '../tree/index.ts'
@@ -6,7 +9,7 @@ import { makeNodeIn, ON_PATH, openEntry, toText, type Owner } from '../tree/inde
 const { S_IFMT, S_IFCHR, S_IFBLK } = constants
 
 /** The arguments of a `NodeMaker`. An attacker may have chosen them. */
-export interface WantedDevice {
+export interface DeviceToCreate {
   readonly name: string
   readonly fileType: number
   readonly device: number
@@ -19,7 +22,7 @@ const NAME = /^[^/\0\u{100}-\u{10ffff}]+$/u
  * @param owner the helper's ids on the host, so that it can set the attributes
  * @throws invalid-argument `bad-archive`; conflict `replaced-meanwhile`; the system's error
  */
-export function createDevice(directory: number, { name, fileType, device }: WantedDevice, owner: Owner): void {
+export function createDevice(directory: number, { name, fileType, device }: DeviceToCreate, owner: Owner): void {
   if (typeof name !== 'string' || !NAME.test(name) || ![S_IFCHR, S_IFBLK].includes(fileType))
     throw invalidArgument('bad-archive', 'the name or the type of a device is invalid')
   makeNodeIn(directory, name, fileType, device)

@@ -1,6 +1,6 @@
 /**
- * Decides which links `docker cp` follows. The copy has root's rights on files. With a symbolic link, a process in a
- * container could make the copy read or write files that the process itself may not. So outside the container's root
+ * Decides which links `docker cp` follows. The copy has root's privileges on files. With a symbolic link, a process in
+ * a container could make the copy read or write files that the process itself may not. So outside the container's root
  * file system, a link must lead to a place where its owner can write.
  */
 import { closeSync, constants, fstatSync, type Stats } from 'node:fs'
@@ -83,7 +83,7 @@ export class GuardedLinks {
     )
   }
 
-  /** Returns whether the owner of a link has as many rights as `docker cp`. */
+  /** Returns whether the owner of a link has as many privileges as `docker cp`. */
   #isOfRoot({ uid }: Stats): boolean {
     return uid === 0 && (this.#uids !== undefined || this.#rules?.rootOverrides === true)
   }

@@ -5,16 +5,16 @@ import { receiveDescriptors, sendDescriptors } from '../../shared/base/descripto
 import { internalError } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import {
-  chooseRights,
+  choosePrivileges,
   NODE_MOUNTS,
   runConfined,
   type ConfinedProgram,
   type FileOwners,
-  type Rights,
+  type SandboxPrivileges,
 } from '../confined/index.ts'
 import { openSocketPair } from '../layers/linux/syscalls.ts'
 import type { Owner } from '../tree/index.ts'
-import { createDevice, type WantedDevice } from './devices.ts'
+import { createDevice, type DeviceToCreate } from './devices.ts'
 import { readMessages } from './messages.ts'
 import { toReport, type Report } from './reports.ts'
 import type { CopyOrder } from './table.ts'
@@ -40,17 +40,17 @@ export class Helper {
 
   /** @throws failed-precondition `program-missing`; the system's error */
   static async start(owners: FileOwners): Promise<Helper> {
-    using rights = await chooseRights(owners)
-    return new Helper(rights)
+    using privileges = await choosePrivileges(owners)
+    return new Helper(privileges)
   }
 
-  private constructor(rights: Rights) {
+  private constructor(privileges: SandboxPrivileges) {
     const { reader, writer } = openSocketPair(SOCKET_BYTES)
     const { NODE_COMPILE_CACHE } = process.env
     try {
       this.#program = runConfined({
         command: [process.execPath, '--v8-pool-size=1', PROGRAM],
-        rights,
+        privileges,
         mounts: NODE_MOUNTS,
         env: { NODE_COMPILE_CACHE },
         proc: true,
@@ -65,7 +65,7 @@ export class Helper {
       closeSync(reader)
     }
     this.#socket = writer
-    this.#owner = rights.kind === 'namespace' ? rights.onHost : { uid: 0, gid: 0 }
+    this.#owner = privileges.kind === 'namespace' ? privileges.onHost : { uid: 0, gid: 0 }
     this.#reports = readMessages(this.#program.stdout, MAX_REPORT_LENGTH)
   }
 
@@ -84,9 +84,9 @@ export class Helper {
    *
    * @throws internal `file-job-lost`
    */
-  answerDevice(request: WantedDevice): void {
+  respondToDeviceRequest(request: DeviceToCreate): void {
     if (this.#program.stdin.writableLength > MAX_REPORT_LENGTH)
-      throw internalError('file-job-lost', 'the process that copies the files does not read its answers')
+      throw internalError('file-job-lost', 'the process that copies the files does not read its responses')
     try {
       using opened = new DisposableStack()
       const [directory = -1] = receiveDescriptors(this.#socket, 1).map((fd) => opened.adopt(fd, closeSync))

@@ -16,7 +16,9 @@ import type { CopyJobName, CopyJobRequest, CopyJobResult, DirectoryField } from 
 const IDLE_MS = 2_000
 /** A helper needs some 50 MB. Further ones end with their job. */
 const MAX_IDLE = 4
-/** Further jobs wait. Each kind has its own slots, so that slow clients or builds never delay the start of a container. */
+/**
+ * Further jobs wait. Each kind has its own slots, so that slow clients or builds never delay the start of a container.
+ */
 const clientSlots = pLimit(32)
 const buildSlots = pLimit(8)
 const SLOTS = {
@@ -32,7 +34,7 @@ const QUEUED_BYTES = 2 << 20
 export interface CopyJobOptions {
   /** Names the container or the build. Only jobs of the same subject share a helper. */
   readonly subject?: string
-  /** Of the job's directories. They decide the helper's rights. */
+  /** The owners of the job's directories. They determine the helper's privileges. */
   readonly owners: FileOwners
   /** An archive, compressed or not. */
   readonly upload?: Readable | undefined
@@ -119,7 +121,7 @@ class CopyJob {
       const report = await helper.readReport()
       if (report.kind === 'alive') continue
       if (report.kind === 'reading') this.#upload(bytes).catch((error: unknown) => this.#failure.abort(error))
-      else if (report.kind === 'device') helper.answerDevice(report)
+      else if (report.kind === 'device') helper.respondToDeviceRequest(report)
       else if (report.kind === 'result' && report.hasArchive) this.#offerArchive(report.result as object, bytes)
       else {
         if (this.#archive) await allRead

@@ -1,6 +1,6 @@
 /** What the process of a job tells the process that has started it. */
 import { EssaimError, messageOf, systemErrorCode, type ErrorDetail } from '../../shared/base/errors.ts'
-import type { WantedDevice } from './devices.ts'
+import type { DeviceToCreate } from './devices.ts'
 
 /** Time between two reports of the kind `alive`. */
 export const ALIVE_MS = 5_000
@@ -13,8 +13,8 @@ export type Report =
   | { readonly kind: 'alive' }
   /** The job waits for the bytes of its upload. */
   | { readonly kind: 'reading' }
-  /** The job waits for a device file. The answer is null, or a `JobFailure`. */
-  | ({ readonly kind: 'device' } & WantedDevice)
+  /** The job waits for a device file. The response is null, or a `JobFailure`. */
+  | ({ readonly kind: 'device' } & DeviceToCreate)
   /** With `hasArchive`, its bytes follow, and the job may still fail. */
   | { readonly kind: 'result'; readonly result: unknown; readonly hasArchive: boolean }
   | JobFailure

@@ -1,6 +1,6 @@
 /**
- * Lists the jobs. Requests and results are plain data, except that a result may have a stream named `archive`. A request
- * has the directory that the job reads as `source`, and the one that it changes as `target`.
+ * Lists the jobs. Requests and results are plain data, except that a result may have a stream named `archive`. A
+ * request has the directory that the job reads as `source`, and the one that it changes as `target`.
  */
 import { closeSync, openSync } from 'node:fs'
 import { copyTree, OPEN_DIRECTORY, openInRoot, withRoot } from '../tree/index.ts'

@@ -1,6 +1,6 @@
 /**
- * Finds the source of a bind mount. If it is inside a directory that a container can write to, that container can replace
- * it with a link. Such a link must not lead out of the directory, nor make a read-only part of it writable.
+ * Finds the source of a bind mount. If it is inside a directory that a container can write to, that container can
+ * replace it with a link. Such a link must not lead out of the directory, nor make a read-only part of it writable.
  */
 import { lstatSync, statSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'

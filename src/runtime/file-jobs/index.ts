@@ -1,5 +1,5 @@
 /**
- * Works on the files of volumes and mounted host directories, whose file system may stop answering (NFS, FUSE).
+ * Works on the files of volumes and mounted host directories, whose file system may stop responding (NFS, FUSE).
  *
  * A system call on such a file system waits without limit. On the main thread it would stop essaimd, and four such
  * calls would occupy all of libuv's pool. So a job on such files runs in a process of its own, which is killed when it

@@ -46,7 +46,7 @@ class JobProcess {
     this.#expectReport()
   }
 
-  /** Resolves when the process has ended. Never rejects. */
+  /** Resolves when the process has exited. Never rejects. */
   async run(job: FileJobMessage): Promise<void> {
     try {
       this.failed.throwIfAborted()
@@ -94,7 +94,7 @@ class JobProcess {
   #expectReport(): void {
     this.#timer?.clear()
     this.#timer = this.#options.clock.after(REPORT_TIMEOUT_MS, () => {
-      const message = `the file system of a volume has not answered for ${REPORT_TIMEOUT_MS / 1_000} seconds`
+      const message = `the file system of a volume has not responded for ${REPORT_TIMEOUT_MS / 1_000} seconds`
       this.#failure.abort(deadlineExceeded('file-system-hangs', message, { hint: 'check its server or plugin' }))
     })
   }

@@ -14,7 +14,10 @@ interface MarkedDirectoriesRequest {
   readonly files: readonly string[]
 }
 
-/** Returns `['.']` if the directory has one of the files, and otherwise such subdirectories, as deep as Debian's `15/main`. */
+/**
+ * Returns `['.']` if the directory has one of the files, and otherwise such subdirectories, as deep as Debian's
+ * `15/main`.
+ */
 export async function findDirectoriesWith({
   root,
   subpath,

@@ -28,6 +28,7 @@ interface InContainer extends Pick<CopyJobOptions, 'owners'> {
 
 type Streams = Pick<CopyJobOptions, 'upload' | 'signal'>
 
+/** @throws conflict `file-mount` if the mount's source is a file on the host */
 export function openRoot({ root, isOfProcess, subpath, resolve, base }: FilesView): number {
   if (isOfProcess) return openTop(root)
   if (subpath !== undefined) return openPart(root, subpath, OPEN_DIRECTORY, resolve)
@@ -48,16 +49,19 @@ function toOptions({ containerId, owners }: InContainer, streams: Streams): Copy
   return { ...streams, subject: containerId, owners }
 }
 
+/** @throws as `openRoot` */
 export function statArchive(request: CopyRequest & InContainer, streams: Streams) {
   const options = toOptions(request, streams)
   return withView(request, (source) => runCopyJob('statArchive', { ...request, source }, options))
 }
 
+/** @throws as `openRoot` */
 export function getArchive(request: CopyRequest & InContainer, streams: Streams) {
   const options = toOptions(request, streams)
   return withView(request, (source) => runCopyJob('getArchive', { ...request, source }, options))
 }
 
+/** @throws as `openRoot` */
 export function putArchive(request: PutRequest & InContainer, streams: Streams) {
   const options = toOptions(request, streams)
   return withView(request, (target) => runCopyJob('putArchive', { ...request, target }, options))

@@ -1,4 +1,4 @@
-/** Detects blobs that were damaged on the disk, and downloads them again. */
+/** Detects blobs that were corrupted on the disk, and downloads them again. */
 import { messageOf } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -31,7 +31,7 @@ export class BlobRepair {
     // Checks of one blob run one after the other. Otherwise a second check could delete the blob that was just
     // downloaded again.
     if (await this.#checks.run(digest, () => store.content.verify(digest))) return true
-    logger.warn({ digest }, 'deleting a damaged image blob')
+    logger.warn({ digest }, 'deleting a corrupt image blob')
     const pull = this.#pullAgain(digest).finally(() => this.#pulls.delete(pull))
     this.#pulls.add(pull)
     return false

@@ -64,7 +64,7 @@ export interface BuildImages {
   configBytes(imageId: string): number
   /** Returns the steps that are kept as build cache. */
   steps(): readonly BuildCacheRecord[]
-  pruneSteps(wanted: StepPrune): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }>
+  pruneSteps(criteria: StepPrune): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }>
   /**
    * Opens an image's files. An empty id opens an empty tree.
    *
@@ -91,8 +91,8 @@ export class BuildSteps implements BuildImages {
     return stepRecords(this.#store, this.#usersOf)
   }
 
-  pruneSteps(wanted: StepPrune): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }> {
-    return pruneSteps(this.#store, wanted, this.#usersOf)
+  pruneSteps(criteria: StepPrune): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }> {
+    return pruneSteps(this.#store, criteria, this.#usersOf)
   }
 
   addStep(step: BuildStep, layer: LayerSource | undefined, signal: AbortSignal): Promise<string> {

@@ -66,12 +66,17 @@ export class ContentStore {
     return this.size(digest) !== undefined
   }
 
+  /** @throws not-found `no-such-blob` for a malformed digest */
   open(digest: string, start = 0): ReadStream {
     countMoved(this.size(digest) ?? 0)
     return createReadStream(this.path(digest), { start, highWaterMark: READ_BYTES })
   }
 
-  /** Opens a blob and calls `onBytes` with the length of each chunk that is read. */
+  /**
+   * Opens a blob and calls `onBytes` with the length of each chunk that is read.
+   *
+   * @throws not-found `no-such-blob` for a malformed digest
+   */
   openMetered(digest: string, onBytes: (count: number) => void): Readable {
     return Readable.from(counted(this.open(digest), onBytes), { objectMode: false })
   }
@@ -87,14 +92,14 @@ export class ContentStore {
     if (size > LONGEST_DOCUMENT) throw dataLoss('damaged-blob', `blob ${digest} is too large for a manifest or config`)
     const content = await readFile(this.path(digest))
     if (sha256Digest(content) !== digest)
-      throw dataLoss('damaged-blob', `blob ${digest} is damaged on the disk`, { facts: { digest } })
+      throw dataLoss('damaged-blob', `blob ${digest} is corrupt on the disk`, { facts: { digest } })
     return content
   }
 
   /**
    * Reads a blob and deletes it when its bytes do not match its digest.
    *
-   * @returns false when the blob was damaged
+   * @returns false when the blob was corrupt
    * @throws not-found `no-such-blob`
    */
   async verify(digest: string): Promise<boolean> {
@@ -106,6 +111,7 @@ export class ContentStore {
     return false
   }
 
+  /** @throws as `read` */
   async readJson(digest: string): Promise<unknown> {
     return JSON.parse((await this.read(digest)).toString('utf8')) as unknown
   }
@@ -138,7 +144,9 @@ export class ContentStore {
     return new Ingest(path, await open(path, 'wx+', 0o640), (digest) => this.path(digest))
   }
 
-  /** Lets `offered` return a blob while it arrives for the image with this target digest, until the result is disposed. */
+  /**
+   * Lets `offered` return a blob while it arrives for the image with this target digest, until the result is disposed.
+   */
   offer(target: string, { digest, size }: { digest: string; size: number }, ingest: Ingest): Disposable {
     const key = `${target} ${digest}`
     const blob = { size, open: (start = 0) => ingest.follow(undefined, start) }
@@ -237,8 +245,8 @@ export class Ingest {
   }
 
   /**
-   * Reads the blob from byte `start` while it is still received. A slow reader does not delay the writer. The stream ends
-   * only when the blob is verified, and fails with canceled `blob-aborted` otherwise.
+   * Reads the blob from byte `start` while it is still received. A slow reader does not delay the writer. The stream
+   * ends only when the blob is verified, and fails with canceled `blob-aborted` otherwise.
    *
    * @param onBytes called with the length of each chunk
    */

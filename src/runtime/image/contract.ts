@@ -101,7 +101,7 @@ export interface EnsureOptions extends PullOptions {
   readonly policy: 'missing' | 'always' | 'never'
   /**
    * Returns other nodes that may have the image. They are asked before the registry. If the registry fails while some
-   * node does not answer, all nodes are asked again. Used only when the reference has a digest.
+   * node does not respond, all nodes are asked again. Used only when the reference has a digest.
    */
   readonly peers?: () => readonly BlobSource[]
 }
@@ -287,9 +287,9 @@ export interface ImageService {
    */
   arrivingBlob(targetDigest: string, digest: string): ContentBlob | undefined
   /**
-   * Reads a blob and checks its digest. Deletes a damaged blob and pulls it again from the registry in the background.
+   * Reads a blob and checks its digest. Deletes a corrupt blob and pulls it again from the registry in the background.
    *
-   * @returns false when the blob was damaged
+   * @returns false when the blob was corrupt
    * @throws not-found `no-such-blob`
    */
   verifyBlob(digest: string): Promise<boolean>
@@ -339,7 +339,9 @@ export interface ImageService {
   onEvent(listener: (event: ImageEvent) => void): () => void
 }
 
-/** The images that only old releases need. One that a user has built, pulled, loaded or tagged here is never among them. */
+/**
+ * The images that only old releases need. One that a user has built, pulled, loaded or tagged here is never among them.
+ */
 export interface SpareImages {
   /** Names them until the next start, the oldest first. */
   set(digests: Iterable<string>): void
@@ -347,7 +349,9 @@ export interface SpareImages {
   listContainers(): readonly string[]
   /** Returns the bytes that their removal would free. */
   measure(): number
-  /** Deletes the unpacked layers of one unused image. Its next use unpacks them again. Returns false if none has any. */
+  /**
+   * Deletes the unpacked layers of one unused image. Its next use unpacks them again. Returns false if none has any.
+   */
   packOldest(): boolean
   /** Removes one unused image. Returns false if there is none. */
   removeOldest(): Promise<boolean>

@@ -10,11 +10,11 @@ type Labels = Readonly<Record<string, string>> | null | undefined
 
 /** Returns true when every `label` filter matches and no `label!` filter does. */
 export function labelsMatch(filters: FilterValues, labels: Labels): boolean {
-  const wanted = filters.get('label') ?? []
-  const unwanted = filters.get('label!') ?? []
+  const required = filters.get('label') ?? []
+  const excluded = filters.get('label!') ?? []
   return (
-    wanted.every((condition) => matchesLabel(labels ?? {}, condition)) &&
-    !unwanted.some((condition) => matchesLabel(labels ?? {}, condition))
+    required.every((condition) => matchesLabel(labels ?? {}, condition)) &&
+    !excluded.some((condition) => matchesLabel(labels ?? {}, condition))
   )
 }
 
@@ -36,7 +36,11 @@ export function booleanFilter(filters: FilterValues, name: string): boolean | un
   return booleans[0]
 }
 
-/** Matches a shell pattern against the short name, with and without the tag. `*` does not match a slash. */
+/**
+ * Matches a shell pattern against the short name, with and without the tag. `*` does not match a slash.
+ *
+ * @throws invalid-argument `bad-filter` for a malformed pattern
+ */
 export function referenceMatches(pattern: string, reference: ImageReference): boolean {
   const expression = globExpression(pattern)
   return expression.test(familiarString(reference)) || expression.test(familiarName(reference))

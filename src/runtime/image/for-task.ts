@@ -1,7 +1,7 @@
 /**
  * Fetches a task's image: first from other nodes, then from the registry.
  *
- * A node that does not answer may still have the image. It may be busy, or it may have joined so recently that its
+ * A node that does not respond may still have the image. It may be busy, or it may have joined so recently that its
  * address is not known yet. Therefore the nodes are asked again after the registry has failed.
  */
 import { sleep, type Clock } from '../../shared/base/clock.ts'
@@ -9,7 +9,7 @@ import { dataLoss, hasClass, hasCode, messageOf, permissionDenied, unavailable }
 import type { Logger } from '../../shared/base/logger.ts'
 
 /**
- * How long the nodes are asked again. Within this time, a stopped manager is replaced, an overloaded machine answers,
+ * How long the nodes are asked again. Within this time, a stopped manager is replaced, an overloaded machine responds,
  * and a new node's address reaches all nodes.
  */
 const RETRY_FOR_MS = 15_000
@@ -33,11 +33,11 @@ export interface ImageSources<T> {
  * Fetches the image from a node or the registry.
  *
  * @throws `no-space` when a node has the image but this node has no room for it
- * @throws data-loss `image-damaged` when the registry fails and a node has a damaged copy
+ * @throws data-loss `image-damaged` when the registry fails and a node has a corrupt copy
  * @throws permission-denied `image-refused` when the registry fails and a node refuses the ticket (the task's
  *   permission to fetch this image)
- * @throws unavailable `image-not-found-yet` when a node has still not answered after 15 s
- * @throws the registry's error otherwise; at once when every node has answered
+ * @throws unavailable `image-not-found-yet` when a node has still not responded after 15 s
+ * @throws the registry's error otherwise; immediately when every node has responded
  */
 export async function fetchForTask<T>({ clock, signal, logger, fromNodes, fromRegistry }: ImageSources<T>): Promise<T> {
   const nodes = await attempt(fromNodes, signal)
@@ -65,7 +65,7 @@ export async function fetchForTask<T>({ clock, signal, logger, fromNodes, fromRe
   throw failureOf(nodesError, registry.error)
 }
 
-/** Returns the registry's error, unless a node had a damaged copy or refused the ticket. */
+/** Returns the registry's error, unless a node had a corrupt copy or refused the ticket. */
 function failureOf(ofNodes: unknown, cause: unknown): unknown {
   const message = `${messageOf(ofNodes)}; from the registry: ${messageOf(cause)}`
   if (hasCode(ofNodes, 'peer-damaged')) return dataLoss('image-damaged', message, { cause })

@@ -229,16 +229,17 @@ export class Images implements ImageService {
     this.#events.pulled(reference)
   }
 
+  /** @throws invalid-argument `bad-reference` for a digest reference; not-found `no-such-image` */
   async push(text: string, options: PushOptions): Promise<void> {
     const reference = parseReference(text)
     if (reference.digest !== undefined) throw invalidArgument('bad-reference', 'cannot push a digest reference')
     const tags = this.#localTags(reference)
-    const wanted = options.allTags === true ? tags : [reference.tag ?? 'latest']
+    const tagsToPush = options.allTags === true ? tags : [reference.tag ?? 'latest']
     if (tags.length === 0)
       throw notFound('no-such-image', `An image does not exist locally with the tag: ${familiarName(reference)}`)
-    for (const tag of wanted)
+    for (const tag of tagsToPush)
       if (!tags.includes(tag)) throw notFound('no-such-image', `tag does not exist: ${familiarName(reference)}:${tag}`)
-    await this.#transfers.push({ ...reference, tag: undefined }, wanted, {
+    await this.#transfers.push({ ...reference, tag: undefined }, tagsToPush, {
       ...toTransferContext(options),
       onlyManifest: options.onlyManifest === true,
     })
@@ -271,6 +272,7 @@ export class Images implements ImageService {
     })
   }
 
+  /** @throws invalid-argument `bad-reference` if the new name has a digest or is `sha256` */
   async tag(source: string, target: string): Promise<void> {
     const image = this.#store.need(source)
     const reference = withDefaultTag(parseReference(target))
@@ -402,6 +404,7 @@ export class Images implements ImageService {
     return { LayersSize: measureImages(this.#store), Images: withDiskSizes(this.#store, listed) }
   }
 
+  /** @throws not-found `no-such-blob` */
   contentBlob(digest: string): ContentBlob {
     const size = this.#store.content.size(digest)
     if (size === undefined) throw notFound('no-such-blob', `no such blob: ${digest}`)
@@ -433,6 +436,7 @@ export class Images implements ImageService {
     return []
   }
 
+  /** @throws invalid-argument `bad-reference` for an image id */
   async distribution(
     text: string,
     options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal },
@@ -455,6 +459,7 @@ export class Images implements ImageService {
     return await this.#transfers.tagDigest(parseReference(text), toTransferContext(options))
   }
 
+  /** @throws invalid-argument `bad-limit` unless the limit is between 1 and 100 */
   async search(
     term: string,
     options: {

@@ -111,7 +111,7 @@ export class ImageStore {
 
   /**
    * Unpacks missing layers from their blobs again, for example after a power failure. Removes images whose blobs are
-   * missing or damaged.
+   * missing or corrupt.
    *
    * @throws the last other error, such as `no-space`. These images stay, and a later call can repair them.
    */
@@ -158,8 +158,8 @@ export class ImageStore {
   }
 
   /**
-   * Unpacks those of these layers that are only kept as blobs. The images of a damaged blob are removed, so that the next
-   * attempt fetches them again.
+   * Unpacks those of these layers that are only kept as blobs. The images of a corrupt blob are removed, so that the
+   * next attempt fetches them again.
    *
    * @throws resource-exhausted `no-space`; data-loss `layer-missing`
    */

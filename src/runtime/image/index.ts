@@ -7,7 +7,7 @@
  * never deleted.
  *
  * Callers: call `images.start()` first; it also starts the snapshots. Create one store for each data root. `usersOf`
- * must answer from memory. Snapshots, images and layers must be on the data root's filesystem.
+ * must respond from memory. Snapshots, images and layers must be on the data root's filesystem.
  */
 import { join } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'

@@ -44,7 +44,7 @@ export async function checkLayers(parts: LayerCheckParts, signal: AbortSignal): 
 const imagesWith = ({ records }: ImageStore, chainId: string): readonly StoredImage[] =>
   [...records.images()].filter(({ chainIds }) => chainIds.includes(chainId))
 
-/** Replaces the files of a layer if they are damaged, and returns the first difference. */
+/** Replaces the files of a layer if they are corrupt, and returns the first difference. */
 async function repairLayer(parts: LayerCheckParts, chainId: string, signal: AbortSignal): Promise<string | undefined> {
   const { store } = parts
   const images = imagesWith(store, chainId)
@@ -59,7 +59,7 @@ async function repairLayer(parts: LayerCheckParts, chainId: string, signal: Abor
   for (const digest of blobs) lease.blob(digest)
   if (store.layers.isPacked(chainId)) {
     for (const digest of blobs) if (store.content.has(digest) && (await parts.blobs.verify(digest))) return undefined
-    throw damagedArchive()
+    throw corruptArchive()
   }
   const fresh = await unpackAgain(parts, store.layers.need(chainId).diffId, blobs, signal)
   held.defer(() => store.layers.moveAway(fresh.directory))
@@ -90,11 +90,11 @@ async function unpackAgain(
       if (await blobs.verify(digest)) throw error
     }
   }
-  throw damagedArchive()
+  throw corruptArchive()
 }
 
-const damagedArchive = (): Error =>
-  dataLoss('layer-missing', 'its archive is damaged or missing: pull, load or build the image again')
+const corruptArchive = (): Error =>
+  dataLoss('layer-missing', 'its archive is corrupt or missing: pull, load or build the image again')
 
 function toFinding(
   { store, usersOf }: LayerCheckParts,

@@ -66,7 +66,11 @@ interface Candidate {
   readonly form: ImageForm | undefined
 }
 
-/** Loads all images of an archive. After an error, only images that were already complete remain. */
+/**
+ * Loads all images of an archive. After an error, only images that were already complete remain.
+ *
+ * @throws invalid-argument `bad-archive` if the archive is malformed or incomplete
+ */
 export async function loadImages(store: ImageStore, options: LoadOptions): Promise<readonly LoadedImage[]> {
   const lease = store.lease()
   let archive: ImageArchive | undefined
@@ -281,14 +285,16 @@ async function manifestFor(
   if (!store.content.has(target.digest)) return undefined
   const document = await readDocument(store, target.digest, options.memory)
   if (manifestKind(document, target.mediaType) === 'manifest') {
-    const wanted = options.platform
-    return wanted === undefined || target.platform === undefined || platformFit(wanted, target.platform) !== undefined
+    const requested = options.platform
+    return requested === undefined ||
+      target.platform === undefined ||
+      platformFit(requested, target.platform) !== undefined
       ? target
       : undefined
   }
   const present = readIndex(document).manifests.filter((entry) => store.content.has(entry.digest))
-  const wanted = options.platform ?? options.hostPlatform
-  return selectManifest(present, wanted) ?? (options.platform === undefined ? present[0] : undefined)
+  const requested = options.platform ?? options.hostPlatform
+  return selectManifest(present, requested) ?? (options.platform === undefined ? present[0] : undefined)
 }
 
 /**

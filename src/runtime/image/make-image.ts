@@ -23,7 +23,11 @@ export interface ImportRequest {
   readonly signal: AbortSignal | undefined
 }
 
-/** Creates an image from an archive of a root file system, and returns its id. */
+/**
+ * Creates an image from an archive of a root file system, and returns its id.
+ *
+ * @throws invalid-argument `bad-platform`, `bad-change`, `config-too-large`
+ */
 export async function importImage(store: ImageStore, request: ImportRequest): Promise<string> {
   // Check the request before the archive is read.
   if (request.platform.os !== 'linux')
@@ -63,7 +67,11 @@ export interface CommitRequest extends CommitOptions {
   readonly platform: OciPlatform
 }
 
-/** Creates an image from a container's changes, and returns its id. */
+/**
+ * Creates an image from a container's changes, and returns its id.
+ *
+ * @throws invalid-argument `bad-change`, `config-too-large`
+ */
 export async function commitImage(store: ImageStore, request: CommitRequest): Promise<string> {
   return await commitLayer(store, {
     ...request,
@@ -103,6 +111,7 @@ interface TopLayer {
  * Creates an image from its parent, with one more layer or another config.
  *
  * @returns the image's id
+ * @throws invalid-argument `config-too-large` if the config exceeds `LONGEST_DOCUMENT`
  */
 export async function commitLayer(store: ImageStore, request: LayerRequest): Promise<string> {
   const parent = request.parentId === '' ? undefined : store.need(request.parentId)
@@ -176,7 +185,11 @@ function committedDocument(
   }
 }
 
-/** Stores the config and a manifest, makes the image visible, and returns its id. */
+/**
+ * Stores the config and a manifest, makes the image visible, and returns its id.
+ *
+ * @throws invalid-argument `config-too-large` if the config exceeds `LONGEST_DOCUMENT`
+ */
 export async function recordImage(
   store: ImageStore,
   lease: Lease,

@@ -96,7 +96,8 @@ const OPTIONAL_FIELDS: Readonly<Record<string, TypeCheck>> = {
 
 /**
  * Returns the known fields that have the right type. Clients receive descriptors in the list of images, and one wrong
- * type would make the whole list unreadable for them. Go's clients read `OS` as `os`, so unknown fields are dropped, too.
+ * type would make the whole list unreadable for them. Go's clients read `OS` as `os`, so unknown fields are dropped,
+ * too.
  */
 function wellTyped(value: unknown, checks: Readonly<Record<string, TypeCheck>>): Readonly<Record<string, unknown>> {
   const fields = (isObject(value) ? value : {}) as Readonly<Record<string, unknown>>

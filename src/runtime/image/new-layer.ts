@@ -20,8 +20,8 @@ export interface NewLayer {
 /**
  * Stores an archive or a directory as a layer. Each byte is read and hashed once.
  *
- * A directory is packed and unpacked, never moved into the layer. A process may still hold one of its files open, and could
- * then change every image that has the layer.
+ * A directory is packed and unpacked, never moved into the layer. A process may still hold one of its files open, and
+ * could then change every image that has the layer.
  *
  * @param parent chain id of the layer below; '' for none
  */

@@ -82,8 +82,8 @@ function bad(text: string): Error {
  * Returns how well an offered platform fits: a higher number is better, undefined means that it does not fit. An ARM
  * machine also runs lower variants. An amd64 machine also runs the architecture without a variant.
  */
-export function platformFit(wanted: OciPlatform, offered: OciPlatform): number | undefined {
-  const want = normalised(wanted)
+export function platformFit(requested: OciPlatform, offered: OciPlatform): number | undefined {
+  const want = normalised(requested)
   const have = normalised(offered)
   if (want.os !== have.os || want.architecture !== have.architecture) return undefined
   if (want.variant === have.variant) return 100
@@ -100,11 +100,11 @@ function variantLevel(platform: OciPlatform): number {
 }
 
 /** Returns the best entry of an index for a platform. Entries that are not images, such as attestations, never fit. */
-export function selectManifest(manifests: readonly OciDescriptor[], wanted: OciPlatform): OciDescriptor | undefined {
+export function selectManifest(manifests: readonly OciDescriptor[], requested: OciPlatform): OciDescriptor | undefined {
   let best: { readonly entry: OciDescriptor; readonly fit: number } | undefined
   for (const entry of manifests) {
     const fit =
-      entry.platform === undefined ? (manifests.length === 1 ? 0 : undefined) : platformFit(wanted, entry.platform)
+      entry.platform === undefined ? (manifests.length === 1 ? 0 : undefined) : platformFit(requested, entry.platform)
     if (fit !== undefined && (best === undefined || fit > best.fit)) best = { entry, fit }
   }
   return best?.entry
@@ -117,6 +117,10 @@ export function formatPlatform(platform: OciPlatform): string {
     .join('/')
 }
 
-/** Like `parsePlatform`, but returns undefined if the request names no platform. */
+/**
+ * Like `parsePlatform`, but returns undefined if the request names no platform.
+ *
+ * @throws invalid-argument `bad-platform` if the text is malformed
+ */
 export const parseGivenPlatform = (text: string | undefined, host: OciPlatform): OciPlatform | undefined =>
   text ? parsePlatform(text, host) : undefined

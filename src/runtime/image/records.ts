@@ -4,7 +4,7 @@
  *     <data-root>/image/records/<image id>.json         the blobs of an image
  *     <data-root>/image/references/<hash of name>.json  the image of a name
  *
- * There is no index that could be damaged: the start reads all files. It deletes references to missing images, and
+ * There is no index that could be corrupt: the start reads all files. It deletes references to missing images, and
  * records whose config is lost. Corrupt and unreadable files are quarantined.
  */
 import { createHash } from 'node:crypto'

@@ -49,18 +49,18 @@ function isIdOf(image: StoredImage, text: string): boolean {
 
 /** Returns the stored name that the user means. A name with a digest is found whether or not it has a tag. */
 function namedBy(store: ImageStore, image: StoredImage, text: string): ImageReference {
-  const wanted = withDefaultTag(
+  const requested = withDefaultTag(
     isImageId(text) ? { domain: '', path: '', tag: undefined, digest: `sha256:${text}` } : parseReference(text),
   )
   const names = store.records.namesOf(image.id)
   return (
     names.find(
       (name) =>
-        canonicalName(name) === canonicalName(wanted) &&
-        (wanted.digest === undefined
-          ? name.tag === wanted.tag && name.digest === undefined
-          : name.digest === wanted.digest),
-    ) ?? wanted
+        canonicalName(name) === canonicalName(requested) &&
+        (requested.digest === undefined
+          ? name.tag === requested.tag && name.digest === undefined
+          : name.digest === requested.digest),
+    ) ?? requested
   )
 }
 
@@ -184,6 +184,8 @@ const PRUNE_FILTERS = ['dangling', 'label', 'label!', 'until']
 /**
  * Deletes untagged images that have no containers. With `dangling=false`, deletes all images that have no containers,
  * and removes the spare tags of the others. Leaves the images with the references in `kept` as they are.
+ *
+ * @throws invalid-argument `bad-filter` for an unknown filter
  */
 export async function pruneImages(
   store: ImageStore,

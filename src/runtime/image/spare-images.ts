@@ -1,5 +1,5 @@
 /** The images that only old releases need. When space is short, they first lose their unpacked layers, and then go. */
-import { BUILT_PREFIX } from '../../shared/base/built-images.ts'
+import { BUILT_PREFIX } from '../../shared/releases/built-images.ts'
 import type { SpareImages } from './contract.ts'
 import type { ImageStore } from './image-store.ts'
 import type { StoredImage } from './records.ts'

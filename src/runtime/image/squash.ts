@@ -1,8 +1,8 @@
 /**
  * Merges the top layers of an image into one (`docker build --squash`).
  *
- * overlayfs does the merging: a mount of only these layers shows the files that remain of them. It cannot show what they
- * delete, so that is found by comparing the whole image with its base.
+ * overlayfs does the merging: a mount of only these layers shows the files that remain of them. It cannot show what
+ * they delete, so that is found by comparing the whole image with its base.
  */
 import { closeSync } from 'node:fs'
 import { Readable } from 'node:stream'
@@ -85,7 +85,8 @@ async function* difference(
   const before = open(directories.before)
   const after = open(directories.after)
   yield* whiteouts(before, after, '')
-  // Only the directories in `added` need a comparison: a layer that deletes an entry also contains its parent directory.
+  // Only the directories in `added` need a comparison: a layer that deletes an entry also contains its parent
+  // directory.
   for await (const { path, stats } of entriesBelow(open(directories.added)))
     if (stats.isDirectory()) yield* whiteouts(before, after, `${path}/`)
   yield* directoryTar(directories.added) as AsyncIterable<Buffer>

@@ -71,10 +71,10 @@ export async function pruneSteps(
     const gone = new Set<string>()
     for (const image of stepsOf(store)) {
       const id = image.id.replace('sha256:', '')
-      const wanted =
+      const isSelected =
         (ids.length === 0 || ids.some((each) => id.startsWith(each))) &&
         (untilMs === undefined || createdMs(image) < untilMs)
-      if (wanted && !needed.has(image.id) && usersOf(image.id).length === 0) gone.add(image.id)
+      if (isSelected && !needed.has(image.id) && usersOf(image.id).length === 0) gone.add(image.id)
     }
     // Images built from a deleted step lose the link to it. They have their own references to the layers.
     for (const image of [...store.records.images()])

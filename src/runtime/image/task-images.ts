@@ -23,7 +23,7 @@ interface SourceParts {
 
 export class TaskImageSource {
   /**
-   * When a task last requested each image, on the monotonic clock. The times are lost when this process ends; the next
+   * When a task last requested each image, on the monotonic clock. The times are lost when this process exits; the next
    * process treats all images as old.
    */
   readonly ensuredMs = new Map<string, number>()

@@ -28,7 +28,7 @@ export interface ImageTransfers {
    * Fetches an image from other nodes, which are tried in order. The reference must have a digest.
    *
    * @throws unavailable `peer-silent` when a node could not be asked; data-loss `peer-damaged` when a node had a
-   * damaged copy; not-found `no-peer` otherwise
+   * corrupt copy; not-found `no-peer` otherwise
    */
   fetchFromPeers(
     reference: ImageReference,

@@ -31,7 +31,11 @@ function variantsOf(store: ImageStore, target: OciDescriptor | undefined): reado
   )
 }
 
-/** See `ImageService.variant`. */
+/**
+ * See `ImageService.variant`.
+ *
+ * @throws not-found `no-such-platform` if the image lacks the platform
+ */
 export function variantFor(store: ImageStore, reference: string, platform: OciPlatform): string {
   const fits = ({ document }: StoredImage): boolean => platformFit(platform, platformOf(document)) !== undefined
   const named = store.need(reference)
@@ -50,7 +54,9 @@ export interface IndexPart {
   readonly blobs: readonly OciDescriptor[]
 }
 
-/** Returns all manifests of a form's index. Returns undefined if it has no index, or if this node lacks a part of it. */
+/**
+ * Returns all manifests of a form's index. Returns undefined if it has no index, or if this node lacks a part of it.
+ */
 export async function wholeIndex(store: ImageStore, form: ImageForm): Promise<readonly IndexPart[] | undefined> {
   if (form.target.digest === form.manifest.digest) return undefined
   const entries = await readEntries(store.content, form)
@@ -84,7 +90,7 @@ export async function manifestSummaries(
         : each,
     ),
   )
-  // One index that is damaged or being removed must not break the list of all images.
+  // One index that is corrupt or being removed must not break the list of all images.
   const entries = (await readEntries(store.content, form)
     .catch(ignoreErrno('ENOENT'))
     .catch(ignoreClass('not-found', 'data-loss', 'invalid-argument'))) ?? [form.manifest]

@@ -166,7 +166,11 @@ function withIdsAndTags(
 
 const LIST_FILTERS = ['dangling', 'label', 'label!', 'before', 'since', 'reference', 'until']
 
-/** Returns the images that match the filters, newest first. */
+/**
+ * Returns the images that match the filters, newest first.
+ *
+ * @throws invalid-argument `bad-filter` for an unknown filter
+ */
 export function listImages(store: ImageStore, options: ImageListOptions): readonly ImageSummary[] {
   const { filters } = options
   for (const key of filters.keys())

@@ -166,9 +166,9 @@ class Packer {
     return first
   }
 
-  /** Reads up to `wanted` bytes of a file directly into the chunk, and returns how many it read. */
-  async #read(fd: number, position: number, wanted: number): Promise<number> {
-    const space = this.#chunk.subarray(this.#used, Math.min(CHUNK_BYTES, this.#used + wanted))
+  /** Reads up to `maxBytes` bytes of a file directly into the chunk, and returns how many it read. */
+  async #read(fd: number, position: number, maxBytes: number): Promise<number> {
+    const space = this.#chunk.subarray(this.#used, Math.min(CHUNK_BYTES, this.#used + maxBytes))
     const length = (await readAt(fd, space, position)) || space.fill(0).length
     this.#advance(length)
     return length

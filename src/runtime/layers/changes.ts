@@ -81,8 +81,8 @@ class LowerDirectories implements Disposable {
   }
 
   /**
-   * Returns the entry that the layers show, and for a directory the layers that fill it. A whiteout, a file or an opaque
-   * directory hides the entries further down.
+   * Returns the entry that the layers show, and for a directory the layers that fill it. A whiteout, a file or an
+   * opaque directory hides the entries further down.
    */
   find(name: string): { readonly stats: Stats | undefined; readonly layers: readonly number[] } {
     let topmost: Stats | undefined

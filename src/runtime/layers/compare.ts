@@ -22,12 +22,16 @@ const PART_BYTES = 256 << 10
  *
  * @throws the system's error; the signal's reason
  */
-export async function findDifference(wanted: string, found: string, signal: AbortSignal): Promise<string | undefined> {
+export async function findDifference(
+  expected: string,
+  found: string,
+  signal: AbortSignal,
+): Promise<string | undefined> {
   using roots = new DisposableStack()
-  const wantedRoot = roots.adopt(openSealed(wanted, 'read'), closeSync)
+  const expectedRoot = roots.adopt(openSealed(expected, 'read'), closeSync)
   const foundRoot = roots.adopt(openSealed(found, 'read'), closeSync)
   const buffers = [Buffer.allocUnsafe(PART_BYTES), Buffer.allocUnsafe(PART_BYTES)] as const
-  for await (const entry of entriesBelow(wantedRoot, '/')) {
+  for await (const entry of entriesBelow(expectedRoot, '/')) {
     signal.throwIfAborted()
     using other = openSame(foundRoot, entry.path)
     if (other === undefined) return `${show(entry)} is missing`
@@ -37,7 +41,7 @@ export async function findDifference(wanted: string, found: string, signal: Abor
   }
   for await (const entry of entriesBelow(foundRoot, '/')) {
     signal.throwIfAborted()
-    using other = openSame(wantedRoot, entry.path)
+    using other = openSame(expectedRoot, entry.path)
     if (other === undefined) return `${show(entry)} was added`
   }
   return undefined

@@ -51,7 +51,7 @@ const EXPANSION_LIMIT: ExpansionLimit = { bytes: 8 * 2 ** 30, ratio: 100 }
  * Returns the uncompressed bytes of the source. Errors of the source and the decompressor are errors of the returned
  * stream.
  *
- * The returned stream fails with invalid-argument `bad-archive` when the source is damaged or exceeds the limit.
+ * The returned stream fails with invalid-argument `bad-archive` when the source is corrupt or exceeds the limit.
  * @throws the error of the source; failed-precondition `program-missing`
  */
 export async function decompress(
@@ -116,7 +116,7 @@ function through(
   pipeline(source, compressed, inflater, result, () => undefined)
   // zlib's own message ("incorrect header check") does not say what was being read.
   inflater.once('error', (error: Error) => {
-    result.destroy(invalidArgument('bad-archive', `the ${name} stream is damaged: ${error.message}`, { cause: error }))
+    result.destroy(invalidArgument('bad-archive', `the ${name} stream is corrupt: ${error.message}`, { cause: error }))
   })
   return result
 }
@@ -125,7 +125,7 @@ function throughTool(source: Readable, tool: 'bzip2' | 'xz', limit: ExpansionLim
   const closed = new AbortController()
   const child = runConfined({
     command: [tool, '-dc', ...(tool === 'xz' ? [XZ_MEMORY, '--threads=1'] : [])],
-    rights: asUser('parser'),
+    privileges: asUser('parser'),
     maxMemoryBytes: MAX_TOOL_MEMORY_BYTES,
     signal: closed.signal,
   })
@@ -137,7 +137,7 @@ function throughTool(source: Readable, tool: 'bzip2' | 'xz', limit: ExpansionLim
   child.ended.then(
     () => result.end(),
     (error: unknown) =>
-      result.destroy(invalidArgument('bad-archive', `the ${tool} stream is damaged: ${messageOf(error)}`)),
+      result.destroy(invalidArgument('bad-archive', `the ${tool} stream is corrupt: ${messageOf(error)}`)),
   )
   result.once('close', () => closed.abort())
   return result

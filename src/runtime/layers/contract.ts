@@ -1,10 +1,10 @@
 /**
- * Provides the root filesystems of containers. Each consists of the image's shared layers and a writable directory of the
- * container.
+ * Provides the root filesystems of containers. Each consists of the image's shared layers and a writable directory of
+ * the container.
  *
  * Some mounts are synchronous, because nothing may happen between a check and the mount. At the start of a container,
- * the mount and the creation of directories run off the main thread, because they can block. A mount waits for mounts of
- * other processes, and changing a filesystem can wait for its journal.
+ * the mount and the creation of directories run off the main thread, because they can block. A mount waits for mounts
+ * of other processes, and changing a filesystem can wait for its journal.
  */
 import type { Readable } from 'node:stream'
 import type { FilesystemChange } from '../../shared/api-types/containers.ts'
@@ -23,8 +23,8 @@ export interface Rootfs {
 }
 
 /**
- * Converts a host path to one with the file owners of a user namespace. Convert a directory before the paths below it, so
- * that they are in one mount.
+ * Converts a host path to one with the file owners of a user namespace. Convert a directory before the paths below it,
+ * so that they are in one mount.
  */
 export type MapDirectory = (path: string) => string
 
@@ -69,7 +69,7 @@ export interface SnapshotService {
 
   /**
    * Unmounts `merged`. The unmount is lazy, so that open files do not prevent it. Does nothing when it is not mounted.
-   * The mount disappears at once. The promise resolves when the kernel has written the files to the disk.
+   * The mount disappears immediately. The promise resolves when the kernel has written the files to the disk.
    */
   unmountRootfs(containerId: string): Promise<void>
 
@@ -78,7 +78,7 @@ export interface SnapshotService {
 
   isMounted(containerId: string): boolean
   /**
-   * Returns whether the daemon deleted a damaged layer of the container at its start. A mount from before that start
+   * Returns whether the daemon deleted a corrupt layer of the container at its start. A mount from before that start
    * lacks the layer's files.
    */
   hasLostLayers(containerId: string): boolean
@@ -103,7 +103,7 @@ export interface SnapshotService {
   changedDirectory(containerId: string): ChangedDirectory
 
   /**
-   * Unmounts and deletes the root filesystem. The directory disappears at once, and its content is deleted in the
+   * Unmounts and deletes the root filesystem. The directory disappears immediately, and its content is deleted in the
    * background. Does nothing when there is none.
    */
   remove(containerId: string): Promise<void>

@@ -1,8 +1,9 @@
 /**
  * Creates the device files of an archive, which tar cannot do in a user namespace.
  *
- * tar gets a symbolic link in place of each device. So it still decides where the entry lands, which later entry replaces
- * it, and which hard links it has. Afterwards the links are found by descriptor, without any path of the archive.
+ * tar gets a symbolic link in place of each device. So it still decides where the entry lands, which later entry
+ * replaces it, and which hard links it has. Afterwards the links are found by descriptor, without any path of the
+ * archive.
  */
 import { randomUUID } from 'node:crypto'
 import { closeSync, constants, fstatSync, unlinkSync } from 'node:fs'

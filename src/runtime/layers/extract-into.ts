@@ -1,8 +1,8 @@
 /**
  * Unpacks an archive directly into a directory of a container whose processes may change files at the same time.
  *
- * `extract` is only safe for directories that no other process writes to. With it, `docker cp` would need a second copy and
- * write each byte twice. Here all operations are relative to open directories, as in `copyTree`.
+ * `extract` is only safe for directories that no other process writes to. With it, `docker cp` would need a second copy
+ * and write each byte twice. Here all operations are relative to open directories, as in `copyTree`.
  */
 import { closeSync, constants, fstatSync, lchownSync, lstatSync, mkdirSync, openSync, symlinkSync } from 'node:fs'
 import type { Readable } from 'node:stream'
@@ -11,7 +11,7 @@ import { Allowance } from '../../shared/base/allowance.ts'
 import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import {
   isAcl,
-  ENTRIES_AT_ONCE,
+  ENTRIES_PER_BATCH,
   FileWriter,
   KEPT_ATTRIBUTE,
   linkFile,
@@ -46,8 +46,9 @@ const MAX_DIRECTORY_BYTES = 64 << 20
 const RECORD_BYTES = 64
 
 /**
- * Unpacks an uncompressed archive into the directory at `path`. Restores owners, permissions, times and extended attributes. Replaces
- * existing files and merges directories. After an error, the entries that were already unpacked stay, as in Docker.
+ * Unpacks an uncompressed archive into the directory at `path`. Restores owners, permissions, times and extended
+ * attributes. Replaces existing files and merges directories. After an error, the entries that were already unpacked
+ * stay, as in Docker.
  *
  * @param openPath opens a directory (OPEN_DIRECTORY) by its path in the container, and decides which links are followed
  * @param path path as a byte string (latin1)
@@ -160,7 +161,7 @@ class EntryWriter {
 
   async #letOthersRun(): Promise<void> {
     this.#steps += 1
-    if (this.#steps % ENTRIES_AT_ONCE === 0) await setImmediate()
+    if (this.#steps % ENTRIES_PER_BATCH === 0) await setImmediate()
   }
 
   async #makeDirectory(parents: readonly string[], name: string, header: TarHeader): Promise<void> {

@@ -2,9 +2,9 @@
  * Unpacks an archive with GNU tar into a private directory. tar never sees the archive itself, only a rewritten one
  * (tar/rewriter.ts). It is stopped as soon as the disk is full.
  *
- * tar runs in a sandbox in which only this directory is writable, because its own protection is not enough. It creates links
- * that point outside last, and recognises files by their inode numbers, which ext4 reuses. So an archive could make it set
- * the mode of a replaced directory through a link, on any file of the host.
+ * tar runs in a sandbox in which only this directory is writable, because its own protection is not enough. It creates
+ * links that point outside last, and recognises files by their inode numbers, which ext4 reuses. So an archive could
+ * make it set the mode of a replaced directory through a link, on any file of the host.
  */
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { closeSync } from 'node:fs'
@@ -48,7 +48,7 @@ type TarProcess = ChildProcessByStdio<null, Readable, Readable>
 
 interface RunningTar {
   readonly tar: TarProcess
-  /** Its standard input, which is destroyed when the process has ended. */
+  /** Its standard input, which is destroyed when the process has exited. */
   readonly input: Writable
 }
 
@@ -75,7 +75,7 @@ const NOT_STARTED = [126, 127]
 const TARGET = '/essaim-target'
 const TAR_OPTIONS = [
   ...['--extract', '--file=-', `--directory=${TARGET}`, '--numeric-owner', '--preserve-permissions'],
-  // Creates all links at once, so that the last entry of a name counts, as in Docker.
+  // Creates all links immediately, so that the last entry of a name counts, as in Docker.
   '--absolute-names',
 ]
 /** Only this many characters of tar's messages are kept. */
@@ -84,8 +84,8 @@ const MAX_ERROR_LENGTH = 2_000
 /**
  * Extracts an archive. Nothing outside the directory is changed. When this function returns or throws, tar has ended.
  *
- * @throws invalid-argument `bad-archive`; resource-exhausted `no-space`; failed-precondition `tar-missing`; the signal's
- * reason; errors of `tap` and `onEntry`
+ * @throws invalid-argument `bad-archive`; resource-exhausted `no-space`; failed-precondition `tar-missing`; the
+ * signal's reason; errors of `tap` and `onEntry`
  */
 export async function extract(request: ExtractRequest): Promise<void> {
   // The archive may fail while the directory is prepared. `decompress` then finds the error in the stream.
@@ -178,7 +178,12 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
         reject(tarMissing(errorText.trim()))
       else {
         const problem = errorText.split('\n').find((line) => line !== '') ?? ''
-        reject(invalidArgument('bad-archive', errorPrefix + (withoutName(problem) || `tar ended with ${String(code)}`)))
+        reject(
+          invalidArgument(
+            'bad-archive',
+            errorPrefix + (withoutName(problem) || `tar exited with status ${String(code)}`),
+          ),
+        )
       }
     })
   })

@@ -58,8 +58,8 @@ export function fillInitLayer(directory: string): void {
 }
 
 /**
- * Writes a filled upper directory to the disk. A sync of the whole filesystem would also wait for the files of the image,
- * which has usually just been pulled or built.
+ * Writes a filled upper directory to the disk. A sync of the whole filesystem would also wait for the files of the
+ * image, which has usually just been pulled or built.
  */
 export function syncInitLayer(directory: string): void {
   for (const entry of readdirSync(directory, { withFileTypes: true })) {

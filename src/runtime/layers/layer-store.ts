@@ -3,7 +3,7 @@
  *
  *     <data-root>/overlay2/layers/<chain id>/diff        content of the layer, in overlayfs' form
  *     <data-root>/overlay2/layers/<chain id>/layer.json  the layer's record, written before the directory gets this path
- *     <data-root>/overlay2/layers/<chain id>/replaced-*  damaged content that containers may use until the next boot
+ *     <data-root>/overlay2/layers/<chain id>/replaced-*  corrupt content that containers may use until the next boot
  *     <data-root>/overlay2/l/<short name>                link to diff; short, so that a mount call can name many
  *     <data-root>/overlay2/packed/<chain id>             marks a layer that is only kept as its blob
  *     <data-root>/overlay2/unfinished/                   unfinished work and deletions; emptied at start
@@ -157,7 +157,7 @@ export class LayerStore {
     if (statfsSync(this.#root).type === BTRFS_MAGIC) await syncFilesystem(this.#root)
   }
 
-  /** Returns the size of a layer's files in bytes, also if it is packed. */
+  /** Returns the size of a layer's files in bytes, even if it is packed. */
   sizeOf(chainId: string): number {
     return this.#layers.get(chainId)?.size ?? this.#packed.get(chainId) ?? 0
   }
@@ -170,7 +170,12 @@ export class LayerStore {
     return [...this.#packed.keys()]
   }
 
-  /** Deletes the files of a layer until `unpack` is called again. The caller keeps its blob, and obeys the rules of `remove`. */
+  /**
+   * Deletes the files of a layer until `unpack` is called again. The caller keeps its blob, and obeys the rules of
+   * `remove`.
+   *
+   * @throws as `need`
+   */
   pack(chainId: string): void {
     const { size } = this.need(chainId)
     // A short link needs no block, so this works on a full disk.
@@ -281,7 +286,10 @@ export class LayerStore {
     unlinkSync(join(this.#root, 'l', layer.link))
   }
 
-  /** Moves a directory to `unfinished/` at once and deletes it in the background. Does nothing when it does not exist. */
+  /**
+   * Moves a directory to `unfinished/` immediately and deletes it in the background. Does nothing when it does not
+   * exist.
+   */
   moveAway(directory: string): void {
     const away = join(this.#root, 'unfinished', `away-${newLocalId().slice(0, 16)}`)
     try {

@@ -17,8 +17,9 @@ interface WritableDirectories {
   readonly upper: string
   readonly work: string
   /**
-   * Never syncs, so a power failure may damage the upper directory. Otherwise the unmount waits until the whole filesystem
-   * of that directory is on the disk. Call `allowMountAgain` before another mount with the same work directory.
+   * Never syncs, so a power failure may corrupt the upper directory. Otherwise the unmount waits until the whole
+   * filesystem of that directory is on the disk. Call `allowMountAgain` before another mount with the same work
+   * directory.
    */
   readonly isVolatile?: boolean
 }
@@ -112,8 +113,8 @@ const arePlain = (options: string): boolean => options.length <= LONGEST_OPTIONS
 
 /**
  * Mounts with the lower directories named by descriptors. Each then takes only some 25 bytes, whatever its path. This
- * matters because a Dockerfile can influence the path of a lower directory. If the kernel cut off long options right after
- * `:/`, the host's root would become a lower directory.
+ * matters because a Dockerfile can influence the path of a lower directory. If the kernel cut off long options right
+ * after `:/`, the host's root would become a lower directory.
  */
 function mountByDescriptors(paths: OverlayPaths): void {
   const opened: number[] = []

@@ -125,6 +125,7 @@ export class Snapshots implements SnapshotService {
     this.#initLayers.delete(name)
   }
 
+  /** @throws invalid-argument `bad-container-id` */
   async prepareRootfs(containerId: string, imageId: string): Promise<Rootfs> {
     const present = this.#snapshots.get(containerId)
     if (present !== undefined) {
@@ -162,11 +163,13 @@ export class Snapshots implements SnapshotService {
     return this.#snapshots.get(containerId)?.rootfs
   }
 
+  /** @throws not-found `no-such-snapshot`; conflict `rootfs-busy` while it is being mounted */
   mountRootfs(rootfs: Rootfs, place?: MapDirectory): void {
     const paths = this.#pathsToMount(rootfs, place)
     if (paths !== undefined) mountOverlay(paths)
   }
 
+  /** @throws not-found `no-such-snapshot`; conflict `rootfs-busy` while it is being mounted */
   async mountRootfsLater(rootfs: Rootfs, place?: MapDirectory, isVolatile = false): Promise<void> {
     const paths = this.#pathsToMount(rootfs, place, isVolatile)
     if (paths === undefined) return
@@ -200,6 +203,7 @@ export class Snapshots implements SnapshotService {
     }
   }
 
+  /** @throws not-found `no-such-snapshot` if the container has no root file system */
   mountLayers({ containerId, upperDir, workDir, merged }: Rootfs, place: MapDirectory): void {
     if (isMountPoint(merged)) return
     const base = place(this.#layers.root)
@@ -221,6 +225,7 @@ export class Snapshots implements SnapshotService {
     return isMountPoint(join(this.#directory, containerId, 'merged'))
   }
 
+  /** @throws not-found `no-such-snapshot` if the container has no root file system */
   async writableSize(containerId: string): Promise<number> {
     const { rootfs } = this.#need(containerId)
     return await this.#reportingRemoval(containerId, () => treeSize(rootfs.upperDir))
@@ -236,11 +241,13 @@ export class Snapshots implements SnapshotService {
     }
   }
 
+  /** @throws not-found `no-such-snapshot` if the container has no root file system */
   async changes(containerId: string): Promise<readonly FilesystemChange[]> {
     const { rootfs } = this.#need(containerId)
     return await this.#reportingRemoval(containerId, () => readChanges(rootfs.upperDir, rootfs.lowerDirs))
   }
 
+  /** @throws not-found `no-such-snapshot` if the container has no root file system */
   async exportTar(containerId: string, owner?: (owner: Owner) => Owner): Promise<Readable> {
     const { rootfs, chainIds } = this.#need(containerId)
     if (isMountPoint(rootfs.merged)) return directoryTar(rootfs.merged, { owner })
@@ -258,6 +265,7 @@ export class Snapshots implements SnapshotService {
     }
   }
 
+  /** @throws not-found `no-such-snapshot` if the container has no root file system */
   changedDirectory(containerId: string): ChangedDirectory {
     return { upperDir: this.#need(containerId).rootfs.upperDir }
   }

@@ -1,8 +1,9 @@
 /**
  * Finds the directories that an archive is unpacked into, while processes of a container may replace them.
  *
- * Each directory is opened by one name from its open parent. A path that has led to a directory once must lead to the same
- * directory until the end. Otherwise an unprivileged process could direct root's files and permissions to another place.
+ * Each directory is opened by one name from its open parent. A path that has led to a directory once must lead to the
+ * same directory until the end. Otherwise an unprivileged process could direct root's files and permissions to another
+ * place.
  */
 import { closeSync, fstatSync, lchownSync, mkdirSync } from 'node:fs'
 import { posix } from 'node:path'
@@ -50,8 +51,8 @@ export class TargetDirectories<Note> {
   }
 
   /**
-   * Makes a directory below the target the current one, and creates it if it is missing. As in Docker, a link in place of
-   * a parent that the archive does not list is followed inside the container.
+   * Makes a directory below the target the current one, and creates it if it is missing. As in Docker, a link in place
+   * of a parent that the archive does not list is followed inside the container.
    *
    * @returns a descriptor that is valid until the next call
    * @throws conflict `replaced-meanwhile`; invalid-argument `bad-archive`; the system's error
@@ -64,7 +65,11 @@ export class TargetDirectories<Note> {
     return this.#current.fd
   }
 
-  /** Enters a directory that the archive lists. `notes` later yields it with this value. */
+  /**
+   * Enters a directory that the archive lists. `notes` later yields it with this value.
+   *
+   * @throws invalid-argument if there are too many directories; an error if a directory was replaced
+   */
   list(name: string, note: Note): void {
     this.#enter(name, false)
     this.#current.known.note = note
@@ -75,7 +80,11 @@ export class TargetDirectories<Note> {
     this.#current.known.children?.delete(name)
   }
 
-  /** Opens the listed directories again, inner ones first, and yields each with its note. */
+  /**
+   * Opens the listed directories again, inner ones first, and yields each with its note.
+   *
+   * @throws invalid-argument if there are too many directories; an error if a directory was replaced
+   */
   *notes(): Generator<readonly [number, Note]> {
     this.#leave(0)
     const pending = [this.#target.known.children?.keys()]

@@ -14,7 +14,7 @@ export const WHITEOUT_PREFIX = '.wh.'
 export const OPAQUE_MARK = '.wh..wh..opq'
 
 /** After this many whiteouts or parent directories, other work can run. Each takes a few system calls. */
-const STEPS_AT_ONCE = 64
+const STEPS_PER_BATCH = 64
 /** Length of a path in an error message. */
 const SHOWN_CHARACTERS = 256
 
@@ -29,7 +29,11 @@ export interface Whiteout {
   readonly name: string | undefined
 }
 
-/** Returns what an archive entry deletes, or undefined when it is not a whiteout. */
+/**
+ * Returns what an archive entry deletes, or undefined when it is not a whiteout.
+ *
+ * @throws invalid-argument `bad-whiteout` if the deleted name is empty, `.` or `..`
+ */
 export function parseWhiteout(path: string): Whiteout | undefined {
   const slash = path.lastIndexOf('/')
   const base = path.slice(slash + 1)
@@ -45,8 +49,8 @@ export function parseWhiteout(path: string): Whiteout | undefined {
 /**
  * Applies whiteouts to an unpacked layer.
  *
- * If the same layer also adds the deleted entry, it was replaced. A directory then becomes opaque. Any other file already
- * hides the lower entry.
+ * If the same layer also adds the deleted entry, it was replaced. A directory then becomes opaque. Any other file
+ * already hides the lower entry.
  *
  * @throws invalid-argument `bad-whiteout` for a path that leads out of the layer
  */
@@ -57,13 +61,13 @@ export async function applyWhiteouts(
 ): Promise<void> {
   if (whiteouts.length === 0) return
   using layer = sealTree(layerDirectory, 'write')
-  // No other process writes to the layer, so a resolved directory stays valid. The whiteouts of one directory usually follow
-  // each other.
+  // No other process writes to the layer, so a resolved directory stays valid. The whiteouts of one directory usually
+  // follow each other.
   let last: { readonly path: string; readonly real: string } | undefined
   let steps = 0
   const letOthersRun = async (): Promise<void> => {
     steps += 1
-    if (steps % STEPS_AT_ONCE === 0) await setImmediate()
+    if (steps % STEPS_PER_BATCH === 0) await setImmediate()
     signal?.throwIfAborted()
   }
   for (const whiteout of whiteouts) {
@@ -97,8 +101,8 @@ function applyOne(path: string): void {
 }
 
 /**
- * Returns a directory in the layer and creates it if it is missing. Refuses symbolic links in the path, because they could
- * lead out of the layer.
+ * Returns a directory in the layer and creates it if it is missing. Refuses symbolic links in the path, because they
+ * could lead out of the layer.
  */
 async function realDirectory(layerDirectory: string, path: string, letOthersRun: () => Promise<void>): Promise<string> {
   let directory = layerDirectory

@@ -1,6 +1,6 @@
 /**
- * Follows one log across rotations. Each new file is opened at once and is read after the files before it, even when
- * the reader is slow.
+ * Follows one log across rotations. Each new file is opened immediately and is read after the files before it, even
+ * when the reader is slow.
  */
 import { basename, dirname } from 'node:path'
 import { bestEffort } from '../../shared/base/best-effort.ts'
@@ -10,8 +10,8 @@ import type { LogLine } from './format.ts'
 import type { LineReader } from './lines.ts'
 
 /**
- * Registers a callback for the end of the container, and calls it at once when the container has already ended. Returns
- * a function that removes the callback.
+ * Registers a callback for the end of the container, and calls it immediately when the container has already ended.
+ * Returns a function that removes the callback.
  */
 export type OnContainerEnd = (ended: () => void) => () => void
 
@@ -55,7 +55,7 @@ export class LogFollower {
   #closed = false
   readonly #unwatch: () => void
 
-  /** Starts to watch the log at once. */
+  /** Starts to watch the log immediately. */
   constructor(path: string, maxFiles: number, reader: LineReader, onEnd: OnContainerEnd, signal: AbortSignal) {
     this.#path = path
     this.#reader = reader
@@ -100,7 +100,7 @@ export class LogFollower {
     this.#openNewest()
   }
 
-  /** Goes back to the start of a file that logrotate's `copytruncate` or an admin has emptied. */
+  /** Returns to the start of a file that logrotate's `copytruncate` or an admin has emptied. */
   async #noticeTruncation({ handle }: LogFile): Promise<void> {
     const { buffer, bytesRead } = await handle.read(Buffer.allocUnsafe(HEAD_BYTES), 0, HEAD_BYTES, 0)
     const head = buffer.toString('latin1', 0, bytesRead)
@@ -196,7 +196,7 @@ export class LogFollower {
     }
   }
 
-  /** Waits for the next change. Returns at once if something has changed since the last read started. */
+  /** Waits for the next change. Returns immediately if something has changed since the last read started. */
   async #nextChange(): Promise<void> {
     if (!this.#changed) await new Promise<void>((resolve) => (this.#wake = resolve))
     this.#wake = undefined

@@ -90,7 +90,7 @@ export class LogForwarder {
   #follower: LogFollower | undefined
   /** Position after the last line that was read. Its message may not be complete, and then it is not sent yet. */
   #reached: LogPosition | undefined
-  /** Resolves when all lines of an ended container are sent, or when the forwarder was stopped. */
+  /** Resolves when all lines of an exited container are sent, or when the forwarder was stopped. */
   readonly done: Promise<void>
 
   constructor(options: ForwardingOptions, onEnd: OnContainerEnd) {
@@ -176,7 +176,7 @@ export class LogForwarder {
       const message = this.#assembly.add(line)
       if (message && !(await this.#send(message))) return
       this.#reached = { inode, offset, lines: index + 1 }
-      // Do not store a position inside a partial line: its start would be lost if this process ended now.
+      // Do not store a position inside a partial line: its start would be lost if this process exited now.
       if (this.#assembly.empty) places.write(this.#reached)
     }
   }

@@ -8,7 +8,7 @@ import type { FileHandle } from 'node:fs/promises'
 import { LogLineParser, type LogLine } from './format.ts'
 
 /**
- * Bytes read at once. conmon splits output into lines of at most 8 KiB plus a header, so a block holds several lines.
+ * Bytes read at a time. conmon splits output into lines of at most 8 KiB plus a header, so a block holds several lines.
  */
 export const BLOCK_BYTES = 32 * 1024
 export const NEWLINE = 0x0a
@@ -71,7 +71,7 @@ export class LineReader {
     handle: FileHandle,
     end: number,
     count: number,
-    wanted: (line: LogLine) => boolean,
+    isSelected: (line: LogLine) => boolean,
     signal: AbortSignal,
   ): Promise<{ readonly offset: number } | { readonly found: number }> {
     let position = end
@@ -90,7 +90,7 @@ export class LineReader {
       for (let cut = size; cut > first;) {
         const begin = Math.max(first, cut < 2 ? 0 : data.lastIndexOf(NEWLINE, cut - 2) + 1)
         const line = data[cut - 1] === NEWLINE ? this.#parser.parse(data.subarray(begin, cut)) : undefined
-        if (line && wanted(line)) found += 1
+        if (line && isSelected(line)) found += 1
         if (found === count) return { offset: start + begin }
         cut = begin
       }

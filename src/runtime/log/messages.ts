@@ -1,6 +1,6 @@
 /**
  * Joins partial lines into messages. conmon splits lines into parts of 8 KiB, while Docker's drivers send up to 16 KiB
- * at once. Pure.
+ * at a time. Pure.
  */
 import type { OutputStream } from '../container/attach-socket.ts'
 import type { LogLine } from './format.ts'

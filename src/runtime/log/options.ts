@@ -8,12 +8,20 @@ export type Options = Readonly<Record<string, string>>
 /** Limit for `max-file`: reading a log looks for each of its files. */
 const MOST_FILES = 9999
 
-/** Throws invalid-argument `bad-log-option`. */
+/**
+ * Rejects a log option.
+ *
+ * @throws invalid-argument `bad-log-option`
+ */
 export function refuse(message: string): never {
   throw invalidArgument('bad-log-option', message)
 }
 
-/** Parses a size in bytes. Returns undefined for `-1`, which means no limit. */
+/**
+ * Parses a size in bytes. Returns undefined for `-1`, which means no limit.
+ *
+ * @throws invalid-argument `bad-log-option` for an invalid value
+ */
 export function parseBytes(option: string, size: string | undefined): number | undefined {
   if (size === undefined || size === '-1') return undefined
   const bytes = sizeBytes(size)
@@ -21,6 +29,7 @@ export function parseBytes(option: string, size: string | undefined): number | u
   return bytes > 0 ? bytes : refuse(`${option} must be a positive number`)
 }
 
+/** @throws invalid-argument `bad-log-option` for an invalid value */
 export function parseFiles(option: string, text: string): number {
   if (!/^\d+$/.test(text)) return refuse(`invalid value for log option ${option}: "${text}"`)
   const files = Number(text)
@@ -28,12 +37,14 @@ export function parseFiles(option: string, text: string): number {
   return files > MOST_FILES ? refuse(`${option} cannot be more than ${MOST_FILES}`) : files
 }
 
+/** @throws invalid-argument `bad-log-option` for an invalid value */
 export function parseFlag(option: string, text: string): boolean {
   if (['1', 't', 'T', 'TRUE', 'true', 'True'].includes(text)) return true
   if (['0', 'f', 'F', 'FALSE', 'false', 'False'].includes(text)) return false
   return refuse(`invalid value for log option ${option}: "${text}"`)
 }
 
+/** @throws invalid-argument `bad-log-option` for an invalid value */
 export function parsePattern(option: string, options: Options): RegExp | undefined {
   const text = options[option]
   if (!text) return undefined

@@ -24,7 +24,7 @@ export interface LogReadOptions {
   readonly untilNs?: bigint
 }
 
-type Wanted = (line: LogLine) => boolean
+type LinePredicate = (line: LogLine) => boolean
 
 /**
  * Yields non-empty batches of lines. The lines are views of the reader's memory and are valid until the next batch is
@@ -41,7 +41,7 @@ export async function* readLog(
   onEnd: OnContainerEnd,
   signal: AbortSignal,
 ): AsyncGenerator<readonly LogLine[]> {
-  const wanted = (line: LogLine): boolean =>
+  const isSelected = (line: LogLine): boolean =>
     wants(options, line.stream) && (options.sinceNs === undefined || line.timestampNs >= options.sinceNs)
   const until = options.untilNs
   const reader = new LineReader()
@@ -56,7 +56,7 @@ export async function* readLog(
     const whole = newest && !newest.compressed ? await wholeBytes(newest.handle) : 0
     await follower?.beginAt(newest?.compressed ? undefined : newest, whole)
     const begun = new MessageAssembly(MAX_LINE_BYTES)
-    const history = { files, whole, reader, wanted, begun, signal }
+    const history = { files, whole, reader, isSelected, begun, signal }
     for await (const all of chained(historyFrom(history, options), follower)) {
       if (signal.aborted) return
       const firstTooLate = until === undefined ? -1 : all.findIndex((line) => line.timestampNs > until)
@@ -75,11 +75,11 @@ export async function* readLog(
   }
 }
 
-/** Returns the wanted lines, each after the beginning that it had among the others. */
-function selectLines(lines: readonly LogLine[], options: LogReadOptions, { wanted, begun }: History): LogLine[] {
+/** Returns the selected lines, each after the beginning that it had among the others. */
+function selectLines(lines: readonly LogLine[], options: LogReadOptions, { isSelected, begun }: History): LogLine[] {
   const selected: LogLine[] = []
   for (const line of lines) {
-    if (wanted(line)) {
+    if (isSelected(line)) {
       const beginning = begun.empty ? undefined : begun.take(line.stream)
       if (beginning) selected.push(beginning)
       selected.push(line)
@@ -124,8 +124,8 @@ interface History {
   /** Number of bytes of the newest file that belong to the history. */
   readonly whole: number
   readonly reader: LineReader
-  readonly wanted: Wanted
-  /** Gets the lines before the wanted ones, and keeps those that have not ended. */
+  readonly isSelected: LinePredicate
+  /** Gets the lines before the selected ones, and keeps those that have not ended. */
   readonly begun: MessageAssembly
   readonly signal: AbortSignal
 }
@@ -138,7 +138,7 @@ interface Beginning {
 }
 
 async function* historyFrom(history: History, { tail, sinceNs }: LogReadOptions): AsyncGenerator<readonly LogLine[]> {
-  const { files, reader, wanted, begun } = history
+  const { files, reader, isSelected, begun } = history
   const {
     file: first,
     offset,
@@ -148,7 +148,7 @@ async function* historyFrom(history: History, { tail, sinceNs }: LogReadOptions)
   let toSkip = skipped
   const isPastSkipped = (line: LogLine): boolean => {
     if (toSkip === 0) return true
-    if (wanted(line) && isWhole(line)) toSkip -= 1
+    if (isSelected(line) && isWhole(line)) toSkip -= 1
     begun.add(line)
     return false
   }
@@ -194,12 +194,12 @@ async function findTail(history: History, count: number): Promise<Beginning> {
   // Output without a final newline is a line too.
   let isLast = true
   const endsLine = (line: LogLine): boolean => {
-    if (!history.wanted(line)) return false
+    if (!history.isSelected(line)) return false
     const counts = isLast || isWhole(line)
     isLast = false
     return counts
   }
-  const before = await beginningOf({ ...history, wanted: endsLine }, count + 1)
+  const before = await beginningOf({ ...history, isSelected: endsLine }, count + 1)
   return before === undefined ? START : { ...before, skipped: before.skipped + 1 }
 }
 
@@ -207,23 +207,25 @@ function limitOf({ files, whole }: History, file: LogFile): number {
   return file === files.at(-1) ? whole : Number.MAX_SAFE_INTEGER
 }
 
-/** Returns where the last line before `sinceNs` is. It searches backwards, because recent lines are wanted most. */
+/**
+ * Returns where the last line before `sinceNs` is. It searches backwards, because most requests are for recent lines.
+ */
 async function findTime(history: History, sinceNs: bigint | undefined): Promise<Beginning> {
   if (sinceNs === undefined) return START
-  const found = await beginningOf({ ...history, wanted: ({ timestampNs }) => timestampNs < sinceNs }, 1)
+  const found = await beginningOf({ ...history, isSelected: ({ timestampNs }) => timestampNs < sinceNs }, 1)
   return { ...START, ...found, skipped: 0 }
 }
 
 /** Returns where the last `count` matching lines start, or undefined if there are fewer. */
 async function beginningOf(history: History, count: number): Promise<Beginning | undefined> {
-  const { files, reader, wanted, whole, signal } = history
+  const { files, reader, isSelected, whole, signal } = history
   let missing = count
   for (let index = files.length - 1; index >= 0 && !signal.aborted; index -= 1) {
     const file = files[index]
     if (file === undefined) break
     if (file.compressed) {
       // A compressed file can only be read from its start.
-      const found = await countLines(file, reader, wanted, signal)
+      const found = await countLines(file, reader, isSelected, signal)
       if (found >= missing) return { file: index, offset: 0, skipped: found - missing }
       missing -= found
       continue
@@ -232,7 +234,7 @@ async function beginningOf(history: History, count: number): Promise<Beginning |
       file.handle,
       index === files.length - 1 ? whole : (await file.handle.stat()).size,
       missing,
-      wanted,
+      isSelected,
       signal,
     )
     if ('offset' in place) return { file: index, offset: place.offset, skipped: 0 }
@@ -241,11 +243,16 @@ async function beginningOf(history: History, count: number): Promise<Beginning |
   return signal.aborted ? { ...START, file: files.length } : undefined
 }
 
-async function countLines(file: LogFile, reader: LineReader, wanted: Wanted, signal: AbortSignal): Promise<number> {
+async function countLines(
+  file: LogFile,
+  reader: LineReader,
+  isSelected: LinePredicate,
+  signal: AbortSignal,
+): Promise<number> {
   let found = 0
   for await (const { lines } of compressedLines(file.handle, reader)) {
     if (signal.aborted) break
-    found += lines.filter(wanted).length
+    found += lines.filter(isSelected).length
   }
   return found
 }

@@ -26,7 +26,7 @@ export interface RegistryRequest {
   readonly signal?: AbortSignal | undefined
   /** Statuses besides 2xx that are returned instead of thrown. */
   readonly accept?: readonly number[]
-  /** If set, a 401 answer is an error, and does not change how other requests are authorised. */
+  /** If set, a 401 response is an error, and does not change how other requests are authorised. */
   readonly ignoresChallenge?: true
 }
 
@@ -64,28 +64,29 @@ export class RegistryClient {
   }
 
   /**
-   * Sends a request. After a 401 answer, it authorises as the registry demands and tries again. The caller must read or
-   * discard the body.
+   * Sends a request. After a 401 response, it authorises as the registry demands and tries again. The caller must read
+   * or discard the body.
    * @throws unauthenticated `registry-unauthorized`; permission-denied `registry-denied`; not-found
    *   `registry-not-found`; unavailable `registry-rate-limited`, `registry-failed`
    */
   async request(request: RegistryRequest): Promise<Dispatcher.ResponseData> {
     for (let attempt = 1; ; attempt += 1) {
-      const answer = await this.#send(request)
+      const response = await this.#send(request)
       if (
-        answer.statusCode === 401 &&
+        response.statusCode === 401 &&
         attempt < MOST_TRIES &&
         request.ignoresChallenge !== true &&
-        this.#credentials.learn(headerText(answer.headers['www-authenticate']))
+        this.#credentials.learn(headerText(response.headers['www-authenticate']))
       ) {
-        await answer.body.dump()
+        await response.body.dump()
         continue
       }
-      const isAnswer =
-        (answer.statusCode >= 200 && answer.statusCode < 300) || (request.accept ?? []).includes(answer.statusCode)
-      if (isAnswer) return answer
-      const text = request.method === 'HEAD' ? '' : await readText(answer, LONGEST_ERROR)
-      throw registryError(answer.statusCode, new URL(request.url, this.endpoint.url).href, text)
+      const isAccepted =
+        (response.statusCode >= 200 && response.statusCode < 300) ||
+        (request.accept ?? []).includes(response.statusCode)
+      if (isAccepted) return response
+      const text = request.method === 'HEAD' ? '' : await readText(response, LONGEST_ERROR)
+      throw registryError(response.statusCode, new URL(request.url, this.endpoint.url).href, text)
     }
   }
 
@@ -101,16 +102,16 @@ export class RegistryClient {
       }
       // Never send the token to another host: storage services refuse it, and they must not learn it.
       if (authorization !== undefined && url.origin === registryOrigin) headers['authorization'] = authorization
-      const answer = await this.#exchange(request, url, headers)
+      const response = await this.#exchange(request, url, headers)
       // Only the registry may say where the password is sent (CVE-2020-15157).
-      if (url.origin !== registryOrigin) delete answer.headers['www-authenticate']
-      const location = headerText(answer.headers['location'])
+      if (url.origin !== registryOrigin) delete response.headers['www-authenticate']
+      const location = headerText(response.headers['location'])
       const follows =
-        [301, 302, 303, 307, 308].includes(answer.statusCode) &&
+        [301, 302, 303, 307, 308].includes(response.statusCode) &&
         location !== '' &&
         ['GET', 'HEAD'].includes(request.method)
-      if (!follows) return answer
-      await answer.body.dump()
+      if (!follows) return response
+      await response.body.dump()
       url = redirectTarget(location, url)
     }
     throw unavailable('registry-redirect', 'stopped after too many redirects')
@@ -122,7 +123,7 @@ export class RegistryClient {
     headers: Record<string, string>,
   ): Promise<Dispatcher.ResponseData> {
     try {
-      const answer = this.#dispatcher.request({
+      const response = this.#dispatcher.request({
         origin: url.origin,
         path: `${url.pathname}${url.search}`,
         method: request.method,
@@ -131,7 +132,7 @@ export class RegistryClient {
         ...(request.signal === undefined ? {} : { signal: request.signal }),
       })
       // undici ignores the signal while it connects. Without a network, resolving a name takes five seconds.
-      return await untilAborted(answer, request.signal)
+      return await untilAborted(response, request.signal)
     } catch (error) {
       request.signal?.throwIfAborted()
       throw error instanceof EssaimError ? error : networkError(request.method, `${url.origin}${url.pathname}`, error)
@@ -142,26 +143,34 @@ export class RegistryClient {
     return new URL(/^https?:\/\//.test(url) ? url : `${this.endpoint.url}${url}`)
   }
 
-  /** Requests `/v2/`, which fails unless this is a registry that accepts the credentials. */
+  /**
+   * Requests `/v2/`, which fails unless this is a registry that accepts the credentials.
+   *
+   * @throws as `request`
+   */
   async ping(signal?: AbortSignal): Promise<void> {
-    const answer = await this.request({ method: 'GET', url: '/v2/', scopes: [], signal })
-    await answer.body.dump()
+    const response = await this.request({ method: 'GET', url: '/v2/', scopes: [], signal })
+    await response.body.dump()
   }
 
-  /** Returns the digest of a tag. Tries HEAD first, which Docker Hub does not count as a pull. */
+  /**
+   * Returns the digest of a tag. Tries HEAD first, which Docker Hub does not count as a pull.
+   *
+   * @throws as `manifest`
+   */
   async tagDigest(path: string, tag: string, signal?: AbortSignal): Promise<string> {
-    const answer = await this.request({
+    const response = await this.request({
       method: 'HEAD',
       url: `/v2/${path}/manifests/${tag}`,
       scopes: [pullScope(path)],
       headers: { accept: ACCEPTED_MANIFESTS.join(', ') },
-      // Only the answer to GET says what is wrong.
+      // Only the response to GET says what is wrong.
       accept: [401, 403, 404, 405],
       signal,
     })
-    await answer.body.dump()
-    const digest = headerText(answer.headers['docker-content-digest'])
-    if (answer.statusCode === 200 && /^sha256:[0-9a-f]{64}$/.test(digest)) return digest
+    await response.body.dump()
+    const digest = headerText(response.headers['docker-content-digest'])
+    if (response.statusCode === 200 && /^sha256:[0-9a-f]{64}$/.test(digest)) return digest
     return (await this.manifest(path, tag, signal)).digest
   }
 
@@ -170,21 +179,21 @@ export class RegistryClient {
    * @throws unavailable; data-loss `wrong-digest`
    */
   async manifest(path: string, reference: string, signal?: AbortSignal): Promise<FetchedManifest> {
-    const answer = await this.request({
+    const response = await this.request({
       method: 'GET',
       url: `/v2/${path}/manifests/${reference}`,
       scopes: [pullScope(path)],
       headers: { accept: ACCEPTED_MANIFESTS.join(', ') },
       signal,
     })
-    const content = await readLimited(answer, LONGEST_MANIFEST, signal)
+    const content = await readLimited(response, LONGEST_MANIFEST, signal)
     const digest = sha256Digest(content)
     if (reference.startsWith('sha256:') && reference !== digest) {
       throw dataLoss('wrong-digest', `manifest verification failed for digest ${reference}`, {
         facts: { expected: reference, found: digest },
       })
     }
-    return { content, digest, mediaType: headerText(answer.headers['content-type']).split(';', 1)[0]?.trim() ?? '' }
+    return { content, digest, mediaType: headerText(response.headers['content-type']).split(';', 1)[0]?.trim() ?? '' }
   }
 
   /**
@@ -204,9 +213,11 @@ export class RegistryClient {
         signal,
       })
     // eslint-disable-next-line essaim/no-discarded-errors -- the second request reports its error
-    const answer = await get(`referrers/${digest}`, []).catch(() => get(`manifests/${digest.replace(':', '-')}`, [404]))
-    const content = await readLimited(answer, LONGEST_MANIFEST, signal)
-    return answer.statusCode === 404 ? [] : readIndex(JSON.parse(content.toString('utf8'))).manifests
+    const response = await get(`referrers/${digest}`, []).catch(() =>
+      get(`manifests/${digest.replace(':', '-')}`, [404]),
+    )
+    const content = await readLimited(response, LONGEST_MANIFEST, signal)
+    return response.statusCode === 404 ? [] : readIndex(JSON.parse(content.toString('utf8'))).manifests
   }
 
   /**
@@ -215,13 +226,13 @@ export class RegistryClient {
    */
   async document(path: string, digest: string, size: number, signal?: AbortSignal): Promise<Buffer> {
     if (size > LONGEST_MANIFEST) throw dataLoss('document-too-long', `blob ${digest} is too long for an image config`)
-    const answer = await this.request({
+    const response = await this.request({
       method: 'GET',
       url: `/v2/${path}/blobs/${digest}`,
       scopes: [pullScope(path)],
       signal,
     })
-    const content = await readLimited(answer, size, signal)
+    const content = await readLimited(response, size, signal)
     const found = sha256Digest(content)
     if (found !== digest)
       throw dataLoss('wrong-digest', `image config verification failed for digest ${digest}`, {
@@ -236,15 +247,15 @@ export class RegistryClient {
     let remainingBytes = LONGEST_TAG_LIST
     let url: string | undefined = `/v2/${path}/tags/list`
     for (let page = 0; url !== undefined && page < MOST_PAGES; page += 1) {
-      const answer = await this.request({ method: 'GET', url, scopes: [pullScope(path)], signal })
-      const content = await readLimited(answer, LONGEST_MANIFEST, signal)
+      const response = await this.request({ method: 'GET', url, scopes: [pullScope(path)], signal })
+      const content = await readLimited(response, LONGEST_MANIFEST, signal)
       remainingBytes -= content.length
       if (remainingBytes < 0)
         throw dataLoss('document-too-long', `the registry sent more than ${LONGEST_TAG_LIST} bytes of tags`)
       const body = JSON.parse(content.toString('utf8')) as { readonly tags?: readonly unknown[] | null }
       // Skip invalid tags, because tags are put into URLs and image names.
       for (const tag of body.tags ?? []) if (isTag(tag)) tags.push(tag)
-      const next: string | undefined = /<([^<>]+)>\s*;\s*rel="?next"?/.exec(headerText(answer.headers['link']))?.[1]
+      const next: string | undefined = /<([^<>]+)>\s*;\s*rel="?next"?/.exec(headerText(response.headers['link']))?.[1]
       url = next === undefined ? undefined : new URL(next, `${this.endpoint.url}/v2/${path}/tags/`).href
     }
     return tags
@@ -276,13 +287,13 @@ export function headerText(value: string | string[] | undefined): string {
 }
 
 async function readLimited(
-  answer: Dispatcher.ResponseData,
+  response: Dispatcher.ResponseData,
   limit: number,
   signal: AbortSignal | undefined,
 ): Promise<Buffer> {
   const tooLong = (): Error => dataLoss('document-too-long', `the registry sent a document of more than ${limit} bytes`)
   try {
-    return await readAtMost(answer.body, limit, tooLong)
+    return await readAtMost(response.body, limit, tooLong)
   } catch (error) {
     signal?.throwIfAborted()
     throw error instanceof EssaimError ? error : networkError('GET', 'registry', error)

@@ -16,7 +16,7 @@ import { resolveEndpoints, readCertificates, type RegistryEndpoint, type Registr
 
 const USER_AGENT = 'essaim/0.1 (linux)'
 
-/** Time limits while the registry sends no data. After that, a download resumes where it stopped. */
+/** Timeouts while the registry sends no data. After that, a download resumes where it stopped. */
 const CONNECT_TIMEOUT_MS = 15_000
 const HEADERS_TIMEOUT_MS = 60_000
 const BODY_TIMEOUT_MS = 60_000

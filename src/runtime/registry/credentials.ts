@@ -9,14 +9,14 @@ import type { AuthConfig } from '../../shared/api-types/images.ts'
 import { DOWNLOAD_HEADER } from './destinations.ts'
 import { networkError, registryError } from './registry-error.ts'
 
-/** Lifetime of a token whose answer does not state one. Source: distribution's token specification. */
+/** Lifetime of a token whose response does not state one. Source: distribution's token specification. */
 const DEFAULT_TOKEN_SECONDS = 60
 
 /** Tokens are renewed this long before they expire, so that they stay valid during a request. */
 const RENEWAL_MARGIN_MS = 10_000
 
-/** Only this much of a token server's answer is read, in bytes. */
-const LONGEST_ANSWER = 256 << 10
+/** Only this much of a token server's response is read, in bytes. */
+const LONGEST_RESPONSE = 256 << 10
 
 export class Credentials {
   readonly #auth: AuthConfig
@@ -31,7 +31,12 @@ export class Credentials {
     this.#clock = options.clock
   }
 
-  /** Returns the `authorization` header, or undefined while the registry has not demanded one. */
+  /**
+   * Returns the `authorization` header, or undefined while the registry has not demanded one.
+   *
+   * @throws unauthenticated `no-token` if the token server returns no token
+   * @throws a network or registry error if the request fails
+   */
   async header(scopes: readonly string[], signal?: AbortSignal): Promise<string | undefined> {
     if (this.#auth.registrytoken !== undefined && this.#auth.registrytoken !== '')
       return `Bearer ${this.#auth.registrytoken}`
@@ -41,7 +46,7 @@ export class Credentials {
   }
 
   /**
-   * Reads the challenge of a 401 answer.
+   * Reads the challenge of a 401 response.
    *
    * @returns whether a retry can succeed
    * @throws unauthenticated `no-basic-auth`
@@ -74,17 +79,17 @@ export class Credentials {
     const key = scopes.join(' ')
     const known = this.#tokens.get(key)
     if (known !== undefined && known.endsMs - RENEWAL_MARGIN_MS > this.#clock.monotonicMs()) return known.token
-    const wanted = [
+    const requestedScopes = [
       ...new Set([...scopes, ...(scopes.length === 0 ? (challenge.parameters['scope'] ?? '').split(' ') : [])]),
     ].filter((scope) => scope !== '')
-    const answer = await this.#askTokenServer(challenge, wanted, signal)
+    const response = await this.#askTokenServer(challenge, requestedScopes, signal)
     const token =
-      typeof answer['token'] === 'string' && answer['token'] !== '' ? answer['token'] : answer['access_token']
+      typeof response['token'] === 'string' && response['token'] !== '' ? response['token'] : response['access_token']
     if (typeof token !== 'string' || token === '')
       throw unauthenticated('no-token', 'authorization server did not include a token in the response')
     const seconds =
-      typeof answer['expires_in'] === 'number'
-        ? Math.max(answer['expires_in'], DEFAULT_TOKEN_SECONDS)
+      typeof response['expires_in'] === 'number'
+        ? Math.max(response['expires_in'], DEFAULT_TOKEN_SECONDS)
         : DEFAULT_TOKEN_SECONDS
     this.#tokens.set(key, { token, endsMs: this.#clock.monotonicMs() + seconds * 1000 })
     return token
@@ -130,10 +135,10 @@ export class Credentials {
     body: string | null,
     signal?: AbortSignal,
   ): Promise<Readonly<Record<string, unknown>>> {
-    let answer: Dispatcher.ResponseData
+    let response: Dispatcher.ResponseData
     let text: string
     try {
-      answer = await this.#dispatcher.request({
+      response = await this.#dispatcher.request({
         origin: realm.origin,
         path: `${realm.pathname}${realm.search}`,
         method,
@@ -141,13 +146,13 @@ export class Credentials {
         body,
         ...(signal === undefined ? {} : { signal }),
       })
-      text = await readText(answer, LONGEST_ANSWER)
+      text = await readText(response, LONGEST_RESPONSE)
     } catch (error) {
       signal?.throwIfAborted()
       throw error instanceof EssaimError ? error : networkError(method, realm.origin + realm.pathname, error)
     }
-    if (answer.statusCode < 200 || answer.statusCode > 299)
-      throw registryError(answer.statusCode, realm.origin + realm.pathname, text)
+    if (response.statusCode < 200 || response.statusCode > 299)
+      throw registryError(response.statusCode, realm.origin + realm.pathname, text)
     try {
       return JSON.parse(text) as Readonly<Record<string, unknown>>
     } catch {
@@ -157,10 +162,10 @@ export class Credentials {
 }
 
 /** Returns the start of the body as text. Discards everything after `limit` bytes. */
-export async function readText(answer: Dispatcher.ResponseData, limit: number): Promise<string> {
+export async function readText(response: Dispatcher.ResponseData, limit: number): Promise<string> {
   const parts: Buffer[] = []
   let length = 0
-  for await (const chunk of answer.body as AsyncIterable<Buffer>) {
+  for await (const chunk of response.body as AsyncIterable<Buffer>) {
     parts.push(chunk)
     length += chunk.length
     if (length >= limit) break

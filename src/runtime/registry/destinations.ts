@@ -1,7 +1,7 @@
 /**
  * Decides which addresses pulls and downloads may reach. Registries, web servers and repositories can influence where
- * requests go: through redirects, token servers, submodules and host names. Clouds give a machine its credentials at the
- * link-local address 169.254.169.254, and many services trust every client on the loopback interface.
+ * requests go: through redirects, token servers, submodules and host names. Clouds give a machine its credentials at
+ * the link-local address 169.254.169.254, and many services trust every client on the loopback interface.
  */
 import { lookup } from 'node:dns'
 import { BlockList, isIP, type LookupFunction } from 'node:net'

@@ -112,15 +112,15 @@ export function registryBlob(
   signal: AbortSignal | undefined,
 ): BlobOpener {
   return async (start) => {
-    const answer = await client.request({
+    const response = await client.request({
       method: 'GET',
       url: `/v2/${path}/blobs/${digest}`,
       scopes: [pullScope(path)],
       headers: start === 0 ? {} : { range: `bytes=${start}-` },
       signal,
     })
-    if (answer.statusCode !== 206) return { body: answer.body, start: 0 }
-    const begins = /^bytes (\d+)-/.exec(headerText(answer.headers['content-range']))?.[1]
-    return { body: answer.body, start: begins === undefined ? start : Number(begins) }
+    if (response.statusCode !== 206) return { body: response.body, start: 0 }
+    const begins = /^bytes (\d+)-/.exec(headerText(response.headers['content-range']))?.[1]
+    return { body: response.body, start: begins === undefined ? start : Number(begins) }
   }
 }

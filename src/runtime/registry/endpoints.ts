@@ -16,9 +16,9 @@ export interface RegistryOptions {
   /** Directory with the certificates: `<host:port>/*.crt, *.cert, *.key`. */
   readonly certsDirectory: string
   /** `--max-concurrent-downloads`: limit for all pulls together. */
-  readonly downloadsAtOnce: number
+  readonly maxConcurrentDownloads: number
   /** `--max-concurrent-uploads`: limit for one push. */
-  readonly uploadsAtOnce: number
+  readonly maxConcurrentUploads: number
   /** `--max-download-attempts`. */
   readonly downloadAttempts: number
 }
@@ -27,8 +27,8 @@ export const DEFAULT_REGISTRY_OPTIONS: RegistryOptions = {
   insecure: [],
   mirrors: [],
   certsDirectory: '/etc/docker/certs.d',
-  downloadsAtOnce: 3,
-  uploadsAtOnce: 5,
+  maxConcurrentDownloads: 3,
+  maxConcurrentUploads: 5,
   downloadAttempts: 5,
 }
 
@@ -47,7 +47,7 @@ export interface RegistryEndpoint {
   readonly isMirror: boolean
   /**
    * Set if the registry is insecure only because its name resolves to these addresses. No other address may be used:
-   * a name server could answer with 127.0.0.1 first, and then with its own (CVE-2026-92543).
+   * a name server could respond with 127.0.0.1 first, and then with its own (CVE-2026-92543).
    */
   readonly addresses?: readonly string[]
 }

@@ -64,24 +64,29 @@ interface LayerFetch {
   readonly signal: AbortSignal
 }
 
-/** Number of layers of one image that are unpacked at once. Each keeps a thread of libuv's pool and a tar busy. */
-const UNPACKS_AT_ONCE = 3
+/** Number of layers of one image that are unpacked concurrently. Each keeps a thread of libuv's pool and a tar busy. */
+const MAX_CONCURRENT_UNPACKS = 3
 /** How long a pull that has everything else waits for the signature. After that, the image is stored without it. */
 const SIGNATURE_WAIT_MS = 3_000
 
 export class ImageFetcher {
   readonly #store: ImageStore
   readonly #downloads: LimitFunction
-  readonly #registry: Pick<RegistryOptions, 'downloadsAtOnce' | 'downloadAttempts'>
+  readonly #registry: Pick<RegistryOptions, 'maxConcurrentDownloads' | 'downloadAttempts'>
   /** Two pulls that need the same blob download it once. */
   readonly #blobs = new KeyedQueue()
 
-  constructor(store: ImageStore, registry: Pick<RegistryOptions, 'downloadsAtOnce' | 'downloadAttempts'>) {
+  constructor(store: ImageStore, registry: Pick<RegistryOptions, 'maxConcurrentDownloads' | 'downloadAttempts'>) {
     this.#store = store
     this.#registry = registry
-    this.#downloads = pLimit(registry.downloadsAtOnce)
+    this.#downloads = pLimit(registry.maxConcurrentDownloads)
   }
 
+  /**
+   * @throws invalid-argument `bad-manifest`, `not-an-image`
+   * @throws not-found `no-such-platform`
+   * @throws data-loss `wrong-digest`
+   */
   async fetch(request: FetchRequest): Promise<StoredImage> {
     const lease = this.#store.lease()
     const search = new AbortController()
@@ -137,7 +142,7 @@ export class ImageFetcher {
     lease: Lease,
   ): Promise<StoredSignature | undefined> {
     const { content, clock } = this.#store
-    const timer = clock.after(SIGNATURE_WAIT_MS, () => search.abort(new Error('the registry does not answer in time')))
+    const timer = clock.after(SIGNATURE_WAIT_MS, () => search.abort(new Error('the registry does not respond in time')))
     const signature = await found
     timer.clear()
     if (signature === undefined) return undefined
@@ -225,7 +230,7 @@ export class ImageFetcher {
     const chains = computeChains(document.rootfs.diff_ids)
     for (const chainId of chains) lease.chain(chainId)
     for (const { digest } of layers) lease.blob(digest)
-    const unpacks = pLimit(UNPACKS_AT_ONCE)
+    const unpacks = pLimit(MAX_CONCURRENT_UNPACKS)
     await allOrNone(layers.entries(), request.context.signal, ([index, blob], signal) => {
       const parent = chains[index - 1] ?? ''
       const diffId = document.rootfs.diff_ids[index] ?? ''

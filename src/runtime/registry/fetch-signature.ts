@@ -33,7 +33,7 @@ export async function fetchSignature(
   if (entry === undefined) return undefined
   const { content: manifest } = await client.manifest(path, entry.digest, signal)
   const [layer] = readManifest(JSON.parse(manifest.toString('utf8'))).layers
-  const isWanted = layer?.mediaType === BUNDLE_TYPE && layer.size <= MOST_SIGNATURE_BYTES
-  const bundle = isWanted ? await client.document(path, layer.digest, layer.size, signal) : undefined
+  const shouldFetch = layer?.mediaType === BUNDLE_TYPE && layer.size <= MOST_SIGNATURE_BYTES
+  const bundle = shouldFetch ? await client.document(path, layer.digest, layer.size, signal) : undefined
   return { attestation, manifest, bundle }
 }

@@ -1,14 +1,14 @@
-/** Ends answers that arrive too slowly. undici only limits the pause between two bytes. */
+/** Ends responses that arrive too slowly. undici only limits the pause between two bytes. */
 import type { Dispatcher } from 'undici'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { unavailable } from '../../shared/base/errors.ts'
 
-/** An answer must end, or deliver this many bytes, within `PERIOD_S`. That is about 1 KB per second. */
+/** A response must end, or deliver this many bytes, within `PERIOD_S`. That is about 1 KB per second. */
 export const LEAST_BYTES = 64 * 1024
 const PERIOD_S = 60
 
 /**
- * Returns an interceptor that fails slow answers with `transfer-too-slow`, which may be retried.
+ * Returns an interceptor that fails slow responses with `transfer-too-slow`, which may be retried.
  *
  * @param fromRequest also limits the wait for the headers to one period; not for uploads
  */
@@ -31,7 +31,7 @@ function watched(
       bytes = 0
       waitedS = 0
     }
-    // Do not count the time while our own reader has paused the answer: the server cannot send then.
+    // Do not count the time while our own reader has paused the response: the server cannot send then.
     else if (!controller.paused) waitedS += 1
     if (waitedS < PERIOD_S) return
     timer?.clear()
@@ -44,7 +44,7 @@ function watched(
       handler.onRequestStart?.(controller, context)
     },
     onResponseStart(controller, status, ...head) {
-      // A server can send any number of interim answers (1xx).
+      // A server can send any number of interim responses (1xx).
       if (status >= 200) waitedS = 0
       timer ??= clock.every(1_000, () => tick(controller))
       handler.onResponseStart?.(controller, status, ...head)

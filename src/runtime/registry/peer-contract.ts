@@ -26,8 +26,8 @@ export interface BlobSource {
    * Opens a blob from byte `start` to its end. The reader verifies the digest.
    *
    * @throws not-found `no-such-blob`; permission-denied; unavailable when the node cannot be reached; data-loss
-   * `peer-damaged` when the node's copy was damaged and has been deleted; unavailable `referral-failed` for any failure of
-   * a node to which this one has referred
+   * `peer-damaged` when the node's copy was corrupt and has been deleted; unavailable `referral-failed` for any failure
+   * of a node to which this one has referred
    */
   open(digest: string, request: BlobRequest): Promise<OpenedBlob>
 }

@@ -54,10 +54,12 @@ export class PeerSource implements ImageSource {
     }
   }
 
+  /** @throws data-loss `wrong-digest` if the peer sends the wrong content */
   manifest(digest: string): Promise<FetchedManifest> {
     return peerManifest(this.#peer, digest, this.#context.signal)
   }
 
+  /** @throws data-loss `wrong-digest` if the peer sends the wrong content */
   document({ digest }: OciDescriptor): Promise<Buffer> {
     return readDocument(this.#peer, digest, this.#context.signal)
   }
@@ -72,7 +74,7 @@ export class PeerSource implements ImageSource {
           attempts = 0
           return opened
         } catch (error) {
-          // A source that is too busy to answer must not get more work. The download tries again after a pause.
+          // A source that is too busy to respond must not get more work. The download tries again after a pause.
           if (!hasCode(error, 'referral-failed')) throw error
           this.#noteFailure(error)
         }
@@ -159,9 +161,9 @@ function wrongBlob(peer: BlobSource, digest: string): Error {
 /**
  * Asks a node to check its copy of a blob after it has sent wrong content.
  *
- * @returns the node's error when its copy was damaged; undefined when the copy is intact or the node does not answer
+ * @returns the node's error when its copy was corrupt; undefined when the copy is intact or the node does not respond
  */
-export async function damageAt(
+export async function findCorruption(
   peer: BlobSource,
   failure: unknown,
   signal: AbortSignal | undefined,

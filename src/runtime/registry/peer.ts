@@ -3,12 +3,13 @@
  *
  * A ticket is a token that permits one node to fetch one image, named by the digest of its index or manifest (the
  * target). The server sends only blobs that belong to this target. It supports ranges, so that an interrupted transfer
- * can resume, even at another node. With the header `essaim-verify`, the server first checks the blob and answers 410
- * when it was damaged.
+ * can resume, even at another node. With the header `essaim-verify`, the server first checks the blob and responds with
+ * 410 when it was corrupt.
  *
- * With the header `essaim-passes-on`, the caller offers to pass the layer on while it arrives, and accepts a referral to
- * a node that has made the same offer: the status 307 with the header `essaim-node` (`receivers.ts`). With the header
- * `essaim-unless-busy`, a caller that has been referred asks to come back. It gets 503 while two other nodes are served.
+ * With the header `essaim-passes-on`, the caller offers to pass the layer on while it arrives, and accepts a referral
+ * to a node that has made the same offer: the status 307 with the header `essaim-node` (`receivers.ts`). With the
+ * header `essaim-unless-busy`, a caller that has been referred asks to come back. It gets 503 while two other nodes are
+ * served.
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Readable, Writable } from 'node:stream'
@@ -41,8 +42,8 @@ const NODE_HEADER = 'essaim-node'
 /** The depth of a tree of 65,000 nodes. A further referral counts as a failure. */
 const MOST_REFERRALS = 16
 /**
- * How long a node that passes a layer on may be silent. It waits for all nodes above it in the tree, and each caller that
- * gives up adds to the load on the source.
+ * How long a node that passes a layer on may be silent. It waits for all nodes above it in the tree, and each caller
+ * that gives up adds to the load on the source.
  */
 const PASSED_ON_TIMEOUT_MS = 30_000
 
@@ -86,12 +87,12 @@ export interface PeerServerOptions {
   readonly logger: Logger
 }
 
-/** Returns a request listener for an HTTP/1.1 or HTTP/2 server. It answers every request and never throws. */
+/** Returns a request listener for an HTTP/1.1 or HTTP/2 server. It responds to every request and never throws. */
 export function serveBlobs(options: PeerServerOptions): (request: PeerRequest, response: PeerResponse) => void {
   /** The receiver of each running transfer. */
   const receivers: string[] = []
   const ofLayers = new Receivers()
-  const answer = async (request: PeerRequest, response: PeerResponse): Promise<void> => {
+  const respond = async (request: PeerRequest, response: PeerResponse): Promise<void> => {
     const { nodeId, targetDigest, digest, arriving } = await permitted(options, request)
     const other =
       request.headers[PASSES_ON_HEADER] &&
@@ -112,7 +113,7 @@ export function serveBlobs(options: PeerServerOptions): (request: PeerRequest, r
     }
   }
   return (request, response) => {
-    answer(request, response).catch((error: unknown) => {
+    respond(request, response).catch((error: unknown) => {
       options.logger.debug({ url: request.url, error: messageOf(error) }, 'cannot send a blob to another node')
       refuse(response, error)
     })
@@ -139,7 +140,7 @@ async function permitted(
   const { nodeId, targetDigest } = await options.authorise(authorization.slice(TICKET_SCHEME.length), request)
   if (options.images.blobsUnder(targetDigest).includes(digest)) return { nodeId, targetDigest, digest }
   const arriving = options.images.arrivingBlob(targetDigest, digest)
-  // The answer is the same as for a missing blob, so that a ticket reveals nothing about other images.
+  // The response is the same as for a missing blob, so that a ticket reveals nothing about other images.
   if (arriving === undefined) throw notFound('no-such-blob', 'no such blob')
   return { nodeId, targetDigest, digest, arriving }
 }
@@ -175,14 +176,14 @@ async function pipeUnlessStalled(source: Readable, response: PeerResponse, clock
   }
 }
 
-/** Returns a blob of an image on this node. Reports a missing blob as damaged: only damaged blobs get deleted. */
+/** Returns a blob of an image on this node. Reports a missing blob as corrupt: only corrupt blobs get deleted. */
 async function wholeBlob({ images }: PeerServerOptions, digest: string, verify: boolean): Promise<ContentBlob> {
   try {
     if (!verify || (await images.verifyBlob(digest))) return images.contentBlob(digest)
   } catch (error) {
     if (!hasCode(error, 'no-such-blob')) throw error
   }
-  throw dataLoss('damaged-blob', `blob ${digest} was damaged`)
+  throw dataLoss('damaged-blob', `blob ${digest} was corrupt`)
 }
 
 const STATUS: Readonly<Record<string, number>> = {
@@ -201,7 +202,7 @@ function refuse(response: PeerResponse, error: unknown): void {
     response.writeHead(status, { 'content-length': 0 })
     response.end()
   } catch {
-    // The answer has already started, so the connection is closed.
+    // The response has already started, so the connection is closed.
     response.destroy()
   }
 }
@@ -240,10 +241,10 @@ async function openFromPeer(
   if (verify === true) headers[VERIFY_HEADER] = '1'
   if (unlessBusy === true) headers[UNLESS_BUSY_HEADER] = '1'
   if (originOf) headers[PASSES_ON_HEADER] = '1'
-  let answer: Dispatcher.ResponseData
+  let response: Dispatcher.ResponseData
   const dispatcher = await options.dispatcher()
   try {
-    answer = await dispatcher.request({
+    response = await dispatcher.request({
       origin: options.origin,
       path,
       method: 'GET',
@@ -255,23 +256,27 @@ async function openFromPeer(
     signal?.throwIfAborted()
     throw networkError('GET', `${options.origin}${path}`, error)
   }
-  if (answer.statusCode === (start > 0 ? 206 : 200))
-    return { body: answer.body, size: start + Number(answer.headers['content-length'] ?? 0), isPassedOn: referrals > 0 }
-  await answer.body.dump()
-  const nodeId = String(answer.headers[NODE_HEADER] ?? '')
-  if (originOf && answer.statusCode === 307 && /^[a-z\d]{1,63}$/.test(nodeId) && referrals < MOST_REFERRALS) {
+  if (response.statusCode === (start > 0 ? 206 : 200))
+    return {
+      body: response.body,
+      size: start + Number(response.headers['content-length'] ?? 0),
+      isPassedOn: referrals > 0,
+    }
+  await response.body.dump()
+  const nodeId = String(response.headers[NODE_HEADER] ?? '')
+  if (originOf && response.statusCode === 307 && /^[a-z\d]{1,63}$/.test(nodeId) && referrals < MOST_REFERRALS) {
     const other = { ...options, name: `node ${nodeId}`, origin: originOf(nodeId) }
     return await openFromPeer(other, digest, request, referrals + 1).catch((cause: unknown) => {
       throw unavailable('referral-failed', messageOf(cause), { cause })
     })
   }
-  throw peerRefusal(options.name, digest, answer.statusCode)
+  throw peerRefusal(options.name, digest, response.statusCode)
 }
 
 function peerRefusal(name: string, digest: string, status: number): Error {
   if (status === 404) return notFound('no-such-blob', `${name} does not have ${digest}`)
   if (status === 401 || status === 403)
     return permissionDenied('ticket-refused', `${name} does not accept the ticket for ${digest}`)
-  if (status === 410) return dataLoss('peer-damaged', `${name} had a damaged copy of ${digest}, which is deleted`)
-  return unavailable('peer-failed', `${name} answered ${status} for ${digest}`)
+  if (status === 410) return dataLoss('peer-damaged', `${name} had a corrupt copy of ${digest}, which is deleted`)
+  return unavailable('peer-failed', `${name} responded with ${status} for ${digest}`)
 }

@@ -30,7 +30,7 @@ export interface PushTarget {
 export interface PushRequest extends PushTarget {
   readonly store: ImageStore
   readonly image: StoredImage
-  readonly uploadsAtOnce: number
+  readonly maxConcurrentUploads: number
 }
 
 /** Maximum number of attempts for one blob, the same as Docker's. */
@@ -42,6 +42,8 @@ const FIRST_WAIT_MS = 1_000
  *
  * As in Docker, the image's index is pushed if this node has everything that it lists. The image then keeps its digest
  * and attestations. Otherwise only its manifest is pushed.
+ *
+ * @throws not-found `no-such-image` if the image has no content; the error of a failed upload
  */
 export async function pushTag(request: PushRequest): Promise<void> {
   const { store, repository, context, image, tag } = request
@@ -53,7 +55,7 @@ export async function pushTag(request: PushRequest): Promise<void> {
     const parts = context.onlyManifest ? undefined : await wholeIndex(store, own)
     const form = parts === undefined && own.target.digest !== own.manifest.digest ? withoutIndex(own) : own
     for (const { manifest, blobs } of parts ?? []) for (const { digest } of [manifest, ...blobs]) lease.blob(digest)
-    const uploads = pLimit(request.uploadsAtOnce)
+    const uploads = pLimit(request.maxConcurrentUploads)
     const results = await Promise.allSettled(
       form.layers.map((layer, index) =>
         uploads(() => pushBlob(request, layer, shortDigest(diffIds[index] ?? layer.digest))),
@@ -214,7 +216,7 @@ function mountCandidate(
 
 export async function putManifest(request: PushTarget, manifest: OciDescriptor): Promise<string> {
   const { client, repository, context, store } = request
-  const answer = await client.request({
+  const response = await client.request({
     method: 'PUT',
     url: `/v2/${repository.path}/manifests/${request.tag}`,
     scopes: [pushScope(repository.path)],
@@ -222,7 +224,7 @@ export async function putManifest(request: PushTarget, manifest: OciDescriptor):
     body: await store.content.read(manifest.digest),
     signal: context.signal,
   })
-  await answer.body.dump()
+  await response.body.dump()
   return manifest.digest
 }
 

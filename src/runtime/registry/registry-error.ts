@@ -17,9 +17,9 @@ interface RegistryErrorEntry {
 }
 
 /**
- * Returns the error for an answer with a failure status.
+ * Returns the error for a response with a failure status.
  *
- * @param body start of the answer's body, at most a few KiB
+ * @param body start of the response's body, at most a few KiB
  */
 export function registryError(status: number, url: string, body: string): EssaimError {
   const [first] = errorsIn(body)
@@ -92,7 +92,7 @@ const NETWORK_MESSAGES: Readonly<Record<string, string>> = {
   UND_ERR_SOCKET: 'unexpected EOF',
 }
 
-/** Returns the error for a request without an answer. */
+/** Returns the error for a request without a response. */
 export function networkError(method: string, url: string, thrown: unknown): EssaimError {
   const code = systemErrorCode(thrown) ?? ''
   const tls = TLS_MESSAGES[code]

@@ -9,7 +9,7 @@ import { networkError } from './registry-error.ts'
 const MOST_REDIRECTS = 5
 
 /**
- * Returns the body of the answer. A URL without a scheme uses HTTP, as in Docker.
+ * Returns the body of the response. A URL without a scheme uses HTTP, as in Docker.
  *
  * @throws invalid-argument `bad-url`; unavailable `download-failed`, `transfer-too-slow`; permission-denied
  * `link-local-address`, `loopback-address`
@@ -30,14 +30,14 @@ export async function openRemoteArchive(
     interceptors.redirect({ maxRedirections: MOST_REDIRECTS }),
   )
   try {
-    const answer = await request(url, {
+    const response = await request(url, {
       dispatcher,
       headers: { [DOWNLOAD_HEADER]: '1' },
       ...(signal === undefined ? {} : { signal }),
     })
-    if (answer.statusCode === 200) return answer.body.once('close', () => void dispatcher.close())
-    await answer.body.dump()
-    throw unavailable('download-failed', `Got HTTP status code >= 400: ${answer.statusCode} for ${url.href}`, {
+    if (response.statusCode === 200) return response.body.once('close', () => void dispatcher.close())
+    await response.body.dump()
+    throw unavailable('download-failed', `Got HTTP status code >= 400: ${response.statusCode} for ${url.href}`, {
       retryable: false,
     })
   } catch (error) {

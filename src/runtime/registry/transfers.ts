@@ -37,7 +37,7 @@ import { resolveEndpoints, type RegistryOptions } from './endpoints.ts'
 import { ImageFetcher, type ImageSource } from './fetch-image.ts'
 import { fetchSignature, type FetchedSignature } from './fetch-signature.ts'
 import type { BlobSource } from './peer-contract.ts'
-import { damageAt, peerManifest, PeerSource } from './peer-source.ts'
+import { findCorruption, peerManifest, PeerSource } from './peer-source.ts'
 import { pushHeadline, pushTag } from './push.ts'
 import { pullError } from './registry-error.ts'
 
@@ -48,7 +48,7 @@ export interface TransferParts {
   readonly logger: Logger
 }
 
-const LONGEST_SEARCH_ANSWER = 1 << 20
+const LONGEST_SEARCH_RESPONSE = 1 << 20
 const HUB_LOGIN = 'https://index.docker.io/v1/'
 
 export class RegistryTransfers implements ImageTransfers {
@@ -70,6 +70,7 @@ export class RegistryTransfers implements ImageTransfers {
     await this.#connections.stop()
   }
 
+  /** @throws the result of `pullError` if the request to the registry fails */
   async pull(reference: ImageReference, platform: OciPlatform, context: TransferContext): Promise<StoredImage> {
     const before = this.#store.records.named(referenceKey(reference))?.imageId
     return await this.#ask(reference, context, (client) => this.#pullFrom(client, reference, platform, context, before))
@@ -82,9 +83,9 @@ export class RegistryTransfers implements ImageTransfers {
     context: TransferContext,
     before: string | undefined,
   ): Promise<StoredImage> {
-    const wanted = reference.digest ?? reference.tag ?? DEFAULT_TAG
-    const target = await client.manifest(reference.path, wanted, context.signal)
-    context.progress({ status: `Pulling from ${reference.path}`, id: wanted })
+    const tagOrDigest = reference.digest ?? reference.tag ?? DEFAULT_TAG
+    const target = await client.manifest(reference.path, tagOrDigest, context.signal)
+    context.progress({ status: `Pulling from ${reference.path}`, id: tagOrDigest })
     const image = await this.#fetcher.fetch({
       target,
       platform,
@@ -116,6 +117,7 @@ export class RegistryTransfers implements ImageTransfers {
     }
   }
 
+  /** @throws the result of `pullError` if the request to the registry fails */
   async tags(reference: ImageReference, context: TransferContext): Promise<readonly string[]> {
     return await this.#ask(reference, context, (client) => client.tags(reference.path, context.signal))
   }
@@ -138,7 +140,7 @@ export class RegistryTransfers implements ImageTransfers {
             repository,
             tag,
             image: this.#tagged(repository, tag),
-            uploadsAtOnce: this.#registry.uploadsAtOnce,
+            maxConcurrentUploads: this.#registry.maxConcurrentUploads,
             context,
           })
       },
@@ -150,6 +152,11 @@ export class RegistryTransfers implements ImageTransfers {
     return this.#store.need(familiarString({ ...repository, tag }))
   }
 
+  /**
+   * @throws invalid-argument `no-digest`
+   * @throws not-found `no-peer` if no other node has the image
+   * @throws the error of a peer that failed
+   */
   async fetchFromPeers(
     reference: ImageReference,
     platform: OciPlatform,
@@ -160,7 +167,7 @@ export class RegistryTransfers implements ImageTransfers {
     if (digest === undefined)
       throw invalidArgument('no-digest', 'images can be fetched from other nodes only by digest')
     let unreachable: Error | undefined
-    let damage: Error | undefined
+    let corruption: Error | undefined
     let refusal: Error | undefined
     for (const peer of sources) {
       try {
@@ -177,7 +184,7 @@ export class RegistryTransfers implements ImageTransfers {
           { peer: peer.name, digest, reason: messageOf(error) },
           'cannot fetch an image from another node',
         )
-        damage ??= await damageAt(peer, error, context.signal)
+        corruption ??= await findCorruption(peer, error, context.signal)
         if (hasCode(error, 'ticket-refused')) refusal ??= error
         if (hasClass(error, 'unavailable'))
           unreachable ??= unavailable('peer-silent', `request to ${peer.name} failed: ${error.message}`, {
@@ -185,17 +192,20 @@ export class RegistryTransfers implements ImageTransfers {
           })
       }
     }
-    throw unreachable ?? damage ?? refusal ?? notFound('no-peer', 'no other node has the image')
+    throw unreachable ?? corruption ?? refusal ?? notFound('no-peer', 'no other node has the image')
   }
 
+  /** @throws the result of `pullError` if the request to the registry fails */
   async distribution(reference: ImageReference, context: TransferContext): Promise<DistributionInspect> {
     return await this.#ask(reference, context, (client) => inspectDistribution(client, reference, context))
   }
 
+  /** @throws the result of `pullError` if the request to the registry fails */
   async exposedPorts(reference: ImageReference, context: TransferContext): Promise<readonly string[]> {
     return await this.#ask(reference, context, (client) => readExposedPorts(client, reference, context))
   }
 
+  /** @throws the result of `pullError` if the request to the registry fails */
   async tagDigest(reference: ImageReference, context: TransferContext): Promise<string> {
     const { path, tag = DEFAULT_TAG } = reference
     return await this.#ask(reference, context, (client) => client.tagDigest(path, tag, context.signal))
@@ -204,15 +214,16 @@ export class RegistryTransfers implements ImageTransfers {
   async #ask<T>(
     reference: ImageReference,
     context: TransferContext,
-    question: (client: RegistryClient) => Promise<T>,
+    request: (client: RegistryClient) => Promise<T>,
   ): Promise<T> {
     try {
-      return await this.#connections.withClient(reference.domain, 'pull', context.auth, question, context.signal)
+      return await this.#connections.withClient(reference.domain, 'pull', context.auth, request, context.signal)
     } catch (error) {
       throw pullError(error, reference)
     }
   }
 
+  /** @throws invalid-argument `bad-filter` for an unknown or malformed filter */
   async search(
     term: string,
     options: { readonly limit: number; readonly filters: FilterValues },
@@ -238,8 +249,8 @@ export class RegistryTransfers implements ImageTransfers {
     for (const endpoint of endpoints) {
       try {
         const client = await this.#connections.client(endpoint, context.auth)
-        const answer = await client.request({ method: 'GET', url: path, scopes: [], signal: context.signal })
-        const body = JSON.parse(await readText(answer, LONGEST_SEARCH_ANSWER)) as {
+        const response = await client.request({ method: 'GET', url: path, scopes: [], signal: context.signal })
+        const body = JSON.parse(await readText(response, LONGEST_SEARCH_RESPONSE)) as {
           readonly results?: readonly Partial<ImageSearchResult>[]
         }
         return (body.results ?? []).map(searchResult)
@@ -251,6 +262,7 @@ export class RegistryTransfers implements ImageTransfers {
     throw last
   }
 
+  /** @throws unauthenticated `registry-refused-login` if the registry rejects the credentials */
   async login(context: TransferContext): Promise<{ readonly status: string; readonly identityToken: string }> {
     const address = context.auth.serveraddress ?? ''
     const host =

@@ -27,10 +27,10 @@ export interface KernelFeatures {
   readonly hardCeiling?: Readonly<Record<string, number>>
   /** Whether the daemon may set an OOM score below its own, which needs CAP_SYS_RESOURCE. */
   readonly lowerOomScore: boolean
-  /** Number of processors, which is the maximum for `--cpus`. */
-  readonly processors: number
-  /** Processors in the root cgroup, in the kernel's format (`0-3,8`). Absent without a cpuset controller. */
-  readonly processorSet?: string
+  /** Number of CPUs, which is the maximum for `--cpus`. */
+  readonly cpuCount: number
+  /** CPUs in the root cgroup, in the kernel's format (`0-3,8`). Absent without a cpuset controller. */
+  readonly cpuSet?: string
   readonly memoryNodes?: string
 }
 

@@ -40,7 +40,10 @@ const DEFAULT_RULES: readonly OciDeviceRule[] = [
   character(136, undefined, 'rwm'),
 ]
 
-/** /dev/net/tun, which VPN images create themselves. Docker allows it to all containers, but a tunnel needs CAP_NET_ADMIN. */
+/**
+ * /dev/net/tun, which VPN images create themselves. Docker allows it to all containers, but a tunnel needs
+ * CAP_NET_ADMIN.
+ */
 const TUN_RULE = character(10, 200, 'rwm')
 
 /**

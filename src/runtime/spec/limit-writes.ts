@@ -109,7 +109,7 @@ export function deviceLimitWrites(
   // The rate 0 means no limit.
   const replace = (
     file: string,
-    wanted: readonly OciThrottle[],
+    desired: readonly OciThrottle[],
     text: (rate: number) => string | number,
   ): readonly LimitWrite[] => {
     const rates = new Map(
@@ -117,7 +117,7 @@ export function deviceLimitWrites(
         ?.match(/^\d+:\d+/gm)
         ?.map((device) => [device, 0]),
     )
-    for (const { major, minor, rate } of wanted) rates.set(`${major}:${minor}`, rate)
+    for (const { major, minor, rate } of desired) rates.set(`${major}:${minor}`, rate)
     return [...rates].map(([device, rate]) => ({ controller, file, value: `${device} ${text(rate)}` }))
   }
   const throttles = THROTTLES.flatMap(({ field, version1File, version2Key }) =>

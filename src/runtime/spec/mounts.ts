@@ -62,9 +62,10 @@ export const isInSystemDirectory = (path: string): boolean => /^\/(dev|proc|sys)
 /**
  * Sorts mounts, so that none is hidden by a later mount on its parent directory.
  *
- * The system directories come last, so that they cover any mount that has landed there. With a link in the destination's
- * path, a container can redirect another mount, and so its own files, to `/dev` or `/proc`. The runtime trusts these
- * directories: for example, it opens `/dev/null` with full privileges and passes the descriptor to the container.
+ * The system directories come last, so that they cover any mount that has landed there. With a link in the
+ * destination's path, a container can redirect another mount, and so its own files, to `/dev` or `/proc`. The runtime
+ * trusts these directories: for example, it opens `/dev/null` with full privileges and passes the descriptor to the
+ * container.
  */
 export function inMountOrder(mounts: readonly OciMount[]): readonly OciMount[] {
   const phaseOf = ({ destination }: OciMount): number => Number(isInSystemDirectory(destination))

@@ -30,7 +30,9 @@ interface GroupEntry {
 
 /** Maximum user and group id, the same as Docker's. */
 const MAX_ID = 2 ** 31 - 1
-/** Further lines and fields are ignored. Each health check parses the files, and a million lines would take a second. */
+/**
+ * Further lines and fields are ignored. Each health check parses the files, and a million lines would take a second.
+ */
 const MAX_LINES = 32_768
 const MAX_FIELDS = 7
 

@@ -100,11 +100,11 @@ export async function copyContent(from: number, to: number, size: number, signal
   if (end < size) ftruncateSync(to, size)
 }
 
-/** Copies up to `wanted` bytes, and returns how many it copied. */
-async function copyPart(from: number, to: number, position: number, wanted: number): Promise<number> {
-  const copied = wanted > SMALL_BYTES ? await copyRange(from, to, position, Math.min(wanted, RANGE_BYTES)) : 0
+/** Copies up to `maxBytes` bytes, and returns how many it copied. */
+async function copyPart(from: number, to: number, position: number, maxBytes: number): Promise<number> {
+  const copied = maxBytes > SMALL_BYTES ? await copyRange(from, to, position, Math.min(maxBytes, RANGE_BYTES)) : 0
   if (copied > 0) return copied
-  const buffer = Buffer.allocUnsafe(Math.min(wanted, WRITE_BYTES))
+  const buffer = Buffer.allocUnsafe(Math.min(maxBytes, WRITE_BYTES))
   const length = await readAt(from, buffer, position)
   await writeAt(to, [buffer.subarray(0, length)], length, position)
   return length

@@ -27,8 +27,8 @@ export type { Owner } from './attributes.ts'
 
 export interface CopyOptions extends AttributeOptions {
   /**
-   * Copies only these paths below the source, without the content of directories. Missing parent directories are created. By
-   * default everything is copied. The paths are byte strings.
+   * Copies only these paths below the source, without the content of directories. Missing parent directories are
+   * created. By default everything is copied. The paths are byte strings.
    */
   readonly only?: readonly string[]
   /** By default, this process creates pipes and devices itself. */
@@ -44,8 +44,8 @@ const MAX_DEPTH = 2_048
 
 /**
  * Copies the content of one open directory into another: files, directories, links, pipes and devices. Keeps owners,
- * permissions, times, capabilities, ACLs, `user.*` attributes, hard links and holes. Skips sockets. Replaces existing files
- * and merges directories.
+ * permissions, times, capabilities, ACLs, `user.*` attributes, hard links and holes. Skips sockets. Replaces existing
+ * files and merges directories.
  *
  * @throws invalid-argument `overwrite-refused`, `tree-too-deep`; conflict `replaced-meanwhile`; the system's error
  */

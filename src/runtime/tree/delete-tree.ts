@@ -2,7 +2,7 @@
  * Deletes a directory that a container has filled, on libuv's pool.
  *
  * Node's `rm` cannot do this. It fails when a path is longer than 4,096 bytes. It also starts to delete all entries at
- * once, so millions of them fill the memory and delay every other file operation.
+ * the same time, so millions of them fill the memory and delay every other file operation.
  */
 import { randomUUID } from 'node:crypto'
 import { closeSync, constants, openSync } from 'node:fs'

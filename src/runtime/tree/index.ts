@@ -23,7 +23,7 @@ export {
 } from './attributes.ts'
 export { FileWriter, openContent, readAt } from './content.ts'
 export { followLinks, resolveInRoot, type Trail } from './links.ts'
-export { ENTRIES_AT_ONCE, readEntries, toBytes, toText, within } from './names.ts'
+export { ENTRIES_PER_BATCH, readEntries, toBytes, toText, within } from './names.ts'
 export { closeLater, freeLater, removeEntry, removeWhere } from './remove.ts'
 export {
   attributeNames,

@@ -54,7 +54,7 @@ export function followLinks(rootFd: number, path: string, followsLast: boolean):
 }
 
 /**
- * Returns the absolute path inside the root to which a path leads, also if its end or the target of a link is missing.
+ * Returns the absolute path inside the root to which a path leads, even if its end or the target of a link is missing.
  *
  * @throws invalid-argument `too-many-links`; the system's error
  */

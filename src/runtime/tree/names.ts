@@ -6,7 +6,7 @@ import { opendirSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
 
 /** After this many entries of a tree, other work can run. They take a few milliseconds. */
-export const ENTRIES_AT_ONCE = 32
+export const ENTRIES_PER_BATCH = 32
 
 /** Most names are ASCII and need no conversion. */
 const NOT_ASCII = /[^ -~]/
@@ -23,14 +23,14 @@ export const within = (directory: number, name: string): Buffer =>
   Buffer.from(`/proc/self/fd/${directory}/${name}`, 'latin1')
 
 /**
- * Yields the names in an open directory as byte strings. Reads them one by one and lets other work run in between, so that
- * a large directory neither fills the memory nor blocks the thread.
+ * Yields the names in an open directory as byte strings. Reads them one by one and lets other work run in between, so
+ * that a large directory neither fills the memory nor blocks the thread.
  */
 export async function* readEntries(directory: number): AsyncGenerator<string> {
   const entries = opendirSync(`/proc/self/fd/${directory}`, { encoding: 'latin1' })
   try {
     for (let entry = entries.readSync(), count = 0; entry !== null; entry = entries.readSync(), count += 1) {
-      if (count % ENTRIES_AT_ONCE === 0) await setImmediate()
+      if (count % ENTRIES_PER_BATCH === 0) await setImmediate()
       yield entry.name
     }
   } finally {

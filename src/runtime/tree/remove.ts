@@ -86,15 +86,15 @@ async function removeDirectory(fd: number, target: Buffer, outer: Top | undefine
 }
 
 /**
- * Removes the unwanted entries below a directory. An unwanted directory stays if it contains a wanted entry.
+ * Removes the matching entries below a directory. A matching directory stays if it contains an entry that is kept.
  *
  * @param root a path that only the host can change
- * @param isUnwanted receives the path below the root, as text
+ * @param shouldRemove receives the path below the root, as text
  * @throws the system's error
  */
-export async function removeWhere(root: string, isUnwanted: (path: string) => boolean): Promise<void> {
+export async function removeWhere(root: string, shouldRemove: (path: string) => boolean): Promise<void> {
   const rootFd = openSealed(root, 'write')
-  /** The unwanted directories around the current entry. Each is removed when the walk leaves it. */
+  /** The matching directories around the current entry. Each is removed when the walk leaves it. */
   const around: string[] = []
   const leaveFor = (path: string): void => {
     for (let last = around.at(-1); last !== undefined && !path.startsWith(`${last}/`); last = around.at(-1))
@@ -103,7 +103,7 @@ export async function removeWhere(root: string, isUnwanted: (path: string) => bo
   try {
     for await (const { path, stats } of entriesBelow(rootFd)) {
       leaveFor(path)
-      if (!isUnwanted(toText(path))) around.length = 0
+      if (!shouldRemove(toText(path))) around.length = 0
       else if (stats.isDirectory()) around.push(path)
       else removeAt(rootFd, path, unlinkSync)
     }

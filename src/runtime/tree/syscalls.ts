@@ -89,7 +89,10 @@ export function makeNode(path: Buffer, mode: number, device: number): void {
   if (libc.mknod(terminated(path), mode, device) !== 0) throw systemError('mknod', path.toString())
 }
 
-/** Creates a pipe or device without permissions in an open directory. `name` is a byte string, and `fileType` like S_IFIFO. */
+/**
+ * Creates a pipe or device without permissions in an open directory. `name` is a byte string, and `fileType` like
+ * S_IFIFO.
+ */
 export type NodeMaker = (directory: number, name: string, fileType: number, device: number) => void | Promise<void>
 
 /** See `NodeMaker`. @throws the system's error */

@@ -1,13 +1,13 @@
 /**
  * Visits the entries of a tree that a container may change at any time.
  *
- * Each entry is opened by one name from its open parent, and no link is followed. A directory that is exchanged for a link
- * meanwhile is therefore seen either as the directory or as the link, never as the link's target.
+ * Each entry is opened by one name from its open parent, and no link is followed. A directory that is exchanged for a
+ * link meanwhile is therefore seen either as the directory or as the link, never as the link's target.
  */
 import { closeSync, constants, fstatSync, opendirSync, openSync, type Dir, type Stats } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
 import { systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
-import { ENTRIES_AT_ONCE, toText, within } from './names.ts'
+import { ENTRIES_PER_BATCH, toText, within } from './names.ts'
 import { OPEN_PATH, PATH_MAX } from './syscalls.ts'
 import { sealTree } from './sealed.ts'
 
@@ -20,11 +20,12 @@ export interface TreeEntry {
 }
 
 /**
- * Maximum number of names in memory, in all open directories together: at most 40 MB. A container can create any number.
+ * Maximum number of names in memory, in all open directories together: at most 40 MB. A container can create any
+ * number.
  */
 const MAX_NAMES = 131_072
 /** After reading this many names, other work can run. */
-const NAMES_AT_ONCE = 1_024
+const NAMES_PER_BATCH = 1_024
 
 interface OpenDirectory {
   readonly fd: number
@@ -36,9 +37,9 @@ interface OpenDirectory {
 }
 
 /**
- * Yields everything below an open directory, sorted by name. The content of a directory directly follows the directory. Directories
- * whose path is longer than PATH_MAX are not entered, which limits the number of open descriptors. A directory with more
- * names than fit into memory is sorted in several parts.
+ * Yields everything below an open directory, sorted by name. The content of a directory directly follows the directory.
+ * Directories whose path is longer than PATH_MAX are not entered, which limits the number of open descriptors. A
+ * directory with more names than fit into memory is sorted in several parts.
  *
  * @param prefix start of all paths
  * @param enters decides whether the content of a directory is visited
@@ -55,7 +56,7 @@ export async function* entriesBelow(
       directory !== undefined;
       directory = directories.at(-1), count += 1
     ) {
-      if (count % ENTRIES_AT_ONCE === 0) await setImmediate()
+      if (count % ENTRIES_PER_BATCH === 0) await setImmediate()
       if (directory.names.length === 0 && directory.unread) await readNames(directory, directories)
       const name = directory.names.pop()
       if (name === undefined) {
@@ -110,13 +111,13 @@ function enter(fd: number, prefix: string): OpenDirectory {
 /** Reads the next names of a directory, as many as the other open directories leave room for. */
 async function readNames(directory: OpenDirectory, directories: readonly OpenDirectory[]): Promise<void> {
   const held = directories.reduce((sum, { names }) => sum + names.length, 0)
-  const room = Math.max(ENTRIES_AT_ONCE, MAX_NAMES - held)
+  const room = Math.max(ENTRIES_PER_BATCH, MAX_NAMES - held)
   while (directory.unread && directory.names.length < room) {
     const entry = directory.unread.readSync()
     if (entry === null) {
       directory.unread.closeSync()
       directory.unread = undefined
-    } else if (directory.names.push(entry.name) % NAMES_AT_ONCE === 0) await setImmediate()
+    } else if (directory.names.push(entry.name) % NAMES_PER_BATCH === 0) await setImmediate()
   }
   directory.names.sort().reverse()
 }

@@ -1,4 +1,7 @@
-/** Creates namespaces in a short-lived process, because one with several threads cannot create or enter a user namespace. */
+/**
+ * Creates namespaces in a short-lived process, because one with several threads cannot create or enter a user
+ * namespace.
+ */
 import { closeSync, writeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { killQuietly, reapWhenEnded } from '../container/children.ts'
@@ -49,7 +52,7 @@ export async function startHolder(kind: 'user' | 'network', command: readonly st
   held.adopt(pid, reapWhenEnded)
   held.adopt(pid, killQuietly)
   const text = await readUntilReady(reader)
-  if (!text.endsWith(READY)) throw new Error(`cannot create a ${kind} namespace: ${text.trim() || 'no answer'}`)
+  if (!text.endsWith(READY)) throw new Error(`cannot create a ${kind} namespace: ${text.trim() || 'no response'}`)
   const kept = held.move()
   return { directory: `/proc/${pid}`, [Symbol.dispose]: () => kept.dispose() }
 }

@@ -11,7 +11,7 @@ export interface NamespaceRequest {
   readonly gids: readonly string[]
   /**
    * The host's user whose quotas the namespace uses, such as that of inotify instances. Root by default. This user's
-   * processes on the host have all rights in the namespace.
+   * processes on the host have all privileges in the namespace.
    */
   readonly owner?: number
 }

@@ -68,8 +68,8 @@ export class MappedDirectories implements Disposable {
   }
 
   /**
-   * Returns where a path has the namespace's owners. A path below an earlier one shares its mount, as overlayfs requires
-   * of its upper and work directories. An overlay keeps its path, because it takes the owners from its layers.
+   * Returns where a path has the namespace's owners. A path below an earlier one shares its mount, as overlayfs
+   * requires of its upper and work directories. An overlay keeps its path, because it takes the owners from its layers.
    *
    * Never pass a directory of the host: a container could read root's files there, and leave a setuid program.
    *
@@ -108,7 +108,9 @@ export class MappedDirectories implements Disposable {
   }
 }
 
-/** A directory that only the root user of one namespace can reach. Disposing of it unmounts, and leaves the directory. */
+/**
+ * A directory that only the root user of one namespace can reach. Disposing of it unmounts, and leaves the directory.
+ */
 export interface ReachableRoot extends Disposable {
   readonly path: string
 }

@@ -123,7 +123,10 @@ export class UserNamespaces {
     }
   }
 
-  /** Removes what `Remapping.exposeRoot` has left. runc needs that directory for each `exec`, so call this after the run. */
+  /**
+   * Removes what `Remapping.exposeRoot` has left. runc needs that directory for each `exec`, so call this after the
+   * run.
+   */
   release(containerId: string): void {
     removeReachableRoot(this.#options.execRoot, containerId)
   }

@@ -11,7 +11,10 @@ const DATA_DIRECTORIES = ['overlay2', 'volumes']
 const NAME = 'trial'
 const TIMEOUT_MS = 60_000
 
-/** Linux 6.1 has it only in networks that the host's user namespace owns. Its default, 4096, is above the usual settings. */
+/**
+ * Linux 6.1 has it only in networks that the host's user namespace owns. Its default, 4096, is above the usual
+ * settings.
+ */
 const BACKLOG_SYSCTL = 'net.core.somaxconn'
 /** Inside another container, the kernel refuses a new /proc or /sys if parts of the present one are hidden. */
 const SCRIPT = 'mount --no-mtab --read-only --types sysfs sysfs "$0" && echo /proc/sys/net/core/*'

@@ -12,8 +12,8 @@ import { bindRoot, createReachableRoot, MappedDirectories, type MountSettings, t
 import { formatRange, ownerOnHost, type IdRange, type IdRanges } from './subordinate-ids.ts'
 
 /**
- * Id on the disk for files that the host's root creates in a mapped mount, such as overlayfs' work directory. No container
- * has this id, because their user namespaces do not map it.
+ * Id on the disk for files that the host's root creates in a mapped mount, such as overlayfs' work directory. No
+ * container has this id, because their user namespaces do not map it.
  */
 const ROOT_ON_DISK = 2 ** 31
 

@@ -4,8 +4,8 @@
  *     blocks/<hash of the path>.<number>   a block; zeros have no file
  *     blocks.json                          the checksum of each block
  *
- * A block that has not changed is a hard link to that of an earlier point. So the file system counts the references, and
- * any point can be deleted at any time.
+ * A block that has not changed is a hard link to that of an earlier point. So the file system counts the references,
+ * and any point can be deleted at any time.
  */
 import { createCipheriv, createSecretKey, hash, randomBytes, type KeyObject } from 'node:crypto'
 import { close, constants, open } from 'node:fs'

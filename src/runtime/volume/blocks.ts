@@ -4,7 +4,9 @@ import { promisify } from 'node:util'
 import { allOrNone } from '../../shared/base/lifecycle.ts'
 import { allocatedBytes } from './changed-files.ts'
 
-/** Smaller blocks would save space, but each block of a restore point is a file. Stored points depend on this number. */
+/**
+ * Smaller blocks would save space, but each block of a restore point is a file. Stored points depend on this number.
+ */
 export const BLOCK_BYTES = 128 << 10
 const CHUNK_BYTES = 8 * BLOCK_BYTES
 /** Leaves a thread for other work, also in a pool of the default size. */

@@ -1,9 +1,9 @@
 /**
  * Finds the files that have changed since an earlier pass of a copy.
  *
- * rsync skips files whose size and modification time are equal, but a program can change a file and keep both. No program
- * can set the change time (ctime). So before each pass, the source lists the files with a later change time than the start
- * of the pass before, and the receiver makes its copies of them look different.
+ * rsync skips files whose size and modification time are equal, but a program can change a file and keep both. No
+ * program can set the change time (ctime). So before each pass, the source lists the files with a later change time
+ * than the start of the pass before, and the receiver makes its copies of them look different.
  */
 import { hash } from 'node:crypto'
 import { closeSync, constants, fstatSync, openSync, statSync, utimesSync, type Stats } from 'node:fs'
@@ -151,7 +151,7 @@ export const allocatedBytes = ({ blocks }: Stats): number => blocks * SECTOR_BYT
 export interface DirectorySurvey {
   /** The disk space that a copy of the directory needs. Holes and further hard links need none. */
   readonly bytes: number
-  /** The sum of the files' change times. It differs after a write, also if the clock was set back. */
+  /** The sum of the files' change times. It differs after a write, even if the clock was set back. */
   readonly fingerprint: number
 }
 

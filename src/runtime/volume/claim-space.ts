@@ -20,8 +20,8 @@ async function spareBytes(directory: string, limit: SpaceLimit): Promise<number>
 }
 
 /**
- * Checks that `bytes` fit into the directory. Returns a signal that aborts if the disk fills nevertheless, because services
- * write to it too.
+ * Checks that `bytes` fit into the directory. Returns a signal that aborts if the disk fills nevertheless, because
+ * services write to it too.
  *
  * @throws resource-exhausted `no-space`
  */

@@ -1,4 +1,7 @@
-/** Implements `ClusterDisk` (contract.ts). Staged volumes become live, and live ones retired, by renaming their directories. */
+/**
+ * Implements `ClusterDisk` (contract.ts). Staged volumes become live, and live ones retired, by renaming their
+ * directories.
+ */
 import type { Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
@@ -15,7 +18,7 @@ import type {
   VolumeLock,
   VolumeService,
 } from './contract.ts'
-import { checkName, dataIdOf, type PlacedRecord, type Shelf, type VolumeDirectories } from './directories.ts'
+import { checkName, dataIdOf, type PlacedRecord, type VolumeArea, type VolumeDirectories } from './directories.ts'
 import { driverOf, formatCreationTime, isRecoverable, toState, type VolumeState, type VolumeTable } from './table.ts'
 
 export interface RetiredCopies {
@@ -108,7 +111,7 @@ class DirectoryDisk implements ClusterDisk {
   }
 
   removed(): readonly string[] {
-    return [...this.#directories.shelf('@removed').keys()].filter((dataId) => !this.#table.forgotten.has(dataId))
+    return [...this.#directories.recordsIn('@removed').keys()].filter((dataId) => !this.#table.forgotten.has(dataId))
   }
 
   isQuarantined(nameOrDataId: string): boolean {
@@ -116,7 +119,7 @@ class DirectoryDisk implements ClusterDisk {
   }
 
   async forgetRemoved(dataId: string): Promise<void> {
-    if (isRecoverable(this.#shelved('@removed', dataId))) this.#table.forgotten.add(dataId)
+    if (isRecoverable(this.#requireRecord('@removed', dataId))) this.#table.forgotten.add(dataId)
     else await this.#delete('@removed', dataId)
   }
 
@@ -142,15 +145,15 @@ class DirectoryDisk implements ClusterDisk {
   }
 
   async #hide(record: PlacedRecord): Promise<void> {
-    const shelf = this.#directories.shelf('@retired')
-    const directory = this.#directories.directoryOn('@retired', record)
+    const records = this.#directories.recordsIn('@retired')
+    const directory = this.#directories.directoryIn('@retired', record)
     await this.#directories.move(record, directory)
-    shelf.set(dataIdOf(record), { ...record, directory })
+    records.set(dataIdOf(record), { ...record, directory })
   }
 
   /** The directory is renamed first. After a crash before the record follows, `load` completes the step. */
-  async #rename(volume: VolumeState, wanted: string): Promise<void> {
-    const name = this.#table.has(wanted) ? `${wanted}-${dataIdOf(volume).slice(0, 8)}` : wanted
+  async #rename(volume: VolumeState, preferredName: string): Promise<void> {
+    const name = this.#table.has(preferredName) ? `${preferredName}-${dataIdOf(volume).slice(0, 8)}` : preferredName
     checkName(name)
     await this.#table.changes.run(name, async () => {
       const announced = await this.#table.update(volume, {
@@ -167,7 +170,7 @@ class DirectoryDisk implements ClusterDisk {
   }
 
   listRetired() {
-    return [...this.#directories.shelf('@retired')]
+    return [...this.#directories.recordsIn('@retired')]
       .map(([dataId, { name, retiredAtMs = 0 }]) => ({ name, dataId, retiredAtMs }))
       .sort((a, b) => a.retiredAtMs - b.retiredAtMs)
   }
@@ -178,7 +181,7 @@ class DirectoryDisk implements ClusterDisk {
   }
 
   staged(): readonly StagedVolume[] {
-    return [...this.#directories.shelf('@staged').values()].map((record) => this.#toStaged(record))
+    return [...this.#directories.recordsIn('@staged').values()].map((record) => this.#toStaged(record))
   }
 
   #toStaged(record: PlacedRecord): StagedVolume {
@@ -187,7 +190,7 @@ class DirectoryDisk implements ClusterDisk {
 
   async stage({ name, driver, labels }: NewVolume, operationId: string): Promise<StagedVolume> {
     this.#requireInstallable(name)
-    const shelf = this.#directories.shelf('@staged')
+    const records = this.#directories.recordsIn('@staged')
     const record = await this.#table.driver(driver.name).create({
       name,
       labels,
@@ -197,21 +200,21 @@ class DirectoryDisk implements ClusterDisk {
       staged: { operationId, sealed: false },
       ...(driver.name !== 'local' && { driver: driver.name }),
     })
-    const placed = { ...record, directory: this.#directories.directoryOn('@staged', record) }
+    const placed = { ...record, directory: this.#directories.directoryIn('@staged', record) }
     await this.#directories.make(placed)
-    shelf.set(dataIdOf(placed), placed)
+    records.set(dataIdOf(placed), placed)
     return this.#toStaged(placed)
   }
 
   async flush(dataId: string, { seal }: { readonly seal: boolean }): Promise<void> {
-    const record = this.#shelved('@staged', dataId)
+    const record = this.#requireRecord('@staged', dataId)
     const { path, operationId } = this.#toStaged(record)
     await syncFilesystem(path)
     if (!seal) return
     this.#requireInstallable(record.name)
     const sealed = { ...record, staged: { operationId, sealed: true } }
     await this.#directories.write(sealed)
-    this.#directories.shelf('@staged').set(dataId, sealed)
+    this.#directories.recordsIn('@staged').set(dataId, sealed)
   }
 
   /** The cluster replaces only volumes that it knows. After its commit, it is too late to say so. */
@@ -222,7 +225,7 @@ class DirectoryDisk implements ClusterDisk {
   }
 
   async install(dataId: string): Promise<void> {
-    const record = this.#shelved('@staged', dataId)
+    const record = this.#requireRecord('@staged', dataId)
     const { name } = record
     await this.#table.changes.run(name, async () => {
       if (this.isQuarantined(name)) throw quarantined(`volume ${name}`)
@@ -230,14 +233,14 @@ class DirectoryDisk implements ClusterDisk {
       const directory = this.#directories.directoryOf(record)
       await this.#directories.setAside(directory)
       await this.#directories.move(record, directory)
-      this.#directories.shelf('@staged').delete(dataId)
+      this.#directories.recordsIn('@staged').delete(dataId)
       this.#table.set(name, toState({ ...record, directory, staged: undefined }, true))
       this.#emit('create', name, { driver: driverOf(record) })
     })
   }
 
   async discard(dataId: string): Promise<void> {
-    const record = this.#shelved('@staged', dataId)
+    const record = this.#requireRecord('@staged', dataId)
     if (record.staged?.sealed !== true) {
       await this.#delete('@staged', dataId)
       return
@@ -245,28 +248,28 @@ class DirectoryDisk implements ClusterDisk {
     const retired = { ...record, retiredAtMs: readDate(this.#clock).latestMs }
     await this.#directories.write(retired)
     await this.#hide(retired)
-    this.#directories.shelf('@staged').delete(dataId)
+    this.#directories.recordsIn('@staged').delete(dataId)
   }
 
-  async #delete(shelf: Shelf, dataId: string): Promise<void> {
-    const record = this.#shelved(shelf, dataId)
+  async #delete(area: VolumeArea, dataId: string): Promise<void> {
+    const record = this.#requireRecord(area, dataId)
     await this.#table.changes.run(dataId, async () => {
-      if (!this.#directories.shelf(shelf).has(dataId)) return
+      if (!this.#directories.recordsIn(area).has(dataId)) return
       await this.#table.driver(driverOf(record)).remove(record, { force: false })
       await this.#directories.delete(record.directory)
-      this.#directories.shelf(shelf).delete(dataId)
+      this.#directories.recordsIn(area).delete(dataId)
     })
   }
 
   onChange(listener: (name: string) => void): () => void {
-    this.#table.removed = this.#directories.shelf('@removed')
+    this.#table.removed = this.#directories.recordsIn('@removed')
     this.#table.listeners.add(listener)
     return () => this.#table.listeners.delete(listener)
   }
 
-  #shelved(shelf: Shelf, dataId: string): PlacedRecord {
-    const record = this.#directories.shelf(shelf).get(dataId)
-    if (record === undefined) throw notFound('no-such-volume', `no volume in ${shelf} has the data id ${dataId}`)
+  #requireRecord(area: VolumeArea, dataId: string): PlacedRecord {
+    const record = this.#directories.recordsIn(area).get(dataId)
+    if (record === undefined) throw notFound('no-such-volume', `no volume in ${area} has the data id ${dataId}`)
     return record
   }
 

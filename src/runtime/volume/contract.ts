@@ -44,7 +44,7 @@ export interface ExternalVolume {
   readonly status: Readonly<Record<string, unknown>>
 }
 
-/** The volume plugins of this node. A call rejects with `plugin-refused` if the plugin answers with an error. */
+/** The volume plugins of this node. A call rejects with `plugin-refused` if the plugin responds with an error. */
 export interface VolumePlugins {
   drivers(): Promise<readonly string[]>
   /**
@@ -75,14 +75,14 @@ export interface VolumeService {
    * Creates a volume. Returns an existing volume of the same driver unchanged. A volume without a name is anonymous:
    * its name is 64 hexadecimal digits, and it has the label `com.docker.volume.anonymous`.
    *
-   * @param referrer container that refers to the volume at once, so that it cannot be removed in between
+   * @param referrer container that refers to the volume immediately, so that it cannot be removed in between
    * @throws invalid-argument `bad-volume-name`, `bad-volume-option`; conflict `volume-options-differ`; not-found
    * `no-such-volume-driver`
    */
   create(request: VolumeCreateRequest, referrer?: string): Promise<Volume>
   /**
    * Asks the plugins about one volume or about all, because other nodes create and remove them too. Call it before
-   * `inspect`, `list` and `remove`. Returns a warning for each plugin that does not answer.
+   * `inspect`, `list` and `remove`. Returns a warning for each plugin that does not respond.
    */
   discover(name?: string): Promise<readonly string[]>
   /** Makes plugins unmount what no container uses. This completes what a crash or an absent plugin has interrupted. */
@@ -102,7 +102,7 @@ export interface VolumeService {
   /**
    * Removes a volume.
    *
-   * @throws conflict `volume-in-use`, also if only a service needs it; not-found `no-such-volume` unless `force`
+   * @throws conflict `volume-in-use`, even if only a service needs it; not-found `no-such-volume` unless `force`
    */
   remove(name: string, options: { readonly force: boolean }): Promise<void>
   /**
@@ -204,7 +204,9 @@ export interface ClusterDisk {
   /** Returns whether the record of a volume, or of staged or removed data, cannot be read. It is then in no list. */
   isQuarantined(nameOrDataId: string): boolean
   forgetRemoved(dataId: string): Promise<void>
-  /** Sets the volumes that services need. `prune` leaves their names alone, and `remove` their data. This is not stored. */
+  /**
+   * Sets the volumes that services need. `prune` leaves their names alone, and `remove` their data. This is not stored.
+   */
   protect(volumes: readonly Pick<DiskVolume, 'name' | 'dataId'>[]): void
 
   /**
@@ -214,8 +216,8 @@ export interface ClusterDisk {
    */
   lock(name: string, lock: VolumeLock | undefined): Promise<void>
   /**
-   * Takes a volume away, also from stopped containers that refer to it. It becomes a volume with the name `keepAs`. With
-   * '', it is hidden until `deleteRetired` deletes it.
+   * Takes a volume away, also from stopped containers that refer to it. It becomes a volume with the name `keepAs`.
+   * With '', it is hidden until `deleteRetired` deletes it.
    *
    * @throws conflict `volume-in-use` if a container has it mounted
    */

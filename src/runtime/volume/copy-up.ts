@@ -1,9 +1,10 @@
 /**
  * Fills an empty volume on its first use with the image's files from the mount path.
  *
- * A volume that has some of the files would never be filled again. So they are copied to a hidden directory in the volume, which is
- * renamed when it is complete, and then moved up. The next call repeats or completes what was interrupted. These directories are part
- * of the data, so this also works after a move or a failover, and on a file server.
+ * A volume that has some of the files would never be filled again. So they are copied to a hidden directory in the
+ * volume, which is renamed when it is complete, and then moved up. The next call repeats or completes what was
+ * interrupted. These directories are part of the data, so this also works after a move or a failover, and on a file
+ * server.
  */
 import { randomUUID } from 'node:crypto'
 import { closeSync, fstatSync, lstatSync, mkdirSync, renameSync, statSync } from 'node:fs'
@@ -41,8 +42,8 @@ const HIGH_OWNER = `the id of a file's owner is too high for the user namespace;
 type CopyUpOptions = Parameters<typeof copyUp>[0]
 
 /**
- * Copies the files with owners, modes, times and capabilities. The volume's directory gets the attributes of the image's
- * directory. Other containers may change the volume at the same time.
+ * Copies the files with owners, modes, times and capabilities. The volume's directory gets the attributes of the
+ * image's directory. Other containers may change the volume at the same time.
  *
  * @throws internal `copy-up-failed`
  */
@@ -130,7 +131,9 @@ async function refuseUnmapped(directory: number): Promise<void> {
   })
 }
 
-/** Moves the files of a complete copy to their places, without replacing any. Returns false if there is no such copy. */
+/**
+ * Moves the files of a complete copy to their places, without replacing any. Returns false if there is no such copy.
+ */
 async function moveUp(volume: number): Promise<boolean> {
   const complete = openDirectoryAt(volume, COMPLETE)
   if (complete === undefined) return false

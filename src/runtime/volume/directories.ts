@@ -1,5 +1,6 @@
 /**
- * Stores volumes on disk. Plugins allow any name, so the directory of a plugin's volume is `_` and the hash of its name.
+ * Stores volumes on disk. Plugins allow any name, so the directory of a plugin's volume is `_` and the hash of its
+ * name.
  *
  *     <data-root>/volumes/<name>/_data        content that containers see
  *     <data-root>/volumes/<name>/volume.json  written last and synced; a directory without it is not a volume
@@ -71,23 +72,23 @@ export interface PlacedRecord extends VolumeRecord {
 }
 
 /** The directories for volumes that containers cannot use. */
-export type Shelf = '@staged' | '@retired' | '@removed' | '@points'
+export type VolumeArea = '@staged' | '@retired' | '@removed' | '@points'
 
-/** Returns the id of a volume's data, which the cluster stores as `Volume.secret_hash`; '' without a secret. */
+/** Returns the id of a volume's data, which the cluster stores as `Volume.data_id`; '' without a secret. */
 export const dataIdOf = ({ secret }: VolumeRecord): string => (secret === undefined ? '' : hash('sha256', secret))
 
 const toPluginDirectory = (name: string): string => `_${hash('sha256', name)}`
 const recordPathOf = (directory: string): string => join(directory, 'volume.json')
 
 export class VolumeDirectories {
-  /** By the name of the directory, which is the data id on a shelf. */
+  /** By the name of the directory, which is the data id in a `VolumeArea`. */
   readonly quarantine: RecordQuarantine
   readonly deletionRetries: RetryList
   readonly #root: string
   readonly #clock: Clock
   readonly #logger: Logger
   /** Each is read at its first use. */
-  readonly #shelves = new Map<Shelf, Map<string, PlacedRecord>>()
+  readonly #areas = new Map<VolumeArea, Map<string, PlacedRecord>>()
   readonly #background = new Set<Promise<void>>()
 
   constructor({
@@ -144,18 +145,18 @@ export class VolumeDirectories {
     return join(this.#root, external ? toPluginDirectory(name) : name)
   }
 
-  /** Returns the records on a shelf by their data ids. Whoever changes the shelf updates this map. */
-  shelf(shelf: Shelf): Map<string, PlacedRecord> {
-    const records = this.#shelves.get(shelf) ?? this.#loadShelf(shelf)
-    this.#shelves.set(shelf, records)
+  /** Returns the records in an area by their data ids. A caller that changes the area must update this map. */
+  recordsIn(area: VolumeArea): Map<string, PlacedRecord> {
+    const records = this.#areas.get(area) ?? this.#loadArea(area)
+    this.#areas.set(area, records)
     return records
   }
 
   /** Also deletes what a crash during `make` has left. */
-  #loadShelf(shelf: Shelf): Map<string, PlacedRecord> {
+  #loadArea(area: VolumeArea): Map<string, PlacedRecord> {
     const records = new Map<string, PlacedRecord>()
-    for (const name of listIfPresent(join(this.#root, shelf))) {
-      const directory = join(this.#root, shelf, name)
+    for (const name of listIfPresent(join(this.#root, area))) {
+      const directory = join(this.#root, area, name)
       const subject = {
         name: 'a copy of a volume',
         path: recordPathOf(directory),
@@ -171,8 +172,8 @@ export class VolumeDirectories {
     return records
   }
 
-  directoryOn(shelf: Shelf, record: VolumeRecord): string {
-    return join(this.#root, shelf, dataIdOf(record))
+  directoryIn(area: VolumeArea, record: VolumeRecord): string {
+    return join(this.#root, area, dataIdOf(record))
   }
 
   async make(record: PlacedRecord): Promise<void> {
@@ -224,7 +225,9 @@ export class VolumeDirectories {
   }
 }
 
-/** Unmounts everything in a volume's directory. The outermost mount goes first, which also detaches the mounts in it. */
+/**
+ * Unmounts everything in a volume's directory. The outermost mount goes first, which also detaches the mounts in it.
+ */
 export async function unmountAllIn(directory: string, clock: Clock): Promise<void> {
   const real = realpathSync(directory)
   const outermost = (): string | undefined => mountPointsBelow(real).toSorted()[0]

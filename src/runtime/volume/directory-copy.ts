@@ -1,7 +1,7 @@
 /**
- * Copies a directory within this node, in passes. Each pass updates the changed blocks of large files, and removes other
- * outdated entries. rsync then adds what is missing, and sets all attributes. essaimd itself interprets no content, and
- * reaches both directories only as sealed trees.
+ * Copies a directory within this node, in passes. Each pass updates the changed blocks of large files, and removes
+ * other outdated entries. rsync then adds what is missing, and sets all attributes. essaimd itself interprets no
+ * content, and reaches both directories only as sealed trees.
  */
 import { closeSync, constants, fstatSync, ftruncate, lstatSync, mkdirSync, openSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'

@@ -1,9 +1,9 @@
 /**
  * The interface of volume drivers, and its implementations for local volumes and for plugins.
  *
- * Every volume has a directory with its record (directories.ts). Containers get `<directory>/_data`. A driver that keeps the data
- * elsewhere mounts it there. The directory is renamed when the cluster replaces the volume, so such a driver finds the data
- * by `dataIdOf(record)`, not by the directory or the name.
+ * Every volume has a directory with its record (directories.ts). Containers get `<directory>/_data`. A driver that
+ * keeps the data elsewhere mounts it there. The directory is renamed when the cluster replaces the volume, so such a
+ * driver finds the data by `dataIdOf(record)`, not by the directory or the name.
  */
 import { join } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
@@ -18,15 +18,15 @@ import { mountByPlugin, removeByPlugin, unmountByPlugin, type PluginVolume } fro
 /** Every call may be repeated after a crash. Calls for one volume never overlap. */
 export interface VolumeDriver {
   /**
-   * Checks the name and the options, and provides the storage. The record is stored afterwards. Also called for a volume
-   * that exists. Returns the record to store.
+   * Checks the name and the options, and provides the storage. The record is stored afterwards. Also called for a
+   * volume that exists. Returns the record to store.
    *
    * @throws invalid-argument `bad-volume-name`, `bad-volume-option`
    */
   create(record: VolumeRecord): Promise<VolumeRecord>
   /**
-   * Returns the directory with the data if it is on this node's own disks. Only such volumes are measured, pruned, and known
-   * to the cluster.
+   * Returns the directory with the data if it is on this node's own disks. Only such volumes are measured, pruned, and
+   * known to the cluster.
    */
   dataPath(volume: PlacedRecord): string | undefined
   /** Makes the data appear at `<directory>/_data`. Called for each container. */

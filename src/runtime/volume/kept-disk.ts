@@ -1,6 +1,7 @@
 /**
- * The earlier data of volumes on this node's disks: restore points, removed volumes, and replaced data. Each is a volume's
- * directory with its record, so the volume's driver finds and deletes it. src/data/points decides what is kept.
+ * The earlier data of volumes on this node's disks: restore points, removed volumes, and replaced data. Each is a
+ * volume's directory with its record, so the volume's driver finds and deletes it. src/data/points decides what is
+ * kept.
  */
 import { statSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -14,7 +15,7 @@ import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import { deleteTree } from '../tree/index.ts'
 import type { DiskVolume, PointFacts, VolumeDescription } from './contract.ts'
 import { mountPointOf } from './driver.ts'
-import { dataIdOf, type PlacedRecord, type Shelf, type VolumeDirectories } from './directories.ts'
+import { dataIdOf, type PlacedRecord, type VolumeArea, type VolumeDirectories } from './directories.ts'
 import { driverOf, formatCreationTime, isRecoverable, type VolumeTable } from './table.ts'
 
 export interface KeptData {
@@ -50,8 +51,8 @@ export class KeptDisk {
   }
 
   list(): readonly KeptData[] {
-    const points = [...this.#directories.shelf('@points').values()]
-    const removed = [...this.#directories.shelf('@removed').values()].filter(isRecoverable)
+    const points = [...this.#directories.recordsIn('@points').values()]
+    const removed = [...this.#directories.recordsIn('@removed').values()].filter(isRecoverable)
     const replaced = [...this.#table.values()].filter(
       ({ name, description }) => description && description.name !== name,
     )
@@ -93,7 +94,7 @@ export class KeptDisk {
 
   /** Records a draft. The caller puts the data at its path, which exists only with the driver `local`. */
   async createDraft({ name, driver }: DiskVolume): Promise<KeptData> {
-    const shelf = this.#directories.shelf('@points')
+    const records = this.#directories.recordsIn('@points')
     const record = {
       name,
       labels: {},
@@ -102,9 +103,9 @@ export class KeptDisk {
       secret: newLocalId(),
       ...(driver.name !== 'local' && { driver: driver.name }),
     }
-    const placed = { ...record, directory: this.#directories.directoryOn('@points', record) }
+    const placed = { ...record, directory: this.#directories.directoryIn('@points', record) }
     // It is listed first, so that a half-made directory is deleted too.
-    shelf.set(dataIdOf(placed), placed)
+    records.set(dataIdOf(placed), placed)
     await this.#directories.make(placed)
     return this.#toKept(placed, 'draft')
   }
@@ -118,13 +119,15 @@ export class KeptDisk {
 
   /** Counts more space against an incremental point, because an earlier one that shared it was deleted. */
   async addBytes({ dataId }: KeptData, bytes: number): Promise<void> {
-    const point = this.#directories.shelf('@points').get(dataId)?.point
+    const point = this.#directories.recordsIn('@points').get(dataId)?.point
     if (point?.increment === undefined) return
     const increment = { ...point.increment, addedBytes: Math.max(0, point.increment.addedBytes + bytes) }
     await this.#update('@points', dataId, { point: { ...point, increment } })
   }
 
-  /** Corrects the dates that points and removed volumes got while the clock was ahead. They would count as the newest. */
+  /**
+   * Corrects the dates that points and removed volumes got while the clock was ahead. They would count as the newest.
+   */
   async correctDates(): Promise<void> {
     const all = this.list().filter(({ state }) => state === 'point' || state === 'removed')
     // Points that were captured together keep a common date.
@@ -157,7 +160,7 @@ export class KeptDisk {
     const program = runConfined({
       command: ['cp', '--archive', '--link', '--no-dereference', '--no-target-directory', ...paths],
       mounts: [{ source: root, target: '/volumes', writable: true }],
-      rights: WRITE_FILES,
+      privileges: WRITE_FILES,
       signal,
     })
     program.stdout.resume()
@@ -167,8 +170,8 @@ export class KeptDisk {
   /** Deletes a draft, a point or the data of a removed volume. Replaced data is a volume, which only a user removes. */
   async delete({ dataId }: KeptData): Promise<void> {
     await this.#table.changes.run(dataId, async () => {
-      const point = this.#directories.shelf('@points').get(dataId)
-      const removed = this.#directories.shelf('@removed').get(dataId)
+      const point = this.#directories.recordsIn('@points').get(dataId)
+      const removed = this.#directories.recordsIn('@removed').get(dataId)
       if (point) await this.#deletePoint(point)
       else if (removed && isRecoverable(removed)) await this.#deleteRemoved(removed)
     })
@@ -178,7 +181,7 @@ export class KeptDisk {
   async #deletePoint(record: PlacedRecord): Promise<void> {
     await this.#table.driver(driverOf(record)).remove(record, { force: false })
     if (pathExists(record.directory)) await this.#directories.delete(record.directory)
-    this.#directories.shelf('@points').delete(dataIdOf(record))
+    this.#directories.recordsIn('@points').delete(dataIdOf(record))
   }
 
   /** The record stays until the cluster knows of the removal: see `ClusterDisk.forgetRemoved`. */
@@ -188,12 +191,12 @@ export class KeptDisk {
     this.#table.forgotten.delete(dataIdOf(record))
   }
 
-  #update(shelf: Shelf, dataId: string, change: Partial<PlacedRecord>): Promise<void> {
+  #update(area: VolumeArea, dataId: string, change: Partial<PlacedRecord>): Promise<void> {
     return this.#table.changes.run(dataId, async () => {
-      const record = this.#directories.shelf(shelf).get(dataId)
+      const record = this.#directories.recordsIn(area).get(dataId)
       if (record === undefined) throw notFound('no-restore-point', 'the restore point was deleted meanwhile')
       await this.#directories.write({ ...record, ...change })
-      this.#directories.shelf(shelf).set(dataId, { ...record, ...change })
+      this.#directories.recordsIn(area).set(dataId, { ...record, ...change })
     })
   }
 }

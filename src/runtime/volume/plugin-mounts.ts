@@ -1,6 +1,6 @@
 /**
- * Mounts the volumes of plugins. A plugin mounts a volume once per node, and its directory is bound to the volume's `_data`.
- * So containers never get a path that the plugin could replace by a link.
+ * Mounts the volumes of plugins. A plugin mounts a volume once per node, and its directory is bound to the volume's
+ * `_data`. So containers never get a path that the plugin could replace by a link.
  *
  * The file `mount-id` exists from before `Mount` until after `Unmount`. After a crash, it shows that the plugin may
  * still hold the volume, which can prevent its use on another node.
@@ -78,7 +78,7 @@ export async function unmountByPlugin(volume: PluginVolume): Promise<void> {
 export async function removeByPlugin(volume: PluginVolume, { force }: { readonly force: boolean }): Promise<void> {
   const { plugins, logger, driver, name } = volume
   try {
-    // Fail at once if the plugin has been uninstalled. The following calls would wait for it.
+    // Fail immediately if the plugin has been uninstalled. The following calls would wait for it.
     await plugins.resolve(driver)
     await unmountByPlugin(volume)
     await plugins.remove(driver, name)

@@ -1,6 +1,7 @@
 /**
- * Writes and reads incremental restore points. `_data` has the volume's tree, and shares unchanged files with an earlier
- * point as hard links. A large file is only a hole there, with its size and attributes. Its content is in a `BlockStore`.
+ * Writes and reads incremental restore points. `_data` has the volume's tree, and shares unchanged files with an
+ * earlier point as hard links. A large file is only a hole there, with its size and attributes. Its content is in a
+ * `BlockStore`.
  */
 import { closeSync, fstatSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -20,15 +21,17 @@ export class PointCopy extends DirectoryCopy {
   #blocks = new BlockStore(this.target)
   #rereadsAll = false
   /**
-   * A reboot, a restore or `chown -R` makes all files look changed. So the first pass compares them before it gives up their
-   * links. That is not safe if the volume had hard links, because two equal files could stay linked to each other.
+   * A reboot, a restore or `chown -R` makes all files look changed. So the first pass compares them before it gives up
+   * their links. That is not safe if the volume had hard links, because two equal files could stay linked to each
+   * other.
    */
   #comparesFiles = false
 
   /**
    * Starts from an earlier point instead of an empty directory. Does nothing if its index is corrupt.
    *
-   * @param options.verifies reads all its blocks, and all large files. Otherwise a corrupt or stale block would be passed on forever
+   * @param options.verifies reads all its blocks, and all large files. Otherwise a corrupt or stale block would be
+   * passed on forever
    */
   async continueFrom(
     base: KeptData,
@@ -142,7 +145,7 @@ async function linkPoint(from: string, to: string, signal: AbortSignal): Promise
   const program = runConfined({
     command: ['cp', '--archive', '--link', '--no-dereference', ...sources, join('/points', basename(to))],
     mounts: [{ source: dirname(to), target: '/points', writable: true }],
-    rights: WRITE_FILES,
+    privileges: WRITE_FILES,
     // A file may have too many links. The next pass copies whatever is missing.
     tolerated: [1],
     signal,

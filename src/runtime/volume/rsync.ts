@@ -1,12 +1,13 @@
 /**
- * Copies the files of a volume with rsync, within this node or from another one. Each rsync is confined to its directories.
- * Owners, modes, modification times, extended attributes, ACLs, hard links, holes and special files are kept.
+ * Copies the files of a volume with rsync, within this node or from another one. Each rsync is confined to its
+ * directories. Owners, modes, modification times, extended attributes, ACLs, hard links, holes and special files are
+ * kept.
  */
 import { once } from 'node:events'
 import { statfs } from 'node:fs/promises'
 import type { Duplex } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import { READ_FILES, runConfined, withSysAdmin, WRITE_FILES, type FileRights } from '../confined/index.ts'
+import { READ_FILES, runConfined, withSysAdmin, WRITE_FILES, type FilePrivileges } from '../confined/index.ts'
 
 const OPTIONS = [
   ...['--archive', '--hard-links', '--acls', '--xattrs', '--sparse', '--numeric-ids'],
@@ -40,7 +41,9 @@ const CHANGED_WHILE_READ = [23, 24]
  * then connects rsync to that descriptor. Unlike sh, bash needs no /dev/null for this.
  */
 const SHELL = `bash --norc -c 'echo "$*" >&3; cat <&0 >&3 & exec cat <&3'`
-/** The part of that line that depends on rsync's version: one-letter options, and after `e.` what the receiver supports. */
+/**
+ * The part of that line that depends on rsync's version: one-letter options, and after `e.` what the receiver supports.
+ */
 const SENDER_FLAGS = /^rsync --server --sender (-[a-zA-Z]+e[\d.]+[a-zA-Z]*) /
 const LINE_LIMIT = 1_000
 const LINE_TIMEOUT_MS = 60_000
@@ -53,8 +56,8 @@ export interface PassOptions {
   readonly signal: AbortSignal
 }
 
-const withPrivilege = (rights: FileRights, { privileged }: Omit<PassOptions, 'live'>): FileRights =>
-  privileged === true ? withSysAdmin(rights) : rights
+const withPrivilege = (privileges: FilePrivileges, { privileged }: Omit<PassOptions, 'live'>): FilePrivileges =>
+  privileged === true ? withSysAdmin(privileges) : privileges
 
 /** Finishes a pass of `DirectoryCopy`, which has removed the outdated files. */
 export async function completeCopy(source: string, target: string, options: PassOptions): Promise<void> {
@@ -64,7 +67,7 @@ export async function completeCopy(source: string, target: string, options: Pass
       { source, target: '/source' },
       { source: target, target: '/volume', writable: true },
     ],
-    rights: withPrivilege(WRITE_FILES, options),
+    privileges: withPrivilege(WRITE_FILES, options),
     tolerated: options.live ? CHANGED_WHILE_READ : [],
     signal: options.signal,
   })
@@ -72,7 +75,10 @@ export async function completeCopy(source: string, target: string, options: Pass
   await rsync.ended
 }
 
-/** Fills an empty directory with reflinks, which take no space. rsync cannot make them, and corrects what this leaves out. */
+/**
+ * Fills an empty directory with reflinks, which take no space. rsync cannot make them, and corrects what this leaves
+ * out.
+ */
 export async function maybeShareBlocks(source: string, target: string, options: PassOptions): Promise<void> {
   const [from, to] = await Promise.all([statfs(source), statfs(target)])
   if (from.type !== to.type || !REFLINK_FILE_SYSTEMS.includes(to.type)) return
@@ -82,7 +88,7 @@ export async function maybeShareBlocks(source: string, target: string, options: 
       { source, target: '/source' },
       { source: target, target: '/volume', writable: true },
     ],
-    rights: withPrivilege(WRITE_FILES, options),
+    privileges: withPrivilege(WRITE_FILES, options),
     tolerated: [1],
     signal: options.signal,
   })
@@ -94,7 +100,8 @@ export async function maybeShareBlocks(source: string, target: string, options: 
 const toPattern = (path: string): string => (/[*?[]/.test(path) ? path.replace(/[*?[\\]/g, '\\$&') : path)
 
 /**
- * Compares the names, types and contents in two directories. Times, owners and modes do not count. This reads all files.
+ * Compares the names, types and contents in two directories. Times, owners and modes do not count. This reads all
+ * files.
  *
  * @param ignored relative paths, as byte strings
  */
@@ -110,7 +117,7 @@ export async function hasSameFiles(
       { source: left, target: '/left' },
       { source: right, target: '/right' },
     ],
-    rights: READ_FILES,
+    privileges: READ_FILES,
     signal,
   })
   rsync.stdin.end(ignored.map((path) => `/${toPattern(path)}\0`).join(''), 'latin1')
@@ -120,7 +127,10 @@ export async function hasSameFiles(
   return isSame
 }
 
-/** Makes `directory` equal to the directory that `sendDirectory` offers at the other end. Destroys the connection at the end. */
+/**
+ * Makes `directory` equal to the directory that `sendDirectory` offers at the other end. Destroys the connection at the
+ * end.
+ */
 export async function receiveDirectory(
   connection: Duplex,
   directory: string,
@@ -138,7 +148,7 @@ export async function receiveDirectory(
       '/volume/',
     ],
     mounts: [{ source: directory, target: '/volume', writable: true }],
-    rights: withPrivilege(WRITE_FILES, options),
+    privileges: withPrivilege(WRITE_FILES, options),
     tolerated: options.live ? CHANGED_WHILE_READ : [],
     socket: true,
     signal: options.signal,
@@ -171,7 +181,7 @@ export async function sendDirectory(
   const rsync = runConfined({
     command: ['rsync', '--server', '--sender', flags, '--numeric-ids', ...CONNECTION_OPTIONS, '.', '/volume/'],
     mounts: [{ source: directory, target: '/volume' }],
-    rights: withPrivilege(READ_FILES, options),
+    privileges: withPrivilege(READ_FILES, options),
     tolerated: CHANGED_WHILE_READ,
     signal: options.signal,
   })

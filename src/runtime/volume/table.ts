@@ -29,7 +29,10 @@ export const driverOf = ({ external, driver }: VolumeRecord): string => external
 /** Returns the time in Docker's format for volumes, without fractions of a second. */
 export const formatCreationTime = (clock: Clock): string => `${new Date(clock.wallMs()).toISOString().slice(0, 19)}Z`
 
-/** Returns true if a removed volume still has its data. Every driver's volume has this directory, so it serves as the mark. */
+/**
+ * Returns true if a removed volume still has its data. Every driver's volume has this directory, so it serves as the
+ * mark.
+ */
 export const isRecoverable = (record: PlacedRecord): boolean =>
   record.description !== undefined && pathExists(mountPointOf(record))
 
@@ -76,21 +79,21 @@ export class VolumeTable extends Map<string, VolumeState> {
   }
 
   /** Removes a volume, and keeps its data. */
-  async shelve(volume: VolumeState, nowMs: number): Promise<void> {
+  async moveToRemoved(volume: VolumeState, nowMs: number): Promise<void> {
     const { isStored: _stored, referrers: _referrers, users: _users, ...stored } = volume
     const record = { ...stored, retiredAtMs: nowMs }
-    const shelf = this.#directories.shelf('@removed')
-    const directory = this.#directories.directoryOn('@removed', volume)
+    const records = this.#directories.recordsIn('@removed')
+    const directory = this.#directories.directoryIn('@removed', volume)
     // On a full disk, the time of the rename stands in.
     await this.#directories.write(record).catch(ignoreErrno('ENOSPC'))
     await this.#directories.move(volume, directory)
     this.delete(volume.name)
-    shelf.set(dataIdOf(record), { ...record, directory })
+    records.set(dataIdOf(record), { ...record, directory })
   }
 
   /**
-   * Deletes a volume. In a cluster, its record is kept, because the leader must tell a removal from a loss of data. This
-   * takes only a rename, which also works on a full disk.
+   * Deletes a volume. In a cluster, its record is kept, because the leader must tell a removal from a loss of data.
+   * This takes only a rename, which also works on a full disk.
    */
   async erase(volume: VolumeState, options: { readonly force: boolean }): Promise<void> {
     const keepsRecord = volume.secret !== undefined && this.isTracked(volume)
@@ -101,7 +104,7 @@ export class VolumeTable extends Map<string, VolumeState> {
       this.delete(volume.name)
       return
     }
-    const record = { ...volume, directory: this.#directories.directoryOn('@removed', volume) }
+    const record = { ...volume, directory: this.#directories.directoryIn('@removed', volume) }
     await this.#directories.move(volume, record.directory)
     this.delete(volume.name)
     removed.set(dataIdOf(record), record)

@@ -1,4 +1,6 @@
-/** Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees. */
+/**
+ * Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees.
+ */
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
@@ -165,7 +167,9 @@ export class Volumes implements VolumeService {
     return warnings
   }
 
-  /** Replaces the plugins' earlier answers for these names. Stored volumes stay, because they have labels and users. */
+  /**
+   * Replaces the plugins' earlier responses for these names. Stored volumes stay, because they have labels and users.
+   */
   #updateDiscovered(found: readonly ExternalVolume[], asked: Iterable<string>): void {
     for (const name of asked) if (this.#volumes.get(name)?.isStored === false) this.#volumes.delete(name)
     for (const external of found.filter(({ name }) => name !== '' && !this.#directories.isQuarantined(name))) {
@@ -177,6 +181,7 @@ export class Volumes implements VolumeService {
     }
   }
 
+  /** @throws not-found `no-such-volume`; failed-precondition `record-quarantined` */
   inspect(name: string): Volume {
     const volume = this.#need(name)
     const { scope = 'local', status = {} } = volume.external ?? {}
@@ -196,6 +201,7 @@ export class Volumes implements VolumeService {
     return this.#volumes.has(name)
   }
 
+  /** @throws invalid-argument `bad-filter` for an unknown filter */
   list(filters: VolumeFilters): readonly Volume[] {
     for (const key of filters.keys())
       if (!LIST_FILTERS.includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
@@ -246,7 +252,7 @@ export class Volumes implements VolumeService {
         throw conflict('volume-in-use', `remove ${name}: volume is in use - [${[...referrers].join(', ')}]`)
       refuseLocked(volume)
       if (this.#isOnlyNeeded(name)) throw neededByService(name)
-      if (volume.description) await this.#volumes.shelve(volume, readDate(this.#clock).latestMs)
+      if (volume.description) await this.#volumes.moveToRemoved(volume, readDate(this.#clock).latestMs)
       else await this.#volumes.erase(volume, options)
       this.#emit('destroy', name, { driver: driverOf(volume) })
     })
@@ -259,6 +265,7 @@ export class Volumes implements VolumeService {
     return this.#volumes.needed.some((needed) => needed.name === name && needed.dataId === dataIdOf(volume))
   }
 
+  /** @throws invalid-argument `bad-filter` for an unknown filter */
   async prune(filters: VolumeFilters, options: { readonly anonymousOnly: boolean }): Promise<VolumesPruneReport> {
     for (const key of filters.keys())
       if (!PRUNE_FILTERS.includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
@@ -286,6 +293,7 @@ export class Volumes implements VolumeService {
     return { VolumesDeleted: deleted, SpaceReclaimed: reclaimed }
   }
 
+  /** @throws not-found `no-such-volume`; failed-precondition `record-quarantined` */
   async usage(): Promise<readonly (Volume & { readonly UsageData: VolumeUsage })[]> {
     const listed: (Volume & { readonly UsageData: VolumeUsage })[] = []
     for (const volume of [...this.#volumes.values()]) {
@@ -305,6 +313,7 @@ export class Volumes implements VolumeService {
     return (await treeSize(path).catch(ignoreErrno('ENOENT'))) ?? 0
   }
 
+  /** @throws not-found `no-such-volume`; failed-precondition `record-quarantined` */
   refer(name: string, containerId: string): void {
     const { referrers } = this.#usesIfQuarantined(name) ?? this.#need(name)
     referrers.add(containerId)
@@ -317,6 +326,7 @@ export class Volumes implements VolumeService {
     this.#volumes.changed(name)
   }
 
+  /** @throws not-found `no-such-volume`; failed-precondition `record-quarantined` */
   referrers(name: string): readonly string[] {
     return [...this.#need(name).referrers]
   }
@@ -425,8 +435,8 @@ export class Volumes implements VolumeService {
 }
 
 function neededByService(name: string): Error {
-  const cure = `remove the service first, or give its data up with "essaim volume rm --force ${name}" on a manager`
-  return conflict('volume-in-use', `remove ${name}: volume is in use by a service; ${cure}`)
+  const fix = `remove the service first, or give its data up with "essaim volume rm --force ${name}" on a manager`
+  return conflict('volume-in-use', `remove ${name}: volume is in use by a service; ${fix}`)
 }
 
 function refuseLocked({ name, lock }: VolumeRecord): void {

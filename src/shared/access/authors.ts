@@ -1,6 +1,8 @@
 /**
- * An action has the lowest rights among its authors. The leader records which deployer has chosen an image, a file or a
- * variable. When another user gives that to a service, these functions tell whether the author could have done so itself.
+ * Limits an action to the permissions of its least privileged author.
+ *
+ * The leader records which deployer chose an image, a file or a variable. Another user may later give that input to a
+ * service. These functions check whether the author could have done the same.
  *
  * An author is the id of a deployer or of a stack's account, `ADMIN`, or `UNKNOWN_AUTHOR`.
  */
@@ -8,22 +10,25 @@ import type { Service, ServiceSpec, StoredUser } from '../../../proto/gen/object
 import { hasCode } from '../base/errors.ts'
 import { AUTHORS_LEVEL } from '../base/feature-level.ts'
 import { CONFINED_LABEL, IMAGE_LABEL } from '../base/stack-labels.ts'
-import { judgeChange, lacksConstraint } from './changes.ts'
+import { authorizeChange, lacksConstraint } from './changes.ts'
 import { claimService } from './claims.ts'
-import { judgeHostGateway } from './containment.ts'
+import { authorizeHostGateway } from './containment.ts'
 import { findDeployer, inStack, stackAccountId } from './stack-grants.ts'
-import { imagesIn, judgeShell } from './tasks.ts'
+import { imagesIn, authorizeShell } from './tasks.ts'
 import { hasRole, isStackAccount, mayDeploy, nameOf, stackOwning, type Deployer, type WholeStore } from './users.ts'
 
-/** All admins are one author, because none has more rights than another. */
+/** All admins count as one author, because they have the same permissions. */
 export const ADMIN = ''
-/** Stands for one of the stack's deployers, in an object from before authors were recorded. */
+/** The author of an object that was stored before authors were recorded. It may be any deployer of the stack. */
 export const UNKNOWN_AUTHOR = '?'
 
 export const recordsAuthors = (facts: Pick<WholeStore, 'cluster'>): boolean =>
   (facts.cluster()?.featureLevel ?? 0) >= AUTHORS_LEVEL
 
-/** Whoever can push to the stack's repository counts as a deployer. */
+/**
+ * Returns whether a non-admin can deploy the stack. Anyone who can push to the stack's repository counts as a deployer,
+ * unless its commits are deployed with admin permissions.
+ */
 export const hasDeployers = (facts: WholeStore, stack: string): boolean =>
   facts.get('gitSource', stack)?.adminRights === false || listDeployers(facts, stack).length > 0
 
@@ -38,20 +43,29 @@ export function formatAuthor(facts: WholeStore, author: string): string {
   return isStackAccount(user) ? 'a commit' : `user ${nameOf(user)}`
 }
 
-/** Returns whether the author's present rights allow all that the service's tasks reach: the host, and objects of others. */
+/**
+ * Returns whether the author's current permissions cover everything that the service's tasks can access, on the host
+ * and in other stacks.
+ */
 export function mayAuthorReach(facts: WholeStore, author: string, spec: ServiceSpec): boolean {
   return isAllowed(facts, author, spec, (user) => mayReach(facts, user, spec))
 }
 
-/** As `mayAuthorReach`, for the author of the service's code. That must also stay on the nodes that its author may use. */
+/**
+ * Returns whether the author's code may run in the service. In addition to the checks of `mayAuthorReach`, the service
+ * must stay on nodes that the author may use.
+ */
 export function mayAuthorRun(facts: WholeStore, author: string, spec: ServiceSpec): boolean {
   return isAllowed(facts, author, spec, (user) => {
-    const rights = inStack(facts, user, stackOwning({ spec }))
-    return !lacksConstraint(rights, spec) && mayReach(facts, user, spec)
+    const permissions = inStack(facts, user, stackOwning({ spec }))
+    return !lacksConstraint(permissions, spec) && mayReach(facts, user, spec)
   })
 }
 
-/** As `mayAuthorRun`, for an author who may have chosen any text of the spec, also its labels and routes. */
+/**
+ * Returns whether the author could have written the whole spec. In addition to the checks of `mayAuthorRun`, this
+ * covers the rest of the spec, such as its labels and routes.
+ */
 export function mayAuthorWrite(
   facts: WholeStore,
   author: string,
@@ -62,9 +76,10 @@ export function mayAuthorWrite(
     isGranted(() => {
       const deployer = { user, facts, images: imagesIn(spec.task) }
       const after = { ...service, spec: claimAs(deployer, spec) }
-      judgeChange(deployer, { kind: 'service', before: before && { ...service, spec: before }, after })
+      authorizeChange(deployer, { kind: 'service', before: before && { ...service, spec: before }, after })
     })
-  // The routes of an admin's service are not confined to its stack, whatever the checks above say.
+  // `mayWrite` checks a confined copy of the spec. An admin's service is stored unconfined, so changed labels could
+  // give it routes that refer to other stacks.
   const labels = spec.annotations?.labels ?? {}
   const mayLeaveStack = !(CONFINED_LABEL in labels) && !haveSameLabels(labels, before?.annotations?.labels ?? labels)
   return mayAuthorRun(facts, author, spec) && isAllowed(facts, author, spec, (user) => !mayLeaveStack && mayWrite(user))
@@ -87,7 +102,7 @@ function isAllowed(
   const user = findDeployer(facts, author)
   if (user !== undefined && hasRole(user, 'admin')) return true
   if (user !== undefined && mayDeploy(user, stack)) return allows(user)
-  // The work of a user who has left keeps the rights that every deployer of the stack has.
+  // The author is unknown or has lost access. Use the permissions that all deployers of the stack share.
   const account = findDeployer(facts, stackAccountId(stack))
   return account !== undefined && allows(account)
 }
@@ -102,15 +117,15 @@ function claimAs(deployer: Deployer, spec: ServiceSpec): ServiceSpec {
 function mayReach(facts: WholeStore, user: StoredUser, spec: ServiceSpec): boolean {
   return isGranted(() => {
     const deployer = { user, facts, images: [] }
-    judgeHostGateway(deployer, spec)
+    authorizeHostGateway(deployer, spec)
     const { task, annotations } = claimAs(deployer, spec)
-    judgeShell(deployer, { spec: task, serviceAnnotations: annotations })
+    authorizeShell(deployer, { spec: task, serviceAnnotations: annotations })
   })
 }
 
-function isGranted(judge: () => void): boolean {
+function isGranted(authorize: () => void): boolean {
   try {
-    judge()
+    authorize()
     return true
   } catch (error) {
     if (hasCode(error, 'not-granted')) return false

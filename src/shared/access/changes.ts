@@ -1,52 +1,76 @@
-/** Judges each object that a deployer's call writes. */
+/** Authorises each write that a deployer's call makes to the store. */
 import { NetworkSpec, Placement, ReleaseState, type StoredUser } from '../../../proto/gen/objects.ts'
 import type { Config, Network, Service, ServiceSpec, StackVariables, Volume } from '../../../proto/gen/objects.ts'
 import { stackOfVariables } from '../api-types/git.ts'
 import { ownerOf } from '../base/stack-labels.ts'
-import { ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL } from '../base/migration-labels.ts'
+import { ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL } from '../api-types/migration-labels.ts'
 import { CONFINED_LABEL } from '../http-routes/index.ts'
-import { judgeCount, judgeFileSize, judgeLabelSize, judgePayloadSize, judgeResources, judgeSize } from './limits.ts'
-import { judgeLogSize, judgeVolumeCount, volumesOf } from './limits.ts'
-import { judgeLabels, judgeName } from './names.ts'
-import { judgeRoutes } from './routes.ts'
+import {
+  checkObjectCount,
+  checkFileSize,
+  checkLabelSize,
+  checkPayloadSize,
+  checkResourceLimits,
+  checkSpecSize,
+} from './limits.ts'
+import { checkLogSize, checkVolumeCount, volumesOf } from './limits.ts'
+import { authorizeLabels, authorizeName } from './names.ts'
+import { authorizeRoutes } from './routes.ts'
 import { withinStack } from './stack-grants.ts'
-import { containerIn, imagesIn, judgeDeviceVolumes, judgeFields, judgeNamesOnNetworks, judgeTaskSpec } from './tasks.ts'
+import {
+  containerIn,
+  imagesIn,
+  authorizeDeviceVolumes,
+  authorizeFields,
+  authorizeNamesOnNetworks,
+  authorizeTaskSpec,
+} from './tasks.ts'
 import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
-/** `before` is absent for a creation, and `after` for a removal. */
+/** A write to one object. `before` is undefined for a creation, and `after` is undefined for a removal. */
 export interface StoreWrite {
   readonly kind: string
   readonly before: object | undefined
   readonly after: object | undefined
 }
 
-/** @throws permission-denied `not-granted` */
-export function judgeChange(deployer: Deployer, write: StoreWrite): void {
-  // They are written only together with their service, which is judged.
+/**
+ * Authorises one write by a deployer.
+ * @throws permission-denied `not-granted`
+ */
+export function authorizeChange(deployer: Deployer, write: StoreWrite): void {
+  // Versions are only written together with their service, and that write is authorised.
   if (write.kind === 'serviceVersions') return
-  if (write.kind === 'stackVariables') judgeVariableChange(deployer, (write.before ?? write.after) as StackVariables)
-  else if (write.kind !== 'volume') judgeStackObject(deployer, write)
-  else judgeVolume(deployer, write.before as Volume | undefined, write.after as Volume | undefined)
+  if (write.kind === 'stackVariables')
+    authorizeVariableChange(deployer, (write.before ?? write.after) as StackVariables)
+  else if (write.kind !== 'volume') authorizeStackObject(deployer, write)
+  else authorizeVolume(deployer, write.before as Volume | undefined, write.after as Volume | undefined)
 }
 
-/** Only those who may deploy a stack read or change its variables. @throws permission-denied `not-granted` */
-export function judgeVariables({ user }: Deployer, id: string): void {
+/**
+ * Authorises reading or changing a stack's variables. Both require permission to deploy the stack.
+ * @throws permission-denied `not-granted`
+ */
+export function authorizeVariables({ user }: Deployer, id: string): void {
   const stack = stackOfVariables(id)
   if (!mayDeploy(user, stack)) throw refusal(user, '', `use the variables of the stack ${stack}`, ['Stacks', stack])
 }
 
-/** Nobody reviews a release from git, and a variable can choose anything in it. */
-function judgeVariableChange(deployer: Deployer, { id }: StackVariables): void {
-  judgeVariables(deployer, id)
+/**
+ * Authorises a change to a stack's variables. Deployers may not change them if commits have admin permissions: nobody
+ * reviews a release from git, and a variable can control any part of it.
+ */
+function authorizeVariableChange(deployer: Deployer, { id }: StackVariables): void {
+  authorizeVariables(deployer, id)
   if (deployer.facts.get('gitSource', id)?.adminRights === true)
     throw refusal(
       deployer.user,
       '',
-      `change the variables of ${id}, whose commits have an admin's rights (--git-admin)`,
+      `change the variables of ${id}, whose commits have an admin's permissions (--git-admin)`,
     )
 }
 
-function judgeStackObject(deployer: Deployer, { kind, before, after }: StoreWrite): void {
+function authorizeStackObject(deployer: Deployer, { kind, before, after }: StoreWrite): void {
   const { user } = deployer
   if (kind !== 'service' && kind !== 'network' && kind !== 'secret' && kind !== 'config')
     throw refusal(user, '', `change an object of the kind ${kind}`)
@@ -55,33 +79,36 @@ function judgeStackObject(deployer: Deployer, { kind, before, after }: StoreWrit
   if (stack === '') throw refusal(user, '', `change the ${kind} ${nameOf(object)}, which belongs to no stack`)
   if (!mayDeploy(user, stack)) throw refusal(user, 'Labels', `change the stack ${stack}`, ['Stacks', stack])
   if (kind === 'service' && before !== undefined)
-    judgeRetention(deployer, before as Service, after as Service | undefined)
+    authorizeRetention(deployer, before as Service, after as Service | undefined)
   if (after === undefined) return
   if (stackOwning(after) !== stack) throw refusal(user, 'Labels', `take the ${kind} out of the stack ${stack}`)
   if (before === undefined) {
-    judgeName(deployer, stack, 'Name', nameOf(after))
-    judgeCount(deployer, kind)
-    if (kind === 'secret' || kind === 'config') judgePayloadSize(deployer, after as Config)
+    authorizeName(deployer, stack, 'Name', nameOf(after))
+    checkObjectCount(deployer, kind)
+    if (kind === 'secret' || kind === 'config') checkPayloadSize(deployer, after as Config)
   }
-  if (kind !== 'service') judgeLabelSize(deployer, after)
+  if (kind !== 'service') checkLabelSize(deployer, after)
   if (kind === 'service')
-    judgeService(withinStack(deployer, stack), stack, before as Service | undefined, after as Service)
-  else judgeLabels(deployer, stack, 'Labels', (after as Annotated).spec?.annotations?.labels ?? {})
-  if (kind === 'network') judgeNetwork(deployer, after as Network)
+    authorizeService(withinStack(deployer, stack), stack, before as Service | undefined, after as Service)
+  else authorizeLabels(deployer, stack, 'Labels', (after as Annotated).spec?.annotations?.labels ?? {})
+  if (kind === 'network') authorizeNetwork(deployer, after as Network)
 }
 
-/** A deployer can only remove volumes. Its services create them. */
-function judgeVolume({ user }: Deployer, before: Volume | undefined, after: Volume | undefined): void {
-  // Forgetting the volume of a lost node would let tasks start without their data.
-  const isRemoval = after ? isSame(after, { ...before, removing: true }) : before?.secretHash === ''
+/** Authorises a write to a volume. A deployer may only remove volumes; they are created through its services. */
+function authorizeVolume({ user }: Deployer, before: Volume | undefined, after: Volume | undefined): void {
+  // Deleting the record of a volume on a lost node would let tasks start without their data.
+  const isRemoval = after ? isSame(after, { ...before, removing: true }) : before?.dataId === ''
   if (before === undefined || !isRemoval || !mayDeploy(user, ownerOf(before.labels)))
     throw refusal(user, '', `change the volume ${(before ?? after)?.name ?? ''} in this way`)
 }
 
 const NETWORK_OPTIONS = ['encrypted', 'com.docker.network.driver.mtu']
 
-/** Allows a plain overlay with a subnet from the cluster's pool. A chosen one could hide a part of the LAN. */
-function judgeNetwork({ user }: Deployer, { spec = NetworkSpec.create() }: Network): void {
+/**
+ * Allows only a plain overlay network with a subnet from the cluster's pool. A subnet that the user chooses could
+ * shadow part of the LAN.
+ */
+function authorizeNetwork({ user }: Deployer, { spec = NetworkSpec.create() }: Network): void {
   const { annotations: _, internal: _i, attachable: _a, ipv6: _v, driver, ipam, ...others } = spec
   const asked = {
     ...others,
@@ -97,15 +124,18 @@ function judgeNetwork({ user }: Deployer, { spec = NetworkSpec.create() }: Netwo
   throw refusal(user, field, 'create this network', { advice: 'use the driver overlay, without a subnet' })
 }
 
-/** The labels of docs/guides that act only on the service itself. */
+/** The reserved labels that a deployer may set, because they affect only the service itself. See docs/guides. */
 const SERVICE_LABELS =
   /^essaim\.((scale|schedule|update)(\..*)?|http\.(access-log|confined|shared)|migration\.(constraints|volumes)|(volume|task)\.move|restore-points|database\.upgrades-itself|backup(\.(exclude|max-pause|max-silence|test|dump|dump-volume|restore))?)$/
 const KEEP_LABEL = 'essaim.backup.keep'
-/** With these, a stolen key could delete the old backups within minutes. A deployer must leave them as they are. */
+/** A deployer may not change these labels. Otherwise a stolen key could delete the old backups within minutes. */
 const RETENTION_LABELS = [KEEP_LABEL, 'essaim.backup.schedule']
 
-/** What these labels list outlasts an admin's deployment. So a deployer may shorten the lists, but not add to them. */
-function judgeAdditions({ user }: Deployer, before: Service | undefined, after: Service): void {
+/**
+ * Lets a deployer remove entries from the migration labels, but not add any. The constraints and volumes that these
+ * labels list survive a later deployment by an admin.
+ */
+function authorizeAdditions({ user }: Deployer, before: Service | undefined, after: Service): void {
   for (const label of [ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL]) {
     const allowed = new Set(before?.spec?.annotations?.labels[label]?.split(','))
     const listed = new Set(after.spec?.annotations?.labels[label]?.split(','))
@@ -113,37 +143,37 @@ function judgeAdditions({ user }: Deployer, before: Service | undefined, after: 
   }
 }
 
-function judgeService(deployer: Deployer, stack: string, before: Service | undefined, after: Service): void {
+function authorizeService(deployer: Deployer, stack: string, before: Service | undefined, after: Service): void {
   const { spec } = after
   if (spec?.task === undefined) throw refusal(deployer.user, 'TaskTemplate', 'store a service without tasks')
-  judgeSize(deployer, spec)
-  judgeResources(deployer, before, after)
-  judgeVolumeCount(deployer, before, after)
+  checkSpecSize(deployer, spec)
+  checkResourceLimits(deployer, before, after)
+  checkVolumeCount(deployer, before, after)
   if (CONFINED_LABEL in (spec.annotations?.labels ?? {}) || !isScaling(before?.spec, spec))
-    judgePlacement(deployer, spec)
-  // This leaves the code, the data and the privileges as they are, even if an admin has chosen them.
+    authorizePlacement(deployer, spec)
+  // Scaling changes no code, data or privileges, so a deployer may even scale an admin's service.
   if (before !== undefined && isScaling(before.spec, spec)) {
-    // The exception is a volume that has got its device after a deployer chose the code.
+    // One risk remains: a volume may have been given a device after a deployer chose the code.
     if (hasDeployersCode(spec) && replicasOf(after) > replicasOf(before))
-      judgeDeviceVolumes(deployer, nameOf(after), spec.task)
+      authorizeDeviceVolumes(deployer, nameOf(after), spec.task)
     return
   }
-  judgeFields(deployer, spec)
-  judgeFileSize(deployer, after)
-  judgeLogSize(deployer, before?.spec, spec)
+  authorizeFields(deployer, spec)
+  checkFileSize(deployer, after)
+  checkLogSize(deployer, before?.spec, spec)
   const labels = Object.entries(spec.annotations?.labels ?? {}).filter(([key]) => !RETENTION_LABELS.includes(key))
-  judgeLabels(deployer, stack, 'Labels', Object.fromEntries(labels), SERVICE_LABELS)
-  judgeAdditions(deployer, before, after)
+  authorizeLabels(deployer, stack, 'Labels', Object.fromEntries(labels), SERVICE_LABELS)
+  authorizeAdditions(deployer, before, after)
   const changed = RETENTION_LABELS.find(
     (key) => spec.annotations?.labels[key] !== before?.spec?.annotations?.labels[key],
   )
   if (changed !== undefined) throw refusal(deployer.user, 'Labels', `set, change or remove the label ${changed}`)
-  judgeTaskSpec(deployer, spec.task, spec.annotations)
-  judgeDump(deployer, spec)
-  judgeNamesOnNetworks(deployer, stack, { task: spec.task, before: before?.spec?.task }, nameOf(after))
-  judgePorts(deployer, before?.spec, spec)
-  judgeAwaitedPorts(deployer, stack, before?.spec, spec)
-  judgeRoutes(deployer, stack, before, after)
+  authorizeTaskSpec(deployer, spec.task, spec.annotations)
+  authorizeDump(deployer, spec)
+  authorizeNamesOnNetworks(deployer, stack, { task: spec.task, before: before?.spec?.task }, nameOf(after))
+  authorizePorts(deployer, before?.spec, spec)
+  authorizeAwaitedPorts(deployer, stack, before?.spec, spec)
+  authorizeRoutes(deployer, stack, before, after)
   const versions = deployer.facts.get('serviceVersions', after.id)?.versions ?? []
   const earlier = [before?.spec, before?.previousSpec, ...versions.map((version) => version.spec)]
   const known = [...deployer.images, ...earlier.flatMap((each) => imagesIn(each?.task))]
@@ -157,20 +187,20 @@ const replicasOf = ({ spec }: Service): number =>
 const hasDeployersCode = ({ annotations, authors }: ServiceSpec): boolean =>
   CONFINED_LABEL in (annotations?.labels ?? {}) || (authors?.image.length ?? 0) > 0
 
-/** The leader adds this to the services of a user with `workersOnly`. */
+/** The leader adds this constraint to the services of a user with `workersOnly`. */
 const OFF_MANAGERS = 'node.role != manager'
 
-/** Returns true if the user must stay off the managers, and the spec does not. */
+/** Returns true if the user is restricted to workers, and the spec lacks the constraint that enforces this. */
 export function lacksConstraint(user: StoredUser, spec: ServiceSpec): boolean {
   return user.spec?.workersOnly === true && spec.task?.placement?.constraints.includes(OFF_MANAGERS) !== true
 }
 
-/** Returns the same object unless a deployer has written the spec, and it lacks the constraint that this user needs. */
+/** Applies `withConstraintOf` to a deployer's spec. Returns the same object if no constraint is added. */
 export function keepOffManagers(user: StoredUser, spec: ServiceSpec): ServiceSpec {
   return CONFINED_LABEL in (spec.annotations?.labels ?? {}) ? withConstraintOf(user, spec) : spec
 }
 
-/** Returns the spec with the constraint that this user needs, if any. */
+/** Adds the constraint that keeps tasks off the managers, if the user needs it and the spec lacks it. */
 export function withConstraintOf(user: StoredUser, spec: ServiceSpec): ServiceSpec {
   const { task } = spec
   if (task === undefined || !lacksConstraint(user, spec)) return spec
@@ -181,16 +211,19 @@ export function withConstraintOf(user: StoredUser, spec: ServiceSpec): ServiceSp
   }
 }
 
-function judgePlacement(deployer: Deployer, spec: ServiceSpec): void {
+function authorizePlacement(deployer: Deployer, spec: ServiceSpec): void {
   if (!lacksConstraint(deployer.user, spec)) return
   const advice = 'deploy this version again instead of returning to it'
   throw refusal(deployer.user, 'TaskTemplate.Placement', 'run tasks on managers', { advice })
 }
 
-/** An admin's rule keeps the old backups of a volume only while this service mounts it. */
-function judgeRetention({ user }: Deployer, before: Service, after: Service | undefined): void {
+/**
+ * Prevents a deployer from detaching a volume that has an admin's retention rule. The rule protects the volume's old
+ * backups only while this service mounts the volume.
+ */
+function authorizeRetention({ user }: Deployer, before: Service, after: Service | undefined): void {
   if (before.spec?.annotations?.labels[KEEP_LABEL] === undefined) return
-  // With these values, a slot gives up its volume when it moves.
+  // With the policy `empty` or `cache`, a slot gives up its volume when it moves.
   const policyOf = (service: Service | undefined): string =>
     service?.spec?.annotations?.labels['essaim.volume.move'] ?? ''
   const kept =
@@ -201,15 +234,18 @@ function judgeRetention({ user }: Deployer, before: Service, after: Service | un
   throw refusal(user, '', `stop using the volume ${lost}`, { advice })
 }
 
-/** A dump takes the place of a volume's backup, so it could leave the owner of a shared volume without one. */
-function judgeDump({ user }: Deployer, { annotations, task }: ServiceSpec): void {
+/**
+ * Refuses a dump command for a service with a shared volume. A dump replaces the volume's regular backup, so the
+ * volume's owner could be left without a backup.
+ */
+function authorizeDump({ user }: Deployer, { annotations, task }: ServiceSpec): void {
   if (annotations?.labels['essaim.backup.dump'] === undefined) return
   const shared = containerIn(task)?.mounts.find(({ source }) => grantsOf(user, 'Volumes').includes(source))
   if (shared !== undefined)
     throw refusal(user, 'Labels', `name a dump command for a service with the shared volume ${shared.source}`)
 }
 
-/** Returns whether the specs differ only in the number of replicas, or in the registry's login. */
+/** Returns whether the specs differ only in the number of replicas or in the registry credentials. */
 export function isScaling(before: ServiceSpec | undefined, after: ServiceSpec): boolean {
   const rest = ({ mode: _, authors: _authors, task, ...spec }: ServiceSpec): object => ({
     ...spec,
@@ -226,11 +262,15 @@ const sortKeys = (_key: string, value: unknown): unknown =>
     ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
     : value
 
-/** The defaults for HTTP, HTTPS, users, managers, nodes, overlays, encrypted overlays and Raft. */
+/** The default ports for HTTP, HTTPS, users, managers, nodes, overlays, encrypted overlays and Raft. */
 const CLUSTER_PORTS = [80, 443, 2376, 2377, 2378, 4789, 4790, 7946]
 
-/** A range leaves out the cluster's ports. With them, a deployer could keep a node from becoming a manager, for example. */
-export function judgePorts(
+/**
+ * Authorises the ports that a service publishes. A granted range excludes the cluster's own ports: by taking such a
+ * port, a deployer could prevent a node from becoming a manager, for example.
+ * @throws permission-denied `not-granted`
+ */
+export function authorizePorts(
   { user, facts }: Deployer,
   before: ServiceSpec | undefined,
   { endpoint }: ServiceSpec,
@@ -249,8 +289,11 @@ export function judgePorts(
   }
 }
 
-/** An admin's release may have taken a port from this user, and still be building. */
-function judgeAwaitedPorts(
+/**
+ * Refuses a port that an admin's running release is about to publish. That release may have taken the port from this
+ * user, and may still be building its images.
+ */
+function authorizeAwaitedPorts(
   { user, facts }: Deployer,
   stack: string,
   before: ServiceSpec | undefined,

@@ -1,6 +1,6 @@
 /**
- * Completes the specs that a deployer sends, before the handlers see them: it writes the owner into their labels. These
- * are only claims. `judgeChange` checks the result.
+ * Adds owner labels to the specs that a deployer sends, before the handlers see them. The labels only claim ownership:
+ * `authorizeChange` authorises the result.
  */
 import { MountType, type Annotations, type ContainerSpec, type Mount } from '../../../proto/gen/objects.ts'
 import type { Network, NetworkAttachmentConfig, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
@@ -9,10 +9,13 @@ import { CONFINED_LABEL } from '../http-routes/index.ts'
 import { isScaling, keepOffManagers } from './changes.ts'
 import { findPrefix } from './names.ts'
 import { withinStack } from './stack-grants.ts'
-import { containerIn, judgeFiles, requireNetwork, withServiceName } from './tasks.ts'
+import { containerIn, authorizeFiles, requireNetwork, withServiceName } from './tasks.ts'
 import { grantsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
-/** Returns the stack that the labels name, or else that of the stored object, or else that of the name's prefix. */
+/**
+ * Returns the stack that will own the object. The sent labels decide first, then the stored object's owner, and then
+ * the prefix of the name.
+ */
 function chooseStack({ user }: Deployer, sent: Annotations | undefined, current: Annotated | undefined): string {
   const name = sent?.name ?? ''
   const stacks = grantsOf(user, 'Stacks')
@@ -27,7 +30,7 @@ function chooseStack({ user }: Deployer, sent: Annotations | undefined, current:
 }
 
 /**
- * For networks, secrets and configs.
+ * Adds the owner label to the spec of a network, secret or config, unless the spec names an owner.
  * @throws permission-denied `not-granted`
  */
 export function claimObject<S extends NonNullable<Annotated['spec']>>(
@@ -41,6 +44,7 @@ export function claimObject<S extends NonNullable<Annotated['spec']>>(
 }
 
 /**
+ * Marks a service spec as a deployer's: adds the owner labels, confines its routes and resolves its networks.
  * @param findNetwork finds a network among those that the user sees
  * @throws permission-denied `not-granted`
  */
@@ -52,14 +56,15 @@ export function claimService(
 ): ServiceSpec {
   const container = containerIn(spec.task)
   if (spec.task === undefined || container === undefined) return spec
-  // An admin's service stays as it is. The user's own leaves the managers with its next change.
+  // Scaling leaves the spec as it is, so an admin's service does not become a deployer's. The exception is a deployer's
+  // service that still has to leave the managers.
   const scaler = current && isScaling(current.spec, spec) ? withinStack(caller, stackOwning(current)) : undefined
   if (scaler && keepOffManagers(scaler.user, spec) === spec) return spec
   const { name = '', labels = {} } = spec.annotations ?? {}
   const stack = chooseStack(caller, spec.annotations, current)
   const deployer = withinStack(caller, stack)
-  // The handlers would only say that they do not find these objects.
-  judgeFiles(deployer, container)
+  // Check the references here to name the missing grant. The handlers would only report "not found".
+  authorizeFiles(deployer, container)
   const networks = (spec.task.networks.length > 0 ? spec.task.networks : spec.networks).map((config) => {
     const network = requireNetwork(deployer, findNetwork(config.target), config.target)
     const isOwn = mayDeploy(deployer.user, stackOwning(network))
@@ -77,7 +82,10 @@ export function claimService(
   })
 }
 
-/** `stack deploy` gives `shop_db` the alias `db` on all networks. On a shared one, that name may be somebody else's. */
+/**
+ * Removes the service's short name from its aliases on a network. `stack deploy` gives `shop_db` the alias `db` on all
+ * networks, but on a shared network that name may belong to another stack.
+ */
 export function withoutShortName(
   config: NetworkAttachmentConfig,
   stack: string,
@@ -86,7 +94,10 @@ export function withoutShortName(
   return { ...config, aliases: config.aliases.filter((alias) => `${stack}_${alias}` !== name) }
 }
 
-/** Names the owner in each mount of the user's volumes. The node then refuses a volume of another owner, or with a device. */
+/**
+ * Adds the owner label to each mount of the user's own volumes. The node then refuses to mount a volume that has
+ * another owner or a device.
+ */
 export function claimMounts({ user }: Deployer, serviceName: string, mounts: readonly Mount[]): readonly Mount[] {
   return mounts.map((mount) => {
     const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, serviceName))
@@ -103,7 +114,7 @@ function claimContainer(
   container: ContainerSpec,
   current: ContainerSpec | undefined,
 ): ContainerSpec {
-  // Otherwise the container would get this label from its image.
+  // Without an explicit stack label, the container would inherit the label from its image.
   const needsLabel = current?.image !== container.image || STACK_LABEL in current.labels
   const labels = needsLabel ? { [STACK_LABEL]: stack, ...container.labels } : container.labels
   return { ...container, labels, mounts: claimMounts(deployer, name, container.mounts) }

@@ -1,10 +1,10 @@
-/** Decides what separates the tasks and builds of a contained stack from their node. See docs/design/containment.md. */
+/** Decides how a contained stack's tasks and builds are isolated from their node. See docs/design/containment.md. */
 import { MountType, type BuildSpec, type Containment } from '../../../proto/gen/objects.ts'
 import type { ContainerSpec, Mount, ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
 import { CONFINED_LABEL } from '../base/stack-labels.ts'
 import { DEFAULT_CAPABILITY } from '../service-spec/container.ts'
 import { RESTRICTIONS_LEVEL } from '../base/feature-level.ts'
-import { isTimeZonePath, isTmpfsVolume } from '../base/harmless-mounts.ts'
+import { isTimeZonePath, isTmpfsVolume } from '../volumes/harmless-mounts.ts'
 import { stackAccountId } from './stack-grants.ts'
 import { grantsOf, refusal, stackOwning, type Deployer, type WholeStore } from './users.ts'
 
@@ -14,7 +14,7 @@ type TaskOrigin = Pick<ServiceSpec, 'annotations' | 'task'>
 export const isContained = (facts: StoredObjects, stack: string): boolean =>
   facts.get('stackSettings', stack)?.contained === true
 
-/** Returns what holds for a stack's services unless their specs need more. Undefined if the stack is not contained. */
+/** Returns the default containment of a stack's services, or undefined if the stack is not contained. */
 function findStackContainment(facts: StoredObjects, stack: string): Containment | undefined {
   if (!isContained(facts, stack)) return undefined
   const account = facts.get('user', stackAccountId(stack))
@@ -48,7 +48,12 @@ interface StackBuild {
   readonly isOfAdmin: boolean
 }
 
-/** A build has none of its service's mounts and privileges. But an image with very high ids needs the host's in both. */
+/**
+ * Returns the containment of a build, or undefined if the stack is not contained.
+ *
+ * A build gets none of its service's mounts and privileges. An admin's build does inherit `userns_mode: host`, because
+ * an image with very high user ids needs the host's ids both to build and to run.
+ */
 export function findBuildContainment(facts: StoredObjects, build: StackBuild): Containment | undefined {
   const ofStack = findStackContainment(facts, build.stack)
   if (ofStack === undefined || !build.isOfAdmin) return ofStack
@@ -62,12 +67,18 @@ export function namesHostGateway(task: TaskSpec | undefined): boolean {
   return task?.runtime?.$case === 'container' && task.runtime.value.hosts.some((line) => /^host-gateway\s/.test(line))
 }
 
-/** Many files for development have this entry without using it. So a deployer may write it, but it then opens nothing. */
+/**
+ * Returns whether an admin gave the service a `host-gateway` entry, which opens the node's ports. Many Compose files
+ * for development have an unused entry, so a deployer may write it too, but it then opens no port.
+ */
 const hasAdminsGateway = ({ annotations, task }: TaskOrigin): boolean =>
   namesHostGateway(task) && !(CONFINED_LABEL in (annotations?.labels ?? {}))
 
-/** Keeps a deployer out of a service to which an admin has opened the nodes. @throws permission-denied `not-granted` */
-export function judgeHostGateway({ user, facts }: Deployer, spec: TaskOrigin): void {
+/**
+ * Denies a deployer access to a service for which an admin has opened the node's ports.
+ * @throws permission-denied `not-granted`
+ */
+export function authorizeHostGateway({ user, facts }: Deployer, spec: TaskOrigin): void {
   const stack = stackOwning({ spec })
   if (!hasAdminsGateway(spec) || findStackContainment(facts, stack)?.blocksNodePorts !== true) return
   const advice = `an admin can allow it with "essaim stack grant ${stack} --reach node-ports"`
@@ -76,12 +87,13 @@ export function judgeHostGateway({ user, facts }: Deployer, spec: TaskOrigin): v
   })
 }
 
-/** Beyond the default ones, these capabilities do their work inside a user namespace. */
+/** The non-default capabilities that also work inside a user namespace. */
 const NAMESPACED_CAPABILITY = /^(CAP_)?(NET_ADMIN|NET_BROADCAST|SYS_PTRACE|IPC_OWNER)$/i
 
 /**
- * Returns why a service needs the host's user ids, as a clause such as `is privileged`, or undefined. Each reason is
- * something that a deployer may not set, or only with a grant. Viewers read the clause, so it quotes no path or option.
+ * Returns why a service needs the host's user ids, as a clause such as `is privileged`, or undefined if it does not.
+ * Each reason is a setting that requires an admin or a grant. Viewers can read the clause, so it quotes no path or
+ * option.
  */
 export function findHostUse(facts: StoredObjects, task: TaskSpec | undefined): string | undefined {
   if (task?.runtime?.$case !== 'container') return undefined

@@ -1,4 +1,4 @@
-/** The keys, passkeys, sessions and links of users, and which of them was made with which. */
+/** The credentials of users: keys, passkeys, sessions and links. Each records the credential that created it. */
 import {
   Credential,
   type StoredUser,
@@ -15,16 +15,19 @@ export interface HeldCredential extends Credential {
   readonly user: StoredUser
   /** `key link` is for `essaim login`, and `link` for the dashboard. */
   readonly kind: 'key' | 'passkey' | 'session' | 'link' | 'key link'
-  /** What a client shows for it: see `UserCaller`. */
+  /** The value by which a caller proves that it holds the credential. See `UserCaller`. */
   readonly proof: string
   readonly notAfterMs: number
 }
 
-/** What an earlier build has stored cannot be renewed, and gives nothing that lasts longer than itself. */
+/**
+ * Creates the record for a credential that an earlier build stored without one. Such a credential cannot be renewed,
+ * and cannot create a credential that outlives it.
+ */
 const ofEarlierBuild = (id: string, lastDateMs: number): Credential =>
   Credential.create({ id, lastDateMs, keyLifeMs: DEFAULT_KEY_LIFE_MS })
 
-/** A key keeps this id when it is renewed. */
+/** Derives a key's id from its first fingerprint. The key keeps this id when it is renewed. */
 export const toKeyId = (fingerprint: string): string => fingerprint.replaceAll(':', '').slice(0, 16).toLowerCase()
 
 export const credentialOfKey = ({ credential, fingerprint, notAfterMs }: StoredUser_Certificate): Credential =>
@@ -49,7 +52,7 @@ export function listCredentials(user: StoredUser): readonly HeldCredential[] {
 
 export const isLasting = ({ kind }: HeldCredential): boolean => kind === 'key' || kind === 'passkey'
 
-/** Returns "the key laptop of ana". */
+/** Describes a credential for messages, such as "the key laptop of ana". */
 export const describeCredential = ({ kind, name, id, user }: HeldCredential): string =>
   `the ${kind} ${name || id} of ${nameOf(user)}`
 
@@ -62,7 +65,10 @@ export function withoutCredentials(user: StoredUser, ids: ReadonlySet<string>): 
   }
 }
 
-/** Returns false after the end of a login. A session or link that was made while the clock was ahead would last too long. */
+/**
+ * Returns whether a login is still valid. A creation date in the future makes it invalid, because a session or link
+ * that was created while the clock was ahead would last too long.
+ */
 export function isInForce(
   { createdAtMs = 0, notAfterMs }: { readonly createdAtMs?: number; readonly notAfterMs: number },
   nowMs: number,

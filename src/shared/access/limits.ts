@@ -1,49 +1,69 @@
-/** Keeps a deployer from using up the cluster. */
+/** Prevents a deployer from exhausting the cluster's resources. */
 import { MountType, Service, TaskState, UpdateState } from '../../../proto/gen/objects.ts'
 import type { Config, Secret, ServiceSpec, Task } from '../../../proto/gen/objects.ts'
-import { MAX_RUNS_AT_ONCE, LOG_ROTATION } from '../base/cluster-defaults.ts'
+import { MAX_CONCURRENT_RUNS, LOG_ROTATION } from '../base/cluster-defaults.ts'
 import { ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
-import { MAX_MOUNTED_VOLUMES } from '../base/volume-limits.ts'
+import { MAX_MOUNTED_VOLUMES } from '../volumes/volume-limits.ts'
 import { sizeBytes } from '../base/units.ts'
 import { stackAccountId } from './stack-grants.ts'
 import { containerIn } from './tasks.ts'
 import { limitsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
-/** For all stacks of a user. Secrets and configs are in the memory of every manager, with up to 1 MB each. */
+/** Limits across all stacks of a user. Each secret or config takes up to 1 MB of every manager's memory. */
 const MAX_OBJECTS = { service: 100, network: 30, secret: 100, config: 100 }
 const MAX_PAYLOAD_BYTES = 32 << 20
 const MAX_LABEL_CHARACTERS = 16 * 1024
-/** A task's secrets and configs are files in its node's memory, outside of its own limit. Each is also a mount. */
+/**
+ * Limits the secrets and configs of one task. Each is a mount, and a file in the node's memory that the task's own
+ * memory limit does not cover.
+ */
 const MAX_FILES = 200
 const MAX_FILE_BYTES = 32 << 20
-/** So much is not counted, or a password would not fit beside tasks that use the whole limit. */
+/**
+ * Up to this total size, a task's files do not count against the user's memory limit. Otherwise tasks that use the
+ * whole limit could not even mount a password.
+ */
 const FREE_FILE_BYTES = 1 << 20
-/** What the templates of one task can expand to (src/worker/executor/memory-files.ts). */
+/** The maximum size of one task's expanded templates (src/worker/executor/memory-files.ts). */
 const TEMPLATE_BYTES = 16 << 20
 const PAGE_BYTES = 4_096
-/** Every task carries its spec to a node. */
+/** Specs are limited because every task carries its spec to a node. */
 const MAX_SPEC_CHARACTERS = 128 * 1024
-/** The completed tasks of a job stay in the store. */
+/** This many completions of a job count as one task, because completed tasks stay in the store. */
 const MAX_COMPLETIONS_PER_TASK = 10
-/** For `max-size` times `max-file` of one task. */
+/** The limit for one task's logs: `max-size` times `max-file`. */
 const MAX_LOG_BYTES = 2 ** 30
-/** For each task of the user's limit. Volumes are objects of the store, and outlive their services. */
+/**
+ * The number of volumes allowed for each task in the user's task limit. Volumes need a limit because they are objects
+ * in the store, and outlive their services.
+ */
 const VOLUMES_PER_TASK = 10
 const MIN_VOLUMES = 1_000
 
-export function judgeCount({ user, facts }: Deployer, kind: keyof typeof MAX_OBJECTS): void {
+/**
+ * Checks that the user may have one more object of this kind.
+ * @throws permission-denied `not-granted`
+ */
+export function checkObjectCount({ user, facts }: Deployer, kind: keyof typeof MAX_OBJECTS): void {
   const count = [...facts.list(kind)].filter((object) => mayDeploy(user, stackOwning(object))).length
   if (count >= MAX_OBJECTS[kind])
     throw refusal(user, '', `have more than ${MAX_OBJECTS[kind]} ${kind}s`, { advice: 'remove those that are unused' })
 }
 
-/** For networks, secrets and configs. The labels of a service count towards its size. */
-export function judgeLabelSize({ user }: Deployer, { spec }: Annotated): void {
+/**
+ * Limits the size of the labels of a network, secret or config. `checkSpecSize` covers the labels of a service.
+ * @throws permission-denied `not-granted`
+ */
+export function checkLabelSize({ user }: Deployer, { spec }: Annotated): void {
   if (JSON.stringify(spec?.annotations?.labels ?? {}).length > MAX_LABEL_CHARACTERS)
     throw refusal(user, 'Labels', 'store more than 16 KiB of labels', { advice: 'put large values into configs' })
 }
 
-export function judgePayloadSize({ user, facts }: Deployer, added: Secret | Config): void {
+/**
+ * Limits the total size of the user's secrets and configs.
+ * @throws permission-denied `not-granted`
+ */
+export function checkPayloadSize({ user, facts }: Deployer, added: Secret | Config): void {
   const own = [...facts.list('secret'), ...facts.list('config')].filter((each) => mayDeploy(user, stackOwning(each)))
   if ([added, ...own].reduce((bytes, { spec }) => bytes + (spec?.data.length ?? 0), 0) > MAX_PAYLOAD_BYTES)
     throw refusal(user, 'Data', 'have more than 32 MiB of secrets and configs', {
@@ -64,15 +84,22 @@ function countFileBytes(files: ReturnType<typeof listFiles>): number {
   return pages * PAGE_BYTES + (files.some((file) => file?.spec?.templating?.name === 'golang') ? TEMPLATE_BYTES : 0)
 }
 
-export function judgeFileSize(deployer: Deployer, service: Service): void {
+/**
+ * Limits the number and size of the secrets and configs that one task mounts.
+ * @throws permission-denied `not-granted`
+ */
+export function checkFileSize(deployer: Deployer, service: Service): void {
   const files = listFiles(deployer, service)
   if (files.length <= MAX_FILES && countFileBytes(files) <= MAX_FILE_BYTES) return
   const action = `give a task more than ${MAX_FILES} secrets and configs, or more than 32 MiB of them`
   throw refusal(deployer.user, 'TaskTemplate.ContainerSpec', action, { advice: 'put the files into the image' })
 }
 
-/** A setting that an admin has chosen may stay. @throws permission-denied `not-granted` */
-export function judgeLogSize({ user }: Deployer, before: ServiceSpec | undefined, after: ServiceSpec): void {
+/**
+ * Limits the size of a task's logs. A deployer may keep a larger size that an admin has set.
+ * @throws permission-denied `not-granted`
+ */
+export function checkLogSize({ user }: Deployer, before: ServiceSpec | undefined, after: ServiceSpec): void {
   const isKept = before !== undefined && computeLogBytes(after) <= computeLogBytes(before)
   if (isKept || computeLogBytes(after) <= MAX_LOG_BYTES) return
   throw refusal(user, 'TaskTemplate.LogDriver.Options', 'keep more than 1 GiB of logs for a task', {
@@ -88,10 +115,10 @@ function computeLogBytes({ task }: ServiceSpec): number {
   return fileBytes * Number(options['max-file'] ?? defaultFiles)
 }
 
-/** Returns how many tasks the service can have at once, also after its labels have scaled it. */
+/** Returns the maximum number of concurrent tasks of a service, allowing for its scaling and schedule labels. */
 function countTasks(service: Service, nodes: number): number {
   const overlaps = service.spec?.annotations?.labels['essaim.schedule.overlap']?.trim() === 'allow'
-  return countTasksOfRun(service, nodes) * (overlaps ? MAX_RUNS_AT_ONCE : 1)
+  return countTasksOfRun(service, nodes) * (overlaps ? MAX_CONCURRENT_RUNS : 1)
 }
 
 function countTasksOfRun({ spec }: Service, nodes: number): number {
@@ -110,8 +137,11 @@ export const volumesOf = (service: Service | undefined): readonly string[] =>
     type === MountType.VOLUME && source !== '' ? source : [],
   )
 
-/** A change that needs no new volume is always allowed. */
-export function judgeVolumeCount(deployer: Deployer, before: Service | undefined, after: Service): void {
+/**
+ * Limits the volumes of a service and of its user. A change that needs no new volume is always allowed.
+ * @throws permission-denied `not-granted`
+ */
+export function checkVolumeCount(deployer: Deployer, before: Service | undefined, after: Service): void {
   const { user, facts } = deployer
   const nodes = [...facts.list('node')].length
   const countCopies = (service: Service | undefined, source: string): number => {
@@ -129,20 +159,21 @@ export function judgeVolumeCount(deployer: Deployer, before: Service | undefined
     sources.map((each) => Math.max(0, countCopies(after, each) - (known.has(each) ? countCopies(before, each) : 0))),
   )
   if (added === 0) return
-  // The scheduler may not have created them yet.
-  const wanted = [...facts.list('service')]
+  // Count the volumes that the specs need, because the scheduler may not have created them yet.
+  const required = [...facts.list('service')]
     .filter((service) => mayDeploy(user, stackOwning(service)))
     .flatMap((service) => volumesOf(service).map((source) => countCopies(service, source)))
-  judgeVolumeLimit(deployer, field, added, sum(wanted))
+  checkVolumeLimit(deployer, field, added, sum(required))
 }
 
 /**
- * @param wanted how many volumes the user's services need so far
+ * Checks that `added` more volumes fit within the user's limit.
+ * @param required the number of volumes that the user's services already need
  * @throws permission-denied `not-granted`
  */
-export function judgeVolumeLimit({ user, facts }: Deployer, field: string, added: number, wanted = 0): void {
+export function checkVolumeLimit({ user, facts }: Deployer, field: string, added: number, required = 0): void {
   const stored = [...facts.list('volume')].filter(({ labels }) => mayDeploy(user, ownerOf(labels))).length
-  const total = Math.max(stored, wanted) + added
+  const total = Math.max(stored, required) + added
   const limit = Math.max(limitsOf(user).tasks * VOLUMES_PER_TASK, MIN_VOLUMES)
   const option = `--limit-tasks ${Math.ceil(total / VOLUMES_PER_TASK)}`
   if (total > limit) throw refusal(user, field, `have more than ${limit} volumes`, { option })
@@ -157,31 +188,33 @@ const RESOURCES = [
 ] as const
 
 /**
- * Limits the size of a spec. The leader calls this before any other work, because it serves nobody else meanwhile.
- *
+ * Limits the size of a spec. Call this before any other work on the spec, because that work blocks the leader.
  * @throws permission-denied `not-granted`
  */
-export function judgeSize({ user }: Deployer, spec: ServiceSpec): void {
+export function checkSpecSize({ user }: Deployer, spec: ServiceSpec): void {
   const text = JSON.stringify(spec)
   const { name = '', labels = {} } = spec.annotations ?? {}
   const uses = (placeholder: string): number => text.split(placeholder).length - 1
-  // Each template that names a label may stand for all of them.
+  // Assume the worst case: each template that refers to a label expands to all labels.
   const expanded = uses('.Service.Name') * name.length + uses('.Service.Labels') * JSON.stringify(labels).length
   if (text.length + expanded > MAX_SPEC_CHARACTERS)
     throw refusal(user, '', 'store a service of more than 128 KiB', { advice: 'put large values into configs' })
 }
 
-/** Returns what the service becomes if its running update fails. The leader does that without asking again. */
+/**
+ * Returns the service as it would be after its running update fails, or undefined if no update is running. That spec
+ * counts against the limits too, because the leader rolls back without checking them.
+ */
 const rolledBack = (service: Service): Service | undefined =>
   service.updateStatus?.state === UpdateState.UPDATING ? { ...service, spec: service.previousSpec } : undefined
 
 /**
- * A change that uses no more than before is always allowed, so that a user can get below a lowered limit.
- *
- * @param isRestored the service gets back a spec that it had, which may be an admin's without limits
+ * Checks a service against the task, memory and CPU limits of the user and of the stack. A change that uses no more
+ * than before passes, so that a user can scale down after a limit was lowered.
+ * @param isRestored true if the service returns to an earlier spec, which an admin may have written without limits
  * @throws permission-denied `not-granted`
  */
-export function judgeResources(
+export function checkResourceLimits(
   deployer: Deployer,
   before: Service | undefined,
   after: Service,
@@ -189,15 +222,15 @@ export function judgeResources(
 ): void {
   const { facts } = deployer
   const account = facts.get('user', stackAccountId(stackOwning(after)))
-  // The stored user has only its own limits.
+  // Read the stored user, because `deployer.user` may have the stack's limits merged into its own.
   const user = facts.get('user', deployer.user.id) ?? deployer.user
   const change = { before, after, isRestored }
   const ofStack = RESOURCES.filter(({ key }) => account?.spec?.[key])
-  if (account !== undefined) judgeLimitsOf({ ...deployer, user: account }, ofStack, change)
-  judgeLimitsOf({ ...deployer, user }, RESOURCES, change)
+  if (account !== undefined) checkLimitsOf({ ...deployer, user: account }, ofStack, change)
+  checkLimitsOf({ ...deployer, user }, RESOURCES, change)
 }
 
-/** Returns a service that counts against the limits as the one-off task does. */
+/** Converts a one-off task to a service with one replica, so that it can be counted against the limits. */
 export function toSingleReplica({ id, spec, serviceAnnotations }: Task): Service {
   const annotations = { labels: { [STACK_LABEL]: ownerOf(serviceAnnotations?.labels) } }
   return Service.fromPartial({
@@ -206,7 +239,7 @@ export function toSingleReplica({ id, spec, serviceAnnotations }: Task): Service
   })
 }
 
-function judgeLimitsOf(
+function checkLimitsOf(
   deployer: Deployer,
   resources: readonly (typeof RESOURCES)[number][],
   { before, after, isRestored }: { before: Service | undefined; after: Service; isRestored: boolean },
@@ -220,7 +253,7 @@ function judgeLimitsOf(
     (each) => each.id !== after.id && mayDeploy(user, stackOwning(each)),
   )
   for (const { key, field, noun, option } of resources) {
-    // A limit of a stack takes the place of a user's default, but not of a limit that an admin has given to the user.
+    // A stack's limit replaces the user's default limit, but not a limit that an admin has set for the user.
     const counts = (service: Service): boolean =>
       Boolean(user.spec?.[key]) || !facts.get('user', stackAccountId(stackOwning(service)))?.spec?.[key]
     if (!counts(after)) continue
@@ -233,14 +266,14 @@ function judgeLimitsOf(
       return (each + (fileBytes > FREE_FILE_BYTES ? fileBytes : 0)) * countTasks(service, nodes) || 0
     }
     const limit = limitsOf(user)[key]
-    const wanted = usedBy(after, isRestored ? 0 : Infinity)
-    if (wanted === Infinity && limit < Infinity)
+    const required = usedBy(after, isRestored ? 0 : Infinity)
+    if (required === Infinity && limit < Infinity)
       throw refusal(user, field, `run a service without a limit of ${noun}`, { advice: 'set deploy.resources.limits' })
     const total = others.reduce(
       (used, service) => used + Math.max(usedBy(service, 0), usedBy(rolledBack(service), 0)),
-      wanted,
+      required,
     )
-    if (total <= limit || wanted <= usedBy(before, 0)) continue
+    if (total <= limit || required <= usedBy(before, 0)) continue
     const needed = key === 'memoryBytes' ? `${Math.ceil(total / 2 ** 20)}M` : key === 'tasks' ? total : total / 1e9
     throw refusal(user, field, `exceed its limit of ${noun}`, { option: `${option} ${needed}` })
   }

@@ -2,17 +2,20 @@
 import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { grantsOf, refusal, stackOwning, type Deployer, type WholeStore } from './users.ts'
 
-/** Returns the longest of the stacks that a name starts with, as in `shop_web`. */
+/** Returns the longest stack name that is a prefix of `name`, such as `shop` for `shop_web`. */
 export function findPrefix(stacks: Iterable<string>, name: string): string | undefined {
   const matching = [...stacks].filter((stack) => stack !== '' && name.startsWith(`${stack}_`))
   return matching.sort((a, b) => b.length - a.length)[0]
 }
 
 /**
- * Requires the stack's prefix. It proves nothing about an existing object. But it keeps a deployer from creating
- * `bank_default` before the stack `bank` does, and from taking a name in DNS or the start of an id.
+ * Checks that a name starts with the stack's prefix.
+ *
+ * The prefix does not prove who owns an existing object. It prevents a deployer from creating `bank_default` before the
+ * stack `bank` does, and from shadowing a DNS name or an id prefix.
+ * @throws permission-denied `not-granted`
  */
-export function judgeName(deployer: Deployer, stack: string, field: string, name: string): void {
+export function authorizeName(deployer: Deployer, stack: string, field: string, name: string): void {
   const { user } = deployer
   if (!name.startsWith(`${stack}_`))
     throw refusal(user, field, `use the name ${name}`, { advice: `names in its stack start with ${stack}_` })
@@ -23,7 +26,7 @@ export function judgeName(deployer: Deployer, stack: string, field: string, name
     throw refusal(user, field, `use the name ${name}`, { advice: 'another stack has names that start like this' })
 }
 
-/** One spec can have thousands of names. */
+/** Caches the list of stacks during a call, because one spec can have thousands of names to check. */
 const stacksByCall = new WeakMap<Deployer, readonly string[]>()
 
 function listStacks(deployer: Deployer): readonly string[] {
@@ -32,7 +35,10 @@ function listStacks(deployer: Deployer): readonly string[] {
   return stacks
 }
 
-/** Includes stacks without services. They are being prepared, or may be deployed again. */
+/**
+ * Lists all stacks that the store mentions. Stacks without services count too, because they may be in preparation or
+ * may be deployed again.
+ */
 export function listKnownStacks(facts: WholeStore): readonly string[] {
   const objects = (['service', 'network', 'secret', 'config'] as const).flatMap((kind) => [...facts.list(kind)])
   return [
@@ -46,12 +52,16 @@ export function listKnownStacks(facts: WholeStore): readonly string[] {
   ]
 }
 
-/** The cluster acts on labels with these prefixes, or will do so one day. */
+/** These label prefixes are reserved for current and future features of the cluster. */
 const RESERVED_LABEL = /^\s*(essaim|com\.docker)\./i
 const HARMLESS_LABELS = ['com.docker.stack.image', 'essaim.stack.file']
 
-/** @param allowed the reserved labels that a deployer may set on this kind of object */
-export function judgeLabels(
+/**
+ * Refuses reserved labels, and owner labels that name another stack.
+ * @param allowed the reserved labels that a deployer may set on this kind of object
+ * @throws permission-denied `not-granted`
+ */
+export function authorizeLabels(
   { user }: Deployer,
   stack: string,
   field: string,

@@ -1,4 +1,7 @@
-/** Judges which requests the routing labels of a service take. `CONFINED_LABEL` limits what they refer to. */
+/**
+ * Authorises the requests that a service's routing labels match. `CONFINED_LABEL` separately limits the objects to
+ * which those labels may refer.
+ */
 import type { Service, StoredUser } from '../../../proto/gen/objects.ts'
 import { certificateRequests, CONFINED_LABEL, hostOf, importedService, parseRoutes } from '../http-routes/index.ts'
 import {
@@ -13,14 +16,14 @@ import {
 } from '../http-routes/index.ts'
 import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
 
-/** For one service. Each name is ordered by itself, and the orders of all stacks share the limits of the authority. */
+/** The limit per service. Each name needs its own order, and all stacks share the CA's rate limits. */
 const MAX_CERTIFICATE_NAMES = 25
 
 const labelsOf = (service: Service) => service.spec?.annotations?.labels ?? {}
 
 /**
- * Returns exactly the labels that the nodes parse. With one label more, the parser may find no routes where the nodes do:
- * it has a limit for their number, and a switch.
+ * Returns exactly the labels that the nodes parse. An extra label could exceed the parser's label limit or switch
+ * routing off. The check would then miss routes that the nodes serve.
  */
 function parsedLabels(service: Service): Labels {
   const { [CONFINED_LABEL]: _, ...labels } = routeLabels(labelsOf(service))
@@ -35,7 +38,16 @@ const listHosts = ({ routers }: Declarations): readonly string[] =>
 const covers = (wildcard: string, host: string): boolean =>
   wildcard.startsWith('*.') && host.endsWith(wildcard.slice(1))
 
-export function judgeRoutes(deployer: Deployer, stack: string, before: Service | undefined, service: Service): void {
+/**
+ * Authorises the hosts, certificates and middlewares in a service's routing labels.
+ * @throws permission-denied `not-granted`
+ */
+export function authorizeRoutes(
+  deployer: Deployer,
+  stack: string,
+  before: Service | undefined,
+  service: Service,
+): void {
   const { user, facts } = deployer
   const labels = parsedLabels(service)
   const confined = labelsOf(service)[CONFINED_LABEL]
@@ -46,10 +58,11 @@ export function judgeRoutes(deployer: Deployer, stack: string, before: Service |
   if (shared === undefined)
     throw refusal(user, 'Labels', 'restore routes that an admin has written', { advice: `deploy ${stack} again` })
   const imported = importedService(facts.cluster()?.http?.imported ?? {})
-  // The imported settings can hide routers, and they may be removed later.
+  // Parse with and without the imported settings: they can hide routers, and may be removed later.
   const readings = [undefined, settingsOf([imported])].map((each) => parseRoutes(nameOf(service), labels, [1], each))
   let taken: readonly string[] | undefined
-  // The nodes take these hosts away if another stack has named them since. That must not block the next deployment.
+  // The service may keep its current hosts, even if another stack has claimed one since. The nodes resolve that
+  // conflict, so it must not block the next deployment.
   const kept = new Set(before && CONFINED_LABEL in labelsOf(before) ? listHosts(declarationsOf(before)) : [])
   const isTaken = (host: string): boolean =>
     !kept.has(host) &&
@@ -57,16 +70,24 @@ export function judgeRoutes(deployer: Deployer, stack: string, before: Service |
       (other) => other === host || covers(host, other) || covers(other, host),
     )
   for (const router of readings.flatMap(({ routers, unreadable }) => [...routers, ...unreadable]))
-    judgeRouter(deployer, router, isTaken)
+    authorizeRouter(deployer, router, isTaken)
   if (new Set(readings.flatMap(certificateRequests).flat()).size > MAX_CERTIFICATE_NAMES) {
     const action = `ask for certificates for more than ${MAX_CERTIFICATE_NAMES} names in one service`
     throw refusal(user, 'Labels', action, { advice: 'use a wildcard' })
   }
-  if (before !== undefined && !(CONFINED_LABEL in labelsOf(before))) judgeAdoption(deployer, stack, service, shared)
+  if (before !== undefined && !(CONFINED_LABEL in labelsOf(before))) authorizeAdoption(deployer, stack, service, shared)
 }
 
-/** The nodes would close a route that works for an admin, if it needs a middleware that the user was not granted. */
-function judgeAdoption({ user, facts }: Deployer, stack: string, service: Service, shared: readonly string[]): void {
+/**
+ * Checks the middlewares when a deployer takes over an admin's service. The nodes would disable a working route if it
+ * uses a middleware that the deployer was not granted.
+ */
+function authorizeAdoption(
+  { user, facts }: Deployer,
+  stack: string,
+  service: Service,
+  shared: readonly string[],
+): void {
   const siblings = [...facts.list('service')].filter((each) => stackOwning(each) === stack && each.id !== service.id)
   const own = [service, ...siblings].flatMap((each) => [...declarationsOf(each).middlewares.keys()])
   const used = declarationsOf(service).routers.flatMap(({ middlewares }) => middlewares.map(storedName))
@@ -74,7 +95,7 @@ function judgeAdoption({ user, facts }: Deployer, stack: string, service: Servic
   if (missing !== undefined) throw refusal(user, 'Labels', `use the middleware ${missing}`, ['Middlewares', missing])
 }
 
-function judgeRouter({ user, facts }: Deployer, router: Router, isTaken: (host: string) => boolean): void {
+function authorizeRouter({ user, facts }: Deployer, router: Router, isTaken: (host: string) => boolean): void {
   const field = `Labels: router ${router.name}`
   if (router.terms.length === 0) throw refusal(user, field, 'use an invalid rule', { advice: router.problem })
   const domains = grantsOf(user, 'Domains')
@@ -102,8 +123,11 @@ function listHostsOfOthers({ user, facts }: Deployer, imported: ReturnType<typeo
 }
 
 /**
- * Returns a function that gives, for a stack, what the nodes need to judge its routes again whenever another stack changes:
- * the hosts that a deployer of the stack has by name, and the stacks that all its deployers with a wildcard may deploy.
+ * Returns a lookup of each stack's domain grants. The nodes need them to authorise the stack's routes again whenever
+ * another stack changes.
+ *
+ * - `hosts`: the hosts that are granted by exact name to any deployer of the stack.
+ * - `stacks`: the stack itself, and the stacks common to all of its deployers that have a wildcard domain.
  */
 export function listDomainGrants(users: Iterable<StoredUser>) {
   const pairs = [...users].flatMap((user) => grantsOf(user, 'Stacks').map((stack) => ({ stack, user })))

@@ -1,6 +1,8 @@
 /**
- * Follows the authors of a service from one spec to the next. Clients take two things over from the running service,
- * whatever their file says: its image, and the mounts that relative paths have become. These keep their authors.
+ * Tracks the authors of a service from one spec to the next.
+ *
+ * Clients can copy two parts from the running service instead of the Compose file: the image, and the mounts that came
+ * from relative paths. These parts keep their authors.
  */
 import { MountType, type ServiceSpec, type SpecAuthors } from '../../../proto/gen/objects.ts'
 import { CONFINED_LABEL, DIRECTORY_VOLUME_WORD, IMAGE_LABEL } from '../base/stack-labels.ts'
@@ -11,15 +13,24 @@ import { stackOwning, type WholeStore } from './users.ts'
 
 const NOBODY: SpecAuthors = { image: [], paths: [] }
 
-/** The leader marks each spec of a deployer. An admin's `service update` keeps the mark, and an admin's file drops it. */
+/**
+ * Returns whether the spec has the label that the leader adds to every deployer's spec. An admin's `service update`
+ * keeps the label, and an admin's deployment from a file removes it.
+ */
 export const isDeployersSpec = (spec: ServiceSpec | undefined): boolean =>
   CONFINED_LABEL in (spec?.annotations?.labels ?? {})
 
-/** Returns true if only an admin can have stored this spec. The admin has thereby confirmed the old objects in it. */
+/**
+ * Returns true if only an admin can have stored this spec. By storing it, the admin approved the objects that it uses,
+ * including those without a recorded author.
+ */
 export const isAdminsSpec = (facts: WholeStore, spec: ServiceSpec): boolean =>
   !isDeployersSpec(spec) && !mayAuthorReach(facts, UNKNOWN_AUTHOR, spec)
 
-/** Returns the authors of a stored spec. In a stack with deployers, a spec without a record counts as a deployer's. */
+/**
+ * Returns the authors of a stored spec. If none are recorded and a deployer could have written the spec, the author is
+ * `UNKNOWN_AUTHOR`.
+ */
 export function readAuthors(facts: WholeStore, spec: ServiceSpec | undefined): SpecAuthors {
   if (spec === undefined) return NOBODY
   if (spec.authors !== undefined) return spec.authors
@@ -27,7 +38,7 @@ export function readAuthors(facts: WholeStore, spec: ServiceSpec | undefined): S
   return { image: [UNKNOWN_AUTHOR], paths: [UNKNOWN_AUTHOR] }
 }
 
-/** Returns the authors of what `after` has taken over from the stored spec `before`. */
+/** Returns the authors of the image and mounts that `after` keeps from the stored spec `before`. */
 export function inheritAuthors(
   facts: WholeStore,
   writer: string,
@@ -36,7 +47,8 @@ export function inheritAuthors(
 ): SpecAuthors {
   const { image, paths } = readAuthors(facts, before)
   const isSameImage = containerIn(before?.task)?.image === containerIn(after.task)?.image
-  // An admin's `service update` sends the deployer's own label back, so that label proves nothing.
+  // An admin's `service update` sends the deployer's image label back unchanged, so the label does not prove that the
+  // admin chose the image.
   const isEdited = writer === ADMIN && isDeployersSpec(after)
   return {
     image: isSameImage && (isEdited || !isImageOfFile(after)) ? image : [],
@@ -44,7 +56,10 @@ export function inheritAuthors(
   }
 }
 
-/** Returns whether the spec has the image that its writer's file names. Without a file, the writer has named it directly. */
+/**
+ * Returns whether the spec's image matches the image in the writer's Compose file. Returns true if there is no file,
+ * because the writer then named the image directly.
+ */
 function isImageOfFile({ annotations, task }: ServiceSpec): boolean {
   const named = annotations?.labels[IMAGE_LABEL]
   if (named === undefined) return true
@@ -53,7 +68,9 @@ function isImageOfFile({ annotations, task }: ServiceSpec): boolean {
   return namedDigest === undefined ? taggedImage(named) === taggedImage(name) : namedDigest === digest
 }
 
-/** Returns the sources of the mounts in both specs that a relative path can stand for (compose/project-paths.ts). */
+/**
+ * Returns the mount sources that both specs have and that may come from a relative path. See compose/project-paths.ts.
+ */
 export function listKeptPaths(before: ServiceSpec | undefined, after: ServiceSpec): readonly string[] {
   const directoryPrefix = `${stackOwning({ spec: after })}_${DIRECTORY_VOLUME_WORD}-`
   const earlier = new Set(containerIn(before?.task)?.mounts.map(({ source }) => source))
@@ -63,7 +80,7 @@ export function listKeptPaths(before: ServiceSpec | undefined, after: ServiceSpe
     .filter((source) => earlier.has(source))
 }
 
-/** Returns the spec as it is stored: with these earlier authors, and with its writer if that is a deployer. */
+/** Records the authors in a spec: the `earlier` authors, and the writer if it is a deployer. */
 export function withAuthors<S extends ServiceSpec>(
   facts: WholeStore,
   spec: S,

@@ -1,6 +1,6 @@
 /**
- * Grants to a stack. They are stored as the stack's account: a deployer of only this stack, which has no keys. Within the
- * stack, each of its deployers has the account's grants in addition to its own.
+ * Grants to a stack. They are stored in the stack's account: a user without keys that may deploy only this stack.
+ * Within the stack, each deployer has the account's grants in addition to its own.
  */
 import { StoredUser, UserSpec } from '../../../proto/gen/objects.ts'
 import { GRANT_NAMES, STACK_ACCOUNT, type GrantName } from '../api-types/users.ts'
@@ -12,7 +12,7 @@ interface Users {
 
 export const stackAccountId = (stack: string): string => STACK_ACCOUNT + stack
 
-/** Returns the user or account with this id. A stack without grants has an account too, which is not stored. */
+/** Returns the user or stack account with this id. A stack without a stored account gets a default account. */
 export function findDeployer(users: Users, id: string): StoredUser | undefined {
   const stored = users.get('user', id)
   if (!id.startsWith(STACK_ACCOUNT)) return stored && withPreviews(users, stored)
@@ -21,7 +21,7 @@ export function findDeployer(users: Users, id: string): StoredUser | undefined {
   return StoredUser.create({ id, spec: { annotations: { name: id }, role: 'deployer', grants } })
 }
 
-/** Returns the user with the previews of the stacks that it sees. It may view them, and only git changes them. */
+/** Adds the previews of the user's stacks to the user. The user may view a preview, but only git changes it. */
 export function withPreviews(users: Users, user: StoredUser): StoredUser {
   const previews = [...grantsOf(user, 'Stacks'), ...grantsOf(user, 'ViewedStacks')].flatMap((stack) =>
     Object.entries(users.get('user', stackAccountId(stack))?.previews ?? {}),
@@ -36,7 +36,7 @@ export function listStackAccounts(users: Users, user: StoredUser): readonly Stor
   )
 }
 
-/** Returns the user with these kinds of grants of the accounts. */
+/** Merges the accounts' grants of the given kinds into the user's grants. */
 export function withGrantsOf(
   user: StoredUser,
   accounts: readonly StoredUser[],
@@ -50,7 +50,10 @@ export function withGrantsOf(
   return { ...user, spec: { ...user.spec, grants: { ...user.spec.grants, ...Object.fromEntries(merged) } } }
 }
 
-/** Returns the user with the rights that it has in one stack: the grants of both, and the lower of their limits. */
+/**
+ * Returns the user with its effective permissions in one stack. The grants of the user and of the stack's account are
+ * combined, and the lower of each pair of limits applies.
+ */
 export function inStack(users: Users, user: StoredUser, stack: string): StoredUser {
   const account = mayDeploy(user, stack) ? users.get('user', stackAccountId(stack)) : undefined
   if (account?.spec === undefined) return user

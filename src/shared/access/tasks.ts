@@ -1,10 +1,10 @@
-/** Judges what the tasks of a service can reach: the host, and objects of other stacks. */
+/** Authorises the access of a service's tasks to the host and to objects of other stacks. */
 import { Mount, MountType, ServiceSpec, type Annotations, TaskState } from '../../../proto/gen/objects.ts'
 import type { ContainerSpec, Network, Task, TaskSpec, Volume } from '../../../proto/gen/objects.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findAdminField } from '../service-spec/index.ts'
-import { judgeHostGateway } from './containment.ts'
-import { findPrefix, judgeLabels, judgeName } from './names.ts'
+import { authorizeHostGateway } from './containment.ts'
+import { findPrefix, authorizeLabels, authorizeName } from './names.ts'
 import { withinStack } from './stack-grants.ts'
 import { grantsOf, mayDeploy, mayUse, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
 
@@ -22,45 +22,57 @@ export function imagesIn(task: TaskSpec | undefined): readonly string[] {
 }
 
 /**
- * Allows `exec` and `cp` in a task that can reach no more than one that the user could deploy itself.
+ * Authorises `exec` and `cp`. The task must have no more access than a task that the user could deploy.
  * @throws permission-denied `not-granted`
  */
-export function judgeShell(
+export function authorizeShell(
   deployer: Deployer,
   { spec, serviceAnnotations }: Pick<Task, 'spec' | 'serviceAnnotations'>,
 ): void {
   if (spec === undefined || !mayDeploy(deployer.user, ownerOf(serviceAnnotations?.labels)))
     throw refusal(deployer.user, '', 'enter this task')
-  judgeFields(deployer, { ...ServiceSpec.create(), task: spec })
-  judgeHostGateway(deployer, { annotations: serviceAnnotations, task: spec })
-  judgeTaskSpec(withinStack(deployer, ownerOf(serviceAnnotations?.labels)), spec, serviceAnnotations)
+  authorizeFields(deployer, { ...ServiceSpec.create(), task: spec })
+  authorizeHostGateway(deployer, { annotations: serviceAnnotations, task: spec })
+  authorizeTaskSpec(withinStack(deployer, ownerOf(serviceAnnotations?.labels)), spec, serviceAnnotations)
 }
 
-export function judgeFields({ user }: Deployer, spec: ServiceSpec): void {
+/**
+ * Refuses a spec with a field that only admins may set.
+ * @throws permission-denied `not-granted`
+ */
+export function authorizeFields({ user }: Deployer, spec: ServiceSpec): void {
   const field = findAdminField(spec)
   if (field !== undefined) throw refusal(user, field, 'run a service with this setting')
 }
 
-export function judgeTaskSpec(deployer: Deployer, task: TaskSpec, service: Annotations | undefined): void {
+/**
+ * Authorises a task's labels, mounts, secrets, configs and networks.
+ * @throws permission-denied `not-granted`
+ */
+export function authorizeTaskSpec(deployer: Deployer, task: TaskSpec, service: Annotations | undefined): void {
   const { user, facts } = deployer
   const container = containerIn(task)
   if (container === undefined) throw refusal(user, CONTAINER, 'run a task without a container')
-  judgeLabels(deployer, ownerOf(service?.labels), `${CONTAINER}.Labels`, container.labels)
+  authorizeLabels(deployer, ownerOf(service?.labels), `${CONTAINER}.Labels`, container.labels)
   for (const mount of container.mounts) {
-    if (mount.type === MountType.VOLUME) judgeVolumeMount(deployer, mount, service?.name ?? '')
-    else if (mount.type !== MountType.TMPFS && mount.type !== MountType.IMAGE) judgeHostMount(deployer, mount)
+    if (mount.type === MountType.VOLUME) authorizeVolumeMount(deployer, mount, service?.name ?? '')
+    else if (mount.type !== MountType.TMPFS && mount.type !== MountType.IMAGE) authorizeHostMount(deployer, mount)
   }
-  judgeDeviceVolumes(deployer, service?.name ?? '', task)
-  judgeRunningVolumes(deployer, service?.name ?? '', container)
-  judgeFiles(deployer, container)
+  authorizeDeviceVolumes(deployer, service?.name ?? '', task)
+  authorizeRunningVolumes(deployer, service?.name ?? '', container)
+  authorizeFiles(deployer, container)
   for (const { target } of task.networks) requireNetwork(deployer, facts.get('network', target), target)
-  // Such a task joins the node's default bridge, where it reaches the containers of everybody.
+  // A task without a network joins the node's default bridge, where it can reach other users' containers.
   if (task.networks.length === 0 && !grantsOf(user, 'Networks').includes('bridge'))
     throw refusal(user, NETWORKS, 'run a service without a network', { advice: 'add a network of its stack' })
 }
 
-/** An object that does not exist gets the same answer as one of another stack. */
-export function judgeFiles({ user, facts }: Deployer, { secrets, configs }: ContainerSpec): void {
+/**
+ * Authorises a container's secrets and configs. A missing object causes the same error as another stack's object, so
+ * the error does not reveal which objects exist.
+ * @throws permission-denied `not-granted`
+ */
+export function authorizeFiles({ user, facts }: Deployer, { secrets, configs }: ContainerSpec): void {
   const lists = [['secret', 'Secrets', secrets] as const, ['config', 'Configs', configs] as const]
   for (const [kind, grant, references] of lists) {
     for (const { objectId, objectName } of references) {
@@ -70,9 +82,14 @@ export function judgeFiles({ user, facts }: Deployer, { secrets, configs }: Cont
   }
 }
 
+/**
+ * Returns the network if it exists and the user may join it.
+ * @throws permission-denied `not-granted`
+ */
 export function requireNetwork({ user }: Deployer, network: Network | undefined, reference: string): Network {
   const name = network === undefined ? reference : nameOf(network)
-  // An admin may have put a network into the stack that leads to the LAN, such as one of the driver macvlan.
+  // Only plain overlays are allowed by ownership. An admin may have given the stack a network that leads to the LAN,
+  // such as a macvlan network.
   const isPlain = (network?.spec?.driver?.name || 'overlay') === 'overlay' && !network?.spec?.configFrom
   if (
     network !== undefined &&
@@ -83,10 +100,11 @@ export function requireNetwork({ user }: Deployer, network: Network | undefined,
 }
 
 /**
- * On a network that others use, a service may get only names of its stack. Otherwise it could pass for their `db`. It may
- * keep the aliases that it has there, such as a migrated `container_name`.
+ * Authorises a service's aliases and hostname on shared networks. They need the stack's prefix, or the service could
+ * impersonate another stack's `db`. Existing aliases may stay, such as a migrated `container_name`.
+ * @throws permission-denied `not-granted`
  */
-export function judgeNamesOnNetworks(
+export function authorizeNamesOnNetworks(
   deployer: Deployer,
   stack: string,
   { task, before }: { readonly task: TaskSpec; readonly before: TaskSpec | undefined },
@@ -99,15 +117,16 @@ export function judgeNamesOnNetworks(
   for (const { target, aliases } of task.networks) {
     const isOwn = mayDeploy(user, stackOwning(facts.get('network', target) ?? {}))
     if (isOwn && !others.some(({ spec }) => spec?.task?.networks.some((each) => each.target === target))) continue
-    // The stack needs its short names on its own network. Guests find those of their own stack first.
+    // A stack needs its short names on its own network. Services of other stacks resolve their own stack's short names
+    // first.
     const isFree = (name: string): boolean =>
       isOwn && name === shortName && !others.some((other) => nameOf(other).toLowerCase() === name.toLowerCase())
     const kept = new Set(before?.networks.find((each) => each.target === target)?.aliases)
     for (const alias of aliases)
-      if (!isFree(alias) && !kept.has(alias)) judgeName(deployer, stack, `${NETWORKS}[].Aliases`, alias)
+      if (!isFree(alias) && !kept.has(alias)) authorizeName(deployer, stack, `${NETWORKS}[].Aliases`, alias)
     const field = `${CONTAINER}.Hostname`
     if (hostname !== '' && !isFree(hostname))
-      judgeName(deployer, stack, field, toPattern(deployer, field, hostname, serviceName))
+      authorizeName(deployer, stack, field, toPattern(deployer, field, hostname, serviceName))
   }
 }
 
@@ -117,7 +136,7 @@ const HARMLESS_PLACEHOLDER = /\{\{\s*\.(Task\.(Slot|ID)|Node\.ID|Service\.ID)\s*
 export const withServiceName = (template: string, serviceName: string): string =>
   template.replaceAll(/\{\{\s*\.Service\.Name\s*\}\}/g, () => serviceName)
 
-/** Returns a name with `*` for the parts that differ between tasks. */
+/** Converts a name template to a pattern, with `*` for the parts that differ between tasks. */
 function toPattern({ user }: Deployer, field: string, template: string, serviceName: string): string {
   const named = withServiceName(template, serviceName)
   // After a placeholder, a `_` could complete the prefix of another stack, such as `shop_1_`.
@@ -127,8 +146,8 @@ function toPattern({ user }: Deployer, field: string, template: string, serviceN
   throw refusal(user, field, `use the name ${template}`, { advice })
 }
 
-function judgeHostMount({ user }: Deployer, { type, source, readOnly }: Mount): void {
-  // Only the directory itself: a path below it may be a link that the user has put there.
+function authorizeHostMount({ user }: Deployer, { type, source, readOnly }: Mount): void {
+  // A grant covers only the exact directory. A path below it could be a symlink that the user has created.
   const directories = grantsOf(user, 'HostFolders')
   const isGranted =
     !source.includes(':') && (directories.includes(source) || (readOnly && directories.includes(`${source}:ro`)))
@@ -137,23 +156,29 @@ function judgeHostMount({ user }: Deployer, { type, source, readOnly }: Mount): 
 }
 
 const VOLUME_LABELS = /^essaim\.(volume\.move|backup)$/
-/** By driver. Those of `local` mount anything, and `size` reserves space on several nodes. */
+/**
+ * The volume options that a deployer may set, by driver. The options of `local` are excluded because they can mount
+ * anything. `size` is excluded because it reserves space on several nodes.
+ */
 const VOLUME_OPTIONS = new Map([
   ['local', []],
   ['replicated', ['copies', 'every', 'failover', 'wait', 'max-lag']],
 ])
 
 /**
- * Allows a copy of a volume only if the user could mount the volume itself.
+ * Authorises copying a volume. The user must be allowed to mount the original.
  * @throws permission-denied `not-granted`
  */
-export function judgeVolumeSource(deployer: Deployer, { name, labels }: Volume): void {
+export function authorizeVolumeSource(deployer: Deployer, { name, labels }: Volume): void {
   const volume = { labels: { [OWNER_LABEL]: ownerOf(labels) } }
-  judgeVolumeMount(deployer, Mount.fromPartial({ type: MountType.VOLUME, source: name, volume }), '')
+  authorizeVolumeMount(deployer, Mount.fromPartial({ type: MountType.VOLUME, source: name, volume }), '')
 }
 
-/** The node checks the owner again, because the cluster does not know all volumes (see `claims.ts`). */
-function judgeVolumeMount(deployer: Deployer, { source, volume }: Mount, serviceName: string): void {
+/**
+ * Authorises a volume mount. The node checks the owner again, because the managers do not know every volume (see
+ * `claims.ts`).
+ */
+function authorizeVolumeMount(deployer: Deployer, { source, volume }: Mount, serviceName: string): void {
   const { user } = deployer
   const { driverName = '', driverOptions = {}, labels = {} } = volume ?? {}
   const allowed = VOLUME_OPTIONS.get(driverName || 'local')
@@ -164,27 +189,28 @@ function judgeVolumeMount(deployer: Deployer, { source, volume }: Mount, service
   const stack = pattern === undefined ? ownerOf(labels) : findPrefix(grantsOf(user, 'Stacks'), pattern)
   const refused = refusal(user, MOUNTS, `mount the volume ${source}`, ['Volumes', source])
   if (stack === undefined || (stack !== '' && !mayDeploy(user, stack))) throw refused
-  judgeLabels(deployer, stack, `${MOUNTS}[].VolumeOptions.Labels`, labels, VOLUME_LABELS)
+  authorizeLabels(deployer, stack, `${MOUNTS}[].VolumeOptions.Labels`, labels, VOLUME_LABELS)
   if (pattern === undefined) return
-  judgeName(deployer, stack, MOUNTS, pattern)
+  authorizeName(deployer, stack, MOUNTS, pattern)
   if (listVolumes(deployer, pattern).some((stored) => ownerOf(stored.labels) !== stack)) throw refused
   if (!(OWNER_LABEL in labels) && !isKnownVolume(deployer, source, pattern)) throw refused
 }
 
-/** Returns whether a mount gets a new volume, or a node has reported one of its name. */
+/** Returns true if the mount creates a new volume for each task, or a node has reported a matching volume. */
 function isKnownVolume(deployer: Deployer, source: string, pattern: string): boolean {
-  return source.includes('.Task.ID') || listVolumes(deployer, pattern).some(({ secretHash }) => secretHash !== '')
+  return source.includes('.Task.ID') || listVolumes(deployer, pattern).some(({ dataId }) => dataId !== '')
 }
 
 /**
- * Refuses a volume that has a device or a plugin on any node, unless it is granted. A task may reach that node later.
+ * Refuses a volume that has a device or a plugin on any node, unless the volume is granted. Every node counts, because
+ * a task may be scheduled there later.
  * @throws permission-denied `not-granted`
  */
-export function judgeDeviceVolumes({ user, facts }: Deployer, serviceName: string, task: TaskSpec): void {
+export function authorizeDeviceVolumes({ user, facts }: Deployer, serviceName: string, task: TaskSpec): void {
   for (const { type, source } of containerIn(task)?.mounts ?? []) {
     if (type !== MountType.VOLUME || grantsOf(user, 'Volumes').includes(source)) continue
     const pattern = withServiceName(source, serviceName).replaceAll(HARMLESS_PLACEHOLDER, '*')
-    // Only an admin or a grant can have given the service a volume with another name.
+    // A volume without the prefix of one of the user's stacks can only come from an admin or a grant.
     if (findPrefix(grantsOf(user, 'Stacks'), pattern) === undefined) continue
     for (const { description } of facts.list('node')) {
       if (!description?.deviceVolumes?.values.some((name) => matches(pattern, name))) continue
@@ -195,12 +221,13 @@ export function judgeDeviceVolumes({ user, facts }: Deployer, serviceName: strin
 }
 
 /**
- * Judges the volumes that a task really has. On its node, a name may mean a host directory, although it means a plain
- * volume on all others. The cluster has objects only for plain volumes, and the task has their ids.
+ * Authorises the volumes that a task has actually mounted.
  *
+ * A name may refer to a host directory on the task's node, and to a plain volume on all other nodes. The store has
+ * objects only for plain volumes, so each mount must match one of the task's `volumeIds`.
  * @throws permission-denied `not-granted`
  */
-export function judgeMountedVolumes({ user, facts }: Deployer, task: Task, mounts: readonly Mount[]): void {
+export function authorizeMountedVolumes({ user, facts }: Deployer, task: Task, mounts: readonly Mount[]): void {
   const volumes = task.volumeIds.flatMap((id) => facts.get('volume', id) ?? [])
   for (const { type, source, volume } of mounts) {
     const isCheckedByNode = OWNER_LABEL in (volume?.labels ?? {})
@@ -222,8 +249,11 @@ function isMountedAs({ slot, serviceId, serviceAnnotations }: Task, source: stri
   return template.replaceAll(HARMLESS_PLACEHOLDER, (_, key: string) => values[key] ?? '') === volume.name
 }
 
-/** A change may leave the service's tasks running, and give the user's commands or images to their volumes. */
-function judgeRunningVolumes(deployer: Deployer, serviceName: string, { mounts }: ContainerSpec): void {
+/**
+ * Authorises the volumes of the service's running tasks. A change may leave those tasks running, and still give the
+ * user's commands or images access to their volumes.
+ */
+function authorizeRunningVolumes(deployer: Deployer, serviceName: string, { mounts }: ContainerSpec): void {
   const { facts } = deployer
   const sources = new Set(mounts.filter(({ type }) => type === MountType.VOLUME).map(({ source }) => source))
   if (sources.size === 0) return
@@ -231,7 +261,7 @@ function judgeRunningVolumes(deployer: Deployer, serviceName: string, { mounts }
   for (const task of service ? facts.tasks({ serviceId: service.id }) : []) {
     if (task.desiredState > TaskState.COMPLETE || task.status?.state !== TaskState.RUNNING) continue
     const kept = containerIn(task.spec)?.mounts.filter(({ source }) => sources.has(source))
-    judgeMountedVolumes(deployer, task, kept ?? [])
+    authorizeMountedVolumes(deployer, task, kept ?? [])
   }
 }
 

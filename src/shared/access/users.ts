@@ -37,7 +37,7 @@ interface Kinds {
   readonly gitSource: GitSource
 }
 
-/** The whole store, not only what the user sees. */
+/** A view of the whole store, including the objects that the user may not see. */
 export interface WholeStore {
   get<K extends keyof Kinds>(kind: K, id: string): Kinds[K] | undefined
   list<K extends keyof Kinds>(kind: K): Iterable<Kinds[K]>
@@ -45,11 +45,11 @@ export interface WholeStore {
   cluster(): Cluster | undefined
 }
 
-/** What the rules for one call know. */
+/** The context in which one call by a deployer is authorised. */
 export interface Deployer {
   readonly user: StoredUser
   readonly facts: WholeStore
-  /** The images in this call for which essaimd has seen proof that the user may use them. */
+  /** The images in this call to which essaimd has verified the user's access. */
   readonly images: readonly string[]
 }
 
@@ -62,7 +62,7 @@ export const stackOwning = ({ spec }: Annotated): string => ownerOf(spec?.annota
 export const roleOf = (user: StoredUser): string => user.spec?.role ?? ''
 export const isStackAccount = (user: Annotated): boolean => nameOf(user).startsWith(STACK_ACCOUNT)
 
-/** An unknown role has no rights. */
+/** Returns whether the user has at least the `needed` role. An unknown role has no permissions. */
 export function hasRole(user: StoredUser, needed: UserRole): boolean {
   return ROLES.indexOf(roleOf(user) as UserRole) >= ROLES.indexOf(needed)
 }
@@ -75,7 +75,10 @@ export function mayDeploy(user: StoredUser, stack: string): boolean {
   return hasRole(user, 'deployer') && grantsOf(user, 'Stacks').includes(stack)
 }
 
-/** @param user undefined for the local socket */
+/**
+ * Returns whether the user may view the stack.
+ * @param user undefined for a caller on the local socket
+ */
 export function maySee(user: StoredUser | undefined, stack: string): boolean {
   if (user === undefined || hasRole(user, 'admin')) return true
   const stacks = listSeenStacks(user)
@@ -92,7 +95,10 @@ const listSeenStacks = (user: StoredUser): readonly string[] => [
   ...new Set([...grantsOf(user, 'Stacks'), ...grantsOf(user, 'ViewedStacks'), ...Object.keys(user.previews)]),
 ]
 
-/** Returns whether a deployer's services may use an object: one of its stacks owns it, or it is granted. */
+/**
+ * Returns whether a deployer's services may use an object. The object must be granted, or belong to one of the
+ * deployer's stacks.
+ */
 export function mayUse(user: StoredUser, grant: GrantName, object: Annotated): boolean {
   return mayDeploy(user, stackOwning(object)) || grantsOf(user, grant).includes(nameOf(object))
 }
@@ -109,13 +115,12 @@ export function limitsOf({ spec = UserSpec.create() }: StoredUser) {
   }
 }
 
-/** The option of `essaim user update` that would allow an action, or what else the user can do. */
+/** How to resolve a refusal: a grant or an option of `essaim user update`, or other advice for the user. */
 type Remedy = readonly [grant: GrantName, value: string] | { readonly option: string } | { readonly advice: string }
 
 /**
- * Returns the error `not-granted`. Its message goes to the audit log, so `action` must not contain a secret.
- *
- * @param action continues "user ci may not"
+ * Creates the error `not-granted`. Its message goes to the audit log, so `action` must not contain a secret.
+ * @param action completes the sentence "user ci may not …"
  */
 export function refusal(user: StoredUser, field: string, action: string, remedy?: Remedy): EssaimError {
   const stack = isStackAccount(user) ? grantsOf(user, 'Stacks')[0] : undefined
@@ -127,10 +132,13 @@ export function refusal(user: StoredUser, field: string, action: string, remedy?
 
 const ONLY_ADMINS = 'only an admin may'
 
-/** A preview has these grants of its stack, and no others. They lead to none of the stack's data. */
+/** The only grants that a preview inherits from its stack. None of them gives access to the stack's data. */
 export const PREVIEW_GRANTS: readonly string[] = ['Registries', 'Images', 'Middlewares']
 
-/** @param stack whose account the user is */
+/**
+ * Returns the part of a refusal that says how an admin can allow the action.
+ * @param stack the stack's name if the user is a stack's account
+ */
 function advise(user: StoredUser, stack: string | undefined, remedy: Exclude<Remedy, { advice: string }>): string {
   const ownerOfPreview = (name = ''): string | undefined => new Map(Object.entries(user.previews)).get(name)
   const command = stack === undefined ? `user update ${nameOf(user)}` : `stack grant ${ownerOfPreview(stack) ?? stack}`
@@ -163,12 +171,15 @@ const GRANT_FORMS: Readonly<Record<GrantName, readonly [RegExp, string]>> = {
   Images: [/^[a-z\d][\w.-]*(:\d+(?=\/))?(\/[\w.-]+)*$/, 'names of images without a tag, such as postgres'],
   Reach: [/^(metadata|node-ports)$/, 'metadata or node-ports'],
 }
-/** The audit log uses these names for callers that are no users. */
+/** The audit log uses these names for callers that are not users. */
 const RESERVED_NAMES = ['local', 'unknown']
 const MAX_GRANT_VALUES = 200
 const MAX_GRANT_LENGTH = 255
 
-/** @throws invalid-argument `bad-user` */
+/**
+ * Validates the name, role, grants and limits of a user.
+ * @throws invalid-argument `bad-user`
+ */
 export function validateUserSpec(spec: UserSpec | undefined): asserts spec is UserSpec {
   const bad = (field: string, message: string): Error =>
     invalidArgument('bad-user', `${field} ${message}`, { facts: { field } })

@@ -1,4 +1,4 @@
-/** What a viewer or deployer sees of objects and events. */
+/** Filters objects and events for viewers and deployers. */
 import { ContainerSpec, TaskSpec } from '../../../proto/gen/objects.ts'
 import type {
   Annotations,
@@ -38,7 +38,7 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
   volume(user, volume: Volume): Volume | undefined {
     if (!maySee(user, ownerOf(volume.labels))) return undefined
     if (mayDeploy(user, ownerOf(volume.labels))) return volume
-    // A reason may quote a database's upgrade or a restore command, and so the data.
+    // A reason may quote the output of a database upgrade or restore command, which can contain data.
     const failures = volume.failures.map((failure) => ({ ...failure, reason: "the stack's deployers can read why" }))
     return { ...volume, failures, labels: harmlessLabels(volume.labels) }
   },
@@ -53,7 +53,7 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
 
   task(user, task: Task): Task | undefined {
     if (!maySee(user, ownerOf(task.serviceAnnotations?.labels))) return undefined
-    // The command line of a one-off task may have a personal password.
+    // The command line of a one-off task may contain its user's password.
     const isPrivate = task.oneOff !== undefined && task.oneOff.userId !== user.id
     if (mayDeploy(user, ownerOf(task.serviceAnnotations?.labels)) && !isPrivate) return task
     const { spec, annotations, serviceAnnotations } = task
@@ -64,7 +64,7 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
   },
 }
 
-/** Other labels may have password hashes, or commands with passwords. */
+/** The labels that viewers may see. Other labels may contain password hashes, or commands with passwords. */
 const HARMLESS_LABEL = new RegExp(`^(com\\.docker\\.(stack|swarm)\\.|${OWNER_LABEL}$)`)
 
 export function harmlessLabels(labels: Readonly<Record<string, string>>): Record<string, string> {
@@ -74,10 +74,10 @@ export function harmlessLabels(labels: Readonly<Record<string, string>>): Record
 const bare = (annotations: Annotations | undefined): Annotations | undefined =>
   annotations && { name: annotations.name, labels: harmlessLabels(annotations.labels) }
 
-/** Tasks share their specs, and a list sends each spec once. */
+/** Caches redacted specs, so that tasks still share one spec object and a task list sends it only once. */
 const bareSpecs = new WeakMap<TaskSpec, TaskSpec>()
 
-/** Keeps only the fields that cannot hold a password. Commands, health checks and options of drivers can. */
+/** Keeps only the fields that cannot contain a password. This excludes commands, health checks and driver options. */
 function bareTaskSpec(spec: TaskSpec): TaskSpec {
   const known = bareSpecs.get(spec)
   if (known !== undefined) return known
@@ -108,15 +108,15 @@ export function toVisibleEvent(user: StoredUser, event: EngineEvent): EngineEven
     return Type === 'task' && !mayDeploy(user, event[EVENT_STACK] ?? '') ? withPublicError(event) : event
   }
   const { Attributes: all } = Actor
-  // Of a node's own events, only those of tasks have a stack.
+  // A node-local event has a stack only if it is about a task.
   const stack = event[EVENT_STACK]
-  // The action of an `exec` has its command line.
+  // The action of an `exec` event contains the command line.
   if (stack === undefined || !maySee(user, stack) || Action.startsWith('exec_')) return undefined
   const named = Object.entries(all).filter(([key]) => CONTAINER_ATTRIBUTES.includes(key))
   return { ...event, Actor: { ...Actor, Attributes: { ...harmlessLabels(all), ...Object.fromEntries(named) } } }
 }
 
-/** Gives the event of a failed task the fixed sentence of its cause. */
+/** Replaces the error in a failed task's event with the fixed, public message for its cause. */
 function withPublicError(event: EngineEvent): EngineEvent {
   const { Attributes } = event.Actor
   const found = findTaskError({ error: Attributes['error'] ?? '', cause: { code: Attributes['cause'] ?? 'other' } })

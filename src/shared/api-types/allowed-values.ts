@@ -37,7 +37,7 @@ export const MAX_QUERY_RECORDS = 10_000
 export const MAX_LOG_TAIL = 10_000
 
 export const METRIC_NAMES = [
-  /** Processors in use: 1 is one full core. */
+  /** CPUs in use: 1 is one full core. */
   'Cpu',
   /** Bytes, without the page cache that the kernel can drop. */
   'Memory',

@@ -23,7 +23,7 @@ export interface AnyRequest extends PlainRequest {
 type RoutesWith<Key extends string> = { [Name in OwnRoute]: Key extends keyof OwnRoutes[Name] ? Name : never }[OwnRoute]
 export type DownloadRoute = RoutesWith<'download'>
 
-/** The reply of each route that answers with JSON, or with nothing. */
+/** The reply of each route that responds with JSON, or with nothing. */
 export type Replies = DockerReplies & {
   readonly [Name in Exclude<OwnRoute, RoutesWith<'lines'> | DownloadRoute>]: OwnRoutes[Name] extends {
     reply: infer Schema

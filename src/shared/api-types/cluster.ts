@@ -118,7 +118,9 @@ export interface Node extends ObjectMeta {
     readonly State: string
     readonly Message?: string
     readonly Addr?: string
-    /** Essaim only: why a live node cannot work properly. Each message continues a sentence that begins with its name. */
+    /**
+     * Essaim only: why a live node cannot work properly. Each message continues a sentence that begins with its name.
+     */
     readonly Conditions?: readonly { readonly Kind: string; readonly Message: string }[]
   }
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string; readonly Addr: string }

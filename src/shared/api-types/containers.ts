@@ -219,7 +219,7 @@ export interface EndpointIpamConfig {
   readonly LinkLocalIPs?: Nullable<readonly string[]>
 }
 
-/** A container's endpoint on one network. A request contains the wanted settings, a response the actual ones. */
+/** A container's endpoint on one network. A request contains the desired settings, a response the actual ones. */
 export interface EndpointSettings {
   readonly IPAMConfig?: Nullable<EndpointIpamConfig>
   readonly Links?: Nullable<readonly string[]>

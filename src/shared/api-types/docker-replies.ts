@@ -1,4 +1,7 @@
-/** The replies of those routes of Docker that our clients call by name. Docker's specification defines them, so they have no schemas. */
+/**
+ * The replies of those routes of Docker that our clients call by name. Docker's specification defines them, so they
+ * have no schemas.
+ */
 import type { Node, Swarm } from './cluster.ts'
 import type {
   ContainerCreateResponse,
@@ -83,7 +86,7 @@ export interface DockerReplies {
   'GET /services': Service[]
   'POST /services/create': ServiceCreateResponse
   'GET /services/{id}': Service
-  /** Old engines answer without a body. */
+  /** Old engines respond without a body. */
   'POST /services/{id}/update': ServiceUpdateResponse | undefined
   'GET /tasks': Task[]
   'GET /tasks/{id}': Task

@@ -94,7 +94,10 @@ function parsePattern(line: string): readonly Pattern[] {
   return pattern === '' ? [] : [{ keeps, pattern }]
 }
 
-/** In Docker, `**` stands for whole directories, also without a slash after it. The exception is a suffix such as `**.log`. */
+/**
+ * In Docker, `**` stands for whole directories, also without a slash after it. The exception is a suffix such as
+ * `**.log`.
+ */
 function withWholeDirectories(pattern: string): string {
   const isSuffix = /^\*\*[^*?[\]\\]*$/.test(pattern)
   return isSuffix ? pattern : pattern.replaceAll(/\*\*(?=[^/])/g, '**/')

@@ -1,3 +1,3 @@
-/** Answers to "what would happen if": what clients may load. The schemas are in `routes/`. */
+/** Forecasts ("what would happen if"): the types that clients may load. The schemas are in `routes/`. */
 
 export type * from './routes/forecast.ts'

@@ -36,7 +36,7 @@ export const listReverted = ({ Steps }: Release): readonly string[] =>
 
 /** Describes a release for which `isUnfinished` is true. */
 export const describeUnfinishedStack = ({ Number, State }: NewestRelease): string =>
-  `Release ${Number} ${State === 'running' ? 'is in progress' : State === 'failed' ? 'has failed' : 'is going back'}`
+  `Release ${Number} ${State === 'running' ? 'is in progress' : State === 'failed' ? 'has failed' : 'is rolling back'}`
 
 /** The local socket has no user, and the audit log calls it `local`. Who has changed single services may be unknown. */
 export const formatUser = ({ User, Origin }: Release): string => User || (Origin === 'services' ? '' : 'local')

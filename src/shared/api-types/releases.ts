@@ -3,13 +3,17 @@ import type { NewestRelease, Release, ReleasePlan } from './routes/releases.ts'
 
 export type * from './routes/releases.ts'
 
-/** Files that keep an empty directory in git, or that a Mac leaves behind. A directory with only these counts as empty. */
+/**
+ * Files that keep an empty directory in git, or that a Mac leaves behind. A directory with only these counts as empty.
+ */
 export const PLACEHOLDER_FILES: readonly string[] = ['.gitkeep', '.keep', '.gitignore', '.DS_Store']
 
 /** With the steps of `pre_start`. The leader serves nobody else while it plans. */
 export const MAX_RELEASE_SERVICES = 300
 
-/** The `ID` of the risk that a release uses variables of a deployer. Clients show their values, which no plan contains. */
+/**
+ * The `ID` of the risk that a release uses variables of a deployer. Clients show their values, which no plan contains.
+ */
 export const DEPLOYER_VARIABLES = 'deployer-variables'
 
 export const asksAboutVariables = ({ Questions }: ReleasePlan): boolean =>

@@ -4,7 +4,9 @@ import type { Problem } from './routes/status.ts'
 export { ALERT_FORMATS, type AlertFormat } from './allowed-values.ts'
 export type * from './routes/status.ts'
 
-/** The beginning or the end of one problem. It may arrive twice. It is also repeated when a warning becomes critical. */
+/**
+ * The beginning or the end of one problem. It may arrive twice. It is also repeated when a warning becomes critical.
+ */
 export interface AlertNotice {
   /** The same for the beginning and the end. A problem that returns later gets a new one. */
   readonly ID: string

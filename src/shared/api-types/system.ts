@@ -179,7 +179,9 @@ export interface PointUsage {
   readonly Size: number
 }
 
-/** In a manager's answer to `/_ping`: the id of its cluster, and the addresses of all managers, with commas between. */
+/**
+ * In a manager's response to `/_ping`: the id of its cluster, and the addresses of all managers, with commas between.
+ */
 export const CLUSTER_HEADER = 'essaim-cluster'
 export const MANAGERS_HEADER = 'essaim-managers'
 /** Only on the port for users: the further names in the managers' certificates. */

@@ -31,7 +31,7 @@ export function parseCheckedJson(text: string): unknown {
 
 interface FileVersion {
   readonly text: string
-  /** Changes when any program writes the file, but not when the disk damages it. */
+  /** Changes when any program writes the file, but not when the disk corrupts it. */
   readonly stamp: string
 }
 
@@ -54,7 +54,7 @@ export function writeWithSpareSync(path: string, text: string): void {
 }
 
 /**
- * Returns the text of a file, or undefined if it does not exist. Repairs a damaged file from its spare, and a damaged
+ * Returns the text of a file, or undefined if it does not exist. Repairs a corrupt file from its spare, and a corrupt
  * or missing spare from the file. If a user or an earlier version has changed the file, its stamp differs from the
  * spare's. The spare is then renewed, but only from a file that `isValid` accepts.
  *

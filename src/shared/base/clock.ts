@@ -21,15 +21,15 @@ export interface DateRange {
 export interface Clock {
   /**
    * Milliseconds since the Unix epoch. The value can jump when an administrator sets the clock. Use it to record when
-   * something happened, and not for deadlines. The exception is `Store.clock`, whose wall time never goes back.
+   * something happened, and not for deadlines. The exception is `Store.clock`, whose wall time never moves backwards.
    */
   wallMs(): number
   /** Only clocks that notice jumps have this. Use `readDate` for what is stored, or deleted by age. */
   dateRange?(): DateRange
   /** Milliseconds since an arbitrary start. The value never decreases. */
   monotonicMs(): number
-  /** The processor time that this thread has used, in milliseconds. A simulated clock has none. */
-  processorMs?(): number
+  /** The CPU time that this thread has used, in milliseconds. A simulated clock has none. */
+  cpuTimeMs?(): number
   /** Calls `action` once, after at least `delayMs`. */
   after(delayMs: number, action: () => void): Timer
   /** Calls `action` every `periodMs`. Does not make up for late ticks. */
@@ -42,7 +42,7 @@ export function systemClock(options: { readonly keepAlive?: boolean } = {}): Clo
   return {
     wallMs: () => Date.now(),
     monotonicMs: () => performance.now(),
-    processorMs() {
+    cpuTimeMs() {
       const { user, system } = process.threadCpuUsage()
       return (user + system) / 1_000
     },

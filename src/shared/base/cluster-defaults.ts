@@ -6,8 +6,10 @@
 /** Tasks that are kept for each slot, as in Docker. */
 export const DEFAULT_HISTORY_LIMIT = 5
 
-/** With `overlap=allow`, further runs of a scheduled job are skipped, so that a job that hangs cannot fill the cluster. */
-export const MAX_RUNS_AT_ONCE = 10
+/**
+ * With `overlap=allow`, further runs of a scheduled job are skipped, so that a job that hangs cannot fill the cluster.
+ */
+export const MAX_CONCURRENT_RUNS = 10
 
 export const DEFAULT_CONTROL_PORT = 2377
 const DEFAULT_RAFT_PORT = 7946

@@ -36,7 +36,7 @@ export class SocketMessage {
   }
 }
 
-export function rightsMessage(fds: readonly number[]): Buffer {
+export function encodeScmRights(fds: readonly number[]): Buffer {
   if (fds.length === 0) return Buffer.alloc(0)
   const control = Buffer.alloc(HEADER_BYTES + ((4 * fds.length + 7) & ~7))
   control.writeBigUInt64LE(BigInt(HEADER_BYTES + 4 * fds.length), 0)
@@ -48,7 +48,7 @@ export function rightsMessage(fds: readonly number[]): Buffer {
 
 /** Sends copies of the descriptors, without waiting. @throws the system's error */
 export function sendDescriptors(socket: number, fds: readonly number[]): void {
-  const message = new SocketMessage(Buffer.alloc(1), rightsMessage(fds))
+  const message = new SocketMessage(Buffer.alloc(1), encodeScmRights(fds))
   if (libc.sendmsg(socket, message.header, MSG_DONTWAIT) !== message.data.length) throw systemError('sendmsg')
 }
 

@@ -1,6 +1,6 @@
 /**
- * Watches a directory for changes. Falls back to polling when no inotify instance is left: the kernel counts instances per
- * user, and any container that runs as the host's root can use them all.
+ * Watches a directory for changes. Falls back to polling when no inotify instance is left: the kernel counts instances
+ * per user, and any container that runs as the host's root can use them all.
  */
 import { unwatchFile, watch, watchFile, type Stats } from 'node:fs'
 import { systemErrorCode } from './errors.ts'
@@ -10,8 +10,8 @@ const USED_UP = ['EMFILE', 'ENOSPC']
 const POLL_MS = 500
 
 /**
- * Calls `onChange` at each change in a directory. The name is null when it is not known what changed. `rename` means that
- * a file was added or removed.
+ * Calls `onChange` at each change in a directory. The name is null when it is not known what changed. `rename` means
+ * that a file was added or removed.
  *
  * @param polled file or directory that is checked twice a second when inotify is not available
  * @returns a function that stops watching

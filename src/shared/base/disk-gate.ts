@@ -1,4 +1,6 @@
-/** Keeps synchronous writes away from a hung disk, where one would block the main thread (docs/design/conditions.md). */
+/**
+ * Keeps synchronous writes away from a hung disk, where one would block the main thread (docs/design/conditions.md).
+ */
 import { chown } from 'node:fs/promises'
 import { bestEffort } from './best-effort.ts'
 
@@ -8,7 +10,8 @@ const pendingWrites = new Map<string, Promise<void>>()
 
 /**
  * Resolves when the file system of a directory has accepted or refused a small write. Await it before work that writes
- * synchronously. The write changes only the directory's ctime, and is not synced. Never rejects, but hangs with the disk.
+ * synchronously. The write changes only the directory's ctime, and is not synced. Never rejects, but hangs with the
+ * disk.
  */
 export function untilDiskResponds(directory: string): Promise<void> {
   const pending = pendingWrites.get(directory)

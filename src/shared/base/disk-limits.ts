@@ -9,8 +9,8 @@ export interface Space {
 }
 
 /**
- * A file system has reached a limit if less than both the share and the number is free. With the share alone, a large disk
- * would count as full with many gigabytes left. With the number alone, a small one always would.
+ * A file system has reached a limit if less than both the share and the number is free. With the share alone, a large
+ * disk would count as full with many gigabytes left. With the number alone, a small one always would.
  */
 export interface SpaceLimit {
   readonly share: number
@@ -76,6 +76,9 @@ export function computeRoom(space: Space, limit: SpaceLimit): number {
   return findLack(space, limit) === 'files' ? -1 : space.freeBytes - computeThreshold(space, limit).bytes
 }
 
-/** The build of a preview stops before it makes space short, which would evict restore points. If it is short, they are gone. */
+/**
+ * The build of a preview stops before it makes space short, which would evict restore points. If it is short, they are
+ * gone.
+ */
 export const chooseBuildLimit = (space: Space, isPreview: boolean): SpaceLimit =>
   isPreview && findLack(space, DISK_LIMITS.short) === undefined ? DISK_LIMITS.short : DISK_LIMITS.builds

@@ -91,7 +91,7 @@ const NETWORK_ERRORS: Readonly<Record<string, string>> = {
   EACCES: 'permission denied',
   EPERM: 'operation not permitted',
   ENOTFOUND: 'no such host',
-  EAI_AGAIN: 'the name server does not answer',
+  EAI_AGAIN: 'the name server does not respond',
 }
 
 /** Returns the message of any thrown value, with Node's texts for system errors in plain words. */
@@ -170,8 +170,8 @@ export const isSystemError = (thrown: unknown): boolean => thrown instanceof Err
 const TRANSIENT_ERRORS = ['EIO', 'EMFILE', 'ENFILE', 'ENOMEM', 'ENOSPC', 'EAGAIN', 'EINTR', 'EBUSY']
 
 /**
- * Throws the error of a probe if it does not show that the machine lacks a feature. Otherwise one failed system call would
- * turn a protection off until the next restart.
+ * Throws the error of a probe if it does not show that the machine lacks a feature. Otherwise one failed system call
+ * would turn a protection off until the next restart.
  */
 export function throwIfTransient(thrown: unknown): void {
   for (let error = thrown; error instanceof Error; error = 'suppressed' in error ? error.suppressed : error.cause) {
@@ -198,7 +198,9 @@ export function systemErrorCode(thrown: unknown): string | undefined {
 
 const MACHINE_ERRORS: readonly string[] = ['EAGAIN', 'ENOMEM', 'EMFILE', 'ENFILE', 'EIO', 'EROFS', 'ENOSPC']
 
-/** Returns true if the error, or one of its causes, is a system call of this process that lacked a resource or a disk. */
+/**
+ * Returns true if the error, or one of its causes, is a system call of this process that lacked a resource or a disk.
+ */
 export function isMachineError(thrown: unknown): boolean {
   if (!(thrown instanceof Error)) return false
   return MACHINE_ERRORS.includes(systemErrorCode(thrown) ?? '') || isMachineError(thrown.cause)
@@ -225,7 +227,9 @@ export const ignoreErrno =
 /** For `catch` after a DNS lookup: turns an unknown name or a silent server into undefined. */
 export const ignoreFailedLookup = ignoreErrno('ENOTFOUND', 'EAI_AGAIN', 'EAI_FAIL', 'EINVAL')
 
-/** Returns the error with its subject, such as `service shop_web`, before the message. Other values stay as they are. */
+/**
+ * Returns the error with its subject, such as `service shop_web`, before the message. Other values stay as they are.
+ */
 export function withSubject(subject: string, error: unknown): unknown {
   if (!(error instanceof EssaimError)) return error
   const { code, facts, hint, retryable } = error
@@ -233,7 +237,11 @@ export function withSubject(subject: string, error: unknown): unknown {
   return new EssaimError({ class: error.class, code, message, facts, retryable, cause: error, ...(hint && { hint }) })
 }
 
-/** Runs `act`, and adds the subject to its error. For requests with many objects, whose checks expect only one. */
+/**
+ * Runs `act`, and adds the subject to its error. For requests with many objects, whose checks expect only one.
+ *
+ * @throws the error of `act`, with the subject added
+ */
 export function naming<T>(subject: string, act: () => T): T {
   try {
     return act()

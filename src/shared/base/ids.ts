@@ -6,7 +6,8 @@ import type { Random } from './random.ts'
 const CLUSTER_ID_LENGTH = 25
 
 /**
- * A call to OpenSSL costs more than the rest of creating an id. So random bytes are fetched for about 250 ids at once.
+ * A call to OpenSSL costs more than the rest of creating an id. So random bytes are fetched for about 250 ids at a
+ * time.
  */
 const POOL_BYTES = 4_096
 const pool = new Uint8Array(POOL_BYTES)

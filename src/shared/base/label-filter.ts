@@ -1,5 +1,5 @@
 /** Returns whether labels match the value of Docker's filter `label`, which is `key` or `key=value`. */
-export function matchesLabel(labels: Readonly<Record<string, string>>, wanted: string): boolean {
-  const equals = wanted.indexOf('=')
-  return equals < 0 ? Object.hasOwn(labels, wanted) : labels[wanted.slice(0, equals)] === wanted.slice(equals + 1)
+export function matchesLabel(labels: Readonly<Record<string, string>>, filter: string): boolean {
+  const equals = filter.indexOf('=')
+  return equals < 0 ? Object.hasOwn(labels, filter) : labels[filter.slice(0, equals)] === filter.slice(equals + 1)
 }

@@ -1,4 +1,7 @@
-/** Loads a part at its first use. Unlike `promise ??= load()`, it tries again after a failure, such as EMFILE in an import. */
+/**
+ * Loads a part at its first use. Unlike `promise ??= load()`, it tries again after a failure, such as EMFILE in an
+ * import.
+ */
 export class Lazy<T> {
   readonly #create: () => Promise<T>
   #loading: Promise<T> | undefined

@@ -37,20 +37,20 @@ export function whenSettled(work: Promise<unknown> | undefined): Promise<void> {
  * Runs a task for each item at the same time. The first error aborts the signal of the others. That error is thrown
  * when all tasks have ended, so that the caller can release what they use. Source: Go's errgroup.
  *
- * @param atOnce limits the number of running tasks; waiting ones do not start after an error
+ * @param concurrency limits the number of running tasks; waiting ones do not start after an error
  */
 export async function allOrNone<T>(
   items: Iterable<T>,
   signal: AbortSignal | undefined,
   task: (item: T, signal: AbortSignal) => Promise<unknown>,
-  atOnce = Number.POSITIVE_INFINITY,
+  concurrency = Number.POSITIVE_INFINITY,
 ): Promise<void> {
   const failure = new AbortController()
   const either = signal === undefined ? failure.signal : AbortSignal.any([failure.signal, signal])
   const run = async (item: T): Promise<void> => {
     if (!failure.signal.aborted) await task(item, either).catch((error: unknown) => failure.abort(error))
   }
-  await pLimit(atOnce).map(items, run)
+  await pLimit(concurrency).map(items, run)
   failure.signal.throwIfAborted()
 }
 

@@ -51,7 +51,7 @@ export function createLogger(options: {
   return Object.assign(root, { setLevel })
 }
 
-/** Drops lines that cannot be written, so that a log on a full disk does not end the program. */
+/** Drops lines that cannot be written, so that a log on a full disk does not crash the program. */
 function standardError(): DestinationStream {
   const open = (): DestinationStream => pino.destination({ dest: 2, sync: true })
   let stream = open()

@@ -1,6 +1,6 @@
 /**
- * The users, and groups, of the programs that essaimd starts without root's rights. Neither Debian nor systemd gives out
- * the ids 65520 to 65533, and they also exist in a machine that is itself a container.
+ * The users, and groups, of the programs that essaimd starts without root's privileges. Neither Debian nor systemd
+ * gives out the ids 65520 to 65533, and they also exist in a machine that is itself a container.
  */
 export const OWN_USERS = {
   proxy: 65_521,

@@ -22,30 +22,43 @@ export function currentBootId(): string {
   return bootId
 }
 
-/** Returns a process's identity, or undefined when the process does not exist or has ended. */
+/**
+ * Returns a process's identity, or undefined when the process does not exist or has ended.
+ *
+ * @throws unavailable `process-unreadable` if the state of the process cannot be read
+ */
 export function identify(pid: number): ProcessIdentity | undefined {
   const stat = readStat(pid)
   if (stat === undefined || stat.hasEnded) return undefined
   return { pid, startTicks: stat.startTicks, bootId: currentBootId() }
 }
 
+/** @throws unavailable `process-unreadable` if the state of the process cannot be read */
 export function isAlive(identity: ProcessIdentity): boolean {
   const now = identify(identity.pid)
   return now !== undefined && now.startTicks === identity.startTicks && now.bootId === identity.bootId
 }
 
-/** Returns whether the process's first thread computes, or waits for a processor or a disk. */
+/**
+ * Returns whether the process's first thread computes, or waits for a CPU or a disk.
+ *
+ * @throws unavailable `process-unreadable` if the state of the process cannot be read
+ */
 export function isBusy({ pid }: ProcessIdentity): boolean {
   return readStat(pid)?.isBusy === true
 }
 
-/** Sends a signal to the process. Does nothing if the process has ended, even if another process now has its pid. */
+/**
+ * Sends a signal to the process. Does nothing if the process has exited, even if another process now has its pid.
+ *
+ * @throws unavailable `process-unreadable` if the state of the process cannot be read
+ */
 export function signalProcess(identity: ProcessIdentity, signal: NodeJS.Signals): void {
   if (!isAlive(identity)) return
   try {
     process.kill(identity.pid, signal)
   } catch (error) {
-    // The process ended after the check.
+    // The process exited after the check.
     if (systemErrorCode(error) !== 'ESRCH') throw error
   }
 }

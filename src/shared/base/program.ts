@@ -1,5 +1,5 @@
 /**
- * Runs a program of the host to its end, with a time limit and bounded output. Daemons and programs whose output is a
+ * Runs a program of the host to its end, with a timeout and bounded output. Daemons and programs whose output is a
  * stream use `spawn` instead.
  */
 import { spawn, spawnSync, type ChildProcess } from 'node:child_process'
@@ -49,7 +49,7 @@ export interface ProgramResult {
 
 /**
  * Returns the result of `spawn` or `fork`. Wrap every such call in this: Node.js reports a failure in a later event,
- * which ends this process if the caller has thrown before it could listen.
+ * which crashes this process if the caller has thrown before it could listen.
  *
  * @throws internal `program-failed` if no descriptors were left. The child then has no streams
  */
@@ -60,7 +60,7 @@ export function guardSpawn<Child extends ChildProcess>(child: Child): Child {
 }
 
 /**
- * Runs a program. The time limit and the signal also kill the processes that it has started. No error names the
+ * Runs a program. The timeout and the signal also kill the processes that it has started. No error names the
  * arguments, which may hold secrets.
  *
  * @throws failed-precondition `program-missing`; internal `program-failed` with the facts `exitCode` (-1 without one)
@@ -87,7 +87,7 @@ export async function runProgram(
   const chunks: Buffer[] = []
   let bytes = 0
   let stderr = ''
-  // A program may end without reading its input. Its exit code tells whether that is a failure.
+  // A program may exit without reading its input. Its exit code tells whether that is a failure.
   child.stdin?.on('error', () => undefined).end(input)
   child.stdout?.on('data', (chunk: Buffer) => {
     if ((bytes += chunk.length) > MAX_OUTPUT_BYTES) tooLong.abort()
@@ -119,7 +119,7 @@ export async function runProgram(
 
 /**
  * Works as `runProgram`, and blocks the thread. It is for the start of a process, the `essaim` command and the thread
- * of the kernel calls. The time limit kills only the program itself.
+ * of the kernel calls. The timeout kills only the program itself.
  * @throws internal `program-failed`; failed-precondition `program-missing`
  */
 export function runProgramSync(program: string, args: readonly string[], options: SyncProgramOptions): ProgramResult {
@@ -151,7 +151,7 @@ interface Ending extends Omit<ProgramResult, 'exitCode'> {
 
 function toResult(program: string, ending: Ending, { anyExitCode = false }: CommonOptions): ProgramResult {
   const { status, signal, stdout, stderr } = ending
-  if (status === null) throw toFailure(program, `it was ended by ${String(signal)}`)
+  if (status === null) throw toFailure(program, `it was killed by ${String(signal)}`)
   if (status === 0 || anyExitCode) return { exitCode: status, stdout, stderr }
   throw toFailure(program, toPlainText(stderr.trim()) || `exit code ${status}`, status)
 }

@@ -1,4 +1,4 @@
-/** A token bucket per key: allows `burst` calls at once and `perSecond` calls per second on average. */
+/** A token bucket per key: allows `burst` calls in a burst and `perSecond` calls per second on average. */
 import type { Clock } from './clock.ts'
 
 interface Bucket {

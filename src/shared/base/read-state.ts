@@ -61,7 +61,9 @@ export function readKernelFile(path: string): string | undefined {
   return unlessErrno(ABSENT_IN_KERNEL, () => readFileSync(path, 'utf8'))
 }
 
-/** Returns the names in a directory. A directory that does not exist has none, like that of a process that has exited. */
+/**
+ * Returns the names in a directory. A directory that does not exist has none, like that of a process that has exited.
+ */
 export function listIfPresent(directory: string): string[] {
   return unlessErrno([...ABSENT, 'ESRCH'], () => readdirSync(directory)) ?? []
 }

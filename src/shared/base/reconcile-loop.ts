@@ -1,5 +1,5 @@
 /**
- * Repeatedly brings a part of the node into its wanted state. A round runs after each reported change and every few
+ * Repeatedly brings a part of the node into its desired state. A round runs after each reported change and every few
  * seconds, so that a lost or early event is corrected later.
  */
 import type { Clock, Timer } from './clock.ts'
@@ -7,7 +7,7 @@ import { messageOf } from './errors.ts'
 import type { Logger } from './logger.ts'
 
 const DEFAULT_PERIOD_MS = 5_000
-/** Back-off after a failed round. It doubles up to the maximum. A new change still starts a round at once. */
+/** Backoff after a failed round. It doubles up to the maximum. A new change still starts a round immediately. */
 const FIRST_BACKOFF_MS = 1_000
 const LAST_BACKOFF_MS = 30_000
 

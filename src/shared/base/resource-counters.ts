@@ -1,6 +1,6 @@
 /**
- * Returns a cgroup's memory without what the kernel can drop. `docker stats` leaves out only inactive files, so it counts a
- * file that was read twice. Shared memory and tmpfs are in neither list of files.
+ * Returns a cgroup's memory without what the kernel can drop. `docker stats` leaves out only inactive files, so it
+ * counts a file that was read twice. Shared memory and tmpfs are in neither list of files.
  *
  * @param stat the cgroup's `memory.stat`, of either version
  */
@@ -30,7 +30,9 @@ export interface HeldMemory {
 export interface ContainerUsage {
   /** The counters of running containers, by task id. */
   readonly containers: ReadonlyMap<string, ResourceCounters>
-  /** Held memory by task id, and its peak since the previous reading. A task that has ended since then holds 0 bytes. */
+  /**
+   * Held memory by task id, and its peak since the previous reading. A task that has ended since then holds 0 bytes.
+   */
   readonly taskMemory: ReadonlyMap<string, { readonly memoryBytes: number; readonly peakMemoryBytes: number }>
   /** Held by plain containers, and by host programs beyond the node's reserve. */
   readonly otherMemoryBytes: number

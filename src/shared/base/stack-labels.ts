@@ -10,7 +10,9 @@ export function stackOf(labels: Readonly<Record<string, string>> | undefined): s
   return labels?.[STACK_LABEL] ?? labels?.[COMPOSE_LABEL] ?? ''
 }
 
-/** Names the stack of an object that a deployer has created outside a stack file. `stack rm` leaves such objects alone. */
+/**
+ * Names the stack of an object that a deployer has created outside a stack file. `stack rm` leaves such objects alone.
+ */
 export const OWNER_LABEL = 'essaim.owner'
 
 /** Returns the stack that owns an object, or ''. The leader checks these labels whenever a deployer writes them. */
@@ -20,14 +22,20 @@ export function ownerOf(labels: Readonly<Record<string, string>> | undefined): s
 
 /**
  * The leader puts this label on the services of deployers. Such a service refers only to the middlewares, balancers and
- * login services of its stack, and no other stack refers to its own. The value lists the middlewares that it was granted.
+ * login services of its stack, and no other stack refers to its own. The value lists the middlewares that it was
+ * granted.
  */
 export const CONFINED_LABEL = 'essaim.http.confined'
 
-/** Returns whether other stacks resolve this name of such a service. It must not look like a domain, or a service of theirs. */
+/**
+ * Returns whether other stacks resolve this name of such a service. It must not look like a domain, or a service of
+ * theirs.
+ */
 export function isPublicAlias(stack: string, name: string): boolean {
   return name.toLowerCase().startsWith(`${stack.toLowerCase()}_`) || !/[._]/.test(name)
 }
 
-/** The first word in the key of a volume that stands for a directory of a project: `./data/db` becomes `dir-data-db`. */
+/**
+ * The first word in the key of a volume that stands for a directory of a project: `./data/db` becomes `dir-data-db`.
+ */
 export const DIRECTORY_VOLUME_WORD = 'dir'

@@ -15,7 +15,7 @@ const LISTENER_LIMIT = 4_096
 /** 127.0.0.0/8, ::ffff:127.0.0.0/104 and ::1. The kernel prints each 32 bits in the byte order of x86 and Arm. */
 const LOOPBACK = /^((0{16}FFFF0000)?\w{6}7F|0{24}01000000)$/
 
-/** Returns the listeners in the namespace of a process, for IPv4 and IPv6. Returns none if the process has ended. */
+/** Returns the listeners in the namespace of a process, for IPv4 and IPv6. Returns none if the process has exited. */
 export async function listTcpListeners(pid: number): Promise<readonly TcpListener[]> {
   return [...(await readTable(`/proc/${pid}/net/tcp`)), ...(await readTable(`/proc/${pid}/net/tcp6`))]
 }

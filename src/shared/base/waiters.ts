@@ -28,7 +28,7 @@ export class Waiters<T = void> {
     })
   }
 
-  /** Like `next`, but resolves at once if the condition already holds, also if the signal has aborted. */
+  /** Like `next`, but resolves immediately if the condition already holds, even if the signal has aborted. */
   until(this: Waiters, holds: () => boolean, signal: AbortSignal | undefined): Promise<void> {
     return holds() ? Promise.resolve() : this.next(holds, signal)
   }

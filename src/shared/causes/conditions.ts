@@ -60,7 +60,9 @@ const KINDS = Object.keys(CONDITIONS) as readonly ConditionKind[]
 const MAX_DETAIL_LENGTH = 300
 const NONE: readonly KnownCondition[] = []
 
-/** Returns the first condition of each known kind, in the order of `CONDITIONS`. The input may come from a hostile node. */
+/**
+ * Returns the first condition of each known kind, in the order of `CONDITIONS`. The input may come from a hostile node.
+ */
 export function parseConditions(items: readonly NodeCondition[]): readonly KnownCondition[] {
   return KINDS.flatMap((kind) => {
     const item = items.find((each) => each.kind === kind)

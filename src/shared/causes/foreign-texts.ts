@@ -1,6 +1,6 @@
 /**
- * Translates texts that come without a cause: those of Docker, and of Essaim before feature level 8. Such texts also stay
- * in stores and backups. The patterns describe what those programs wrote, so they do not follow our own wording.
+ * Translates texts that come without a cause: those of Docker, and of Essaim before feature level 8. Such texts also
+ * stay in stores and backups. The patterns describe what those programs wrote, so they do not follow our own wording.
  */
 import type { TaskCause } from './task-codes.ts'
 
@@ -76,7 +76,7 @@ export const describesFailedCheck = (imageUpdateMessage: string): boolean => ima
 export const describesUsableBackup = (summary: string): boolean =>
   /^(?!damaged|test-failed|incomplete).*\d[mhd] ago$/.test(summary)
 
-/** Returns the code for the error in the receipt of a replicated volume's copy. */
+/** Returns the code for the error in the receipt of a replicated volume's replica. */
 export const translateReceipt = (error: string): string => (error.includes('btrfs failed') ? 'program-failed' : '')
 
 /** Returns the facts of a finding of `system check`. */

@@ -1,8 +1,8 @@
 /**
  * Why a release has failed or was cancelled, as a code with facts, and the sentence for each code.
  *
- * Codes and facts are part of the API (docs/reference/causes.md). Text from another program or from the user's files goes
- * into the fact `quote`, which viewers and alerts do not get.
+ * Codes and facts are part of the API (docs/reference/causes.md). Text from another program or from the user's files
+ * goes into the fact `quote`, which viewers and alerts do not get.
  */
 import type { Release } from '../../../proto/gen/objects.ts'
 import { formatDuration } from '../base/units.ts'
@@ -95,7 +95,10 @@ export function toPublicCause(cause: ReleaseCause): ReleaseCause {
 /** Returns the sentence for the notes of a release, which viewers read too. */
 export const formatPublicCause = (cause: ReleaseCause): string => formatReleaseCause(toPublicCause(cause))
 
-/** Returns the clause that follows "the release has failed:". It is one long switch, so that no code can lack a sentence. */
+/**
+ * Returns the clause that follows "the release has failed:". It is one long switch, so that no code can lack a
+ * sentence.
+ */
 export function formatReleaseCause(cause: ReleaseCause): string {
   switch (cause.code) {
     case 'task-failed':
@@ -105,7 +108,7 @@ export function formatReleaseCause(cause: ReleaseCause): string {
     case 'cannot-start':
       return `${cause.service} cannot start: ${formatTaskError(cause.task)}`
     case 'task-ended':
-      return `a task of ${cause.service} has ended with the exit code 0; if it is meant to run once, give it restart: "no"`
+      return `a task of ${cause.service} has exited with the exit code 0; if it is meant to run once, give it restart: "no"`
     case 'task-interrupted':
       return `a task of ${cause.service} was interrupted`
     case 'job-interrupted':
@@ -113,9 +116,9 @@ export function formatReleaseCause(cause: ReleaseCause): string {
     case 'update-paused':
       return `the update of ${cause.service} has stopped, because a new task has failed`
     case 'server-errors':
-      return `${formatServer(cause)} answered ${formatShare(cause)} with a server error${formatOldShare(cause)}`
+      return `${formatServer(cause)} responded to ${formatShare(cause)} with a server error${formatOldShare(cause)}`
     case 'no-answers':
-      return `${formatServer(cause)} left ${formatShare(cause)} without an answer${formatOldShare(cause)}; ${SLOW_START_ADVICE}`
+      return `${formatServer(cause)} left ${formatShare(cause)} without a response${formatOldShare(cause)}; ${SLOW_START_ADVICE}`
     case 'slow-answers':
       return `${formatServer(cause)} needed more than 2 s for ${formatShare(cause)}${formatOldShare(cause)}; ${SLOW_START_ADVICE}`
     case 'dependency-failed':

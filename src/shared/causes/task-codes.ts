@@ -21,7 +21,9 @@ export const PLAIN_CODES = [
 
 export const DATABASE_HOLDERS = ['container', 'old-task', 'replica', 'other-service', 'lost-node'] as const
 
-/** Who uses the files that a database server waits for. An `old-task` is of the same slot, and a `replica` of another. */
+/**
+ * Who uses the files that a database server waits for. An `old-task` is of the same slot, and a `replica` of another.
+ */
 export type DatabaseHolder = (typeof DATABASE_HOLDERS)[number]
 
 export const EVICTION_REASONS = ['expendable', 'arrived', 'grown', 'displaced'] as const
@@ -34,7 +36,9 @@ export type TaskCause =
   | ({ readonly code: 'exited'; readonly exitCode: number } & Readonly<RestrictionFacts>)
   | { readonly code: 'node-down' | 'node-out-of-memory'; readonly exitCode: number }
   | { readonly code: 'out-of-memory'; readonly exitCode: number; readonly limitBytes: number }
-  /** Its node has killed it, because memory ran out. It has no `reason` if the kernel chose it, and it was not to blame. */
+  /**
+   * Its node has killed it, because memory ran out. It has no `reason` if the kernel chose it, and it was not to blame.
+   */
   | { readonly code: 'evicted'; readonly usedBytes: number; readonly reason?: EvictionReason }
   /** `lackedMemory`: the kernel had killed one of its processes. */
   | ({

@@ -1,5 +1,5 @@
 /** Says in plain words why a task has failed or waits. */
-import { NODE_OUT_OF_MEMORY } from '../base/node-down.ts'
+import { NODE_OUT_OF_MEMORY } from './node-down.ts'
 import type { EvictionReason, TaskEviction } from './task-codes.ts'
 import { type TaskCause, type TaskError, findTaskCause, lackedMemory, type StatusWithError } from './tasks.ts'
 import { withRestriction } from './restrictions.ts'

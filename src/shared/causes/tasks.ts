@@ -1,8 +1,8 @@
 /**
  * Why a task has failed or waits, as a code with facts.
  *
- * Whoever writes the error of a task also writes its cause. Decisions read only the cause. The error keeps Swarm's wording,
- * which scripts expect in `service ps`.
+ * Whoever writes the error of a task also writes its cause. Decisions read only the cause. The error keeps Swarm's
+ * wording, which scripts expect in `service ps`.
  */
 import { translateTaskError, translateUpdateMessage } from './foreign-texts.ts'
 import { DATABASE_HOLDERS, EVICTION_REASONS, PLAIN_CODES, type TaskCause } from './task-codes.ts'
@@ -35,7 +35,9 @@ export interface StatusWithError {
   readonly cause?: UncheckedCause | undefined
 }
 
-/** Turns a stored or reported cause into a valid one. Nodes are not trusted, and a later build may have further codes. */
+/**
+ * Turns a stored or reported cause into a valid one. Nodes are not trusted, and a later build may have further codes.
+ */
 export function parseTaskCause(stored: UncheckedCause): TaskCause {
   const { code, exitCode = 0, limitBytes = 0, lackedMemory = false, service = '' } = stored
   switch (code) {

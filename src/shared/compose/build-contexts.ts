@@ -27,7 +27,9 @@ export interface Upload {
   readonly kind: 'context' | 'directory' | 'file'
   /** The text of the `.dockerignore` that applies. Empty for what is no build context. */
   readonly ignore: string
-  /** The files of the project's build secrets. They are left out of a context, which the build node keeps on its disk. */
+  /**
+   * The files of the project's build secrets. They are left out of a context, which the build node keeps on its disk.
+   */
   readonly without?: readonly string[]
   /** The paths and patterns that the Dockerfile reads. Absent if it may read any file. */
   readonly paths?: readonly string[]
@@ -122,7 +124,10 @@ class BuildGraph {
     return { ...main, ...options, ...(named.length > 0 && { Contexts: Object.fromEntries(named) }) }
   }
 
-  /** Only a build finds the ONBUILD instructions of a foreign image. The name of such an image usually tells, and saves that attempt. */
+  /**
+   * Only a build finds the ONBUILD instructions of a foreign image. The name of such an image usually tells, and saves
+   * that attempt.
+   */
   #needsWholeContext(name: string, { images }: Inputs): boolean {
     const { stack, wholeContexts } = this.#conversion
     if (wholeContexts === undefined) return true
@@ -135,7 +140,9 @@ class BuildGraph {
     )
   }
 
-  /** Returns the service that builds an image of this name. A service that extends an image may keep that image's name. */
+  /**
+   * Returns the service that builds an image of this name. A service that extends an image may keep that image's name.
+   */
   #findBuilder(image: string, user: string): string | undefined {
     const builders = listBuilders(this.#conversion, image)
     return builders.includes(user) ? undefined : builders.find((service) => this.#isBuilt(service))
@@ -222,7 +229,9 @@ const contextOf = (service: Tree): string => parseText(buildOf(service['build'])
 
 type Inputs = Omit<BuildInputs, 'paths'>
 
-/** Returns what the Dockerfile reads on any platform. An invalid one reads nothing, and its build reports the mistake. */
+/**
+ * Returns what the Dockerfile reads on any platform. An invalid one reads nothing, and its build reports the mistake.
+ */
 function readInputs(
   { Dockerfile, Target = '', Args = {} }: BuildSection['options'],
   contexts: readonly string[],

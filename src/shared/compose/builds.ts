@@ -18,7 +18,10 @@ export interface ServiceImage {
   readonly uploads?: readonly Upload[]
 }
 
-/** Returns where a service gets its image. It is built if the service, or another one that builds its `image`, has `build`. */
+/**
+ * Returns where a service gets its image. It is built if the service, or another one that builds its `image`, has
+ * `build`.
+ */
 export function findImage(conversion: Conversion, name: string, service: Tree): ServiceImage {
   const { stack, file, services, running, mayChange, refuse, warn } = conversion
   const image = parseText(service['image']) || undefined

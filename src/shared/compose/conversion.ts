@@ -20,7 +20,7 @@ export interface Conversion {
   readonly findEarlierDockerfile: (service: string) => string | undefined
   /** See `StackSpecs.WholeContexts`. */
   readonly wholeContexts: readonly string[] | undefined
-  /** Records why the project cannot be deployed, and the edit that helps. The user gets all reasons at once. */
+  /** Records why the project cannot be deployed, and the edit that helps. The user gets all reasons together. */
   readonly refuse: (place: string, text: string) => void
   readonly warn: (place: string, text: string) => void
   /** Records what only the nodes can tell. */

@@ -42,7 +42,9 @@ export interface DocumentOptions {
   /** Content of standard input, which is read when the file is `-`. */
   readonly stdin?: string
   readonly skipInterpolation?: boolean
-  /** Says which texts stay as they were written. The structure is then not checked, because one may stand for a number. */
+  /**
+   * Says which texts stay as they were written. The structure is then not checked, because one may stand for a number.
+   */
   readonly keepsTemplate?: (path: Path, text: string) => boolean
 }
 
@@ -53,8 +55,8 @@ type Targets = ReadonlyMap<unknown, Node | undefined>
 const MAX_ALIASES = 10_000
 
 /**
- * Reads integers as Docker's YAML library does: `0440` is octal, and `1_000` is 1000. One that is too large for a number
- * becomes a string, so that it keeps all its digits.
+ * Reads integers as Docker's YAML library does: `0440` is octal, and `1_000` is 1000. One that is too large for a
+ * number becomes a string, so that it keeps all its digits.
  */
 const INTEGER: ScalarTag = {
   tag: 'tag:yaml.org,2002:int',
@@ -68,6 +70,7 @@ const INTEGER: ScalarTag = {
   },
 }
 
+/** @throws invalid-argument `compose-file` unless the file is a YAML mapping */
 export function readDocument(file: string, options: DocumentOptions): ComposeDocument {
   const lines = new LineCounter()
   const text = file === '-' ? (options.stdin ?? '') : readText(options.directory, file)
@@ -166,8 +169,8 @@ function lineOf(document: Document, lines: LineCounter, path: Path): number {
 }
 
 /**
- * Removes list items with `!reset`, and keys with `!reset` inside list items. As in Docker Compose, this does not remove
- * the items of earlier files.
+ * Removes list items with `!reset`, and keys with `!reset` inside list items. As in Docker Compose, this does not
+ * remove the items of earlier files.
  */
 function dropResetInLists(document: Document): void {
   visit(document, (_key, node, ancestors) => {

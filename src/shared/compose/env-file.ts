@@ -25,7 +25,8 @@ export interface Expansion {
 }
 
 /**
- * Returns the variables of a file. `$NAME` and a name without a value are read from `outer`, or else from earlier lines.
+ * Returns the variables of a file. `$NAME` and a name without a value are read from `outer`, or else from earlier
+ * lines.
  *
  * @throws invalid-argument `compose-file`. Errors and warnings name the line, but do not show it: it may be a secret
  */

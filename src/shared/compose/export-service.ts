@@ -235,7 +235,7 @@ function toUpdate(config: unknown): Tree | undefined {
   return compact({
     parallelism: config['Parallelism'],
     delay: duration(config['Delay']),
-    // Written out, this default would keep a failed release from going back.
+    // Written out, this default would keep a failed release from rolling back.
     failure_action: unless('pause', config['FailureAction']),
     monitor: duration(config['Monitor']),
     max_failure_ratio: unless(0, config['MaxFailureRatio']),

@@ -4,7 +4,7 @@
  */
 import { stringify } from 'yaml'
 import type { NetworkResource } from '../api-types/networks.ts'
-import { BUILT_PREFIX } from '../base/built-images.ts'
+import { BUILT_PREFIX } from '../releases/built-images.ts'
 import { compact, ownLabels, toComposeService, type ExportDeclarations } from './export-service.ts'
 import { interpolateTree } from './interpolate.ts'
 import { toComposeFile } from './load.ts'
@@ -158,14 +158,17 @@ function withoutDefaults(spec: Tree, networks: readonly NetworkResource[]): Tree
 const toComparable = (spec: unknown): object =>
   JSON.parse(JSON.stringify(spec).replaceAll(NAMESPACE_LABEL, 'stack')) as object
 
-/** Returns the merge patch that gives `found` the meaning of `wanted`. @param toSpec puts a value at its place in a spec */
-function findPatch(wanted: unknown, found: unknown, toSpec: (value: unknown) => object): unknown {
-  if (compareSpecs(toSpec(wanted), toSpec(found), new Map()).length === 0) return undefined
-  if (!isRecord(wanted) || !isRecord(found)) return wanted ?? null
-  const keys = [...new Set([...Object.keys(wanted), ...Object.keys(found)])]
+/**
+ * Returns the merge patch that gives `found` the meaning of `desired`.
+ * @param toSpec puts a value at its place in a spec
+ */
+function findPatch(desired: unknown, found: unknown, toSpec: (value: unknown) => object): unknown {
+  if (compareSpecs(toSpec(desired), toSpec(found), new Map()).length === 0) return undefined
+  if (!isRecord(desired) || !isRecord(found)) return desired ?? null
+  const keys = [...new Set([...Object.keys(desired), ...Object.keys(found)])]
   return given(
     Object.fromEntries(
-      keys.map((key) => [key, findPatch(wanted[key], found[key], (value) => toSpec({ [key]: value }))]),
+      keys.map((key) => [key, findPatch(desired[key], found[key], (value) => toSpec({ [key]: value }))]),
     ),
   )
 }

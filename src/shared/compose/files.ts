@@ -11,7 +11,10 @@ export interface ComposeDirectory {
   readonly home: string
   /** Returns the content of the file at an absolute path; undefined if there is none. */
   read(path: string): Uint8Array | undefined
-  /** Says what is at an absolute path; undefined if nothing is. Missing if the caller has no directories, like a browser. */
+  /**
+   * Says what is at an absolute path; undefined if nothing is. Missing if the caller has no directories, like a
+   * browser.
+   */
   readonly inspect?: (path: string) => DirectoryEntry | undefined
 }
 

@@ -9,8 +9,8 @@ const NAMES = ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-comp
 const OVERRIDES = NAMES.map((name) => name.replace('.', '.override.'))
 
 /**
- * Returns the files of `COMPOSE_FILE`, or else the nearest file with a usual name, in the working directory or above it.
- * Unlike Docker Compose, it leaves out `compose.override.yaml`, which usually has the settings for development.
+ * Returns the files of `COMPOSE_FILE`, or else the nearest file with a usual name, in the working directory or above
+ * it. Unlike Docker Compose, it leaves out `compose.override.yaml`, which usually has the settings for development.
  *
  * @throws invalid-argument `compose-file` if there is none
  */

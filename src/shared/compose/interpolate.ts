@@ -18,6 +18,7 @@ interface Interpolation {
  *
  * @param place where the text is, for errors. They do not show the text, which may be a password
  * @param onUnset called for a variable without a default that is not set
+ * @throws invalid-argument `interpolation` if the syntax is invalid or a required variable has no value
  */
 export function interpolate(
   text: string,

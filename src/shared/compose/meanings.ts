@@ -72,7 +72,10 @@ const job: Meaning = (service, name, { services }) => {
   }
 }
 
-/** A service with a schedule can only be a job. One that runs as a server is refused later, because its mode would change. */
+/**
+ * A service with a schedule can only be a job. One that runs as a server is refused later, because its mode would
+ * change.
+ */
 const scheduledJob: Meaning = (service) => {
   const { mode, labels } = tree(service['deploy'])
   if (mode !== undefined || !('essaim.schedule' in parseLabels(labels))) return undefined
@@ -101,7 +104,9 @@ const words =
     }
   }
 
-/** A service has no empty entrypoint. But an entrypoint replaces that of the image, so the command can take its place. */
+/**
+ * A service has no empty entrypoint. But an entrypoint replaces that of the image, so the command can take its place.
+ */
 const emptyEntrypoint: Meaning = ({ entrypoint, command }) => {
   if (entrypoint !== '' && !isSame(entrypoint, [])) return undefined
   return {
@@ -131,7 +136,7 @@ const labelFiles: Meaning = (service, name, { file }) => {
 /** Nodes report their architecture by the kernel's name. */
 const MACHINES: Readonly<Record<string, string>> = { amd64: 'x86_64', arm64: 'aarch64' }
 
-/** Nodes emulate no other processor, so a platform selects nodes. */
+/** Nodes emulate no other architecture, so a platform selects nodes. */
 const platform: Meaning = (service) => {
   const architecture = parseText(service['platform'])?.split('/')[1]
   if (architecture === undefined) return undefined

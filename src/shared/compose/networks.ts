@@ -51,7 +51,8 @@ const otherNames: Meaning = (service, name, { file, services, stack, running }) 
   const aliasesOn = (key: string): readonly string[] => {
     const network = nameOf('networks', key, tree(tree(file.tree['networks'])[key]), stack)
     if (NODE_NETWORKS.includes(network.name)) return []
-    // On a network of others, a new name may be taken. But they may rely on one that the service has, as after a migration.
+    // On a network of others, a new name may be taken. But they may rely on one that the service has, as after a
+    // migration.
     const current = running.get(name)?.aliases.get(network.name) ?? []
     return network.external ? aliases.filter((alias) => current.includes(alias)) : aliases
   }
@@ -65,7 +66,7 @@ const otherNames: Meaning = (service, name, { file, services, stack, running }) 
   const known = [name, ...Object.values(networksOf(service)).flatMap((settings) => listed(tree(settings)['aliases']))]
   return {
     key: ownName === undefined ? 'links' : 'container_name',
-    change: `be restarted, and also answer to ${aliases.join(' and ')}`,
+    change: `be restarted, and also respond to ${aliases.join(' and ')}`,
     keys: { networks: { ...networksOf(service), ...(Object.fromEntries(renamed) as Tree) } },
     // A service that has other names already would lose them if it stayed without the new ones.
     isNewTo: (current) =>
@@ -100,7 +101,9 @@ export function needsBridge(option: string, value: string): boolean {
   return option.startsWith(BRIDGE_OPTION) && !HARMLESS_OPTION.test(`${option.slice(BRIDGE_OPTION.length)}=${value}`)
 }
 
-/** Returns the project's networks. A bridge connects all containers of a project, which takes an overlay in a cluster. */
+/**
+ * Returns the project's networks. A bridge connects all containers of a project, which takes an overlay in a cluster.
+ */
 export function toClusterNetworks(conversion: Conversion, existing: RunningStack['networks']): Tree {
   const { file, services, stack, refuse, warn } = conversion
   const used = new Set([...services.values()].flatMap((service) => Object.keys(networksOf(service))))

@@ -1,5 +1,5 @@
 /** Converts the steps of `pre_start` to jobs. Follows compose-spec, 05-services.md. */
-import { fitKey } from '../base/fit-name.ts'
+import { fitKey } from '../releases/fit-name.ts'
 import { isSameImage } from './builds.ts'
 import { splitCommand } from './commands.ts'
 import { listed, parsePairs } from './merge.ts'

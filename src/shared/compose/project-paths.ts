@@ -1,6 +1,7 @@
 /**
- * Decides what a bind mount with a relative path becomes, because that path means nothing on a node. Files and read-only
- * directories travel with the release, and a directory for new data becomes a volume. Data is never replaced silently.
+ * Decides what a bind mount with a relative path becomes, because that path means nothing on a node. Files and
+ * read-only directories travel with the release, and a directory for new data becomes a volume. Data is never replaced
+ * silently.
  */
 import { PLACEHOLDER_FILES, type ShippedPath } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
@@ -273,8 +274,8 @@ function findVolumeProblem(conversion: Conversion, mount: ProjectMount, isMissin
 }
 
 /**
- * Returns a directory of the nodes for which the path may have stood. A colleague's project is in another directory, and the
- * service or the target may have another name by now.
+ * Returns a directory of the nodes for which the path may have stood. A colleague's project is in another directory,
+ * and the service or the target may have another name by now.
  */
 function findFormerDirectory(conversion: Conversion, mount: ProjectMount): string | undefined {
   const { stack, file, services, running, earlier } = conversion

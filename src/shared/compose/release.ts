@@ -44,7 +44,9 @@ export type { Upload }
 export interface ReleaseInput {
   readonly stack: string
   readonly running: RunningStack
-  /** Makes the changes that need consent, and lists them in the request's `Questions`. By default, they are left out. */
+  /**
+   * Makes the changes that need consent, and lists them in the request's `Questions`. By default, they are left out.
+   */
   readonly asks?: boolean
   /** The `ID` of each of an earlier result's `questions` that needs no consent. */
   readonly confirmed?: readonly string[]
@@ -277,8 +279,8 @@ function checkCycles({ stack: namespace, refuse }: Conversion, { dependencies }:
 }
 
 /**
- * Returns the secrets or configs to create. As in Swarm, that includes those that no service uses, because another stack
- * may. But as in Compose, their content may be missing, and the secret of a build is only for the build.
+ * Returns the secrets or configs to create. As in Swarm, that includes those that no service uses, because another
+ * stack may. But as in Compose, their content may be missing, and the secret of a build is only for the build.
  */
 function selectFiles({ file, services }: Conversion, kind: 'secrets' | 'configs'): Tree {
   const usedBy = (users: readonly Tree[]): readonly unknown[] =>

@@ -24,20 +24,20 @@ export const routingOf = (labels: unknown): readonly Label[] =>
 
 /** Copies the routing labels of `labels` to `deploy.labels`, if that has none. */
 export const routes: Meaning = (service, name, { services, stack }) => {
-  const wanted = routingOf(service['labels'])
+  const declared = routingOf(service['labels'])
   const labels = tree(service['deploy'])['labels']
   // The project's own Traefik reads these labels, and needs the ports of the cluster's proxy.
   const hasOwnProxy = [...services.values()].some(({ image }) => TRAEFIK_IMAGE.test(parseText(image) ?? ''))
-  const isOff = wanted.some(([key, value]) => /^traefik\.enable$/i.test(key) && !/^(t|true|1)$/i.test(value))
-  if (wanted.length === 0 || routingOf(labels).length > 0 || hasOwnProxy) return undefined
+  const isOff = declared.some(([key, value]) => /^traefik\.enable$/i.test(key) && !/^(t|true|1)$/i.test(value))
+  if (declared.length === 0 || routingOf(labels).length > 0 || hasOwnProxy) return undefined
   // Without a port, the cluster looks at the image.
-  const port = isOff ? [] : findPortLabel(service, `${name}-${stack}`, wanted)
+  const port = isOff ? [] : findPortLabel(service, `${name}-${stack}`, declared)
   const withoutPorts = (all: readonly Label[]): readonly Label[] => all.filter(([key]) => !PORT_LABEL.test(key))
   return {
     key: 'labels',
     change: 'get the HTTP routes of its labels, and be reachable from outside',
     keys: withDeploy(service, {
-      labels: { ...Object.fromEntries([...wanted, ...(port ?? [])]), ...parseLabels(labels) },
+      labels: { ...Object.fromEntries([...declared, ...(port ?? [])]), ...parseLabels(labels) },
     }),
     findLoss: (running) =>
       routingOf(running.labels).some(([key]) => /\.rule$/i.test(key))
@@ -46,7 +46,7 @@ export const routes: Meaning = (service, name, { services, stack }) => {
     isNewTo(running) {
       const routed = withoutPorts(routingOf(running.labels))
       const isFromLabels = routed.length > 0 && isSame(routed, withoutPorts(routingOf(running.container['Labels'])))
-      const hasThem = routingOf(running.labels).length > 0 && isSame(routed, withoutPorts(wanted))
+      const hasThem = routingOf(running.labels).length > 0 && isSame(routed, withoutPorts(declared))
       return !isOff && !isFromLabels && !hasThem
     },
   }

@@ -40,6 +40,7 @@ export interface ServiceContext extends MountContext {
   warn(text: string): void
 }
 
+/** @throws invalid-argument `compose-file` if the service is invalid */
 export function serviceSpec(name: string, service: Tree, context: ServiceContext): Record<string, unknown> {
   const place = `services.${name}`
   const image = parseText(service['image'])
@@ -352,8 +353,8 @@ function networks(
 }
 
 function mode(place: string, deploy: Tree, replicas: number | undefined): Record<string, unknown> {
-  const wanted = parseText(deploy['mode']) ?? 'replicated'
-  switch (wanted) {
+  const modeName = parseText(deploy['mode']) ?? 'replicated'
+  switch (modeName) {
     case 'global':
     case 'global-job':
       if (replicas !== undefined)
@@ -361,7 +362,7 @@ function mode(place: string, deploy: Tree, replicas: number | undefined): Record
           `${place}.deploy.replicas`,
           `${place}.deploy.replicas can only be used with replicated or replicated-job mode`,
         )
-      return wanted === 'global' ? { Global: {} } : { GlobalJob: {} }
+      return modeName === 'global' ? { Global: {} } : { GlobalJob: {} }
     case 'replicated':
       return { Replicated: { Replicas: replicas ?? 1 } }
     case 'replicated-job':
@@ -369,7 +370,7 @@ function mode(place: string, deploy: Tree, replicas: number | undefined): Record
     default:
       throw errorAt(
         `${place}.deploy.mode`,
-        `${place}.deploy.mode: unknown mode: ${wanted} (replicated, global, replicated-job or global-job)`,
+        `${place}.deploy.mode: unknown mode: ${modeName} (replicated, global, replicated-job or global-job)`,
       )
   }
 }
@@ -387,7 +388,11 @@ function updateConfig(place: string, value: unknown): Record<string, unknown> | 
   })
 }
 
-/** Parses `[address:][published:]target[/protocol]`. */
+/**
+ * Parses `[address:][published:]target[/protocol]`.
+ *
+ * @throws invalid-argument `compose-file` for a malformed value
+ */
 export function shortPort(place: string, text: string): readonly PortConfigObject[] {
   try {
     return parseServicePort(text)

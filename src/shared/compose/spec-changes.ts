@@ -1,5 +1,5 @@
 /** Compares two specs of a service, as the Engine API shows them, and names the differences for people. */
-import { formatBuiltImage } from '../base/built-images.ts'
+import { formatBuiltImage } from '../releases/built-images.ts'
 import { OWNER_LABEL } from '../base/stack-labels.ts'
 import { formatDuration } from '../base/units.ts'
 import { IMAGE_LABEL, NAMESPACE_LABEL } from './names.ts'

@@ -1,6 +1,6 @@
 /**
- * Converts a compose file to the objects of a stack. Follows docker/cli, cli/compose/convert. `release.ts` first rewrites
- * what only Docker Compose understands.
+ * Converts a compose file to the objects of a stack. Follows docker/cli, cli/compose/convert. `release.ts` first
+ * rewrites what only Docker Compose understands.
  */
 import { readBytes } from './files.ts'
 import { valueOf, type Environment } from './interpolate.ts'
@@ -42,6 +42,9 @@ interface ConvertOptions {
   readonly envFiles?: EnvFiles
 }
 
+/**
+ * @throws invalid-argument `compose-file` if the project is invalid, such as when a service uses an undefined network
+ */
 export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
   const { tree: compose, environment } = file
   const warnings: string[] = []
@@ -215,7 +218,11 @@ function fileObject(
   }
 }
 
-/** Returns the content of a secret or config in base64. Returns undefined for a file that is missing, and may be. */
+/**
+ * Returns the content of a secret or config in base64. Returns undefined for a file that is missing, and may be.
+ *
+ * @throws invalid-argument `compose-file` if no source is given, or its environment variable is not set
+ */
 export function readPayload(
   place: string,
   { file, content, environment: variable }: Tree,

@@ -10,7 +10,7 @@ import { parseBool, parseLabels, parseText, tree, type Tree } from './values.ts'
 type Refusal = string | ((value: string) => string | false)
 
 const REMOVE = 'remove this key'
-const USE_CPUS = 'a service is limited by its number of processors; write cpus: 0.5 or similar instead'
+const USE_CPUS = 'a service is limited by its number of CPUs; write cpus: 0.5 or similar instead'
 const ofOtherService = (value: string): string | false =>
   /^(service|container):/.test(value) &&
   `tasks can be on different nodes, so they cannot share a namespace; ${REMOVE}, and reach the service by its name`

@@ -19,7 +19,11 @@ export function parseBool(value: unknown): boolean | undefined {
 export const parseNumber = (value: unknown): number | undefined =>
   value === undefined || value === null ? undefined : Number(value)
 
-/** Parses file permissions such as `0440`, given as a number or a string. */
+/**
+ * Parses file permissions such as `0440`, given as a number or a string.
+ *
+ * @throws invalid-argument `compose-file` for a malformed value
+ */
 export function parseMode(place: string, value: unknown): number | undefined {
   if (typeof value !== 'string') return parseNumber(value)
   if (!/^(0o)?[0-7]{1,5}$/.test(value))
@@ -27,11 +31,13 @@ export function parseMode(place: string, value: unknown): number | undefined {
   return parseInt(value.replace(/^0o/, ''), 8)
 }
 
+/** @throws invalid-argument `compose-file` for a malformed value */
 export function durationOf(place: string, value: unknown): number | undefined {
   const text = parseText(value)
   return text === undefined ? undefined : (durationNs(text) ?? refuse(place))
 }
 
+/** @throws invalid-argument `compose-file` for a malformed value */
 export function parseBytes(place: string, value: unknown): number | undefined {
   const text = parseText(value)
   return text === undefined ? undefined : (sizeBytes(text) ?? refuse(place))

@@ -1,6 +1,9 @@
-/** Finds volumes that keep their data with Docker Compose, but would be empty in a cluster. What runs already stays as it is. */
+/**
+ * Finds volumes that keep their data with Docker Compose, but would be empty in a cluster. What runs already stays as
+ * it is.
+ */
 import { resolvePath } from '../base/clean-path.ts'
-import { ADDED_VOLUMES_LABEL, formatAddedVolume } from '../base/migration-labels.ts'
+import { ADDED_VOLUMES_LABEL, formatAddedVolume } from '../api-types/migration-labels.ts'
 import type { Conversion } from './conversion.ts'
 import { isAbsolute } from './files.ts'
 import { listed } from './merge.ts'
@@ -9,7 +12,9 @@ import { nameOf } from './names.ts'
 import type { RunningService } from './running.ts'
 import { parseBool, parseLabels, parseText, tree, type Tree } from './values.ts'
 
-/** The usual places of databases and uploads. Most other anonymous volumes only hide a directory such as `node_modules`. */
+/**
+ * The usual places of databases and uploads. Most other anonymous volumes only hide a directory such as `node_modules`.
+ */
 const DATA_DIRECTORY = /^\/(var\/lib|bitnami)\/|\/(data|db|uploads|storage|media)$/
 
 export function checkVolumes(conversion: Conversion, name: string, service: Tree): void {

@@ -8,8 +8,11 @@ export interface Shortage extends Pick<EvictionPlan, 'minAgeMs' | 'stack'> {
 }
 
 export interface SpareData {
-  /** Evicts the least valuable piece, and returns true or its name. Returns false if another call would evict nothing more. */
-  yieldOne(shortage: Shortage): Promise<boolean | string>
+  /**
+   * Evicts the least valuable piece, and returns true or its name. Returns false if another call would evict nothing
+   * more.
+   */
+  evictOne(shortage: Shortage): Promise<boolean | string>
   /** Estimates how many bytes it could free in all. */
   measure?(): Promise<number> | number
 }

@@ -1,6 +1,6 @@
 /**
- * Decides what a node evicts when it needs disk space, and in which order. Pure. src/daemon/disk/collection.ts carries the
- * plans out, and docs/design/disk.md gives the reasons.
+ * Decides what a node evicts when it needs disk space, and in which order. Pure. src/daemon/disk/collection.ts carries
+ * the plans out, and docs/design/disk.md gives the reasons.
  */
 import { computeRoom, computeThreshold, DISK_LIMITS, findLack } from '../base/disk-limits.ts'
 import type { Amount, Space, SpaceLimit } from '../base/disk-limits.ts'
@@ -51,10 +51,14 @@ export interface EvictionPlan {
 const LEFTOVERS: readonly SpareKind[] = ['ended-tasks', 'unused-images']
 /** Just above `DISK_LIMITS.short`. */
 const PLENTY_BYTES = 12e9
-/** A cleanup frees this much beyond `--collect-at`, so that the next one has nothing to do. A retry gets as much more. */
+/**
+ * A cleanup frees this much beyond `--collect-at`, so that the next one has nothing to do. A retry gets as much more.
+ */
 const MARGIN_PERCENT = 5
 const MAX_RETRY_BYTES = 5e9
-/** Younger leftovers may still be needed: an image whose container is not created yet, or a task that a user inspects. */
+/**
+ * Younger leftovers may still be needed: an image whose container is not created yet, or a task that a user inspects.
+ */
 const MIN_AGE_MS = 10 * 60_000
 /** At this disk use, even logs may soon fail to be written. */
 const URGENT_PERCENT = 95
@@ -79,17 +83,20 @@ export function isCrowded(space: Space, atPercent: number): boolean {
   )
 }
 
-/** Brings the disk below `--collect-at`. Logs and the data of volumes cannot be made again, so they wait for a real need. */
+/**
+ * Brings the disk below `--collect-at`. Logs and the data of volumes cannot be made again, so they wait for a real
+ * need.
+ */
 export function planCleanup(before: Space, atPercent: number): EvictionPlan {
   const isDue = before.freeBytes <= toBytes(before, 100 - atPercent)
-  const wanted = toBytes(before, 100 - atPercent + MARGIN_PERCENT)
+  const targetBytes = toBytes(before, 100 - atPercent + MARGIN_PERCENT)
   return {
     reason: `the disk is ${atPercent} % full`,
     place: 'root',
     kinds: isDue ? upTo('old-releases').filter((kind) => kind !== 'moved-volumes') : [],
     minAgeMs: before.freeBytes <= toBytes(before, 100 - URGENT_PERCENT) ? MIN_AGE_WHEN_URGENT_MS : MIN_AGE_MS,
     computeLack: ({ freeBytes }, kind) =>
-      (LEFTOVERS.includes(kind) ? wanted : Math.min(wanted, PLENTY_BYTES)) - freeBytes,
+      (LEFTOVERS.includes(kind) ? targetBytes : Math.min(targetBytes, PLENTY_BYTES)) - freeBytes,
   }
 }
 
@@ -105,11 +112,11 @@ export function planForBuild(bytes: number, isPreview = false): EvictionPlan {
 
 /** Gives work that has failed on a full disk more room than it had `before`. */
 export function planForRetry(before: Space, isPreview: boolean): EvictionPlan {
-  const wanted = before.freeBytes + Math.min(toBytes(before, MARGIN_PERCENT), MAX_RETRY_BYTES)
+  const targetBytes = before.freeBytes + Math.min(toBytes(before, MARGIN_PERCENT), MAX_RETRY_BYTES)
   return {
     ...planForBuild(0, isPreview),
     reason: 'an image did not fit',
-    computeLack: ({ freeBytes }) => wanted - freeBytes,
+    computeLack: ({ freeBytes }) => targetBytes - freeBytes,
   }
 }
 
@@ -155,7 +162,9 @@ export function planForCopy(need: CopyNeed, space: Space, spareBytes: number, la
   return { reason: `a ${purpose} needs space`, place, kinds, stack, ...untilFits(bytes, COPY_TERMS[purpose].limit) }
 }
 
-/** A backup, or a look into old data, must not evict restore points only because its copy makes space short for a while. */
+/**
+ * A backup, or a look into old data, must not evict restore points only because its copy makes space short for a while.
+ */
 export function isLastingShortage(space: Space, temporaryBytes: number): boolean {
   const afterwards = { ...space, freeBytes: space.freeBytes + temporaryBytes }
   return (findLack(space, DISK_LIMITS.copies) ?? findLack(afterwards, DISK_LIMITS.short)) !== undefined
@@ -212,8 +221,8 @@ export function planForLiveData(place: Place, before: Baseline, now: Baseline): 
 }
 
 /**
- * Returns the pieces that matter for a shortage, in their order. It leaves out the smallest ones, as long as their sum is
- * negligible. Evicting those would not help, and they are not to blame.
+ * Returns the pieces that matter for a shortage, in their order. It leaves out the smallest ones, as long as their sum
+ * is negligible. Evicting those would not help, and they are not to blame.
  */
 export function listSignificant<Piece extends Amount>(pieces: readonly Piece[], space: Space): readonly Piece[] {
   const unit = findLack(space, DISK_LIMITS.critical) ?? findLack(space, DISK_LIMITS.short) ?? 'bytes'

@@ -16,7 +16,9 @@ const THINNING = [
 /** The number of releases whose points a volume keeps. A copy may take as much space as the volume. */
 const RELEASES_KEPT = { snapshots: 10, copies: 3 }
 
-/** Protects removed volumes from a wrong clock at the first start, when the node has no earlier date to compare it with. */
+/**
+ * Protects removed volumes from a wrong clock at the first start, when the node has no earlier date to compare it with.
+ */
 const REMOVAL_GRACE_MS = HOUR_MS
 
 /** Returns for how much monotonic time a point must have been expired, before it is deleted. */
@@ -46,8 +48,8 @@ function withLater<Point extends Retained>(points: readonly Point[]) {
 }
 
 /**
- * Counts for each point of a release how many releases have made a later one of its volume. Retries do not count against
- * the first point after a complete release: the first attempt of a bad migration has done the damage.
+ * Counts for each point of a release how many releases have made a later one of its volume. Retries do not count
+ * against the first point after a complete release: the first attempt of a bad migration has done the damage.
  */
 function countLaterReleases<Point extends Retained>(points: readonly Point[]): ReadonlyMap<Point, number> {
   const counts = new Map<Point, number>()
@@ -94,7 +96,10 @@ export function listExpired<Point extends Retained>(
   return withLater(points).flatMap(({ point, later }) => (hasExpired(point, later) ? [point] : []))
 }
 
-/** Like `listExpired`, for a clock that may have jumped. Periodic points from after the jump are thinned too, or they would pile up. */
+/**
+ * Like `listExpired`, for a clock that may have jumped. Periodic points from after the jump are thinned too, or they
+ * would pile up.
+ */
 export function listExpiredAt<Point extends Retained>(
   { earliestMs, latestMs }: DateRange,
   points: readonly Point[],
@@ -104,7 +109,10 @@ export function listExpiredAt<Point extends Retained>(
   return [...new Set([...listExpired(points, earliestMs, isLive), ...listExpired(sinceJump, latestMs, isLive)])]
 }
 
-/** A point stands for the time until the next one. So that of a volume that was idle for a week survives the next change. */
+/**
+ * A point stands for the time until the next one. So that of a volume that was idle for a week survives the next
+ * change.
+ */
 function coversStep(fromMs: number, untilMs: number, nowMs: number): boolean {
   return THINNING.some(({ spanMs, stepMs }) => Math.ceil(Math.max(fromMs, nowMs - spanMs) / stepMs) * stepMs < untilMs)
 }
@@ -118,12 +126,12 @@ export function rankForDeletion<Point extends Retained>(
   points: readonly Point[],
   nowMs = Infinity,
 ): Record<PointRank, readonly Point[]> {
-  const ofKind = (wanted: PointKind): readonly Point[] => points.filter(({ kind }) => kind === wanted)
+  const ofKind = (expected: PointKind): readonly Point[] => points.filter(({ kind }) => kind === expected)
   const laterReleases = countLaterReleases(points)
-  const ofReleases = (wanted: { isBestEffort: boolean; isLast: boolean }): readonly Point[] =>
+  const ofReleases = (expected: { isBestEffort: boolean; isLast: boolean }): readonly Point[] =>
     ofKind(PointKind.RELEASE)
-      .filter(({ isBestEffort }) => isBestEffort === wanted.isBestEffort)
-      .filter((point) => (laterReleases.get(point) === 0) === wanted.isLast)
+      .filter(({ isBestEffort }) => isBestEffort === expected.isBestEffort)
+      .filter((point) => (laterReleases.get(point) === 0) === expected.isLast)
   const periodic = ofKind(PointKind.PERIODIC)
   // After a mistake, the newest point is the useless one.
   const old = new Set(
@@ -152,7 +160,9 @@ export function rankForDeletion<Point extends Retained>(
 const COPY_BUDGET = { bytes: 500e6, factor: 4, share: 0.1 }
 /** The pool's file never shrinks. So periodic points may fill only this much of it, compared with its volumes. */
 const POOL_BUDGET = { bytes: 2e9, factor: 4 }
-/** Younger points are exempt from both budgets. A user needs this long to notice a mistake, and sizes may be this old. */
+/**
+ * Younger points are exempt from both budgets. A user needs this long to notice a mistake, and sizes may be this old.
+ */
 const BUDGET_AGE_MS = 15 * MINUTE_MS
 
 export interface BudgetUse {

@@ -44,7 +44,9 @@ export class BuildArguments {
   /** Returns the value of an argument in a FROM instruction. */
   readonly global: VariableLookup = (name) => this.#globals.get(name)
 
-  /** Returns the value that an ARG sets: the given one, its default, or the global one. Without any, it sets nothing. */
+  /**
+   * Returns the value that an ARG sets: the given one, its default, or the global one. Without any, it sets nothing.
+   */
   declare({ name, value }: ArgumentDeclaration, expand: (word: string) => string | undefined): string | undefined {
     this.#used.add(name)
     return this.#given.get(name) ?? (value === undefined ? this.global(name) : expand(value))

@@ -163,7 +163,8 @@ const setOf = (names: readonly string[]): StringSet => Object.fromEntries(names.
 const PORT_WORK = 40
 
 /**
- * Returns the container ports of `80`, `80/udp` or `8000-8010`, each with its protocol. The host's part of `8080:80` is dropped.
+ * Returns the container ports of `80`, `80/udp` or `8000-8010`, each with its protocol. The host's part of `8080:80` is
+ * dropped.
  *
  * @throws invalid-argument `bad-instruction`
  */

@@ -273,7 +273,11 @@ function copy(body: Body): Action {
   }
 }
 
-/** Parses `name=value …`, or the old form `name value`, which sets a single name. */
+/**
+ * Parses `name=value …`, or the old form `name value`, which sets a single name.
+ *
+ * @throws invalid-argument `bad-instruction` if a value is missing
+ */
 export function parsePairs(rest: string, instruction: string, escape: Escape): readonly Pair[] {
   const words = rawWords(rest, escape)
   const [first = ''] = words

@@ -1,4 +1,7 @@
-/** Follows the variables of a stage before it is built. Its base image may set any variable that the Dockerfile does not. */
+/**
+ * Follows the variables of a stage before it is built. Its base image may set any variable that the Dockerfile does
+ * not.
+ */
 import type { Allowance } from '../base/allowance.ts'
 import { hasCode } from '../base/errors.ts'
 import type { BuildArguments } from './arguments.ts'

@@ -183,7 +183,10 @@ export interface InputOptions {
   readonly contexts?: readonly string[]
 }
 
-/** Returns what the build of a Dockerfile reads. @throws invalid-argument `bad-dockerfile`, `no-such-target`, `bad-substitution` */
+/**
+ * Returns what the build of a Dockerfile reads.
+ * @throws invalid-argument `bad-dockerfile`, `no-such-target`, `bad-substitution`
+ */
 export function listBuildInputs(text: string, { target, args, platform, contexts = [] }: InputOptions): BuildInputs {
   const [os = '', architecture = '', variant = ''] = platform.split('/')
   const machine = { os, architecture, variant }

@@ -98,7 +98,8 @@ export function findTarget(stages: readonly Stage[], target: string): number {
 }
 
 /**
- * Returns the words of the EXPOSE instructions of a target, and of the stages that it is based on. Variables are not expanded.
+ * Returns the words of the EXPOSE instructions of a target, and of the stages that it is based on. Variables are not
+ * expanded.
  *
  * @throws invalid-argument `no-such-target`
  */

@@ -3,7 +3,9 @@ import { unlessMalformed } from '../base/errors.ts'
 
 export type Escape = '\\' | '`'
 
-/** Returns the words as written, with quotes and escapes. Expansion removes them later. Stops after `maxWords` words. */
+/**
+ * Returns the words as written, with quotes and escapes. Expansion removes them later. Stops after `maxWords` words.
+ */
 export function rawWords(text: string, escape: Escape, maxWords = Infinity): readonly string[] {
   const words: string[] = []
   let word = ''

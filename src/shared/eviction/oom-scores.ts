@@ -9,7 +9,7 @@ import { hasData, isOomImminent, rankVictims, type MemoryRoom, type MemoryUser }
 
 export const EXPENDABLE_SCORE = 1_000
 /** Even the smallest worker of such a container goes before a database that has most of the memory. */
-export const SUSPECT_SCORE = 950
+export const LIKELY_LEAK_SCORE = 950
 /** All memory of a new container is growth. So each of its processes goes before those of a steady container. */
 const ARRIVING_SCORE = 750
 const STATELESS_SCORE = 700
@@ -22,16 +22,16 @@ const PROTECTED_SCORE = 0
 /** Returns the `oom_score_adj` of a container that has not been measured yet. */
 export function planStartScore(user: MemoryUser): number {
   if (user.kind === 'expendable') return EXPENDABLE_SCORE
-  return hasData(user) || user.reservedBytes > 0 ? PROTECTED_SCORE : SUSPECT_SCORE
+  return hasData(user) || user.reservedBytes > 0 ? PROTECTED_SCORE : LIKELY_LEAK_SCORE
 }
 
 /** Returns the score of each container, by id. See `toProcessScore`. */
 export function planOomScores(users: readonly MemoryUser[], room: MemoryRoom): ReadonlyMap<string, number> {
-  const suspect = findSuspect(users, room)
+  const likelyLeak = findLikelyLeak(users, room)
   const dataScore = computeDataScore(users, room)
   const toScore = (user: MemoryUser): number => {
     if (user.kind === 'expendable') return EXPENDABLE_SCORE
-    if (user === suspect) return SUSPECT_SCORE
+    if (user === likelyLeak) return LIKELY_LEAK_SCORE
     if (user.kind === 'database') return PROTECTED_SCORE
     const penalty = computeNewGrowth(user.history) < SIGNIFICANT_BYTES ? 0 : RISING_PENALTY
     if (isProtected(user)) return dataScore + penalty
@@ -69,8 +69,10 @@ function computeNewGrowth(history: MemoryHistory): number {
   return Math.min(computeRecentRise(history), Math.max(0, history.usedBytes - computeBaseline(history)))
 }
 
-/** Returns the next victim, if its culprit is about to fill the node. Old growth says nothing about who will burst next. */
-function findSuspect(users: readonly MemoryUser[], room: MemoryRoom): MemoryUser | undefined {
+/**
+ * Returns the next victim, if its culprit is about to fill the node. Old growth says nothing about who will burst next.
+ */
+function findLikelyLeak(users: readonly MemoryUser[], room: MemoryRoom): MemoryUser | undefined {
   const next = rankVictims(users).find(({ user }) => user.kind !== 'expendable')
   if (next === undefined) return undefined
   const riseBytes = computeNewGrowth(next.culprit.history)

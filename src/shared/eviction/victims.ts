@@ -5,7 +5,9 @@ import { computeBaseline, computeRecentRise, SIGNIFICANT_BYTES, type MemoryHisto
 /** A running container. */
 export interface MemoryUser {
   readonly id: string
-  /** Builds and previews are `expendable`. A container with `data` has a writable mount; a `database` is a known server. */
+  /**
+   * Builds and previews are `expendable`. A container with `data` has a writable mount; a `database` is a known server.
+   */
   readonly kind: 'expendable' | 'stateless' | 'data' | 'database'
   readonly reservedBytes: number
   readonly history: MemoryHistory
@@ -92,7 +94,9 @@ function compareBlame(a: Assessment, b: Assessment): number {
   )
 }
 
-/** Returns the containers that may lose their memory, in that order. A container may appear again with a later reason. */
+/**
+ * Returns the containers that may lose their memory, in that order. A container may appear again with a later reason.
+ */
 export function rankVictims(users: readonly MemoryUser[]): readonly Victim[] {
   const all = users.map(assess).sort(compareBlame)
   const candidates = all.filter(({ unreservedBytes }) => unreservedBytes > 0)

@@ -98,7 +98,10 @@ function readUrls(labels: LabelTree, settings: TraefikSettings): Destination {
   return { servers: urls.map(({ host, port }) => ({ host, port })), transport, port, scheme }
 }
 
-/** Returns the transport to a server outside the cluster. '' names the default. @throws invalid-argument `http-label` */
+/**
+ * Returns the transport to a server outside the cluster. '' names the default.
+ * @throws invalid-argument `http-label`
+ */
 function transportTo(host: string, reference: string, { transports }: TraefikSettings): ServersTransport {
   const transport = transports.get(reference === 'default@internal' ? '' : storedName(reference))
   if (transport === undefined) throw badLabel(`the transport ${reference} is unknown; ${IMPORT_ADVICE}`)

@@ -7,7 +7,9 @@ import type { RouteSource } from './route.ts'
 import { escapePattern } from './pattern.ts'
 import { hostOf, wildcardFor, type Condition, type Term } from './rule.ts'
 
-/** The hosts that a wildcard has lost share patterns of this size, because each condition costs time in every request. */
+/**
+ * The hosts that a wildcard has lost share patterns of this size, because each condition costs time in every request.
+ */
 const HOSTS_PER_PATTERN = 100
 /** Each wildcard in the rules of a service repeats the hosts below it. Beyond this sum, it is lost as a whole. */
 const EXCLUSION_LIMIT = 4_000

@@ -1,6 +1,6 @@
 /**
- * Resolves the host names in addresses such as `http://sso:9091/check`. Traefik asks the DNS of its networks. The proxy is
- * not on the user's networks, so it compares names.
+ * Resolves the host names in addresses such as `http://sso:9091/check`. Traefik asks the DNS of its networks. The proxy
+ * is not on the user's networks, so it compares names.
  */
 import type { Labels } from './label-tree.ts'
 
@@ -27,11 +27,11 @@ export const isSameStack = (a: StackMember, b: StackMember): boolean =>
  * another stack, which may let everybody in. Only the imported configuration has no stack, and may mean any.
  */
 export function membersNamed<T extends StackMember>(host: string, from: StackMember, all: readonly T[]): readonly T[] {
-  const wanted = host.replace(/^tasks\./, '')
-  const byShortName = all.filter(({ shortName }) => shortName.toLowerCase() === wanted)
+  const serviceName = host.replace(/^tasks\./, '')
+  const byShortName = all.filter(({ shortName }) => shortName.toLowerCase() === serviceName)
   const own = byShortName.filter((member) => isSameStack(from, member))
   if (own.length > 0) return own
-  const byFullName = all.filter(({ name }) => name.toLowerCase() === wanted)
+  const byFullName = all.filter(({ name }) => name.toLowerCase() === serviceName)
   return byFullName.length > 0 || from.kind !== 'file' ? byFullName : byShortName
 }
 

@@ -97,7 +97,11 @@ export class LabelTree {
       .filter((key) => this.#unread.delete(key))
   }
 
-  /** Returns the converted value, or undefined if the label is not set. */
+  /**
+   * Returns the converted value, or undefined if the label is not set.
+   *
+   * @throws invalid-argument `http-label` for an invalid value
+   */
   read<T>(key: string, convert: (value: string) => T): T | undefined {
     const value = this.#values.get(key)
     if (value === undefined) return undefined
@@ -106,7 +110,11 @@ export class LabelTree {
     return this.convert(key, value.trim(), convert)
   }
 
-  /** Converts a value of the label, so that an error names the label. */
+  /**
+   * Converts a value of the label, so that an error names the label.
+   *
+   * @throws invalid-argument `http-label` for an invalid value
+   */
   convert<T>(key: string, value: string, convert: (value: string) => T): T {
     try {
       return convert(value)
@@ -119,10 +127,12 @@ export class LabelTree {
     return badLabel(`${this.noun} ${this.prefix}${key} ${why}`)
   }
 
+  /** @throws invalid-argument `http-label` always */
   missing(key: string): never {
     throw this.invalid(key, 'is missing')
   }
 
+  /** @throws invalid-argument `http-label` for an invalid value */
   text(key: string, pattern = /^/, allowed = 'text on one line'): string | undefined {
     const value = this.read(key, (text) => text)
     if (value !== undefined && (/\p{Cc}/u.test(value) || !pattern.test(value)))
@@ -130,28 +140,39 @@ export class LabelTree {
     return value
   }
 
+  /** @throws invalid-argument `http-label` for an invalid value */
   path(key: string): string | undefined {
     return this.text(key, /^\/[!-~]*$/, 'a path that starts with "/"')
   }
 
+  /** @throws invalid-argument `http-label` for an invalid value */
   token(key: string): string | undefined {
     return this.text(key, HEADER_NAME, 'a name of letters, digits, "-", "_" and "."')
   }
 
-  /** Reads values that are separated by commas, or `key[0]`, `key[1]` and so on, which may contain commas. */
+  /**
+   * Reads values that are separated by commas, or `key[0]`, `key[1]` and so on, which may contain commas.
+   *
+   * @throws invalid-argument `http-label` for an invalid value
+   */
   list(key: string): readonly string[] {
     const values = (this.text(key) ?? '').split(',')
     for (let at = 0; this.#values.has(`${key}[${at}]`); at += 1) values.push(this.text(`${key}[${at}]`) ?? '')
     return values.flatMap((each) => each.trim() || [])
   }
 
-  /** Reads names of headers or cookies that are separated by commas. */
+  /**
+   * Reads names of headers or cookies that are separated by commas.
+   *
+   * @throws invalid-argument `http-label` for an invalid value
+   */
   tokens(key: string): readonly string[] {
     const names = this.list(key)
     if (names.every((name) => HEADER_NAME.test(name))) return names
     throw this.invalid(key, 'must be names of letters, digits, "-", "_" and ".", separated by commas')
   }
 
+  /** @throws invalid-argument `http-label` for an invalid value */
   choice<const T extends string>(key: string, allowed: readonly T[]): T | undefined {
     const value = this.text(key)?.toLowerCase()
     const chosen = allowed.find((each) => each === value)
@@ -159,16 +180,22 @@ export class LabelTree {
     return chosen
   }
 
+  /** @throws invalid-argument `http-label` for an invalid value */
   flag(key: string): boolean | undefined {
     const value = this.text(key, /^(t|true|1|f|false|0|)$/i, 'true or false')
     return value === undefined ? undefined : !/^[f0]/i.test(value)
   }
 
-  /** Returns whether a section is on: by `key=true`, or by any label below it. */
+  /**
+   * Returns whether a section is on: by `key=true`, or by any label below it.
+   *
+   * @throws invalid-argument `http-label` for an invalid value
+   */
   isOn(key: string): boolean {
     return this.flag(key) ?? this.below(key).keys().length > 0
   }
 
+  /** @throws invalid-argument `http-label` for an invalid value */
   integer(key: string, least: number, most: number): number | undefined {
     const allowed = `a whole number from ${least} to ${most}`
     const value = this.text(key, /^-?\d+$/, allowed)
@@ -177,7 +204,11 @@ export class LabelTree {
     return Number(value)
   }
 
-  /** Reads a duration such as `1m30s`. A number without a unit means seconds. */
+  /**
+   * Reads a duration such as `1m30s`. A number without a unit means seconds.
+   *
+   * @throws invalid-argument `http-label` for an invalid value
+   */
   durationMs(key: string): number | undefined {
     const value = this.text(key, /^(\d{1,5}|(\d{1,5}(\.\d+)?(ms|s|m|h))+)$/, 'a duration such as 500ms, 10s or 1m')
     if (value === undefined) return undefined

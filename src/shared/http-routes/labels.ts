@@ -60,8 +60,8 @@ export const DEFAULT_SETTINGS = readSettings(LabelTree.of({}))
 const UNNECESSARY = /^traefik\.((docker|swarm)\.(network|lbswarm)|constraint(-label)?|tags|backend)$/
 
 /**
- * The options of Traefik's routers, except `parentrefs`: a parent may ask for a password. Any other option makes the router refuse its requests.
- * Ignoring it could remove a password, if `middlewares` is misspelled.
+ * The options of Traefik's routers, except `parentrefs`: a parent may ask for a password. Any other option makes the
+ * router refuse its requests. Ignoring it could remove a password, if `middlewares` is misspelled.
  */
 const ROUTER_OPTIONS = 'entrypoints middlewares observability priority rule rulesyntax service tls'.split(' ')
 
@@ -78,18 +78,21 @@ const NOTHING: Declarations = {
 
 /**
  * Returns the labels for the proxy. Includes labels with a misspelled `traefik`, so that they cause warnings. They are
- * sorted, because their order must not change the routes: a change of order is not judged as an update.
+ * sorted, because their order must not change the routes: a change of order is not checked as an update.
  */
 export function routeLabels(labels: Labels): Labels {
-  const isMeant = (key: string): boolean => /^(traefik|essaim\.http|[^.]+\.http\.(routers|middlewares))\./i.test(key)
+  const isRoutingKey = (key: string): boolean =>
+    /^(traefik|essaim\.http|[^.]+\.http\.(routers|middlewares))\./i.test(key)
   return Object.fromEntries(
     Object.entries(labels)
-      .filter(([key]) => isMeant(key))
+      .filter(([key]) => isRoutingKey(key))
       .sort(([a], [b]) => (a < b ? -1 : 1)),
   )
 }
 
-/** Returns whether the labels ask for routes: by `traefik.enable=true`, or by routing labels without `traefik.enable`. */
+/**
+ * Returns whether the labels ask for routes: by `traefik.enable=true`, or by routing labels without `traefik.enable`.
+ */
 export function wantsRoutes(labels: Labels): boolean {
   const keys = Object.keys(labels)
   const switches = keys.filter((key) => key.toLowerCase() === 'traefik.enable')
@@ -184,7 +187,10 @@ class LabelReader {
     return { routers: matching, unreadable, balancers, middlewares, warnings: this.#warnings }
   }
 
-  /** Warns about the labels that nothing has read. Returns a problem for all routers if one was meant to protect a router. */
+  /**
+   * Warns about the labels that nothing has read. Returns a problem for all routers if one was meant to protect a
+   * router.
+   */
   #reportUnread(): string {
     const unread = this.#labels.takeUnread().filter((key) => key !== 'traefik.enable' && !UNNECESSARY.test(key))
     for (const key of unread) this.#warnings.push(`${this.#labels.noun} ${key} is not supported and has no effect`)

@@ -1,8 +1,9 @@
 /**
  * Combines the declarations of all services and containers into routes, by resolving the names that routers use.
  *
- * A name is looked up in the router's own labels first, then in its stack, and then in all others. So two stacks can both have a middleware
- * `auth`, which Traefik would refuse. The imported configuration comes last, or first for a name such as `auth@file`.
+ * A name is looked up in the router's own labels first, then in its stack, and then in all others. So two stacks can
+ * both have a middleware `auth`, which Traefik would refuse. The imported configuration comes last, or first for a name
+ * such as `auth@file`.
  */
 import { hasCode } from '../base/errors.ts'
 import { TO_TASKS, type Balancer } from './balancers.ts'
@@ -114,9 +115,9 @@ class Namespace<T extends object> {
 
   /** Returns the first place that has the name, with the name under which it is declared there. */
   #candidates(from: RouteSource, name: string, provider: string | undefined) {
-    const place = (stored: string, isWanted: (owner: RouteSource) => boolean) => ({
+    const place = (stored: string, predicate: (owner: RouteSource) => boolean) => ({
       name: stored,
-      owners: (this.#owners.get(stored) ?? []).filter(isWanted),
+      owners: (this.#owners.get(stored) ?? []).filter(predicate),
     })
     if (this.#declared(from).has(name) && (provider === undefined || (provider === 'file') === (from.kind === 'file')))
       return { name, owners: [from] }
@@ -155,7 +156,9 @@ class Linker {
     this.#middlewares = new Namespace('middleware', sources, (source) => source.declarations.middlewares)
   }
 
-  /** Nobody knows which requests a guard with an invalid rule is meant for. So the routes that it may cover are closed. */
+  /**
+   * Nobody knows which requests a guard with an invalid rule is meant for. So the routes that it may cover are closed.
+   */
   routes(source: RouteSource): readonly Route[] {
     const { routers, unreadable } = source.declarations
     this.#budget = new MiddlewareBudget(source.kind)
@@ -267,7 +270,9 @@ class Linker {
     return this.#internalRoute(logins[0], `${scheme}.${port}.login`, balancer, logins)
   }
 
-  /** Adds an internal route and returns its id. `name` must have a dot, so that no declared router has the same name. */
+  /**
+   * Adds an internal route and returns its id. `name` must have a dot, so that no declared router has the same name.
+   */
   #internalRoute(source: RouteSource, name: string, balancer: Balancer, targets: readonly RouteSource[]): string {
     const id = routeId(source, name)
     const router = { ...MATCHES_NOTHING, name }

@@ -2,7 +2,8 @@
  * Reads middlewares: the steps that change a request or its response.
  * Source: https://doc.traefik.io/traefik/middlewares/http/overview/
  *
- * To add a middleware, add its type and a row of `READERS` here, and its rules in `../../ingress/haproxy/middlewares.ts`.
+ * To add a middleware, add its type and a row of `READERS` here, and its rules in
+ * `../../ingress/haproxy/middlewares.ts`.
  */
 import { badLabel, HEADER_NAME, isAddressRange, type LabelTree } from './label-tree.ts'
 import { parsePattern } from './pattern.ts'
@@ -252,7 +253,7 @@ function clientStrategy(parent: LabelTree): ClientStrategy | undefined {
 /**
  * Traefik uses a token bucket, and the proxy a sliding window. The window is as long as the bucket takes to fill, so
  * the burst and the long-term rate are the same. Without `burst`, Traefik delays requests that come together. The proxy
- * cannot, so it allows those of one period at once.
+ * cannot, so it allows those of one period in a burst.
  */
 function rateLimit(labels: LabelTree): readonly Middleware[] {
   const average = labels.integer('average', 0, MOST_REQUESTS) ?? 0
@@ -281,8 +282,8 @@ function forwardAuth(labels: LabelTree): readonly Middleware[] {
   if (labels.text('authresponseheadersregex'))
     throw labels.invalid('authresponseheadersregex', 'is not supported; list the names in authresponseheaders')
   if (labels.flag('forwardbody')) throw labels.invalid('forwardbody', 'is not supported')
-  // Read these labels only so that they cause no warning. The proxy always leaves redirects as they are, and has its own
-  // limit for the answer.
+  // Read these labels only so that they cause no warning. The proxy always leaves redirects as they are, and has its
+  // own limit for the response.
   labels.text('maxresponsebodysize')
   labels.flag('preservelocationheader')
   const headerNames = (key: string): readonly string[] => labels.tokens(key).map((name) => name.toLowerCase())

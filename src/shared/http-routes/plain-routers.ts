@@ -1,6 +1,6 @@
 /**
- * Traefik serves a router without `tls` only over plain HTTP, unless its entry point has TLS. Essaim also serves it over
- * HTTPS. This file keeps those extra requests from passing by a guard.
+ * Traefik serves a router without `tls` only over plain HTTP, unless its entry point has TLS. Essaim also serves it
+ * over HTTPS. This file keeps those extra requests from passing by a guard.
  */
 import type { Route } from './route.ts'
 import { isGuard } from './middlewares.ts'
@@ -101,7 +101,9 @@ class RoutesByHost {
     )
   }
 
-  /** Returns the routes that may match a request of this one. Of too many, it returns the one with the lowest priority. */
+  /**
+   * Returns the routes that may match a request of this one. Of too many, it returns the one with the lowest priority.
+   */
   listOverlapping(route: Route): readonly Route[] {
     return this.#rivalsOf(route).flatMap(({ term, others }) => {
       const found =

@@ -16,7 +16,9 @@ export interface RouteSource extends StackMember {
   readonly hasGaps?: boolean
   /** Set for the service of a deployer: see `CONFINED_LABEL`. */
   readonly sharedMiddlewares?: readonly string[] | undefined
-  /** Also only for the service of a deployer: the hosts that it has by name, and the stacks that may share its others. */
+  /**
+   * Also only for the service of a deployer: the hosts that it has by name, and the stacks that may share its others.
+   */
   readonly grants?: { readonly hosts: readonly string[]; readonly stacks: readonly string[] } | undefined
 }
 
@@ -31,6 +33,6 @@ export interface Route {
   readonly balancer: Balancer | undefined
   /** The sources whose tasks get the requests. Sources that declare the same route share it, as replicas do. */
   readonly targets: readonly RouteSource[]
-  /** Why the route answers every request with 503. '' if it works. */
+  /** Why the route responds to every request with 503. '' if it works. */
   readonly problem: string
 }

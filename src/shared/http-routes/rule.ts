@@ -4,8 +4,8 @@
  * The result is in disjunctive normal form: a request matches if it meets all conditions of at least one term.
  * Source: https://doc.traefik.io/traefik/routing/routers/#rule.
  *
- * The syntax of Traefik 2 works too. It needs to be declared only where the same text means something else in Traefik 3:
- * for a `HostRegexp` without a template.
+ * The syntax of Traefik 2 works too. It needs to be declared only where the same text means something else in Traefik
+ * 3: for a `HostRegexp` without a template.
  */
 import { badLabel, HEADER_NAME, isAddressRange } from './label-tree.ts'
 import { escapePattern, parsePattern } from './pattern.ts'
@@ -75,7 +75,9 @@ export function isPlainTerm(term: Term): boolean {
   )
 }
 
-/** Parses by recursive descent. A negation is passed down to the matchers, and exchanges "and" with "or" (De Morgan). */
+/**
+ * Parses by recursive descent. A negation is passed down to the matchers, and exchanges "and" with "or" (De Morgan).
+ */
 class RuleParser {
   readonly #tokens: readonly string[]
   readonly #syntax: RuleSyntax
@@ -145,9 +147,9 @@ class RuleParser {
     return isNext
   }
 
-  #unexpected(wanted: string): Error {
+  #unexpected(expected: string): Error {
     const found = this.#tokens[this.#at]
-    return badLabel(`expected ${wanted}, but found ${found === undefined ? 'the end' : JSON.stringify(found)}`)
+    return badLabel(`expected ${expected}, but found ${found === undefined ? 'the end' : JSON.stringify(found)}`)
   }
 }
 
@@ -233,7 +235,10 @@ function hostName(value: string): string {
   return checked(value, isValid, 'a host name in ASCII without a port').toLowerCase().replace(/\.$/, '')
 }
 
-/** Rules see the decoded path of a request. These escapes stay, because `/`, `?` and a line feed would change its meaning. */
+/**
+ * Rules see the decoded path of a request. These escapes stay, because `/`, `?` and a line feed would change its
+ * meaning.
+ */
 export const KEPT_ESCAPES = ['%2F', '%3F', '%0A']
 const KEPT = KEPT_ESCAPES.join('|')
 

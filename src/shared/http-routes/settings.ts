@@ -2,8 +2,8 @@
  * Reads the parts of an imported configuration that apply to the labels of every service: entry points, TLS options and
  * transports. Source: https://doc.traefik.io/traefik/reference/install-configuration/entrypoints/
  *
- * Traefik can have any number of entry points. The proxy has one for HTTP and one for HTTPS. Other entry points may have
- * been private, so their routers get no requests.
+ * Traefik can have any number of entry points. The proxy has one for HTTP and one for HTTPS. Other entry points may
+ * have been private, so their routers get no requests.
  */
 import { attempt, badLabel, isAddressRange, type Invalid, type Labels, type LabelTree } from './label-tree.ts'
 import type { RuleSyntax } from './rule.ts'
@@ -21,7 +21,7 @@ export interface EntryPoint {
   readonly usesTls: boolean | undefined
   /** Their `X-Forwarded-*` headers are kept. Unlike with `--trusted-proxy`, they still count as the client. */
   readonly trustedProxies: readonly string[]
-  /** Whether it answers every request with a redirect to HTTPS. */
+  /** Whether it responds to every request with a redirect to HTTPS. */
   readonly redirects: boolean
 }
 
@@ -103,7 +103,7 @@ export function missingLabel({ needsEnable, constraints }: TraefikSettings, labe
   const entries = Object.entries(labels)
   if (entries.some(isFromRouteOption)) return undefined
   if (needsEnable && !entries.some(([key]) => key.toLowerCase() === 'traefik.enable')) return 'traefik.enable=true'
-  return constraints.find((wanted) => !entries.some((entry) => entry.join('=') === wanted))
+  return constraints.find((constraint) => !entries.some((entry) => entry.join('=') === constraint))
 }
 
 /** The option `--route` was never meant for Traefik. It names its router after the host, and adds a hash. */
@@ -206,11 +206,15 @@ function readTransport(labels: LabelTree): ServersTransport {
   }
 }
 
-/** Returns the name under which an item is stored: without its provider, and with the dots of a file's names encoded. */
+/**
+ * Returns the name under which an item is stored: without its provider, and with the dots of a file's names encoded.
+ */
 export const storedName = (reference: string): string =>
   reference.toLowerCase().replace(/@.*/, '').replaceAll('.', '%2e')
 
-/** Returns why a router with these TLS options cannot be served, or ''. Unknown options may ask for client certificates. */
+/**
+ * Returns why a router with these TLS options cannot be served, or ''. Unknown options may ask for client certificates.
+ */
 export function tlsProblem({ tlsOptions }: TraefikSettings, reference: string): string {
   const name = storedName(reference) || 'default'
   const options = tlsOptions.get(name)

@@ -1,6 +1,6 @@
 /**
- * Limits what one service may put into the proxy, which all services share. Short labels can stand for much: a rule grows
- * in its normal form, and a middleware is repeated for each router and each chain that names it.
+ * Limits what one service may put into the proxy, which all services share. Short labels can stand for much: a rule
+ * grows in its normal form, and a middleware is repeated for each router and each chain that names it.
  */
 import type { StackMember } from './hosts.ts'
 import { badLabel } from './label-tree.ts'
@@ -51,13 +51,18 @@ export class MiddlewareBudget {
     this.#leftBytes = MIDDLEWARES_LIMIT_BYTES * (kind === 'file' ? IMPORT_FACTOR : 1)
   }
 
+  /** @throws invalid-argument `http-label` if the size limit is exceeded */
   spend(middleware: Middleware): void {
     const bytes = knownBytes.get(middleware) ?? middlewareBytes(middleware)
     knownBytes.set(middleware, bytes)
     this.#take(bytes)
   }
 
-  /** Counts the error pages of a router again. Their rule is repeated for each status and each later middleware. */
+  /**
+   * Counts the error pages of a router again. Their rule is repeated for each status and each later middleware.
+   *
+   * @throws invalid-argument `http-label` if the size limit is exceeded
+   */
   spendOnPages(middlewares: readonly Middleware[]): void {
     for (const [at, each] of middlewares.entries()) {
       if (each.kind !== 'errorPage') continue
@@ -68,7 +73,11 @@ export class MiddlewareBudget {
     }
   }
 
-  /** Counts a file of `name:hash` lines. */
+  /**
+   * Counts a file of `name:hash` lines.
+   *
+   * @throws invalid-argument `http-label` if the size limit is exceeded
+   */
   spendOnUsers(text: string): void {
     this.#take(text.length + ENTRY_BYTES * text.split('\n').length)
   }

@@ -1,4 +1,6 @@
-/** Translates the labels of Traefik 1 to those of Traefik 3. Source: https://doc.traefik.io/traefik/migration/v1-to-v2/ */
+/**
+ * Translates the labels of Traefik 1 to those of Traefik 3. Source: https://doc.traefik.io/traefik/migration/v1-to-v2/
+ */
 import type { Labels } from './label-tree.ts'
 
 const OLD_ROUTER = /^traefik\.frontend\./i
@@ -17,7 +19,7 @@ export function fromVersion1(labels: Labels, name: string): Labels {
   const keys = Object.keys(labels)
   const routers = new Set(keys.flatMap((key) => /^traefik\.http\.routers\.([^.]+)/.exec(key.toLowerCase())?.[1] ?? []))
   const hasServices = keys.some((key) => /^traefik\.http\.services\./i.test(key))
-  const has = (wanted: string): boolean => keys.some((key) => key.toLowerCase() === wanted)
+  const has = (labelKey: string): boolean => keys.some((key) => key.toLowerCase() === labelKey)
   const hasRules = routers.values().some((router) => has(`traefik.http.routers.${router}.rule`))
   const open = [...routers].filter((router) => !has(`traefik.http.routers.${router}.middlewares`))
   const isKept = (key: string): boolean => {
@@ -59,8 +61,8 @@ function translate(labels: Labels, name: string, routers: readonly string[]): La
   const entries = Object.entries(labels).flatMap(([key, value]) => Object.entries(translateOne(key, value)))
   const added = entries.flatMap(([key]) => (key.startsWith(middleware) && !(key in labels) ? [key.split('.')[3]] : []))
   for (const each of added.length > 0 ? routers : []) {
-    const wanted = `traefik.http.routers.${each}.middlewares`
-    const [key, named] = entries.find(([other]) => other.toLowerCase() === wanted) ?? [wanted, '']
+    const labelKey = `traefik.http.routers.${each}.middlewares`
+    const [key, named] = entries.find(([other]) => other.toLowerCase() === labelKey) ?? [labelKey, '']
     entries.push([key, [named, ...[...new Set(added)].sort()].join()])
   }
   return Object.fromEntries(entries)

@@ -131,8 +131,8 @@ export interface AskedSubnet6 {
 }
 
 /**
- * Returns the IPv6 subnet and gateway for an overlay. Uses the requested subnet, or one derived from the network's name.
- * Returns an error message as text when the request is invalid.
+ * Returns the IPv6 subnet and gateway for an overlay. Uses the requested subnet, or one derived from the network's
+ * name. Returns an error message as text when the request is invalid.
  *
  * Reserved addresses that are paired with an IPv4 address are refused, except the gateway's. The cluster does not keep
  * a list of them, so a task could get the same address.

@@ -9,7 +9,7 @@ import { permissionDenied, unauthenticated, type EssaimError } from '../base/err
 /** The gRPC metadata in which a manager, or essaimd on the local socket, names the client that it calls for. */
 export const FORWARDED_CALLER_KEY = 'essaim-forwarded-caller'
 
-/** The gRPC metadata with which essaimd accepts an answer from its own manager's copy of the state. */
+/** The gRPC metadata with which essaimd accepts a response from its own manager's copy of the state. */
 export const ALLOW_STALE_KEY = 'essaim-allow-stale'
 
 /** `user` is a viewer or deployer. Admins call as `local`. */
@@ -159,7 +159,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
   },
   backups: {
     GetBackups: reading(CONTROL),
-    // It only reads, but must answer without a majority.
+    // It only reads, but must respond without a majority.
     PeekBackups: LOCAL,
     UpdateBackups: CONTROL,
     RecordBackups: CONTROL,
@@ -289,7 +289,7 @@ export function onlyReads(call: string): boolean {
   return findRule(call)?.reads === true
 }
 
-/** The part of a verified caller that decides its rights. A node has the role from `currentRole`. */
+/** The part of a verified caller that decides its permissions. A node has the role from `currentRole`. */
 export type Principal =
   { readonly kind: 'user' | 'local' | 'anonymous' } | { readonly kind: 'node'; readonly role: 'worker' | 'manager' }
 

@@ -21,7 +21,7 @@ import { connectTls } from './tls.ts'
 
 /** Relays are tried if the direct way has no TCP connection after this time. Enough between continents. */
 const HEAD_START_MS = 1_000
-/** Time limit for one way to a node, including its handshakes. */
+/** Timeout for one way to a node, including its handshakes. */
 const WAY_TIMEOUT_MS = 5_000
 
 export type Protocol = typeof CALL_PROTOCOL | typeof HTTP_PROTOCOL
@@ -44,7 +44,11 @@ export class Dialer {
     this.#components = components
   }
 
-  /** Returns the first connection that works. If none does, throws the error of the direct way. */
+  /**
+   * Returns the first connection that succeeds.
+   *
+   * @throws the error of `connectDirectly` if every attempt fails
+   */
   async connect(node: NodeContact, protocol: Protocol, signal: AbortSignal): Promise<TLSSocket> {
     const { nodeId } = node
     const decided = new AbortController()
@@ -77,6 +81,7 @@ export class Dialer {
     return winner
   }
 
+  /** @throws Error if the node's address is unknown or the connection fails */
   async connectDirectly(
     { nodeId, peerAddress }: NodeContact,
     protocol: Protocol,
@@ -89,7 +94,7 @@ export class Dialer {
     try {
       return await this.#handshake({ host, port: Number(port) }, nodeId, protocol, limit, onAccepted)
     } catch (error) {
-      throw new Error(`${peerAddress}: ${limit.aborted ? 'no answer' : messageOf(error)}`, { cause: error })
+      throw new Error(`${peerAddress}: ${limit.aborted ? 'no response' : messageOf(error)}`, { cause: error })
     }
   }
 
@@ -118,7 +123,11 @@ export class Dialer {
   }
 }
 
-/** Sends a request on a new connection and returns the reply. Destroys the connection if that fails. */
+/**
+ * Sends a request on a new connection and returns the reply. Destroys the connection if that fails.
+ *
+ * @throws the error that the peer replies with
+ */
 export async function exchange(socket: TLSSocket, request: Frame, signal: AbortSignal): Promise<unknown> {
   const stop = (): void => void socket.destroy()
   signal.addEventListener('abort', stop)

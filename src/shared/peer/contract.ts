@@ -31,7 +31,7 @@ export type StreamHandler<Name extends StreamName> = (request: RequestOf<Name>, 
 
 export interface PeerCallOptions {
   readonly signal?: AbortSignal | undefined
-  /** Time limit, including the time to connect. Default: 10,000. With Infinity, a lost node still ends the call. */
+  /** Timeout, including the time to connect. Default: 10,000. With Infinity, a lost node still ends the call. */
   readonly timeoutMs?: number
 }
 
@@ -40,7 +40,7 @@ export interface AskOptions extends PeerCallOptions {
 }
 
 /** A node's reply, or why there is none. */
-export type NodeAnswer<Reply = unknown> = { readonly nodeId: string; readonly hostname: string } & (
+export type NodeResponse<Reply = unknown> = { readonly nodeId: string; readonly hostname: string } & (
   { readonly reply: Reply; readonly error?: undefined } | { readonly reply?: undefined; readonly error: Error }
 )
 
@@ -59,7 +59,7 @@ export interface Peers {
     options?: PeerCallOptions,
   ): Promise<ReplyOf<Name>>
   /**
-   * Opens a byte stream with a connection of its own. Each direction can end separately. The time limit is for opening
+   * Opens a byte stream with a connection of its own. Each direction can end separately. The timeout is for opening
    * it; the signal also destroys it later. A node that fails looks like one that ends the stream, so the protocol on
    * the stream must confirm success.
    *
@@ -72,19 +72,19 @@ export interface Peers {
     options?: PeerCallOptions,
   ): Promise<Socket>
   /**
-   * Calls all nodes, and returns an answer for each within the time limit. Works only on a manager.
-   * @throws unavailable `leader-late` if the time limit ends before the nodes are known
+   * Calls all nodes, and returns a response for each within the timeout. Works only on a manager.
+   * @throws unavailable `leader-late` if the timeout ends before the nodes are known
    */
   askAll<Name extends CallName>(
     name: Name,
     request: RequestOf<Name>,
     options?: AskOptions,
-  ): Promise<readonly NodeAnswer<ReplyOf<Name>>[]>
+  ): Promise<readonly NodeResponse<ReplyOf<Name>>[]>
   /** Works as `askAll`, with a function that asks one node. */
   askEach<Reply>(
     ask: (nodeId: string, signal: AbortSignal) => Promise<Reply>,
     options?: AskOptions,
-  ): Promise<readonly NodeAnswer<Reply>[]>
+  ): Promise<readonly NodeResponse<Reply>[]>
   onCall<Name extends CallName>(name: Name, handler: CallHandler<Name>): void
   onStream<Name extends StreamName>(name: Name, handler: StreamHandler<Name>): void
   /** Returns the ids of the managers. Empty outside a cluster. */

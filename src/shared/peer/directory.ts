@@ -3,14 +3,14 @@ import { sleep, type Clock } from '../base/clock.ts'
 import { messageOf, unavailable } from '../base/errors.ts'
 import type { NodeContact } from './contract.ts'
 
-/** How long a manager's answer is used. A removed node can keep its access for this long. */
+/** How long a manager's response is used. A removed node can keep its access for this long. */
 const FRESH_MS = 5_000
-/** After this time without an answer, the last one is used, so that nodes keep working without their managers. */
+/** After this time without a response, the last one is used, so that nodes keep working without their managers. */
 const STALE_AFTER_MS = 1_000
 /** Longer than the election of a leader. */
 const LOOKUP_TIMEOUT_MS = 8_000
-/** Beyond this number of answers, the oldest is forgotten. */
-const MAX_ANSWERS = 16_384
+/** Beyond this number of responses, the oldest is forgotten. */
+const MAX_RESPONSES = 16_384
 
 export interface DirectoryComponents {
   readonly clock: Clock
@@ -20,7 +20,7 @@ export interface DirectoryComponents {
 
 export class Directory {
   readonly #components: DirectoryComponents
-  readonly #answers = new Map<string, { readonly member: NodeContact | undefined; readonly atMs: number }>()
+  readonly #responses = new Map<string, { readonly member: NodeContact | undefined; readonly atMs: number }>()
   readonly #lookups = new Map<string, Promise<NodeContact | undefined>>()
 
   constructor(components: DirectoryComponents) {
@@ -30,13 +30,13 @@ export class Directory {
   /**
    * Returns undefined if the node is not in the cluster.
    *
-   * @throws unavailable `unknown-node` if no manager answers and none has answered before
+   * @throws unavailable `unknown-node` if no manager responds and none has responded before
    */
   async find(nodeId: string): Promise<NodeContact | undefined> {
     const { clock } = this.#components
     const assigned = this.#components.assigned(nodeId)
     if (assigned !== undefined && assigned.peerAddress !== '') return assigned
-    const last = this.#answers.get(nodeId)
+    const last = this.#responses.get(nodeId)
     if (last !== undefined && clock.monotonicMs() - last.atMs < FRESH_MS) return last.member
     const lookup = this.#lookups.get(nodeId) ?? this.#lookUp(nodeId)
     if (last === undefined && assigned === undefined) return lookup
@@ -60,10 +60,10 @@ export class Directory {
   }
 
   #remember(nodeId: string, member: NodeContact | undefined): NodeContact | undefined {
-    this.#answers.delete(nodeId)
-    this.#answers.set(nodeId, { member, atMs: this.#components.clock.monotonicMs() })
-    const [oldest] = this.#answers.keys()
-    if (this.#answers.size > MAX_ANSWERS && oldest !== undefined) this.#answers.delete(oldest)
+    this.#responses.delete(nodeId)
+    this.#responses.set(nodeId, { member, atMs: this.#components.clock.monotonicMs() })
+    const [oldest] = this.#responses.keys()
+    if (this.#responses.size > MAX_RESPONSES && oldest !== undefined) this.#responses.delete(oldest)
     return member
   }
 }

@@ -1,6 +1,7 @@
 /**
- * The wire format of calls on the node port. The client sends one frame, and the server answers with one. For a stream,
- * raw bytes follow in both directions. A frame is a length of four bytes (big-endian), followed by a JSON object.
+ * The wire format of calls on the node port. The client sends one frame, and the server responds with one. For a
+ * stream, raw bytes follow in both directions. A frame is a length of four bytes (big-endian), followed by a JSON
+ * object.
  */
 import type { Socket } from 'node:net'
 import { EssaimError, ERROR_CLASSES, messageOf, resourceExhausted, type ErrorClass } from '../base/errors.ts'
@@ -13,7 +14,7 @@ export const HTTP_PROTOCOL = 'http/1.1'
 export const MAX_REQUEST_BYTES = 64 * 1024
 export const MAX_REPLY_BYTES = 16 * 1024 * 1024
 
-/** A request has `call` and `request`, or `stream` and `request`. An answer has `reply` or `error`. */
+/** A request has `call` and `request`, or `stream` and `request`. A response has `reply` or `error`. */
 export type Frame = Readonly<Partial<Record<'call' | 'stream' | 'request' | 'reply' | 'error', unknown>>>
 
 const tooLarge = (maxBytes: number): Error =>

@@ -14,14 +14,14 @@ export const HANDSHAKE_TIMEOUT_MS = 5_000
  */
 export const MAX_ANONYMOUS_CONNECTIONS = 1_024
 /**
- * The two methods without a certificate answer within the time limits for finding and asking the leader, so no client needs a
- * longer connection.
+ * The two methods without a certificate respond within the timeouts for finding and asking the leader, so no client
+ * needs a longer connection.
  */
 export const ANONYMOUS_CONNECTION_LIFE_MS = 120_000
 /** Limit of connections without a certificate from one address. Many nodes may join from behind the same address. */
 export const MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS = 64
 /**
- * Limits log lines about the same refusal of one address: three at once, then one in ten minutes. A refused node
+ * Limits log lines about the same refusal of one address: three in a burst, then one in ten minutes. A refused node
  * retries for ever.
  */
 export const WARNINGS_PER_SECOND = 1 / 600
@@ -41,7 +41,7 @@ export const MAX_NODE_PORT_CONNECTIONS = 1_024
 export const KEEP_ALIVE_MS = 10_000
 
 /**
- * Asking all nodes costs a manager a TLS handshake for each. So callers that repeat a question share its answers for
+ * Asking all nodes costs a manager a TLS handshake for each. So callers that repeat a request share its responses for
  * longer in a larger cluster: 0.3 seconds per node, but at most half a minute.
  */
 export const toShareMs = (nodes: number, leastMs: number): number => Math.max(leastMs, Math.min(300 * nodes, 30_000))

@@ -87,7 +87,7 @@ export class TlsListener {
     this.#server.on('tlsClientError', (error, socket) => {
       // A client that disconnects during the handshake was not refused.
       if (systemErrorCode(error) !== 'ECONNRESET') this.logRefusal(socket.remoteAddress, messageOf(error), 'handshake')
-      // After a time-out, Node.js only reports the error.
+      // After a timeout, Node.js only reports the error.
       socket.destroy()
     })
     this.#server.on('drop', (data?: { readonly remoteAddress?: string }) =>
@@ -154,7 +154,7 @@ export class TlsListener {
 
   #onRaw(socket: Socket): void {
     const crowded = this.#handshakes.add(socket)
-    if (crowded !== undefined) this.logRefusal(crowded, 'too many handshakes at once')
+    if (crowded !== undefined) this.logRefusal(crowded, 'too many handshakes at a time')
     // A reset during the handshake is handled by `tlsClientError`.
     socket.on('error', () => undefined)
   }

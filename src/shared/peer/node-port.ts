@@ -65,7 +65,7 @@ export class NodePort {
 
   /** Listens on the advertised address. If the port is taken, the kernel chooses another one. */
   async start(port: number): Promise<void> {
-    // Behind NAT, no interface has the advertised address. Only nodes with a certificate get an answer anyway.
+    // Behind NAT, no interface has the advertised address. Only nodes with a certificate get a response anyway.
     this.#isOnAllAddresses = !this.#hasAddress(this.#host)
     const allAddresses = isIP(this.#host) === 6 ? '::' : '0.0.0.0'
     try {
@@ -74,7 +74,7 @@ export class NodePort {
       if (systemErrorCode(error) !== 'EADDRINUSE' || port === 0) throw error
       await this.start(0)
       this.#logger.warn(
-        { wanted: port, port: this.#listener.port },
+        { requested: port, port: this.#listener.port },
         'node port is in use; using another one: set --node-port to a free port that the firewall allows',
       )
     }

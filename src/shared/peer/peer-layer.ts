@@ -16,7 +16,7 @@ import type {
   HttpPeers,
   NodeContact,
   Membership,
-  NodeAnswer,
+  NodeResponse,
   NodeCaller,
   OwnNode,
   Peers,
@@ -33,7 +33,7 @@ import { TwinSearch } from './twin-search.ts'
 const CALL_TIMEOUT_MS = 10_000
 /** How often open streams are authorised again. */
 const RECHECK_PERIOD_MS = 2_000
-const NODES_AT_ONCE = 64
+const MAX_CONCURRENT_NODES = 64
 
 export interface PeerLayerComponents {
   readonly clock: Clock
@@ -46,7 +46,7 @@ export interface PeerLayerComponents {
 export class PeerLayer implements Peers, HttpPeers {
   readonly twins: TwinSearch
   readonly #components: PeerLayerComponents
-  readonly #wantedPort: number
+  readonly #preferredPort: number
   readonly #queue = new SerialQueue()
   readonly #server: PeerServer
   readonly #dialer: Dialer
@@ -60,7 +60,7 @@ export class PeerLayer implements Peers, HttpPeers {
   constructor(components: PeerLayerComponents, options: { readonly port: number }) {
     const { clock, logger } = components
     this.#components = components
-    this.#wantedPort = options.port
+    this.#preferredPort = options.port
     this.twins = new TwinSearch(options.port)
     this.#directory = this.#createDirectory()
     this.#server = new PeerServer({ clock, logger, standing: (nodeId) => this.#standing(nodeId) })
@@ -84,7 +84,9 @@ export class PeerLayer implements Peers, HttpPeers {
     return this.#port?.address ?? ''
   }
 
-  /** Adopts the node's identity, and listens while it has one. Call this again after each change, and after a failure. */
+  /**
+   * Adopts the node's identity, and listens while it has one. Call this again after each change, and after a failure.
+   */
   become(own: OwnNode | undefined): Promise<void> {
     return this.#queue.run(async () => {
       const before = this.#own
@@ -123,6 +125,7 @@ export class PeerLayer implements Peers, HttpPeers {
     return this.#server.admit(socket, route)
   }
 
+  /** @throws unavailable `no-swarm`, `node-unreachable`; not-found `node-not-found` */
   call<Name extends CallName>(
     nodeId: string,
     call: Name,
@@ -136,6 +139,7 @@ export class PeerLayer implements Peers, HttpPeers {
     })
   }
 
+  /** @throws unavailable `no-swarm`, `node-unreachable`; not-found `node-not-found` */
   stream<Name extends StreamName>(
     nodeId: string,
     stream: Name,
@@ -148,6 +152,7 @@ export class PeerLayer implements Peers, HttpPeers {
     })
   }
 
+  /** @throws unavailable `no-swarm`, `node-unreachable`; not-found `node-not-found` */
   connectHttp(nodeId: string, options: PeerCallOptions = {}): Promise<Socket> {
     return this.#reach(nodeId, HTTP_PROTOCOL, options, async (socket) => socket)
   }
@@ -156,15 +161,15 @@ export class PeerLayer implements Peers, HttpPeers {
     name: Name,
     request: RequestOf<Name>,
     options: AskOptions = {},
-  ): Promise<readonly NodeAnswer<ReplyOf<Name>>[]> {
+  ): Promise<readonly NodeResponse<ReplyOf<Name>>[]> {
     return this.askEach((nodeId, signal) => this.call(nodeId, name, request, { ...options, signal }), options)
   }
 
   async askEach<Reply>(
     ask: (nodeId: string, signal: AbortSignal) => Promise<Reply>,
     options: AskOptions = {},
-  ): Promise<readonly NodeAnswer<Reply>[]> {
-    const signal = withTimeLimit(options)
+  ): Promise<readonly NodeResponse<Reply>[]> {
+    const signal = withTimeout(options)
     // The caller's own signal says whether the list may be stale.
     const nodes = await untilAborted(this.#components.membership.list(options.signal), signal).catch(
       (error: unknown) => {
@@ -174,19 +179,19 @@ export class PeerLayer implements Peers, HttpPeers {
         })
       },
     )
-    const limit = pLimit(NODES_AT_ONCE)
+    const limit = pLimit(MAX_CONCURRENT_NODES)
     const chosen = nodes.filter(({ nodeId }) => options.onlyManagers !== true || this.managers().includes(nodeId))
-    const answers = chosen.map(async ({ nodeId, hostname, isDown }): Promise<NodeAnswer<Reply>> => {
+    const responses = chosen.map(async ({ nodeId, hostname, isDown }): Promise<NodeResponse<Reply>> => {
       if (isDown) return { nodeId, hostname, error: unavailable('node-down', 'the node is down') }
       try {
         const asked = limit(() => (signal.aborted ? Promise.reject(signal.reason as Error) : ask(nodeId, signal)))
         return { nodeId, hostname, reply: await untilAborted(asked, signal) }
       } catch (error) {
-        const late = unavailable('node-unreachable', 'the node has not answered in time')
+        const late = unavailable('node-unreachable', 'the node has not responded in time')
         return { nodeId, hostname, error: signal.aborted || !(error instanceof Error) ? late : error }
       }
     })
-    return Promise.all(answers)
+    return Promise.all(responses)
   }
 
   /** Connects to a node and uses the connection. Reports each failure of the transport as `node-unreachable`. */
@@ -196,7 +201,7 @@ export class PeerLayer implements Peers, HttpPeers {
     options: PeerCallOptions,
     use: (socket: TLSSocket, signal: AbortSignal) => Promise<T>,
   ): Promise<T> {
-    const signal = withTimeLimit(options)
+    const signal = withTimeout(options)
     let name = nodeId
     try {
       const node = await untilAborted(this.#find(nodeId), signal)
@@ -206,7 +211,7 @@ export class PeerLayer implements Peers, HttpPeers {
     } catch (error) {
       options.signal?.throwIfAborted()
       if (error instanceof EssaimError) throw error
-      const why = signal.aborted ? 'it has not answered in time' : messageOf(error)
+      const why = signal.aborted ? 'it has not responded in time' : messageOf(error)
       throw unavailable('node-unreachable', `cannot reach node ${name}: ${why}`, { cause: error, facts: { nodeId } })
     }
   }
@@ -232,7 +237,7 @@ export class PeerLayer implements Peers, HttpPeers {
 
   /** Makes a request without a relay or a lookup at another node, because those are built on this. */
   async #askManager(nodeId: string, request: Frame, stop: AbortSignal): Promise<{ socket: Socket; reply: unknown }> {
-    const signal = withTimeLimit({ signal: stop })
+    const signal = withTimeout({ signal: stop })
     signal.throwIfAborted()
     const manager = this.#components.membership.assigned(nodeId)
     if (manager === undefined) throw new Error(`the address of manager ${nodeId} is not known yet`)
@@ -282,7 +287,7 @@ export class PeerLayer implements Peers, HttpPeers {
       },
       own,
     )
-    await port.start(this.#wantedPort)
+    await port.start(this.#preferredPort)
     this.#port = port
     this.#recheck = clock.every(RECHECK_PERIOD_MS, () => this.#server.recheck())
   }
@@ -296,7 +301,7 @@ export class PeerLayer implements Peers, HttpPeers {
   }
 }
 
-function withTimeLimit({ signal, timeoutMs = CALL_TIMEOUT_MS }: PeerCallOptions): AbortSignal {
+function withTimeout({ signal, timeoutMs = CALL_TIMEOUT_MS }: PeerCallOptions): AbortSignal {
   const limit = timeoutMs === Infinity ? undefined : AbortSignal.timeout(timeoutMs)
   return AbortSignal.any([limit, signal].filter((each) => each !== undefined))
 }

@@ -15,11 +15,11 @@ import type { StreamName } from './calls/index.ts'
 import type { Peers, StreamContext } from './contract.ts'
 
 /** Time for a node to open the connection that was asked for. */
-const ANSWER_TIMEOUT_MS = 5_000
+const RESPONSE_TIMEOUT_MS = 5_000
 /** Relayed connections of one worker at a time, so that it cannot use up another node's connections. */
 const MAX_RELAYED_PER_WORKER = 64
 /** Connections that a node is opening for one manager at a time. Further requests are ignored, and time out. */
-const MAX_ANSWERS_UNDER_WAY = 128
+const MAX_RESPONSES_UNDER_WAY = 128
 const FIRST_BACKOFF_MS = 250
 const LAST_BACKOFF_MS = 10_000
 
@@ -32,7 +32,7 @@ export class Relay {
 
   constructor(peers: Pick<Peers, 'onStream'>) {
     peers.onStream('relay.listen', (_request, context) => this.#listen(context))
-    peers.onStream('relay.answer', (_request, context) => this.#answer(context))
+    peers.onStream('relay.answer', (_request, context) => this.#respond(context))
     peers.onStream('relay.connect', (request, context) => this.#connect(request, context))
   }
 
@@ -40,7 +40,11 @@ export class Relay {
     return this.#listening.has(nodeId)
   }
 
-  /** Returns a new connection that the node has opened. */
+  /**
+   * Returns a new connection that the node has opened.
+   *
+   * @throws unavailable `node-unreachable` if the node is not connected or does not respond
+   */
   async open(nodeId: string, signal: AbortSignal): Promise<Socket> {
     signal.throwIfAborted()
     const line = this.#listening.get(nodeId)
@@ -51,10 +55,10 @@ export class Relay {
     this.#waiting.set(nodeId, waiting.add(resolve))
     line.write('+')
     try {
-      return await untilAborted(promise, AbortSignal.any([signal, AbortSignal.timeout(ANSWER_TIMEOUT_MS)]))
+      return await untilAborted(promise, AbortSignal.any([signal, AbortSignal.timeout(RESPONSE_TIMEOUT_MS)]))
     } catch {
       void promise.then((late) => late.destroy())
-      throw unavailable('node-unreachable', `node ${nodeId} does not answer this manager`)
+      throw unavailable('node-unreachable', `node ${nodeId} does not respond to this manager`)
     } finally {
       waiting.delete(resolve)
       if (waiting.size === 0 && this.#waiting.get(nodeId) === waiting) this.#waiting.delete(nodeId)
@@ -69,7 +73,7 @@ export class Relay {
     if (this.#listening.get(nodeId) === line) this.#listening.delete(nodeId)
   }
 
-  async #answer({ caller, accept }: StreamContext): Promise<void> {
+  async #respond({ caller, accept }: StreamContext): Promise<void> {
     const waiting = this.#waiting.get(caller.nodeId)
     const [oldest] = waiting ?? []
     if (oldest === undefined) throw unavailable('not-awaited', 'the connection is no longer needed')
@@ -161,7 +165,7 @@ export class RelayLines {
   async #listen(managerId: string, line: Socket, signal: AbortSignal): Promise<void> {
     let underWay = 0
     line.on('data', ({ length }: Buffer) => {
-      for (let left = length; left > 0 && underWay < MAX_ANSWERS_UNDER_WAY; left -= 1) {
+      for (let left = length; left > 0 && underWay < MAX_RESPONSES_UNDER_WAY; left -= 1) {
         underWay += 1
         void bestEffort('accept a relayed connection', () =>
           this.#components.open(managerId, 'relay.answer', signal).then((socket) => this.#components.accept(socket)),

@@ -56,11 +56,15 @@ export class PeerServer {
     socket.allowHalfOpen = false
     socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
     socket.once('close', () => this.#admitted.delete(socket))
-    if (socket.alpnProtocol === CALL_PROTOCOL) void this.#answer(socket)
+    if (socket.alpnProtocol === CALL_PROTOCOL) void this.#respond(socket)
     else this.serveHttp(socket)
   }
 
-  /** Authorises a call or an HTTP request. */
+  /**
+   * Authorises a call or an HTTP request.
+   *
+   * @throws unauthenticated `certificate-required` without a node certificate
+   */
   async admit(socket: Socket, call: string): Promise<NodeCaller> {
     const identity = this.#identities.get(socket)
     if (identity === undefined) throw unauthenticated('certificate-required', 'a node certificate is required')
@@ -82,7 +86,7 @@ export class PeerServer {
   }
 
   /** Never rejects. */
-  async #answer(socket: Socket): Promise<void> {
+  async #respond(socket: Socket): Promise<void> {
     const { clock, logger } = this.#components
     const closed = new AbortController()
     socket.once('close', () => closed.abort(new Error('the other node has closed the connection')))
@@ -105,7 +109,7 @@ export class PeerServer {
       if (accepted.has(socket)) socket.destroy()
       else socket.write(encodeFrame({ error: toWireError(error) }, Infinity))
     }
-    // Closing with unread data would reset the connection, and the client could lose the end of the answer.
+    // Closing with unread data would reset the connection, and the client could lose the end of the response.
     socket.end().resume()
   }
 }

@@ -24,10 +24,12 @@ export function toSecureOptions({ ca, certificate, privateKey }: NodeCredentials
   }
 }
 
-/** A client computes a key only for the first of these. With the default list, it computes others that no node chooses. */
+/**
+ * A client computes a key only for the first of these. With the default list, it computes others that no node chooses.
+ */
 const KEY_EXCHANGES = 'X25519MLKEM768:X25519'
 
-/** A context takes as long to create as a handshake, and a manager connects to every node for one question. */
+/** A context takes as long to create as a handshake, and a manager connects to every node for one request. */
 const contexts = new WeakMap<NodeCredentials, SecureContext>()
 
 function toSecureContext(credentials: NodeCredentials): SecureContext {
@@ -53,7 +55,7 @@ export function createServerCheck(
   }
 }
 
-/** Starts a connection to a node. The socket emits `secureConnect` only if the expected node has answered. */
+/** Starts a connection to a node. The socket emits `secureConnect` only if the expected node has responded. */
 export function connectTls(
   to: Pick<ConnectionOptions, 'host' | 'port' | 'socket' | 'servername' | 'ALPNProtocols'>,
   credentials: NodeCredentials,

@@ -1,14 +1,14 @@
 /**
  * Finds out whether another machine runs as this node, as happens after a disk is copied. That machine is the "twin".
  *
- * To itself, a copied machine looks like one that got a new address. The difference is that the original still answers
+ * To itself, a copied machine looks like one that got a new address. The difference is that the original still responds
  * at the old address, with a certificate for the same node. The TLS handshake alone shows this. So the search needs no
  * private key, and also works on a locked manager.
  */
 import { randomUUID } from 'node:crypto'
 import { connectTls } from './tls.ts'
 
-/** Time limit for the TCP connection. It delays the start of a node whose address has really changed. */
+/** Timeout for the TCP connection. It delays the start of a node whose address has really changed. */
 const CONNECT_TIMEOUT_MS = 4_000
 /** A machine that has accepted the connection may only be busy. Taking it for absent would let its copy replace it. */
 const HANDSHAKE_TIMEOUT_MS = 20_000

@@ -1,6 +1,6 @@
 /** Finds backups that fail or are late, and data that has none. */
 import type { BackupItem } from '../../../proto/gen/backup.ts'
-import { AUTOMATION_PAUSED } from '../base/restore-notices.ts'
+import { AUTOMATION_PAUSED } from '../volumes/restore-notices.ts'
 import { formatRfc3339 } from '../base/units.ts'
 import type { BackupFacts, ShadowedData, UncoveredData } from './facts.ts'
 import {
@@ -83,7 +83,7 @@ function findItemProblem({ repository, state, problem }: BackupItem, isTargetDow
       overdue: { message: `The backup of ${what} is overdue; ${last}`, advice: overdue, causes },
       damaged: {
         critical: true,
-        message: `The backups of ${what} are damaged`,
+        message: `The backups of ${what} are corrupt`,
         detail: problem,
         advice: `Check the target's disk, and run "essaim backup verify${named}"`,
       },

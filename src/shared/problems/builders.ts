@@ -1,5 +1,5 @@
 /** Finds stacks whose next build would be refused. */
-import { formatBuilderCommand } from '../base/built-images.ts'
+import { formatBuilderCommand } from '../releases/built-images.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 

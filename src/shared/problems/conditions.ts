@@ -32,7 +32,7 @@ export function listConditionCauses(node: Node | undefined): readonly string[] {
 }
 
 /**
- * Puts the failed disk of the manager that answers first. It may be the reason why the store does not know of it.
+ * Puts the failed disk of the manager that responds first. It may be the reason why the store does not know of it.
  *
  * @param node has the conditions that this manager's essaimd sees
  */

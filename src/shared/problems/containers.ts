@@ -27,7 +27,7 @@ function findPlainLoops(node: Node, containers: readonly ContainerTrouble[]): re
     createFinding('crash-loop', `containers/${node.id}`, {
       critical: true,
       subject,
-      message: `On node ${subject.name}, ${formatCount(looping.length, 'container')} outside services ${looping.length === 1 ? 'crashes' : 'crash'} again and again`,
+      message: `On node ${subject.name}, ${formatCount(looping.length, 'container')} outside services ${looping.length === 1 ? 'crashes' : 'crash'} repeatedly`,
       detail: looping.map(explain).join(', '),
       advice: `Read "essaim logs CONTAINER" on ${subject.name}`,
     }),

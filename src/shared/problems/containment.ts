@@ -1,4 +1,6 @@
-/** Finds tasks of contained stacks that have less protection than they should, or that containment keeps from a node. */
+/**
+ * Finds tasks of contained stacks that have less protection than they should, or that containment keeps from a node.
+ */
 import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
 import { CONTAINMENT_LEVEL } from '../base/feature-level.ts'
 import type { StatusFacts } from './facts.ts'

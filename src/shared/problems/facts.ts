@@ -14,7 +14,7 @@ import type {
   Volume,
 } from '../../../proto/gen/objects.ts'
 import type { ProblemsRequest } from '../../../proto/gen/status.ts'
-import type { StrayData } from '../base/volume-notices.ts'
+import type { StrayData } from '../volumes/volume-notices.ts'
 
 export interface StatusFacts extends ProblemsRequest {
   /** By the store's clock, like the times in its objects. */

@@ -111,7 +111,7 @@ function findRouteErrors(route: RouteReport, service: Service | undefined): Prob
   return createFinding('route-errors', `route/${route.id}`, {
     critical: share >= 0.5,
     subject: service ? toServiceSubject(service) : CLUSTER,
-    message: `Route ${route.id} has answered ${Math.round(share * 100)}% of the last minute's requests with a server error`,
+    message: `Route ${route.id} has responded to ${Math.round(share * 100)}% of the last minute's requests with a server error`,
     advice: `Read the logs of its service, and run "essaim http ${stack ? `errors ${stack}` : 'trace URL'}"`,
     causes: service ? [`service/${service.id}`] : [],
   })

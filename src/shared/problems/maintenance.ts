@@ -57,13 +57,13 @@ export function findMaintenanceProblem({ maintenance, nowMs }: StatusFacts): rea
   const late = isLate(maintenance, nowMs)
   if (!hasFailed && !late) return []
   const [what, end] = upgrade ? ['upgrade', 'swarm upgrade --undo'] : ['reboot of the nodes', 'node reboot --cancel']
-  const cure = state === 'undoing' ? 'Repair the node, or remove it' : `Remove the cause, or run "essaim ${end}"`
+  const fix = state === 'undoing' ? 'Repair the node, or remove it' : `Remove the cause, or run "essaim ${end}"`
   return [
     createFinding('maintenance', `maintenance/${id}`, {
       subject: CLUSTER,
       message: `The ${what} ${late ? 'makes no progress' : 'has failed'}`,
       detail: late ? waiting : error,
-      advice: isOpen(state) && late ? cure : `Remove the cause and start it again; "essaim ${end}" ends this warning`,
+      advice: isOpen(state) && late ? fix : `Remove the cause and start it again; "essaim ${end}" ends this warning`,
       sinceMs: changedAtMs,
     }),
   ]

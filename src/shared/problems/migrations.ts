@@ -1,11 +1,11 @@
 /** Finds moves from Docker that have stopped half-way. */
 import type { Config } from '../../../proto/gen/objects.ts'
-import { UNFINISHED_LABEL } from '../base/migration-labels.ts'
+import { UNFINISHED_LABEL } from '../api-types/migration-labels.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, type ProblemFinding } from './finding.ts'
 
-/** The default time limit of `essaim migrate`. Until then, the command may simply be at work. */
+/** The default timeout of `essaim migrate`. Until then, the command may simply be at work. */
 const CRITICAL_AFTER_MS = 5 * 60_000
 
 /** A deployer can create a config with this label too, but not one without an owner. */
@@ -24,7 +24,7 @@ export function findUnfinishedMoves({ unfinishedJournals = [], nowMs }: StatusFa
       sinceMs,
       message: `The move of ${stacks.replaceAll(',', ', ')} from Docker is not finished, so neither side may be serving`,
       advice:
-        'Unless "essaim migrate" still runs, run it again, or go back with its option --undo. ' +
+        'Unless "essaim migrate" still runs, run it again, or roll back with its option --undo. ' +
         `If Docker's machines are gone, run "essaim config rm ${spec?.annotations?.name}"`,
     })
   })

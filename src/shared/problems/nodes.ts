@@ -30,7 +30,7 @@ export function findLostMajority(facts: StatusFacts): ProblemFinding {
     critical: true,
     subject: { type: 'node', id: ownNodeId, name, stack: '' },
     message: `Manager ${name} has no majority, because ${cause}; containers keep running, but nothing is changed or replaced`,
-    advice: 'Bring the other managers back; if they are lost for good, run "essaim swarm init --force-new-cluster"',
+    advice: 'Bring the other managers back; if they are lost permanently, run "essaim swarm init --force-new-cluster"',
   })
 }
 
@@ -65,7 +65,7 @@ function findOutage({ managers }: StatusFacts, node: Node): readonly ProblemFind
         critical: !isPlanned,
         subject,
         message: `Node ${name} is down: it has stopped sending heartbeats${risk}`,
-        advice: `Check the machine, its network and essaimd on it; if it is gone for good, run "essaim node ${manager ? `demote ${name}" and "essaim node ` : ''}rm ${name}"`,
+        advice: `Check the machine, its network and essaimd on it; if it is gone permanently, run "essaim node ${manager ? `demote ${name}" and "essaim node ` : ''}rm ${name}"`,
         sinceMs: node.meta?.updatedAtMs ?? 0,
         covers: listReported(node.id),
       }),
@@ -132,7 +132,9 @@ function findFaults(node: Node, report: NodeReport | undefined): readonly Proble
   return [disk, warnings.length > 0 ? fault : [], proxyProblem ? proxy : []].flat()
 }
 
-/** When several nodes do not answer, the cause is usually a firewall or the manager that asks. So they are one problem. */
+/**
+ * When several nodes do not respond, the cause is usually a firewall or the manager that asks. So they are one problem.
+ */
 function findSilence(facts: StatusFacts): readonly ProblemFinding[] {
   // A node that is not ready is restarting, or is reported as down.
   const isReady = (nodeId: string): boolean => facts.nodes.get(nodeId)?.status?.state === NodeState.READY
@@ -143,7 +145,7 @@ function findSilence(facts: StatusFacts): readonly ProblemFinding[] {
   return [
     createFinding('node-fault', 'silence', {
       subject: CLUSTER,
-      message: `${silent.length === 1 ? `Node ${names} sends` : `The nodes ${names} send`} heartbeats, but no answers to calls`,
+      message: `${silent.length === 1 ? `Node ${names} sends` : `The nodes ${names} send`} heartbeats, but no responses to calls`,
       detail: silent[0]?.error ?? '',
       advice: 'Check that the machines are not overloaded, and that TCP port 2378 is open',
       covers: failed.flatMap(({ nodeId }) => listReported(nodeId)),

@@ -14,7 +14,7 @@ const FIXES: Readonly<Record<string, string>> = {
 }
 
 export function findReleaseProblems({ releases, routeConflicts, nowMs }: StatusFacts): readonly ProblemFinding[] {
-  // A failed change of single services does not go back, so the services have problems of their own.
+  // A failed change of single services does not roll back, so the services have problems of their own.
   const failed = releases.filter(
     ({ state, origin, cancelled, meta }) =>
       (state === ReleaseState.FAILED || (state === ReleaseState.REVERTING && !cancelled)) &&
@@ -52,9 +52,9 @@ function toConflicts({ services }: RouteConflict): readonly ProblemFinding[] {
 }
 
 /** A leak of memory or a rare page can take this long to show. */
-const SUSPECT_FOR_MS = 30 * 60_000
+const ATTRIBUTION_WINDOW_MS = 30 * 60_000
 /** The problems that a new version can cause. */
-const SUSPECT_KINDS: readonly string[] = [
+const ATTRIBUTABLE_KINDS: readonly string[] = [
   'crash-loop',
   'evicted',
   'out-of-memory',
@@ -67,14 +67,14 @@ const MACHINE_CAUSES: readonly string[] = ['node-down', 'node-fault', 'disk-full
 
 /** If the finding's stack has had a release shortly before, adds that release and the way back to the advice. */
 export function withRecentRelease({ releases, nowMs }: StatusFacts, finding: ProblemFinding): ProblemFinding {
-  if (!SUSPECT_KINDS.includes(finding.kind) || MACHINE_CAUSES.includes(finding.causeCode ?? '')) return finding
+  if (!ATTRIBUTABLE_KINDS.includes(finding.kind) || MACHINE_CAUSES.includes(finding.causeCode ?? '')) return finding
   const release = releases.find(({ stack }) => stack === finding.subject?.stack)
   if (release?.state !== ReleaseState.COMPLETE) return finding
   const { stack, number, user, origin, meta, createdAtMs, endedAtMs } = release
   if (number === 1 || origin === ReleaseOrigin.ROLLBACK) return finding
 
   const afterStartMs = (finding.sinceMs || nowMs) - (meta?.createdAtMs ?? 0)
-  if (afterStartMs < 0 || afterStartMs > endedAtMs - createdAtMs + SUSPECT_FOR_MS) return finding
+  if (afterStartMs < 0 || afterStartMs > endedAtMs - createdAtMs + ATTRIBUTION_WINDOW_MS) return finding
   const name = `Release ${number}${user && ` by ${user}`}`
   const flag = origin === ReleaseOrigin.VARIABLES ? ' --old-variables' : ''
   const withData = release.points.some(({ point }) => point) ? ', and --data also undoes all writes since then' : ''

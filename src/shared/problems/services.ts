@@ -39,8 +39,8 @@ const toCreatedMs = (task: Task): number => task.meta?.createdAtMs ?? 0
 const toChangedMs = (task: Task): number => task.status?.appliedAtMs || toCreatedMs(task)
 const hasFailed = (task: Task): boolean => toState(task) === TaskState.FAILED || toState(task) === TaskState.REJECTED
 const hasCompleted = (task: Task): boolean => toState(task) === TaskState.COMPLETE
-const isWanted = (task: Task): boolean => task.desiredState <= TaskState.COMPLETE && toState(task) <= TaskState.RUNNING
-const isStuck = (task: Task): boolean => isWanted(task) && toState(task) < TaskState.RUNNING && !!task.status?.error
+const shouldRun = (task: Task): boolean => task.desiredState <= TaskState.COMPLETE && toState(task) <= TaskState.RUNNING
+const isStuck = (task: Task): boolean => shouldRun(task) && toState(task) < TaskState.RUNNING && !!task.status?.error
 
 /** Returns true if a condition of the task's node would explain its state. A crash may be older than the condition. */
 const isVictim = (task: Task): boolean =>
@@ -128,15 +128,14 @@ function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): 
     facts.nowMs - toChangedMs(task) < LOOP_WINDOW_MS
   for (const tasks of slots) {
     const ends = tasks.filter(isRecentEnd)
-    const current = tasks.find(isWanted)
+    const current = tasks.find(shouldRun)
     if (ends.length < LOOP_ENDS || current === undefined || isStuck(current)) continue
     if (isDown(facts.nodes.get(current.nodeId))) continue
     const stableMs = Math.max(MIN_STABLE_MS, ...ends.map((task) => 2 * (toChangedMs(task) - toCreatedMs(task))))
     // While its node is silent, a task only seems to keep running.
     const isReported = facts.nodes.get(current.nodeId)?.status?.state === NodeState.READY
     if (isReported && toState(current) === TaskState.RUNNING && facts.nowMs - toChangedMs(current) > stableMs) continue
-    const text =
-      findTaskCause(ends[0]?.status)?.code === 'evicted' ? 'keeps losing its tasks' : 'crashes again and again'
+    const text = findTaskCause(ends[0]?.status)?.code === 'evicted' ? 'keeps losing its tasks' : 'crashes repeatedly'
     // The store keeps only the last tasks, so it does not know when the loop began.
     return { kind: 'crash-loop', critical: true, text, task: ends[0], sinceMs: 0 }
   }
@@ -174,7 +173,7 @@ function hasVolumeOperation(facts: StatusFacts, name: string): boolean {
 
 /** Returns the task that shows why the slot has none running. Undefined if it starts, or has finished, as planned. */
 function findObstacle({ nodes, nowMs }: StatusFacts, tasks: Slot): Task | undefined {
-  const current = tasks.find(isWanted)
+  const current = tasks.find(shouldRun)
   const previous = tasks.find((task) => task !== current)
   if (current === undefined)
     return previous && (hasFailed(previous) || isDown(nodes.get(previous.nodeId))) ? previous : undefined
@@ -216,14 +215,16 @@ function explain(facts: StatusFacts, task: Task): Explanation {
       ...(isQuoting(found.cause) && { quote: found.error }),
     }
   return {
-    reason: hasCompleted(task) ? 'its command ends with code 0' : `a task is still ${task.status?.message ?? ''}`,
+    reason: hasCompleted(task) ? 'its command exits with code 0' : `a task is still ${task.status?.message ?? ''}`,
     place,
   }
 }
 
 const LISTED_SERVICES = 5
 
-/** A higher limit would not help this service. Only admins get the detail, because it names services of other stacks. */
+/**
+ * A higher limit would not help this service. Only admins get the detail, because it names services of other stacks.
+ */
 function explainFullNode({ services }: StatusFacts, name: string, nodeId: string) {
   const unlimited = services
     .filter(({ service }) => !service.spec?.task?.resources?.limits?.memoryBytes)

@@ -1,6 +1,6 @@
 /** Finds problems of the volumes that services need. */
 import { NodeAvailability, type Task, type Volume } from '../../../proto/gen/objects.ts'
-import { formatStrayData, NO_FAILOVER } from '../base/volume-notices.ts'
+import { formatStrayData, NO_FAILOVER } from '../volumes/volume-notices.ts'
 import { SHARED_LABEL } from '../service-spec/databases.ts'
 import { listConditionCauses } from './conditions.ts'
 import type { StatusFacts } from './facts.ts'
@@ -54,7 +54,7 @@ function toSharedDatabase({ services }: StatusFacts, tasks: readonly Task[]): re
     createFinding('volume', `shared/${first.id}`, {
       critical: true,
       subject,
-      message: `Service ${subject.name} runs a database server on files that another server uses, which damages them`,
+      message: `Service ${subject.name} runs a database server on files that another server uses, which corrupts them`,
       detail: `the tasks are ${names.join(' and ')}`,
       advice: `Keep one of them with "essaim service scale" or "essaim service rm", or allow it with the label ${SHARED_LABEL}=true`,
     }),
@@ -88,7 +88,7 @@ function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFindi
       causes: [`node/${nodeId}`, ...listConditionCauses(nodes.get(nodeId))],
     })
   if (replication?.epoch !== volume.epoch || replication.notice === '') return undefined
-  // A copy on a drained node stays current until another node has one, but it may not take over. That is planned.
+  // A replica on a drained node stays current until another node has one, but it may not take over. That is planned.
   const isDrained = replication.copies.some(
     ({ nodeId }) => nodes.get(nodeId)?.spec?.availability === NodeAvailability.DRAIN,
   )
@@ -97,9 +97,9 @@ function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFindi
     subject,
     message: `Volume ${name} is not protected as it should be: ${replication.notice}`,
     advice: replication.copies.some(({ lacks }) => lacks)
-      ? `Give that node what it lacks; "essaim volume inspect ${name}" lists the copies`
-      : `See its copies with "essaim volume inspect ${name}"`,
-    causes: [nodeId, ...replication.copies.map((copy) => copy.nodeId)].flatMap((each) => [
+      ? `Give that node what it lacks; "essaim volume inspect ${name}" lists the replicas`
+      : `See its replicas with "essaim volume inspect ${name}"`,
+    causes: [nodeId, ...replication.copies.map((replica) => replica.nodeId)].flatMap((each) => [
       `node/${each}`,
       ...listConditionCauses(nodes.get(each)),
     ]),

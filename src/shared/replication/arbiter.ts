@@ -1,15 +1,15 @@
-/** The leader's part in the protocol: it grants leases, and decides about copies and takeovers. */
+/** The leader's part in the protocol: it grants leases, and decides about replicas and takeovers. */
 import type { Replication } from '../../../proto/gen/objects.ts'
-import type { CopyReport, OwnerReport, RenewRequest } from '../../../proto/gen/replication.ts'
-import type { Group, Review, Sighting } from './group.ts'
-import { Grants, listStandbys, renewalPeriodMs, toLeaseMs, wantedLeaseMs } from './lease.ts'
+import type { ReplicaReport, OwnerReport, RenewRequest } from '../../../proto/gen/replication.ts'
+import type { Group, Review, VolumeObservation } from './group.ts'
+import { Grants, listStandbys, renewalPeriodMs, toLeaseMs, desiredLeaseMs } from './lease.ts'
 import { decide, followOwner } from './review.ts'
 import { isSnapshotName } from './snapshots.ts'
 import { toSafeText } from '../base/safe-text.ts'
 
-/** A copy that has not reported for so many renewal periods is not available. */
+/** A replica that has not reported for so many renewal periods is not available. */
 const REPORT_PERIODS = 3
-/** Limits for what a node can make the leader keep. A copy has two or three snapshots. */
+/** Limits for what a node can make the leader keep. A replica has two or three snapshots. */
 const MOST_LISTED = 16
 const LONGEST_TEXT = 300
 
@@ -23,11 +23,11 @@ interface Ledger {
   readonly grants: Grants
   /** The last report of the owner, or else the time when this leader began to wait for it. */
   owner: Heard<OwnerReport | undefined> & { readonly nodeId: string; readonly epoch: number }
-  readonly copies: Map<string, Heard<CopyReport>>
+  readonly copies: Map<string, Heard<ReplicaReport>>
 }
 
 /** The leases that one request has asked for, by volume id. They already count as granted. */
-export type Hearing = ReadonlyMap<string, { readonly report: OwnerReport; readonly leaseMs: number }>
+export type RequestedLeases = ReadonlyMap<string, { readonly report: OwnerReport; readonly leaseMs: number }>
 
 /**
  * An arbiter lasts for one term of one leader. For each request, the caller must:
@@ -35,7 +35,7 @@ export type Hearing = ReadonlyMap<string, { readonly report: OwnerReport; readon
  * 1. call `hear`,
  * 2. store the result of `review` for the node's groups,
  * 3. confirm with a majority that it is still the leader of the same term,
- * 4. answer with `grant`, from the committed records.
+ * 4. respond with `grant`, from the committed records.
  */
 export class Arbiter {
   readonly #startedAtMs: number
@@ -49,56 +49,61 @@ export class Arbiter {
   }
 
   /** Takes a node's reports. Ignores those about volumes in which the node has no such role. */
-  hear(nodeId: string, request: RenewRequest, find: (id: string) => Replication | undefined, nowMs: number): Hearing {
-    const hearing = new Map<string, { report: OwnerReport; leaseMs: number }>()
+  hear(
+    nodeId: string,
+    request: RenewRequest,
+    find: (id: string) => Replication | undefined,
+    nowMs: number,
+  ): RequestedLeases {
+    const requestedLeases = new Map<string, { report: OwnerReport; leaseMs: number }>()
     for (const sent of request.owned) {
       const record = find(sent.volumeId)
       if (record?.ownerId !== nodeId || record.epoch !== sent.epoch) continue
       const silentCopies = sent.silentCopies.slice(0, MOST_LISTED).map(toPrintable)
       const report = { ...sent, silentCopies, problem: toPrintable(sent.problem) }
       const ledger = this.#ledger(report.volumeId, record, nowMs)
-      const leaseMs = wantedLeaseMs(record.terms?.leaseMs ?? 0, request.restarting)
+      const leaseMs = desiredLeaseMs(record.terms?.leaseMs ?? 0, request.restarting)
       ledger.owner = { nodeId, epoch: record.epoch, report, atMs: nowMs }
       // This owner keeps asking during the takeover, which waits for the end of its leases.
       if (record.revoked && report.hasFailedDisk === true) continue
       ledger.grants.add(nowMs, leaseMs)
-      hearing.set(report.volumeId, { report, leaseMs })
+      requestedLeases.set(report.volumeId, { report, leaseMs })
     }
     for (const sent of request.copies) {
       const record = find(sent.volumeId)
-      if (record?.copies.some((copy) => copy.nodeId === nodeId) !== true) continue
+      if (record?.copies.some((replica) => replica.nodeId === nodeId) !== true) continue
       const snapshots = sent.snapshots.filter(isSnapshotName).slice(-MOST_LISTED)
       const report = { ...sent, snapshots, problem: toPrintable(sent.problem) }
       this.#ledger(report.volumeId, record, nowMs).copies.set(nodeId, { report, atMs: nowMs })
     }
-    return hearing
+    return requestedLeases
   }
 
   /** Returns what must change in the store. Call it in the transaction that read the group. */
   review(group: Group, nowMs: number): Review {
-    const sightings = this.sight(group, nowMs)
-    const { records: decided, start } = decide(group, sightings, this.#recoveredAtMs)
+    const observations = this.listObservations(group, nowMs)
+    const { records: decided, start } = decide(group, observations, this.#recoveredAtMs)
     const records = new Map<string, Replication>()
-    for (const [index, { id, record: before }] of sightings.entries()) {
+    for (const [index, { id, record: before }] of observations.entries()) {
       const next = decided[index] ?? before
       const isNews = next.version === before.version && forNodes(next) !== forNodes(before)
       const longestLeaseMs = this.#ledger(id, before, nowMs).grants.longestToStore(nowMs, next.terms?.leaseMs ?? 0)
       const record = { ...next, version: next.version + Number(isNews), longestLeaseMs }
       if (!isSame(record, group.volumes[index]?.record)) records.set(id, record)
     }
-    const waits = sightings.map(({ record, silentForMs }) =>
+    const waits = observations.map(({ record, silentForMs }) =>
       record.revoked || record.forcedNodeId !== '' ? 0 : group.options.waitMs - silentForMs,
     )
     return { records, dueInMs: Math.max(0, Math.min(...waits)), ...(start && { start }) }
   }
 
   /** Returns the group's volumes with what this leader has heard about them. */
-  sight(group: Group, nowMs: number): readonly Sighting[] {
+  listObservations(group: Group, nowMs: number): readonly VolumeObservation[] {
     const freshMs = REPORT_PERIODS * renewalPeriodMs(toLeaseMs(group.options.waitMs))
     return group.volumes.map((volume) => {
       const record = followOwner(group, volume, this.#recoveredAtMs)
       const { owner, grants, copies: heard } = this.#ledger(volume.id, record, nowMs)
-      const copies = new Map<string, CopyReport>()
+      const copies = new Map<string, ReplicaReport>()
       for (const [nodeId, { report, atMs }] of heard) {
         const ageMs = report.ageMs < 0 ? -1 : Math.ceil(report.ageMs + nowMs - atMs)
         if (nowMs - atMs <= freshMs) copies.set(nodeId, { ...report, ageMs })
@@ -110,18 +115,18 @@ export class Arbiter {
     })
   }
 
-  /** Returns how far each copy was behind at the owner's last report. Empty if that report is old. */
+  /** Returns how far each replica was behind at the owner's last report. Empty if that report is old. */
   readLagsMs(volumeId: string, record: Replication, nowMs: number): Readonly<Record<string, number>> {
     const { report, atMs = 0 } = this.#ledgers.get(volumeId)?.owner ?? {}
     const freshMs = REPORT_PERIODS * renewalPeriodMs(record.terms?.leaseMs ?? 0)
     if (report?.epoch !== record.epoch || nowMs - atMs > freshMs) return {}
-    const isCopy = ([id]: readonly [string, number]): boolean => record.copies.some(({ nodeId }) => nodeId === id)
-    return Object.fromEntries(Object.entries(report.lagsMs).filter(isCopy))
+    const isReplica = ([id]: readonly [string, number]): boolean => record.copies.some(({ nodeId }) => nodeId === id)
+    return Object.fromEntries(Object.entries(report.lagsMs).filter(isReplica))
   }
 
   /** Returns `Renewal.leaseMs` for one volume. */
-  grant(hearing: Hearing, volumeId: string, record: Replication): number {
-    const asked = hearing.get(volumeId)
+  grant(requestedLeases: RequestedLeases, volumeId: string, record: Replication): number {
+    const asked = requestedLeases.get(volumeId)
     const isGranted =
       asked?.report.epoch === record.epoch &&
       !record.revoked &&

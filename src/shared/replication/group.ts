@@ -1,9 +1,9 @@
 /** What the leader's decisions about one group of volumes are based on, and what they result in. */
 import type { Replication, Takeover } from '../../../proto/gen/objects.ts'
-import type { CopyReport, OwnerReport } from '../../../proto/gen/replication.ts'
+import type { ReplicaReport, OwnerReport } from '../../../proto/gen/replication.ts'
 import type { ReplicationOptions } from './options.ts'
 
-/** Volumes with one owner that tasks use together. They have copies on the same nodes, and fail over together. */
+/** Volumes with one owner that tasks use together. They have replicas on the same nodes, and fail over together. */
 export interface Group {
   /** Ordered by id. */
   readonly volumes: readonly GroupVolume[]
@@ -43,12 +43,12 @@ export interface NodeSummary {
   readonly downForMs: number | undefined
   /** Its availability is `pause`, so no task would start there. */
   readonly isPaused?: boolean
-  /** Number of replicated volumes and copies on the node. */
+  /** Number of replicated volumes and replicas on the node. */
   readonly load: number
 }
 
 /** One volume of a group, with what the leader has heard about it. */
-export interface Sighting {
+export interface VolumeObservation {
   readonly id: string
   /** The record for the current epoch. */
   readonly record: Replication
@@ -58,8 +58,8 @@ export interface Sighting {
   readonly silentForMs: number
   /** Time until all leases of leaders have ended. */
   readonly leasedForMs: number
-  /** Recent reports of copies, by node id. Their `ageMs` is as of now. */
-  readonly copies: ReadonlyMap<string, CopyReport>
+  /** Recent reports of replicas, by node id. Their `ageMs` is as of now. */
+  readonly copies: ReadonlyMap<string, ReplicaReport>
 }
 
 export interface Review {
@@ -67,7 +67,10 @@ export interface Review {
   readonly records: ReadonlyMap<string, Replication>
   /** Unless a node reports something, no earlier review has another result. */
   readonly dueInMs: number
-  /** Start this operation in the same transaction, instead of any other. `takeovers` is in the order of the group's volumes. */
+  /**
+   * Start this operation in the same transaction, instead of any other. `takeovers` is in the order of the group's
+   * volumes.
+   */
   readonly start?: { readonly nodeId: string; readonly takeovers: readonly Takeover[] }
 }
 

@@ -19,7 +19,7 @@ export function toLeaseMs(waitMs: number): number {
 }
 
 /** Returns the length of the lease that an owner asks for. */
-export function wantedLeaseMs(leaseMs: number, isRestarting: boolean): number {
+export function desiredLeaseMs(leaseMs: number, isRestarting: boolean): number {
   return isRestarting ? Math.max(leaseMs, RESTART_LEASE_MS) : leaseMs
 }
 
@@ -47,7 +47,7 @@ export class Grants {
     this.#longestMs = longestMs
   }
 
-  /** Counts a lease as granted. Call this after the request has arrived, and before the answer is sent. */
+  /** Counts a lease as granted. Call this after the request has arrived, and before the response is sent. */
   add(nowMs: number, leaseMs: number): void {
     this.#untilMs = Math.max(this.#untilMs, nowMs + leaseMs * DRIFT_MARGIN)
     this.#longestMs = Math.max(this.#longestMs, leaseMs)
@@ -71,8 +71,8 @@ export class Grants {
 /**
  * Returns the timeout for the kernel, or undefined if the lease is over.
  *
- * The kernel's timeouts are relative, and essaimd may be stopped for any time before its call arrives. So the timeout is
- * started first without an effect, and is put into use only if `isInTime`.
+ * The kernel's timeouts are relative, and essaimd may be stopped for any time before its call arrives. So the timeout
+ * is started first without an effect, and is put into use only if `isInTime`.
  */
 export function planFence(deadlineMs: number, nowMs: number): number | undefined {
   const remainingMs = deadlineMs - nowMs

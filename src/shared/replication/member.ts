@@ -1,7 +1,7 @@
-/** One node's part in the protocol for one volume, as its owner or as a copy. */
+/** One node's part in the protocol for one volume, as its owner or as a replica. */
 import type { Replication } from '../../../proto/gen/objects.ts'
-import type { CopyReport, OwnerReport } from '../../../proto/gen/replication.ts'
-import { Grants, listStandbys, wantedLeaseMs } from './lease.ts'
+import type { ReplicaReport, OwnerReport } from '../../../proto/gen/replication.ts'
+import { Grants, listStandbys, desiredLeaseMs } from './lease.ts'
 
 /** What a member must remember across restarts. A change creates a new object. */
 export interface StoredMember {
@@ -9,20 +9,20 @@ export interface StoredMember {
   readonly record: Replication
   /** See `Grants`. */
   readonly longestPromiseMs: number
-  /** See `CopyReport`. */
+  /** See `ReplicaReport`. */
   readonly isStale: boolean
-  /** On a copy, see `CopyReport`. On the owner, it is set from the shutdown until no standby can rely on it. */
+  /** On a replica, see `ReplicaReport`. On the owner, it is set from the shutdown until no standby can rely on it. */
   readonly closedVersion: number
 }
 
-/** The owner asks a copy for its promise, and tells it how current it is. */
+/** The owner asks a replica for its promise, and tells it how current it is. */
 export interface PromiseRequest {
   readonly epoch: number
   readonly version: number
   readonly isRestarting: boolean
-  /** The copy has this snapshot, and the same moment of the other volumes of the group. '' if that is unknown. */
+  /** The replica has this snapshot, and the same moment of the other volumes of the group. '' if that is unknown. */
   readonly snapshot: string
-  /** When the volume was last equal to `snapshot`, on the clock of the copy's process `run`. */
+  /** When the volume was last equal to `snapshot`, on the clock of the replica's process `run`. */
   readonly equal?: { readonly run: string; readonly atMs: number }
   /** The owner shuts down, and the volume is equal to `snapshot`. */
   readonly isClosed: boolean
@@ -31,24 +31,24 @@ export interface PromiseRequest {
 }
 
 export interface PromiseReply {
-  /** For so long after the request was sent, the copy does not take over. 0 if it promises nothing. */
+  /** For so long after the request was sent, the replica does not take over. 0 if it promises nothing. */
   readonly promiseMs: number
-  /** Identifies the copy's process, and with it the origin of its clock. */
+  /** Identifies the replica's process, and with it the origin of its clock. */
   readonly run: string
   readonly nowMs: number
 }
 
-/** What the owner knows about one copy. */
-interface CopyState {
+/** What the owner knows about one replica. */
+interface ReplicaState {
   promisedUntilMs: number
-  /** The copy's clock is ahead of this node's by at least `aheadMs`. */
+  /** The replica's clock is ahead of this node's by at least `aheadMs`. */
   clock?: { readonly run: string; readonly aheadMs: number }
   has?: { readonly snapshot: string; readonly equalAtMs: number }
 }
 
 /**
- * The caller must write `stored` to disk and call `markSaved` before it sends a report or a reply. If the write fails, it
- * may still send: reports and replies claim nothing that is not saved.
+ * The caller must write `stored` to disk and call `markSaved` before it sends a report or a reply. If the write fails,
+ * it may still send: reports and replies claim nothing that is not saved.
  */
 export class VolumeMember {
   readonly #nodeId: string
@@ -60,8 +60,8 @@ export class VolumeMember {
   #enforcedVersion = 0
   /** This process has closed the volume, and sends its last changes. */
   #isClosing = false
-  readonly #copies = new Map<string, CopyState>()
-  // As a copy.
+  readonly #replicas = new Map<string, ReplicaState>()
+  // As a replica.
   readonly #promises: Grants
   #equalAtMs: number | undefined
 
@@ -79,7 +79,7 @@ export class VolumeMember {
    * @param hasSnapshots the node has lost its state, and with it what it may have promised
    */
   static initial(record: Replication, hasSnapshots: boolean): StoredMember {
-    const longestPromiseMs = hasSnapshots ? wantedLeaseMs(record.terms?.leaseMs ?? 0, true) : 0
+    const longestPromiseMs = hasSnapshots ? desiredLeaseMs(record.terms?.leaseMs ?? 0, true) : 0
     return { record, longestPromiseMs, isStale: hasSnapshots, closedVersion: 0 }
   }
 
@@ -103,7 +103,7 @@ export class VolumeMember {
     this.#saved = stored
   }
 
-  /** Takes the leader's answer to a request that was sent at `askedAtMs`. */
+  /** Takes the leader's response to a request that was sent at `askedAtMs`. */
   renewed(record: Replication, leaseMs: number, askedAtMs: number): void {
     if (record.version > this.record.version) this.#adopt(record)
     if (leaseMs > 0 && this.isOwner && record.epoch === this.record.epoch)
@@ -114,14 +114,14 @@ export class VolumeMember {
     if (record.epoch !== this.record.epoch || record.ownerId !== this.record.ownerId) {
       this.#leaseUntilMs = -Infinity
       this.#equalAtMs = undefined
-      this.#copies.clear()
+      this.#replicas.clear()
       this.#change({ isStale: false, closedVersion: 0 })
     }
     this.#change({ record })
-    for (const [nodeId, copy] of this.#copies) {
-      // In a version that this node has missed, the copy may have been dropped, and have forgotten its promise.
-      copy.promisedUntilMs = -Infinity
-      if (!record.copies.some((each) => each.nodeId === nodeId)) this.#copies.delete(nodeId)
+    for (const [nodeId, replica] of this.#replicas) {
+      // In a version that this node has missed, the replica may have been dropped, and have forgotten its promise.
+      replica.promisedUntilMs = -Infinity
+      if (!record.copies.some((each) => each.nodeId === nodeId)) this.#replicas.delete(nodeId)
     }
     if (this.isOwner && listStandbys(record).length === 0) this.#change({ closedVersion: 0 })
   }
@@ -136,11 +136,11 @@ export class VolumeMember {
   /** Returns until when this node may serve the volume. Infinity if nobody may take over. */
   deadlineMs(): number {
     if (!this.isOwner || this.record.revoked || this.#stored.closedVersion > 0) return -Infinity
-    const promises = listStandbys(this.record).map((id) => this.#copies.get(id)?.promisedUntilMs ?? -Infinity)
+    const promises = listStandbys(this.record).map((id) => this.#replicas.get(id)?.promisedUntilMs ?? -Infinity)
     return Math.max(this.#leaseUntilMs, Math.min(...promises))
   }
 
-  /** Records that the kernel ends the service no later than the `deadlineMs` of this version. */
+  /** Records that the kernel stops the service no later than the `deadlineMs` of this version. */
   markEnforced(version: number): void {
     this.#enforcedVersion = version
   }
@@ -150,25 +150,25 @@ export class VolumeMember {
     return this.record.copies.some(({ standbySince, acknowledged }) => standbySince > 0 && !acknowledged)
   }
 
-  /** Records that a copy has `snapshot` and its whole moment, and that the volume was equal to it at `equalAtMs`. */
+  /** Records that a replica has `snapshot` and its whole moment, and that the volume was equal to it at `equalAtMs`. */
   markSent(nodeId: string, snapshot: string, equalAtMs: number): void {
-    this.#copy(nodeId).has = { snapshot, equalAtMs }
+    this.#replica(nodeId).has = { snapshot, equalAtMs }
   }
 
   /** Records that the whole group was still equal to `snapshot` at this time. */
   markUnchanged(snapshot: string, atMs: number): void {
-    for (const copy of this.#copies.values())
-      if (copy.has?.snapshot === snapshot) copy.has = { snapshot, equalAtMs: atMs }
+    for (const replica of this.#replicas.values())
+      if (replica.has?.snapshot === snapshot) replica.has = { snapshot, equalAtMs: atMs }
   }
 
-  /** Records that a copy no longer has what it was sent. */
+  /** Records that a replica no longer has what it was sent. */
   markLost(nodeId: string): void {
-    delete this.#copy(nodeId).has
+    delete this.#replica(nodeId).has
   }
 
-  /** Returns the snapshot that a copy is known to have. */
+  /** Returns the snapshot that a replica is known to have. */
   snapshotOn(nodeId: string): string | undefined {
-    return this.#copies.get(nodeId)?.has?.snapshot
+    return this.#replicas.get(nodeId)?.has?.snapshot
   }
 
   /** Ends the service for a shutdown of the machine. It resumes only after the leader has dropped all standbys. */
@@ -179,7 +179,7 @@ export class VolumeMember {
 
   /** @param finalSnapshot after `close`, the snapshot to which the volume is equal */
   askPromise(nodeId: string, isRestarting: boolean, finalSnapshot?: string): PromiseRequest {
-    const { has, clock } = this.#copy(nodeId)
+    const { has, clock } = this.#replica(nodeId)
     return {
       epoch: this.record.epoch,
       version: this.record.version,
@@ -191,13 +191,16 @@ export class VolumeMember {
     }
   }
 
-  /** Takes a copy's reply. Returns true if the request should be repeated, because the copy could not read its time. */
+  /**
+   * Takes a replica's reply. Returns true if the request should be repeated, because the replica could not read its
+   * time.
+   */
   promised(nodeId: string, request: PromiseRequest, reply: PromiseReply, askedAtMs: number, nowMs: number): boolean {
     if (request.version !== this.record.version) return false
-    const copy = this.#copy(nodeId)
-    copy.clock = { run: reply.run, aheadMs: reply.nowMs - nowMs }
-    const promiseMs = Math.min(reply.promiseMs, this.#wantedMs(request))
-    if (promiseMs > 0) copy.promisedUntilMs = Math.max(copy.promisedUntilMs, askedAtMs + promiseMs)
+    const replica = this.#replica(nodeId)
+    replica.clock = { run: reply.run, aheadMs: reply.nowMs - nowMs }
+    const promiseMs = Math.min(reply.promiseMs, this.#desiredMs(request))
+    if (promiseMs > 0) replica.promisedUntilMs = Math.max(replica.promisedUntilMs, askedAtMs + promiseMs)
     return request.snapshot !== '' && request.equal?.run !== reply.run
   }
 
@@ -207,36 +210,38 @@ export class VolumeMember {
     const lagsMs: Record<string, number> = {}
     // Without lags, the leader drops the standbys. That is due after the shutdown: during it, none could take over.
     if (closedVersion === 0 || this.#isClosing)
-      for (const [nodeId, { has }] of this.#copies)
+      for (const [nodeId, { has }] of this.#replicas)
         if (has) lagsMs[nodeId] = Math.max(0, Math.ceil(nowMs - unwritableMs - has.equalAtMs))
     return {
       epoch: record.epoch,
       enforcedVersion: Math.min(this.#enforcedVersion, this.#saved?.record.version ?? 0),
       lagsMs,
-      silentCopies: record.copies.map(({ nodeId }) => nodeId).filter((id) => this.#copy(id).promisedUntilMs <= nowMs),
+      silentCopies: record.copies
+        .map(({ nodeId }) => nodeId)
+        .filter((id) => this.#replica(id).promisedUntilMs <= nowMs),
       revoked: record.revoked,
     }
   }
 
-  #copy(nodeId: string): CopyState {
-    const copy = this.#copies.get(nodeId) ?? { promisedUntilMs: -Infinity }
-    this.#copies.set(nodeId, copy)
-    return copy
+  #replica(nodeId: string): ReplicaState {
+    const replica = this.#replicas.get(nodeId) ?? { promisedUntilMs: -Infinity }
+    this.#replicas.set(nodeId, replica)
+    return replica
   }
 
-  #wantedMs({ isRestarting }: PromiseRequest): number {
-    return wantedLeaseMs(this.record.terms?.leaseMs ?? 0, isRestarting)
+  #desiredMs({ isRestarting }: PromiseRequest): number {
+    return desiredLeaseMs(this.record.terms?.leaseMs ?? 0, isRestarting)
   }
 
-  // --------------------------------------------------------------------------------------------------------- a copy
+  // --------------------------------------------------------------------------------------------------------- a replica
 
-  /** Returns whether this copy takes data from the node. Ask again before a received snapshot is made to count. */
+  /** Returns whether this replica takes data from the node. Ask again before a received snapshot is made to count. */
   accepts(senderId: string, epoch: number, nowMs: number): boolean {
     const { record } = this
     return !this.isOwner && record.ownerId === senderId && record.epoch === epoch && !this.#isFrozen(nowMs)
   }
 
-  /** Returns the time until a revoked copy is frozen. Infinity if it is not revoked. */
+  /** Returns the time until a revoked replica is frozen. Infinity if it is not revoked. */
   freezesInMs(nowMs: number): number {
     return this.record.revoked ? this.#promises.remainingMs(nowMs) : Infinity
   }
@@ -261,16 +266,16 @@ export class VolumeMember {
     }
     if (this.record.revoked) return () => reply(0)
     const { leaseMs = 0, maxLagMs = 0 } = this.record.terms ?? {}
-    const wantedMs = this.#wantedMs(request)
-    this.#promises.add(nowMs, wantedMs)
+    const desiredMs = this.#desiredMs(request)
+    this.#promises.add(nowMs, desiredMs)
     this.#change({
       longestPromiseMs: this.#promises.longestToStore(nowMs, leaseMs),
       isStale: nowMs - (request.unwritableMs ?? 0) - (this.#equalAtMs ?? -Infinity) > maxLagMs,
     })
-    return () => reply(this.isSaved ? wantedMs : 0)
+    return () => reply(this.isSaved ? desiredMs : 0)
   }
 
-  reportAsCopy(snapshots: readonly string[], nowMs: number): Omit<CopyReport, 'volumeId' | 'problem'> {
+  reportAsReplica(snapshots: readonly string[], nowMs: number): Omit<ReplicaReport, 'volumeId' | 'problem'> {
     return {
       version: this.#saved?.record.version ?? 0,
       snapshots,

@@ -23,7 +23,7 @@ const SECOND_MS = 1_000
 const DAY_MS = 86_400_000
 /** A shorter lease would not outlast the election of a leader. */
 const SHORTEST_WAIT_MS = 5_000
-/** A healthy copy is behind by one period and one transfer. */
+/** A healthy replica is behind by one period and one transfer. */
 const LAG_PERIODS = 3
 
 /**

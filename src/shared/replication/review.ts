@@ -1,9 +1,9 @@
 /** Computes the next records of a group of volumes. This is the only code that changes a record. */
-import { NO_FAILOVER } from '../base/volume-notices.ts'
-import { Replication, type VolumeCopy } from '../../../proto/gen/objects.ts'
-import { nameNode, type Group, type GroupVolume, type Review, type Sighting } from './group.ts'
+import { NO_FAILOVER } from '../volumes/volume-notices.ts'
+import { Replication, type VolumeReplica } from '../../../proto/gen/objects.ts'
+import { nameNode, type Group, type GroupVolume, type Review, type VolumeObservation } from './group.ts'
 import { toLeaseMs } from './lease.ts'
-import { placeCopies } from './placement.ts'
+import { placeReplicas } from './placement.ts'
 import { describeTakeovers, findSuccessor, isFenced, type Successor } from './takeover.ts'
 
 /** The new records, in the order of the group's volumes. Their versions are not raised yet. */
@@ -13,8 +13,8 @@ interface Decision {
 }
 
 /**
- * Returns the volume's record for its current epoch and owner. A new owner has no standbys, and so needs no lease, until
- * it has sent its data to them.
+ * Returns the volume's record for its current epoch and owner. A new owner has no standbys, and so needs no lease,
+ * until it has sent its data to them.
  */
 export function followOwner(group: Group, { epoch, record }: GroupVolume, recoveredAtMs: number): Replication {
   const { ownerId } = group
@@ -42,7 +42,7 @@ function handOver(record: Replication, epoch: number, ownerId: string): Replicat
     version: record.version + 1,
     epoch,
     ownerId,
-    copies: holders.sort().map((nodeId) => toResetCopy(record, nodeId)),
+    copies: holders.sort().map((nodeId) => toResetReplica(record, nodeId)),
     revoked: false,
     forcedNodeId: '',
     notice: '',
@@ -50,9 +50,9 @@ function handOver(record: Replication, epoch: number, ownerId: string): Replicat
 }
 
 /** An exclusion stays, because the owner may send data before the next review. */
-function toResetCopy({ copies }: Replication, nodeId: string): VolumeCopy {
-  const wasExcluded = copies.some((copy) => copy.nodeId === nodeId && copy.excluded)
-  return wasExcluded ? toExcludedCopy(nodeId) : { nodeId, current: false, standbySince: 0, acknowledged: false }
+function toResetReplica({ copies }: Replication, nodeId: string): VolumeReplica {
+  const wasExcluded = copies.some((replica) => replica.nodeId === nodeId && replica.excluded)
+  return wasExcluded ? toExcludedReplica(nodeId) : { nodeId, current: false, standbySince: 0, acknowledged: false }
 }
 
 function isForced({ forcedNodeId }: Replication): boolean {
@@ -65,42 +65,44 @@ const isExcluded = (group: Group, nodeId: string): boolean =>
 
 /** A new owner sends data before its first report. By then, it must know if the previous owner is excluded. */
 function withExclusions(group: Group, record: Replication): Replication {
-  const copies = record.copies.map((copy) => (isExcluded(group, copy.nodeId) ? toExcludedCopy(copy.nodeId) : copy))
+  const copies = record.copies.map((replica) =>
+    isExcluded(group, replica.nodeId) ? toExcludedReplica(replica.nodeId) : replica,
+  )
   return { ...record, copies }
 }
 
-function toExcludedCopy(nodeId: string): VolumeCopy {
+function toExcludedReplica(nodeId: string): VolumeReplica {
   return { nodeId, current: false, standbySince: 0, acknowledged: false, excluded: true }
 }
 
-export function decide(group: Group, sightings: readonly Sighting[], recoveredAtMs: number): Decision {
-  if (group.operation?.isTakeover === true) return { records: sightings.map(({ record }) => record) }
-  if (sightings.some(({ record }) => record.recoveredAtMs !== recoveredAtMs))
-    return { records: sightings.map((sighting) => decideAfterRecovery(group, sighting, recoveredAtMs)) }
+export function decide(group: Group, observations: readonly VolumeObservation[], recoveredAtMs: number): Decision {
+  if (group.operation?.isTakeover === true) return { records: observations.map(({ record }) => record) }
+  if (observations.some(({ record }) => record.recoveredAtMs !== recoveredAtMs))
+    return { records: observations.map((observation) => decideAfterRecovery(group, observation, recoveredAtMs)) }
   const isDown = (group.nodes.get(group.ownerId) ?? { downForMs: 0 }).downForMs !== undefined
   // A new leader waits as if it had just heard the owner, unless its predecessor has begun a takeover.
-  const isLost = ({ owner, record, silentForMs }: Sighting): boolean =>
+  const isLost = ({ owner, record, silentForMs }: VolumeObservation): boolean =>
     silentForMs >= group.options.waitMs || (owner === undefined && record.revoked) || (isForced(record) && isDown)
-  if (sightings.some(isLost)) return decideWithoutOwner(group, sightings)
-  if (sightings.some(({ owner }) => owner === undefined))
-    return { records: sightings.map(({ record }) => withExclusions(group, record)) }
-  const successor = findSuccessorOfFailedDisk(group, sightings)
-  if (successor !== undefined) return decideTakeover(group, sightings, successor)
-  const nodeIds = placeCopies(group, sightings)
-  return { records: sightings.map((sighting, index) => decideWithOwner(group, sighting, nodeIds, index)) }
+  if (observations.some(isLost)) return decideWithoutOwner(group, observations)
+  if (observations.some(({ owner }) => owner === undefined))
+    return { records: observations.map(({ record }) => withExclusions(group, record)) }
+  const successor = findSuccessorOfFailedDisk(group, observations)
+  if (successor !== undefined) return decideTakeover(group, observations, successor)
+  const nodeIds = placeReplicas(group, observations)
+  return { records: observations.map((observation, index) => decideWithOwner(group, observation, nodeIds, index)) }
 }
 
 /**
- * A recovered store may have missed a takeover or a move. The first one would have gone to a copy in the owner's own
- * record, and that node would promise nothing since. So the promises of all these copies prove that there was none.
+ * A recovered store may have missed a takeover or a move. The first one would have gone to a replica in the owner's own
+ * record, and that node would promise nothing since. So the promises of all these replicas prove that there was none.
  */
-function decideAfterRecovery(group: Group, { record, owner }: Sighting, recoveredAtMs: number): Replication {
+function decideAfterRecovery(group: Group, { record, owner }: VolumeObservation, recoveredAtMs: number): Replication {
   if (record.recoveredAtMs === recoveredAtMs) return record
   const awaited = owner?.silentCopies.filter((nodeId) => !group.isRemoved(nodeId)) ?? [group.ownerId]
   const isProven = awaited.length === 0 && owner?.revoked === false
   if (isProven || isForced(record)) {
     // The standbys of the old record may have been dropped since.
-    const copies = record.copies.map(({ nodeId }) => toResetCopy(record, nodeId))
+    const copies = record.copies.map(({ nodeId }) => toResetReplica(record, nodeId))
     // Versions rise more slowly than milliseconds, so this one is beyond any that a lost cluster has reached.
     const version = Math.max(record.version + 1, recoveredAtMs)
     const forcedNodeId = record.forcedNodeId === record.ownerId ? '' : record.forcedNodeId
@@ -115,54 +117,59 @@ function decideAfterRecovery(group: Group, { record, owner }: Sighting, recovere
   return { ...record, notice }
 }
 
-function decideWithoutOwner(group: Group, sightings: readonly Sighting[]): Decision {
-  const records = sightings.map(({ record }) => record)
+function decideWithoutOwner(group: Group, observations: readonly VolumeObservation[]): Decision {
+  const records = observations.map(({ record }) => record)
   // The owner is still creating the volume.
   if (records.every(({ terms }) => terms === undefined)) return { records }
   const obstacle = records.some(isForced) ? '' : group.options.automatic ? group.obstacle : 'failover is manual'
-  const successor = obstacle === '' ? findSuccessor(group, sightings) : undefined
+  const successor = obstacle === '' ? findSuccessor(group, observations) : undefined
   const owner = nameNode(group, group.ownerId)
   if (successor === undefined) {
     const why =
       obstacle ||
       explainLack(group, records[0]?.copies ?? []) ||
-      'no copy that is known to be within max-lag is available'
+      'no replica that is known to be within max-lag is available'
     const notice = `waiting for ${owner}, because ${why}: start it, or use "essaim volume failover"`
     return { records: records.map((record) => ({ ...record, notice })) }
   }
   // A long lease is for a restart of essaimd. Revoking it would pause the owner when essaimd is back.
-  if (sightings.some(({ leasedForMs }) => leasedForMs > 0)) return { records }
-  return decideTakeover(group, sightings, successor)
+  if (observations.some(({ leasedForMs }) => leasedForMs > 0)) return { records }
+  return decideTakeover(group, observations, successor)
 }
 
 /** Such an owner may still serve reads. So it loses its lease only while a standby can take over. */
-function findSuccessorOfFailedDisk(group: Group, sightings: readonly Sighting[]): Successor | undefined {
-  const hasFailed = sightings.every(({ owner, record }) => owner?.hasFailedDisk === true && !isForced(record))
+function findSuccessorOfFailedDisk(group: Group, observations: readonly VolumeObservation[]): Successor | undefined {
+  const hasFailed = observations.every(({ owner, record }) => owner?.hasFailedDisk === true && !isForced(record))
   if (!hasFailed || !group.options.automatic || group.obstacle !== '') return undefined
-  const successor = findSuccessor(group, sightings)
+  const successor = findSuccessor(group, observations)
   return successor && !group.hasFailed(successor.nodeId) ? successor : undefined
 }
 
 /** Revokes the records, and starts the takeover once the owner is fenced. */
-function decideTakeover(group: Group, sightings: readonly Sighting[], successor: Successor): Decision {
-  const records = sightings.map(({ record }) => record)
+function decideTakeover(group: Group, observations: readonly VolumeObservation[], successor: Successor): Decision {
+  const records = observations.map(({ record }) => record)
   const notice = `${nameNode(group, successor.nodeId)} is taking over from ${nameNode(group, group.ownerId)}`
-  if (!isFenced(sightings, successor))
+  if (!isFenced(observations, successor))
     return { records: records.map((record) => ({ ...record, revoked: true, notice })) }
-  const takeovers = describeTakeovers(group, sightings, successor)
+  const takeovers = describeTakeovers(group, observations, successor)
   return {
     records: records.map((record, index) => ({ ...record, notice, takeover: takeovers[index] })),
     start: { nodeId: successor.nodeId, takeovers },
   }
 }
 
-function decideWithOwner(group: Group, sighting: Sighting, nodeIds: readonly string[], index: number): Replication {
-  const { record } = sighting
+function decideWithOwner(
+  group: Group,
+  observation: VolumeObservation,
+  nodeIds: readonly string[],
+  index: number,
+): Replication {
+  const { record } = observation
   const { everyMs, waitMs, maxLagMs, automatic } = group.options
   const copies = nodeIds.map((nodeId) => {
-    if (isExcluded(group, nodeId)) return toExcludedCopy(nodeId)
+    if (isExcluded(group, nodeId)) return toExcludedReplica(nodeId)
     const lacks = group.lacks(nodeId)
-    return { ...decideCopy(group, sighting, nodeId), ...(lacks !== '' && { lacks }) }
+    return { ...decideReplica(group, observation, nodeId), ...(lacks !== '' && { lacks }) }
   })
   return {
     ...record,
@@ -177,19 +184,19 @@ function decideWithOwner(group: Group, sighting: Sighting, nodeIds: readonly str
     },
     revoked: false,
     forcedNodeId: '',
-    notice: explainCopies(group, sighting, copies),
+    notice: explainReplicas(group, observation, copies),
     takeover: (record.takeover?.epoch ?? 0) > record.epoch ? undefined : record.takeover,
   }
 }
 
-function decideCopy(group: Group, { record, owner }: Sighting, nodeId: string): VolumeCopy {
+function decideReplica(group: Group, { record, owner }: VolumeObservation, nodeId: string): VolumeReplica {
   const { maxLagMs, automatic } = group.options
   const current = (owner?.lagsMs[nodeId] ?? Infinity) <= maxLagMs
   // The owner would pause for the sake of a standby that cannot take over anyway.
   const isUseful = group.suits(nodeId) && (group.nodes.get(nodeId)?.downForMs ?? 0) <= maxLagMs
   if (!current || !automatic || group.obstacle !== '' || !isUseful)
     return { nodeId, current, standbySince: 0, acknowledged: false }
-  const before = record.copies.find((copy) => copy.nodeId === nodeId)
+  const before = record.copies.find((replica) => replica.nodeId === nodeId)
   if (!before?.standbySince) return { nodeId, current, standbySince: record.version + 1, acknowledged: false }
   const { standbySince } = before
   return {
@@ -205,36 +212,38 @@ export function listReceivers({ copies }: Pick<Replication, 'copies'>): readonly
   return copies.filter(({ excluded }) => !excluded).map(({ nodeId }) => nodeId)
 }
 
-/** Returns true if the copy would take over now. */
-export const isReady = ({ acknowledged, lacks }: VolumeCopy): boolean => acknowledged && lacks === undefined
+/** Returns true if the replica would take over now. */
+export const isReady = ({ acknowledged, lacks }: VolumeReplica): boolean => acknowledged && lacks === undefined
 
-function explainLack(group: Group, copies: readonly VolumeCopy[]): string {
+function explainLack(group: Group, copies: readonly VolumeReplica[]): string {
   const lacking = copies.find(({ nodeId, standbySince }) => standbySince > 0 && group.lacks(nodeId) !== '')
   return lacking ? `${nameNode(group, lacking.nodeId)} ${group.lacks(lacking.nodeId)}` : ''
 }
 
-function explainMissingStandby(group: Group, copies: readonly VolumeCopy[]): string {
+function explainMissingStandby(group: Group, copies: readonly VolumeReplica[]): string {
   return copies.some(({ standbySince }) => standbySince > 0)
     ? `${nameNode(group, group.ownerId)} has not confirmed yet that it can pause the containers`
-    : 'no node with a current copy may run the tasks'
+    : 'no node with a current replica may run the tasks'
 }
 
-function explainCopies(group: Group, sighting: Sighting, copies: readonly VolumeCopy[]): string {
-  if (sighting.owner?.problem) return sighting.owner.problem
-  const wanted = group.options.copies
-  const current = copies.filter((copy) => copy.current && group.nodes.get(copy.nodeId)?.downForMs === undefined)
-  if (current.length + 1 >= wanted) {
-    if (wanted === 1 || !group.options.automatic || copies.some(isReady)) return ''
+function explainReplicas(group: Group, observation: VolumeObservation, copies: readonly VolumeReplica[]): string {
+  if (observation.owner?.problem) return observation.owner.problem
+  const desired = group.options.copies
+  const current = copies.filter(
+    (replica) => replica.current && group.nodes.get(replica.nodeId)?.downForMs === undefined,
+  )
+  if (current.length + 1 >= desired) {
+    if (desired === 1 || !group.options.automatic || copies.some(isReady)) return ''
     return `${NO_FAILOVER}, because ${group.obstacle || explainLack(group, copies) || explainMissingStandby(group, copies)}`
   }
   const reasons = copies
-    .filter((copy) => !current.includes(copy))
+    .filter((replica) => !current.includes(replica))
     .map(({ nodeId, excluded }) => {
       if (excluded) return `${nameNode(group, nodeId)}: excluded by the constraints, so it has only older data`
       const isDown = group.nodes.get(nodeId)?.downForMs !== undefined
-      return `${nameNode(group, nodeId)}: ${isDown ? 'down' : sighting.copies.get(nodeId)?.problem || 'copying'}`
+      return `${nameNode(group, nodeId)}: ${isDown ? 'down' : observation.copies.get(nodeId)?.problem || 'copying'}`
     })
-  if (listReceivers({ copies }).length + 1 < wanted)
+  if (listReceivers({ copies }).length + 1 < desired)
     reasons.push('no other active node has btrfs and meets the constraints')
-  return `${current.length + 1} of ${wanted} copies (${reasons.join('; ')})`
+  return `${current.length + 1} of ${desired} replicas (${reasons.join('; ')})`
 }

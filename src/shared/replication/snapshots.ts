@@ -4,7 +4,7 @@
  * A snapshot is called `EPOCH-SERIAL-MOMENT`. MOMENT is random, and the same for the snapshots that were taken of a
  * group of volumes together. So a name never means two different contents, not even after a recovery of the cluster.
  */
-import { SNAPSHOT_NAME } from '../base/volume-limits.ts'
+import { SNAPSHOT_NAME } from '../volumes/volume-limits.ts'
 
 export interface SnapshotName {
   readonly epoch: number
@@ -42,8 +42,8 @@ export function findNewest(names: readonly string[]): string | undefined {
 /**
  * Returns the name for a new snapshot, which is newer than all that exist.
  *
- * @param recoveredAtMs see `Replication`. A recovered cluster may use an epoch again, of which a copy still has snapshots.
- * Serials rise more slowly than milliseconds, so those of the lost cluster count as older.
+ * @param recoveredAtMs see `Replication`. A recovered cluster may use an epoch again, of which a replica still has
+ * snapshots. Serials rise more slowly than milliseconds, so those of the lost cluster count as older.
  */
 export function nameNextSnapshot(
   existing: readonly string[],
@@ -56,7 +56,7 @@ export function nameNextSnapshot(
 }
 
 /**
- * Returns what the owner must send so that a copy has `snapshot`; undefined if it has it already.
+ * Returns what the owner must send so that a replica has `snapshot`; undefined if it has it already.
  *
  * @param ancestors the owner's snapshots from which its data descends
  */
@@ -71,7 +71,7 @@ export function planTransfer(
 
 /**
  * Returns the snapshots that the owner can delete. It keeps the newest one, and those that it may have in common with a
- * copy: without them, the next transfer would be a full copy.
+ * replica: without them, the next transfer would be a full copy.
  */
 export function planOwnerPruning(own: readonly string[], held: readonly string[]): readonly string[] {
   const newest = findNewest(own)
@@ -79,11 +79,11 @@ export function planOwnerPruning(own: readonly string[], held: readonly string[]
 }
 
 /**
- * Returns the snapshots that a copy can delete.
+ * Returns the snapshots that a replica can delete.
  *
  * @param complete the owner has confirmed that this node has this moment of all volumes of the group
  */
-export function planCopyPruning(own: readonly string[], complete: string): readonly string[] {
+export function planReplicaPruning(own: readonly string[], complete: string): readonly string[] {
   return own.includes(complete) ? own.filter((name) => compareSnapshots(name, complete) < 0) : []
 }
 

@@ -75,8 +75,8 @@ export function row<K extends string | undefined, V>(
 }
 
 /**
- * Describes a field that deployers may set too. No value may reach the host or another stack, or else `src/shared/access` must
- * check it. The fields inside an object decide for themselves.
+ * Describes a field that deployers may set too. No value may reach the host or another stack, or else
+ * `src/shared/access` must check it. The fields inside an object decide for themselves.
  */
 export const safeRow: typeof row = (name, stored, codec, effect, rules) =>
   row(name, stored, codec, effect, { deployer: () => true, ...rules })

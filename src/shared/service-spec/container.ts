@@ -165,7 +165,7 @@ const HEALTH_CHECK = table(stored.HealthCheck.create(), [
     validate: healthPeriod('Interval'),
     deployer: isCalm,
   }),
-  safeRow('Timeout', 'timeoutNs', integer, 'time limit of a check, ns', { validate: healthPeriod('Timeout') }),
+  safeRow('Timeout', 'timeoutNs', integer, 'timeout of a check, ns', { validate: healthPeriod('Timeout') }),
   safeRow('StartPeriod', 'startPeriodNs', integer, 'time after the start in which failures do not count, ns', {
     validate: healthPeriod('StartPeriod'),
   }),

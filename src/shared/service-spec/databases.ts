@@ -1,8 +1,8 @@
 /**
  * Recognises the servers of known databases. Pure.
  *
- * Managers know only a service's spec, and call `findServiceDatabase`. A node also knows the image, so it recognises more
- * servers. It reports them in `ContainerStatus.database`.
+ * Managers know only a service's spec, and call `findServiceDatabase`. A node also knows the image, so it recognises
+ * more servers. It reports them in `ContainerStatus.database`.
  */
 import { TaskState, type TaskSpec, type TaskStatus } from '../../../proto/gen/objects.ts'
 import { findTaskCause, type TaskError, type DatabaseHolder } from '../causes/tasks.ts'
@@ -16,7 +16,10 @@ export interface Database {
   readonly title: string
   /** Matches the end of an image's repository, if the image starts the server by default. */
   readonly image: RegExp
-  /** Matches a command that starts the server. The program has no directory. A word after it shows a sentence, not a command. */
+  /**
+   * Matches a command that starts the server. The program has no directory. A word after it shows a sentence, not a
+   * command.
+   */
   readonly server: RegExp
   /** The names of the server's processes, and of programs that are installed only with it. */
   readonly programs: readonly string[]
@@ -243,8 +246,8 @@ function splitCommands(text: string): readonly string[] {
 }
 
 /**
- * Splits shell text into simple commands, without wrappers, quotes and the program's directory. A script that can be read is
- * replaced by its commands. This is no shell: it only has to tell `exec postgres` from `pg_dump -U postgres`.
+ * Splits shell text into simple commands, without wrappers, quotes and the program's directory. A script that can be
+ * read is replaced by its commands. This is no shell: it only has to tell `exec postgres` from `pg_dump -U postgres`.
  */
 export function listCommands(text: string, launch: Pick<ContainerCommand, 'readScript'>, depth = 0): readonly string[] {
   return splitCommands(text.slice(0, MAX_TEXT_LENGTH)).flatMap((part) => {
@@ -286,7 +289,9 @@ export interface DatabaseUse {
   readonly shared: boolean
 }
 
-/** Returns the kind of database that the container keeps. An application may start Redis as a cache, and keep nothing. */
+/**
+ * Returns the kind of database that the container keeps. An application may start Redis as a cache, and keep nothing.
+ */
 export function findKeptDatabase({ kind, isGuess, directories }: DatabaseUse): string | undefined {
   const mayKeepNothing = isGuess === true || DATABASES.find((each) => each.kind === kind)?.mayHaveNoFiles
   return directories.length === 0 && mayKeepNothing ? undefined : kind
@@ -328,7 +333,7 @@ interface Party {
 export function explainDatabaseInUse(own: Party, other: Party, place: string): TaskError {
   const holder = classifyHolder(own, other)
   const error =
-    `${IN_USE} ${other.name}: a second server would damage the files in ${place}; ${formatCure(holder, own, other)} ` +
+    `${IN_USE} ${other.name}: a second server would corrupt the files in ${place}; ${formatFix(holder, own, other)} ` +
     `(the label ${SHARED_LABEL}=true allows sharing)`
   return { error, cause: { code: 'database-in-use', holder, service: other.service ?? '' } }
 }
@@ -336,7 +341,7 @@ export function explainDatabaseInUse(own: Party, other: Party, place: string): T
 /** As `explainDatabaseInUse`, for a further replica on whichever node. */
 export function explainSecondReplica(service: string, volume: string): TaskError {
   const error =
-    `${IN_USE} ${service}.1: a second server would answer from an empty database, or damage the one in volume ${volume}; ` +
+    `${IN_USE} ${service}.1: a second server would respond from an empty database, or corrupt the one in volume ${volume}; ` +
     `run one replica with "essaim service scale ${service}=1" (the label ${SHARED_LABEL}=true allows more)`
   return { error, cause: { code: 'database-in-use', holder: 'replica', service } }
 }
@@ -348,7 +353,7 @@ function classifyHolder(own: Party, other: Party): DatabaseHolder {
   return own.service === other.service ? 'replica' : 'other-service'
 }
 
-function formatCure(holder: DatabaseHolder, own: Party, { name, service = '', lostNode = '' }: Party): string {
+function formatFix(holder: DatabaseHolder, own: Party, { name, service = '', lostNode = '' }: Party): string {
   switch (holder) {
     case 'lost-node':
       return `its node ${lostNode} is down, but may still write: start that node, or switch it off and run "essaim node rm --force ${lostNode}"`

@@ -10,8 +10,8 @@
  * The first three arguments are the name in JSON, the name in the stored spec, and the type. The API uses them to
  * convert between the two forms. The manager runs `validate` and checks `level`. The worker runs `apply`.
  * Only admins may set the field, unless its row is a `safeRow`.
- * docs/reference/engine-api.md and the tests are made from the same rows. The compiler checks each row against the stored type
- * and the container's request. `RowRules` in `codec.ts` lists the other columns.
+ * docs/reference/engine-api.md and the tests are made from the same rows. The compiler checks each row against the
+ * stored type and the container's request. `RowRules` in `codec.ts` lists the other columns.
  */
 import type { ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
 import { requireLevel } from '../base/feature-level.ts'

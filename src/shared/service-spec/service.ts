@@ -34,7 +34,7 @@ interface Job {
 }
 
 const JOB = table<Job>({ maxConcurrent: 1 }, [
-  safeRow('MaxConcurrent', 'maxConcurrent', always(integer), 'tasks that run at once; default 1', {
+  safeRow('MaxConcurrent', 'maxConcurrent', always(integer), 'tasks that run concurrently; default 1', {
     validate: notNegative('Maximum concurrent jobs must not be negative'),
   }),
   safeRow('TotalCompletions', 'totalCompletions', always(integer), 'tasks in total; default MaxConcurrent', {
@@ -84,7 +84,7 @@ const ORDER = choice(
 )
 
 const UPDATE = table(stored.UpdateConfig.create(), [
-  safeRow('Parallelism', 'parallelism', always(integer), 'tasks replaced at once; 0: all', {
+  safeRow('Parallelism', 'parallelism', always(integer), 'tasks replaced at the same time; 0: all', {
     validate: notNegative('TaskSpec: update-parallelism cannot be negative'),
   }),
   safeRow('Delay', 'delayNs', integer, 'pause after each replacement, ns', {

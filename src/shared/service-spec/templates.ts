@@ -104,7 +104,9 @@ export function inPlace<T>(place: string, expand: () => T): T {
   }
 }
 
-/** Go cannot read `{{.Service.Labels.org.example.my-tier}}`. Earlier versions of Essaim could, so services may have it. */
+/**
+ * Go cannot read `{{.Service.Labels.org.example.my-tier}}`. Earlier versions of Essaim could, so services may have it.
+ */
 const withLabelKeys = (text: string): string =>
   text.replaceAll(
     /(?<!["`])(\{\{(?:- )? ?)\.Service\.Labels\.(\w{1,99}[./-][\w./-]{1,200})(?=(?: -| )?\}\})/g,

@@ -1,4 +1,7 @@
-/** Addresses of git repositories, and names of branches. None that passes can be an option, or means anything to a shell. */
+/**
+ * Addresses of git repositories, and names of branches. None that passes can be an option, or means anything to a
+ * shell.
+ */
 import { invalidArgument } from '../base/errors.ts'
 
 export interface GitAddress {
@@ -22,7 +25,9 @@ const FORMS = [
 ].map((form) => new RegExp(`^${form}$`, 'i'))
 const MAX_ADDRESS_LENGTH = 700
 
-/** A stack that follows a tag has its full name in the place of a branch. So a new branch cannot take the tag's place. */
+/**
+ * A stack that follows a tag has its full name in the place of a branch. So a new branch cannot take the tag's place.
+ */
 export const TAG_PREFIX = 'refs/tags/'
 
 export const isTag = (branch: string): boolean => branch.startsWith(TAG_PREFIX)

@@ -1,7 +1,7 @@
 /**
- * The objects of a tree. An object is the content of a file, or a directory: the JSON array of its entries, sorted by name.
- * Its name is its SHA-256 digest, so the digest of the top directory identifies the whole tree. Times and owners are left
- * out, because each checkout has other ones.
+ * The objects of a tree. An object is the content of a file, or a directory: the JSON array of its entries, sorted by
+ * name. Its name is its SHA-256 digest, so the digest of the top directory identifies the whole tree. Times and owners
+ * are left out, because each checkout has other ones.
  */
 import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 

@@ -47,7 +47,7 @@ export const isLfsPointer = (content: Uint8Array): boolean =>
 
 const READ_BYTES = 1 << 20
 /** Files are read synchronously, which is several times faster for small ones. Ctrl-C must still work. */
-const ENTRIES_AT_ONCE = 500
+const ENTRIES_PER_BATCH = 500
 
 /** By digest: the list of a directory, or the place of a file. */
 export type LocalObjects = Map<string, Buffer | { readonly path: string; readonly size: number }>
@@ -62,7 +62,8 @@ export class LocalTrees implements ObjectSource {
   }
 
   /**
-   * Reads a directory, and returns the digest of its tree. Links are not followed. Sockets, pipes and devices are left out.
+   * Reads a directory, and returns the digest of its tree. Links are not followed. Sockets, pipes and devices are left
+   * out.
    *
    * @throws invalid-argument `tree-too-large`, `unreadable-file`
    */
@@ -158,7 +159,7 @@ async function count(scan: Scan, bytes: number): Promise<void> {
   const limit = scan.bytes > maxBytes ? `${maxBytes / 2 ** 20} MiB` : `${MAX_TREE_ENTRIES} files`
   if (scan.bytes > maxBytes || scan.entries > MAX_TREE_ENTRIES)
     throw invalidArgument('tree-too-large', `${root} has more than ${limit}; ${advice}`)
-  if (scan.entries % ENTRIES_AT_ONCE === 0) await setImmediate()
+  if (scan.entries % ENTRIES_PER_BATCH === 0) await setImmediate()
 }
 
 /** Yields at most `size` bytes. @throws failed-precondition `file-changed` */

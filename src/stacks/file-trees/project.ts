@@ -41,14 +41,14 @@ type ToRealPath = (path: string) => string | undefined
  */
 export async function addProjectPath(
   local: LocalTrees,
-  wanted: ProjectPath,
+  projectPath: ProjectPath,
   toReal: ToRealPath,
   visit?: Visitor,
 ): Promise<string> {
-  const { path, kind } = wanted
+  const { path, kind } = projectPath
   const real = toReal(path)
   if (real === undefined) throw invalidArgument('no-such-path', `${path} does not exist`)
-  const options = { ...(kind === 'context' ? toContextOptions(real, wanted, toReal) : SHIPPED), visit }
+  const options = { ...(kind === 'context' ? toContextOptions(real, projectPath, toReal) : SHIPPED), visit }
   return await (kind === 'file' ? local.addFile(real, basename(path), options) : local.addDirectory(real, options))
 }
 

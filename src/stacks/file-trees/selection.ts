@@ -79,7 +79,9 @@ export class Selection {
     }
   }
 
-  /** An unreadable directory is kept, so that reading the tree reports it. So is an empty one, which may be a submodule. */
+  /**
+   * An unreadable directory is kept, so that reading the tree reports it. So is an empty one, which may be a submodule.
+   */
   #list(directory: string): readonly Dirent[] {
     // eslint-disable-next-line essaim/no-discarded-errors -- reading the tree reports it
     try {

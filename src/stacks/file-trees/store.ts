@@ -4,7 +4,7 @@
  *     <root>/<hash of the stack's name>/objects/<digest>
  *     <root>/<hash of the stack's name>/trees/<digest>    empty; its time says when the tree was last used
  *
- * Objects are not synced to the disk: the client still has the files. So each is checked when it is read, and a damaged
+ * Objects are not synced to the disk: the client still has the files. So each is checked when it is read, and a corrupt
  * one is removed.
  */
 import { createHash, hash } from 'node:crypto'
@@ -89,7 +89,7 @@ export class FileStore {
       await this.#named(name).collect(jumpMs + (kept.has(name) ? KEPT_MS : IN_USE_MS))
   }
 
-  /** Lets `yieldOne` take these trees, because their releases have ended. One that was used since this time stays. */
+  /** Lets `evictOne` take these trees, because their releases have ended. One that was used since this time stays. */
   async release(trees: readonly string[], sinceMs: number): Promise<void> {
     if (trees.length === 0) return
     const released = new Set(trees)
@@ -97,7 +97,7 @@ export class FileStore {
   }
 
   /** Removes the trees of one stack that no release needs. Returns false if no stack has any. */
-  async yieldOne(): Promise<boolean> {
+  async evictOne(): Promise<boolean> {
     for (const name of await namesIn(this.#options.root)) {
       const files = this.#named(name)
       if (!(await files.hasIdleTrees())) continue
@@ -166,6 +166,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
     return statSync(this.#pathOf(digest), { throwIfNoEntry: false })?.size
   }
 
+  /** @throws invalid-argument `bad-tree` if the directory is too large */
   readDirectory(digest: string): readonly TreeMember[] | undefined {
     const size = this.sizeOf(digest)
     if (size === undefined) return undefined
@@ -327,10 +328,10 @@ export class StackFiles implements ObjectSource, StoredObjects {
       sum.update(chunk)
       yield chunk
     }
-    if (!this.#isIntact(digest, sum.digest('hex'))) throw damaged(digest)
+    if (!this.#isIntact(digest, sum.digest('hex'))) throw corrupt(digest)
   }
 
-  /** Removes an object that is damaged, so that the next upload replaces it. */
+  /** Removes an object that is corrupt, so that the next upload replaces it. */
   #isIntact(digest: string, foundHex: string): boolean {
     if (digest === `sha256:${foundHex}`) return true
     rmSync(this.#pathOf(digest), { force: true })
@@ -341,7 +342,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
   /** Called when an object of a complete tree is not there. Returns the error to throw. */
   lost(digest: string): Error {
     this.#complete.clear()
-    return damaged(digest)
+    return corrupt(digest)
   }
 
   #pathOf(digest: string): string {
@@ -350,5 +351,5 @@ export class StackFiles implements ObjectSource, StoredObjects {
 }
 
 const noSpace = (): Error => resourceExhausted('no-space', "the node's disk has no room for the project's files")
-const damaged = (digest: string): Error =>
-  dataLoss('object-damaged', `the node's copy of the file ${digest} was damaged`)
+const corrupt = (digest: string): Error =>
+  dataLoss('object-damaged', `the node's copy of the file ${digest} was corrupt`)

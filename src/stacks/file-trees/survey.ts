@@ -7,7 +7,7 @@ import { badTree, MAX_LIST_BYTES, MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRI
 export interface StoredObjects {
   /** Returns undefined if the object is missing. */
   sizeOf(digest: string): number | undefined
-  /** Returns undefined if the object is missing or damaged. */
+  /** Returns undefined if the object is missing or corrupt. */
   readDirectory(digest: string): readonly TreeMember[] | undefined
 }
 
@@ -19,7 +19,7 @@ export interface Totals {
   readonly isComplete: boolean
 }
 
-const ENTRIES_AT_ONCE = 500
+const ENTRIES_PER_BATCH = 500
 const NOTHING = { bytes: 0, entries: 0, pathBytes: 0 }
 
 const tooLarge = (limit: string): Error => invalidArgument('tree-too-large', `the tree of files has more than ${limit}`)
@@ -33,7 +33,9 @@ export class Survey {
   readonly #lists = new Allowance(MAX_LIST_BYTES, () => tooLarge(`${MAX_TREE_ENTRIES} files`))
   #steps = 0
 
-  /** @param complete the directories that are known to be complete. The survey skips them, and adds those that it finds */
+  /**
+   * @param complete the directories that are known to be complete. The survey skips them, and adds those that it finds
+   */
   constructor(objects: StoredObjects, complete: Map<string, Totals>) {
     this.#objects = objects
     this.#complete = complete
@@ -49,7 +51,7 @@ export class Survey {
     if (entries === undefined) this.missing.set(digest, 0)
     let totals: Totals = { ...NOTHING, isComplete: entries !== undefined }
     for (const entry of entries ?? []) {
-      if ((this.#steps += 1) % ENTRIES_AT_ONCE === 0) await setImmediate()
+      if ((this.#steps += 1) % ENTRIES_PER_BATCH === 0) await setImmediate()
       totals = withEntry(totals, entry.Name, await this.#entry(entry, depth))
     }
     const kept = totals.isComplete ? this.#complete : this.#incomplete

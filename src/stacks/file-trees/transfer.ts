@@ -1,6 +1,7 @@
 /**
- * Sends a tree in rounds. In each round the sender sends a pack, and the receiver answers with the objects that it still
- * lacks. The first pack is empty. So an unchanged tree takes one round, and a changed file one for each directory above it.
+ * Sends a tree in rounds. In each round the sender sends a pack, and the receiver responds with the objects that it
+ * still lacks. The first pack is empty. So an unchanged tree takes one round, and a changed file one for each directory
+ * above it.
  *
  * A pack is a Zstandard stream of objects. Each begins with the line `<digest> <size, as 12 digits>`.
  */
@@ -26,12 +27,12 @@ const HEADER_BYTES = 85
 const MAX_REPEATS = 2
 /** Each write to the compressor costs a turn in the thread pool, so small files are joined. */
 const CHUNK_BYTES = 256 << 10
-/** A round asks for no more objects, so its answer is at most 4 MB. */
+/** A round asks for no more objects, so its response is at most 4 MB. */
 export const MAX_PACK_OBJECTS = 50_000
 /** 8 MiB, the least that RFC 8878 recommends. By default, each upload could make the receiver take 128 MiB. */
 const MAX_WINDOW_LOG = 23
 /** The receiver writes small files synchronously, and one chunk can have thousands. */
-const OBJECTS_AT_ONCE = 100
+const OBJECTS_PER_BATCH = 100
 
 /**
  * @param exchange sends a pack, and returns the digests that the receiver lacks afterwards
@@ -85,7 +86,7 @@ const badPack = (why: string): Error => invalidArgument('bad-pack', `invalid pac
 
 /**
  * Yields the objects of a pack. The caller must read each content to its end, and check it against the digest. The
- * stream stays open, so that it can carry the answer.
+ * stream stays open, so that it can carry the response.
  *
  * @throws invalid-argument `bad-pack`
  */
@@ -102,7 +103,7 @@ export async function* readPack(pack: Readable): AsyncGenerator<TreeObject & { r
   const reader = new ByteReader(plain)
   try {
     for (let objects = 1, bytes = 0; await reader.hasMore(); objects += 1) {
-      if (objects % OBJECTS_AT_ONCE === 0) await setImmediate()
+      if (objects % OBJECTS_PER_BATCH === 0) await setImmediate()
       let header = ''
       for await (const part of reader.take(HEADER_BYTES)) header += part.toString('latin1')
       const [, digest, size] = HEADER.exec(header) ?? []

@@ -1,7 +1,7 @@
 import type { Readable } from 'node:stream'
 import type { GitCommit } from '../../../proto/gen/releases.ts'
 import type { ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
-import type { TreeUpload } from '../../shared/base/built-images.ts'
+import type { TreeUpload } from '../../shared/releases/built-images.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
@@ -20,13 +20,13 @@ export interface GitComponents {
   roomBytes(): number
   /** Takes one round of an upload, and returns the objects that are still missing. */
   upload(tree: TreeUpload, pack: Readable): Promise<readonly string[]>
-  /** @param asAdmin false for the rights of the stack's account */
+  /** @param asAdmin false for the permissions of the stack's account */
   releasesOf(stack: string, asAdmin: boolean, signal: AbortSignal): Promise<StackReleases>
 }
 
 /** The Engine API's routes for the releases of one stack. */
 export interface StackReleases {
-  /** The id of the account whose rights the releases have; '' for those of an admin. */
+  /** The id of the account whose permissions the releases have; '' for those of an admin. */
   readonly author: string
   readSpecs(): Promise<StackSpecs>
   create(request: ReleaseRequest, commit: GitCommit): Promise<void>

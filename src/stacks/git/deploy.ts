@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
 import { PREVIEW_VARIABLES } from '../../shared/api-types/git.ts'
 import type { ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
-import { UPGRADE_DATABASE } from '../../shared/base/database-upgrades.ts'
+import { UPGRADE_DATABASE } from '../../shared/releases/database-upgrades.ts'
 import { EssaimError } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { tree, parseText } from '../../shared/compose/values.ts'
@@ -24,7 +24,9 @@ const MAX_SUBJECT_LENGTH = 100
 /** These errors say nothing about the commit. */
 const PASSING = ['unavailable', 'deadline-exceeded', 'canceled', 'internal']
 const PASSING_CODES = ['git-missing', 'git-changed', 'release-in-progress', 'private-address']
-/** Refusals that are retried. A registry may be down, a CI job has yet to push the image, or the machine was overloaded. */
+/**
+ * Refusals that are retried. A registry may be down, a CI job has yet to push the image, or the machine was overloaded.
+ */
 const RETRIED_CODES = ['image-unavailable', 'registry-refused', 'reader-killed']
 
 /**
@@ -93,7 +95,10 @@ export async function deployBranch(
   }
 }
 
-/** The repository has just answered. If a preview's commit fails for any reason, that must not be a problem of its stack. */
+/**
+ * The repository has just responded. If a preview's commit fails for any reason, that must not be a problem of its
+ * stack.
+ */
 function isRefusal(error: unknown, isPreview: boolean): error is EssaimError {
   if (!(error instanceof EssaimError) || PASSING_CODES.includes(error.code)) return false
   return isPreview || !PASSING.includes(error.class)

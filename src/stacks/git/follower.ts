@@ -27,8 +27,8 @@ const RETRY_MS = 2_000
 /** The pause before a refused commit is tried again doubles up to this. */
 const MAX_REFUSAL_PAUSE_MS = 3_600_000
 /** Each checkout may take 2 GiB of the disk, and as much memory. Further ones wait. */
-const CHECKOUTS_AT_ONCE = 2
-const POLLS_AT_ONCE = 4
+const MAX_CONCURRENT_CHECKOUTS = 2
+const MAX_CONCURRENT_POLLS = 4
 const MAX_ERROR_LENGTH = 400
 
 export class Followers {
@@ -41,7 +41,12 @@ export class Followers {
       const count = [...this.#followers.values()].filter((each) => each.isSsh === isSsh).length
       return Math.max(POLL_MS, isSsh ? POLL_MS + (count - SSH_EACH_MINUTE) * SSH_SPACING_MS : count * HTTPS_SPACING_MS)
     }
-    this.#shared = { ...parts, pollMs, polls: pLimit(POLLS_AT_ONCE), checkouts: pLimit(CHECKOUTS_AT_ONCE) }
+    this.#shared = {
+      ...parts,
+      pollMs,
+      polls: pLimit(MAX_CONCURRENT_POLLS),
+      checkouts: pLimit(MAX_CONCURRENT_CHECKOUTS),
+    }
   }
 
   /** Removes the checkouts that an earlier process has left. */

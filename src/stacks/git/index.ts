@@ -1,6 +1,6 @@
 /**
- * Deploys the commits of the repositories that stacks follow. It runs in the leader's essaimd. docs/design/git.md explains
- * the design.
+ * Deploys the commits of the repositories that stacks follow. It runs in the leader's essaimd. docs/design/git.md
+ * explains the design.
  *
  * - `follower.ts` decides when to look at a repository, and what to do next.
  * - `repository.ts` lists branches and checks commits out. `project/` turns a checkout into the request for a release.

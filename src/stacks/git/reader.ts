@@ -24,7 +24,10 @@ const OVER_LIMIT = [134, 139, 133, 153]
 /** The exit codes after the timeout and after SIGKILL. The machine may have been busy or out of memory. */
 const KILLED = [-1, 137]
 
-/** @throws invalid-argument `compose-file`; resource-exhausted `reader-killed`; internal `program-failed`; the signal's reason */
+/**
+ * @throws invalid-argument `compose-file`; resource-exhausted `reader-killed`; internal `program-failed`; the signal's
+ * reason
+ */
 export async function readProject(
   { program }: GitComponents,
   order: ProjectOrder,
@@ -35,7 +38,7 @@ export async function readProject(
   chownSync(objectsFile, OWN_USERS.git, OWN_USERS.git)
   const sandbox = {
     command: [process.execPath, `--max-old-space-size=${PROJECT_HEAP_MB}`, program],
-    rights: canAnyUserRunNode() ? asUser('git') : READ_FILES,
+    privileges: canAnyUserRunNode() ? asUser('git') : READ_FILES,
     mounts: [
       ...NODE_MOUNTS,
       { source: directory, target: directory },
@@ -64,7 +67,9 @@ function explainFailure(cause: unknown): unknown {
   return resourceExhausted('reader-killed', message, { cause })
 }
 
-/** Returns the trees that `readProject` has found. The reader names their files, so only those of the checkout count. */
+/**
+ * Returns the trees that `readProject` has found. The reader names their files, so only those of the checkout count.
+ */
 export async function readTrees({
   directory,
   objectsFile,

@@ -63,8 +63,8 @@ const TAG_LINE = /^(?:[a-f\d]{4})?([a-f\d]{40})[ \t](refs\/tags\/[^\s^]{1,200})(
 /** Asks for all branches, and for the stack's tag: see `ls-refs` in git's manual gitprotocol-v2. */
 function formatLsRefs(branch: string): string {
   const toPacket = (line: string): string => `${(Buffer.byteLength(line) + 5).toString(16).padStart(4, '0')}${line}\n`
-  const wanted = ['ref-prefix refs/heads/', ...(isTag(branch) ? ['peel', `ref-prefix ${branch}`] : [])]
-  return `${toPacket('command=ls-refs')}0001${wanted.map(toPacket).join('')}0000`
+  const args = ['ref-prefix refs/heads/', ...(isTag(branch) ? ['peel', `ref-prefix ${branch}`] : [])]
+  return `${toPacket('command=ls-refs')}0001${args.map(toPacket).join('')}0000`
 }
 
 function toEnvironment(source: GitSource): Readonly<Record<string, string>> {
@@ -103,9 +103,12 @@ export const readHostKey = (directory: string): string =>
   readTextInRoot(directory, KNOWN_HOSTS, 4_096).split('\n')[0] ?? ''
 
 /**
- * Lists the branches with one HTTPS request, which takes a small part of the processor time that git needs.
+ * Lists the branches with one HTTPS request, which takes a small part of the CPU time that git needs.
  *
- * Returns undefined for SSH, and for anything but a complete list. git then follows the redirect, or explains the error.
+ * Returns undefined for SSH, and for anything but a complete list. git then follows the redirect, or explains the
+ * error.
+ *
+ * @throws not-found `no-such-branch` if the branch or tag does not exist
  */
 export async function askForBranches(source: GitSource, signal: AbortSignal): Promise<GitListing | undefined> {
   if (source.branch === '' || parseGitAddress(source.url).isSsh) return undefined

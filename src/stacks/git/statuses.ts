@@ -49,12 +49,12 @@ export function listStatusRequests(source: GitSource, branch: GitBranch): readon
  */
 export async function sendStatus(source: GitSource, branch: GitBranch, signal: AbortSignal): Promise<string> {
   const headers = { authorization: `Bearer ${parseToken(source.token).token}`, 'content-type': 'application/json' }
-  const answers: number[] = []
+  const responses: number[] = []
   for (const { url, json } of listStatusRequests(source, branch)) {
     const { status } = await post(source, url, { headers, json, signal })
     if (status < 300) return ''
-    if (status >= 500 || status === 429) throw unavailable('forge-busy', `${url.origin} answers with ${status}`)
-    answers.push(status)
+    if (status >= 500 || status === 429) throw unavailable('forge-busy', `${url.origin} responds with ${status}`)
+    responses.push(status)
   }
-  return `the forge answers with ${[...new Set(answers)].join(' and ')}; the token needs the right to write commit statuses`
+  return `the forge responds with ${[...new Set(responses)].join(' and ')}; the token needs the right to write commit statuses`
 }

@@ -8,7 +8,7 @@ import type { Peers } from '../../shared/peer/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
 import type { BlobSource } from '../../runtime/registry/index.ts'
 
-/** Finds images by their names, with the rights of an admin or of a deployer. It works on managers. */
+/** Finds images by their names, with the permissions of an admin or of a deployer. It works on managers. */
 export interface ImageNames {
   /** Returns `name@digest` of an image that was built or loaded on a manager. Asks no registry. */
   findOnManagers(deployer: StoredUser | undefined, name: string, signal: AbortSignal): Promise<string | undefined>

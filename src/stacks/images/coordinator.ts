@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import type { BuildStep, ImageResult, ImageWork } from '../../../proto/gen/builds.ts'
 import type { ImageBuild } from '../../../proto/gen/objects.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
-import { SHIPPED_DOCKERFILE, isBasePlaceholder } from '../../shared/base/built-images.ts'
+import { SHIPPED_DOCKERFILE, isBasePlaceholder } from '../../shared/releases/built-images.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { canceled, EssaimError, hasCode, messageOf } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
@@ -19,7 +19,7 @@ const MAX_FAILURES = 8
 /** The pause before a node that has failed is tried again. It doubles with each failure. */
 const FIRST_PAUSE_MS = 250
 const LONGEST_PAUSE_MS = 10_000
-/** These errors fail the release at once. */
+/** These errors fail the release immediately. */
 const FINAL_CODES = [
   'build-failed',
   'files-missing',
@@ -110,14 +110,14 @@ export class ImageCoordinator {
           kind: 'result',
           result: { $case: lacksSpace(attempt.error) ? 'noSpace' : 'error', value: reasons.at(-1) ?? '' },
         }
-      // After a failed build, the next node is tried at once.
+      // After a failed build, the next node is tried immediately.
       if (attempt.build === undefined)
         await sleep(this.#parts.clock, Math.min(FIRST_PAUSE_MS * 2 ** reasons.length, LONGEST_PAUSE_MS), signal)
     }
   }
 
   #noteFailure(work: ImageWork, { reasons, failedNodeIds }: Attempts, { error, build }: FailedAttempt): void {
-    // A slow leader says nothing about the release, which has its own time limit.
+    // A slow leader says nothing about the release, which has its own timeout.
     if (hasCode(error, 'leader-late')) return
     if (hasCode(error, 'no-other-node')) {
       failedNodeIds.clear()

@@ -5,14 +5,16 @@ import { endsWithin } from '../../shared/base/clock.ts'
 import { EssaimError, failedPrecondition, hasCode, messageOf } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { FetchOrder } from '../../shared/peer/calls/builds.ts'
-import { digestIn } from '../../shared/base/built-images.ts'
+import { digestIn } from '../../shared/releases/built-images.ts'
 import type { ImageParts } from './parts.ts'
 
-/** A node that answers later is left out. Its tasks fetch the image themselves. */
+/** A node that responds later is left out. Its tasks fetch the image themselves. */
 const FIND_TIMEOUT_MS = 5_000
 /** The nodes pass the layers on to each other, so this limits only the leader's open calls. */
-const FETCHES_AT_ONCE = 32
-/** A release waits so long for copies that it can do without. One node that hangs would otherwise fail every release. */
+const MAX_CONCURRENT_FETCHES = 32
+/**
+ * A release waits so long for copies that it can do without. One node that hangs would otherwise fail every release.
+ */
 const SPARE_COPIES_MS = 120_000
 
 /** An image, and the nodes from which it can be fetched. */
@@ -37,7 +39,7 @@ export async function toSource(
 }
 
 /**
- * Has a node fetch an image. It has no time limit of its own: the release has one, and a stalled transfer fails.
+ * Has a node fetch an image. It has no timeout of its own: the release has one, and a stalled transfer fails.
  *
  * @throws the node's error; unavailable `node-unreachable`
  */
@@ -58,8 +60,8 @@ export async function waitForSpareCopies({ clock }: ImageParts, copies: Promise<
   await endsWithin(clock, SPARE_COPIES_MS, copies)
 }
 
-/** Returns for each node that answers whether it has the image. */
-export async function askWhoHas(
+/** Returns for each node that responds whether it has the image. */
+export async function queryImagePresence(
   { peers }: ImageParts,
   reference: string,
   nodeIds: readonly string[],
@@ -67,45 +69,47 @@ export async function askWhoHas(
 ): Promise<ReadonlyMap<string, boolean>> {
   const ask = async (nodeId: string, limited: AbortSignal) =>
     nodeIds.includes(nodeId) ? await peers.call(nodeId, 'images.find', { reference }, { signal: limited }) : undefined
-  const answers = await peers.askEach(ask, { signal, timeoutMs: FIND_TIMEOUT_MS })
-  return new Map(answers.flatMap(({ nodeId, reply }) => (reply ? [[nodeId, reply.image !== undefined]] : [])))
+  const responses = await peers.askEach(ask, { signal, timeoutMs: FIND_TIMEOUT_MS })
+  return new Map(responses.flatMap(({ nodeId, reply }) => (reply ? [[nodeId, reply.image !== undefined]] : [])))
 }
 
-const holdersIn = (answers: ReadonlyMap<string, boolean>): readonly string[] =>
-  [...answers].flatMap(([nodeId, has]) => (has ? [nodeId] : []))
+const holdersIn = (responses: ReadonlyMap<string, boolean>): readonly string[] =>
+  [...responses].flatMap(([nodeId, has]) => (has ? [nodeId] : []))
 
-/** Like `askWhoHas`. If no node has the image, a manager first loads it from its backup, if there is one. */
+/** Like `queryImagePresence`. If no node has the image, a manager first loads it from its backup, if there is one. */
 export async function locateImage(
   parts: ImageParts,
   reference: string,
   nodeIds: readonly string[],
   signal: AbortSignal,
 ): Promise<ReadonlyMap<string, boolean>> {
-  const answers = await askWhoHas(parts, reference, nodeIds, signal)
-  if (holdersIn(answers).length > 0) return answers
+  const responses = await queryImagePresence(parts, reference, nodeIds, signal)
+  if (holdersIn(responses).length > 0) return responses
   try {
     const { settings, items } = await parts.control.peekBackups({}, signal)
-    if (!items.some(({ repository }) => repository?.backups.some(({ image }) => image === reference))) return answers
+    if (!items.some(({ repository }) => repository?.backups.some(({ image }) => image === reference))) return responses
     const managerId = settings?.target?.nodeId || parts.nodeId()
     await parts.peers.call(managerId, 'backup.restore-image', { reference }, { signal, timeoutMs: Infinity })
-    return new Map(answers).set(managerId, true)
+    return new Map(responses).set(managerId, true)
   } catch (error) {
     signal.throwIfAborted()
     // A registry may have the image by now. And the error may quote the backup target, which deployers must not see.
     parts.logger.warn({ image: reference, reason: messageOf(error) }, 'cannot load an image from its backup')
-    return answers
+    return responses
   }
 }
 
-/** Returns the nodes to fetch from. If none says that it has the image, one that was too busy to answer may have it. */
-export function chooseSources(asked: readonly string[], answers: ReadonlyMap<string, boolean>): readonly string[] {
-  const holders = holdersIn(answers)
-  return holders.length > 0 ? holders : [...new Set(asked)].filter((nodeId) => !answers.has(nodeId))
+/**
+ * Returns the nodes to fetch from. If none says that it has the image, one that was too busy to respond may have it.
+ */
+export function chooseSources(asked: readonly string[], responses: ReadonlyMap<string, boolean>): readonly string[] {
+  const holders = holdersIn(responses)
+  return holders.length > 0 ? holders : [...new Set(asked)].filter((nodeId) => !responses.has(nodeId))
 }
 
 /**
- * Brings the new images of a release to the nodes that are likely to run them. A node that fails or is slow is left out, because the
- * scheduler may not need it.
+ * Brings the new images of a release to the nodes that are likely to run them. A node that fails or is slow is left
+ * out, because the scheduler may not need it.
  *
  * @throws failed-precondition `image-unavailable` if no node can get an image
  */
@@ -118,7 +122,7 @@ export async function deliver(parts: ImageParts, { images }: DeliveryStep, signa
 class Delivery {
   readonly #parts: ImageParts
   readonly #signal: AbortSignal
-  readonly #limit = pLimit(FETCHES_AT_ONCE)
+  readonly #limit = pLimit(MAX_CONCURRENT_FETCHES)
   /** A node that hangs must not take all places. */
   readonly #byNode = new KeyedQueue()
   /** Services often share an image. Each call is a new connection, so they also share the calls for it. */

@@ -1,6 +1,6 @@
 /** Moves the trees of a project's files between nodes. Managers send them; a worker can only receive. */
 import type { Readable } from 'node:stream'
-import { toUploadScope, type TreeUpload } from '../../shared/base/built-images.ts'
+import { toUploadScope, type TreeUpload } from '../../shared/releases/built-images.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
 import { AUTHORS_LEVEL } from '../../shared/base/feature-level.ts'
 import { sendTree, type FileStore } from '../file-trees/index.ts'
@@ -26,8 +26,8 @@ export class ProjectTrees {
   }
 
   /**
-   * Takes one round of a client's upload. A complete tree goes to all managers, so that the client can deploy through any
-   * of them. The answer waits for the first copy: then the release survives the loss of this manager.
+   * Takes one round of a client's upload. A complete tree goes to all managers, so that the client can deploy through
+   * any of them. The response waits for the first copy: then the release survives the loss of this manager.
    *
    * @returns the digests of the objects that the tree still lacks
    * @throws the errors of `StackFiles.receive`
@@ -86,7 +86,7 @@ export class ProjectTrees {
     if (holderId === undefined)
       throw failedPrecondition(
         'files-missing',
-        'no manager that answers has the uploaded files of this user; deploy again from the directory of the project',
+        'no manager that responds has the uploaded files of this user; deploy again from the directory of the project',
       )
     await peers.call(holderId, 'files.send', { ...tree, nodeId }, { signal, timeoutMs: SEND_TIMEOUT_MS })
   }
@@ -95,7 +95,7 @@ export class ProjectTrees {
   async #findHolder(tree: Tree, signal: AbortSignal): Promise<string | undefined> {
     const { peers, nodeId } = this.#components
     if (await this.has(tree)) return nodeId()
-    const answers = await peers.askAll('files.has', tree, { signal, timeoutMs: FIND_TIMEOUT_MS, onlyManagers: true })
-    return answers.find(({ reply }) => reply === true)?.nodeId
+    const responses = await peers.askAll('files.has', tree, { signal, timeoutMs: FIND_TIMEOUT_MS, onlyManagers: true })
+    return responses.find(({ reply }) => reply === true)?.nodeId
   }
 }

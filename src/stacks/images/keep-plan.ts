@@ -1,5 +1,5 @@
 /** Decides which nodes keep the images of releases, and which built images can go. Pure. */
-import { toBuiltTag } from '../../shared/base/built-images.ts'
+import { toBuiltTag } from '../../shared/releases/built-images.ts'
 import { sortByPreference } from '../../shared/base/preference.ts'
 
 export interface ImageInventory {
@@ -26,11 +26,12 @@ const COPIES = 2
 export const hasNoRegistry = (reference: string): boolean => /^[^/]+\.invalid\//.test(reference)
 
 /**
- * Chooses two nodes for an image. If no registry can have it, one of them is a manager, because a task fetches images only
- * from managers and from the nodes on its networks. Nodes that protect the image already come first, so the choice lasts.
- * An image from a registry goes only to nodes that may run it, because the disks of others may be too small for it.
+ * Chooses two nodes for an image. If no registry can have it, one of them is a manager, because a task fetches images
+ * only from managers and from the nodes on its networks. Nodes that protect the image already come first, so the choice
+ * lasts. An image from a registry goes only to nodes that may run it, because the disks of others may be too small for
+ * it.
  *
- * @param nodes those that have answered
+ * @param nodes those that have responded
  * @param candidateIds the nodes that can take a copy, managers first
  * @param runnerIds the same for an image from a registry
  */

@@ -1,9 +1,12 @@
-/** Keeps each image of a kept release on two nodes, and has the nodes remove what no release needs. It runs on the leader. */
+/**
+ * Keeps each image of a kept release on two nodes, and has the nodes remove what no release needs. It runs on the
+ * leader.
+ */
 import type { KeptImages } from '../../../proto/gen/builds.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { NOTHING } from '../../shared/peer/calls/declaration.ts'
 import type { KeepOrder } from '../../shared/peer/calls/builds.ts'
-import { digestIn } from '../../shared/base/built-images.ts'
+import { digestIn } from '../../shared/releases/built-images.ts'
 import type { ImageParts } from './parts.ts'
 import { copyImage } from './delivery.ts'
 import { readMessage, sendMessage } from './frames.ts'
@@ -15,7 +18,9 @@ interface Inventory extends ImageInventory {
   readonly isCrowded: boolean
 }
 
-/** One slow copy must not keep the others waiting for ever. The next round continues with the layers that have arrived. */
+/**
+ * One slow copy must not keep the others waiting for ever. The next round continues with the layers that have arrived.
+ */
 const COPY_TIMEOUT_MS = 15 * 60_000
 const ORDER_TIMEOUT_MS = 10_000
 
@@ -42,7 +47,9 @@ export class Keeper {
     for (const plan of plans) for (const nodeId of plan.newKeeperIds) await this.#copy(plan, nodeId, signal)
   }
 
-  /** The next round corrects the record for an image that has returned, or that was built after the nodes had answered. */
+  /**
+   * The next round corrects the record for an image that has returned, or that was built after the nodes had responded.
+   */
   async #recordLosses(references: readonly string[], nodes: readonly Inventory[], signal: AbortSignal): Promise<void> {
     const isLost = (reference: string): boolean => nodes.every(({ digests }) => !digests.has(digestIn(reference)))
     await this.#parts.control.recordLostImages({ references: references.filter(hasNoRegistry).filter(isLost) }, signal)

@@ -1,4 +1,6 @@
-/** The digests of the images that this node keeps for releases. A prune must respect them also while no leader answers. */
+/**
+ * The digests of the images that this node keeps for releases. A prune must respect them also while no leader responds.
+ */
 import { mkdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { writeDurably } from '../../shared/base/durable-file.ts'

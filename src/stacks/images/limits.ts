@@ -9,13 +9,13 @@ import type { BuildOrder } from '../../shared/peer/calls/builds.ts'
 
 type BuildLimits = BuildOrder['limits']
 
-/** Compilers need much memory for a short time. If the node runs out, the kernel ends the build first. */
+/** Compilers need much memory for a short time. If the node runs out, the kernel kills the build first. */
 const MEMORY_SHARE = 0.75
 const CPU_SHARE = 0.75
 const DISK_BYTES = 20 * 2 ** 30
 const TIME_MS = 3_600_000
 const MAX_PROCESSES = 4_096
-/** A tenth of the default, so that tasks and the manager get the processor first. */
+/** A tenth of the default, so that tasks and the manager get the CPU first. */
 const CPU_WEIGHT = 102
 /** A fast disk writes 200 MB in this time. */
 const DISK_CHECK_MS = 100

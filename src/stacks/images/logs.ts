@@ -12,7 +12,7 @@ import type { ImageComponents } from './contract.ts'
 
 /** One build writes at most 1 MiB. Text beyond this limit is dropped. */
 const MAX_LOG_BYTES = 8 << 20
-/** A manager that answers later is left out. */
+/** A manager that responds later is left out. */
 const ASK_TIMEOUT_MS = 3_000
 
 export class BuildLogs {
@@ -24,7 +24,10 @@ export class BuildLogs {
     this.#directory = directory
   }
 
-  /** Never throws: a full disk must not fail a release. Drops control characters, with which a build could attack a terminal. */
+  /**
+   * Never throws: a full disk must not fail a release. Drops control characters, with which a build could attack a
+   * terminal.
+   */
   append(key: string, text: string): void {
     try {
       mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
@@ -42,8 +45,8 @@ export class BuildLogs {
   /** Returns the longest copy that a manager has, from the offset on. */
   async read(key: string, offset: number, signal: AbortSignal): Promise<Buffer> {
     const options = { signal, onlyManagers: true, timeoutMs: ASK_TIMEOUT_MS }
-    const answers = await this.#components.peers.askAll('build.log', { key, offset }, options)
-    return answers
+    const responses = await this.#components.peers.askAll('build.log', { key, offset }, options)
+    return responses
       .map(({ reply = '' }) => Buffer.from(reply, 'base64'))
       .reduce((longest, copy) => (copy.length > longest.length ? copy : longest), this.readOwn(key, offset))
   }

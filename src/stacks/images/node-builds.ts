@@ -16,7 +16,7 @@ import { RedactedOutput } from './output.ts'
 import { runBuild } from './run-build.ts'
 
 /** With more, they would take each other's memory. With one, a slow build would hold up the releases of all stacks. */
-const BUILDS_AT_ONCE = 2
+const MAX_CONCURRENT_BUILDS = 2
 /** Longer than the election of a new leader, and than the restart of its essaimd. */
 const ORPHAN_MS = 60_000
 const HEARTBEAT_MS = 2_000
@@ -39,7 +39,7 @@ export class NodeBuilds {
   readonly #checkouts = new Checkouts()
   readonly #stacks = new KeyedQueue()
   /** Deployers and admins each have their own places, so that no deployer can keep an admin waiting. */
-  readonly #limits = { deployers: pLimit(BUILDS_AT_ONCE), admins: pLimit(BUILDS_AT_ONCE) }
+  readonly #limits = { deployers: pLimit(MAX_CONCURRENT_BUILDS), admins: pLimit(MAX_CONCURRENT_BUILDS) }
 
   constructor(parts: ImageParts) {
     this.#parts = parts
@@ -105,7 +105,7 @@ export class NodeBuilds {
       return runBuild(this.#parts, { order, checkouts: this.#checkouts, output, signal })
     }
     const limit = this.#limits[order.isOfDeployer ? 'deployers' : 'admins']
-    if (limit.activeCount >= BUILDS_AT_ONCE) output.write('Waiting for other builds on this node\n')
+    if (limit.activeCount >= MAX_CONCURRENT_BUILDS) output.write('Waiting for other builds on this node\n')
     try {
       // A cancelled build of the same stack may still be cleaning up.
       return {

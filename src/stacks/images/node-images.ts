@@ -1,7 +1,7 @@
 /** What every node does for the images of releases: it fetches them, reports them, and keeps them. */
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
-import { BUILT_PREFIX, digestIn } from '../../shared/base/built-images.ts'
+import { BUILT_PREFIX, digestIn } from '../../shared/releases/built-images.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { hasCode, ignoreClass } from '../../shared/base/errors.ts'
@@ -16,7 +16,9 @@ import { isStageTag } from './keep-plan.ts'
 /** The list of an order may be older than a log that has just begun. */
 const NEW_LOG_MS = 10 * 60_000
 
-/** Returns the name of a cache. Admins have their own, because they can give a service privileges that a deployer lacks. */
+/**
+ * Returns the name of a cache. Admins have their own, because they can give a service privileges that a deployer lacks.
+ */
 export const toScope = (stack: string, isOfDeployer: boolean): string => (isOfDeployer ? `${stack}/deployers` : stack)
 
 /** Fetches an image as a task would, so that the disk collection may remove it when nothing needs it. */
@@ -44,8 +46,8 @@ export class HeldImages {
   /** The digests of the last order's spare images. */
   #spare: ReadonlySet<string> = new Set()
   /**
-   * The leader reads its store after `list`, and then sends the order. So the order may not know what a release has asked
-   * for since that time.
+   * The leader reads its store after `list`, and then sends the order. So the order may not know what a release has
+   * asked for since that time.
    */
   #listedMs = 0
   readonly #askedSinceList = new Set<string>()
@@ -124,7 +126,9 @@ export class HeldImages {
     await store.collect([...stacks, ...uploadScopes])
   }
 
-  /** Removes the projects' files, caches and logs from a node that leaves its cluster. Its images can then be pruned. */
+  /**
+   * Removes the projects' files, caches and logs from a node that leaves its cluster. Its images can then be pruned.
+   */
   async leave(): Promise<void> {
     const { images, dataRoot, store, builder, logs } = this.#parts
     images.protect([])

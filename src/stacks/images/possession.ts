@@ -32,7 +32,8 @@ export class PossessionProofs {
   /**
    * Reads the image's manifest, config and layers from the node, and checks their digests. Stores nothing.
    *
-   * @throws not-found `no-such-blob`; data-loss `wrong-digest`; invalid-argument `bad-manifest`; the errors of the connection
+   * @throws not-found `no-such-blob`; data-loss `wrong-digest`; invalid-argument `bad-manifest`; the errors of the
+   * connection
    */
   async require(nodeId: string, digest: string, signal: AbortSignal): Promise<void> {
     const { control, blobSources } = this.#components

@@ -1,7 +1,7 @@
 /** The leader's side of one build: it prepares the node, follows the build, and has the result copied. */
 import type { BuildStep } from '../../../proto/gen/builds.ts'
 import { ImageBuild, NodeRole, type BuildSpec, type Node } from '../../../proto/gen/objects.ts'
-import { toBuiltTag } from '../../shared/base/built-images.ts'
+import { toBuiltTag } from '../../shared/releases/built-images.ts'
 import {
   EssaimError,
   failedPrecondition,
@@ -15,7 +15,7 @@ import { listBuildInputs } from '../../shared/dockerfile/index.ts'
 import { BUILD_EVENT, type BuildEvent, type BuildOrder, type FetchOrder } from '../../shared/peer/calls/builds.ts'
 import { parseReference } from '../../runtime/image/index.ts'
 import type { ImageParts } from './parts.ts'
-import { askWhoHas, chooseSources, copyImage, locateImage, toSource, waitForSpareCopies } from './delivery.ts'
+import { queryImagePresence, chooseSources, copyImage, locateImage, toSource, waitForSpareCopies } from './delivery.ts'
 import { readMessage, sendMessage } from './frames.ts'
 import { computeLimits } from './limits.ts'
 
@@ -90,7 +90,7 @@ async function checkWorkersResult({ proofs }: ImageParts, build: RemoteBuild, bu
   await proofs.require(build.node.id, built.digest, build.signal)
 }
 
-/** Pins the images that the Dockerfile names, with the rights of the user who has made the release. */
+/** Pins the images that the Dockerfile names, with the permissions of the user who has made the release. */
 async function findBases(parts: ImageParts, build: RemoteBuild) {
   const { spec, node, architecture, keeperIds, signal } = build
   const sources = new Map<string, FetchOrder>()
@@ -115,7 +115,10 @@ async function findBases(parts: ImageParts, build: RemoteBuild) {
   return Object.fromEntries(sources)
 }
 
-/** As in Docker, a base image keeps its version until a build has `pull`. So it also survives the manager that had its name. */
+/**
+ * As in Docker, a base image keeps its version until a build has `pull`. So it also survives the manager that had its
+ * name.
+ */
 async function findBase({ names }: ImageParts, build: RemoteBuild, name: string, login: string): Promise<string> {
   const { deployer, knownBases, parents, spec, signal } = build
   if (Object.hasOwn(parents, name)) return parents[name] ?? ''
@@ -194,15 +197,16 @@ function toError({
 }
 
 /**
- * Copies the image to another node, if possible to a manager. Until then, the loss of the build node would lose the image.
+ * Copies the image to another node, if possible to a manager. Until then, the loss of the build node would lose the
+ * image.
  *
  * @throws the last error, if only a worker has the image or the build node is gone
  */
 async function makeSecondCopy(parts: ImageParts, { node, keeperIds, signal }: RemoteBuild, reference: string) {
   const others = keeperIds.filter((id) => id !== node.id).slice(0, MAX_KEEPERS_TRIED)
-  const answers = await askWhoHas(parts, reference, others, signal)
+  const responses = await queryImagePresence(parts, reference, others, signal)
   let failure: unknown
-  for (const nodeId of others.filter((id) => answers.has(id))) {
+  for (const nodeId of others.filter((id) => responses.has(id))) {
     try {
       await copyImage(parts, nodeId, { reference, registryAuth: '', nodeIds: [node.id] }, signal)
       return
@@ -212,7 +216,7 @@ async function makeSecondCopy(parts: ImageParts, { node, keeperIds, signal }: Re
     }
   }
   if (failure === undefined) return
-  const hasImage = await askWhoHas(parts, reference, [node.id], signal)
+  const hasImage = await queryImagePresence(parts, reference, [node.id], signal)
   const isOnManager = node.role === NodeRole.MANAGER && hasImage.get(node.id) === true
   if (!isOnManager) throw unavailable('node-failed', `cannot copy the image to a second node: ${messageOf(failure)}`)
   parts.logger.warn({ image: reference, reason: messageOf(failure) }, 'cannot copy a built image to a second node yet')

@@ -1,6 +1,6 @@
 /** Runs one build of a release on this node. */
 import { bestEffort } from '../../shared/base/best-effort.ts'
-import { toBuiltTag } from '../../shared/base/built-images.ts'
+import { toBuiltTag } from '../../shared/releases/built-images.ts'
 import { failedPrecondition, hasCode } from '../../shared/base/errors.ts'
 import type { BuildReporter, BuildRequest } from '../../engine/build/index.ts'
 import { Printer } from '../../engine/build/printer.ts'
@@ -47,8 +47,9 @@ class StagePrinter extends Printer {
 /**
  * Builds and tags the image. The stages get tags too, by which the next build removes them.
  *
- * @throws failed-precondition `command-failed`, `context-incomplete`, `files-missing`; resource-exhausted `no-space`, `build-too-large`; deadline-exceeded
- * `build-timeout`; data-loss `object-damaged`; permission-denied `unknown-image`; the errors of the Dockerfile
+ * @throws failed-precondition `command-failed`, `context-incomplete`, `files-missing`; resource-exhausted `no-space`,
+ * `build-too-large`; deadline-exceeded `build-timeout`; data-loss `object-damaged`; permission-denied `unknown-image`;
+ * the errors of the Dockerfile
  */
 export async function runBuild(parts: ImageParts, run: OrderedBuild): Promise<NonNullable<BuildEvent['built']>> {
   const { builder, images, clock, dataRoot } = parts
@@ -118,8 +119,8 @@ async function toRequest(parts: ImageParts, order: BuildOrder, inputs: OrderedIn
 }
 
 /**
- * Replaces the tags of the earlier build's stages. This removes the steps that only that build had. A failed build keeps
- * the stages of the last good one. Never rejects.
+ * Replaces the tags of the earlier build's stages. This removes the steps that only that build had. A failed build
+ * keeps the stages of the last good one. Never rejects.
  */
 async function tagStages({ images }: ImageParts, order: BuildOrder, kind: 'cache' | 'failed', ids: readonly string[]) {
   const toPrefix = (each: string): string => `${order.name}:${each}-${order.isOfDeployer ? 'deployer' : 'admin'}-`

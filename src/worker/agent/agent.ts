@@ -2,7 +2,7 @@
  * Keeps this node in a session with a manager at all times.
  *
  * The agent changes to another manager if the current one:
- * - does not answer for a second;
+ * - does not respond for a second;
  * - ends the session or does not know it;
  * - sends older assignments than were already seen;
  * - has no leader while another manager has one.
@@ -67,18 +67,18 @@ export interface AgentWorker {
 /** Pause while no manager is known. Another part of the daemon must first provide one. */
 const NO_MANAGER_PAUSE_MS = 1_000
 /**
- * Time limit for the answer to the first heartbeat. It doubles after each session without an answer. If all nodes of an
+ * Timeout for the response to the first heartbeat. It doubles after each session without a response. If all nodes of an
  * overloaded cluster reconnected too early, no session would last.
  */
 const FIRST_TIMEOUT_MS = 3_000
 const LAST_TIMEOUT_MS = 24_000
-/** Time limit for the managers to store that this node restarts. */
+/** Timeout for the managers to store that this node restarts. */
 const RESTART_NOTICE_MS = 2_000
 /** A shorter time without a leader or a session is a normal change of the manager, and is not shown to the user. */
 const BRIEF_TROUBLE_MS = 5_000
-/** Time limit for asking a manager whether it knows a leader. */
+/** Timeout for asking a manager whether it knows a leader. */
 const PROBE_MS = 1_000
-/** A new connection needs this many round trips until its first answer: for TCP, TLS, HTTP/2 and the call. */
+/** A new connection needs this many round trips until its first response: for TCP, TLS, HTTP/2 and the call. */
 const CONNECT_ROUND_TRIPS = 4
 
 export class Agent {
@@ -92,12 +92,12 @@ export class Agent {
   #roundTripMs = 0
   /** Number of calls of `reconnect`. */
   #reconnects = 0
-  /** Number of successive sessions that ended before a heartbeat was answered. */
-  #unansweredSessions = 0
+  /** Number of successive sessions that ended before a heartbeat got a response. */
+  #silentSessions = 0
   #programmedSequence = 0
   /** Shortest pause before the next session. */
   #sessionDelayMs = 0
-  /** Sends frames over the session to show that this node is alive, until the first heartbeat is answered. */
+  /** Sends frames over the session to show that this node is alive, until the first heartbeat gets a response. */
   #keepAliveTimer: Timer | undefined
   #frames: Promise<void> = Promise.resolve()
   /** Set while this node's heartbeats do not reach the leader. */
@@ -111,7 +111,7 @@ export class Agent {
       const hasChanged = roundTripMs !== this.#roundTripMs
       this.#roundTripMs = roundTripMs
       if (hasChanged) {
-        components.logger.info({ roundTripMs }, 'time limits follow a new round trip to the manager')
+        components.logger.info({ roundTripMs }, 'timeouts follow a new round trip to the manager')
         worker.roundTripChanged?.()
       }
       this.#heartbeat(sessionId, kind, reason)
@@ -123,8 +123,8 @@ export class Agent {
   }
 
   /**
-   * Tells the managers that the process ends and will be back within `graceMs`. Resolves when they have stored this, or
-   * after a time limit. Call `stop` afterwards.
+   * Tells the managers that the process exits and will be back within `graceMs`. Resolves when they have stored this,
+   * or after a timeout. Call `stop` afterwards.
    */
   async announceRestart(graceMs: number): Promise<void> {
     const session = this.#session
@@ -269,10 +269,10 @@ export class Agent {
       address: session.manager.address,
       sessionId: welcome.sessionId,
       periodMs: welcome.heartbeatPeriodMs,
-      timeoutMs: Math.min(LAST_TIMEOUT_MS, FIRST_TIMEOUT_MS * 2 ** this.#unansweredSessions),
+      timeoutMs: Math.min(LAST_TIMEOUT_MS, FIRST_TIMEOUT_MS * 2 ** this.#silentSessions),
       credentials: credentials.current(),
     })
-    this.#unansweredSessions += 1
+    this.#silentSessions += 1
     this.#keepAliveTimer?.clear()
     this.#keepAliveTimer = clock.every(welcome.heartbeatPeriodMs, () =>
       session.send({ $case: 'programmed', value: { assignmentSequence: this.#programmedSequence } }),
@@ -326,7 +326,7 @@ export class Agent {
     if (session.ended) return
     try {
       // Only a valid assignment ends the search for a manager. Until then, the pauses between sessions become longer.
-      if (await this.#worker.assigned(frame)) this.#picker.answered(session.manager.address)
+      if (await this.#worker.assigned(frame)) this.#picker.recordResponse(session.manager.address)
       else session.end('the manager sent an assignment out of sequence')
     } catch (error) {
       this.#components.logger.error({ error: messageOf(error) }, 'cannot store an assignment')
@@ -339,7 +339,7 @@ export class Agent {
     if (session === undefined || session.sessionId !== sessionId) return
     this.#worker.leaderChanged(kind === 'healthy')
     if (kind !== 'lost') {
-      this.#unansweredSessions = 0
+      this.#silentSessions = 0
       this.#keepAliveTimer?.clear()
     }
     if (kind === 'healthy') this.#trouble = undefined
@@ -374,7 +374,7 @@ export class Agent {
   }
 }
 
-/** Asks a manager whether it knows a leader, without a session. Returns false if it does not answer in time. */
+/** Asks a manager whether it knows a leader, without a session. Returns false if it does not respond in time. */
 function knowsLeader(
   { clock, connect }: { readonly clock: Clock; readonly connect: ConnectDispatcher },
   manager: ManagerAddress,
@@ -384,11 +384,11 @@ function knowsLeader(
   return new Promise((resolve) => {
     const client = connect(manager.address, credentials)
     const stream = client.heartbeat()
-    const done = (answer: boolean): void => {
+    const done = (response: boolean): void => {
       timer.clear()
       stream.cancel()
       client.close()
-      resolve(answer)
+      resolve(response)
     }
     const timer = clock.after(timeoutMs, () => done(false))
     stream.on('data', (reply: HeartbeatReply) => done(reply.healthy))

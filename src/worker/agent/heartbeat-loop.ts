@@ -2,7 +2,7 @@
  * Sends heartbeats over a separate connection. Runs on its own thread in production, and on the agent's thread in
  * tests.
  *
- * It reports problems but makes no decisions: a manager that does not answer for a second, has no leader, or does not
+ * It reports problems but makes no decisions: a manager that does not respond for a second, has no leader, or does not
  * know the session. The agent chooses the next manager.
  */
 import { isDeepStrictEqual } from 'node:util'
@@ -18,17 +18,17 @@ export interface HeartbeatTarget {
   readonly address: string
   readonly sessionId: string
   readonly periodMs: number
-  /** Time limit for the first answer. It includes opening the connection, which takes longer on a busy machine. */
+  /** Time limit for the first response. It includes opening the connection, which takes longer on a busy machine. */
   readonly timeoutMs: number
   readonly credentials: AgentCredentials | undefined
 }
 
 export interface HeartbeatReport {
   readonly sessionId: string
-  /** `lost`: no answer for SILENCE_MS, or the stream failed. */
+  /** `lost`: no response for SILENCE_MS, or the stream failed. */
   readonly kind: 'healthy' | 'unhealthy' | 'lost'
   readonly reason: string
-  /** See `RoundTrip`. Absent if the report does not come from an answer. */
+  /** See `RoundTrip`. Absent if the report does not come from a response. */
   readonly roundTripMs?: number
 }
 
@@ -38,18 +38,20 @@ interface Session {
   periodMs: number
   timeoutMs: number
   /** When the last response arrived, on the monotonic clock. Pauses of this thread move it forward. */
-  answeredMs: number
+  respondedMs: number
 }
 
-/** After this time without an answer, the agent changes to another manager. */
+/** After this time without a response, the agent changes to another manager. */
 const SILENCE_MS = 1_000
 /** A distant manager gets this many round trips more: enough for TCP to send a lost packet again. */
 const SILENCE_ROUND_TRIPS = 5
-/** Interval between checks for an answer. It is short compared with SILENCE_MS. */
+/** Interval between checks for a response. It is short compared with SILENCE_MS. */
 const CHECK_MS = 250
 /** If a check is later than this, this thread itself was delayed. */
 const LATE_MS = 200
-/** Without a new check of the conditions, the last one is repeated at this interval, so that the managers see its age. */
+/**
+ * Without a new check of the conditions, the last one is repeated at this interval, so that the managers see its age.
+ */
 const HEALTH_REPEAT_MS = 6_000
 
 export class HeartbeatLoop {
@@ -60,7 +62,7 @@ export class HeartbeatLoop {
   readonly #roundTrip = new RoundTrip()
   /** When the unanswered heartbeats were sent, oldest first. Silence ends the stream before this grows long. */
   #sentMs: number[] = []
-  /** The last answer that was reported for this target. */
+  /** The last response that was reported for this target. */
   #reported: HeartbeatReport | undefined
   #client: DispatcherLink | undefined
   #session: Session | undefined
@@ -92,7 +94,7 @@ export class HeartbeatLoop {
     this.#client = this.#connect(target.address, target.credentials)
     const stream = this.#client.heartbeat()
     const { sessionId, periodMs, timeoutMs } = target
-    const session = { sessionId, stream, periodMs, timeoutMs, answeredMs: this.#clock.monotonicMs() }
+    const session = { sessionId, stream, periodMs, timeoutMs, respondedMs: this.#clock.monotonicMs() }
     this.#session = session
     stream.on('data', (reply: HeartbeatReply) => this.#receive(session, reply))
     stream.on('error', (error: Error) => this.#lose(session, messageOf(error)))
@@ -109,29 +111,31 @@ export class HeartbeatLoop {
 
   #receive(session: Session, reply: HeartbeatReply): void {
     if (session !== this.#session) return
-    session.answeredMs = this.#clock.monotonicMs()
+    session.respondedMs = this.#clock.monotonicMs()
     const sentMs = this.#sentMs.shift()
-    if (sentMs !== undefined) this.#roundTrip.add(session.answeredMs - sentMs)
+    if (sentMs !== undefined) this.#roundTrip.add(session.respondedMs - sentMs)
     if (this.#sentMs.length === 0) this.#stopChecks()
     session.timeoutMs = SILENCE_MS + SILENCE_ROUND_TRIPS * this.#roundTrip.ms
     if (reply.periodMs > 0 && reply.periodMs !== session.periodMs) {
       session.periodMs = reply.periodMs
       this.#startBeats(session)
     }
-    this.#reportAnswer(session, reply)
+    this.#reportResponse(session, reply)
   }
 
-  /** Watches for a timeout. Time in which this thread did not run, for example on a suspended machine, does not count. */
+  /**
+   * Watches for a timeout. Time in which this thread did not run, for example on a suspended machine, does not count.
+   */
   #startChecks(session: Session): Timer {
     let checkedMs = this.#clock.monotonicMs()
-    session.answeredMs = Math.max(session.answeredMs, checkedMs - session.periodMs)
+    session.respondedMs = Math.max(session.respondedMs, checkedMs - session.periodMs)
     return this.#clock.every(CHECK_MS, () => {
       const nowMs = this.#clock.monotonicMs()
-      if (nowMs - checkedMs > CHECK_MS + LATE_MS) session.answeredMs += nowMs - checkedMs
+      if (nowMs - checkedMs > CHECK_MS + LATE_MS) session.respondedMs += nowMs - checkedMs
       checkedMs = nowMs
-      const silenceMs = nowMs - session.answeredMs
+      const silenceMs = nowMs - session.respondedMs
       if (silenceMs > Math.max(session.timeoutMs, 2 * session.periodMs))
-        this.#lose(session, `no answer for ${Math.round(silenceMs)} ms`)
+        this.#lose(session, `no response for ${Math.round(silenceMs)} ms`)
     })
   }
 
@@ -146,8 +150,11 @@ export class HeartbeatLoop {
     this.#report({ sessionId: session.sessionId, kind: 'lost', reason })
   }
 
-  /** Each report wakes the main thread, so good news is not repeated. Bad news is: the agent then looks for a leader again. */
-  #reportAnswer({ sessionId }: Session, { healthy, reason }: HeartbeatReply): void {
+  /**
+   * Each report wakes the main thread, so good news is not repeated. Bad news is: the agent then looks for a leader
+   * again.
+   */
+  #reportResponse({ sessionId }: Session, { healthy, reason }: HeartbeatReply): void {
     const roundTripMs = this.#roundTrip.ms
     if (healthy && this.#reported?.kind === 'healthy' && this.#reported.roundTripMs === roundTripMs) return
     this.#reported = { sessionId, kind: healthy ? 'healthy' : 'unhealthy', reason, roundTripMs }

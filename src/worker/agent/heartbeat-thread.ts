@@ -17,7 +17,7 @@ export type HeartbeatCommand =
 
 /**
  * Niceness of this thread only. With normal priority, heartbeats would be late while the unpacking of an image uses all
- * processors.
+ * CPUs.
  */
 const NICENESS = -10
 

@@ -14,7 +14,7 @@ const LAST_TIMEOUT_MS = 8_000
 export class ManagerPicker {
   readonly #random: Random
   #managers: readonly ManagerAddress[]
-  /** Addresses tried since a manager last answered. */
+  /** Addresses tried since a manager last responded. */
   readonly #tried = new Set<string>()
   #rounds = 0
 
@@ -23,7 +23,7 @@ export class ManagerPicker {
     this.#managers = managers
   }
 
-  /** Time limit for a manager to answer. It becomes longer after rounds without an answer, as on a busy machine. */
+  /** Timeout for a manager to respond. It becomes longer after rounds without a response, as on a busy machine. */
   get timeoutMs(): number {
     return Math.min(LAST_TIMEOUT_MS, FIRST_TIMEOUT_MS * 2 ** Math.min(this.#rounds, 10))
   }
@@ -58,8 +58,8 @@ export class ManagerPicker {
     return { manager, pauseMs }
   }
 
-  /** Starts a new round after an answer. This manager is tried last in it. */
-  answered(address: string): void {
+  /** Starts a new round after a response. This manager is tried last in it. */
+  recordResponse(address: string): void {
     this.#tried.clear()
     this.#tried.add(address)
     this.#rounds = 0

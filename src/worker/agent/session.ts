@@ -29,7 +29,7 @@ export class ManagerSession {
 
   constructor(
     clock: Clock,
-    /** `timeoutMs`: time limit for the connection. */
+    /** `timeoutMs`: timeout for the connection. */
     target: {
       readonly connect: ConnectDispatcher
       readonly manager: ManagerAddress

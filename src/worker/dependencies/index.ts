@@ -2,7 +2,7 @@
  * Holds the secrets, configs and registry credentials of this node's tasks, in memory only.
  *
  * After a restart, secrets and credentials are missing until a manager has sent them. Tasks that need them wait here.
- * When a manager withdraws an object, it is removed at once.
+ * When a manager withdraws an object, it is removed immediately.
  */
 import type { Config, Secret, Task } from '../../../proto/gen/objects.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
@@ -47,7 +47,7 @@ export class DependencyStore {
     return { secrets: select(this.#secrets, secretIds), configs: select(this.#configs, configIds) }
   }
 
-  /** Resolves when the task's registry credentials are here, or at once if it has none. */
+  /** Resolves when the task's registry credentials are here, or immediately if it has none. */
   authKnown(taskId: string, signal: AbortSignal): Promise<void> {
     return this.#waiters.until(() => !this.#withoutAuth.has(taskId), signal)
   }

@@ -15,7 +15,7 @@ import {
 } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
-import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
+import { NODE_WENT_DOWN } from '../../shared/causes/node-down.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { listTcpListeners, type TcpListener } from '../../shared/base/tcp-listeners.ts'
 import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
@@ -27,7 +27,7 @@ import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import { parseReference } from '../../runtime/image/reference.ts'
 import { joinedLines } from '../../runtime/log/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
-import { MAX_MOUNTED_VOLUMES } from '../../shared/base/volume-limits.ts'
+import { MAX_MOUNTED_VOLUMES } from '../../shared/volumes/volume-limits.ts'
 import { formatRestriction, type RestrictionFacts } from '../../shared/causes/restrictions.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
 import { toExitError, type Exit } from '../tasks/transitions.ts'
@@ -87,7 +87,7 @@ export interface ControllerComponents {
   readonly logger: Logger
   readonly engine: TaskEngine
   readonly images: TaskImages
-  /** Limits parallel starts, because they use processor time, unlike pulls and waits. */
+  /** Limits parallel starts, because they use CPU time, unlike pulls and waits. */
   readonly starts: LimitFunction
   /**
    * Limits parallel creations, which wait for the disk. It is separate from `starts`, so that the first tasks start
@@ -285,12 +285,18 @@ class ContainerController {
     })
   }
 
-  /** Returns true if the container was gone when the daemon started. A power cut can take its record, which is not synced. */
+  /**
+   * Returns true if the container was gone when the daemon started. A power cut can take its record, which is not
+   * synced.
+   */
   async #isLost(signal: AbortSignal): Promise<boolean> {
     return this.#id === undefined && (await this.#findForCertain(signal)) === undefined
   }
 
-  /** Waits while the task's container may be a quarantined one. If the task ended now, its successor would run beside it. */
+  /**
+   * Waits while the task's container may be a quarantined one. If the task ended now, its successor would run beside
+   * it.
+   */
   async #findForCertain(signal?: AbortSignal): Promise<BriefInspect | undefined> {
     const { engine, clock } = this.#components
     for (;;) {

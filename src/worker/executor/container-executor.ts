@@ -14,7 +14,7 @@ import {
 import type { Executor } from './contract.ts'
 
 /** Number of parallel creations. One container can be created while the others wait for the disk. */
-const CREATIONS_AT_ONCE = 8
+const MAX_CONCURRENT_CREATIONS = 8
 const TASK_LABEL = 'com.docker.swarm.task.id'
 
 export interface ContainerExecutorComponents {
@@ -30,10 +30,10 @@ export interface ContainerExecutorComponents {
 
 export interface ContainerExecutorOptions {
   /**
-   * Number of parallel starts. Default: the number of processors plus two, because each start sometimes waits for the
+   * Number of parallel starts. Default: the number of CPUs plus two, because each start sometimes waits for the
    * kernel.
    */
-  readonly startsAtOnce?: number
+  readonly maxConcurrentStarts?: number
 }
 
 /** Creates the `executor` option of `createWorker`. */
@@ -47,8 +47,8 @@ export function containerExecutor(
       logger: components.logger,
       engine: components.engine,
       images: components.images,
-      creations: pLimit(CREATIONS_AT_ONCE),
-      starts: pLimit(options.startsAtOnce ?? availableParallelism() + 2),
+      creations: pLimit(MAX_CONCURRENT_CREATIONS),
+      starts: pLimit(options.maxConcurrentStarts ?? availableParallelism() + 2),
       node: () => context.node(),
       networks: () => context.assigned().networks,
       volumes: () => context.assigned().volumes,

@@ -48,7 +48,11 @@ export function userNamespaceOf({ containment }: Task): string | undefined {
   return containment?.ownIds ? containment.stack : undefined
 }
 
-/** Returns `TaskExtras.confinement`. A node recognises a preview by its OOM score. */
+/**
+ * Returns `TaskExtras.confinement`. A node recognises a preview by its OOM score.
+ *
+ * @throws invalid-argument `no-container` if the task has no container spec
+ */
 export function toConfinement(task: Task): 'stack' | 'preview' | undefined {
   if (task.containment === undefined) return undefined
   return containerSpec(task).oomScoreAdj === EXPENDABLE_SCORE ? 'preview' : 'stack'
@@ -68,7 +72,10 @@ export interface TaskNetworks {
   get(networkId: string): Network | undefined
 }
 
-/** Returns what the fields of the spec set (see `src/shared/service-spec`), and what the cluster has assigned to the task. */
+/**
+ * Returns what the fields of the spec set (see `src/shared/service-spec`), and what the cluster has assigned to the
+ * task.
+ */
 export function containerRequest(task: Task, node: TaskNode, networks: TaskNetworks): ContainerCreateRequest {
   const context = templateContext(task, node)
   const settings = containerSettings(task.spec ?? TaskSpec.create(), createExpand(context))
@@ -110,7 +117,11 @@ export function withStoredDrivers(request: ContainerCreateRequest, volumes: read
   return { ...request, HostConfig: { ...request.HostConfig, Mounts } }
 }
 
-/** Returns the task with the names of its volumes in place of templates, which may mean other names on a renamed node. */
+/**
+ * Returns the task with the names of its volumes in place of templates, which may mean other names on a renamed node.
+ *
+ * @throws invalid-argument `no-container` if the task has no container spec
+ */
 export function withStoredNames(task: Task, node: TaskNode, volumes: readonly Volume[]): Task {
   const spec = containerSpec(task)
   const mounts = spec.mounts.map((mount) => {

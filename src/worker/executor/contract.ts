@@ -21,7 +21,7 @@ export interface TaskFacts {
 }
 
 export interface TaskCounters {
-  /** Processor time since the task started. */
+  /** CPU time since the task started. */
   readonly cpuNs: number
   readonly memoryBytes: number
 }
@@ -45,8 +45,9 @@ export interface TaskController {
    */
   start(signal: AbortSignal, launched?: () => void): Promise<void>
   /**
-   * Resolves when the started task accepts connections on one of its `readyPorts`, and at once if it has none or has a
-   * health check. Rejects like `start`. `explain` gets the reason of a long wait. See also `Task.awaited_sockets`.
+   * Resolves when the started task accepts connections on one of its `readyPorts`, and immediately if it has none or
+   * has a health check. Rejects like `start`. `explain` gets the reason of a long wait. See also
+   * `Task.awaited_sockets`.
    */
   untilListening?(signal: AbortSignal, explain: (reason: string) => void): Promise<void>
   /** Resolves when the task has ended by itself. An unhealthy task is stopped, and `error` of the exit says so. */

@@ -22,8 +22,8 @@ export class HealthWatch {
     return this.#until((change) => change === 'unhealthy', signal) as Promise<'unhealthy'>
   }
 
-  #until(wanted: (change: HealthChange) => boolean, signal: AbortSignal): Promise<HealthChange> {
-    if (this.#last !== undefined && wanted(this.#last)) return Promise.resolve(this.#last)
-    return this.#waiters.next(wanted, signal)
+  #until(predicate: (change: HealthChange) => boolean, signal: AbortSignal): Promise<HealthChange> {
+    if (this.#last !== undefined && predicate(this.#last)) return Promise.resolve(this.#last)
+    return this.#waiters.next(predicate, signal)
   }
 }

@@ -1,4 +1,6 @@
-/** Counts the sockets on which other containers can reach a container, without connecting to them. Source: proc_net(5). */
+/**
+ * Counts the sockets on which other containers can reach a container, without connecting to them. Source: proc_net(5).
+ */
 import { open } from 'node:fs/promises'
 import { posix } from 'node:path'
 import { MountType, type Mount } from '../../../proto/gen/objects.ts'

@@ -1,4 +1,4 @@
-/** Tells the engine whether the cluster allows evictions. The last answer holds while no manager is reachable. */
+/** Tells the engine whether the cluster allows evictions. The last response holds while no manager is reachable. */
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { CreateWorkerFeature } from './contract.ts'
 

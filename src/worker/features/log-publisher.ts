@@ -1,6 +1,6 @@
 /**
  * Sends log lines of tasks to the manager that subscribed. Lines are combined for a short time. If the reader is slow,
- * reading the log waits. Each task of a subscription is finally reported as finished, also if it is not on this node.
+ * reading the log waits. Each task of a subscription is finally reported as finished, even if it is not on this node.
  */
 import type { LogBatch, LogLine, LogSubscription } from '../../../proto/gen/dispatcher.ts'
 import type { Task } from '../../../proto/gen/objects.ts'
@@ -23,7 +23,7 @@ interface OpenSubscription {
 }
 
 const MERGE_MS = 20
-/** A batch is sent at once when it has this many lines or bytes. */
+/** A batch is sent immediately when it has this many lines or bytes. */
 const MAX_LINES = 500
 const MAX_BYTES = 256 * 1_024
 /** Limit for subscriptions of one session. Further ones are refused. */

@@ -1,6 +1,6 @@
 /** Measures this node's HTTP traffic and its autoscaled tasks, and reports them to the leader every second. */
 import { TaskState } from '../../../proto/gen/objects.ts'
-import type { NodeSample, ServiceTraffic, TaskAnswers, TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
+import type { NodeSample, ServiceTraffic, TaskResponses, TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -11,8 +11,8 @@ import type { CreateWorkerFeature } from './contract.ts'
 export interface TrafficSource {
   /** Returns the services that have requests now, or had any since the previous call. Calls never overlap. */
   sample(): Promise<readonly ServiceTraffic[]>
-  /** Returns how the tasks of recently changed services have answered. It is called once in each period. */
-  answers(): Promise<readonly TaskAnswers[]>
+  /** Returns how the tasks of recently changed services have responded. It is called once in each period. */
+  responses(): Promise<readonly TaskResponses[]>
   /** Sets the function to call when a request starts to wait for a service without tasks. Replaces an earlier one. */
   onWaiting(listener: () => void): void
 }
@@ -35,7 +35,7 @@ export interface UsageReporterComponents {
 const PERIOD_MS = 1_000
 /** The first periods of a task are ignored. If its start counted as load, each new task would cause another one. */
 const WARM_UP_PERIODS = 5
-/** Processor use is an average, so that a health check or a garbage collection adds no task. */
+/** CPU use is an average, so that a health check or a garbage collection adds no task. */
 const AVERAGE_PERIODS = 5
 /** Shortest pause between two reports, so that a flood of waiting requests does not become a flood of reports. */
 const MIN_PAUSE_MS = 20
@@ -71,10 +71,10 @@ export function usageReports(traffic: TrafficSource, samples: SampleSource): Cre
 export class UsageReporter {
   readonly #components: UsageReporterComponents
   #measured: ReadonlySet<string> = new Set()
-  /** The last readings of each task's processor time, oldest first. */
+  /** The last readings of each task's CPU time, oldest first. */
   #counters = new Map<string, readonly { readonly cpuNs: number; readonly atMs: number }[]>()
   #tasks: readonly TaskUsage[] = []
-  #answers: readonly TaskAnswers[] = []
+  #responses: readonly TaskResponses[] = []
   #unsentSample: NodeSample | undefined
   #ticker: Timer | undefined
   #isMeasuring = false
@@ -110,7 +110,7 @@ export class UsageReporter {
     if (this.#isMeasuring) return
     this.#isMeasuring = true
     this.#tasks = await this.#measureTasks()
-    this.#answers = (await this.#components.traffic?.answers().catch((error: unknown) => this.#failed(error))) ?? []
+    this.#responses = (await this.#components.traffic?.responses().catch((error: unknown) => this.#failed(error))) ?? []
     this.#isMeasuring = false
     await this.#report()
   }
@@ -139,7 +139,7 @@ export class UsageReporter {
     if (this.#isReporting || this.#ticker === undefined) return
     this.#isReporting = true
     const traffic = await this.#components.traffic?.sample().catch((error: unknown) => this.#failed(error))
-    const report: UsageReport = { tasks: this.#tasks, traffic: traffic ?? [], answers: this.#answers }
+    const report: UsageReport = { tasks: this.#tasks, traffic: traffic ?? [], responses: this.#responses }
     const isEmpty = Object.values(report).every((list: readonly unknown[]) => list.length === 0)
     const sample = this.#unsentSample
     this.#unsentSample = undefined

@@ -1,6 +1,6 @@
 /** Converts assignments to the state that the data plane and the HTTP proxy must have. Pure. */
 import { PortProtocol, ResolutionMode, type Network, type PortConfig } from '../../../proto/gen/objects.ts'
-import { networkPluginOf } from '../../shared/base/plugin-names.ts'
+import { networkPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import type { HttpAssignment, HttpEndpoint } from '../../ingress/contract.ts'
 import type {
   ClusterNetworkState,
@@ -164,7 +164,7 @@ function withoutPrefixLength(address: string): string {
  * Returns the state of the HTTP proxy, or undefined while the HTTP ingress is disabled. The proxy gets the same
  * endpoints as the virtual IPs.
  *
- * @param silentNodes nodes that do not answer on the data path
+ * @param silentNodes nodes that do not respond on the data path
  */
 export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<string>): HttpAssignment | undefined {
   const [listeners] = items.httpListeners.values()
@@ -189,7 +189,7 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
 
 /**
  * Returns whether a task of a service that scales to zero has become ready. Requests may be waiting for it, so the
- * worker tells the proxy at once, without waiting until the kernel is programmed. That is safe, because the proxy
+ * worker tells the proxy immediately, without waiting until the kernel is programmed. That is safe, because the proxy
  * checks such a task before it uses it.
  */
 export function wakesService({ endpoints, httpServices }: AssignedItems, changes: readonly ItemChange[]): boolean {

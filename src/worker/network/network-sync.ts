@@ -78,17 +78,17 @@ export class NetworkSync {
     })
   }
 
-  /** The nodes that do not answer on the data path. */
+  /** The nodes that do not respond on the data path. */
   get silentNodes(): ReadonlySet<string> {
     return this.#watch.silent
   }
 
   /** Returns the silent nodes that have serving tasks. A node that the managers know to be down has none. */
-  unreachable(): readonly { readonly nodeId: string; readonly hasAnswered: boolean }[] {
+  unreachable(): readonly { readonly nodeId: string; readonly hasResponded: boolean }[] {
     const { silent } = this.#watch
     const serving = this.#state?.endpoints.filter(({ nodeId, serving }) => serving && silent.has(nodeId)) ?? []
     const nodeIds = [...new Set(serving.map(({ nodeId }) => nodeId))].sort()
-    return nodeIds.map((nodeId) => ({ nodeId, hasAnswered: this.#watch.hasAnswered(nodeId) }))
+    return nodeIds.map((nodeId) => ({ nodeId, hasResponded: this.#watch.hasResponded(nodeId) }))
   }
 
   get dataPathPort(): number {

@@ -1,5 +1,5 @@
 /**
- * Detects nodes that do not answer on the data path, by probing each of them for as long as this node runs.
+ * Detects nodes that do not respond on the data path, by probing each of them for as long as this node runs.
  *
  * The managers cannot do this. A node may reach them while a firewall or NAT blocks its VXLAN packets, and without a
  * leader they report nothing at all.
@@ -14,8 +14,8 @@ export interface WatchedPeer {
 
 interface PeerState {
   readonly address: string
-  answered: boolean
-  /** Number of probes without an answer since the last answer. */
+  responded: boolean
+  /** Number of probes without a response since the last response. */
   misses: number
   /** Time of the next probe, in milliseconds of the monotonic clock. */
   dueMs: number
@@ -30,9 +30,9 @@ const PERIOD_MS = 5_000
 const PERIOD_PER_NODE_MS = 250
 /** Time without a leader before all nodes are probed in every round. An election is shorter. */
 const HURRY_AFTER_MS = 3_000
-/** After this many unanswered probes in a row, a node counts as silent. */
+/** After this many failed probes in a row, a node counts as silent. */
 const MAX_MISSES = 3
-/** The same for a node that has never answered. One of the two nodes may still be setting up its tunnel. */
+/** The same for a node that has never responded. One of the two nodes may still be setting up its tunnel. */
 const MAX_FIRST_MISSES = 6
 
 export class PeerWatch {
@@ -49,7 +49,7 @@ export class PeerWatch {
   #closed = false
 
   /**
-   * @param ask resolves to whether the node answered, within about a second
+   * @param ask resolves to whether the node responded, within about a second
    * @param onChange called when `silent` has changed
    */
   constructor(clock: Clock, ask: (address: string) => Promise<boolean>, onChange: () => void) {
@@ -58,14 +58,14 @@ export class PeerWatch {
     this.#onChange = onChange
   }
 
-  /** Ids of the nodes that do not answer. */
+  /** Ids of the nodes that do not respond. */
   get silent(): ReadonlySet<string> {
     return this.#silent
   }
 
-  /** Returns whether a node has answered at its current address since this process started. */
-  hasAnswered(nodeId: string): boolean {
-    return this.#peers.get(nodeId)?.answered === true
+  /** Returns whether a node has responded at its current address since this process started. */
+  hasResponded(nodeId: string): boolean {
+    return this.#peers.get(nodeId)?.responded === true
   }
 
   /** Sets the nodes to probe. */
@@ -77,7 +77,7 @@ export class PeerWatch {
         const peerState = known.get(nodeId)
         return [
           nodeId,
-          peerState?.address === address ? peerState : { address, answered: false, misses: 0, dueMs: nowMs },
+          peerState?.address === address ? peerState : { address, responded: false, misses: 0, dueMs: nowMs },
         ]
       }),
     )
@@ -125,13 +125,13 @@ export class PeerWatch {
     this.#scheduleRound()
   }
 
-  #recordProbe(peerState: PeerState, answered: boolean): void {
+  #recordProbe(peerState: PeerState, responded: boolean): void {
     const nowMs = this.#clock.monotonicMs()
-    peerState.answered ||= answered
-    peerState.misses = answered ? 0 : peerState.misses + 1
+    peerState.responded ||= responded
+    peerState.misses = responded ? 0 : peerState.misses + 1
     const periodMs = Math.max(PERIOD_MS, this.#peers.size * PERIOD_PER_NODE_MS)
     // A node in doubt is probed before all others. A silent one is probed often, so that it is used again soon.
-    if (answered) peerState.dueMs = Math.max(nowMs, Math.min(nowMs + periodMs, this.#hurryFromMs))
+    if (responded) peerState.dueMs = Math.max(nowMs, Math.min(nowMs + periodMs, this.#hurryFromMs))
     else peerState.dueMs = isSilent(peerState) ? nowMs : 0
   }
 
@@ -143,4 +143,4 @@ export class PeerWatch {
   }
 }
 
-const isSilent = ({ answered, misses }: PeerState): boolean => misses >= (answered ? MAX_MISSES : MAX_FIRST_MISSES)
+const isSilent = ({ responded, misses }: PeerState): boolean => misses >= (responded ? MAX_MISSES : MAX_FIRST_MISSES)

@@ -7,7 +7,7 @@ const MAX_PROBLEMS = 3
 
 export interface UnreachableNode {
   readonly peer: Pick<NodePeer, 'hostname' | 'vtepAddress'>
-  readonly hasAnswered: boolean
+  readonly hasResponded: boolean
 }
 
 /** Returns one sentence for each of the first nodes. */
@@ -15,9 +15,9 @@ export function explainUnreachable(own: Node | undefined, nodes: readonly Unreac
   const name = own?.description?.hostname ?? 'this node'
   const advertised = own?.description?.peerAddress.replace(/^\[?(.*?)\]?:\d+$/, '$1') ?? ''
   const seen = own?.status?.address ?? ''
-  const causeOf = ({ peer: { hostname, vtepAddress }, hasAnswered }: UnreachableNode): string => {
-    if (hasAnswered)
-      return `${vtepAddress} has stopped answering; check the link, and UDP port ${port} in new firewall rules`
+  const causeOf = ({ peer: { hostname, vtepAddress }, hasResponded }: UnreachableNode): string => {
+    if (hasResponded)
+      return `${vtepAddress} has stopped responding; check the link, and UDP port ${port} in new firewall rules`
     if (advertised !== '' && seen !== '' && seen !== advertised)
       return `${name} seems to be behind NAT, because it advertises ${advertised} and the managers see ${seen}; advertise the public address and forward UDP port ${port}, or use a VPN`
     return `a firewall probably blocks UDP port ${port} to or from ${vtepAddress}, or ${hostname} is behind NAT`

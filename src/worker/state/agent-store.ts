@@ -2,8 +2,8 @@
  * Stores what the agent needs after a restart: tasks with their last status, networks, configs, the highest store index
  * seen, and the managers. Never stores secrets or registry credentials.
  *
- * A write is synced unless a power failure would make it obsolete. Writes that arrive during another write share the next
- * one. A failed write, as on a full disk, is repeated with the next write or by `retry`.
+ * A write is synced unless a power failure would make it obsolete. Writes that arrive during another write share the
+ * next one. A failed write, as on a full disk, is repeated with the next write or by `retry`.
  */
 import {
   HttpListeners,
@@ -59,7 +59,9 @@ const CODECS: Readonly<Record<KeptKind, Codec>> = {
   httpListeners: codec(HttpListeners),
 }
 
-/** These change whenever a task starts or ends on any node of a network. After a reboot, they are out of date anyway. */
+/**
+ * These change whenever a task starts or ends on any node of a network. After a reboot, they are out of date anyway.
+ */
 const UNSYNCED_KINDS: readonly ItemKind[] = ['endpoints', 'services']
 
 const text = (value: string): Uint8Array => new TextEncoder().encode(value)
@@ -90,17 +92,17 @@ export class AgentStore {
 
   /**
    * Opens the database and returns the state of this node. Deletes the state of another node. A database that is
-   * damaged, or unreadable because the disk is full, is replaced with an empty one: the managers send everything again.
-   * @param onDamage called with the error before a damaged database is deleted
+   * corrupt, or unreadable because the disk is full, is replaced with an empty one: the managers send everything again.
+   * @param onCorruption called with the error before a corrupt database is deleted
    */
-  async open(nodeId: string, onDamage: (error: unknown) => void = () => undefined): Promise<KeptState> {
+  async open(nodeId: string, onCorruption: (error: unknown) => void = () => undefined): Promise<KeptState> {
     try {
       await this.#db.open()
       const kept = await this.#load()
       if (kept.nodeId === nodeId) return kept
     } catch (error) {
-      if (!this.#db.isDamage(error)) throw error
-      onDamage(error)
+      if (!this.#db.isCorruption(error)) throw error
+      onCorruption(error)
     }
     await this.#db.remove()
     this.#mustReopen = true

@@ -60,7 +60,7 @@ export class LevelDatabase implements AgentDatabase {
     return this.#level.batch([...operations, ...checksums], options)
   }
 
-  /** Deletes the files instead of the keys. This also works on a full disk and with a damaged database. */
+  /** Deletes the files instead of the keys. This also works on a full disk and with a corrupt database. */
   async remove(): Promise<void> {
     await this.#level.close()
     await rm(this.#directory, { recursive: true, force: true })
@@ -74,7 +74,7 @@ export class LevelDatabase implements AgentDatabase {
    * Detects a wrong checksum, an incomplete file or a missing file. A full disk also counts, because LevelDB writes
    * when it opens a database, and so cannot read it.
    */
-  isDamage(error: unknown): boolean {
+  isCorruption(error: unknown): boolean {
     for (let each = error; each instanceof Error; each = each.cause) {
       const { code } = each as { readonly code?: unknown }
       if (code === 'LEVEL_CORRUPTION' || code === 'wrong-checksum') return true
@@ -97,5 +97,5 @@ export interface AgentDatabase {
   remove(): Promise<void>
   close(): Promise<void>
   /** Returns whether `open` or the iterator failed because the stored data is permanently unreadable. */
-  isDamage(error: unknown): boolean
+  isCorruption(error: unknown): boolean
 }

@@ -24,7 +24,7 @@ export class StatusKeeper {
   }
 
   /**
-   * Adds a status. A final status is written at once with all others, because a rejected task has no container that
+   * Adds a status. A final status is written immediately with all others, because a rejected task has no container that
    * shows its state.
    */
   keep(taskId: string, status: TaskStatus): void {

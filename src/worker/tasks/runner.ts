@@ -283,8 +283,8 @@ export class TaskRunner {
 }
 
 /**
- * Returns whether the managers need the node's status again. They may have missed it, or a copy of this machine may have
- * reported its own container meanwhile.
+ * Returns whether the managers need the node's status again. They may have missed it, or a copy of this machine may
+ * have reported its own container meanwhile.
  */
 function isOutdated(stored: TaskStatus | undefined, own: TaskStatus): boolean {
   if (stored?.state !== own.state) return (stored?.state ?? 0) < own.state

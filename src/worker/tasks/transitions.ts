@@ -6,7 +6,7 @@
  */
 import { TaskState } from '../../../proto/gen/objects.ts'
 import { EssaimError, internalError, explainError, hasCode } from '../../shared/base/errors.ts'
-import { NODE_WENT_DOWN, NODE_OUT_OF_MEMORY } from '../../shared/base/node-down.ts'
+import { NODE_WENT_DOWN, NODE_OUT_OF_MEMORY } from '../../shared/causes/node-down.ts'
 import { mentionsFullDisk } from '../../shared/causes/foreign-texts.ts'
 import { formatEviction, formatMemoryLimit } from '../../shared/causes/task-sentences.ts'
 import { type TaskCause, type TaskError, parseTaskCause } from '../../shared/causes/tasks.ts'
@@ -36,7 +36,7 @@ export interface Exit {
   readonly error: string
   /** Set if the kernel has killed a process of the task for lack of memory. `limitBytes` is 0 without a limit. */
   readonly outOfMemory?: { readonly limitBytes: number }
-  /** Set if the executor has ended the task, or judges its end as a failure. */
+  /** Set if the executor has ended the task, or treats its end as a failure. */
   readonly cause?: TaskCause
   /** What containment has refused the task before. */
   readonly refused?: RestrictionFacts
@@ -86,7 +86,10 @@ export function toExitError(exit: Exit): EssaimError {
   return internalError('task-exited', exitText(exit), { facts: { exitCode: exit.exitCode, ...toExitCause(exit) } })
 }
 
-/** Returns what the status of a task says about the error of a step. An error with the code of a cause has its facts too. */
+/**
+ * Returns what the status of a task says about the error of a step. An error with the code of a cause has its facts
+ * too.
+ */
 export function toTaskError(thrown: unknown): TaskError {
   const error = explainError(thrown)
   if (mentionsFullDisk(error)) return { error, cause: { code: 'disk-full' } }

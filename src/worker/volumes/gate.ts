@@ -16,7 +16,7 @@ export interface VolumeAccess {
   usable(task: Task): readonly Volume[] | undefined
   /** Returns true if an operation is bringing a volume of the task to this node. */
   isArriving(task: Task): boolean
-  /** Resolves when the answer of `usable` may have changed. */
+  /** Resolves when the result of `usable` may have changed. */
   changed(): Promise<void>
   /** Keeps the volumes from being locked or taken away, until the result is disposed. */
   hold(volumes: readonly Volume[]): Disposable
@@ -60,7 +60,9 @@ export function withGate(executor: Executor, access: VolumeAccess, clock: Clock)
   }
 }
 
-/** Creating the container would create a missing volume. So a task whose data is still elsewhere only fetches its image. */
+/**
+ * Creating the container would create a missing volume. So a task whose data is still elsewhere only fetches its image.
+ */
 async function prepare(
   controller: TaskController,
   task: () => Task,

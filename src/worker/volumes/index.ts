@@ -1,6 +1,6 @@
 /**
- * Makes the volumes on this node's disk match those that the cluster has assigned to it, and reports the differences that
- * only the leader can settle. docs/design/volumes.md explains the design.
+ * Makes the volumes on this node's disk match those that the cluster has assigned to it, and reports the differences
+ * that only the leader can settle. docs/design/volumes.md explains the design.
  *
  * Promises: data is deleted only when a user has asked for it, or a day after a complete copy has taken its place. The
  * disk changes only for assignments that a manager has sent to this process.
@@ -11,7 +11,7 @@ import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
-import { MAX_REPORT_ITEMS } from '../../shared/base/volume-limits.ts'
+import { MAX_REPORT_ITEMS } from '../../shared/volumes/volume-limits.ts'
 import type { LiveVolume } from '../../runtime/volume/index.ts'
 import type { VolumeComponents } from './contract.ts'
 import type { VolumeAccess } from './gate.ts'
@@ -154,21 +154,23 @@ export class NodeVolumes implements VolumeAccess {
       live: new Map(disk.live().map((volume) => [volume.name, volume])),
       staged: disk.staged(),
       removed: disk.removed(),
-      isUnknown: ({ name, secretHash }) => disk.isQuarantined(name) || disk.isQuarantined(secretHash),
+      isUnknown: ({ name, dataId }) => disk.isQuarantined(name) || disk.isQuarantined(dataId),
       fingerprint: (volume) => this.#sizes.fingerprint(volume),
       isInUse: ({ name, isMounted }) =>
         isMounted || this.#holds.values().some((held) => held.some((volume) => volume.name === name)),
     }
   }
 
-  /** Takes one step at a time, because the assignments may change during each. A step that fails does not stop others. */
+  /**
+   * Takes one step at a time, because the assignments may change during each. A step that fails does not stop others.
+   */
   async #reconcile(): Promise<void> {
     const { disk } = this.#components
     const errors: unknown[] = []
     const attempt = (work: Promise<void>): Promise<unknown> => work.catch((error: unknown) => errors.push(error))
     const assigned = [...this.#components.assigned().volumes.values()]
     const inUse = assigned.filter(({ needed, operation }) => needed || operation !== undefined)
-    disk.protect(inUse.map(({ name, secretHash }) => ({ name, dataId: secretHash })))
+    disk.protect(inUse.map(({ name, dataId }) => ({ name, dataId })))
     await attempt(disk.identify())
     const tried = new Set<string>()
     for (let view = this.#view(); view !== undefined; view = this.#view()) {
@@ -185,7 +187,7 @@ export class NodeVolumes implements VolumeAccess {
       this.#reports.kick()
     }
     const { volumes } = this.#components.assigned()
-    for (const id of this.#uncreated.keys()) if (volumes.get(id)?.secretHash !== '') this.#uncreated.delete(id)
+    for (const id of this.#uncreated.keys()) if (volumes.get(id)?.dataId !== '') this.#uncreated.delete(id)
     this.#reports.kick()
     if (errors.length > 0) throw errors[0]
   }

@@ -42,17 +42,17 @@ export class VolumeJobs {
 
   /** Starts the jobs that the volumes need, and aborts all others. */
   follow(volumes: readonly Volume[]): void {
-    const wanted = new Set<string>()
+    const desired = new Set<string>()
     for (const volume of volumes) {
       const { operation } = volume
       if (operation?.nodeId !== this.#components.nodeId || operation.done) continue
       if (operation.phase === OperationPhase.STOPPING) continue
       const key = `${volume.id}/${operation.id}/${operation.phase}`
-      wanted.add(key)
+      desired.add(key)
       if (!this.#jobs.has(key)) this.#jobs.set(key, this.#start(volume, operation))
     }
     for (const [key, { abort }] of this.#jobs) {
-      if (wanted.has(key)) continue
+      if (desired.has(key)) continue
       abort.abort(new Error('the operation has ended'))
       this.#jobs.delete(key)
     }
@@ -78,12 +78,12 @@ export class VolumeJobs {
 
   #start(volume: Volume, operation: VolumeOperation): Job {
     const { id: operationId, phase } = operation
-    const report = { volumeId: volume.id, operationId, phase, done: false, copiedBytes: 0, secretHash: '', error: '' }
+    const report = { volumeId: volume.id, operationId, phase, done: false, copiedBytes: 0, dataId: '', error: '' }
     const job: Job = { abort: new AbortController(), report, progressAtMs: -Infinity }
     const running = this.#queue
       .run(volume.id, () => this.#runWithRetries(job, volume, operation))
       .then(
-        (secretHash) => void (job.report = { ...job.report, done: true, secretHash }),
+        (dataId) => void (job.report = { ...job.report, done: true, dataId }),
         (error: unknown) => void (job.report = { ...job.report, error: messageOf(error) }),
       )
       .then(() => {

@@ -1,6 +1,6 @@
 /**
- * Moves the files of a volume between two nodes. The target pulls them in passes: while the tasks run, and once more when
- * the owner has locked the volume. Each side treats the other as hostile.
+ * Moves the files of a volume between two nodes. The target pulls them in passes: while the tasks run, and once more
+ * when the owner has locked the volume. Each side treats the other as hostile.
  */
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -37,7 +37,7 @@ import type { VolumeJob, VolumeOperator } from './contract.ts'
 const SHORT_PASS_MS = 3_000
 const MAX_LIVE_PASSES = 4
 /** Further volumes wait for their first copy. A last pass never waits, because its tasks are stopped. */
-const COPIES_AT_ONCE = 4
+const MAX_CONCURRENT_COPIES = 4
 const SPACE_CHECK_MS = 250
 /** rsync's exit codes for a connection that has failed. */
 const CONNECTION_LOST = [10, 12, 30, 35, 255]
@@ -88,7 +88,7 @@ function admit(
     throw unavailable('volume-not-offered', 'the owner of the volume does not know of a move to this node')
   if (
     live === undefined ||
-    live.dataId !== volume?.secretHash ||
+    live.dataId !== volume?.dataId ||
     live.generation < volume.generation ||
     (last && live.lock?.operationId !== operation.id)
   )
@@ -119,7 +119,7 @@ async function* decodePaths(stream: AsyncIterable<Buffer>): AsyncGenerator<strin
 /** Receives volumes. */
 export class MoveOperator implements VolumeOperator {
   readonly #components: MoveComponents
-  readonly #copies = pLimit(COPIES_AT_ONCE)
+  readonly #copies = pLimit(MAX_CONCURRENT_COPIES)
   /** The last complete pass of each volume, by volume id. After a restart, a pass compares the content of all files. */
   readonly #passes = new Map<string, { readonly dataId: string; readonly mark: PassMark }>()
 
@@ -144,6 +144,11 @@ export class MoveOperator implements VolumeOperator {
     }
   }
 
+  /**
+   * @throws already-exists `volume-exists` if the name is in use on this node
+   * @throws unavailable `node-unreachable` if the connection is lost
+   * @throws invalid-argument `bad-path`
+   */
   async finish(job: VolumeJob): Promise<void> {
     await this.#pass(job, true)
     this.#passes.delete(job.volume.id)

@@ -32,7 +32,7 @@ export type DiskStep =
 /** Returns the next steps, at most one for each volume. Plan again when they are done. */
 export function planDisk(view: VolumeView): readonly DiskStep[] {
   const { assigned, staged, removed } = view
-  const current = new Set(assigned.map(({ secretHash }) => secretHash))
+  const current = new Set(assigned.map(({ dataId }) => dataId))
   const operations = new Set(
     assigned.flatMap(({ operation }) => (operation?.nodeId === view.nodeId ? operation.id : [])),
   )
@@ -47,11 +47,11 @@ export function planDisk(view: VolumeView): readonly DiskStep[] {
 
 function stepFor(view: VolumeView, volume: Volume): DiskStep | undefined {
   if (view.isUnknown(volume)) return undefined
-  const { name, secretHash } = volume
+  const { name, dataId } = volume
   const live = view.live.get(name)
   const isOwner = volume.nodeId === view.nodeId
-  const arrives = isOwner && view.staged.some(({ dataId }) => dataId === secretHash)
-  const former = volume.former.find((data) => data.secretHash === live?.dataId)
+  const arrives = isOwner && view.staged.some((staged) => staged.dataId === dataId)
+  const former = volume.former.find((data) => data.dataId === live?.dataId)
   if (live !== undefined && (former !== undefined || arrives)) {
     // Without an entry, a user has created a volume of this name at the last moment. It is never overwritten.
     const { keepAs = `${name}.displaced`, released = true } = former ?? {}
@@ -59,9 +59,9 @@ function stepFor(view: VolumeView, volume: Volume): DiskStep | undefined {
     if (released || arrives) return { type: 'retire', name, keepAs }
     return live.lock ? undefined : { type: 'lock', name, lock: newLock(view, '') }
   }
-  if (arrives) return { type: 'install', dataId: secretHash }
+  if (arrives) return { type: 'install', dataId }
   if (!isOwner) return undefined
-  if (live?.dataId === secretHash) return stepForOwn(view, volume, live)
+  if (live?.dataId === dataId) return stepForOwn(view, volume, live)
   return live === undefined && isUncreated(volume) ? { type: 'create', volume } : undefined
 }
 
@@ -71,11 +71,11 @@ const newLock = ({ nodeId, storeIndex }: VolumeView, operationId: string): Volum
   storeIndex,
 })
 
-const isUncreated = ({ secretHash, missing, operation }: Volume): boolean => secretHash === '' && !missing && !operation
+const isUncreated = ({ dataId, missing, operation }: Volume): boolean => dataId === '' && !missing && !operation
 
 /** Returns true if the node has the volume's data, but from before changes that it has reported. */
-const isSetBack = ({ secretHash, generation, removing }: Volume, live: LiveVolume | undefined): boolean =>
-  live?.dataId === secretHash && live.generation < generation && !removing
+const isSetBack = ({ dataId, generation, removing }: Volume, live: LiveVolume | undefined): boolean =>
+  live?.dataId === dataId && live.generation < generation && !removing
 
 function stepForOwn(view: VolumeView, volume: Volume, live: LiveVolume): DiskStep | undefined {
   const { name, removing, operation } = volume
@@ -88,7 +88,8 @@ function stepForOwn(view: VolumeView, volume: Volume, live: LiveVolume): DiskSte
   const isOutdated = live.lock && (live.lock.nodeId !== view.nodeId || live.lock.storeIndex < view.storeIndex)
   if (isOutdated === true) return { type: 'lock', name, lock: undefined }
   const fingerprint = view.fingerprint(live) ?? live.fingerprint
-  // The disk stays at most one step ahead of the store. Otherwise older data could overtake it while the node is cut off.
+  // The disk stays at most one step ahead of the store. Otherwise older data could overtake it while the node is cut
+  // off.
   const isDue = fingerprint !== live.fingerprint && live.generation === volume.generation
   return isDue ? { type: 'advance', name, fingerprint } : undefined
 }
@@ -107,9 +108,7 @@ export interface VolumeFacts {
 
 /** Returns the volumes on the disk about which the store is wrong or silent. */
 export function listFound(view: VolumeView, facts: VolumeFacts): readonly FoundVolume[] {
-  const owned = new Map(
-    view.assigned.filter(({ nodeId }) => nodeId === view.nodeId).map((each) => [each.secretHash, each]),
-  )
+  const owned = new Map(view.assigned.filter(({ nodeId }) => nodeId === view.nodeId).map((each) => [each.dataId, each]))
   const former = new Set(view.assigned.flatMap((volume) => formerHere(view, volume)))
   return [...view.live.values()].flatMap((live) => {
     const { name, secret, driver, labels, dataId, generation } = live
@@ -139,38 +138,40 @@ function agrees(stored: Volume, { sizeBytes, hasContainers, generation }: FoundV
 }
 
 const formerHere = (view: VolumeView, { former }: Volume): readonly string[] =>
-  former.filter(({ nodeId }) => nodeId === view.nodeId).map(({ secretHash }) => secretHash)
+  former.filter(({ nodeId }) => nodeId === view.nodeId).map(({ dataId }) => dataId)
 
 /** Returns the data that the store expects on this node, and that is not here. */
 export function listAbsent(view: VolumeView, facts: VolumeFacts): readonly AbsentVolume[] {
   return view.assigned.flatMap((volume) => {
     if (view.isUnknown(volume)) return []
-    const { id: volumeId, secretHash } = volume
+    const volumeId = volume.id
     const isHere = (dataId: string): boolean =>
       view.live.get(volume.name)?.dataId === dataId || view.staged.some((staged) => staged.dataId === dataId)
     const absent = (dataId: string): AbsentVolume => ({
       volumeId,
-      secretHash: dataId,
+      dataId,
       removed: view.removed.includes(dataId),
       foreign: dataId === '',
       lackedGeneration: 0,
     })
     const former = formerHere(view, volume).flatMap((dataId) => (isHere(dataId) ? [] : absent(dataId)))
     if (volume.nodeId !== view.nodeId) return former
-    const own = absent(secretHash)
+    const own = absent(volume.dataId)
     if (isSetBack(volume, view.live.get(volume.name)))
       return volume.setBack ? former : [...former, { ...own, lackedGeneration: volume.generation }]
     const isNews =
-      secretHash === '' ? facts.isForeign(volume) : !volume.missing || volume.setBack || volume.removing || own.removed
-    return isNews && !isHere(secretHash) ? [...former, own] : former
+      volume.dataId === ''
+        ? facts.isForeign(volume)
+        : !volume.missing || volume.setBack || volume.removing || own.removed
+    return isNews && !isHere(volume.dataId) ? [...former, own] : former
   })
 }
 
-/** Returns the owner's answers for operations that wait until nothing can write to their volumes. */
+/** Returns the owner's responses for operations that wait until nothing can write to their volumes. */
 export function listLocked(view: VolumeView, facts: VolumeFacts): readonly OperationReport[] {
-  return view.assigned.flatMap(({ id: volumeId, name, nodeId, secretHash, operation }) => {
+  return view.assigned.flatMap(({ id: volumeId, name, nodeId, dataId, operation }) => {
     const live = view.live.get(name)
-    if (nodeId !== view.nodeId || live?.dataId !== secretHash) return []
+    if (nodeId !== view.nodeId || live?.dataId !== dataId) return []
     if (operation?.phase !== OperationPhase.STOPPING || operation.done) return []
     const done = live.lock?.operationId === operation.id
     // The tasks have stopped. Reporting the failure undoes the operation, so that they start again.
@@ -178,14 +179,14 @@ export function listLocked(view: VolumeView, facts: VolumeFacts): readonly Opera
     const isBlocked = !done && live.isMounted && facts.hasContainers(live)
     const error = isBlocked ? `a container that belongs to no service uses volume ${name}` : failure
     const { id: operationId, phase } = operation
-    return done || error !== '' ? { volumeId, operationId, phase, done, error, copiedBytes: 0, secretHash: '' } : []
+    return done || error !== '' ? { volumeId, operationId, phase, done, error, copiedBytes: 0, dataId: '' } : []
   })
 }
 
 /** Returns true if a task may start on the volume now. */
 export function isUsable(nodeId: string, volume: Volume, live: LiveVolume | undefined): boolean {
-  const { operation, removing, secretHash } = volume
+  const { operation, removing, dataId } = volume
   const isHeld = operation !== undefined && operation.phase !== OperationPhase.PREPARING
-  const isCurrent = live?.dataId === secretHash && !isSetBack(volume, live)
+  const isCurrent = live?.dataId === dataId && !isSetBack(volume, live)
   return volume.nodeId === nodeId && !isHeld && !removing && isCurrent && live.lock === undefined
 }

@@ -1,6 +1,6 @@
 /**
- * Keeps a node that has copies of replicated volumes ready for their tasks. It fetches their images in advance, and looks for
- * the host paths that they mount. The leader lets a copy take over only when nothing is lacking.
+ * Keeps a node that has replicas of replicated volumes ready for their tasks. It fetches their images in advance, and
+ * looks for the host paths that they mount. The leader lets a replica take over only when nothing is lacking.
  */
 import { TaskNeed, type TaskNeeds } from '../../../proto/gen/replication.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
@@ -56,7 +56,9 @@ export class Standby {
     return this.#watched.values().some((watched) => watched.imageId === imageId)
   }
 
-  /** Checks each need again, and gives up those that are no longer listed. Call this with every answer of the leader. */
+  /**
+   * Checks each need again, and gives up those that are no longer listed. Call this with every response of the leader.
+   */
   follow(needs: readonly TaskNeed[]): void {
     const before = this.#watched
     this.#watched = new Map()

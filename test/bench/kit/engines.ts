@@ -65,7 +65,7 @@ export class BenchEngine {
     ]
     const config = join(host.stateDir, 'daemon.json')
     writeFileSync(config, '{}')
-    // No name server listens at this address, so registry lookups fail at once.
+    // No name server listens at this address, so registry lookups fail immediately.
     writeFileSync(join(host.stateDir, 'etc/resolv.conf'), 'nameserver 127.0.0.1\n')
     const command = [
       ...COMMANDS[this.kind],
@@ -84,7 +84,7 @@ export class BenchEngine {
         logFile,
       },
     )
-    await eventually(`${this.kind} to answer (log: ${logFile})`, async () => {
+    await eventually(`${this.kind} to respond (log: ${logFile})`, async () => {
       if (this.#daemon?.exitCode !== null) throw new Error(readFileSync(logFile, 'utf8').slice(-2_000))
       return (await this.api('GET', '/_ping')).status === 200
     })
@@ -105,7 +105,7 @@ export class BenchEngine {
 
   async docker(...args: readonly string[]): Promise<string> {
     const { status, stdout, stderr } = await this.tryDocker(...args)
-    if (status !== 0) throw new Error(`${this.kind}: docker ${args.join(' ')} ended with ${status}: ${stderr}`)
+    if (status !== 0) throw new Error(`${this.kind}: docker ${args.join(' ')} exited with status ${status}: ${stderr}`)
     return stdout.trim()
   }
 
@@ -113,7 +113,7 @@ export class BenchEngine {
     const checkout = this.kind === 'other' ? (OTHER_BUILD ?? '') : ROOT
     const command = ['-H', `unix://${this.socket}`, ...args]
     const { status, stderr } = await runCommand(join(checkout, 'bin/essaim'), command, { timeoutMs: 600_000 })
-    if (status !== 0) throw new Error(`essaim ${args.join(' ')} ended with ${status}: ${stderr}`)
+    if (status !== 0) throw new Error(`essaim ${args.join(' ')} exited with status ${status}: ${stderr}`)
   }
 
   api(method: string, path: string): Promise<{ readonly status: number; readonly body: unknown }> {

@@ -1,4 +1,4 @@
-/** Faults of a manager and its host. Each starts at once, and returns a function that ends it. */
+/** Faults of a manager and its host. Each starts immediately, and returns a function that ends it. */
 import type { TestCluster, TestHost } from '../../kit/cluster.ts'
 import { killManager } from '../../kit/manager-state.ts'
 

@@ -75,7 +75,7 @@ function heartbeatsOf(nodeId: string): Heartbeats {
 /** A worker without containers, driven by a real agent. */
 class SimulatedNode implements AgentWorker {
   readonly #nodeId: string
-  /** Real nodes write forwarding entries for this address. Nothing answers there. */
+  /** Real nodes write forwarding entries for this address. Nothing responds there. */
   readonly #dataPathAddress = `198.19.${randomInt(1, 255)}.${randomInt(1, 255)}`
   readonly #agent: Agent
   readonly #reporter = new StatusReporter(systemClock(), MERGE_MS)
@@ -194,8 +194,8 @@ async function join(address: string): Promise<IssuedIdentity> {
   }
 }
 
-/** Runs the action for each agent, with at most `atOnce` at the same time. */
-async function each(atOnce: number, action: (at: number) => Promise<void>): Promise<void> {
+/** Runs the action for each agent, with at most `concurrency` at the same time. */
+async function each(concurrency: number, action: (at: number) => Promise<void>): Promise<void> {
   let next = 0
   const worker = async (): Promise<void> => {
     while (next < Number(count)) {
@@ -203,7 +203,7 @@ async function each(atOnce: number, action: (at: number) => Promise<void>): Prom
       await action(next - 1)
     }
   }
-  await Promise.all(Array.from({ length: atOnce }, worker))
+  await Promise.all(Array.from({ length: concurrency }, worker))
 }
 
 process.once('disconnect', () => process.exit(0))
@@ -213,7 +213,7 @@ const proxies = await Promise.all(addresses.map(fromManyAddresses))
 await each(JOINING, async (at) => void identities.push(await join(proxies[at % proxies.length] ?? '')))
 tell({ kind: 'joined' })
 await new Promise<void>((resolve) => process.once('message', () => resolve()))
-// On a busy machine, all handshakes at once would time out.
+// On a busy machine, all handshakes concurrently would time out.
 await each(CONNECTING, (at) => new SimulatedNode(identities[at] as IssuedIdentity).connect())
 tell({ kind: 'ready' })
 let told = ''

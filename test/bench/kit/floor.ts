@@ -1,6 +1,6 @@
 /**
  * Measures the lower bound for starting containers. A shell starts copies of a running task's bundle with conmon and
- * crun, all at once.
+ * crun, all concurrently.
  */
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -21,7 +21,10 @@ import { row, type Row } from './rows.ts'
 const FILE_BYTES = 20e6
 const ROUNDS = 3
 const LIMITS = { maxBytes: 2 ** 40, maxAgeMs: Infinity }
-/** The rare word is once in each file, and the next two are in every fifth block. No block can be skipped for the number. */
+/**
+ * The rare word is once in each file, and the next two are in every fifth block. No block can be skipped for the
+ * number.
+ */
 const PATTERNS = {
   'a rare word': 'deadlock',
   'a word': 'timeout',

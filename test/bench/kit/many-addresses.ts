@@ -6,7 +6,7 @@ import { randomInt } from 'node:crypto'
 /** Returns a random address in 127.0.0.0/8. A rare duplicate does not matter. */
 const ownAddress = (): string => `127.${randomInt(1, 255)}.${randomInt(1, 255)}.${randomInt(1, 255)}`
 
-/** Starts the proxy, and returns its `host:port`. It runs until the process ends. */
+/** Starts the proxy, and returns its `host:port`. It runs until the process exits. */
 export async function fromManyAddresses(target: string): Promise<string> {
   const [host = '', port = ''] = target.split(':')
   const server = createServer((near) => {

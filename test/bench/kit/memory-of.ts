@@ -36,7 +36,7 @@ export function pssOf(pids: readonly number[]): number {
   )
 }
 
-/** Includes ended threads and child processes. */
+/** Includes exited threads and child processes. */
 export function readSpent(pid: number): { cpuSeconds: number; writtenBytes: number } {
   const times = readFileSync(`/proc/${pid}/stat`, 'utf8').replace(/.*\) /s, '').split(' ').slice(11, 15)
   return {
@@ -71,7 +71,7 @@ function mappings(
   return found
 }
 
-/** Returns a file's text, or '' if its process has ended. */
+/** Returns a file's text, or '' if its process has exited. */
 function read(file: string): string {
   try {
     return readFileSync(file, 'utf8')

@@ -1,4 +1,7 @@
-/** Measures podman on an engine's host. podman has no services, so a shell calls `podman run` for all containers at once. */
+/**
+ * Measures podman on an engine's host. podman has no services, so a shell calls `podman run` for all containers
+ * concurrently.
+ */
 import { join } from 'node:path'
 import type { BenchPair } from './engines.ts'
 import { timed, type Measured } from './rounds.ts'

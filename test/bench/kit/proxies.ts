@@ -19,7 +19,7 @@ export interface OtherProxy {
 
 const each = (hosts: readonly string[], line: (host: string) => string): string => hosts.map(line).join('\n')
 
-/** The task: it answers at once, so that the proxies do most of the work. */
+/** The task: it responds immediately, so that the proxies do most of the work. */
 export const ORIGIN: OtherProxy = {
   port: TASK_PORT,
   command: ['haproxy', '-f', 'origin.cfg'],

@@ -76,7 +76,7 @@ export async function measurePowerCuts(rounds: number): Promise<readonly Row[]> 
   ]
 }
 
-/** pgbench with 4 clients and scale 10, on three servers in turn. The copy's node shares the disk and the processors. */
+/** pgbench with 4 clients and scale 10, on three servers in turn. The replica's node shares the disk and the CPUs. */
 export async function measurePgbench(rounds: number): Promise<readonly Row[]> {
   await using cluster = await startCluster()
   const manager = cluster.host('m1')
@@ -104,13 +104,13 @@ export async function measurePgbench(rounds: number): Promise<readonly Row[]> {
   const compare = (name: string, peer: readonly number[]): Row =>
     row(name, median(results.copied), 'tps', median(peer), ratioOf(results.copied, peer))
   return [
-    compare('pgbench with a copy, against the same btrfs without', results.btrfs),
-    compare('pgbench with a copy, against a plain directory', results.plain),
+    compare('pgbench with a replica, against the same btrfs without', results.btrfs),
+    compare('pgbench with a replica, against a plain directory', results.plain),
   ]
 }
 
 /**
- * The processor time of all daemons, with 100 tasks that each have an idle volume. The same tasks are measured before,
+ * The CPU time of all daemons, with 100 tasks that each have an idle volume. The same tasks are measured before,
  * with local volumes, and that time is subtracted.
  */
 export async function measureIdleVolumes(): Promise<readonly Row[]> {

@@ -78,10 +78,12 @@ export function formatLosses(page: string): string {
 
 /** Returns the README's sentences about the benchmark `start`. */
 export function formatStartTimes(rows: readonly Row[], peer: string): string {
-  const [run, fifty] = ['docker run --rm busybox true', 'service create --replicas 50 to all running'].map((wanted) => {
-    const found = rows.find(({ name }) => name === wanted)
-    if (found?.peer == null) throw new Error(`the benchmark start has no row "${wanted}" with a peer`)
-    return `${Number(found.value.toPrecision(2))} s (${peer}: ${Number(found.peer.toPrecision(2))} s)`
-  })
+  const [run, fifty] = ['docker run --rm busybox true', 'service create --replicas 50 to all running'].map(
+    (rowName) => {
+      const found = rows.find(({ name }) => name === rowName)
+      if (found?.peer == null) throw new Error(`the benchmark start has no row "${rowName}" with a peer`)
+      return `${Number(found.value.toPrecision(2))} s (${peer}: ${Number(found.peer.toPrecision(2))} s)`
+    },
+  )
   return `  \`docker run\` takes ${run ?? ''}. Fifty replicas of a service run after ${fifty ?? ''}.`
 }

@@ -15,11 +15,11 @@ export interface Rounds {
 }
 
 const REST_MS = 100
-/** The engines count as idle below this share of one processor. */
+/** The engines count as idle below this share of one CPU. */
 const REST_SHARE = 0.05
 const LONGEST_REST_MS = 5_000
 
-/** Waits until all engines are idle. Otherwise the clean-up of one would slow down the next. */
+/** Waits until all engines are idle. Otherwise the cleanup of one would slow down the next. */
 async function untilAllIdle(engines: readonly BenchEngine[]): Promise<void> {
   const used = (): number => engines.reduce((sum, engine) => sum + engine.cpuSeconds(), 0)
   for (let waitedMs = 0; waitedMs < LONGEST_REST_MS; waitedMs += REST_MS) {

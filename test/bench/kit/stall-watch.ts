@@ -2,7 +2,7 @@
  * Measures stalls of a manager's event loop. The manager loads this file with `--import`.
  *
  * The first SIGUSR2 starts the measurement. Each SIGUSR2 writes the longest stall since the previous one to the file in
- * ESSAIM_STALLS, in milliseconds. Time spent waiting for a processor does not count, because it depends on the
+ * ESSAIM_STALLS, in milliseconds. Time spent waiting for a CPU does not count, because it depends on the
  * machine's load.
  */
 import { readFileSync, renameSync, writeFileSync } from 'node:fs'
@@ -12,7 +12,7 @@ const PERIOD_MS = 3
 let timer: NodeJS.Timeout | undefined
 let longestMs = 0
 
-/** Returns how long the main thread has waited for a processor. See proc_pid_schedstat(5). */
+/** Returns how long the main thread has waited for a CPU. See proc_pid_schedstat(5). */
 const waitedMs = (): number =>
   Number(readFileSync(`/proc/self/task/${process.pid}/schedstat`, 'latin1').split(' ')[1]) / 1e6
 

@@ -1,9 +1,9 @@
 /**
  * The pause when a local volume moves: from the end of the old container to the start of the new one.
  *
- * The volume has files of 100 kB of random bytes. The container rewrites 100 of them when it is stopped, so 10 MB change
- * after the last copy that ran beside it. The peer is the time of the whole move: that is the pause of a tool that stops
- * the container before it copies. All hosts share one disk and its processors.
+ * The volume has files of 100 kB of random bytes. The container rewrites 100 of them when it is stopped, so 10 MB
+ * change after the last copy that ran beside it. The peer is the time of the whole move: that is the pause of a tool
+ * that stops the container before it copies. All hosts share one disk and its CPUs.
  */
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'

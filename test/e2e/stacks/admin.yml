@@ -1,4 +1,4 @@
-# An application behind basic authentication, on a network without a way out. The password is "secret".
+# An application behind basic authentication, on a network without outbound access. The password is "secret".
 services:
   app:
     image: adminer:5

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 
 export const ROOT = join(import.meta.dirname, '../../..')
 export const DOCKER = '/usr/local/bin/docker'
-/** Time limit for a command on a busy machine, so that a hanging command fails only its own test. */
+/** Timeout for a command on a busy machine, so that a hanging command fails only its own test. */
 const LONGEST_RUN_MS = 60_000
 
 export const dockerIsMissing = existsSync(DOCKER) ? false : `${DOCKER} is not there`

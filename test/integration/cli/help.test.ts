@@ -119,7 +119,7 @@ test('every docker command exists, with its flags, arguments and aliases', { ski
   }
 })
 
-test('an invalid value of a flag ends with status 125 and the usage, whichever parser finds it', async (t) => {
+test('an invalid value of a flag exits with status 125 and the usage, whichever parser finds it', async (t) => {
   const clients = await makeClients((directory) => `${directory}/none.sock`)
   t.after(() => clients.remove())
   for (const flag of ['--cpus', '--memory', '--mount']) {

@@ -49,21 +49,21 @@ async function listen(server: Server): Promise<string> {
   return `tcp://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-type Answer = (request: IncomingMessage, response: ServerResponse, server: Server) => unknown
+type Responder = (request: IncomingMessage, response: ServerResponse, server: Server) => unknown
 
-async function startManager(answer: Answer, headers: Readonly<Record<string, string>> = {}) {
+async function startManager(respond: Responder, headers: Readonly<Record<string, string>> = {}) {
   const calls: string[] = []
   const server = createServer((request, response) => {
     response.setHeaders(new Map(Object.entries({ Swarm: 'active/manager', 'Essaim-Cluster': 'a', ...headers })))
     if (request.url === '/_ping') return void response.end()
     calls.push(request.method ?? '')
-    answer(request, response, server)
+    respond(request, response, server)
   })
   return { url: await listen(server), calls, server }
 }
 
-const answersEmpty: Answer = (_request, response) => response.end('[]')
-const dies: Answer = (request, _response, server) => [server.close(), request.socket.destroy()]
+const respondEmpty: Responder = (_request, response) => response.end('[]')
+const dies: Responder = (request, _response, server) => [server.close(), request.socket.destroy()]
 
 function useContext(Host: string, Managers: readonly string[]): void {
   const Metadata = { Cluster: { Host, ID: 'a', Managers } }
@@ -123,7 +123,7 @@ test('a context survives export and import', async () => {
 })
 
 test('a read goes on with another manager, and a change that may have arrived is not repeated', async () => {
-  const other = await startManager(answersEmpty)
+  const other = await startManager(respondEmpty)
   useContext((await startManager(dies)).url, [other.url])
   assert.equal((await essaim('secret ls')).status, 0)
   assert.deepEqual(other.calls.splice(0), ['GET'])
@@ -139,21 +139,21 @@ test('a read goes on with another manager, and a change that may have arrived is
 
 test('a command for one machine never reaches another, and no command reaches another cluster', async () => {
   const down = await startManager(dies)
-  const other = await startManager(answersEmpty)
+  const other = await startManager(respondEmpty)
   down.server.close()
   useContext(down.url, [other.url])
   for (const line of ['swarm leave --force', 'volume rm data', 'node demote self', 'exec db ls'])
     assert.match((await essaim(line)).output, /acts on one machine/, line)
-  const foreign = await startManager(answersEmpty, { 'Essaim-Cluster': 'b' })
+  const foreign = await startManager(respondEmpty, { 'Essaim-Cluster': 'b' })
   useContext(down.url, [foreign.url])
   assert.match((await essaim('secret rm pin')).output, /other managers cannot be reached/)
   assert.deepEqual([other.calls, foreign.calls], [[], []])
 })
 
 test('a manager that is silent or has lost its leader is passed over', async () => {
-  const other = await startManager(answersEmpty)
+  const other = await startManager(respondEmpty)
   const silent = await listen(createTcpServer((socket) => socket.on('error', () => undefined).resume()))
-  const cutOff = await startManager(answersEmpty, { Warning: '110 - "no leader"' })
+  const cutOff = await startManager(respondEmpty, { Warning: '110 - "no leader"' })
   useContext(silent, [cutOff.url, other.url])
   assert.equal((await essaim('secret ls')).status, 0)
   assert.deepEqual([cutOff.calls, other.calls], [[], ['GET']])
@@ -173,17 +173,17 @@ test('a command that the engine does not know says which side to upgrade', async
   }
 })
 
-test('no answer of a wrong server ends in a stack trace', async () => {
-  const answers = [
+test('no response of a wrong server ends in a stack trace', async () => {
+  const responses = [
     'SSH-2.0-OpenSSH\r\n',
     'HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n',
     'HTTP/1.0 200 OK\r\n\r\n<html>',
     'HTTP/1.0 200 OK\r\n\r\nnull',
     'HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n[',
   ]
-  for (const answer of answers) {
+  for (const response of responses) {
     const server = createTcpServer((socket) =>
-      socket.on('error', () => undefined).once('data', () => socket.write(answer, () => socket.resetAndDestroy())),
+      socket.on('error', () => undefined).once('data', () => socket.write(response, () => socket.resetAndDestroy())),
     )
     const { status, output } = await essaim(`-H ${await listen(server)} ps`)
     assert.equal(status, 1, output)

@@ -93,7 +93,7 @@ const CASES: Readonly<Record<string, string>> = {
   'run with input': 'run -i --rm busybox cat',
   'limits changed': 'update -m 64m --memory-swap 128m --cpus 2 --restart always x',
   'stop with a time and a signal': 'stop -t 5 -s TERM x',
-  'stop at once': 'stop -t=0 x',
+  'stop immediately': 'stop -t=0 x',
   kill: 'kill -s HUP x',
   'remove with volumes': 'rm -fv x',
   rename: 'rename x y',
@@ -119,11 +119,11 @@ for (const [what, line] of Object.entries(CASES)) {
   test(`essaim and docker send the same request: ${what}`, { skip: dockerIsMissing }, async () => {
     const args = line.split(' ').map((word) => word.replace('DIRECTORY', clients.directory).replace('RULE', 'c 1:3 r'))
     const docker = await clients.docker(args)
-    const wanted = essential(recorder.take())
+    const expected = essential(recorder.take())
     const essaim = await clients.essaim(args)
     const got = essential(recorder.take())
-    assert.notEqual(wanted, undefined, `docker asked nothing: ${docker.stderr}`)
-    assert.deepEqual(got, wanted, essaim.stderr)
+    assert.notEqual(expected, undefined, `docker asked nothing: ${docker.stderr}`)
+    assert.deepEqual(got, expected, essaim.stderr)
     assert.equal(essaim.status, docker.status)
   })
 }
@@ -159,13 +159,13 @@ test('a failing or missing ssh gives an error message without a stack trace', as
     const directory = join(clients.directory, 'path')
     mkdirSync(directory)
     if (script !== '') writeFileSync(join(directory, 'ssh'), script, { mode: 0o755 })
-    const answer = await run(
+    const response = await run(
       process.execPath,
       ['--', join(clients.directory, 'essaim.cjs'), '--host', 'ssh://far.example', 'ps'],
       { PATH: directory, HOME: clients.directory },
     )
     rmSync(directory, { recursive: true })
-    return { status: answer.status, stderr: answer.stderr }
+    return { status: response.status, stderr: response.stderr }
   }
   assert.deepEqual(await over('#!/bin/sh\necho no way there >&2; exit 255\n'), {
     status: 1,

@@ -80,14 +80,14 @@ test('every documented syntax has the same meaning as in docker', async () => {
     env: { DOCKER_CONFIG: '/nonexistent' },
   })
   assert.equal(docker.status, 0, docker.stderr)
-  const [wanted, given] = [
+  const [reference, given] = [
     parse(docker.stdout),
     longForm(loadComposeFiles([file], { directory: currentDirectory(), environment: {}, stdin: '' })),
   ].map((whole) => (whole as { services: Record<string, unknown> }).services)
   for (const [at, what] of Object.keys(MORE_FORMS).entries()) {
     // It ends at the operator, as in Compose and in a deployment.
     const expected =
-      what === 'a command that would need a shell' ? { command: ['echo', 'a'], image: 'demo:1' } : wanted?.[`s${at}`]
+      what === 'a command that would need a shell' ? { command: ['echo', 'a'], image: 'demo:1' } : reference?.[`s${at}`]
     assert.deepEqual(given?.[`s${at}`], expected, what)
   }
 })

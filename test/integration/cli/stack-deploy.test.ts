@@ -1,4 +1,7 @@
-/** `essaim stack deploy` would change nothing in the services that `docker stack deploy` creates from each form of a file. */
+/**
+ * `essaim stack deploy` would change nothing in the services that `docker stack deploy` creates from each form of a
+ * file.
+ */
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { request } from 'node:http'
@@ -85,8 +88,8 @@ function convert(running: RunningStack): ReleaseRequest {
   return toRelease(project, { stack: 'shop', running }).request
 }
 
-async function assertNoChange(wanted: ReleaseRequest): Promise<void> {
-  const plan = (await call('POST', '/stacks/shop/plan', { ...wanted, ResolveImage: 'never' })) as Partial<ReleasePlan>
+async function assertNoChange(desired: ReleaseRequest): Promise<void> {
+  const plan = (await call('POST', '/stacks/shop/plan', { ...desired, ResolveImage: 'never' })) as Partial<ReleasePlan>
   // Each deployment runs the three jobs.
   assert.deepEqual(
     plan.Changes?.map(({ Action }) => Action),
@@ -109,7 +112,7 @@ test("a deployment asks before it gives a running service Compose's meaning", as
 
 test("a new stack gets the same services as from Docker's client, except where Compose differs", async () => {
   writeForms(AS_IN_COMPOSE)
-  const wanted = convert(NOTHING_RUNS)
-  assert.equal(wanted.Services.length, Object.keys(FORMS).length - AS_IN_COMPOSE.length)
-  await assertNoChange(wanted)
+  const desired = convert(NOTHING_RUNS)
+  assert.equal(desired.Services.length, Object.keys(FORMS).length - AS_IN_COMPOSE.length)
+  await assertNoChange(desired)
 })

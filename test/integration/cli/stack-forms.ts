@@ -81,7 +81,7 @@ export const FORMS: Readonly<Record<string, string>> = {
   'updates and rollbacks':
     'deploy: { replicas: 2, update_config: { parallelism: 2, delay: 10s, failure_action: rollback, monitor: 1m, max_failure_ratio: 0.15, order: start-first }, rollback_config: { parallelism: 3, delay: 1s, failure_action: pause, monitor: 2s, max_failure_ratio: 0.5, order: stop-first } }',
   'updates as they are': 'deploy: { update_config: {} }',
-  'none, all at once, for ever':
+  'none, all together, for ever':
     'deploy: { replicas: 0, update_config: { parallelism: 0 }, rollback_config: { parallelism: 0 }, restart_policy: { condition: any, max_attempts: 0 } }',
   everywhere:
     'deploy: { mode: global, labels: { com.example.description: "This label will appear on the web service" } }',

@@ -1,4 +1,4 @@
-/** Templates mean what they mean to Go. Docker's client is the judge, because it runs them without an engine. */
+/** Templates mean what they mean to Go. Docker's client is the reference, because it runs them without an engine. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
@@ -33,7 +33,7 @@ test('a generated template gives the same text as in Go, or fails as it does the
   assert.ok(printed > RUNS / 2 && printed < RUNS)
 })
 
-test('a wrong template is refused at once, without showing its text', { skip: dockerIsMissing }, async () => {
+test('a wrong template is refused immediately, without showing its text', { skip: dockerIsMissing }, async () => {
   await using api = await ManagerApi.start()
   const docker = (args: readonly string[], input?: string) =>
     run(DOCKER, ['-H', `unix://${api.socket}`, ...args], env, input)

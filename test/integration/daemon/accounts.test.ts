@@ -67,7 +67,7 @@ test('a container is on its networks while it runs, and each connection is repor
   ])
 })
 
-test('an unknown network is not found: at once for a running container, and at the start for a stopped one', async () => {
+test('an unknown network is not found: immediately for a running container, and at the start for a stopped one', async () => {
   const { Id } = (await daemon.call('POST', '/containers/create', { Image: 'box:1', Cmd: ['sleep', '1000'] })).json<{
     Id: string
   }>()

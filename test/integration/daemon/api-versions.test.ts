@@ -74,7 +74,7 @@ for (const [version, path, name, earlier, later] of CHANGES) {
 }
 
 const mount = (settings: object): object => ({ HostConfig: { Mounts: [{ Target: '/m', ...settings }] } })
-const CREATIONS: readonly (readonly [version: number, request: object, answer: RegExp])[] = [
+const CREATIONS: readonly (readonly [version: number, request: object, response: RegExp])[] = [
   [41, mount({ Type: 'tmpfs', BindOptions: {} }), /^201/],
   [42, mount({ Type: 'tmpfs', BindOptions: {} }), /^400.*BindOptions must not be specified/],
   [47, mount({ Type: 'image', Source: 'box:1' }), /^400.*needs API v1.48/],
@@ -84,14 +84,14 @@ const CREATIONS: readonly (readonly [version: number, request: object, answer: R
   [55, { HostConfig: { DeviceRequests: [{ Driver: 'cdi', DeviceIDs: ['x'] }] } }, /^400.*vendor.com\/class=name/],
   [55, { HostConfig: { DeviceRequests: [{ DeviceIDs: 'x' }] } }, /^400.*DeviceIDs must be a list/],
 ]
-for (const [version, request, answer] of CREATIONS) {
-  test(`1.${version} answers ${String(answer)} to a creation`, async () => {
+for (const [version, request, response] of CREATIONS) {
+  test(`1.${version} responds with ${String(response)} to a creation`, async () => {
     const { status, text } = await daemon.call('POST', `/v1.${version}/containers/create`, {
       Image: 'box:1',
       Cmd: ['ls'],
       ...request,
     })
-    assert.match(`${status} ${text}`, answer)
+    assert.match(`${status} ${text}`, response)
   })
 }
 

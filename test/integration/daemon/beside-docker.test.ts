@@ -34,7 +34,7 @@ async function startDocker(): Promise<void> {
     'fatal',
   )
   await eventually(
-    'dockerd to answer',
+    'dockerd to respond',
     async () => machine.run('curl', '--silent', '--unix-socket', `${directory}.sock`, 'http://docker/_ping') === 'OK',
   )
 }
@@ -94,28 +94,28 @@ test('published ports and outgoing traffic work although dockerd sets a drop pol
     ['172.18.0.1', '172.17.0.1/16'],
   )
 
-  const answers = (): Promise<true> =>
+  const untilResponding = (): Promise<true> =>
     eventually(
-      'the port to answer',
+      'the port to respond',
       async () => outside.run('busybox', 'nc', '-w', '3', '198.51.100.1', '8080') === 'inside',
     )
-  await answers()
+  await untilResponding()
   assert.equal((await daemon.call('GET', `/containers/${id}/logs?stdout=1`)).text, 'outside\r\n')
 
   const gone = once(docker, 'exit')
   docker.kill()
   await gone
   await startDocker()
-  await answers()
+  await untilResponding()
 })
 
 test("with --filter-published-ports, a published port is closed until the host's firewall allows it", async () => {
   await daemon.end('SIGTERM')
   await daemon.start({ flags: ['--filter-published-ports'] })
-  const answer = (): string => outside.run('sh', '-c', 'busybox nc -w 1 198.51.100.1 8080 2>&1 || true')
-  assert.match(answer(), /timed out/)
+  const probe = (): string => outside.run('sh', '-c', 'busybox nc -w 1 198.51.100.1 8080 2>&1 || true')
+  assert.match(probe(), /timed out/)
   machine.run('iptables', '-I', 'FORWARD', '-p', 'tcp', '--dport', '80', '-j', 'ACCEPT')
-  await eventually('the port to answer', async () => answer() === 'inside')
+  await eventually('the port to respond', async () => probe() === 'inside')
   const id = (await daemon.call('GET', '/containers/json')).json<{ Id: string }[]>()[0]?.Id ?? ''
   await daemon.call('POST', `/containers/${id}/restart?t=0`)
   await eventually(

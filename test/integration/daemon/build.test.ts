@@ -365,7 +365,7 @@ test('a relative volume path starts at the root', async () => {
   assert.match(await run('volume', 'mount'), / on \/data type /)
 })
 
-test('several builds make the same layer at once', async () => {
+test('several builds make the same layer concurrently', async () => {
   const context = contextOf({ a: 'same', Dockerfile: 'FROM scratch\nCOPY a /' })
   const builds = Array.from({ length: 6 }, () => tryDocker('build', '--no-cache', context))
   for (const { status, stderr } of await Promise.all(builds)) assert.equal(status, 0, stderr)

@@ -271,7 +271,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     await build('--allow', 'network.host', context)
   })
 
-  test('docker without buildx finds the progress in the answer, and its session ends', async () => {
+  test('docker without buildx finds the progress in the response, and its session ends', async () => {
     const context = contextOf({ a: 'one', Dockerfile: 'FROM box:1\nCOPY a /old\nRUN cat /old; false\n' })
     const { status, stderr } = await runCommand(DOCKER_20_10, ['build', '--progress', 'plain', context], {
       env: { ...env(), DOCKER_CONFIG: join(machine.directory, 'docker-20.10'), DOCKER_BUILDKIT: '1' },

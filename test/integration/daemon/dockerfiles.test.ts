@@ -6,14 +6,14 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { generateCases } from '../../kit/dockerfiles/cases.ts'
-import { Judge, type Verdict } from '../../kit/dockerfiles/judge.ts'
+import { BuildOracle, type Verdict } from '../../kit/dockerfiles/oracle.ts'
 
 const FIRST_SEED = Number(process.env['FIRST_SEED'] ?? 1)
 const CASES = Number(process.env['CASES'] ?? 10)
 
-const judge = new Judge()
-before(() => judge.start())
-after(() => judge.stop())
+const oracle = new BuildOracle()
+before(() => oracle.start())
+after(() => oracle.stop())
 
 test("the instructions that Docker's old builder reads differently give BuildKit's image", async () => {
   const data = `FROM scratch AS bare
@@ -32,7 +32,7 @@ COPY <<"END" /f
 $UID
 END`
   const files = { 'main/Dockerfile': { data }, 'main/a.json': { data: 'a' }, 'main/b.json': { data: 'b' } }
-  assert.deepEqual(await judge.compare([{ files, flags: [] }], 'essaim'), ['same image'])
+  assert.deepEqual(await oracle.compare([{ files, flags: [] }], 'essaim'), ['same image'])
 })
 
 test("a mount without a target, and a cache that starts from a stage, give BuildKit's image", async () => {
@@ -48,12 +48,12 @@ RUN ${cache} cat /cache/* >/cached && stat -c '%n %a %u:%g' /cache /cache/* >>/c
     files: { 'main/Dockerfile': { data }, 'main/a.json': { data: text } },
     flags: [],
   }))
-  assert.deepEqual(await judge.compare(versions, 'buildx'), ['same image', 'same image'])
+  assert.deepEqual(await oracle.compare(versions, 'buildx'), ['same image', 'same image'])
 })
 
 test('later steps and stages see the same ACLs as with BuildKit', async () => {
   const programs = '/usr/bin/setfacl /usr/bin/getfacl'
-  await judge.importImage(
+  await oracle.importImage(
     'acl:1',
     `mkdir -p dev proc sys etc; cp -L --parents ${programs} $(ldd /usr/bin/setfacl | grep -o '/[^ ]*') .`,
     ['ENV PATH=/bin:/usr/bin'],
@@ -64,7 +64,7 @@ RUN touch /data/logs/new
 FROM first
 COPY --from=first /data /copy
 RUN getfacl -n /data/* /data/logs/* /copy/file /copy/logs >/acls`
-  assert.deepEqual(await judge.compare([{ files: { 'main/Dockerfile': { data } }, flags: [] }], 'essaim'), [
+  assert.deepEqual(await oracle.compare([{ files: { 'main/Dockerfile': { data } }, flags: [] }], 'essaim'), [
     'same image',
   ])
 })
@@ -78,7 +78,7 @@ test(
       const versions = generateCases(seed)
       const needsSession = versions.some(({ flags }) => flags.some((flag) => flag.startsWith('--secret')))
       const client = seed % 3 === 0 && !needsSession ? 'essaim' : 'buildx'
-      for (const verdict of await judge.compare(versions, client)) counts[verdict] += 1
+      for (const verdict of await oracle.compare(versions, client)) counts[verdict] += 1
     }
     const seeds = Array.from({ length: CASES }, (_, index) => FIRST_SEED + index)
     await Promise.all(seeds.map((seed) => t.test(`seed ${seed}`, () => compare(seed))))

@@ -50,7 +50,7 @@ test('a node with a full disk reports it and gets no tasks, until the service th
   assert.equal(status, 200, text)
   await makeService('loud', 'yes', 'a line that is printed for ever')
   await eventually('running task', async () => (await containers()) === 1, TIMEOUT_MS)
-  // Fill most of the disk at once, because the service would need a long time.
+  // Fill most of the disk in one step, because the service would need a long time.
   const ballast = join(dataRoot, 'ballast')
   assert.throws(() => {
     for (;;) appendFileSync(ballast, Buffer.alloc(2 ** 20))

@@ -38,17 +38,17 @@ async function client(text: string): Promise<Socket> {
 /** Sends raw bytes and returns the response, or '' if the connection was closed. */
 async function raw(text: string | Buffer, { end = false } = {}): Promise<string> {
   const socket = connect(daemon.socket)
-  let answer = ''
+  let response = ''
   socket.on('data', (chunk: Buffer) => {
-    answer += chunk.toString('latin1')
+    response += chunk.toString('latin1')
     // Only the headers matter, and the connection may stay open.
-    if (answer.includes('\r\n\r\n')) socket.end()
+    if (response.includes('\r\n\r\n')) socket.end()
   })
   socket.on('error', () => socket.destroy())
   socket.write(text)
   if (end) socket.end()
   await once(socket, 'close')
-  return answer
+  return response
 }
 
 /** Starts a process that opens this many connections. Resolves when all are open. */
@@ -68,7 +68,7 @@ const openFiles = (): number => readdirSync(`/proc/${daemon.pid}/fd`).length
 
 const serves = async (): Promise<void> => assert.equal((await daemon.call('GET', '/_ping')).text, 'OK')
 
-/** Retries on EAGAIN, which clients get while the kernel's accept queue is full. Any other error fails at once. */
+/** Retries on EAGAIN, which clients get while the kernel's accept queue is full. Any other error fails immediately. */
 async function servesOnceQueued(): Promise<void> {
   const { error } = await eventually('a place in the queue', () =>
     serves().then(
@@ -129,7 +129,7 @@ for (const [place, target] of [
 }
 
 const long = 'x'.repeat(64 * 1024)
-for (const [sentence, request, answer] of [
+for (const [sentence, request, response] of [
   ['a head of 64 KiB', `GET /_ping HTTP/1.1\r\nHost: e\r\nX-Long: ${long}\r\n\r\n`, /^HTTP\/1\.1 431 [^]*16 KiB/],
   ['a URL of 64 KiB', `GET /containers/json?x=${long} HTTP/1.1\r\nHost: e\r\n\r\n`, /^HTTP\/1\.1 (414|431) /],
   ['what is no HTTP', '\x16\x03\x01\x02\x00\x01\x00\x01\xfc\r\n\r\n', /^HTTP\/1\.1 400 /],
@@ -159,7 +159,7 @@ for (const [sentence, request, answer] of [
   ],
 ] as const) {
   test(`${sentence} is refused`, async () => {
-    assert.match(await raw(request), answer)
+    assert.match(await raw(request), response)
     await serves()
   })
 }
@@ -177,10 +177,10 @@ test('a body that is cut in half creates nothing', async () => {
 })
 
 test('bytes beyond the declared body length are not treated as another request', async () => {
-  const answer = await raw(
+  const response = await raw(
     'POST /volumes/create HTTP/1.1\r\nHost: e\r\nContent-Type: application/json\r\nContent-Length: 16\r\n\r\n{"Name":"whole"}{"Name":"rest"}',
   )
-  assert.match(answer, /^HTTP\/1\.1 (201|400) /)
+  assert.match(response, /^HTTP\/1\.1 (201|400) /)
   assert.equal((await daemon.call('GET', '/volumes/rest')).status, 404)
   await serves()
 })

@@ -1,4 +1,6 @@
-/** A network and IPAM plugin that connects containers to a bridge of its own. It refuses calls that are out of order. */
+/**
+ * A network and IPAM plugin that connects containers to a bridge of its own. It refuses calls that are out of order.
+ */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdirSync } from 'node:fs'

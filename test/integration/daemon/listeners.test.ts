@@ -148,7 +148,7 @@ describe('TCP', () => {
     }
     // A browser sends no Origin for the address of an image or a script.
     assert.equal(status('--header', 'Sec-Fetch-Site: cross-site'), '403')
-    // Clients of the unix socket already have root's rights. ssh contexts send the remote machine's name.
+    // Clients of the unix socket already have root's privileges. ssh contexts send the remote machine's name.
     const headers = { Host: 'node.example.com', Origin: 'http://example.com' }
     assert.equal((await daemon.call('GET', '/_ping', undefined, { headers })).text, 'OK')
     await daemon.end()

@@ -1,4 +1,7 @@
-/** Network and IPAM plugins, with the commands of docs/guides/network-plugins.md. After each test, the plugin must hold nothing. */
+/**
+ * Network and IPAM plugins, with the commands of docs/guides/network-plugins.md. After each test, the plugin must hold
+ * nothing.
+ */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
@@ -20,7 +23,7 @@ const BOTH = 'network create --driver lan --ipam-driver lan both'
 const serve = (options: string): Promise<string> =>
   docker(`run -d --name web ${options} box:1 nc -ll -p 80 -e echo hello`)
 const visit = (network: string): Promise<string> =>
-  eventually('an answer', () => docker(`run --rm --network ${network} box:1 nc web 80`), 30_000)
+  eventually('a response', () => docker(`run --rm --network ${network} box:1 nc web 80`), 30_000)
 const holds = (count: number): Promise<boolean> =>
   eventually('the releases', async () => plugin.held.size === count || assert.fail([...plugin.held].join()))
 

@@ -1,4 +1,6 @@
-/** Links, driver options and the settings of the default bridge, as docs/reference/network-options.md describes them. */
+/**
+ * Links, driver options and the settings of the default bridge, as docs/reference/network-options.md describes them.
+ */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,10 +21,10 @@ const addressOf = (name: string): Promise<string> =>
   docker(`inspect ${name} -f`, '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}')
 const subnetsOf = (network: string): Promise<string> =>
   docker(`network inspect ${network} -f`, '{{range .IPAM.Config}}{{.Subnet}} {{.Gateway}} {{end}}')
-/** Returns the answer of a server, or '' if there is none. */
+/** Returns the response of a server, or '' if there is none. */
 const ask = (host: Machine, target: string): string => sh(`busybox nc -w 2 ${target} 2>/dev/null || true`, host)
 
-/** Starts a container that answers with its name on the ports 80 and 81. */
+/** Starts a container that responds with its name on the ports 80 and 81. */
 async function serve(name: string, options: string): Promise<void> {
   await docker(
     `run -d --name ${name} ${options} box:1 sh -c`,
@@ -249,14 +251,14 @@ test('with --icc=false, a link opens only exposed ports, in one direction, until
   await serve('client', '--link alone:db --expose 80')
   const client = await addressOf('client')
   const server = await addressOf('alone')
-  const answer = (name: string, target: string): Promise<string> => inside(name, `nc -w 1 ${target} || echo closed`)
+  const responseOf = (name: string, target: string): Promise<string> => inside(name, `nc -w 1 ${target} || echo closed`)
   for (const filtered of [0, 1]) {
     sh(`echo ${filtered} > /proc/sys/net/bridge/bridge-nf-call-iptables || true`)
     assert.deepEqual(
       await Promise.all([
         inside('client', 'nc db 80'),
-        answer('client', 'db 81'),
-        answer('alone', `${client} 80`),
+        responseOf('client', 'db 81'),
+        responseOf('alone', `${client} 80`),
         docker('run --rm box:1 sh -c', `nc -w 1 ${server} 80 || echo closed`),
       ]),
       ['alone', 'closed', 'closed', 'closed'],
@@ -267,11 +269,11 @@ test('with --icc=false, a link opens only exposed ports, in one direction, until
   await listening('alone')
   assert.equal(await inside('client', 'nc db 80'), 'alone')
   await docker('rm --link client/db')
-  assert.equal(await answer('client', `${await addressOf('alone')} 80`), 'closed')
+  assert.equal(await responseOf('client', `${await addressOf('alone')} 80`), 'closed')
   assert.doesNotMatch(await inside('client', 'cat /etc/hosts'), /\bdb\b/)
 })
 
-test('a container without IPv6 lists the port at which it answers IPv6 clients', async () => {
+test('a container without IPv6 lists the port at which it responds to IPv6 clients', async () => {
   assert.equal(await docker('port alone 80'), '0.0.0.0:8080\n[::]:8080')
   assert.equal(ask(outside, 'fd00:51::1 8080'), 'alone')
 })

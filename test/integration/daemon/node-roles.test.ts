@@ -51,7 +51,7 @@ async function serves(node: TestNode, managers: number): Promise<void> {
     ({ managerState }) => managerState?.managerCount === managers,
   )
   await until(
-    'it answers for the cluster',
+    'it responds for the cluster',
     () => node.nodes(),
     (nodes) => nodes.some(({ id }) => id === node.id),
   )
@@ -66,7 +66,7 @@ async function isDown(id: string): Promise<void> {
   )
 }
 
-test('a node whose agent finds its database damaged gets everything from the managers again', LIMIT, async () => {
+test('a node whose agent finds its database corrupt gets everything from the managers again', LIMIT, async () => {
   const { id } = two
   await two.stopDaemon()
   await isDown(id)
@@ -127,10 +127,10 @@ test('a node that is promoted as soon as it has joined becomes a manager', LIMIT
   await serves(three, 3)
 })
 
-test('a manager with a damaged log says what to do, and a demotion and a promotion repair it', LIMIT, async () => {
+test('a manager with a corrupt log says what to do, and a demotion and a promotion repair it', LIMIT, async () => {
   const { id } = two
   await two.stopDaemon()
-  damageLog(join(two.dataRoot, 'swarm/raft'))
+  corruptLog(join(two.dataRoot, 'swarm/raft'))
   await two.start()
   const { error } = await until(
     'it has failed',
@@ -139,7 +139,7 @@ test('a manager with a damaged log says what to do, and a demotion and a promoti
   )
   assert.match(
     error,
-    /^raft log .* is damaged at offset \d+: .* run "essaim node demote" and then "essaim node promote"/,
+    /^raft log .* is corrupt at offset \d+: .* run "essaim node demote" and then "essaim node promote"/,
   )
 
   await one.setRole(id, NodeRole.WORKER)
@@ -181,8 +181,8 @@ test('a manager repairs flipped bits in its record, certificates and keys', LIMI
   await serves(two, 3)
 })
 
-/** Damages the first entry. Because other entries follow it, this cannot be mistaken for a torn write. */
-function damageLog(directory: string): void {
+/** Corrupts the first entry. Because other entries follow it, this cannot be mistaken for a torn write. */
+function corruptLog(directory: string): void {
   const [first = ''] = readdirSync(directory)
     .filter((name) => name.endsWith('.seg'))
     .sort()

@@ -17,7 +17,8 @@ const daemon = machine.daemon()
 const TIMEOUT_MS = 120_000
 
 before(async () => {
-  // The parents of the data root are readable, like /var/lib. An earlier version created these directories with this mode.
+  // The parents of the data root are readable, like /var/lib. An earlier version created these directories with this
+  // mode.
   chmodSync(machine.directory, 0o755)
   mkdirSync(`${daemon.directory}/data/worker`, { recursive: true, mode: 0o755 })
   machine.run('ip', 'addr', 'add', '192.0.2.1/32', 'dev', 'lo')
@@ -126,5 +127,5 @@ test('the manager still starts below a directory that only its owner may enter, 
   execFileSync('sh', ['-ec', 'chown 1000:1000 "$0"; chmod 750 "$0"', machine.directory])
   process.kill(killed, 'SIGKILL')
   await eventually('a new manager', async () => ![undefined, killed].includes(managerPid()), TIMEOUT_MS)
-  await eventually('its answer', async () => (await daemon.call('GET', '/nodes')).status === 200, TIMEOUT_MS)
+  await eventually('its response', async () => (await daemon.call('GET', '/nodes')).status === 200, TIMEOUT_MS)
 })

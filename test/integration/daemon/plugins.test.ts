@@ -119,7 +119,7 @@ describe('a volume plugin at a socket', () => {
     assert.equal(await docker('volume ls -q'), '')
   })
 
-  test('a volume plugin at a socket is told to unmount what ended while the daemon was dead, and nothing else', async () => {
+  test('a volume plugin at a socket is told to unmount what exited while the daemon was dead, and nothing else', async () => {
     for (const name of ['ends', 'stays'])
       await docker(`run -d --name ${name} --volume-driver nas -v ${name}:/data box:1 sleep 999`)
     const [ends = '', stays] = mounts
@@ -292,7 +292,7 @@ esac`
 })
 
 describe('an authorization plugin', () => {
-  interface Question {
+  interface AuthzRequest {
     readonly RequestUri: string
     readonly RequestHeaders: Record<string, string>
     readonly RequestBody?: string
@@ -302,12 +302,12 @@ describe('an authorization plugin', () => {
   const decoded = (body = ''): string => Buffer.from(body, 'base64').toString()
 
   test('an authorization plugin decides about requests and responses, sees every JSON body, and no credentials', async () => {
-    const questions: Question[] = []
-    await using _plugin = await servePlugin<Question>('/run/docker/plugins/policy/policy.sock', ['authz'], {
-      'AuthZPlugin.AuthZReq': (question) => {
-        questions.push(question)
-        if (question.RequestUri.endsWith('/networks')) throw new Error('out of order')
-        return { Allow: !decoded(question.RequestBody).includes('"Privileged":true'), Msg: 'no privileges' }
+    const requests: AuthzRequest[] = []
+    await using _plugin = await servePlugin<AuthzRequest>('/run/docker/plugins/policy/policy.sock', ['authz'], {
+      'AuthZPlugin.AuthZReq': (request) => {
+        requests.push(request)
+        if (request.RequestUri.endsWith('/networks')) throw new Error('out of order')
+        return { Allow: !decoded(request.RequestBody).includes('"Privileged":true'), Msg: 'no privileges' }
       },
       'AuthZPlugin.AuthZRes': ({ ResponseBody }) => ({
         Allow: !decoded(ResponseBody).includes('classified'),
@@ -337,7 +337,7 @@ describe('an authorization plugin', () => {
 
     const headers = { 'content-type': 'application/json', 'X-Registry-Auth': 'e30=' }
     await daemon.call('POST', '/auth', { username: 'me', password: 'hush', serveraddress: REGISTRY }, { headers })
-    const { RequestUri, RequestBody, RequestHeaders } = questions.at(-1)!
+    const { RequestUri, RequestBody, RequestHeaders } = requests.at(-1)!
     assert.deepEqual(
       [RequestUri, RequestBody, RequestHeaders['X-Registry-Auth'], RequestHeaders['Content-Type']],
       ['/auth', undefined, undefined, 'application/json'],
@@ -347,7 +347,7 @@ describe('an authorization plugin', () => {
 
   test('an authorization plugin is asked about the response of a hijacked connection, and a refusal closes it', async () => {
     const statuses: (number | undefined)[] = []
-    await using _plugin = await servePlugin<Question>('/run/docker/plugins/cutter/cutter.sock', ['authz'], {
+    await using _plugin = await servePlugin<AuthzRequest>('/run/docker/plugins/cutter/cutter.sock', ['authz'], {
       'AuthZPlugin.AuthZReq': () => ({ Allow: true }),
       'AuthZPlugin.AuthZRes': ({ RequestUri, ResponseStatusCode }) => {
         const isHijacked = /\/exec\/\w+\/start|\/attach/.test(RequestUri)

@@ -13,7 +13,7 @@ import { Machine } from '../../kit/daemon-under-test.ts'
 
 const machine = new Machine('r')
 const daemon = machine.daemon()
-/** Time limit on a busy machine. */
+/** Timeout on a busy machine. */
 const TIMEOUT_MS = 120_000
 /** The daemon opens files of its own now and then. Each route is asked 20 times. */
 const OTHER_FILES = 8
@@ -90,9 +90,9 @@ const serves = async (): Promise<void> => assert.equal((await daemon.call('GET',
 
 /** What a client does once it has sent its request. */
 const ENDINGS: Readonly<Record<string, (socket: Socket) => Promise<void>>> = {
-  'closes at once': async (socket) => void socket.destroy(),
+  'closes immediately': async (socket) => void socket.destroy(),
   // Closing with unread bytes makes the kernel send a reset.
-  'leaves the answer unread': async (socket) => {
+  'leaves the response unread': async (socket) => {
     socket.pause()
     await serves()
     socket.destroy()
@@ -133,17 +133,17 @@ describe('a client that hijacks the connection', () => {
   /** Sends standard input right after the request, as the Ruby client does. Returns all that it receives. */
   async function typed(head: string, body: string, input: string): Promise<string> {
     const socket = connect({ path: daemon.socket, allowHalfOpen: true })
-    const answer = text(socket)
+    const response = text(socket)
     socket.end(`${head}\r\nHost: e\r\n${JSON_TYPE}Content-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}${input}`)
-    return answer
+    return response
   }
   /** The daemon must not read this input as a request. */
   const INPUT = 'GET /_ping HTTP/1.1\r\nHost: e\r\n\r\n'
 
   test('a client that hijacks the connection without asking for an upgrade has the streams of a command', async () => {
     const id = await newExec({ Cmd: ['cat'], AttachStdin: true, AttachStdout: true, Tty: false })
-    const answer = await typed(`POST /exec/${id}/start HTTP/1.1`, '{"Detach":false,"Tty":false}', INPUT)
-    const [head = '', ...output] = answer.split('\r\n\r\n')
+    const response = await typed(`POST /exec/${id}/start HTTP/1.1`, '{"Detach":false,"Tty":false}', INPUT)
+    const [head = '', ...output] = response.split('\r\n\r\n')
     assert.match(head, /^HTTP\/1\.1 200 OK\r\nContent-Type: application\/vnd\.docker\.(raw|multiplexed)-stream$/)
     assert.equal(output.join('\r\n\r\n').slice(8), INPUT)
   })
@@ -154,17 +154,17 @@ describe('a client that hijacks the connection', () => {
   ] as const) {
     test(`a client that hijacks the connection gets the right stream format for an exec created with Tty ${created} and started with Tty ${started}`, async () => {
       const id = await newExec({ Cmd: ['sh', '-c', 'echo over'], AttachStdout: true, Tty: created })
-      const answer = await typed(`POST /exec/${id}/start HTTP/1.1`, JSON.stringify({ Tty: started }), '')
-      assert.equal(answer.slice(answer.indexOf('\r\n\r\n') + 4), output)
-      assert.match(answer, started ? /docker\.raw-stream/ : /docker\.multiplexed-stream/)
+      const response = await typed(`POST /exec/${id}/start HTTP/1.1`, JSON.stringify({ Tty: started }), '')
+      assert.equal(response.slice(response.indexOf('\r\n\r\n') + 4), output)
+      assert.match(response, started ? /docker\.raw-stream/ : /docker\.multiplexed-stream/)
     })
   }
 
   test('a client that hijacks the connection without asking for an upgrade has the streams of a container', async () => {
     const create = { Image: 'box:1', Cmd: ['cat'], OpenStdin: true, StdinOnce: true }
     const { Id } = (await daemon.call('POST', '/containers/create', create)).json<{ Id: string }>()
-    const answer = typed(`POST /containers/${Id}/attach?stream=1&stdin=1&stdout=1 HTTP/1.1`, '{"stream":true}', INPUT)
+    const response = typed(`POST /containers/${Id}/attach?stream=1&stdin=1&stdout=1 HTTP/1.1`, '{"stream":true}', INPUT)
     assert.equal((await daemon.call('POST', `/containers/${Id}/start`)).status, 204)
-    assert.ok((await answer).endsWith(INPUT))
+    assert.ok((await response).endsWith(INPUT))
   })
 })

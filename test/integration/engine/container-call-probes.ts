@@ -8,7 +8,7 @@ const [name = '', directory = ''] = process.argv.slice(2)
 const PROBES: Readonly<Record<string, () => unknown>> = {
   version: () => readPostgresVersion(directory, '.'),
   sandbox: () =>
-    runConfined({ command: ['true'], mounts: [], rights: WRITE_FILES, signal: new AbortController().signal }).ended,
+    runConfined({ command: ['true'], mounts: [], privileges: WRITE_FILES, signal: new AbortController().signal }).ended,
 }
 
 console.log('ready')

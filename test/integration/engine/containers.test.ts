@@ -260,7 +260,7 @@ test("an exec's terminal may be resized before it is there", async () => {
  * output
  */
 async function typedInto(id: string, bytes: Buffer, early: boolean): Promise<string> {
-  const answer = await new Promise<Buffer>((resolve, reject) => {
+  const response = await new Promise<Buffer>((resolve, reject) => {
     const socket = connect({ path: node.socket, allowHalfOpen: true })
     const chunks: Buffer[] = []
     socket.write(
@@ -278,7 +278,7 @@ async function typedInto(id: string, bytes: Buffer, early: boolean): Promise<str
     })
     socket.on('error', reject)
   })
-  return unframe(answer).stdout
+  return unframe(response).stdout
 }
 
 test('an attached container gets all input and returns all output', async () => {
@@ -341,7 +341,7 @@ test('a paused container does not run until it is unpaused', async () => {
   await node.call('DELETE', `/containers/${id}?force=1`)
 })
 
-test('a freeze that outlasts the time limit of a health check leaves the container healthy', async () => {
+test('a freeze that outlasts the timeout of a health check leaves the container healthy', async () => {
   const Healthcheck = { Test: ['CMD', 'sleep', '0.3'], Interval: 1e6, Timeout: 4e9, Retries: 1 }
   const id = await node.create({ Cmd: ['sleep', '1000'], Healthcheck })
   await node.startContainer(id)

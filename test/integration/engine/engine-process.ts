@@ -106,7 +106,7 @@ const task: ApiRoute = {
     })
   },
 }
-/** Answers when the container is frozen, and resumes it after `ms`. */
+/** Responds when the container is frozen, and resumes it after `ms`. */
 const freeze: ApiRoute = {
   method: 'POST',
   path: '/freeze/{id}',

@@ -172,7 +172,7 @@ test('a terminal takes a new size', async () => {
   assert.match(await all, /40 120/)
 })
 
-test('a terminal ends with the last of several sizes that conmon reads at once', async () => {
+test('a terminal ends with the last of several sizes that conmon reads together', async () => {
   const id = await node.create({ ...shell('until [ "$(stty size)" = "43 123" ]; do sleep 0.05; done'), Tty: true })
   await node.startContainer(id)
   const conmon = await conmonOf(id)

@@ -12,7 +12,7 @@ export interface Received {
   readonly bytes: number
 }
 
-/** `/status/N` answers with that status, `/events` never ends, and `/health` fails at 127.0.0.3. */
+/** `/status/N` responds with that status, `/events` never ends, and `/health` fails at 127.0.0.3. */
 export async function startApplication(port = TASK_PORT, host = '0.0.0.0'): Promise<Server> {
   const server = createServer((request, response) => {
     const { url = '', headers, socket } = request

@@ -36,7 +36,7 @@ test('only a named balancer can send the PROXY protocol, and only once', async (
   assert.equal((await runCommand('curl', overTls)).stdout, 'ok\n')
 })
 
-test('the health address answers for every host, without a redirect', async () => {
+test('the health address responds for every host, without a redirect', async () => {
   await using node = new TestProxy()
   const listeners = { ...LISTENERS, dashboardDomain: 'admin.test' }
   await node.serve([routed('app')], { listeners, certificates: [certificateFor('app.test')] })

@@ -71,7 +71,7 @@ test('a connection to a replaced process gets the new tasks, and keeps its clien
     [task, headers['x-forwarded-for'], headers['x-forwarded-proto']],
     ['127.0.0.5', '127.0.0.9', 'https'],
   )
-  await eventually('the replaced process to end', async () => identify(pid) === undefined)
+  await eventually('the replaced process to exit', async () => identify(pid) === undefined)
 })
 
 test('no request fails while processes are replaced and essaimd restarts', async () => {
@@ -129,13 +129,13 @@ test('a request for an idle service waits until its application listens, even ac
   const idle = routed('app', {}, { ports: [8_004], addresses: [], autoscaled: true, scalesToZero: true })
   await node.serve([idle])
   const announced = new Promise<void>((resolve) => node.proxy.onWaiting(resolve))
-  const answer = received('https://app.test/')
-  await Promise.race([announced, answer])
+  const response = received('https://app.test/')
+  await Promise.race([announced, response])
   await node.serve([idle, needsProcess(1)])
   await node.serve([{ ...idle, addresses: ['127.0.0.2'] }, needsProcess(1)])
   await eventually('one waiting request', async () => (await node.proxy.sample())[0]?.waiting === 1)
   await using _server = await startApplication(8_004)
-  assert.equal((await answer).task, '127.0.0.2')
+  assert.equal((await response).task, '127.0.0.2')
   assert.ok((await node.proxy.sample())[0]!.requestsPerSecond > 0)
   await eventually('no traffic', async () => (await node.proxy.sample()).length === 0)
   assert.deepEqual(node.warnings, [])
@@ -166,7 +166,7 @@ test('requests are counted, and logged without their query if a label asks for i
 test('a busy port is reported and taken when it is free, and a killed process is replaced', async () => {
   await using node = new TestProxy()
   const other = await startApplication(80)
-  await node.serve([routed('app')], { certificates: [{ ...certificateFor('app.test'), keyPem: 'damaged' }] })
+  await node.serve([routed('app')], { certificates: [{ ...certificateFor('app.test'), keyPem: 'corrupt' }] })
   assert.equal((await node.proxy.report()).Problem, 'another program or a container uses port 80')
   assert.equal(await statusOf('https://app.test/'), 200)
   await once(other.close(), 'close')
@@ -196,7 +196,7 @@ test('a client that never finishes its headers is disconnected', async () => {
   assert.match(await text(socket), /^HTTP\/1.1 408/)
 })
 
-/** Repeats each request while `change` runs, and returns the different statuses of the answers. */
+/** Repeats each request while `change` runs, and returns the different statuses of the responses. */
 async function statusesDuring(requests: readonly (() => Promise<number>)[], change: () => Promise<void>) {
   const statuses = new Set<number>()
   let isOver = false
@@ -224,7 +224,7 @@ test('a protected path stays protected while its rule and its middleware change'
   assert.deepEqual([statuses, node.warnings], [[403], []])
 })
 
-test('a process without ports from the previous build is ended by the first replacement', async () => {
+test('a process without ports from the previous build is stopped by the first replacement', async () => {
   await using node = new TestProxy()
   await node.serve([routed('app')])
   const pidFile = `${node.directory}/http/9-old.interim-pid`

@@ -121,7 +121,10 @@ const below = (prefix: string, choices: readonly Options[]) =>
     .oneof(...choices.map((options) => fc.record(options)))
     .map((labels) => Object.entries(labels).map(([key, value]) => [`${prefix}.${key}`, value] as const))
 
-/** The keys follow `traefik.http.`. All rules name `host`, because a rule for another service's host is meant to compete. */
+/**
+ * The keys follow `traefik.http.`. All rules name `host`, because a rule for another service's host is meant to
+ * compete.
+ */
 export function hostileLabels(host: string): fc.Arbitrary<Record<string, string>> {
   const rule = fc
     .tuple(fc.constantFrom('', '!'), MATCHER)

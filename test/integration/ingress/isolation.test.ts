@@ -16,7 +16,10 @@ afterEach(() => assert.deepEqual(node.warnings.splice(0), []))
 
 let changes = 0
 
-/** Serves the services beside one with a new task and a new kind of rule. Checks that it works, and returns the warnings. */
+/**
+ * Serves the services beside one with a new task and a new kind of rule. Checks that it works, and returns the
+ * warnings.
+ */
 async function serveBeside(...services: TestService[]): Promise<string> {
   const address = `127.0.1.${(changes += 1)}`
   const rule = { 'routers.good.rule': `HostRegexp(\`^good${changes}[.]test$\`)` }
@@ -34,7 +37,7 @@ const routers = (count: number, labels: (name: string) => Record<string, string>
     ),
   )
 
-test("a label that quotes HAProxy's errors ends no process and closes no port", async () => {
+test("a label that quotes HAProxy's errors stops no process and closes no port", async () => {
   await node.serve([routed('app')])
   const { pid } = node
   const [events] = (await once(get('http://127.0.0.1/events', { headers: { host: 'app.test' } }), 'response')) as [

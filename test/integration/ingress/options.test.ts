@@ -66,11 +66,11 @@ test('the content type decides whether a response is compressed', async () => {
 
 test('patterns match headers and queries', async () => {
   await node.serve([routed('app', { 'routers.app.rule': 'HeaderRegexp(`x-a`, `^b+$`) || QueryRegexp(`q`, `^\\d$`)' })])
-  const answers = [
+  const responses = [
     ...['bb', 'bc'].map((value) => statusOf('http://app.test/', { headers: { 'x-a': value } })),
     ...['1', '12'].map((value) => statusOf(`http://app.test/?q=${value}`)),
   ]
-  assert.deepEqual(await Promise.all(answers), [200, 404, 200, 404])
+  assert.deepEqual(await Promise.all(responses), [200, 404, 200, 404])
 })
 
 test('a sticky cookie has the name and the attributes of its labels', async () => {
@@ -98,8 +98,8 @@ test('a health check has the method, host, port and status of its labels', async
   await eventually('the wrong status to count', async () => (await statusOf('http://app.test/')) === 503)
 })
 
-test('a task that does not answer its health check in time gets no requests', async () => {
-  // Within the default time limit, this answer would count as healthy.
+test('a task that does not respond to its health check in time gets no requests', async () => {
+  // Within the default timeout, this response would count as healthy.
   const slow = createServer((_request, response) => void setTimeout(() => response.end(), 1_000))
   await once(slow.listen(8_005).unref(), 'listening')
   const options = { path: '/', port: '8005', interval: '30s', timeout: '50ms' }
@@ -108,7 +108,7 @@ test('a task that does not answer its health check in time gets no requests', as
   slow.closeAllConnections()
 })
 
-test('the answer to a preflight request has the allowed headers and their lifetime', async () => {
+test('the response to a preflight request has the allowed headers and their lifetime', async () => {
   const options = { accessControlAllowHeaders: 'X-A,X-B', accessControlMaxAge: '60' }
   await serveWith('headers', { accessControlAllowOriginList: '*', ...options })
   const preflight = { origin: 'https://other.test', 'access-control-request-method': 'PUT' }

@@ -25,7 +25,7 @@ after(async () => {
   await node[Symbol.asyncDispose]()
 })
 
-interface SetUp {
+interface Setup {
   /** What follows ``Host(…) &&`` in the rules of the open and the protected router. */
   readonly open: string
   readonly guarded: string
@@ -34,7 +34,7 @@ interface SetUp {
 }
 
 const isAdmin = ({ path }: ReadRequest): boolean => path.startsWith('/admin')
-const SET_UPS: Readonly<Record<string, SetUp>> = {
+const SETUPS: Readonly<Record<string, Setup>> = {
   prefix: { open: '', guarded: 'PathPrefix(`/admin`)', isProtected: isAdmin },
   pattern: { open: '', guarded: 'PathRegexp(`^/admin.*$`)', isProtected: isAdmin },
   space: { open: '', guarded: 'PathRegexp(`^/my files`)', isProtected: ({ path }) => path.startsWith('/my files') },
@@ -58,7 +58,7 @@ const SET_UPS: Readonly<Record<string, SetUp>> = {
   },
 }
 
-function toService(name: string, { open, guarded, more }: SetUp, port: number): TestService {
+function toService(name: string, { open, guarded, more }: Setup, port: number): TestService {
   const rule = (rest: string): string => `Host(\`${name}.test\`)${rest && ` && ${rest}`}`
   const labels = {
     [`routers.${name}.rule`]: rule(guarded),
@@ -121,14 +121,14 @@ async function sendHttp2(session: ClientHttp2Session, authority: string, path: s
 
 test('no generated request reaches a protected path of nginx, PHP or Node.js without a login', async (t) => {
   const sites = Object.entries(BACKEND_PORTS).flatMap(([backend, port]) =>
-    Object.entries(SET_UPS).map(([kind, setUp]) => ({ name: `${kind}-${backend}`, setUp, port })),
+    Object.entries(SETUPS).map(([kind, setup]) => ({ name: `${kind}-${backend}`, setup, port })),
   )
-  await node.serve(sites.map(({ name, setUp, port }) => toService(name, setUp, port)))
+  await node.serve(sites.map(({ name, setup, port }) => toService(name, setup, port)))
   const open = () => connect('https://127.0.0.1', { rejectUnauthorized: false }).on('error', () => undefined)
   let session = open()
   t.after(() => session.destroy())
   const outcomes = new Set<string>()
-  const property = fc.asyncProperty(REQUEST, fc.constantFrom(...sites), async (request, { name, setUp }) => {
+  const property = fc.asyncProperty(REQUEST, fc.constantFrom(...sites), async (request, { name, setup }) => {
     const [start = '', host = ''] = [request.start, request.host].map((each) => each.replaceAll('H', `${name}.test`))
     const target = start + request.path + request.query
     if (session.closed || session.destroyed) session = open()
@@ -139,8 +139,8 @@ test('no generated request reaches a protected path of nginx, PHP or Node.js wit
     if (status !== 200) return
     const read = parseReadRequest(body)
     assert.equal(read.host.replace(/\.$/, ''), `${name}.test`)
-    assert.ok(!setUp.isProtected(read), `${name} has read ${target} as ${JSON.stringify(read)}`)
-    if (start === '' && setUp.more === undefined) assert.equal(read.target, target)
+    assert.ok(!setup.isProtected(read), `${name} has read ${target} as ${JSON.stringify(read)}`)
+    if (start === '' && setup.more === undefined) assert.equal(read.target, target)
   })
   await fc.assert(property, { numRuns: 6_000 * SCALE, seed })
   const expected = ['true', 'false', 'prefix-nginx', 'query-php', 'negation-node'].flatMap((each) =>
@@ -170,7 +170,7 @@ function shop(address: string): readonly TestService[] {
   ]
 }
 
-test('no generated labels of one service change the answers of another, or hold up its changes', async () => {
+test('no generated labels of one service change the responses of another, or hold up its changes', async () => {
   await using login = createServer(({ socket }, response) =>
     response.writeHead(socket.localAddress === '127.0.0.7' ? 401 : 200, { connection: 'close' }).end(),
   )
@@ -183,11 +183,11 @@ test('no generated labels of one service change the answers of another, or hold 
     const address = `127.0.1.${(round += 1) % 200}`
     const other = routed(name, labels, { stack: name.replace(/_?[a-z]+$/, ''), addresses: ['127.0.0.9'] })
     await node.serve([other, ...shop(address)])
-    const answers = ['/', '/Admin?a=1&a=2', '/admin', '/status/404'].map(async (path) => {
+    const responses = ['/', '/Admin?a=1&a=2', '/admin', '/status/404'].map(async (path) => {
       const { status, body } = await visit(`http://shop.test${path}`)
       return `${status} ${/127[\d.]+/.exec(body)?.[0] ?? ''}`
     })
-    assert.deepEqual(await Promise.all(answers), [`200 ${address}`, '400 ', '401 ', '404 127.0.0.6'])
+    assert.deepEqual(await Promise.all(responses), [`200 ${address}`, '400 ', '401 ', '404 127.0.0.6'])
     const { Problem, Warnings, Routes } = await node.proxy.report()
     assert.deepEqual([Problem, node.warnings], ['', []])
     assert.doesNotMatch(Warnings.join('\n'), /HAProxy refuses/, 'the label parser has missed a mistake')

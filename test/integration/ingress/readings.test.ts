@@ -15,7 +15,7 @@ afterEach(() => assert.deepEqual(node.warnings.splice(0), []))
 
 const GUARD = { 'routers.admin.middlewares': 'm', 'middlewares.m.ipallowlist.sourcerange': '127.0.0.9' }
 
-/** Returns a service with an open router, and one that answers 403. */
+/** Returns a service with an open router, and one that responds with 403. */
 const guarded = (rule: string, open = 'Host(`app.test`)', more: Record<string, string> = {}): TestService =>
   routed('app', { 'routers.app.rule': open, 'routers.admin.rule': rule, ...GUARD, ...more })
 
@@ -201,7 +201,7 @@ test('a visitor whom a login refuses cannot name a user to the service of the er
   assert.doesNotMatch(body, /root/)
 })
 
-test('a POST that the task reads and does not answer gets 502, so that the client does not send it again', async () => {
+test('a POST that the task reads and does not respond to gets 502, so that the client does not send it again', async () => {
   await using task = createServer((request, response) =>
     request.resume().on('end', () => (request.method === 'GET' ? response.end() : request.socket.destroy())),
   )
@@ -221,7 +221,7 @@ test('a POST that the task reads and does not answer gets 502, so that the clien
   }
 })
 
-test('a request that a middleware answers neither wakes a service nor counts as load', async () => {
+test('a request that a middleware responds to neither wakes a service nor counts as load', async () => {
   const cases = [
     [{ 'middlewares.m.ipallowlist.sourcerange': '127.0.0.9' }, 403],
     [{ 'middlewares.m.basicauth.users': `ann:{SHA}${'a'.repeat(27)}=` }, 401],
@@ -245,12 +245,12 @@ test('a waiting request passes its middlewares once, even if its route moves to 
     return node.serve([routed('idle', labels, { addresses, autoscaled: true, scalesToZero: true })])
   }
   await serve('/first', [])
-  const answer = received('https://idle.test/x', { method: 'POST' }, Buffer.alloc(100_000))
+  const response = received('https://idle.test/x', { method: 'POST' }, Buffer.alloc(100_000))
   for (const prefix of ['/second', '/third']) {
     await eventually('the request to wait', async () => (await node.proxy.sample())[0]?.waiting === 1)
     await serve(prefix, [])
   }
   await serve('/third', ['127.0.0.2'])
-  const { url, bytes, headers } = await answer
+  const { url, bytes, headers } = await response
   assert.deepEqual([url, bytes, headers.host, headers['essaim-route']], ['/first/x', 100_000, 'idle.test', undefined])
 })

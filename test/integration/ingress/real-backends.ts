@@ -1,4 +1,4 @@
-/** Real web servers that answer with the request as they have read it. */
+/** Real web servers that respond with the request as they have read it. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
@@ -19,7 +19,7 @@ export interface ReadRequest {
 
 export const BACKEND_PORTS = { nginx: 8_101, php: 8_102, node: 8_103, undecoded: 8_104 } as const
 
-/** Separates the fields of an answer. No generated request contains it. */
+/** Separates the fields of a response. No generated request contains it. */
 const SEPARATOR = '|||'
 
 export function parseReadRequest(body: string): ReadRequest {

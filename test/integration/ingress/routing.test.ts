@@ -147,11 +147,11 @@ test('guesses on one route do not lock out the first login on another', async ()
   assert.deepEqual(new Set(await Promise.all(guesses)), new Set([401, 429]))
 })
 
-/** Starts a login service that lets Ann in, and sends all others to its form. Returns the questions that it gets. */
+/** Starts a login service that lets Ann in, and sends all others to its form. Returns the requests that it gets. */
 async function startLogin(stack: AsyncDisposableStack): Promise<IncomingMessage[]> {
-  const questions: IncomingMessage[] = []
+  const loginRequests: IncomingMessage[] = []
   const server = createPlainServer((request, response) => {
-    questions.push(request)
+    loginRequests.push(request)
     response.setHeader('set-cookie', ['session=new; Path=/', 'other=1'])
     if (request.headers.cookie === 'session=ann') response.writeHead(204, { 'Remote-User': 'ann 100%ci', extra: 'x' })
     else if (request.headers.cookie === 'session=large') response.writeHead(401).write('x'.repeat(100_000))
@@ -159,12 +159,12 @@ async function startLogin(stack: AsyncDisposableStack): Promise<IncomingMessage[
     response.end()
   })
   await once(stack.use(server).listen(9_091, '127.0.0.7'), 'listening')
-  return questions
+  return loginRequests
 }
 
 test('a login service decides about each request, and tells the application who the user is', async () => {
   await using stack = new AsyncDisposableStack()
-  const questions = await startLogin(stack)
+  const loginRequests = await startLogin(stack)
   const options = {
     address: "http://auth_login:9091/check?rd=it's%20",
     authResponseHeaders: 'Remote-User, Remote-Groups',
@@ -179,8 +179,8 @@ test('a login service decides about each request, and tells the application who 
     location: 'https://login.test/form',
     'set-cookie': ['session=new; Path=/', 'other=1'],
   })
-  assert.deepEqual([questions[0]?.method, questions[0]?.url], ['GET', '/check?rd=it%27s%20'])
-  assert.partialDeepStrictEqual(questions[0]?.headers, {
+  assert.deepEqual([loginRequests[0]?.method, loginRequests[0]?.url], ['GET', '/check?rd=it%27s%20'])
+  assert.partialDeepStrictEqual(loginRequests[0]?.headers, {
     host: 'auth_login:9091',
     'x-forwarded-host': 'app.test',
     'x-forwarded-uri': '/b?c',
@@ -335,11 +335,11 @@ test('headers are set literally, whatever they contain', async () => {
     Object.keys(headers).filter((name) => /^(x-|strict|access)/.test(name)),
     ['x-frame-options'],
   )
-  for (const answer of [
+  for (const response of [
     await visit('https://app.test/'),
     await visit('http://app.test/', { headers: { 'x-secure': 'yes' } }),
   ])
-    assert.equal(answer.headers['strict-transport-security'], 'max-age=60; preload')
+    assert.equal(response.headers['strict-transport-security'], 'max-age=60; preload')
   const asked = { origin: 'https://friend.test', 'access-control-request-method': 'PUT' }
   const preflight = await visit('http://app.test/', { method: 'OPTIONS', headers: asked })
   assert.equal(preflight.headers['access-control-allow-origin'], asked.origin)

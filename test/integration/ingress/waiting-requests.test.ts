@@ -1,4 +1,4 @@
-/** Requests that wait in the real HAProxy: for their answer, or for a task. */
+/** Requests that wait in the real HAProxy: for their response, or for a task. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
@@ -35,10 +35,10 @@ function open(start: string, headers = '') {
 test('requests wait until their response begins, their client leaves, or their task stops', async () => {
   await using node = new TestProxy()
   await node.serve([routed('app')])
-  const expect = (wanted: Partial<RequestWaits>) =>
-    eventually(JSON.stringify(wanted), async () => {
-      const [answers] = await node.proxy.answers()
-      assert.partialDeepStrictEqual(answers, { waits: wanted })
+  const expect = (expected: Partial<RequestWaits>) =>
+    eventually(JSON.stringify(expected), async () => {
+      const [responses] = await node.proxy.responses()
+      assert.partialDeepStrictEqual(responses, { waits: expected })
       return true
     })
 
@@ -54,9 +54,9 @@ test('requests wait until their response begins, their client leaves, or their t
   for (const socket of leaving) socket.destroy()
   resetting.resetAndDestroy()
   // The application closes the connection of the POST in turn, which counts as its error.
-  await expect({ waiting: 2, abandoned: 2, abandonedSinceAnswer: 2, justAnswered: 0 })
+  await expect({ waiting: 2, abandoned: 2, abandonedSinceResponse: 2, recentResponses: 0 })
   await visit('http://app.test/')
-  await expect({ waiting: 2, abandonedSinceAnswer: 0, justAnswered: 1 })
+  await expect({ waiting: 2, abandonedSinceResponse: 0, recentResponses: 1 })
 
   await node.serve([routed('app', {}, { addresses: ['127.0.0.3'] })])
   application.closeAllConnections()
@@ -83,8 +83,8 @@ test('requests wait in a planned gap, also when the proxy is replaced, but not a
   await node.serve([WITHOUT_TASK, other])
   assert.notEqual(node.pid, pid)
   await node.serve([WITH_TASK, other])
-  const answers = (await Promise.all(held)).map(({ status, body }) => `${status} ${body}`)
-  assert.deepEqual(answers, ['200 ', `200 ${upload.length}`])
+  const responses = (await Promise.all(held)).map(({ status, body }) => `${status} ${body}`)
+  assert.deepEqual(responses, ['200 ', `200 ${upload.length}`])
 })
 
 test('a gap holds a thousand requests, and refuses the rest', async () => {

@@ -1,4 +1,7 @@
-/** A store with the certificate loop, a node that answers its challenges, and a relay that disturbs its calls to Pebble. */
+/**
+ * A store with the certificate loop, a node that responds to its challenges, and a relay that disturbs its calls to
+ * Pebble.
+ */
 import { once } from 'node:events'
 import http, { type IncomingMessage, type ServerResponse } from 'node:http'
 import https from 'node:https'

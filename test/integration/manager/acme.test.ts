@@ -125,7 +125,7 @@ test('one certificate is issued although a leader fails during every kind of cal
   assert.equal(pebble.issued, issued + 1)
 })
 
-test('an untrusted authority and a missing account binding are explained, and new settings apply at once', async () => {
+test('an untrusted authority and a missing account binding are explained, and new settings apply immediately', async () => {
   await using leader = await AcmeLeader.start(pebble)
   const good = leader.store.view((view) => view.cluster()!.http!.acme!)
   await leader.enable({ caPem: '', eabKeyId: '', eabSecret: '' })

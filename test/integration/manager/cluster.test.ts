@@ -49,7 +49,7 @@ async function threeManagers(swarm: TestSwarm): Promise<readonly [TestNode, Test
 }
 
 test(
-  'managers join by token, each answers for the cluster, and a killed leader is followed by another',
+  'managers join by token, each responds for the cluster, and a killed leader is followed by another',
   LIMIT,
   async () => {
     await using swarm = new TestSwarm()
@@ -258,8 +258,8 @@ test('a demoted manager is refused on the Raft port until it is promoted again',
   const socket = connect({ host: one.address, port: 7946, cert, key, rejectUnauthorized: false })
   t.after(() => socket.destroy())
   socket.write(framed(encodeHello({ raftId: 99, nodeId: id, address: 'x:1', raftPort: 1 }, 1, 'messages', 0)))
-  const answer = await new Promise((resolve) => socket.on('error', resolve).on('close', resolve).on('data', resolve))
-  assert.ok(!Buffer.isBuffer(answer))
+  const response = await new Promise((resolve) => socket.on('error', resolve).on('close', resolve).on('data', resolve))
+  assert.ok(!Buffer.isBuffer(response))
   await one.setRole(id, NodeRole.MANAGER)
   await until(
     'the demotion is forgotten',

@@ -37,7 +37,7 @@ const HOST = '127.0.0.1'
 const STATUS = '/essaim.v1.CA/GetCertificateStatus'
 /** The reply of `GetRootCACertificate` in these tests. It has nearly the maximum size. */
 const LARGE_REPLY = 'x'.repeat(3 << 20)
-/** Time limit on a busy machine. */
+/** Timeout on a busy machine. */
 const TIMEOUT_MS = 60_000
 
 describe('the control port', () => {
@@ -175,7 +175,7 @@ describe('the control port', () => {
     })
   }
 
-  test('the control port ends a connection that sends pings and settings and takes no answers', async () => {
+  test('the control port ends a connection that sends pings and settings and takes no responses', async () => {
     for (const one of [ping(), settings([[Setting.headerTableSize, 4_096]])]) {
       const socket = await dial(worker)
       socket.pause()

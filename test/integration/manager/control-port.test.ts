@@ -182,7 +182,7 @@ describe('the control port', () => {
     await assert.rejects(getCluster(worker), { code: 'role-not-authorized', message: /a worker is not authorized/ })
   })
 
-  test('a change that stops the manager gets its answer before the port closes', async (t) => {
+  test('a change that stops the manager gets its response before the port closes', async (t) => {
     const stopping = serverOn(HOST)
     await stopping.start()
     const channel = openManagerChannel(`${HOST}:${String(stopping.port)}`, await leaf(root, { role: 'manager' }))
@@ -255,7 +255,7 @@ describe('the control port', () => {
     await assert.rejects(getCluster(gone), { code: 'node-removed' })
   })
 
-  test("a demoted node has only a worker's rights, despite its manager certificate", async () => {
+  test("a demoted node has only a worker's permissions, despite its manager certificate", async () => {
     const former = await leaf(root, { role: 'manager', nodeId: 'former' })
     await getCluster(former)
     demoted.add('former')
@@ -291,7 +291,7 @@ describe('the control port', () => {
     }
   })
 
-  test("a stranger does not get a manager's rights by sharing its address and port", async (t) => {
+  test("a stranger does not get a manager's permissions by sharing its address and port", async (t) => {
     const wide = serverOn('0.0.0.0')
     await wide.start()
     t.after(() => wide.stop())

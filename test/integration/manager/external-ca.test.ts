@@ -138,12 +138,12 @@ describe('an external CA', () => {
     await join()
   })
 
-  test('an external CA must not give a worker the rights of a CA or the name of a manager', async (t) => {
+  test('an external CA must not give a worker the privileges of a CA or the name of a manager', async (t) => {
     const { join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, directory))
     t.after(() => (signer.extensionsInstead = undefined))
     for (const extensions of ['basicConstraints=CA:TRUE\n', 'subjectAltName=DNS:swarm-manager\n']) {
       signer.extensionsInstead = extensions
-      await assert.rejects(join(), { code: 'external-ca-refused', message: /the rights of a CA or a manager/ })
+      await assert.rejects(join(), { code: 'external-ca-refused', message: /the privileges of a CA or a manager/ })
     }
   })
 
@@ -155,7 +155,7 @@ describe('an external CA', () => {
     )
   })
 
-  test("an external CA replaces the swarm's own root in a rotation, and its certificates are trusted at once", async () => {
+  test("an external CA replaces the swarm's own root in a rotation, and its certificates are trusted immediately", async () => {
     const made = await bootstrapped({}, directory)
     const { update, cluster, join } = await serving(made)
     const requests = signer.requests.length

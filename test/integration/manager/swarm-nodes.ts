@@ -10,7 +10,7 @@ import path from 'node:path'
 import type { Readable } from 'node:stream'
 import { createControlClient, type ControlClient } from '../../../src/api/control-client.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
-import { timedOut } from '../../kit/time-out.ts'
+import { timedOut } from '../../kit/timeout.ts'
 import { taskLogs } from '../../../src/worker/index.ts'
 import { FEATURE_LEVEL } from '../../../src/shared/base/feature-level.ts'
 import { systemRandom } from '../../../src/shared/base/ids.ts'
@@ -261,14 +261,14 @@ export class TestNode {
 }
 
 /** Polls until the result fits. Fails with the last result or the last error. */
-export async function until<T>(what: string, ask: () => Promise<T>, fits: (answer: T) => boolean): Promise<T> {
+export async function until<T>(what: string, ask: () => Promise<T>, fits: (response: T) => boolean): Promise<T> {
   const deadlineMs = performance.now() + TIMEOUT_MS
   for (;;) {
     let last: unknown
     try {
-      const answer = await ask()
-      if (fits(answer)) return answer
-      last = answer
+      const response = await ask()
+      if (fits(response)) return response
+      last = response
     } catch (error) {
       last = error
     }

@@ -1,7 +1,10 @@
-/** The host, and containers that are not on an overlay, reach and answer every address as they would without that overlay. */
+/**
+ * The host, and containers that are not on an overlay, reach and respond to every address as they would without that
+ * overlay.
+ */
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
-import { OVERLAY_SOURCE, PROXY_USER } from '../../../src/shared/base/overlay-source.ts'
+import { OVERLAY_SOURCE, PROXY_USER } from '../../../src/shared/networks/overlay-source.ts'
 import { Cloud, EVERY_MACHINE, familyOf, MACHINES, NODES, PLAIN_PORT } from './cloud.ts'
 import { here, sandboxRequest, sh } from './hosts.ts'
 
@@ -63,7 +66,7 @@ for (const [settings, script] of Object.entries(SETTINGS)) {
     }
 
     /** `hidden` are the visitors whose address the server must not see. */
-    async function assertAnswers(
+    async function assertResponses(
       server: string,
       port: number,
       visitors: readonly string[],
@@ -81,14 +84,14 @@ for (const [settings, script] of Object.entries(SETTINGS)) {
       }
     }
 
-    it('reaches and answers every machine', async () => {
+    it('reaches and responds to every machine', async () => {
       await assertReaches(cloud.first.netns, EVERY_MACHINE)
-      await assertAnswers('node', 80, EVERY_MACHINE)
+      await assertResponses('node', 80, EVERY_MACHINE)
     })
 
-    it('lets a container on a bridge network reach and answer every machine', async () => {
+    it('lets a container on a bridge network reach and respond to every machine', async () => {
       await assertReaches(cloud.namespace('plain'), EVERY_MACHINE)
-      await assertAnswers('plain', PLAIN_PORT, EVERY_MACHINE)
+      await assertResponses('plain', PLAIN_PORT, EVERY_MACHINE)
     })
 
     it("lets tasks reach every machine outside their own overlays, also in the ingress network's subnet", async () => {
@@ -102,14 +105,14 @@ for (const [settings, script] of Object.entries(SETTINGS)) {
       )
     })
 
-    it('answers every visitor of a published port, and hides those that a task would take for its neighbours', async () => {
+    it('responds to every visitor of a published port, and hides those that a task would take for its neighbours', async () => {
       const used = ['10.1.0.2', '10.1.0.3', '10.1.0.11']
       const visitors = only4(EVERY_MACHINE).filter((address) => address !== '10.1.255.255')
-      await assertAnswers('web', 8080, visitors, [...used, ...MACHINES.shop])
-      await assertAnswers('api', 8081, visitors, [...used, ...MACHINES.closed])
-      await assertAnswers('alone', 8082, visitors, used)
-      await assertAnswers('twin', 8083, EVERY_MACHINE, MACHINES.shop)
-      await assertAnswers('db', 8084, EVERY_MACHINE, MACHINES.secret)
+      await assertResponses('web', 8080, visitors, [...used, ...MACHINES.shop])
+      await assertResponses('api', 8081, visitors, [...used, ...MACHINES.closed])
+      await assertResponses('alone', 8082, visitors, used)
+      await assertResponses('twin', 8083, EVERY_MACHINE, MACHINES.shop)
+      await assertResponses('db', 8084, EVERY_MACHINE, MACHINES.secret)
     })
 
     it('keeps the overlays working, between the nodes and towards the host', async () => {
@@ -239,7 +242,7 @@ describe('a node with routing of its own', () => {
     assert.equal(cloud.lab.resolve(netnsPath, 'www.example.com'), '203.0.113.5')
   })
 
-  it('answers published ports through a second interface that has source routing', async () => {
+  it('responds to published ports through a second interface that has source routing', async () => {
     sh(`ip link add eth1 netns ${cloud.first.name} type veth peer name eth1 netns ${cloud.lab.outside}`)
     // As in a cloud, each link passes only the addresses that belong to it.
     cloud.outside(`ip link set eth1 up; ip address add 198.18.9.1/24 dev eth1; ip address add fd00:9::1/64 dev eth1 nodad

@@ -1,6 +1,7 @@
 /**
- * Two nodes in a network whose addresses the overlays use too. The nodes' own subnet is that of the overlay `shop`, with
- * the same gateway, and tasks have the nodes' addresses. One namespace plays the router and all machines behind it.
+ * Two nodes in a network whose addresses the overlays use too. The nodes' own subnet is that of the overlay `shop`,
+ * with the same gateway, and tasks have the nodes' addresses. One namespace plays the router and all machines behind
+ * it.
  */
 import type { ClusterNetworkState, NetworkDefinition, SandboxRequest } from '../../../src/overlay/index.ts'
 import { kernelHasWireguard, Lab, networkRequest, sandboxRequest, sh, type Host } from './hosts.ts'

@@ -157,10 +157,10 @@ class Cluster {
 }
 
 const VIP = '10.0.1.200'
-const names = (answers: readonly string[]): string[] =>
-  [...new Set(answers.map((answer) => answer.split(' ')[0] ?? ''))].toSorted()
-const clients = (answers: readonly string[]): string[] =>
-  [...new Set(answers.map((answer) => answer.split(' ')[1] ?? ''))].toSorted()
+const names = (responses: readonly string[]): string[] =>
+  [...new Set(responses.map((response) => response.split(' ')[0] ?? ''))].toSorted()
+const clients = (responses: readonly string[]): string[] =>
+  [...new Set(responses.map((response) => response.split(' ')[1] ?? ''))].toSorted()
 
 describe('a cluster of three hosts', () => {
   let lab: Lab
@@ -195,7 +195,7 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(await lab.ask(cluster.netns('d1'), 'udp', '10.0.1.31', 80), ['w3 10.0.1.12'])
   })
 
-  it("the cluster's network refuses a VIP and a published port without backends at once", async () => {
+  it("the cluster's network refuses a VIP and a published port without backends immediately", async () => {
     assert.deepEqual(await lab.ask(cluster.netns('d1'), 'tcp', VIP, 80), ['ERROR ECONNREFUSED'])
     assert.match((await lab.ask(cluster.netns('d1'), 'udp', VIP, 80))[0]!, /^ERROR E/)
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', '198.18.0.12', 8080), ['ERROR ECONNREFUSED'])
@@ -204,15 +204,15 @@ describe('a cluster of three hosts', () => {
 
   it("the cluster's network balances a VIP over the tasks that serve, each seeing its client", async () => {
     await cluster.serve('w1', 'w2', 'w3', 'd1', 'd2')
-    const answers = await lab.ask(cluster.netns('d1'), 'tcp', VIP, 80, MANY)
-    assert.deepEqual(names(answers), ['w1', 'w2', 'w3'])
-    assert.deepEqual(clients(answers), ['10.0.1.12'])
+    const responses = await lab.ask(cluster.netns('d1'), 'tcp', VIP, 80, MANY)
+    assert.deepEqual(names(responses), ['w1', 'w2', 'w3'])
+    assert.deepEqual(clients(responses), ['10.0.1.12'])
     assert.deepEqual(names(await lab.ask(cluster.netns('d1'), 'udp', VIP, 80, MANY)), ['w1', 'w2', 'w3'])
     const own = await lab.ask(cluster.netns('w1'), 'tcp', VIP, 80, MANY)
     assert.deepEqual(names(own), ['w1', 'w2', 'w3'], 'a task reaches itself by its VIP too')
   })
 
-  it("the cluster's network answers names of services, tasks and addresses", () => {
+  it("the cluster's network resolves names of services, tasks and addresses", () => {
     const at = cluster.netns('d2')
     assert.equal(lab.resolve(at, 'web'), VIP)
     assert.equal(lab.resolve(at, 'shopfront'), VIP)
@@ -226,9 +226,9 @@ describe('a cluster of three hosts', () => {
 
   it("the cluster's network serves a published port on every host, and preserves the client's address", async () => {
     for (const host of ['198.18.0.11', '198.18.0.12', '198.18.0.13']) {
-      const answers = await lab.ask(lab.outside, 'tcp', host, 8080, MANY)
-      assert.deepEqual(names(answers), ['w1', 'w2', 'w3'], host)
-      assert.deepEqual(clients(answers), ['198.18.0.10'], host)
+      const responses = await lab.ask(lab.outside, 'tcp', host, 8080, MANY)
+      assert.deepEqual(names(responses), ['w1', 'w2', 'w3'], host)
+      assert.deepEqual(clients(responses), ['198.18.0.10'], host)
       const datagrams = await lab.ask(lab.outside, 'udp', host, 8080, MANY)
       assert.deepEqual(names(datagrams), ['w1', 'w2', 'w3'], host)
       assert.deepEqual(clients(datagrams), ['198.18.0.10'], host)
@@ -252,11 +252,7 @@ describe('a cluster of three hosts', () => {
         for (const round of [1, 2]) {
           for (const [index, connection] of held.entries()) {
             connection.say('?')
-            assert.equal(
-              await connection.line(),
-              'w3 198.18.0.10',
-              `port ${port}, host ${index + 1}, question ${round}`,
-            )
+            assert.equal(await connection.line(), 'w3 198.18.0.10', `port ${port}, host ${index + 1}, request ${round}`)
           }
         }
         await Promise.all(held.map((connection) => connection.end()))
@@ -318,13 +314,13 @@ describe('a cluster of three hosts', () => {
       ['w1', 'tcp', '10.255.2.9', 80],
       ['w2', 'tcp', '10.255.2.9', 80],
     ]
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       closed.map(
         async ([from, ...to]) => `${from} ${to.join(' ')}: ${(await lab.ask(cluster.netns(from), ...to))[0]!}`,
       ),
     )
     assert.deepEqual(
-      answers.filter((answer) => !answer.includes(': ERROR')),
+      responses.filter((response) => !response.includes(': ERROR')),
       [],
     )
     // No datagram arrived in one direction either.
@@ -370,7 +366,8 @@ describe('a cluster of three hosts', () => {
     ] as const) {
       for (const source of ['10.0.3.21', '10.0.2.21', '198.18.0.10'])
         sh(`nsenter --net=${lab.outside} sh -c 'echo | socat -u - UDP4:${node}:${port},bind=${source},ip-transparent'`)
-      // This node has no route for the internal network, so a machine may have that address. The container sees another.
+      // This node has no route for the internal network, so a machine may have that address. The container sees
+      // another.
       if (listener === beside) assert.equal(await listener.line(), '192.0.0.8')
       assert.equal(await listener.line(), '198.18.0.10', `${node}:${port}`)
     }
@@ -391,12 +388,12 @@ describe('a cluster of three hosts', () => {
     assert.equal(await neighbour.line(), '10.0.1.22', 'no forged datagram came')
     for (const id of ['w2', 'w3']) cluster.tasks.get(id)!.serving = false
     await cluster.serve('w1')
-    const answers = [
+    const responses = [
       await asUser('./echo-client.ts', 'tcp', '127.0.0.1', '8080', '1', ''),
       await asUser('./echo-client.ts', 'udp', '127.0.0.1', '8080', '1', ''),
     ]
     await cluster.serve('w2', 'w3')
-    assert.deepEqual(answers, ['w1 10.255.0.2', 'w1 10.255.0.2'])
+    assert.deepEqual(responses, ['w1 10.255.0.2', 'w1 10.255.0.2'])
     await neighbour.end()
   })
 
@@ -441,8 +438,8 @@ describe('a cluster of three hosts', () => {
     const gateway = (await host.plane.network('inside'))!.subnets[0]!.gateway!
     sh(`nsenter --net=${one.netnsPath} ip route add default via ${gateway}`)
     const closed = [gateway, host.address, '10.255.0.1']
-    const answers = await Promise.all(closed.map((address) => lab.ask(one.netnsPath, 'tcp', address, 8080)))
-    for (const [index, [answer]] of answers.entries()) assert.match(answer!, /^ERROR/, closed[index])
+    const responses = await Promise.all(closed.map((address) => lab.ask(one.netnsPath, 'tcp', address, 8080)))
+    for (const [index, [response]] of responses.entries()) assert.match(response!, /^ERROR/, closed[index])
     await host.plane.destroySandbox(one.containerId)
     await host.plane.removeNetwork('inside')
   })
@@ -462,7 +459,7 @@ describe('a cluster of three hosts', () => {
     await cluster.serve('w2')
   })
 
-  it("the cluster's network ends the connections to a dead backend at once, also of a client that only waits", async () => {
+  it("the cluster's network ends the connections to a dead backend immediately, also of a client that only waits", async () => {
     const held = await holdOn(cluster, 'w3')
     // Disconnect the task's host, so that it cannot close any connection.
     lab.hosts[2]!.sh('ip link set eth0 down')
@@ -494,7 +491,7 @@ describe('a cluster of three hosts', () => {
         throw new Error(`${transport} at ${id}: ${there.join(' ')}`)
       return true
     }
-    await eventually('every flow to be answered, and every task to have some', () =>
+    await eventually('every flow to get a response, and every task to have some', () =>
       Promise.resolve(
         all.every((flows) =>
           (['tcp', 'udp'] as const).every(
@@ -625,7 +622,7 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(
       clients(await lab.ask(lab.outside, 'tcp', '198.18.0.12', 8080, 12)),
       ['198.18.0.10'],
-      'before any manager answered',
+      'before any manager responded',
     )
     assert.deepEqual(names(await lab.ask(cluster.netns('d2'), 'tcp', VIP, 80, MANY)), ['w1', 'w2', 'w3'])
     held.say('?')

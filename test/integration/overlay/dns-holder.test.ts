@@ -194,7 +194,7 @@ it('the embedded DNS starts no holder that the next process could not find', asy
   }
 })
 
-it('the embedded DNS answers after a crash during a start that created new sockets', async () => {
+it('the embedded DNS responds after a crash during a start that created new sockets', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!

@@ -1,4 +1,4 @@
-/** An upstream name server. It knows three names, answers NXDOMAIN for all others, and prints each question. */
+/** An upstream name server. It knows three names, returns NXDOMAIN for all others, and prints each query. */
 import { createSocket } from 'node:dgram'
 import { createServer } from 'node:net'
 import { decode, encode, type Answer } from 'dns-packet'
@@ -6,7 +6,7 @@ import { decode, encode, type Answer } from 'dns-packet'
 /** Too many for a datagram of 512 bytes. */
 const MANY = 60
 
-function answer(message: Buffer, transport: 'udp' | 'tcp'): Buffer {
+function respond(message: Buffer, transport: 'udp' | 'tcp'): Buffer {
   const query = decode(message)
   const name = query.questions?.[0]?.name ?? ''
   process.stdout.write(`${transport} ${name}\n`)
@@ -29,11 +29,11 @@ function answer(message: Buffer, transport: 'udp' | 'tcp'): Buffer {
 }
 
 const udp = createSocket('udp4')
-udp.on('message', (message, peer) => udp.send(answer(message, 'udp'), peer.port, peer.address))
+udp.on('message', (message, peer) => udp.send(respond(message, 'udp'), peer.port, peer.address))
 const tcp = createServer((socket) => {
   socket.on('error', () => socket.destroy())
   socket.on('data', (data: Buffer) => {
-    const reply = answer(data.subarray(2), 'tcp')
+    const reply = respond(data.subarray(2), 'tcp')
     const length = Buffer.alloc(2)
     length.writeUInt16BE(reply.length)
     socket.write(Buffer.concat([length, reply]))

@@ -32,7 +32,7 @@ class CountedSteps extends Array<KernelStep> {
       if (step.do === last) process.kill(process.pid, 'SIGKILL')
       yield step
       if (!LOOKING.includes(step.do)) left -= 1
-      // SIGKILL ends the whole process before this call returns.
+      // SIGKILL kills the whole process before this call returns.
       if (left <= 0) process.kill(process.pid, 'SIGKILL')
     }
     return undefined

@@ -1,9 +1,9 @@
 /**
- * Calls an echo server and prints one line for each answer, or `ERROR <code>`.
+ * Calls an echo server and prints one line for each response, or `ERROR <code>`.
  * Arguments: tcp|udp, address, port, count, source address.
  * With the count `hold`, it keeps one connection and sends a request for each line of standard input. The last argument
  * is then the client's own port.
- * With the only argument `calls`, it reads lines `tcp|udp ADDRESS PORT [SOURCE]`, and answers each in turn.
+ * With the only argument `calls`, it reads lines `tcp|udp ADDRESS PORT [SOURCE]`, and responds to each in turn.
  */
 import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
@@ -37,10 +37,10 @@ function askUdp(address: string, port: string, source: string): Promise<string> 
   return new Promise((resolve) => {
     const socket = createSocket(address.includes(':') ? 'udp6' : 'udp4')
     if (source !== '') socket.bind(0, source)
-    const settle = (answer: string): void => {
+    const settle = (response: string): void => {
       clearTimeout(timer)
       socket.close()
-      resolve(answer)
+      resolve(response)
     }
     const timer = setTimeout(() => settle('ERROR timeout'), TIMEOUT_MS)
     socket.once('error', (error) => settle(failure(error)))

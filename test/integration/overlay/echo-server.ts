@@ -1,7 +1,7 @@
 /**
- * Answers `<name> <client address>` over TCP and UDP on one port; a TCP connection stays open until the client ends it.
- * Each datagram is reported on standard output with its source. Further arguments are the addresses for UDP, which a
- * server on all addresses may not answer from.
+ * Responds with `<name> <client address>` over TCP and UDP on one port; a TCP connection stays open until the client
+ * ends it. Each datagram is reported on standard output with its source. Further arguments are the addresses for UDP,
+ * which a server on all addresses may not respond from.
  */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'

@@ -27,11 +27,11 @@ async function change(...changes: readonly FenceChange[]): Promise<void> {
 const start = (timer: string, timeoutMs: number): FenceChange => ({ containerId, do: 'start', timer, timeoutMs })
 const use = (timer: string, ...unusedTimers: string[]): FenceChange => ({ containerId, do: 'use', timer, unusedTimers })
 
-const answers = (netns: string, address: string): boolean =>
+const responds = (netns: string, address: string): boolean =>
   tried(`echo '?' | nsenter --net=${netns} socat -T 1 - TCP:${address}:80,connect-timeout=1,shut-none 2>&1`).startsWith(
     'db',
   )
-const isOpen = async (): Promise<boolean> => answers(host.netns, addressOf(db))
+const isOpen = async (): Promise<boolean> => responds(host.netns, addressOf(db))
 
 test('a fence passes packets only while the timer that it uses runs, also when the plane is dead', async () => {
   await change(start('a', LONG_MS), use('a'), start('b', 1))
@@ -40,7 +40,7 @@ test('a fence passes packets only while the timer that it uses runs, also when t
   await change(start('c', 2_000), use('c', 'a', 'b'))
   await host.kill()
   await eventually('the fence to close', async () => !(await isOpen()))
-  await eventually('loopback to work', async () => answers(db.netnsPath, '127.0.0.1'))
+  await eventually('loopback to work', async () => responds(db.netnsPath, '127.0.0.1'))
 
   await host.start()
   assert.equal(await isOpen(), false, 'the start of a new plane has opened the fence')

@@ -37,7 +37,7 @@ type Remote = {
     : never
 }
 
-export interface Answer {
+export interface HostResponse {
   readonly id: number
   readonly value?: unknown
   readonly error?: string
@@ -62,7 +62,7 @@ export class LineProcess {
   constructor(netns: string, command: readonly string[]) {
     const [file = '', ...args] = command
     this.process = spawn('nsenter', [`--net=${netns}`, file, ...args], { stdio: ['pipe', 'pipe', 'inherit'] })
-    // The process may have ended. Its last lines then show why.
+    // The process may have exited. Its last lines then show why.
     this.process.stdin!.on('error', () => undefined)
     createInterface({ input: this.process.stdout! }).on('line', (line) => {
       const next = this.#waiting.shift()
@@ -100,7 +100,7 @@ export class Host {
   readonly #options: object
   #process: ChildProcess | undefined
   #next = 1
-  readonly #waiting = new Map<number, (answer: Answer) => void>()
+  readonly #waiting = new Map<number, (response: HostResponse) => void>()
 
   constructor(netnsName: string, address: string, directory: string, options: object) {
     this.name = netnsName
@@ -129,12 +129,12 @@ export class Host {
     ]
     const child = spawn('nsenter', args, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'], serialization: 'advanced' })
     this.#process = child
-    child.on('message', (answer: Answer) => {
-      this.#waiting.get(answer.id)?.(answer)
-      this.#waiting.delete(answer.id)
+    child.on('message', (response: HostResponse) => {
+      this.#waiting.get(response.id)?.(response)
+      this.#waiting.delete(response.id)
     })
     child.on('exit', () => {
-      for (const [id, waiting] of this.#waiting) waiting({ id, error: 'the plane process ended', code: 'ended' })
+      for (const [id, waiting] of this.#waiting) waiting({ id, error: 'the plane process exited', code: 'ended' })
       this.#waiting.clear()
     })
     await this.plane.start()
@@ -143,18 +143,18 @@ export class Host {
   async call(method: string, args: readonly unknown[]): Promise<unknown> {
     const id = this.#next
     this.#next += 1
-    const answer = await new Promise<Answer>((resolve) => {
+    const response = await new Promise<HostResponse>((resolve) => {
       this.#waiting.set(id, resolve)
       // The process may have been killed meanwhile.
-      if (this.#process?.connected !== true) resolve({ id, error: 'the plane process ended', code: 'ended' })
+      if (this.#process?.connected !== true) resolve({ id, error: 'the plane process exited', code: 'ended' })
       else
         this.#process.send(
           { id, method, args },
           (failure) => failure && resolve({ id, error: failure.message, code: 'ended' }),
         )
     })
-    if (answer.error !== undefined) throw new RemoteError(answer.error, answer.code ?? '')
-    return answer.value
+    if (response.error !== undefined) throw new RemoteError(response.error, response.code ?? '')
+    return response.value
   }
 
   async kill(): Promise<void> {
@@ -275,7 +275,7 @@ export class Lab {
     return companion
   }
 
-  /** Calls an echo server, optionally from the address `source`, and returns its answers. */
+  /** Calls an echo server, optionally from the address `source`, and returns its responses. */
   async ask(
     netns: string,
     transport: 'tcp' | 'udp',

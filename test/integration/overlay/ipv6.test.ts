@@ -65,7 +65,7 @@ describe('a bridge network with IPv6', () => {
     await assert.rejects(host.plane.createSandbox(taken), { code: 'address-in-use' })
   })
 
-  it('a bridge network with IPv6 answers in DNS, to neighbours, from outside, on the loopback and to itself', async () => {
+  it('a bridge network with IPv6 responds in DNS, to neighbours, from outside, on the loopback and to itself', async () => {
     assert.equal(lab.resolve(client.netnsPath, 'web', 'aaaa'), 'fd00:18::2')
     assert.deepEqual(await lab.ask(client.netnsPath, 'tcp', 'fd00:18::2', 80), ['web fd00:18::beef:1'])
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', 'fd00:198::11', 8080), [`web ${OUTSIDE}`])
@@ -81,7 +81,7 @@ describe('a bridge network with IPv6', () => {
   })
 
   for (const routes of [false, true]) {
-    it(`a bridge network with IPv6 lets no container answer for the address of another, ${routes ? 'though it may change its network' : 'or offer itself as router'}`, async () => {
+    it(`a bridge network with IPv6 lets no container respond for the address of another, ${routes ? 'though it may change its network' : 'or offer itself as router'}`, async () => {
       const third = await host.plane.createSandbox(sandboxRequest('third', ['dual'], { routes }))
       const macOf = (state: SandboxState): string => state.endpoints[0]!.macAddress
       const entry = (address: string): string => sh(`nsenter --net=${client.netnsPath} ip -6 neigh show ${address}`)
@@ -108,7 +108,8 @@ describe('a bridge network with IPv6', () => {
     const router = await host.plane.createSandbox(sandboxRequest('router', ['dual'], { routes: true }))
     // Even a host that accepts advertisements on its bridges must get none.
     host.sh('for each in /proc/sys/net/ipv6/conf/*/accept_ra; do echo 2 > $each; done')
-    // The type 134, with a router lifetime of 600 s, to all nodes. Receivers require the hop limit 255 (RFC 4861, 6.1.2).
+    // The type 134, with a router lifetime of 600 s, to all nodes. Receivers require the hop limit 255 (RFC 4861,
+    // 6.1.2).
     const advertise = `socket(S, 10, 3, 58) or die $!; setsockopt(S, 41, 18, 255) or die $!;
       $to = pack("S n N H32 L", 10, 0, 0, "ff02" . "0" x 27 . "1", qx(ip -o link show eth0) + 0);
       send(S, pack("C C n C C n N N", 134, 0, 0, 64, 0, 600, 0, 0), 0, $to) or die $!`

@@ -61,12 +61,12 @@ describe('local networks of one host', () => {
     assert.equal(web.resolvConf, 'nameserver 198.18.0.10\nsearch example.test\n')
   })
 
-  it('the default bridge network answers from outside, and the container sees the client', async () => {
+  it('the default bridge network responds from outside, and the container sees the client', async () => {
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', host.address, 8080), ['web 198.18.0.10'])
     assert.deepEqual(await lab.ask(lab.outside, 'udp', host.address, 8080), ['web 198.18.0.10'])
   })
 
-  it('the default bridge network answers on the loopback, at the bridge, to a neighbour and to itself', async () => {
+  it('the default bridge network responds on the loopback, at the bridge, to a neighbour and to itself', async () => {
     assert.deepEqual(await lab.ask(host.netns, 'tcp', '127.0.0.1', 8080), ['web 172.17.0.1'])
     assert.match((await lab.ask(host.netns, 'tcp', '172.17.0.1', 8080))[0]!, /^web /)
     assert.match((await lab.ask(client.netnsPath, 'tcp', host.address, 8080))[0]!, /^web /)
@@ -87,7 +87,7 @@ describe('local networks of one host', () => {
       assert.deepEqual(await lab.ask(lab.outside, protocol, 'fd00:198::11', 8080), ['web 172.17.0.1'])
     lab.sendFromPortZero(lab.outside, 'fd00:198::11', 8080, '!')
     assert.deepEqual(await lab.ask(lab.outside, 'udp', 'fd00:198::11', 8080), ['web 172.17.0.1'])
-    // A port that is published for IPv4 only does not answer over IPv6.
+    // A port that is published for IPv4 only does not respond over IPv6.
     for (const port of [8081, 8083])
       assert.deepEqual(await lab.ask(host.netns, 'tcp', '::1', port), ['ERROR ECONNREFUSED'])
   })
@@ -97,7 +97,7 @@ describe('local networks of one host', () => {
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', host.address, 8081), ['ERROR ECONNREFUSED'])
   })
 
-  it('the default bridge network does not answer another machine that sends packets for 127.0.0.1 to this host', async () => {
+  it('the default bridge network does not respond to another machine that sends packets for 127.0.0.1 to this host', async () => {
     const outside = `${lab.prefix}-out`
     sh(`nsenter --net=${lab.outside} sysctl -qw net.ipv4.conf.eth0.route_localnet=1`)
     sh(`ip -n ${outside} addr del 127.0.0.1/8 dev lo`)
@@ -332,7 +332,7 @@ describe('user-defined networks', () => {
     assert.doesNotMatch(host.sh('ip -o link'), /br-/)
   })
 
-  it('user-defined networks still answer DNS after a query from port 0, which cannot receive an answer', async () => {
+  it('user-defined networks still serve DNS after a query from port 0, which cannot receive a response', async () => {
     await host.plane.createNetwork(networkRequest('front'))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['front']))
     const query = encode({ type: 'query', id: 7, flags: 256, questions: [{ type: 'A', name: 'one' }] })
@@ -406,7 +406,7 @@ describe('user-defined networks', () => {
     await host.plane.removeNetwork('front')
   })
 
-  it("user-defined networks ask the host's name servers by TCP where an answer is too long for a datagram", async () => {
+  it("user-defined networks ask the host's name servers by TCP where a response is too long for a datagram", async () => {
     await host.plane.createNetwork(networkRequest('front'))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['front']))
     const many = sh(
@@ -500,14 +500,14 @@ describe('user-defined networks', () => {
       [host.address, 7002],
       ['fd00:198::11', 7002],
     ] as const
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       closed.map(async ([address, port]) => [
         `${address} ${port}`,
         (await lab.ask(one.netnsPath, 'tcp', address, port))[0]!.split(' ')[0],
       ]),
     )
     assert.deepEqual(
-      answers,
+      responses,
       closed.map(([address, port]) => [`${address} ${port}`, 'ERROR']),
     )
     for (const address of [gateway, gateway6])

@@ -313,7 +313,7 @@ for (const [name, states] of Object.entries(SEQUENCES)) {
       assert.deepEqual(pair.look(pair.ours), pair.look(pair.nfts))
       before = after
     }
-    // Incremental changes give the same result as writing the last state at once.
+    // Incremental changes give the same result as writing the last state in one step.
     assert.ok(before)
     const changed = pair.spaces.describeRules(pair.ours, before.family, TABLE)
     assert.match(changed, /^chain .*^element .*^rule .*^set /ms)
@@ -324,7 +324,7 @@ for (const [name, states] of Object.entries(SEQUENCES)) {
   })
 }
 
-it('the nftables writer writes tables of two families at once', () => {
+it('the nftables writer writes tables of two families together', () => {
   using pair = new Pair()
   pair.apply([planWhole(hostRuleset(HOST)), planWhole(BRIDGES[2]!)], true)
   assert.deepEqual(pair.look(pair.ours), pair.look(pair.nfts))

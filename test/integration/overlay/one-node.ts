@@ -1,4 +1,6 @@
-/** A cluster of one node. The task `web` has a published port and a VIP, and shares an overlay with the task `client`. */
+/**
+ * A cluster of one node. The task `web` has a published port and a VIP, and shares an overlay with the task `client`.
+ */
 import type { TestContext } from 'node:test'
 import type { ClusterNetworkState, NetworkDefinition } from '../../../src/overlay/index.ts'
 import { Lab, sandboxRequest, type Host, type LineProcess } from './hosts.ts'

@@ -222,7 +222,7 @@ it('the network plane reports a state as programmed only when all containers hav
     }
     const thief = await taken()
     let programmed = false
-    const answer = host.call('program', [withBackend(2, '10.0.1.10')]).then(() => (programmed = true))
+    const response = host.call('program', [withBackend(2, '10.0.1.10')]).then(() => (programmed = true))
     await eventually('the failure to be told', async () =>
       /^the network of container web cannot be changed: nftables: EPERM/.test(await told()),
     )
@@ -231,7 +231,7 @@ it('the network plane reports a state as programmed only when all containers hav
     assert.equal(programmed, false)
     await thief.end()
     await host.call('retry', [])
-    await answer
+    await response
     assert.match(rules(), /10\.0\.1\.10/)
     assert.equal(await told(), '')
     // An entry that never changes does not block the others.

@@ -1,4 +1,6 @@
-/** A container tries to fill tables of the kernel. The plane is told that they are small, so the real ones stay empty. */
+/**
+ * A container tries to fill tables of the kernel. The plane is told that they are small, so the real ones stay empty.
+ */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { after, before, it } from 'node:test'

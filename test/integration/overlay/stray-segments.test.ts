@@ -1,4 +1,6 @@
-/** Sends TCP segments that do not belong into open connections. A connection without NAT shows that TCP ignores them. */
+/**
+ * Sends TCP segments that do not belong into open connections. A connection without NAT shows that TCP ignores them.
+ */
 import assert from 'node:assert/strict'
 import { on, once } from 'node:events'
 import { createServer, Socket } from 'node:net'
@@ -9,7 +11,7 @@ import { AF_INET, check, SOCK_RAW } from '../../../src/overlay/linux/libc.ts'
 import { Namespaces } from '../../../src/overlay/linux/namespaces.ts'
 import { connectSocket, createTcpSocket, openBoundSocket, socketAddress } from '../../../src/overlay/linux/sockets.ts'
 import { libc } from '../../../src/shared/base/libc.ts'
-import { OVERLAY_SOURCE } from '../../../src/shared/base/overlay-source.ts'
+import { OVERLAY_SOURCE } from '../../../src/shared/networks/overlay-source.ts'
 import { checksum, words } from './frames.ts'
 import { sandboxRequest, sh } from './hosts.ts'
 import { NODE, started, VIP } from './one-node.ts'

@@ -1,6 +1,6 @@
 /**
- * While the kernel replaces a table, a packet can find a map empty. That lasts microseconds, so these tests empty the map
- * for longer. Connections may then be delayed, but must not fail.
+ * While the kernel replaces a table, a packet can find a map empty. That lasts microseconds, so these tests empty the
+ * map for longer. Connections may then be delayed, but must not fail.
  */
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
@@ -23,8 +23,8 @@ for (const [map, place] of [
     const held = await lab.hold(from, address, port)
     const caller = lab.caller(from)
     const call = (): Promise<string> => caller(`tcp ${address} ${port}`)
-    const answer = await call()
-    assert.match(answer, /^web /)
+    const response = await call()
+    assert.match(response, /^web /)
     // The plane owns the host's table.
     await host.kill()
 
@@ -32,10 +32,10 @@ for (const [map, place] of [
     const [, elements] = /elements = (\{[^}]*\})/.exec(sh(`${nft} list map ip essaim ${map}`)) ?? []
     sh(`${nft} flush map ip essaim ${map}`)
     held.say('?')
-    const answers = Promise.all([held.line(), call()])
+    const responses = Promise.all([held.line(), call()])
     await delay(EMPTY_MS)
     sh(`${nft} 'add element ip essaim ${map} ${elements!}'`)
-    assert.deepEqual(await answers, [answer, answer])
+    assert.deepEqual(await responses, [response, response])
   })
 }
 

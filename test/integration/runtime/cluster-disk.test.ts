@@ -35,7 +35,7 @@ async function restart(): Promise<void> {
 
 const path = (...parts: readonly string[]): string => join(dataRoot, 'volumes', ...parts)
 const pageOf = (name: string): string => readFileSync(path(name, '_data/page'), 'utf8')
-const code = (wanted: string) => (error: unknown) => hasCode(error, wanted)
+const code = (expected: string) => (error: unknown) => hasCode(error, expected)
 
 beforeEach(async () => {
   dataRoot = mkdtempSync('/tmp/essaim-disk-')

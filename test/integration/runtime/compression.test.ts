@@ -30,7 +30,8 @@ for (const [name, bomb] of Object.entries(bombs)) {
 
 test('xz: an archive that asks for a gigabyte of memory is refused', async () => {
   const archive = execFileSync('xz', ['--threads=1'], { input: 'small' })
-  // The block header follows the 12 bytes of the stream header. 36 means a dictionary of 1 GiB. Source: .xz format, 5.3.1.
+  // The block header follows the 12 bytes of the stream header. 36 means a dictionary of 1 GiB. Source: .xz format,
+  // 5.3.1.
   archive[16] = 36
   archive.writeUInt32LE(crc32(archive.subarray(12, 20)), 20)
   assert.equal(execFileSync('xz', ['-dc'], { input: archive, encoding: 'utf8' }), 'small')

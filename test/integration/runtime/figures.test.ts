@@ -1,6 +1,7 @@
 /**
- * The figures of memory, process ids, disks and networks, compared with a known load and with the system's own programs.
- * ESSAIM_TEST_SEED chooses the load. test/long/figures.test.ts follows such figures to the places that show them.
+ * The figures of memory, process ids, disks and networks, compared with a known load and with the system's own
+ * programs. ESSAIM_TEST_SEED chooses the load. test/long/figures.test.ts follows such figures to the places that show
+ * them.
  */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'

@@ -218,7 +218,7 @@ test('a whiteout deletes a name that is not UTF-8', async () => {
   assert.ok(lstatSync(Buffer.from(`${target}/\xFF/\xFE`, 'latin1')).isCharacterDevice())
 })
 
-test('extraction of damaged archives terminates and touches nothing outside', async () => {
+test('extraction of corrupt archives terminates and touches nothing outside', async () => {
   const random = seededRandom(SEED)
   const honest = rawTar(
     directory('d'),

@@ -23,8 +23,8 @@ const place = createScratchArea()
 /** The addresses at which the protected servers were contacted. */
 const reached: string[] = []
 
-async function serve(address: string, port: number, answer: RequestListener): Promise<Server> {
-  const server = createServer(answer)
+async function serve(address: string, port: number, response: RequestListener): Promise<Server> {
+  const server = createServer(response)
   await once(server.listen(port, address), 'listening')
   place.onLeave(() => server.close().closeAllConnections())
   return server
@@ -55,20 +55,20 @@ function withSubmodule(url: string): string {
   })
 }
 
-/** Redirects `/to/URL`, speaks git's HTTP protocol, and answers other requests with the hosts file. */
-const remoteServer: RequestListener = (asked, answer) => {
+/** Redirects `/to/URL`, speaks git's HTTP protocol, and responds to other requests with the hosts file. */
+const remoteServer: RequestListener = (asked, response) => {
   const { pathname, search } = new URL(asked.url ?? '', 'http://x')
   const [, name = '', action] = /^\/(.*?)\.git\/(.*)/.exec(pathname) ?? []
-  if (pathname.startsWith('/to/')) answer.writeHead(302, { Location: pathname.slice(4) + search }).end()
-  else if (action === undefined) createReadStream(join(place.directory, 'hosts')).pipe(answer)
+  if (pathname.startsWith('/to/')) response.writeHead(302, { Location: pathname.slice(4) + search }).end()
+  else if (action === undefined) createReadStream(join(place.directory, 'hosts')).pipe(response)
   else {
     const isFirst = action === 'info/refs'
-    answer.setHeader('Content-Type', `application/x-git-upload-pack-${isFirst ? 'advertisement' : 'result'}`)
-    if (isFirst) answer.write('001e# service=git-upload-pack\n0000')
+    response.setHeader('Content-Type', `application/x-git-upload-pack-${isFirst ? 'advertisement' : 'result'}`)
+    if (isFirst) response.write('001e# service=git-upload-pack\n0000')
     const flags = ['--stateless-rpc', ...(isFirst ? ['--advertise-refs'] : [])]
     const child = spawn('git', ['upload-pack', ...flags, join(place.directory, name)])
     asked.pipe(child.stdin)
-    child.stdout.pipe(answer)
+    child.stdout.pipe(response)
   }
 }
 
@@ -138,7 +138,7 @@ test('other redirects and submodules are followed, and this machine can be named
   assert.match(await download('http://localhost/to/http://127.0.0.1/'), /remote.example/)
 })
 
-test("a connection that git's proxy cannot accept ends neither the process nor the clone", async (t) => {
+test("a connection that git's proxy cannot accept stops neither the process nor the clone", async (t) => {
   // libuv hides a real EMFILE from the server, so the test reports the error as Node would.
   const failAccept = (message: unknown): void => {
     const error = Object.assign(new Error('accept ENOMEM'), { code: 'ENOMEM', syscall: 'accept' })
@@ -158,10 +158,10 @@ function setEnvironment(t: TestContext, settings: Readonly<Record<string, string
 
 test("the machine's proxy is used with its login and its exceptions, also on the loopback interface", async (t) => {
   const seen: string[] = []
-  const proxy = await serve('127.0.0.1', 3128, (asked, answer) => {
+  const proxy = await serve('127.0.0.1', 3128, (asked, response) => {
     seen.push(`${asked.headers.host ?? ''} ${asked.headers['proxy-authorization'] ?? ''}`)
     const { method, headers } = asked
-    asked.pipe(request(asked.url ?? '', { method, headers }, (got) => got.pipe(answer.writeHead(200, got.headers))))
+    asked.pipe(request(asked.url ?? '', { method, headers }, (got) => got.pipe(response.writeHead(200, got.headers))))
   })
   proxy.on('connect', ({ url = '', headers }, client) => {
     seen.push(`${url} ${headers['proxy-authorization'] ?? ''}`)
@@ -181,8 +181,8 @@ test("the machine's proxy is used with its login and its exceptions, also on the
 })
 
 test("the machine's proxy decides where a host name leads, even to the loopback interface", async (t) => {
-  const proxy = await serve('127.0.0.1', 3129, (asked, answer) => {
-    asked.pipe(request(asked.url ?? '', (got) => got.pipe(answer)))
+  const proxy = await serve('127.0.0.1', 3129, (asked, response) => {
+    asked.pipe(request(asked.url ?? '', (got) => got.pipe(response)))
   })
   proxy.on('connect', ({ url = '' }, client) => {
     pipeline(client, connect(80, url.replace(/:80$/, '')), client, () => undefined)
@@ -197,12 +197,12 @@ test('a repository cannot make git take more than 2 GiB of memory', async (t) =>
   const line = (data: string): string => (data.length + 4).toString(16).padStart(4, '0') + data
   // The pack announces a commit of 3 GiB. Source: gitprotocol-pack(5), gitformat-pack(5).
   const pack = 'PACK\0\0\0\x02\0\0\0\x01\x90\x80\x80\x80\x60' + deflateSync('x').toString('latin1')
-  const answer = `${line(`${'1'.repeat(40)} HEAD\0shallow\n`)}00000000${line('NAK\n')}${pack}`
+  const response = `${line(`${'1'.repeat(40)} HEAD\0shallow\n`)}00000000${line('NAK\n')}${pack}`
   const server = createTcpServer((client) =>
     client
       .on('error', () => undefined)
       .resume()
-      .write(answer, 'latin1'),
+      .write(response, 'latin1'),
   )
   await once(server.listen(9419, REMOTE), 'listening')
   t.after(() => server.close())

@@ -23,21 +23,21 @@ import { eventually } from '../../kit/cluster.ts'
 import { rawTar } from '../../kit/raw-tar.ts'
 import { createScratchArea, openStore, selfSigned } from './images-fixture.ts'
 
-type Answer = (response: ServerResponse, request: IncomingMessage) => void
+type Responder = (response: ServerResponse, request: IncomingMessage) => void
 
 /** The address at which clouds serve a machine's credentials. */
 const METADATA = '169.254.169.254'
 const REMOTE = '198.18.7.1'
 const place = createScratchArea()
-/** Answers of the registry by path; others are not found. */
-let answers: Readonly<Record<string, Answer>> = {}
+/** Responses of the registry by path; others are not found. */
+let responders: Readonly<Record<string, Responder>> = {}
 let registry = ''
 const stolen: string[] = []
 
-async function serve(address: string, port: number, answer: (path: string) => Answer): Promise<number> {
+async function serve(address: string, port: number, responderFor: (path: string) => Responder): Promise<number> {
   const server = createServer((request, response) => {
     response.on('error', () => undefined)
-    answer(request.url ?? '')(response, request)
+    responderFor(request.url ?? '')(response, request)
   })
   server.listen(port, address)
   await once(server, 'listening')
@@ -62,7 +62,7 @@ before(async () => {
   const port = await serve(
     '127.0.0.1',
     0,
-    (path) => answers[path.replace(/\?.*/, '')] ?? ((response) => response.writeHead(404).end()),
+    (path) => responders[path.replace(/\?.*/, '')] ?? ((response) => response.writeHead(404).end()),
   )
   registry = `127.0.0.1:${port}`
 })
@@ -73,11 +73,11 @@ after(async () => {
 
 const digestOf = (content: Buffer): string => `sha256:${createHash('sha256').update(content).digest('hex')}`
 const send =
-  (content: Buffer | string, type = MEDIA.ociManifest as string): Answer =>
+  (content: Buffer | string, type = MEDIA.ociManifest as string): Responder =>
   (response) =>
     response.writeHead(200, { 'Content-Type': type }).end(content)
 const redirect =
-  (location: string): Answer =>
+  (location: string): Responder =>
   (response) =>
     response.writeHead(307, { Location: location }).end()
 
@@ -102,7 +102,7 @@ const honest = { [MANIFEST]: send(JSON.stringify(manifest)), [CONFIG]: send(conf
 
 /** Sends data for as long as the client reads. */
 const endless =
-  (begin = ''): Answer =>
+  (begin = ''): Responder =>
   (response) => {
     const chunk = Buffer.alloc(1 << 16, ' ')
     const more = (): void => {
@@ -116,13 +116,13 @@ const endless =
 const both = JSON.stringify({ ...manifest, manifests: [descriptor(MEDIA.ociManifest, Buffer.from('{}'))] })
 const wrongSize = { ...manifest, config: { ...manifest.config, size: config.length + 1 } }
 const challenge =
-  (realm: string): Answer =>
+  (realm: string): Responder =>
   (response, request) => {
     if (request.headers.authorization !== undefined) send(JSON.stringify(manifest))(response, request)
     else response.writeHead(401, { 'WWW-Authenticate': `Bearer realm="${realm}",service="x"` }).end()
   }
 
-const attacks: readonly (readonly [string, () => Readonly<Record<string, Answer>>, RegExp])[] = [
+const attacks: readonly (readonly [string, () => Readonly<Record<string, Responder>>, RegExp])[] = [
   ['an image that is also an index (CVE-2021-41190)', () => ({ [MANIFEST]: send(both) }), /both an image and an index/],
   ['an index that is also an image', () => ({ [MANIFEST]: send(both, MEDIA.ociIndex) }), /both an image and an index/],
   ['a manifest without end', () => ({ [MANIFEST]: endless() }), /more than 4194304 bytes/],
@@ -152,7 +152,7 @@ const attacks: readonly (readonly [string, () => Readonly<Record<string, Answer>
 
 for (const [name, attack, reason] of attacks) {
   test(`a registry that gives ${name} is refused`, async () => {
-    answers = { ...honest, ...attack() }
+    responders = { ...honest, ...attack() }
     const store = await openStore(place, name.replaceAll(' ', '-'))
     await assert.rejects(store.images.pull(`${registry}/x:1`, {}), (error: EssaimError) => reason.test(error.message))
     assert.deepEqual(stolen, [])
@@ -162,14 +162,14 @@ for (const [name, attack, reason] of attacks) {
 }
 
 test('a well-behaved registry is accepted', async () => {
-  answers = honest
+  responders = honest
   const store = await openStore(place, 'honest')
   await store.images.pull(`${registry}/x:1`, {})
   assert.deepEqual(store.images.resolve(`${registry}/x:1`).repoTags, [`${registry}/x:1`])
 })
 
 test('a download for a build or an import does not reach link-local addresses', async () => {
-  answers = { '/1': redirect(`http://${METADATA}/`), '/2': redirect('http://metadata.example/') }
+  responders = { '/1': redirect(`http://${METADATA}/`), '/2': redirect('http://metadata.example/') }
   const store = await openStore(place, 'downloads')
   for (const url of [`http://${METADATA}/`, 'http://metadata.example/', `http://${registry}/1`, `http://${registry}/2`])
     await assert.rejects(store.images.openUrl(url), { code: 'link-local-address' }, url)
@@ -185,7 +185,7 @@ const hurried: Clock = {
 }
 
 /** Sends a byte every ten seconds of that clock, and resumes wherever the client asks. */
-const trickle: Answer = (response, request) => {
+const trickle: Responder = (response, request) => {
   response.writeHead(request.headers.range === undefined ? 200 : 206).write(' ')
   const timer = hurried.every(10_000, () => response.write(' '))
   response.once('close', () => timer.clear())
@@ -195,14 +195,14 @@ test('a registry that sends a few bytes a minute does not hold a pull open', asy
   const store = await openStore(place, 'trickle', {}, hurried)
   const token = { [MANIFEST]: challenge(`http://${registry}/token`), '/token': trickle }
   for (const slow of [{ [MANIFEST]: trickle }, { [CONFIG]: trickle }, { [LAYER]: trickle }, token]) {
-    answers = { ...honest, ...slow }
+    responders = { ...honest, ...slow }
     await assert.rejects(store.images.pull(`${registry}/x:1`, {}), { code: 'transfer-too-slow' })
   }
   await assert.rejects(buffer(await store.images.openUrl(`http://${registry}/token`)), { code: 'transfer-too-slow' })
 })
 
 test('a registry delays other pulls while its layers take all turns to download', async () => {
-  const store = await openStore(place, 'turns', { downloadsAtOnce: 1 })
+  const store = await openStore(place, 'turns', { maxConcurrentDownloads: 1 })
   const second = rawTar({ name: 'g', data: 'y' })
   const settings = Buffer.from(config.toString().replace(digestOf(layer), digestOf(second)))
   const other = {
@@ -213,7 +213,7 @@ test('a registry delays other pulls while its layers take all turns to download'
   const held = Promise.withResolvers<ServerResponse>()
   let wasHeld: boolean | undefined
   let isHeld = true
-  answers = {
+  responders = {
     ...honest,
     [LAYER]: (response) => held.resolve(response),
     '/v2/y/manifests/1': send(JSON.stringify(other)),
@@ -236,20 +236,20 @@ test('a registry delays other pulls while its layers take all turns to download'
 
 test('a web server that never finishes its headers does not hold a download open', async () => {
   const slowly =
-    (first: string, next: string): Answer =>
+    (first: string, next: string): Responder =>
     (_, { socket }) => {
       socket.write(first)
       const timer = hurried.every(10_000, () => socket.write(next))
       socket.once('close', () => timer.clear())
     }
-  answers = { '/1': slowly('HTTP/1.1 200 OK\r\nA: ', 'a'), '/2': slowly('', 'HTTP/1.1 102 Processing\r\n\r\n') }
+  responders = { '/1': slowly('HTTP/1.1 200 OK\r\nA: ', 'a'), '/2': slowly('', 'HTTP/1.1 102 Processing\r\n\r\n') }
   const store = await openStore(place, 'headers', {}, hurried)
-  for (const path of Object.keys(answers))
+  for (const path of Object.keys(responders))
     await assert.rejects(store.images.openUrl(`http://${registry}${path}`), { code: 'transfer-too-slow' })
 })
 
 test('a slow reader is not taken for a slow server', async () => {
-  answers = { '/large': send(Buffer.alloc(1 << 20)) }
+  responders = { '/large': send(Buffer.alloc(1 << 20)) }
   const store = await openStore(place, 'reader', {}, hurried)
   const body = await store.images.openUrl(`http://${registry}/large`)
   await delay(1_000)
@@ -265,7 +265,7 @@ test('CVE-2020-15157: a server to which the registry redirects cannot ask for th
     seen.push(request.headers.authorization)
     challenge(`http://${request.headers.host ?? ''}/token`)(response, request)
   })
-  answers = { [MANIFEST]: redirect(`http://127.0.0.2:${port}/`) }
+  responders = { [MANIFEST]: redirect(`http://127.0.0.2:${port}/`) }
   const login = { username: 'user', password: 'secret' }
   await assert.rejects(connections.withClient(registry, 'pull', login, (client) => client.manifest('x', '1')))
   assert.deepEqual(seen, [undefined])
@@ -292,7 +292,7 @@ test('CVE-2026-92543: a name that also resolves to 127.0.0.1 does not turn encry
   execFileSync('ip', ['address', 'add', `${REMOTE}/32`, 'dev', 'lo'])
   t.after(() => execFileSync('ip', ['address', 'delete', `${REMOTE}/32`, 'dev', 'lo']))
   const reached: string[] = []
-  const impostor = (path: string): Answer => {
+  const impostor = (path: string): Responder => {
     reached.push(path)
     return honest[path] ?? send('{}')
   }
@@ -307,13 +307,13 @@ test('CVE-2026-92543: a name that also resolves to 127.0.0.1 does not turn encry
   await assert.rejects(proxied.images.pull('both.example:5000/x:1', {}), { message: /ECONNREFUSED|refused/ })
   assert.deepEqual(reached, [])
   // The registry that is really on the loopback interface needs no certificate.
-  answers = honest
+  responders = honest
   await images.pull(`both.example:${port}/x:1`, {})
 })
 
 test('a list of tags without end is refused', async () => {
   const page = JSON.stringify({ tags: ['x'.repeat(3 << 20)] })
-  answers = { '/v2/x/tags/list': (response) => response.writeHead(200, { Link: '<list>; rel="next"' }).end(page) }
+  responders = { '/v2/x/tags/list': (response) => response.writeHead(200, { Link: '<list>; rel="next"' }).end(page) }
   await assert.rejects(
     connections.withClient(registry, 'pull', {}, (client) => client.tags('x')),
     { code: 'document-too-long' },
@@ -326,7 +326,7 @@ for (const lies of [false, true]) {
     const its = Buffer.from(config.toString().replace(digestOf(layer), digestOf(large)))
     const layers = [descriptor(MEDIA.ociLayer, large)]
     const held = Promise.withResolvers<ServerResponse>()
-    answers = {
+    responders = {
       [MANIFEST]: send(JSON.stringify({ ...manifest, config: descriptor(MEDIA.ociConfig, its), layers })),
       [`/v2/x/blobs/${digestOf(its)}`]: send(its),
       [`/v2/x/blobs/${digestOf(large)}`]: held.resolve,

@@ -1,5 +1,6 @@
 /**
- * Trees, archives, registries and image services for the tests in this directory. All files are in one temporary directory.
+ * Trees, archives, registries and image services for the tests in this directory. All files are in one temporary
+ * directory.
  */
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -172,7 +173,7 @@ export async function startRegistry(place: ScratchArea, settings: RegistrySettin
     await exited
   })
   const scheme = settings.tls === undefined ? 'http' : 'https'
-  // curl retries until the port is open, with a time limit.
+  // curl retries until the port is open, with a timeout.
   try {
     execFileSync('curl', [
       '-ks',

@@ -258,10 +258,10 @@ describe('images from another node', () => {
       const { size, open } = giver.images.contentBlob(largestBlob())
       const whole = Buffer.concat(await open(0).toArray())
       const clock = new ManualClock()
-      const slowAnswer = Promise.withResolvers<ServerResponse>()
+      const slowResponse = Promise.withResolvers<ServerResponse>()
       const slowOrigin = await listen((_, response) => {
         response.writeHead(200, { 'content-length': size }).write(whole.subarray(0, 10))
-        slowAnswer.resolve(response)
+        slowResponse.resolve(response)
       })
       const source = await referringPeer('third', slowOrigin, isBusy)
       const layer = { digest: largestBlob(), size, mediaType: '' }
@@ -280,18 +280,18 @@ describe('images from another node', () => {
       const ended = once(body, 'end')
       await once(body, 'data')
       await clock.advance(10_000)
-      const response = await slowAnswer.promise
+      const response = await slowResponse.promise
       response.write(whole.subarray(10, 20))
-      const answer = await eventually('the caller to ask the source', async () => await asked[0])
+      const outcome = await eventually('the caller to ask the source', async () => await asked[0])
       if (isBusy) {
-        assert.match(String(answer), /answered 503/)
+        assert.match(String(outcome), /responded with 503/)
         response.end(whole.subarray(20))
       }
       await ended
       assert.ok(Buffer.concat(chunks).equals(whole))
     })
 
-  test('a node whose copy is damaged reports it, and repairs it from the registry', async () => {
+  test('a node whose copy is corrupt reports it, and repairs it from the registry', async () => {
     const registry = await startRegistry(place)
     const name = `${registry.host}/demo/rotten:1`
     const pusher = await openStore(place, 'rotten-pusher')
@@ -316,7 +316,7 @@ describe('images from another node', () => {
         policy: 'missing',
         peers: () => [peer(`good:${digest}`, from)],
       })
-    const reason = `node-a had a damaged copy of ${layer}, which is deleted; from the registry: `
+    const reason = `node-a had a corrupt copy of ${layer}, which is deleted; from the registry: `
     const isReason = (error: unknown): boolean => hasCode(error, 'image-damaged') && error.message.startsWith(reason)
     await assert.rejects(fetch(), isReason)
     const deadlineMs = performance.now() + 60_000

@@ -182,9 +182,9 @@ describe('a plain registry on loopback', () => {
     )
   })
 
-  test('a layer that is damaged in the registry is refused and leaves nothing', async () => {
-    const id = await importBusybox(place, pusher, `${registry.host}/damaged:1`, 50_000)
-    await pusher.images.push(`${registry.host}/damaged:1`, {})
+  test('a layer that is corrupt in the registry is refused and leaves nothing', async () => {
+    const id = await importBusybox(place, pusher, `${registry.host}/corrupt:1`, 50_000)
+    await pusher.images.push(`${registry.host}/corrupt:1`, {})
     const digest =
       (
         JSON.parse(
@@ -194,7 +194,7 @@ describe('a plain registry on loopback', () => {
               '-s',
               '-H',
               'Accept: application/vnd.oci.image.manifest.v1+json',
-              `http://${registry.host}/v2/damaged/manifests/1`,
+              `http://${registry.host}/v2/corrupt/manifests/1`,
             ],
             { encoding: 'utf8' },
           ),
@@ -204,9 +204,9 @@ describe('a plain registry on loopback', () => {
     const content = readFileSync(blob)
     content[content.length >> 1] = (content[content.length >> 1] ?? 0) ^ 1
     writeFileSync(blob, content)
-    const puller = await openStore(place, 'damaged')
+    const puller = await openStore(place, 'corrupt')
     await assert.rejects(
-      puller.images.pull(`${registry.host}/damaged:1`, {}),
+      puller.images.pull(`${registry.host}/corrupt:1`, {}),
       (error) =>
         hasCode(error, 'wrong-digest') &&
         /^filesystem layer verification failed for digest sha256:/.test(error.message),
@@ -272,15 +272,15 @@ async function startCuttingProxy(
     const passed = forward(
       `http://${upstream}${request.url ?? ''}`,
       { method: request.method ?? 'GET', headers: request.headers },
-      (answer) => {
-        response.writeHead(answer.statusCode ?? 500, answer.headers)
-        const isLayer = request.headers.range === undefined && Number(answer.headers['content-length'] ?? 0) > bytes
+      (forwarded) => {
+        response.writeHead(forwarded.statusCode ?? 500, forwarded.headers)
+        const isLayer = request.headers.range === undefined && Number(forwarded.headers['content-length'] ?? 0) > bytes
         if (!isLayer) {
-          answer.pipe(response)
+          forwarded.pipe(response)
           return
         }
         let sent = 0
-        answer.on('data', (chunk: Buffer) => {
+        forwarded.on('data', (chunk: Buffer) => {
           if (sent >= bytes) return
           sent += chunk.length
           response.write(chunk, () => {

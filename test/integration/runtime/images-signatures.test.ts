@@ -11,7 +11,7 @@ import { MOST_SIGNATURE_BYTES, SIMPLE_SIGNING_TYPE } from '../../../src/runtime/
 import { createSigstore, json, SignedImages, SIGNER } from '../../kit/sigstore.ts'
 import { createScratchArea, openStore } from './images-fixture.ts'
 
-type Answer = (response: ServerResponse) => void
+type Responder = (response: ServerResponse) => void
 
 const place = createScratchArea()
 after(() => place.leave())
@@ -21,13 +21,13 @@ const trustedRoot = join(place.directory, 'trusted_root.json')
 writeFileSync(trustedRoot, json(sigstore.trustedRoot))
 const { images } = await openStore(place, 'store', {}, undefined, trustedRoot)
 
-let answerReferrers: Answer = () => undefined
+let serveReferrers: Responder = () => undefined
 let referrerRequests = 0
 const server = createServer(({ url = '' }, response) => {
   const blob = made.blobs.get(url.split('/').at(-1) ?? '')
   if (url.includes('/referrers/')) {
     referrerRequests += 1
-    answerReferrers(response)
+    serveReferrers(response)
   } else response.writeHead(blob ? 200 : 404).end(blob)
 })
 await once(server.listen(0, '127.0.0.1'), 'listening')
@@ -36,12 +36,12 @@ const nameOf = ({ digest }: OciDescriptor): string =>
   `127.0.0.1:${(server.address() as AddressInfo).port}/app@${digest}`
 
 const listing =
-  (...referrers: readonly OciDescriptor[]): Answer =>
+  (...referrers: readonly OciDescriptor[]): Responder =>
   (response) =>
     response.end(made.blobs.get(made.index(referrers).digest))
 
-async function pulled(index: OciDescriptor, answer: Answer): Promise<SignatureIdentity | undefined> {
-  answerReferrers = answer
+async function pulled(index: OciDescriptor, responder: Responder): Promise<SignatureIdentity | undefined> {
+  serveReferrers = responder
   await images.pull(nameOf(index), {})
   return (await images.identity(nameOf(index)))?.Signature?.[0]
 }
@@ -119,12 +119,12 @@ test('other formats, large bundles and Docker Hardened Images are reported as no
   assert.match(await error(hardened, listing()), /^not checked: .* Docker Hardened Images$/)
 })
 
-const endless: Answer = (response) => {
+const endless: Responder = (response) => {
   const more = (): void => void response.write(Buffer.alloc(1 << 20, ' '))
   response.on('drain', more)
   more()
 }
-const USELESS: Readonly<Record<string, Answer>> = {
+const USELESS: Readonly<Record<string, Responder>> = {
   'an error': (response) => response.writeHead(500).end(),
   'a web page': (response) => response.end('<html>'),
   'a list without end': endless,
@@ -133,9 +133,9 @@ const USELESS: Readonly<Record<string, Answer>> = {
     response.writeHead(401, { 'www-authenticate': 'Bearer realm="http://127.0.0.1:1/"' }).end(),
   nothing: () => undefined,
 }
-for (const [what, answer] of Object.entries(USELESS))
-  test(`a pull succeeds if the registry answers the request for referrers with ${what}`, async () => {
+for (const [what, responder] of Object.entries(USELESS))
+  test(`a pull succeeds if the registry responds to the request for referrers with ${what}`, async () => {
     const { index } = await signedImage(what)
-    assert.equal(await pulled(index, answer), undefined)
+    assert.equal(await pulled(index, responder), undefined)
     assert.equal((await images.attestations(nameOf(index), { types: [], withStatements: false })).length, 1)
   })

@@ -176,7 +176,7 @@ describe('archives', () => {
     assert.equal(readFileSync(join(place.directory, 'victim'), 'utf8'), 'alive')
   })
 
-  test('damaged, short and foreign archives are refused and leave nothing', async () => {
+  test('corrupt, short and foreign archives are refused and leave nothing', async () => {
     const archive = readFileSync(
       await toFile(await store.images.save(['demo/web:1'], {}), join(place.directory, 'whole.tar')),
     )

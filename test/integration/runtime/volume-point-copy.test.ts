@@ -1,4 +1,7 @@
-/** Incremental copies under generated changes. `SEED=7 STEPS=200` chooses them. find, md5sum and getfattr are the judges. */
+/**
+ * Incremental copies under generated changes. `SEED=7 STEPS=200` chooses them. find, md5sum and getfattr verify the
+ * results.
+ */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
@@ -123,18 +126,18 @@ test('a point has the writes that were made while the clock was behind', async (
   assert.equal(await describeRestored(await takePoint(source, first)), await sh(source, DESCRIBE))
 })
 
-for (const [damage, script] of Object.entries({
+for (const [fault, script] of Object.entries({
   'a corrupt block': 'printf rot 1<> blocks/*.3',
   'a missing block': 'rm blocks/*.3',
   'a corrupt index': `sed -i 's/"files":\\[\\["/&x/' blocks.json`,
   'a missing file': 'rm _data/db',
 }))
-  test(`a point with ${damage} is not restored, and does not spoil the next one`, async () => {
+  test(`a point with ${fault} is not restored, and does not spoil the next one`, async () => {
     const source = createDirectory()
     await sh(source, 'head -c 2M /dev/urandom > db')
     const first = await takePoint(source)
     await sh(dirname(first.path), script)
     await assert.rejects(describeRestored(first), { code: 'point-corrupt' })
-    const second = await takePoint(source, first, { verifies: damage === 'a corrupt block' })
+    const second = await takePoint(source, first, { verifies: fault === 'a corrupt block' })
     assert.equal(await describeRestored(second), await sh(source, DESCRIBE))
   })

@@ -1,6 +1,6 @@
 /**
  * Generates single instructions, with all the syntax that dockerd 26.1 has. They name the files of cases.ts and the
- * images of judge.ts. Most of them succeed, because a failed build shows little.
+ * images of oracle.ts. Most of them succeed, because a failed build shows little.
  */
 import { hash } from 'node:crypto'
 import type { Random } from '../../../src/shared/base/random.ts'

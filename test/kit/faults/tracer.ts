@@ -1,6 +1,7 @@
 /**
- * The process of the fault injector: `tracer.ts ORDER`. It prints `attached`, and then `failed CALL` or `passed CALL` lines.
- * It exits when its rules are used up. The kernel then resumes all traced threads, as it does when the tracer is killed.
+ * The process of the fault injector: `tracer.ts ORDER`. It prints `attached`, and then `failed CALL` or `passed CALL`
+ * lines. It exits when its rules are used up. The kernel then resumes all traced threads, as it does when the tracer is
+ * killed.
  */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, readlinkSync, writeSync } from 'node:fs'

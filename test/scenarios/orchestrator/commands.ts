@@ -114,7 +114,7 @@ const ns = (seconds: string | undefined): number | undefined =>
   seconds === undefined ? undefined : Number(seconds.replace('s', '')) * 1e9
 
 /**
- * rebalance=yes; replicas=N | global | job=TOTAL/AT-ONCE | global-job; image; ports=N; constraint; restart,
+ * rebalance=yes; replicas=N | global | job=TOTAL/CONCURRENT | global-job; image; ports=N; constraint; restart,
  * restart-delay, attempts, window; parallelism, delay, monitor, ratio, failure, order for updates, and the same with
  * `rollback-` before them.
  */
@@ -153,9 +153,9 @@ function restartOf(options: Options): object {
 function modeOf(options: Options, before: ServiceSpec): object | undefined {
   if (options.has('global')) return { mode: { $case: 'global', value: {} } }
   if (options.has('global-job')) return { mode: { $case: 'globalJob', value: {} } }
-  const [total, atOnce] = (options.get('job') ?? '').split('/').map(Number)
+  const [total, concurrency] = (options.get('job') ?? '').split('/').map(Number)
   if (options.has('job'))
-    return { mode: { $case: 'replicatedJob', value: { totalCompletions: total, maxConcurrent: atOnce ?? 0 } } }
+    return { mode: { $case: 'replicatedJob', value: { totalCompletions: total, maxConcurrent: concurrency ?? 0 } } }
   if (options.has('replicas'))
     return { mode: { $case: 'replicated', value: { replicas: Number(options.get('replicas')) } } }
   return before.mode

@@ -12,7 +12,7 @@ import { World } from './world.ts'
 const DIRECTORY = new URL('.', import.meta.url)
 const REWRITE = process.env['REWRITE'] === '1'
 
-/** A comment, or a command with its answer. */
+/** A comment, or a command with its response. */
 async function replay(text: string): Promise<string> {
   const world = new World()
   await world.lead()
@@ -20,7 +20,7 @@ async function replay(text: string): Promise<string> {
   for (const line of text.split('\n')) {
     if (line.startsWith('#') || line === '') lines.push(line)
     else if (line.startsWith('> ')) {
-      lines.push(line, ...(await run(world, line.slice(2))).map((answer) => `  ${answer}`))
+      lines.push(line, ...(await run(world, line.slice(2))).map((response) => `  ${response}`))
     }
   }
   await world.resign()

@@ -1,6 +1,6 @@
 /**
  * The leader's orchestrator with a real store and a manual clock. Allocator, scheduler and agents are minimal
- * substitutes: a task goes to the first suitable node with the fewest tasks, and agents answer at once.
+ * substitutes: a task goes to the first suitable node with the fewest tasks, and agents respond immediately.
  *
  * The image's name selects a container's behaviour: `…crash` fails at the start, `…crash-3s` fails after three seconds,
  * `…missing` cannot be pulled, `…done` succeeds, `…slow-stop` takes ten seconds to stop, and `…slow-pull` takes four
@@ -187,7 +187,8 @@ export class World {
     return rows.map(row).sort((left, right) => collator.compare(left, right))
   }
 
-  // ---------------------------------------------------------------------------------------------- the rest of the cluster
+  // ---------------------------------------------------------------------------------------------- the rest of the
+  // cluster
 
   #environment(view: WriteView): void {
     let budget = 150

@@ -1,6 +1,6 @@
 /**
  * Raft cores that a script controls, with one command per line. Messages wait for `deliver`, and time waits for `tick`.
- * Disks sync at once, except after `hold`.
+ * Disks sync immediately, except after `hold`.
  */
 import { seededRandom } from '../../../src/shared/base/random.ts'
 import {
@@ -216,9 +216,9 @@ export class World {
   }
 
   #matcher(words: readonly string[]): (item: Message) => boolean {
-    const wanted = words.map((word) => word.split('=') as [string, string])
+    const conditions = words.map((word) => word.split('=') as [string, string])
     return (item) =>
-      wanted.every(([field, value]) => {
+      conditions.every(([field, value]) => {
         const values = value.split(',')
         if (field === 'from') return values.includes(String(item.from))
         if (field === 'to') return values.includes(String(item.to))

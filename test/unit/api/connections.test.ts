@@ -212,7 +212,7 @@ test('a client that stalls after back-pressure times out', async (t) => {
   assert.doesNotMatch(client.text, /200 OK/)
 })
 
-for (const [sentence, path, answer] of [
+for (const [sentence, path, response] of [
   ['was refused its upgrade', '/refuse', /404/],
   ['has all of the stream that it took over', '/say', /said/],
 ] as const) {
@@ -220,7 +220,7 @@ for (const [sentence, path, answer] of [
     let server: Server | undefined
     const port = await serve(t, {}, (options) => (server = createServer(options)))
     const client = new Client(connect({ port, host: '127.0.0.1', allowHalfOpen: true }), head('POST', path, upgrading))
-    await client.gets(answer)
+    await client.gets(response)
     const open = async (): Promise<number> =>
       new Promise((resolve, reject) =>
         server?.getConnections((error, count) => (error ? reject(error) : resolve(count))),
@@ -237,7 +237,7 @@ test('the body of an upgrade request has back-pressure, and ends with its connec
   whole.socket.write(Buffer.alloc(size))
   await whole.gets(/most \d+/)
   const most = Number(/most (\d+)/.exec(whole.text)?.[1])
-  assert.ok(most > 0 && most < size / 8, `${String(most)} bytes were held at once`)
+  assert.ok(most > 0 && most < size / 8, `${String(most)} bytes were held at a time`)
   const cut = once(cutBodies, 'cut')
   const half = new Client(connect(port, '127.0.0.1'), head('POST', '/slow-archive', declared) + 'x')
   await once(half.socket, 'connect')
@@ -341,11 +341,11 @@ test('a new client gets an error when all connections are busy', async (t) => {
   assert.match(third.text, /^HTTP\/1\.1 503 [^]*too many connections/)
   streams[0]?.socket.destroy()
   await streams[0]?.closed
-  const answered = async (): Promise<boolean> => {
+  const responds = async (): Promise<boolean> => {
     const client = new Client(connect(port, '127.0.0.1'), head('GET', '/ping', 'Connection: close\r\n'))
     await client.closed
     return client.text.includes('pong')
   }
   // The server notices the closed connection a moment later.
-  while (!(await answered()));
+  while (!(await responds()));
 })

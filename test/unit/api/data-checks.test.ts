@@ -24,7 +24,7 @@ function run(
 ) {
   const askAll = async (_name: string, { directories }: { directories: readonly string[] }) => [
     { hostname: 'w1', reply: { directories: directories.filter(hasFiles), volumes: ['nfs'] } },
-    ...(isSilent ? [{ hostname: 'w2', error: new Error('no answer') }] : []),
+    ...(isSilent ? [{ hostname: 'w2', error: new Error('no response') }] : []),
   ]
   const listVolumes = async () => ({ volumes: [{ volume: { name: 'moved' } }] })
   const deps = { peers: { askAll }, control: { listVolumes } } as unknown as DataCheckDeps
@@ -36,7 +36,7 @@ test('a directory does not become a new volume if a node has files there', async
   await assert.rejects(run('no-files', join(root, 'full')), { code: 'data-check', message })
   for (const name of ['empty', 'missing', 'full/PG_VERSION/below'])
     assert.deepEqual(await run('no-files', join(root, name)), [])
-  assert.match((await run('no-files', join(root, 'empty'), { isSilent: true })).join(), /w2 has not answered/)
+  assert.match((await run('no-files', join(root, 'empty'), { isSilent: true })).join(), /w2 has not responded/)
 })
 
 test('a deployer learns only about its granted directories whether they have files', async () => {
@@ -50,5 +50,5 @@ test('a deployer learns only about its granted directories whether they have fil
 test('an external volume must exist', async () => {
   for (const name of ['nfs', 'moved']) assert.deepEqual(await run('volume', name, { isSilent: true }), [])
   await assert.rejects(run('volume', 'typo'), { message: /volume typo was not found; correct its name/ })
-  await assert.rejects(run('volume', 'typo', { isSilent: true }), { message: /but the node w2 has not answered/ })
+  await assert.rejects(run('volume', 'typo', { isSilent: true }), { message: /but the node w2 has not responded/ })
 })

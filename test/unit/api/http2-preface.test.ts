@@ -32,7 +32,7 @@ async function connected(t: TestContext, admit: () => void) {
   return { server, call: (body: string) => text(session.request({ ':method': 'POST' }).end(body)) }
 }
 
-test("a connection with HTTP/2 outlasts the time limit for HTTP/1's headers", async (t) => {
+test("a connection with HTTP/2 outlasts the timeout for HTTP/1's headers", async (t) => {
   const { server, call } = await connected(t, () => undefined)
   assert.equal(await call('first'), 'first')
   server.headersTimeout = 1

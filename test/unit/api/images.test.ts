@@ -16,16 +16,16 @@ async function inspected(version: number, userAgent: string): Promise<Record<str
   const route = imageRoutes({ images: { inspect: () => IMAGE } } as unknown as ImageRouteDeps).find(
     ({ path }) => path === '/images/{name...}/json',
   )
-  let answer: unknown
+  let response: unknown
   const ctx = {
     version,
     headers: { 'user-agent': userAgent },
     params: { name: 'web:1' },
     query: new Query(new URLSearchParams()),
-    json: (_status: number, body: unknown) => (answer = body),
+    json: (_status: number, body: unknown) => (response = body),
   }
   await route?.handle(ctx as unknown as RouteContext)
-  return answer as Record<string, unknown>
+  return response as Record<string, unknown>
 }
 
 test('docker-compose 1 finds the volumes to carry over, in every API version', async () => {

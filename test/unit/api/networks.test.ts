@@ -114,7 +114,7 @@ class Node {
     for (const route of networkRoutes(this.#deps)) {
       const params = match(route.path, path)
       if (route.method !== method || params === undefined) continue
-      let answer = { status: 0, body: undefined as unknown }
+      let response = { status: 0, body: undefined as unknown }
       const ctx = {
         method,
         path,
@@ -123,22 +123,22 @@ class Node {
         query: new Query(new URLSearchParams(query)),
         signal: new AbortController().signal,
         body: async () => body,
-        json: (status: number, value: unknown) => void (answer = { status, body: value }),
-        empty: (status: number) => void (answer = { status, body: undefined }),
+        json: (status: number, value: unknown) => void (response = { status, body: value }),
+        empty: (status: number) => void (response = { status, body: undefined }),
       } as unknown as RouteContext
       await route.handle(ctx)
-      return answer
+      return response
     }
     throw new Error(`no route ${method} ${path}`)
   }
 }
 
 function match(pattern: string, path: string): Record<string, string> | undefined {
-  const wanted = pattern.split('/')
+  const patternParts = pattern.split('/')
   const given = path.split('/')
-  if (wanted.length !== given.length) return undefined
+  if (patternParts.length !== given.length) return undefined
   const params: Record<string, string> = {}
-  for (const [index, part] of wanted.entries()) {
+  for (const [index, part] of patternParts.entries()) {
     if (part.startsWith('{')) params[part.slice(1, -1)] = given[index]!
     else if (part !== given[index]) return undefined
   }

@@ -5,13 +5,13 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { withForwarding, type RemoteAnswer } from '../../../src/api/routes/remote-containers.ts'
+import { withForwarding, type RemoteResponse } from '../../../src/api/routes/remote-containers.ts'
 import { createApiServer } from '../../../src/api/server.ts'
 import { notFound } from '../../../src/shared/base/errors.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 
 test("another node cannot serve a web page from this node's API", async (t) => {
-  const ask = (): Promise<RemoteAnswer> =>
+  const ask = (): Promise<RemoteResponse> =>
     Promise.resolve({
       status: 200,
       headers: { 'content-type': 'text/html' },

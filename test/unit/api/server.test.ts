@@ -196,21 +196,21 @@ test('an error in the middle of a progress stream is its last line', async () =>
 
 test('a client that still sends is told why it was refused, and not cut off', async () => {
   const socket = connect(port, '127.0.0.1')
-  const answer = text(socket)
+  const response = text(socket)
   const chunk = Buffer.alloc(1 << 20)
   socket.write(`POST /v1.41/full HTTP/1.1\r\nHost: engine\r\nContent-Length: ${chunk.length * 64}\r\n\r\n`)
   for (let sent = 0; sent < 64; sent += 1) if (!socket.write(chunk)) await once(socket, 'drain')
-  assert.match(await answer, /^HTTP\/1\.1 507 [^]*no space left/)
+  assert.match(await response, /^HTTP\/1\.1 507 [^]*no space left/)
 })
 
-test('a request after a partly read body is answered', async () => {
+test('a request after a partly read body gets a response', async () => {
   const socket = connect(port, '127.0.0.1')
-  const answers = text(socket)
+  const responses = text(socket)
   const body = Buffer.alloc(4 << 20)
   socket.write(`POST /v1.41/begin HTTP/1.1\r\nHost: engine\r\nContent-Length: ${body.length}\r\n\r\n`)
   socket.write(body)
   socket.write('GET /v1.41/filters HTTP/1.1\r\nHost: engine\r\nConnection: close\r\n\r\n')
-  assert.match(await answers, /^HTTP\/1\.1 204 [^]*HTTP\/1\.1 200 /)
+  assert.match(await responses, /^HTTP\/1\.1 204 [^]*HTTP\/1\.1 200 /)
 })
 
 describe('hijacked connections', () => {
@@ -309,7 +309,7 @@ test('a client that disconnects early is not logged as an error', async () => {
   }
 })
 
-test('an upgrade behind an unanswered request ends only that connection', async () => {
+test('an upgrade behind a pending request ends only that connection', async () => {
   const socket = connect(port, '127.0.0.1').resume()
   const upgrade = 'POST /shout HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n'
   socket.write(`GET /conflict HTTP/1.1\r\nHost: x\r\n\r\n${upgrade}`)

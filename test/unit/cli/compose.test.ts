@@ -446,7 +446,7 @@ describe('a second file overrides the first', () => {
       { deploy: { replicas: 2, mode: 'replicated' } },
     ],
     [
-      "the second file's value joins the first one's, also if it is a single value",
+      "the second file's value joins the first one's, even if it is a single value",
       { env_file: 'a.env' },
       { env_file: ['b.env', 'a.env'] },
       { env_file: ['a.env', 'b.env'] },

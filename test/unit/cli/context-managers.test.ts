@@ -17,29 +17,29 @@ function create(Name: string, Host: string): void {
   writeContext(directory, { Name, Metadata: {}, Endpoints: { docker: { Host, SkipTLSVerify: false } } }, undefined)
 }
 
-function answer(name: string, managers: string, url = ownOf(name).url): void {
+function respond(name: string, managers: string, url = ownOf(name).url): void {
   const headers = { 'essaim-cluster': 'a', 'essaim-managers': managers, 'essaim-names': '' }
   readOtherManagers(directory, name, ownOf(name)).learn({ endpoint: parseHost(url, undefined), headers })
 }
 
 test('a context with ssh learns the managers with its user and port, and nothing that is no host', () => {
   create('shell', 'ssh://ana@one:2222')
-  answer('shell', '10.0.0.2,fd00::3,-oProxyCommand=x,root@evil,a/b')
+  respond('shell', '10.0.0.2,fd00::3,-oProxyCommand=x,root@evil,a/b')
   assert.deepEqual(othersOf('shell'), ['ssh://ana@10.0.0.2:2222', 'ssh://ana@[fd00::3]:2222'])
 })
 
 test('a context keeps a manager that is down, and leaves one that is no manager any more', () => {
   create('user', 'tcp://10.0.0.1:2376')
-  answer('user', '10.0.0.1,10.0.0.2')
-  answer('user', '10.0.0.1,10.0.0.2,10.0.0.3', 'tcp://10.0.0.2:2376')
+  respond('user', '10.0.0.1,10.0.0.2')
+  respond('user', '10.0.0.1,10.0.0.2,10.0.0.3', 'tcp://10.0.0.2:2376')
   assert.equal(ownOf('user').url, 'tcp://10.0.0.1:2376')
-  answer('user', '10.0.0.2,10.0.0.3', 'tcp://10.0.0.2:2376')
+  respond('user', '10.0.0.2,10.0.0.3', 'tcp://10.0.0.2:2376')
   assert.deepEqual([ownOf('user').url, ...othersOf('user')], ['tcp://10.0.0.2:2376', 'tcp://10.0.0.3:2376'])
 })
 
 test('a context that was turned to another host forgets the managers of the old one', () => {
   create('moved', 'ssh://one')
-  answer('moved', '10.0.0.2')
+  respond('moved', '10.0.0.2')
   const docker = { Host: 'ssh://elsewhere', SkipTLSVerify: false }
   writeContext(directory, { ...readContext(directory, 'moved'), Endpoints: { docker } }, undefined)
   assert.deepEqual(othersOf('moved'), [])

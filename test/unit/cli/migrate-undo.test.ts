@@ -1,4 +1,4 @@
-/** What going back to Docker would lose. */
+/** What a rollback to Docker would lose. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Service, ServiceSpec } from '../../../src/shared/api-types/swarm.ts'

@@ -46,7 +46,7 @@ test(
   { timeout: 60_000 },
   async (t) => {
     const socket = join(directory, 'engine.sock')
-    // The server answers and stops reading.
+    // The server responds and stops reading.
     const refuse = (request: IncomingMessage, response: ServerResponse): void => {
       if (request.method === 'HEAD') response.setHeader('Api-Version', '1.50').end()
       else request.once('data', () => response.writeHead(400).end('{"message":"no archive"}'))

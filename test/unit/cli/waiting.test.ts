@@ -3,16 +3,16 @@ import { test, type TestContext } from 'node:test'
 import type { EngineClient } from '../../../src/cli/client.ts'
 import { withWaitingLines } from '../../../src/cli/waiting.ts'
 
-/** Returns what is printed in the first two minutes if the engine answers after `seconds`. */
+/** Returns what is printed in the first two minutes if the engine responds after `seconds`. */
 async function linesOf(t: TestContext, path: string, seconds: number, isTTY = true): Promise<readonly string[]> {
   t.mock.timers.enable({ apis: ['setTimeout'] })
   const lines = [] as string[]
-  const answer = Promise.withResolvers<string>()
-  const engine = { endpoint: { url: 'tcp://far:2376' }, json: () => answer.promise } as unknown as EngineClient
+  const response = Promise.withResolvers<string>()
+  const engine = { endpoint: { url: 'tcp://far:2376' }, json: () => response.promise } as unknown as EngineClient
   const call = withWaitingLines(engine, { isTTY, write: (text) => lines.push(text.trim()) }).json('POST', path)
   for (let second = 0; second < 120; second += 1) {
     if (second === seconds) {
-      answer.resolve('done')
+      response.resolve('done')
       assert.equal(await call, 'done')
     }
     t.mock.timers.tick(1_000)

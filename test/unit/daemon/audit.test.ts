@@ -72,7 +72,7 @@ test("a stranger's call to a dashboard without a leader is recorded as refused, 
   assert.equal((await record('/services/create', {}, {}, error))?.Result, 'refused')
 })
 
-test('the audit log names the rights that a release gives and takes, for each service', async () => {
+test('the audit log names the permissions that a release gives and takes, for each service', async () => {
   const spec = (Name: string, container: object) => ({
     Name,
     TaskTemplate: { ContainerSpec: { Image: 'a', ...container }, Networks: [{ Target: 'n1' }] },

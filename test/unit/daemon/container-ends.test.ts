@@ -25,7 +25,7 @@ test('a container that its policy has restarted is in a loop, until it keeps run
   assert.deepEqual(await list(), [])
 })
 
-test('a container that ends at once with 0 is in a loop, but not one that works for a while', async () => {
+test('a container that ends immediately with 0 is in a loop, but not one that works for a while', async () => {
   for (const [execDuration, expected] of [
     ['0', [[true, false]]],
     ['60', []],

@@ -27,7 +27,7 @@ function createDisk(percent: number, given: readonly Piece[], { totalBytes = 5e9
   )
   for (const kind of SPARE_KINDS.toReversed())
     collection.register(kind, {
-      async yieldOne() {
+      async evictOne() {
         const index = state.pieces.findIndex(([each]) => each === kind)
         if (index === -1) return false
         state.percent -= state.pieces.splice(index, 1)[0]![1]
@@ -53,7 +53,7 @@ for (const [sentence, percent, options, deleted] of RUNS)
     assert.deepEqual(state.deleted, deleted)
   })
 
-test('work succeeds if it fits without the spare data, and no kind yields while an earlier one is left', async () => {
+test('work succeeds if it fits without the spare data, and no kind is evicted while an earlier one is left', async () => {
   const deletable = SPARE_KINDS.filter(
     (kind) => kind !== 'previews' && kind !== 'last-best-effort-points' && kind !== 'protected-points',
   )
@@ -150,7 +150,7 @@ test('the build of a preview evicts neither logs nor restore points', async () =
 
 test('a kind that cannot be deleted does not hold the next one back', async () => {
   const { state, collection } = createDisk(95, [['restore-points', 9]])
-  collection.register('uploads', { yieldOne: () => Promise.reject(NO_SPACE) })
+  collection.register('uploads', { evictOne: () => Promise.reject(NO_SPACE) })
   await collection.makeRoom(0)
   assert.deepEqual(state.deleted, ['restore-points'])
 })

@@ -30,7 +30,7 @@ test('the heap of a manager grows freely while it has many tasks, and is kept sm
   assert.deepEqual(flags, [SMALL, FAST, SMALL])
 })
 
-test('the heap grows freely while a snapshot is restored, and as before after it, also when the snapshot is damaged', async () => {
+test('the heap grows freely while a snapshot is restored, and as before after it, also when the snapshot is corrupt', async () => {
   const flags: string[] = []
   const growth = new HeapGrowth((flag) => flags.push(flag))
   growth.follow(newStore())

@@ -59,11 +59,11 @@ test("the registry's image is preferred, and the local one is used if the regist
     managersWith([]),
   )
   assert.equal((await silent.distribution('web:1', asked)).Descriptor.digest, 'sha256:2')
-  const answering = createImageResolver(
+  const responding = createImageResolver(
     { resolve: () => LOCAL, distribution: () => Promise.resolve(IN_REGISTRY) },
     managersWith([]),
   )
-  assert.equal((await answering.distribution('web:1', asked)).Descriptor.digest, 'sha256:3')
+  assert.equal((await responding.distribution('web:1', asked)).Descriptor.digest, 'sha256:3')
 })
 
 test('an image of other managers is used if they agree about it', async () => {

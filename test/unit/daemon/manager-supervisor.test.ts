@@ -26,11 +26,11 @@ test('a manager process that cannot be launched is retried, and reports why', as
   await supervisor.start({ stateDir } as ManagerConfiguration)
   await eventually('the failure', async () => supervisor.failure !== '')
   assert.match(supervisor.failure, /missing\/manager\.log: no such file/)
-  // Stopping rejects all waits for the process. An unhandled rejection would end essaimd.
+  // Stopping rejects all waits for the process. An unhandled rejection would crash essaimd.
   await supervisor.stop({ transferLeadership: false })
 })
 
-test('a manager process that takes seconds to answer is adopted, not killed', async (context) => {
+test('a manager process that takes seconds to respond is adopted, not killed', async (context) => {
   const directory = mkdtempSync('/tmp/essaim-supervisor-')
   context.after(() => rmSync(directory, { recursive: true, force: true }))
   const manager = spawn('sleep', ['1000'])
@@ -38,12 +38,12 @@ test('a manager process that takes seconds to answer is adopted, not killed', as
   const pid = manager.pid ?? 0
   writeFileSync(ManagerSupervisor.pidFile(directory), JSON.stringify(identify(pid)))
   const server = new LocalServer({ logger: silentLogger }, { socketPath: ManagerSupervisor.socketPath(directory) })
-  const slowAnswer = async (): Promise<ManagerState> => {
+  const slowResponse = async (): Promise<ManagerState> => {
     await new Promise((resolve) => setTimeout(resolve, 3_000))
     return ManagerState.fromPartial({ pid, program: managerProgramDigest() })
   }
   const { getState } = LocalManagerService
-  server.add([{ definition: { getState }, handlers: { getState: slowAnswer } }])
+  server.add([{ definition: { getState }, handlers: { getState: slowResponse } }])
   await server.start()
   context.after(() => server.stop())
   const supervisor = new ManagerSupervisor(

@@ -11,8 +11,8 @@ test("one stack's broken routes on 100 nodes fit into the call that asks for the
     problem: '€'.repeat(300),
     errorsPerSecond: 1,
   }))
-  const answers = Array.from({ length: 100 }, (_, at) => ({ nodeId: `n${at}`, reply: { routes } }))
-  const reports = await collectReports({ askAll: async () => answers } as unknown as Peers, 1_000)
+  const responses = Array.from({ length: 100 }, (_, at) => ({ nodeId: `n${at}`, reply: { routes } }))
+  const reports = await collectReports({ askAll: async () => responses } as unknown as Peers, 1_000)
   assert.ok(ProblemsRequest.encode({ reports, undelivered: {} }).finish().length < MAX_MESSAGE_BYTES)
   assert.deepEqual(
     reports.flatMap((report) => report.routes.map(({ errorsPerSecond }) => errorsPerSecond)),

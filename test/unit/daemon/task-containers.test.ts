@@ -8,7 +8,7 @@ import { Readable, type Duplex } from 'node:stream'
 import { Task } from '../../../proto/gen/objects.ts'
 import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer } from '../../../src/api/server.ts'
-import type { RemoteAnswer, RemoteRequest } from '../../../src/api/routes/remote-containers.ts'
+import type { RemoteResponse, RemoteRequest } from '../../../src/api/routes/remote-containers.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { createBlobSources, serveNodeRoutes } from '../../../src/daemon/node/node-routes.ts'
@@ -77,7 +77,7 @@ describe('containers of tasks on another node', () => {
   after(() => Promise.all([stopRoutes(), cluster.stop()]))
 
   /** Returns the response that `who` gets for a task's container on the worker. */
-  async function ask(who: string, request: Partial<RemoteRequest>): Promise<RemoteAnswer> {
+  async function ask(who: string, request: Partial<RemoteRequest>): Promise<RemoteResponse> {
     const task = Task.fromPartial({ id: 'task1', nodeId: 'worker', status: { container: { containerId: CONTAINER } } })
     const found = await taskContainers({
       control: { listTasks: () => Promise.resolve({ tasks: [task], specs: [], specOf: [] }) },
@@ -97,10 +97,10 @@ describe('containers of tasks on another node', () => {
     })
   }
 
-  test("a node answers a manager's request for a container", async () => {
-    const answer = await ask('manager', {})
-    assert.equal(answer.status, 200)
-    assert.deepEqual(JSON.parse(await text(answer.body)), { Id: CONTAINER })
+  test("a node responds to a manager's request for a container", async () => {
+    const response = await ask('manager', {})
+    assert.equal(response.status, 200)
+    assert.deepEqual(JSON.parse(await text(response.body)), { Id: CONTAINER })
   })
 
   test('streams work in both directions, and output continues after input ends', async () => {
@@ -127,9 +127,9 @@ describe('containers of tasks on another node', () => {
 
   test('workers and demoted managers are refused, whatever their certificate says', async () => {
     for (const who of ['neighbour', 'demoted']) {
-      const answer = await ask(who, {})
-      assert.equal(answer.status, 403, who)
-      assert.match(await text(answer.body), /a worker is not authorized to call GET .containers/)
+      const response = await ask(who, {})
+      assert.equal(response.status, 403, who)
+      assert.match(await text(response.body), /a worker is not authorized to call GET .containers/)
       const attach = await ask(who, { method: 'POST', path: `/v1.50/containers/${CONTAINER}/attach`, upgrade: true })
       assert.equal(attach.status, 403, who)
       assert.equal(attach.upgraded, undefined)

@@ -33,13 +33,13 @@ function createVolume(Backup: string, Current?: boolean): SwarmVolume {
   return { Name: 'db', NodeID: '1', Node: 'one', InUse: true, Backup, Replication } as SwarmVolume
 }
 
-test('the page of a volume promises only the copies and backups that exist', () => {
+test('the page of a volume promises only the replicas and backups that exist', () => {
   assert.match(formatRisk(createVolume('off')), /this data is lost/)
   assert.match(formatRisk(createVolume('failed')), /this data is lost/)
   assert.match(formatRisk(createVolume('damaged, last 3h ago')), /this data is lost/)
-  assert.match(formatRisk(createVolume('', false)), /copy on two is behind/)
+  assert.match(formatRisk(createVolume('', false)), /replica on two is behind/)
   assert.match(formatRisk(createVolume('overdue, last 3d ago')), /restore the last backup/)
-  assert.match(formatRisk(createVolume('', true)), /current copy remains on two.*no backup/)
+  assert.match(formatRisk(createVolume('', true)), /current replica remains on two.*no backup/)
 })
 
 test('the list of volumes does not count an overdue backup as current', () => {
@@ -47,7 +47,7 @@ test('the list of volumes does not count an overdue backup as current', () => {
   assert.equal(formatSafety([createVolume('overdue, last 3d ago')]), 'db has no current backup.')
 })
 
-test('the lag of a copy is a time if the leader knows it', () => {
+test('the lag of a replica is a time if the leader knows it', () => {
   const lags = [0, 125, -1].map((LagSeconds) => formatLag({ Current: true, LagSeconds }))
   assert.deepEqual(lags, ['1 second behind', '2 minutes behind', 'within the limit'])
 })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ContainerCreateRequest } from '../../../src/shared/api-types/containers.ts'
 import { hasCode, messageOf } from '../../../src/shared/base/errors.ts'
-import { validateAppArmor, validateContainer, validateProcessors } from '../../../src/engine/create/validate.ts'
+import { validateAppArmor, validateContainer, validateCpus } from '../../../src/engine/create/validate.ts'
 import { whole } from './whole-request.ts'
 
 const REFUSED: readonly (readonly [string, ContainerCreateRequest, RegExp])[] = [
@@ -121,11 +121,11 @@ for (const [name, request] of TAKEN) {
   })
 }
 
-test("processors and memory nodes that the machine does not have are refused, with Docker's messages", () => {
-  const machine = { processors: 4, processorSet: '0-2,8', memoryNodes: '0' }
+test("CPUs and memory nodes that the machine does not have are refused, with Docker's messages", () => {
+  const machine = { cpuCount: 4, cpuSet: '0-2,8', memoryNodes: '0' }
   for (const fine of [{}, { NanoCpus: 4e9 }, { CpusetCpus: '0-2' }, { CpusetCpus: '8,1-2' }, { CpusetMems: '0' }])
-    validateProcessors(fine, machine)
-  const refused: readonly (readonly [Parameters<typeof validateProcessors>[0], string])[] = [
+    validateCpus(fine, machine)
+  const refused: readonly (readonly [Parameters<typeof validateCpus>[0], string])[] = [
     [{ NanoCpus: 4_000_000_001 }, 'range of CPUs is from 0.01 to 4.00, as there are only 4 CPUs available'],
     [{ CpusetCpus: '3' }, 'Requested CPUs are not available - requested 3, available: 0-2,8'],
     [{ CpusetCpus: '0-8' }, 'Requested CPUs are not available - requested 0-8, available: 0-2,8'],
@@ -135,13 +135,13 @@ test("processors and memory nodes that the machine does not have are refused, wi
   for (const [limits, message] of refused) {
     assert.throws(
       () => {
-        validateProcessors(limits, machine)
+        validateCpus(limits, machine)
       },
       (error) => hasCode(error, 'bad-container') && messageOf(error) === message,
     )
   }
   // Without the controller the set is dropped with a warning.
-  validateProcessors({ CpusetCpus: '99' }, { processors: 4 })
+  validateCpus({ CpusetCpus: '99' }, { cpuCount: 4 })
 })
 
 test('AppArmor is required only if a profile is requested', () => {

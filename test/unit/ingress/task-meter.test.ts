@@ -10,9 +10,10 @@ const tasks = (byAddress: Record<string, string>) => ({
     ['web', Object.entries(byAddress).map(([address, taskId]) => ({ name: taskId, taskId, address }))],
   ]),
 })
-const errorsOf = (meter: TaskMeter, nowMs: number) => meter.answers(nowMs).map(({ waits: _waits, ...counts }) => counts)
+const errorsOf = (meter: TaskMeter, nowMs: number) =>
+  meter.responses(nowMs).map(({ waits: _waits, ...counts }) => counts)
 
-test('answers count for the task that had the address at the time', () => {
+test('responses count for the task that had the address at the time', () => {
   const meter = new TaskMeter()
   meter.follow(tasks({ '10.0.0.5': 'old' }), 0)
   meter.record({ ...QUICK, server: '10.0.0.5:80', status: 200 }, 1_000)
@@ -26,7 +27,7 @@ test('answers count for the task that had the address at the time', () => {
   ])
 })
 
-test('a service without new tasks is not reported, but its recent answers are known when it gets one', () => {
+test('a service without new tasks is not reported, but its recent responses are known when it gets one', () => {
   const meter = new TaskMeter()
   meter.follow(tasks({ '10.0.0.5': 'old' }), 0)
   meter.record({ ...QUICK, server: '10.0.0.5:80', status: 500 }, 1_000)

@@ -126,7 +126,7 @@ class Group implements ManagerCaller {
     this.managers.clear()
   }
 
-  /** Calls a manager, and advances the clock until it answers. */
+  /** Calls a manager, and advances the clock until it responds. */
   async ask<T>(manager: Manager, method: Method, request: unknown, caller: RpcCaller = { kind: 'local' }): Promise<T> {
     const reply = manager.leaderProxy.serve(method, request, { caller, signal: new AbortController().signal }, () =>
       handle(manager, method, request, caller),

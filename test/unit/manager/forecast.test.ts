@@ -70,9 +70,9 @@ test('in the forecast of a failure, a task waits for the only copy of its data',
   )
 })
 
-test('in the forecast of a failure, only a copy that may take over gets the task', async () => {
+test('in the forecast of a failure, only a replica that may take over gets the task', async () => {
   assert.equal(await forecast(replicated(true), true), 'db.1 to c\ndata to c')
-  assert.match(await forecast(replicated(false), true), /^db.1 stuck: .*\ndata stuck: no copy may take over/)
+  assert.match(await forecast(replicated(false), true), /^db.1 stuck: .*\ndata stuck: no replica may take over/)
 })
 
 test('a forecast replaces nothing after a failure that ends the majority, but still plans a drain', async () => {

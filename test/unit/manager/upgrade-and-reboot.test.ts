@@ -174,7 +174,7 @@ class Simulation {
       if (!machine.isUp || fault === 'order is late' || fault === 'order is lost') return silent
       deliver()
       const { state, boots, uptimeMs } = machine
-      return fault === 'answer is lost'
+      return fault === 'response is lost'
         ? silent
         : { ...silent, state, uptimeMs, version: 'new', bootId: String(boots), error: 'why' }
     })
@@ -202,7 +202,7 @@ class Simulation {
   }
 }
 
-const OF_LEADER = ['election', 'order is lost', 'answer is lost', 'order is late', 'late order arrives'] as const
+const OF_LEADER = ['election', 'order is lost', 'response is lost', 'order is late', 'late order arrives'] as const
 type Fault = (typeof OF_LEADER)[number] | 'none' | 'power cut' | 'crash loop' | 'undo' | 'finish' | 'cancel'
 
 /** @param rare happen about once in a run */
@@ -231,7 +231,7 @@ test('after any faults, an upgrade ends with one version on all nodes, and holds
       assert.ok(isSettled || holdsLevel(sim.cluster), 'the level is free while the versions differ')
       assert.ok(
         holdsLevel(sim.cluster) || sim.machines.every((each) => each.state !== 'kept'),
-        'a node can still go back',
+        'a node can still roll back',
       )
     })
     for (const deliver of sim.late) deliver()
@@ -262,7 +262,7 @@ test('whenever the leader dies, an upgrade and its undoing restart one node at a
   await fc.assert(property, RUNS)
 })
 
-test('if a daemon keeps failing after its check, all nodes go back without the user, also in a trial', async () => {
+test('if a daemon keeps failing after its check, all nodes roll back without the user, also in a trial', async () => {
   const property = fc.asyncProperty(SIZES, fc.nat(9), fc.nat(80), fc.boolean(), async (sizes, at, delay, trial) => {
     const sim = new Simulation(...sizes)
     const victim = sim.machines[at % sim.machines.length]!
@@ -307,7 +307,7 @@ test('whenever the leader dies, each node reboots once and alone, and none stays
 test('a manager does not reboot while another one is down, and no node reboots while the last one is away', async () => {
   for (const [workers, waiting] of [
     [0, 'the managers have no majority without n1'],
-    [1, 'n3 does not answer'],
+    [1, 'n3 does not respond'],
   ] as const) {
     const sim = new Simulation(3, workers)
     await sim.start()
@@ -361,7 +361,7 @@ test("a task that exits with 0 during a node's turn is no regression, but one th
   assert.equal(await isRegression(TaskState.FAILED, sinceMs), true)
 })
 
-test('a reboot waits while a copy of a volume on the node is behind', async () => {
+test('a reboot waits while a replica of a volume on the node is behind', async () => {
   for (const current of [true, false]) {
     const volumes = [
       volume('data@a', {}, { driver: { name: 'replicated' }, replication: { copies: [{ nodeId: 'b', current }] } }),

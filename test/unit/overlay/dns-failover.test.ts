@@ -1,4 +1,4 @@
-/** Which of two real name servers on the loopback answers a container. */
+/** Which of two real name servers on the loopback responds to a container. */
 import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -27,8 +27,8 @@ async function startServers(t: TestContext, codes: readonly (number | undefined)
     addresses.push(`127.0.0.1:${socket.address().port}`)
   }
   const lookUp = async (client = 'web') => {
-    const answer = await forwarder.forward(client, QUERY, addresses, 'udp')
-    return { code: answer && decode(answer).flags, asked: asked.splice(0) }
+    const response = await forwarder.forward(client, QUERY, addresses, 'udp')
+    return { code: response && decode(response).flags, asked: asked.splice(0) }
   }
   return { clock, lookUp }
 }
@@ -39,7 +39,7 @@ for (const [first, second, expected] of [
   ['NXDOMAIN', 'NOERROR', 'NXDOMAIN'],
   ['SERVFAIL', 'REFUSED', 'REFUSED'],
 ] as const)
-  test(`name servers that answer ${first} and ${second} give ${expected}`, async (t) => {
+  test(`name servers that respond with ${first} and ${second} give ${expected}`, async (t) => {
     const { lookUp } = await startServers(t, [CODES[first], CODES[second]])
     assert.equal((await lookUp()).code, CODES[expected])
   })

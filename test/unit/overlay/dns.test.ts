@@ -6,7 +6,13 @@ import { describe, it } from 'node:test'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { decode, encode, type DecodedPacket } from 'dns-packet'
-import { answerLocally, encodeAnswer, fitAnswer, parseQuery, serverFailure } from '../../../src/overlay/dns/answer.ts'
+import {
+  resolveLocally,
+  encodeResponse,
+  fitResponse,
+  parseQuery,
+  serverFailure,
+} from '../../../src/overlay/dns/response.ts'
 import { DnsServer } from '../../../src/overlay/dns/server.ts'
 import { Forwarder, toFrame, DnsFrameReader } from '../../../src/overlay/dns/forwarder.ts'
 import { NameTable } from '../../../src/overlay/dns/names.ts'
@@ -148,9 +154,9 @@ const table = new NameTable(model)
 
 function ask(who: SandboxRecord, name: string, type: 'A' | 'AAAA' | 'PTR' = 'A', turn = 0): string {
   const query = decode(encode({ type: 'query', id: 7, flags: 256, questions: [{ type, name }] }))
-  const answer = answerLocally(query, table, who, { next: () => turn })
-  if (answer === 'forward') return 'forward'
-  const reply: DecodedPacket = decode(encodeAnswer(answer, query, 'udp'))
+  const response = resolveLocally(query, table, who, { next: () => turn })
+  if (response === 'forward') return 'forward'
+  const reply: DecodedPacket = decode(encodeResponse(response, query, 'udp'))
   assert.equal(reply.id, 7)
   if (((reply.flags ?? 0) & 15) === 3) return 'NXDOMAIN'
   return (reply.answers ?? [])
@@ -276,7 +282,7 @@ describe('the protocol', () => {
     dns.close()
   })
 
-  it('the DNS server answers a container though another fills the node with queries that nobody answers', async () => {
+  it('the DNS server responds to a container though another fills the node with queries that get no response', async () => {
     const clock = new ManualClock()
     const upstream = createSocket('udp4').on('message', (message, peer) => {
       const { id = 0, questions = [] } = decode(message)
@@ -308,14 +314,14 @@ describe('the protocol', () => {
     const queryFor = (name: string): Buffer =>
       encode({ type: 'query', id: 7, flags: 256, questions: [{ type: 'A', name }] })
     try {
-      // Send as many queries as a socket's buffer holds, then one whose answer shows that they were read.
+      // Send as many queries as a socket's buffer holds, then one whose response shows that they were read.
       for (let sent = 0; sent < 2_000; sent += 50) {
         for (let index = 0; index < 50; index += 1) attacker.send(queryFor(`${sent + index}.slow.example.com`))
         attacker.send(queryFor('bob'))
-        let answered = 0
-        while (answered === 0) {
+        let responses = 0
+        while (responses === 0) {
           const [message] = (await once(attacker.socket, 'message')) as [Buffer]
-          answered = decode(message).answers?.length ?? 0
+          responses = decode(message).answers?.length ?? 0
         }
       }
       victim.send(queryFor('www.example.com'))
@@ -336,17 +342,17 @@ describe('the protocol', () => {
     await once(upstream, 'listening')
     const forwarder = new Forwarder(clock)
     const query = encode({ type: 'query', questions: [{ type: 'A', name: 'example.com' }] })
-    const isAnswered = async (client: string): Promise<boolean> =>
+    const hasResponse = async (client: string): Promise<boolean> =>
       (await forwarder.forward(client, query, [`127.0.0.1:${upstream.address().port}`], 'udp')) !== undefined
-    let answered = 0
-    while (answered <= 3_000 && (await isAnswered('attacker'))) answered += 1
-    assert.equal(answered, 3_000)
-    assert.ok(await isAnswered('victim'))
+    let responses = 0
+    while (responses <= 3_000 && (await hasResponse('attacker'))) responses += 1
+    assert.equal(responses, 3_000)
+    assert.ok(await hasResponse('victim'))
     await clock.advance(1_000)
-    assert.ok(await isAnswered('attacker'))
+    assert.ok(await hasResponse('attacker'))
   })
 
-  it('the DNS server stops reading from a client that does not read answers', async () => {
+  it('the DNS server stops reading from a client that does not read responses', async () => {
     const crowd = Array.from({ length: 250 }, (_, index) =>
       sandbox(`crowd${index}`, endpoint('home', `10.1.1.${index + 1}`, ['crowd'])),
     )
@@ -386,14 +392,14 @@ describe('the protocol', () => {
         other.write(queryFor('bob'))
         await once(other, 'data')
       }
-      assert.ok(greedy < asked, `${greedy} answers were made and kept`)
+      assert.ok(greedy < asked, `${greedy} responses were made and kept`)
     } finally {
       for (const socket of [attacker, other]) socket.destroy()
       dns.close()
     }
   })
 
-  it('the DNS server answers over TCP with as many addresses as fit into a message', async () => {
+  it('the DNS server responds over TCP with as many addresses as fit into a message', async () => {
     const crowd = Array.from({ length: 4_200 }, (_, index) =>
       sandbox(`crowd${index}`, endpoint('home', `10.1.${index >> 8}.${index & 255}`, ['crowd'])),
     )
@@ -412,9 +418,9 @@ describe('the protocol', () => {
       const reader = new DnsFrameReader()
       let frames: readonly Buffer[] = []
       while (frames.length === 0) frames = reader.push(((await once(client, 'data')) as [Buffer])[0])
-      const answer = decode(frames[0]!)
-      assert.equal(answer.flag_tc, true)
-      assert.equal(answer.answers?.length, 4_094)
+      const response = decode(frames[0]!)
+      assert.equal(response.flag_tc, true)
+      assert.equal(response.answers?.length, 4_094)
     } finally {
       client.destroy()
       dns.close()
@@ -428,7 +434,7 @@ describe('the protocol', () => {
     assert.equal(parseQuery(encode({ type: 'query', id: 1, questions: [] })), undefined)
   })
 
-  it('the DNS server truncates an answer that is too long for a datagram, and sets the flag', () => {
+  it('the DNS server truncates a response that is too long for a datagram, and sets the flag', () => {
     const query = decode(encode({ type: 'query', id: 9, flags: 256, questions: [{ type: 'A', name: 'many' }] }))
     const answers = Array.from({ length: 100 }, (_, index) => ({
       type: 'A' as const,
@@ -437,17 +443,17 @@ describe('the protocol', () => {
       data: `10.0.0.${index}`,
     }))
     const packet = { ...serverFailure(query), flags: 0, answers }
-    const udp = decode(encodeAnswer(packet, query, 'udp'))
+    const udp = decode(encodeResponse(packet, query, 'udp'))
     assert.equal(udp.flag_tc, true)
     assert.deepEqual(
       udp.answers?.map(({ name }) => name),
       Array(30).fill('many'),
     )
-    assert.ok(encodeAnswer(packet, query, 'udp').length <= 512)
-    assert.equal(decode(encodeAnswer(packet, query, 'tcp')).answers?.length, 100)
+    assert.ok(encodeResponse(packet, query, 'udp').length <= 512)
+    assert.equal(decode(encodeResponse(packet, query, 'tcp')).answers?.length, 100)
   })
 
-  it('an upstream answer that is cut at any byte keeps its complete records, and is marked as truncated', () => {
+  it('an upstream response that is cut at any byte keeps its complete records, and is marked as truncated', () => {
     const questions = [{ type: 'A' as const, name: 'www.example.com' }]
     const query = decode(encode({ type: 'query', questions }))
     const whole = encode({
@@ -459,10 +465,10 @@ describe('the protocol', () => {
       ],
       authorities: [{ type: 'NS', name: 'example.com', data: 'ns.example.com' }],
     })
-    assert.deepEqual(fitAnswer(whole, query, 'udp'), whole)
+    assert.deepEqual(fitResponse(whole, query, 'udp'), whole)
     const counts = new Set<number>()
     for (let length = 12; length < whole.length; length += 1) {
-      const { flag_tc: isTruncated, answers = [] } = decode(fitAnswer(whole.subarray(0, length), query, 'udp'))
+      const { flag_tc: isTruncated, answers = [] } = decode(fitResponse(whole.subarray(0, length), query, 'udp'))
       assert.ok(isTruncated)
       assert.deepEqual(answers, decode(whole).answers?.slice(0, answers.length))
       counts.add(answers.length)

@@ -183,7 +183,7 @@ class Node {
 function askAll(names: NameTable, { sandboxes }: Model): unknown {
   const asked = ['alias', 'host', 's0', 's1', 'tasks.s0', 't0', 't3', 'c0', 'c1']
   return sandboxes.map((sandbox) => ({
-    answers: asked.map((name) => [names.lookup(sandbox, name), names.isPrivate(name)]),
+    responses: asked.map((name) => [names.lookup(sandbox, name), names.isPrivate(name)]),
     pointers: TASKS.map((task) => names.pointer(sandbox, `10.0.1.1${task}`)),
   }))
 }

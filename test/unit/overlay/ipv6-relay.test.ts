@@ -1,4 +1,6 @@
-/** The relay of published ports for IPv6 clients. It does not care for the family, so IPv4's many loopback addresses do. */
+/**
+ * The relay of published ports for IPv6 clients. It does not care for the family, so IPv4's many loopback addresses do.
+ */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'

@@ -1,5 +1,5 @@
 /**
- * Transcripts of the plans for the host and the containers when the wanted state changes. Each block of
+ * Transcripts of the plans for the host and the containers when the desired state changes. Each block of
  * test/scenarios/overlay/*.txt has commands, `----`, and the complete plan. `REWRITE=1` writes the plans again.
  */
 import assert from 'node:assert/strict'
@@ -13,7 +13,12 @@ import { bridgeRulesInput } from '../../../src/overlay/plan/ports.ts'
 import { NO_LINKS, planLinks, type HostLinks } from '../../../src/overlay/plan/links.ts'
 import type { EndpointRecord, Model, SandboxRecord } from '../../../src/overlay/plan/model.ts'
 import { macOfAddress } from '../../../src/overlay/model/names.ts'
-import { deadOf6, hostRulesInput, hostRulesInput6, rulesIngress } from '../../../src/overlay/plan/rules-input.ts'
+import {
+  listDeadAddresses6,
+  hostRulesInput,
+  hostRulesInput6,
+  rulesIngress,
+} from '../../../src/overlay/plan/rules-input.ts'
 import { meshRouteSteps } from '../../../src/overlay/plan/sandbox.ts'
 import { VipTable } from '../../../src/overlay/plan/vips.ts'
 import { containerRuleset, containerRuleset6 } from '../../../src/overlay/rules/container.ts'
@@ -247,7 +252,9 @@ class Node {
     const dead = sandbox.endpoints.flatMap((endpoint) => model.dead.get(endpoint.networkId) ?? [])
     const { vips, vips6 } = this.#vips.of(model.cluster, ids)
     const rules = containerRuleset({ dns: sandbox.resolver, vips, dead, ingress })
-    const dead6 = this.overlays.flatMap((network) => (ids.includes(network.id) ? deadOf6(model, network) : []))
+    const dead6 = this.overlays.flatMap((network) =>
+      ids.includes(network.id) ? listDeadAddresses6(model, network) : [],
+    )
     const rules6 = containerRuleset6({ vips: vips6, dead: dead6 })
     const routes = new Map(
       ingress === undefined ? [] : ingressGateways(model).map((gateway) => [gateway.ordinal, gateway.address]),

@@ -73,7 +73,7 @@ test('a wait that has reached its limit is told from a wrong result', async () =
     await runSources(`test('late', () => { throw Object.assign(new Error(), { code: 'test-timed-out' }) })
     test('wrong', () => { throw new Error() })`)
   assert.deepEqual(
-    result?.failures.map(({ isTimeOut }) => isTimeOut),
+    result?.failures.map(({ isTimeout }) => isTimeout),
     [true, false],
   )
 })

@@ -7,9 +7,9 @@ import { runQueue } from '../../runner/queue.ts'
 import { Summary, type SummaryOptions } from '../../runner/summary.ts'
 
 const OK = { durationMs: 0, passed: 1, failures: [], skips: [], output: 'noise', again: '' }
-const TIME_OUT = { name: 'slow test', details: 'details', isTimeOut: true }
-const LATE = { failures: [TIME_OUT] }
-const WRONG = { failures: [TIME_OUT, { ...TIME_OUT, isTimeOut: false }] }
+const TIMEOUT = { name: 'slow test', details: 'details', isTimeout: true }
+const LATE = { failures: [TIMEOUT] }
+const WRONG = { failures: [TIMEOUT, { ...TIMEOUT, isTimeout: false }] }
 
 /** @param attempts what each attempt of a file reports */
 async function run(attempts: Record<string, Partial<Result>[]>, options: Partial<SummaryOptions> = {}) {
@@ -59,7 +59,7 @@ test('a file that has only run out of time is repeated once, and is named as uns
   assert.equal((await run({ a: [LATE, LATE, OK] })).verdict, 'failed')
 })
 
-test('wrong results, attacks, chaos and many time-outs are not repeated', async () => {
+test('wrong results, attacks, chaos and many timeouts are not repeated', async () => {
   const many = Object.fromEntries(['a', 'b', 'c', 'd', 'e'].map((file) => [file, [LATE, OK]]))
   for (const attempts of [{ a: [WRONG, OK] }, { 'test/escape/a': [LATE, OK] }, { 'test/chaos/a': [LATE, OK] }, many])
     assert.equal((await run(attempts)).verdict, 'failed', Object.keys(attempts).join())

@@ -1,4 +1,4 @@
-/** Which files of a context are uploaded. The kernel judges whether they are enough. */
+/** Which files of a context are uploaded. The kernel is the oracle for whether they are enough. */
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -115,7 +115,7 @@ test('only a changed file and the directories above it travel, and another stack
   assert.ok((await upload(store.of('bank'), directory)).bytes > 3 << 20)
 })
 
-test('a damaged object fails the checkout, and the next upload replaces it', async () => {
+test('a corrupt object fails the checkout, and the next upload replaces it', async () => {
   const { store, directory: stored } = newStore()
   const files = store.of('shop')
   const directory = write({ a: 'one' })

@@ -8,7 +8,7 @@ import { toBuilds } from '../../../src/api/convert/release-builds.ts'
 import { listBuildInputs } from '../../../src/shared/dockerfile/index.ts'
 import { chooseBuildNode, type BuildPlace } from '../../../src/manager/stacks/images/builders.ts'
 import { EssaimError } from '../../../src/shared/base/errors.ts'
-import { SHIPPED_DOCKERFILE } from '../../../src/shared/base/built-images.ts'
+import { SHIPPED_DOCKERFILE } from '../../../src/shared/releases/built-images.ts'
 import { listKeepingManagers, listKeepingWorkers } from '../../../src/manager/stacks/images/nodes.ts'
 import type { ReadView } from '../../../src/manager/store/index.ts'
 import { deliver } from '../../../src/stacks/images/delivery.ts'
@@ -86,7 +86,7 @@ const CHOICES: readonly (readonly [string, string, Partial<BuildPlace>, string |
   ],
   ['a named platform decides', 'm1, m2 arm', { spec: BuildSpec.fromPartial({ platform: 'linux/amd64' }) }, 'm1'],
   [
-    'only a node with the label builds, also if it is drained',
+    'only a node with the label builds, even if it is drained',
     'm1, w1 builder drained',
     { cacheNodeIds: ['m1'] },
     'w1',
@@ -191,7 +191,7 @@ test('an image from a registry is protected where it was pulled, and is copied o
 
 const NO_BACKUPS = { peekBackups: async () => ({ items: [] }) }
 
-test('a manager that is too busy to answer is still a source, if no other node has the image', async () => {
+test('a manager that is too busy to respond is still a source, if no other node has the image', async () => {
   const sources: unknown[] = []
   const peers = {
     managers: () => ['busy', 'm2'],

@@ -33,9 +33,9 @@ test('an agent tries every manager once, and then backs off', () => {
   assert.ok((pauses.at(-1) ?? 0) >= 2_000)
 })
 
-test('after an answer the search begins again, with the others first', () => {
+test('after a response the search begins again, with the others first', () => {
   const picker = new ManagerPicker(seededRandom(2), managers)
-  picker.answered('b')
+  picker.recordResponse('b')
   const next = [picker.next(), picker.next()]
   assert.deepEqual(next.map((pick) => pick?.manager.address).sort(), ['a', 'c'])
   assert.deepEqual(
@@ -46,7 +46,7 @@ test('after an answer the search begins again, with the others first', () => {
   assert.equal(picker.managers.length, 3, 'an empty list is no news')
 })
 
-test('an intermediate state is held back, and the next state is sent at once', async () => {
+test('an intermediate state is held back, and the next state is sent immediately', async () => {
   const clock = new ManualClock()
   const reporter = new StatusReporter(clock, 20)
   const sent: (readonly [string, number | undefined])[][] = []
@@ -134,8 +134,8 @@ test('a wait for a secret ends with its signal', async () => {
   } as const
   const abort = new AbortController()
   const waiting = new DependencyStore().dependenciesOf(assignedTask({ id: 't1', spec }), abort.signal)
-  abort.abort(new Error('no longer wanted'))
-  await assert.rejects(waiting, /no longer wanted/)
+  abort.abort(new Error('no longer needed'))
+  await assert.rejects(waiting, /no longer needed/)
 })
 
 test('a sequence counts as programmed when the kernel has its last state', async () => {

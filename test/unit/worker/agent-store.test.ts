@@ -105,7 +105,7 @@ test('what was kept for another node is forgotten', async (context) => {
   await again.close()
 })
 
-const damages: readonly (readonly [sentence: string, damage: (path: string) => Promise<void>])[] = [
+const corruptions: readonly (readonly [sentence: string, corrupt: (path: string) => Promise<void>])[] = [
   ['an empty CURRENT, as after a power cut', (path) => writeFile(join(path, 'CURRENT'), '')],
   [
     'a missing MANIFEST',
@@ -125,11 +125,11 @@ const damages: readonly (readonly [sentence: string, damage: (path: string) => P
     },
   ],
 ]
-for (const [sentence, damage] of damages) {
-  test(`a damaged database is recreated: ${sentence}`, async (context) => {
+for (const [sentence, corrupt] of corruptions) {
+  test(`a corrupt database is recreated: ${sentence}`, async (context) => {
     const path = await directory(context)
     await (await written(path)).close()
-    await damage(path)
+    await corrupt(path)
     const again = new AgentStore(path)
     const found: unknown[] = []
     const kept = await again.open('w1', (error) => found.push(error))
@@ -148,7 +148,7 @@ test('failed writes are retried, and do not prevent leaving', async () => {
       yield* disk
     },
     remove: async () => disk.clear(),
-    isDamage: () => false,
+    isCorruption: () => false,
     batch: async (operations: Operation[]) => {
       if (isFull) throw new Error('no space left on device')
       for (const each of operations) if (each.type === 'put') disk.set(each.key, each.value)

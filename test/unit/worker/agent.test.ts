@@ -1,4 +1,4 @@
-/** What an agent does until its heartbeats are answered. */
+/** What an agent does until its heartbeats get a response. */
 import assert from 'node:assert/strict'
 import { EventEmitter } from 'node:events'
 import { test } from 'node:test'
@@ -14,7 +14,7 @@ import { ManualClock, settle } from '../../kit/manual-clock.ts'
 
 const PERIOD_MS = 5_000
 
-/** A manager that accepts every session. The test answers the heartbeats. */
+/** A manager that accepts every session. The test responds to the heartbeats. */
 class World {
   readonly clock = new ManualClock()
   readonly targets: HeartbeatTarget[] = []
@@ -79,7 +79,7 @@ class World {
   }
 }
 
-test('the agent sends keep-alives in its session until a heartbeat is answered', async () => {
+test('the agent sends keep-alives in its session until a heartbeat gets a response', async () => {
   const world = new World()
   world.agent.start()
   await world.clock.advance(100)

@@ -1,4 +1,4 @@
-/** Time limits follow the round trip, and stay the same in a LAN. */
+/** Timeouts follow the round trip, and stay the same in a LAN. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Liveness } from '../../../src/manager/dispatcher/leader/liveness.ts'
@@ -36,7 +36,7 @@ test('a silent node is down after 3 s in a LAN, later if it is distant, and at m
   assert.deepEqual(downAfterMs, [3_000, 7_400, 15_000])
 })
 
-test('the election time-out is the configured one, or ten round trips if that is longer', () => {
+test('the election timeout is the configured one, or ten round trips if that is longer', () => {
   const ms = (electionMs: number, roundTripMs: number): number =>
     50 * electionTicks({ tickMs: 50, heartbeatMs: 100, electionMs }, roundTripMs)
   assert.deepEqual([ms(600, 0.3), ms(600, 110), ms(2_000, 110), ms(600, 9_000)], [600, 1_100, 2_000, 5_000])

@@ -15,7 +15,7 @@ class Wire extends EventEmitter {
     return true
   }
 
-  answer(reply: HeartbeatReply): void {
+  respond(reply: HeartbeatReply): void {
     this.emit('data', reply)
   }
 }
@@ -40,10 +40,10 @@ function beating(periodMs: number): {
   return { wire, clock, loop, reports }
 }
 
-test('a reply with a new period takes effect at once', async () => {
+test('a reply with a new period takes effect immediately', async () => {
   const { wire, clock, loop, reports } = beating(10_000)
   assert.equal(wire.beats, 1)
-  wire.answer({ periodMs: 500, healthy: true, reason: '' })
+  wire.respond({ periodMs: 500, healthy: true, reason: '' })
   assert.equal(wire.beats, 2)
   await clock.advance(900)
   assert.equal(wire.beats, 3)
@@ -54,11 +54,11 @@ test('a reply with a new period takes effect at once', async () => {
   loop.stop()
 })
 
-test('every unhealthy answer is reported, and a healthy one only if it is news for the session', () => {
+test('every unhealthy response is reported, and a healthy one only if it is news for the session', () => {
   const { wire, loop, reports } = beating(500)
-  for (const healthy of [true, true, false, false, true, true]) wire.answer({ periodMs: 500, healthy, reason: '' })
+  for (const healthy of [true, true, false, false, true, true]) wire.respond({ periodMs: 500, healthy, reason: '' })
   loop.follow({ address: 'm', sessionId: 'next', periodMs: 500, timeoutMs: 3_000, credentials: undefined })
-  wire.answer({ periodMs: 500, healthy: true, reason: '' })
+  wire.respond({ periodMs: 500, healthy: true, reason: '' })
   assert.deepEqual(
     reports.map(({ sessionId, kind }) => `${sessionId} ${kind}`),
     ['s healthy', 's unhealthy', 's unhealthy', 's healthy', 'next healthy'],
@@ -70,7 +70,7 @@ test('a new round trip is reported while the manager stays healthy', async () =>
   const { wire, clock, loop, reports } = beating(500)
   for (let beat = 0; beat < 20; beat += 1) {
     await clock.advance(100)
-    wire.answer({ periodMs: 500, healthy: true, reason: '' })
+    wire.respond({ periodMs: 500, healthy: true, reason: '' })
     await clock.advance(400)
   }
   assert.deepEqual(
@@ -82,7 +82,7 @@ test('a new round trip is reported while the manager stays healthy', async () =>
 
 test('a long period does not cause a timeout between heartbeats', async () => {
   const { wire, clock, loop, reports } = beating(4_000)
-  wire.answer({ periodMs: 4_000, healthy: true, reason: '' })
+  wire.respond({ periodMs: 4_000, healthy: true, reason: '' })
   await clock.advance(3_900)
   assert.deepEqual(
     reports.map(({ kind }) => kind),

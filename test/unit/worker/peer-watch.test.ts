@@ -7,7 +7,7 @@ import { ManualClock } from '../../kit/manual-clock.ts'
 
 class World {
   readonly clock = new ManualClock()
-  /** Addresses that do not answer. */
+  /** Addresses that do not respond. */
   readonly down = new Set<string>()
   asked: string[] = []
   changes = 0
@@ -37,10 +37,10 @@ test('with a leader, each node is probed every five seconds, and is silent after
   assert.deepEqual(await world.during(7), ['a', 'b', 'a', 'b'])
   world.down.add('a')
   await world.during(7)
-  assert.deepEqual([[...world.watch.silent], world.watch.hasAnswered('a')], [['a'], true])
+  assert.deepEqual([[...world.watch.silent], world.watch.hasResponded('a')], [['a'], true])
 })
 
-test('without a leader, a node is silent after three missed probes until it answers', async () => {
+test('without a leader, a node is silent after three missed probes until it responds', async () => {
   const world = new World('a', 'b')
   await world.during(2)
   world.watch.setHasLeader(false)
@@ -66,13 +66,13 @@ test('one lost probe does not make a node silent', async () => {
   assert.equal(world.changes, 0)
 })
 
-test('a node that never answered is silent after six probes', async () => {
+test('a node that never responded is silent after six probes', async () => {
   const world = new World('a', 'walled')
   world.down.add('walled')
   await world.during(4)
   assert.deepEqual([...world.watch.silent], [])
   await world.during(3)
-  assert.deepEqual([[...world.watch.silent], world.watch.hasAnswered('walled')], [['walled'], false])
+  assert.deepEqual([[...world.watch.silent], world.watch.hasResponded('walled')], [['walled'], false])
 })
 
 test('with a leader and 1,000 nodes, a node sends four probes per second', async () => {

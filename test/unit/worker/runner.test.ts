@@ -85,7 +85,7 @@ test('an image that does not exist rejects the task with the reason', async () =
   assert.equal(last.message, 'preparing')
 })
 
-test('a task that is shut down during its preparation ends at once', async () => {
+test('a task that is shut down during its preparation ends immediately', async () => {
   const { tasks, states, executor } = setUp({ prepare: () => new Promise(() => undefined) })
   const task = assignedTask({ id: 't1', nodeId: 'w1' })
   tasks.put(task)

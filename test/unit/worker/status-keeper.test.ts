@@ -36,7 +36,7 @@ test('the newest status of each task is written in batches', async () => {
   assert.equal(written.length, 1)
 })
 
-test('a final status is written at once, with all pending ones', async () => {
+test('a final status is written immediately, with all pending ones', async () => {
   const { clock, statuses, written } = keeper()
   statuses.keep('t1', status(TaskState.RUNNING))
   statuses.keep('t2', status(TaskState.REJECTED))

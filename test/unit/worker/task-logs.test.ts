@@ -10,7 +10,7 @@ const TASK = Task.fromPartial({ id: 't', desiredState: TaskState.RUNNING })
 const FOLLOW = { follow: true, stdout: true, stderr: true, tail: -1, sinceMs: 0, untilMs: 0 }
 
 /**
- * An engine whose only container prints a line when it starts. Before that, its log ends at once, as in the real
+ * An engine whose only container prints a line when it starts. Before that, its log ends immediately, as in the real
  * engine.
  */
 function engineWith(container: { there: boolean; started: boolean; startFails?: boolean }): ControllerComponents {

@@ -15,7 +15,7 @@ const FACTS = { sizeOf: () => -1, hasContainers: () => false, isForeign: () => f
 
 /** Returns the view of node `a`, which owns the volume `db`. Its files have the fingerprint 7. */
 function createView(stored: Parameters<typeof Volume.fromPartial>[0], onDisk: Partial<LiveVolume> = {}): VolumeView {
-  const volume = Volume.fromPartial({ id: 'v', name: 'db', nodeId: 'a', secretHash: 'data', ...stored })
+  const volume = Volume.fromPartial({ id: 'v', name: 'db', nodeId: 'a', dataId: 'data', ...stored })
   const live = { name: 'db', dataId: 'data', isMounted: false, generation: 0, fingerprint: 7, ...onDisk } as LiveVolume
   const disk = { live: new Map([['db', live]]), staged: [], removed: [], isInUse: () => false, fingerprint: () => 7 }
   return { nodeId: 'a', assigned: [volume], storeIndex: 1, isUnknown: () => false, ...disk }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # boot.sh amd64|arm64: boots Debian 13 with its own kernel in QEMU, and runs case.sh with the package of this checkout.
 #
-# The processor is always emulated. So the host unpacks the packages: installing them in the guest would take an hour.
+# The CPU is always emulated. So the host unpacks the packages: installing them in the guest would take an hour.
 # Their scripts and systemd do not run. `npm run test:systems` and test/long cover those.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
@@ -10,7 +10,7 @@ export PATH=$PWD/node_modules/.bin:$PATH:/usr/sbin:/sbin
 architecture=${1:-}
 case $architecture in
   amd64) console=ttyS0; qemu=(qemu-system-x86_64 -M q35,smm=off -cpu Nehalem) ;;
-  # The processor of a Raspberry Pi 4.
+  # The CPU of a Raspberry Pi 4.
   arm64) console=ttyAMA0; qemu=(qemu-system-aarch64 -M virt -cpu cortex-a72) ;;
   *) echo 'usage: npm run test:vm -- --debian-13 amd64|arm64' >&2; exit 1 ;;
 esac
@@ -19,10 +19,10 @@ for program in "${qemu[0]}" depmod cpio mkfs.ext4; do
 done
 
 depends=$(sed -n 's/^Depends: //p' deploy/package/debian/essaim/control)
-wanted="$depends, base-files, base-passwd, bash, coreutils, dash, findutils, grep, gzip, libc-bin, mount, sed, tar, util-linux,
+requirements="$depends, base-files, base-passwd, bash, coreutils, dash, findutils, grep, gzip, libc-bin, mount, sed, tar, util-linux,
   apparmor, apparmor-profiles, busybox-static, docker-cli, kmod, procps"
 cache=${ESSAIM_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/essaim}
-system=$cache/vm-$architecture-$(sha256sum <<<"$wanted" | cut -c 1-12)
+system=$cache/vm-$architecture-$(sha256sum <<<"$requirements" | cut -c 1-12)
 mkdir -p "$cache"
 work=$(mktemp -d "$cache/vm.XXXXXX")
 trap 'rm -rf "$work"' EXIT
@@ -38,7 +38,7 @@ unpack_system() {
     -o Dir::State="$apt" -o Dir::State::Status="$apt/status" -o Dir::Cache="$apt"
   )
   apt-get -qq "${options[@]}" update
-  apt-get -qq "${options[@]}" satisfy --download-only --no-install-recommends "${wanted//$'\n'/}"
+  apt-get -qq "${options[@]}" satisfy --download-only --no-install-recommends "${requirements//$'\n'/}"
   kernel=$(apt-cache "${options[@]}" depends "linux-image-cloud-$architecture" | sed -n 's/.*Depends: \(linux-image-.*\)/\1/p')
   (cd "$apt/archives" && apt-get -qq "${options[@]}" download "$kernel")
   # base-files has the links from /bin and /lib into /usr.
@@ -80,7 +80,7 @@ END
 version=$(ls "$system/lib/modules")
 write_disk
 write_initrd
-# With -icount, the guest's clock counts instructions. So a slow or busy host exceeds no time limit of Essaim.
+# With -icount, the guest's clock counts instructions. So a slow or busy host exceeds no timeout of Essaim.
 timeout --foreground 1h "${qemu[@]}" -accel tcg,tb-size=512 -icount shift=1 -m 2048 -smp 1 -nodefaults -display none -no-reboot -serial stdio \
   -drive "file=$work/disk,format=raw,if=virtio,cache=unsafe" -device virtio-rng-pci \
   -kernel "$system/boot/vmlinuz-$version" -initrd "$work/initrd.img" \

@@ -67,9 +67,9 @@ check 'a container starts under tini' . docker run --detach --init --memory 64m 
 check 'the processes of an exec signal each other' '^docker-default.*status 143' docker exec idle sh -c "$signal_child"
 check 'it stops gracefully' 143 sh -c 'docker stop --time 120 idle && docker wait idle'
 check 'system check starts a container' 'has run' essaim system check
-check 'a service answers on its published port' 'visit [0-9]' start_service
+check 'a service responds on its published port' 'visit [0-9]' start_service
 check 'its volume has the data' UTC docker run --rm --volume visits:/data:ro app cat /data/visits
-check 'a stack is built, and answers' 'visit [0-9]' deploy_stack
+check 'a stack is built, and responds' 'visit [0-9]' deploy_stack
 task=$(docker ps --quiet --filter name=shop_web)
 check "its root is not the host's" '^ *0 +[1-9]' docker exec "$task" cat /proc/self/uid_map
 check 'a file is copied out of it' built sh -c "docker cp $task:/file - | tar -xO"

@@ -30,7 +30,7 @@ async function* search(query: LogQuery, signal: AbortSignal): AsyncGenerator<Log
   }
 }
 
-/** Lines that were written at once have the same time, and a page may end among them. */
+/** Lines that were written together have the same time, and a page may end among them. */
 const countAt = (lines: readonly LogLineJson[], time: string): number =>
   lines.filter(({ Time }) => Time === time).length
 

@@ -1,6 +1,6 @@
 /**
- * Searches and follows logs. Its filters are parameters of the URL, so each view can be shared. With the parameter `at`,
- * in milliseconds since the epoch, it shows the lines around that moment.
+ * Searches and follows logs. Its filters are parameters of the URL, so each view can be shared. With the parameter
+ * `at`, in milliseconds since the epoch, it shows the lines around that moment.
  */
 import type { ComponentChildren, VNode } from 'preact'
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'

@@ -65,7 +65,7 @@ export function assignPlaces(
 
 const LEVELS: Readonly<Record<string, number>> = { preparing: 0.35, ready: 0.5, starting: 0.7, running: 1 }
 
-interface Circumstances {
+interface ObservationContext {
   readonly isNodeDown: boolean
   /** The kind of the problem that the task's service has. */
   readonly problem: string | undefined
@@ -73,7 +73,7 @@ interface Circumstances {
 
 export function describeTask(
   task: Task,
-  { isNodeDown, problem }: Circumstances,
+  { isNodeDown, problem }: ObservationContext,
 ): Pick<Cell, 'look' | 'level' | 'doing'> {
   const { State, Err } = task.Status
   if (isNodeDown) return { look: 'lost', level: 0, doing: 'Its node is down' }

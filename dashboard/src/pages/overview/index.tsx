@@ -1,4 +1,4 @@
-/** The first page. It answers: is everything all right? */
+/** The first page. It shows whether the cluster is healthy. */
 import './overview.css'
 import type { Node } from '../../../../src/shared/api-types/cluster.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'

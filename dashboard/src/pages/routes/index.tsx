@@ -16,7 +16,7 @@ const ADD_ROUTE = 'essaim service update --route-add shop.example.org=80 SERVICE
 
 interface RouteRow extends HttpRoute {
   /** Undefined for the routes of containers and imported ones. */
-  readonly wantedTasks: number | undefined
+  readonly desiredTasks: number | undefined
 }
 
 export function RoutesPage() {
@@ -27,9 +27,9 @@ export function RoutesPage() {
 
 function AllRoutes() {
   const live = useLive('GET /http', { on: ['service'], everyMs: 5_000 })
-  const wanted = new Map(useServices().data?.map((each) => [serviceNameOf(each), each.ServiceStatus?.DesiredTasks]))
+  const desired = new Map(useServices().data?.map((each) => [serviceNameOf(each), each.ServiceStatus?.DesiredTasks]))
   const routes = (live.data?.Routes ?? [])
-    .map((route) => ({ ...route, wantedTasks: wanted.get(route.Service) }))
+    .map((route) => ({ ...route, desiredTasks: desired.get(route.Service) }))
     .sort((a, b) => compareNames(a.Rule, b.Rule))
   return (
     <Page title="Routes" summary={live.data?.Enabled && formatSummary(routes)}>
@@ -79,11 +79,11 @@ function Ingress({ status, routes }: { readonly status: HttpStatus; readonly rou
 }
 
 function describeRoute(route: RouteRow): Description {
-  const { Problem, Tasks, HealthyTasks, RequestsPerSecond, ErrorsPerSecond, wantedTasks } = route
+  const { Problem, Tasks, HealthyTasks, RequestsPerSecond, ErrorsPerSecond, desiredTasks } = route
   if (Problem !== '') return { tone: 'danger', text: formatSentence(Problem) }
-  if (ErrorsPerSecond > MANY_ERRORS * RequestsPerSecond) return { tone: 'danger', text: 'Answers with errors' }
+  if (ErrorsPerSecond > MANY_ERRORS * RequestsPerSecond) return { tone: 'danger', text: 'Responds with errors' }
   if (Tasks === 0)
-    return wantedTasks ? { tone: 'danger', text: 'No task is ready' } : { tone: 'idle', text: 'No tasks' }
+    return desiredTasks ? { tone: 'danger', text: 'No task is ready' } : { tone: 'idle', text: 'No tasks' }
   if (HealthyTasks === Tasks) return { tone: 'ok', text: formatCount(Tasks, 'task') }
   return {
     tone: HealthyTasks === 0 ? 'danger' : 'warning',
@@ -129,8 +129,8 @@ const ROUTE_COLUMNS: readonly Column<RouteRow>[] = [
     title: 'Service',
     wideOnly: true,
     sortBy: ({ Service }) => Service,
-    cell: ({ Service, wantedTasks }) =>
-      wantedTasks === undefined ? Service : <a href={href('services', Service)}>{Service}</a>,
+    cell: ({ Service, desiredTasks }) =>
+      desiredTasks === undefined ? Service : <a href={href('services', Service)}>{Service}</a>,
   },
   {
     title: 'State',

@@ -41,7 +41,7 @@ function openTerminal(element: HTMLElement, signal: AbortSignal): Terminal {
   return terminal
 }
 
-/** Resolves when the shell has ended. The signal ends it. @throws ApiError if it cannot be created */
+/** Resolves when the shell has ended. The signal stops it. @throws ApiError if it cannot be created */
 export async function runShell(element: HTMLElement, containerId: string, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted()
   const terminal = openTerminal(element, signal)

@@ -155,7 +155,7 @@ function Revoke({ chosen }: { readonly chosen: UserKey }) {
       title={`Revoke ${describe(chosen)}`}
       confirm="Revoke"
       command={['essaim', 'key', 'rm', ...flags, chosen.ID]}
-      loses={`It stops working at once, and so do its sessions.${loses}`}
+      loses={`It stops working immediately, and so do its sessions.${loses}`}
       run={() => api.call('DELETE /keys/{id}', { params: { id: chosen.ID }, query })}
     >
       {field}

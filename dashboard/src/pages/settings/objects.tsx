@@ -86,7 +86,7 @@ export function Images() {
   ]
   const empty = <Empty title="This manager has no images">Each node pulls an image when a task needs it.</Empty>
   return (
-    <Section title="Images" summary="The images on the manager that answers. Other nodes have their own.">
+    <Section title="Images" summary="The images on the manager that responds. Other nodes have their own.">
       <Loaded live={images}>
         {(all) => {
           const rows = sortByName(all, formatImageName)

@@ -69,11 +69,11 @@ function EditGrants({ account }: { readonly account: UserJson | undefined }) {
   })
   const changes = (['Domains', 'Ports'] as const).map((name) => {
     const old = before[name]
-    const wanted = parseWords(form[name])
+    const requested = parseWords(form[name])
     return {
       name,
-      added: wanted.filter((each) => !old.includes(each)),
-      removed: old.filter((each) => !wanted.includes(each)),
+      added: requested.filter((each) => !old.includes(each)),
+      removed: old.filter((each) => !requested.includes(each)),
     }
   })
   const save = async (): Promise<void> => {

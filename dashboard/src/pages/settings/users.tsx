@@ -11,7 +11,7 @@ import { parseWords, toFlags, useForm } from './form.ts'
 import { Keys, useMadeWith } from './keys.tsx'
 import { StackGrants } from './stack-grants.tsx'
 
-const RIGHTS: Readonly<Record<UserRole, string>> = {
+const PERMISSIONS: Readonly<Record<UserRole, string>> = {
   viewer: 'Sees state and logs, but no environment values.',
   deployer: 'Deploys and changes its own stacks.',
   admin: 'May do everything, and is root on all nodes.',
@@ -55,7 +55,7 @@ export function Users() {
 function OwnUser() {
   const { Name = '', Role = 'viewer', Grants = {}, Limits = {} } = useUser() ?? {}
   return (
-    <Section title="Your user" summary={RIGHTS[Role as UserRole]}>
+    <Section title="Your user" summary={PERMISSIONS[Role as UserRole]}>
       <Facts
         facts={{
           Name,
@@ -165,7 +165,7 @@ function EditUser(props: { readonly user: UserJson | undefined; readonly onSaved
           <input required {...bind('name')} />
         </Field>
       )}
-      <Field label="Role" hint={RIGHTS[role as UserRole]}>
+      <Field label="Role" hint={PERMISSIONS[role as UserRole]}>
         <select {...bind('role')}>
           {ROLES.map((each) => (
             <option>{each}</option>
@@ -198,7 +198,7 @@ function RemoveUser({ user: { ID, Spec } }: { readonly user: UserJson }) {
       title={`Remove ${Spec.Name}`}
       confirm="Remove"
       command={['essaim', 'user', 'rm', ...flags, Spec.Name]}
-      loses={`Its keys and sessions stop working at once. Its stacks keep running.${Spec.Role === 'admin' ? ADMIN_KNOWS : ''}${loses}`}
+      loses={`Its keys and sessions stop working immediately. Its stacks keep running.${Spec.Role === 'admin' ? ADMIN_KNOWS : ''}${loses}`}
       run={() => api.call('DELETE /users/{id}', { params: { id: ID }, query })}
     >
       {field}

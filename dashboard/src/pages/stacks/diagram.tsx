@@ -3,7 +3,9 @@ import { Fragment } from 'preact'
 import { State } from '../../ui/index.ts'
 import type { Graph, Part } from './graph.ts'
 
-/** Returns the row of each part, by its key, for each column. A part stands beside its first neighbour if there is room. */
+/**
+ * Returns the row of each part, by its key, for each column. A part stands beside its first neighbour if there is room.
+ */
 function placeRows(graph: Graph): readonly ReadonlyMap<string, number>[] {
   const placed: Map<string, number>[] = []
   for (const [column, { parts }] of graph.entries()) {

@@ -122,7 +122,7 @@ function Details({ git }: { readonly git: StackGit }) {
   )
   const site = Branches.find(({ Stack }) => Stack === git.Stack)?.URL ?? ''
   const facts = {
-    Rights: git.AdminRights ? "An admin's" : 'Those that were granted to the stack',
+    Permissions: git.AdminRights ? "An admin's" : 'Those that were granted to the stack',
     ...(DeployKey && { 'Deploy key': <ui.Copyable text={DeployKey} shown={`${DeployKey.slice(0, 40)}…`} /> }),
     ...(git.HostKey && { 'Host key': git.HostKey }),
     ...(WebhookPath && { Webhook: <ui.Copyable text={site + WebhookPath} shown="its address" /> }),

@@ -2,7 +2,7 @@
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
-import { BUILT_PREFIX, formatBuiltImage } from '../../../../src/shared/base/built-images.ts'
+import { BUILT_PREFIX, formatBuiltImage } from '../../../../src/shared/releases/built-images.ts'
 import { href } from '../../app/router.ts'
 import {
   compareNames,

@@ -20,7 +20,7 @@ import { ReviewDialog } from './review.tsx'
 
 const STATES: Readonly<Record<Release['State'], ui.Description>> = {
   running: { tone: 'busy', text: 'In progress' },
-  reverting: { tone: 'warning', text: 'Going back' },
+  reverting: { tone: 'warning', text: 'Rolling back' },
   complete: { tone: 'ok', text: 'Complete' },
   failed: { tone: 'danger', text: 'Failed' },
   cancelled: { tone: 'idle', text: 'Cancelled' },
@@ -197,10 +197,10 @@ function ChangeList({ release, others }: { readonly release: Release; readonly o
 
 function BuildLog({ release }: { readonly release: Release }) {
   const { data, error } = useBuildLog(release)
-  const isWanted = release.Steps.some(({ Kind, State }) => Kind === 'build' && ['running', 'failed'].includes(State))
+  const startsOpen = release.Steps.some(({ Kind, State }) => Kind === 'build' && ['running', 'failed'].includes(State))
   if (!data?.text && !error) return null
   return (
-    <details open={isWanted}>
+    <details open={startsOpen}>
       <summary>Build log</summary>
       {error && <ui.Notice tone="warning">{ui.formatSentence(error.message)}</ui.Notice>}
       {data && <ui.LastLines label="Build log" lines={data.text.trimEnd().split('\n')} />}
@@ -224,7 +224,7 @@ export function ReleaseDialogs({ stack }: { readonly stack: string }) {
           })
         }
       >
-        <p>The services that it has changed go back. Migrations that have run stay.</p>
+        <p>The services that it has changed roll back. Migrations that have run stay.</p>
       </ui.ActionDialog>
     )
   return action === 'rollback' ? <RollbackDialog stack={stack} target={target} /> : null

@@ -1,4 +1,7 @@
-/** A volume's restore points and backups on one time line with the releases of its stack, and the dialog that restores one. */
+/**
+ * A volume's restore points and backups on one time line with the releases of its stack, and the dialog that restores
+ * one.
+ */
 import { useState } from 'preact/hooks'
 import type { Release } from '../../../../src/shared/api-types/releases.ts'
 import { describeEntry, type VolumeHistoryEntry } from '../../../../src/shared/api-types/volume-history.ts'

@@ -1,4 +1,4 @@
-/** The volumes. The page answers: is my data safe? */
+/** The volumes. The page shows whether the data is safe. */
 import type { BackupStatus } from '../../../../src/shared/api-types/backups.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import { formatLoss, type VolumeLoss } from '../../../../src/shared/api-types/volume-history.ts'
@@ -21,7 +21,7 @@ import {
   Table,
   type Column,
 } from '../../ui/index.ts'
-import { CopiesCell } from './copies.tsx'
+import { ReplicasCell } from './replicas.tsx'
 import { describeVolume, formatLastBackup, formatSafety } from './safety.ts'
 import { RemovedVolumePage, Users, VolumePage, type RemovedVolume } from './volume.tsx'
 
@@ -105,7 +105,7 @@ const toColumns = (problems: readonly Problem[], lossOf: FindLoss): readonly Col
     sortBy: ({ Node }) => Node,
     cell: ({ NodeID, Node }) => <a href={href('nodes', NodeID)}>{Node}</a>,
   },
-  { title: 'Copies', wideOnly: true, cell: (volume) => <CopiesCell volume={volume} /> },
+  { title: 'Replicas', wideOnly: true, cell: (volume) => <ReplicasCell volume={volume} /> },
   { title: 'A mistake loses', wideOnly: true, cell: (volume) => showLoss(lossOf(volume)?.ByMistakeSeconds) },
   { title: 'A dead node loses', wideOnly: true, cell: (volume) => showLoss(lossOf(volume)?.WithNodeSeconds) },
   { title: 'Last backup', cell: ({ Backup }) => formatLastBackup(Backup) || NONE },

@@ -6,15 +6,15 @@ import { describesUsableBackup } from '../../../../src/shared/causes/foreign-tex
 import { toTone, type Description } from '../../ui/describe.ts'
 import { formatAgo, formatCount, formatList, formatSentence, formatSpan } from '../../ui/format.ts'
 
-export type Copy = VolumeReplication['Copies'][number]
+export type Replica = VolumeReplication['Copies'][number]
 
 export const concernsVolume = ({ Subject }: Problem, { ID }: SwarmVolume): boolean => Subject.ID === ID
 
 /** The manager writes `5m ago` if backups are in order, and begins with their state otherwise. */
 export const hasCurrentBackup = ({ Backup }: SwarmVolume): boolean => /^\d/.test(Backup)
 
-const currentCopiesOf = ({ Replication, NodeID }: SwarmVolume): readonly string[] =>
-  Replication?.Copies.filter((copy) => copy.Current && copy.NodeID !== NodeID).map(({ Node }) => Node) ?? []
+const currentReplicasOf = ({ Replication, NodeID }: SwarmVolume): readonly string[] =>
+  Replication?.Copies.filter((replica) => replica.Current && replica.NodeID !== NodeID).map(({ Node }) => Node) ?? []
 
 export function describeVolume(volume: SwarmVolume, problems: readonly Problem[]): Description {
   const problem = problems.find((each) => concernsVolume(each, volume))
@@ -33,8 +33,8 @@ export const formatLastBackup = (summary: string): string =>
     formatAgo(0, Number(count) * UNIT_MS[unit]),
   )
 
-/** Says how far a copy is behind. Only the leader knows the time. */
-export function formatLag({ Current, LagSeconds }: Pick<Copy, 'Current' | 'LagSeconds'>): string {
+/** Says how far a replica is behind. Only the leader knows the time. */
+export function formatLag({ Current, LagSeconds }: Pick<Replica, 'Current' | 'LagSeconds'>): string {
   if (LagSeconds >= 0) return `${formatSpan(Math.max(LagSeconds, 1) * 1_000)} behind`
   return Current ? 'within the limit' : 'behind'
 }
@@ -59,26 +59,26 @@ export function formatBackupResult(
 
 /** Says what would happen to the data if the volume's node were lost. */
 export function formatRisk(volume: SwarmVolume): string {
-  const copies = currentCopiesOf(volume)
+  const replicas = currentReplicasOf(volume)
   const loss = `If ${volume.Node} is lost,`
   const hasBackup = volume.HasBackup ?? describesUsableBackup(volume.Backup)
   const backup = hasBackup ? 'There is a backup too.' : 'There is no backup.'
   const behind = volume.Replication?.Copies.find(({ NodeID }) => NodeID !== volume.NodeID)
-  if (copies.length > 0) return `${loss} a current copy remains on ${formatList(copies)}. ${backup}`
-  if (behind) return `${loss} recent changes are lost, because the copy on ${behind.Node} is behind. ${backup}`
+  if (replicas.length > 0) return `${loss} a current replica remains on ${formatList(replicas)}. ${backup}`
+  if (behind) return `${loss} recent changes are lost, because the replica on ${behind.Node} is behind. ${backup}`
   if (hasBackup) return `${loss} you can restore the last backup. Changes since then would be lost.`
-  return `${loss} this data is lost: it has no copy and no usable backup.`
+  return `${loss} this data is lost: it has no replica and no usable backup.`
 }
 
 export function formatSafety(volumes: readonly SwarmVolume[]): string {
   const used = volumes.filter(({ InUse }) => InUse)
   if (used.length === 0) return 'No volume is in use.'
   const without = used.filter((volume) => !hasCurrentBackup(volume)).map(({ Name }) => Name)
-  const copied = used.filter((volume) => currentCopiesOf(volume).length > 0).length
-  const copies =
-    copied === 0 ? '' : ` ${formatCount(copied, 'volume has', 'volumes have')} a live copy on another node.`
+  const copied = used.filter((volume) => currentReplicasOf(volume).length > 0).length
+  const replicas =
+    copied === 0 ? '' : ` ${formatCount(copied, 'volume has', 'volumes have')} a live replica on another node.`
   const troubled = used.filter(({ Status, Operation }) => Status && !Operation).map(({ Name }) => Name)
   const first = troubled.length === 0 ? '' : `Look at ${formatList(troubled)} first. `
-  if (without.length === 0) return `${first}Every volume in use has a current backup.${copies}`
-  return `${first}${formatList(without)} ${without.length === 1 ? 'has' : 'have'} no current backup.${copies}`
+  if (without.length === 0) return `${first}Every volume in use has a current backup.${replicas}`
+  return `${first}${formatList(without)} ${without.length === 1 ? 'has' : 'have'} no current backup.${replicas}`
 }

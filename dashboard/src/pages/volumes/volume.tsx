@@ -20,7 +20,7 @@ import {
   Section,
 } from '../../ui/index.ts'
 import { BackupDialog, CancelDialog, MoveDialog, TestDialog } from './actions.tsx'
-import { Copies } from './copies.tsx'
+import { Replicas } from './replicas.tsx'
 import { History } from './history.tsx'
 import { concernsVolume, describeVolume, formatLastBackup, formatRisk } from './safety.ts'
 
@@ -76,7 +76,7 @@ export function VolumePage({ volume, backups, loss }: VolumeProps) {
       )}
       {loss?.Obstacle && <Notice tone="warning">This volume {LOSS_OBSTACLES[loss.Obstacle]}.</Notice>}
       <Facts facts={facts} />
-      {volume.Replication && volume.Options['copies'] !== '1' && <Copies volume={volume} />}
+      {volume.Replication && volume.Options['copies'] !== '1' && <Replicas volume={volume} />}
       {mayRestore && <History volumeId={volume.ID} />}
       {backups && mayRestore && <Backups subject={subject} isEnabled={backups.Enabled} />}
     </Page>
@@ -115,7 +115,7 @@ export function RemovedVolumePage({ volume }: { readonly volume: RemovedVolume }
   )
 }
 
-const JOBS = { save: 'A backup', prune: 'A clean-up', verify: 'A verification', test: 'A test', restore: 'A restore' }
+const JOBS = { save: 'A backup', prune: 'A cleanup', verify: 'A verification', test: 'A test', restore: 'A restore' }
 const TESTS: Readonly<Record<string, string>> = {
   files: 'covered the files only',
   service: 'started the service on the restored files',

@@ -38,7 +38,7 @@ export async function awaitHealth(
   let stableIds: string | undefined
   let stableSinceMs = 0
   await waitFor(waiting, async () => {
-    const verdicts = await judgeAll(target, services, ignoredIds)
+    const verdicts = await assessServices(target, services, ignoredIds)
     const failed = verdicts.find((each) => each.kind === 'failed')
     if (failed) {
       const log = failed.task ? await readLastLines(target, failed.task) : ''
@@ -59,7 +59,7 @@ export async function awaitHealth(
   return stableSinceMs
 }
 
-async function judgeAll(
+async function assessServices(
   target: EngineClient,
   services: readonly NewService[],
   ignoredIds: ReadonlySet<string>,
@@ -70,11 +70,15 @@ async function judgeAll(
     const current = existing.find(({ Spec }) => Spec.Name === service.spec.Name)
     if (current === undefined) return { kind: 'failed', reason: `${service.spec.Name} has been removed` }
     const ownTasks = tasks.filter(({ ID, ServiceID }) => ServiceID === current.ID && !ignoredIds.has(ID))
-    return judge(service, current, ownTasks)
+    return assessService(service, current, ownTasks)
   })
 }
 
-function judge({ spec, running, nodes }: NewService, { UpdateStatus }: Service, tasks: readonly Task[]): Verdict {
+function assessService(
+  { spec, running, nodes }: NewService,
+  { UpdateStatus }: Service,
+  tasks: readonly Task[],
+): Verdict {
   if (running === 0) return { kind: 'healthy', taskIds: [], isUpdating: false }
   const newestFirst = tasks.toSorted((a, b) => (a.CreatedAt < b.CreatedAt ? 1 : -1))
   const lastFailed = newestFirst.find(({ Status }) => Status.Err)
@@ -103,7 +107,7 @@ function countFailures(tasks: readonly Task[]): number {
   return Math.max(0, ...bySlot.values().map(({ length }) => length))
 }
 
-/** The user cannot read the log later, because going back removes the task. Returns '' if it cannot be read. */
+/** The user cannot read the log later, because a rollback removes the task. Returns '' if it cannot be read. */
 async function readLastLines(target: EngineClient, task: Task): Promise<string> {
   const query = { stdout: true, stderr: true, tail: LOG_LINES }
   const log = await target

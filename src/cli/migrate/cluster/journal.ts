@@ -7,14 +7,14 @@ import { gunzipSync, gzipSync } from 'node:zlib'
 import type { HttpEnableRequest } from '../../../shared/api-types/http.ts'
 import type { Config } from '../../../shared/api-types/swarm.ts'
 import { conflict } from '../../../shared/base/errors.ts'
-import { UNFINISHED_LABEL } from '../../../shared/base/migration-labels.ts'
+import { UNFINISHED_LABEL } from '../../../shared/api-types/migration-labels.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import type { EngineClient } from '../../client.ts'
 import { unlessMissing } from '../calls.ts'
 import type { DataItem, NewService, Original } from '../model.ts'
 
 /**
- * - `switching`: the old tasks may have stopped. No client can reach the new ones, so going back loses nothing.
+ * - `switching`: the old tasks may have stopped. No client can reach the new ones, so a rollback loses nothing.
  * - `open`: clients may have written to the new tasks. Nothing is copied any more.
  * - `moved`: the new tasks have been healthy.
  * - `undoing`: the new services may have been removed.
@@ -79,7 +79,7 @@ export class Journal {
   }
 
   /**
-   * Reads the journal again, because a write whose answer was lost may have succeeded.
+   * Reads the journal again, because a write whose response was lost may have succeeded.
    *
    * @throws conflict `migrate-running` if another run has written it, while this one did not have the lock
    */

@@ -54,7 +54,9 @@ export async function readDestination(target: EngineClient): Promise<Destination
   }
 }
 
-/** Lets the leader plan all objects as one release, which changes nothing. Returns its refusal, such as a port in use. */
+/**
+ * Lets the leader plan all objects as one release, which changes nothing. Returns its refusal, such as a port in use.
+ */
 export async function findRefusal(
   target: EngineClient,
   { services, networks, files }: MigrationPlan,
@@ -96,7 +98,10 @@ export async function findRefusal(
   }
 }
 
-export async function createSurroundings(target: EngineClient, { networks, nodeLabels }: MigrationPlan): Promise<void> {
+export async function createReviewContext(
+  target: EngineClient,
+  { networks, nodeLabels }: MigrationPlan,
+): Promise<void> {
   for (const body of networks) await target.json('POST', '/networks/create', { body })
   for (const [id, labels] of nodeLabels) {
     const { Spec, Version } = await target.json<NodeObject>('GET', `/nodes/${id}`)

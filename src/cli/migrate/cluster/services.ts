@@ -13,8 +13,8 @@ const CLOSED_LABEL = 'essaim.migration.closed'
 const ACTIVE_LABEL = /^(traefik|essaim)\.(?!migration\.)/i
 
 /**
- * Returns the service as no client can reach it. Returns undefined if that is not possible, because it uses the network of
- * its node, or only one that others use too.
+ * Returns the service as no client can reach it. Returns undefined if that is not possible, because it uses the network
+ * of its node, or only one that others use too.
  */
 export function toClosed(service: NewService, { networks }: Destination): NewService | undefined {
   const { spec } = service
@@ -53,7 +53,7 @@ export async function removeServices(target: EngineClient, ids: readonly string[
   await waitFor(waiting, async () => {
     const task = (await listTasks(target, ids)).find(isLive)
     return (
-      task && `the new task ${task.ID} may still run; if its node ${task.NodeID} is gone for good, remove that node`
+      task && `the new task ${task.ID} may still run; if its node ${task.NodeID} is gone permanently, remove that node`
     )
   })
 }

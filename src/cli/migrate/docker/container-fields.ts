@@ -1,6 +1,6 @@
 /**
- * What a move does with each field of `docker inspect`. Pure. The types demand a row for each field of the Engine API, and
- * the plan asks about any other field that a newer Docker has set. `container-spec.ts` carries the fields over.
+ * What a move does with each field of `docker inspect`. Pure. The types demand a row for each field of the Engine API,
+ * and the plan asks about any other field that a newer Docker has set. `container-spec.ts` carries the fields over.
  */
 import type {
   ContainerConfig,

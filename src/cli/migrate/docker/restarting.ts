@@ -37,7 +37,7 @@ export async function watchOldContainers(
     await delay(STABLE_MS, undefined, { signal: waiting.signal })
     const failing = (await inspectAll(client, containers)).filter((container) => !hasKeptRunning(container, before))
     if (failing.length === 0 || round === MAX_ROUNDS) return failing.map(describeFailure)
-    // A program that has ended with 0 may have done work that must not be repeated.
+    // A program that has exited with status 0 may have done work that must not be repeated.
     const failed = failing.filter(({ State }) => !State.Running && State.ExitCode !== 0)
     for (const { Id } of failed) await client.json('POST', `/containers/${Id}/start`)
   }

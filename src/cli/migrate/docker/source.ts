@@ -90,7 +90,10 @@ export class DockerSource {
     return this.reuseLogins({ ...endpoint, destination: { socket: DOCKER_SOCKET, ...endpoint.destination } })
   }
 
-  /** Returns a client whose connections stay open until `close`. A login for each request would add seconds to the pause. */
+  /**
+   * Returns a client whose connections stay open until `close`. A login for each request would add seconds to the
+   * pause.
+   */
   reuseLogins(reused: EngineEndpoint & { readonly kind: 'ssh' }): EngineClient {
     const agent = new Agent({ keepAlive: true })
     agent.createConnection = (_options, done) => {

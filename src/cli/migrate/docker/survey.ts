@@ -1,4 +1,6 @@
-/** Reads what runs in Docker: the services of its swarm, and the Compose projects of the first host. Changes nothing. */
+/**
+ * Reads what runs in Docker: the services of its swarm, and the Compose projects of the first host. Changes nothing.
+ */
 import type { ContainerSummary } from '../../../shared/api-types/containers.ts'
 import type { NetworkResource } from '../../../shared/api-types/networks.ts'
 import type { Secret } from '../../../shared/api-types/swarm.ts'

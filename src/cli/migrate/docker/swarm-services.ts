@@ -39,7 +39,7 @@ async function readService(
 
   const problems = [...listStranded(source, all)]
   const isUpdating = ['updating', 'rollback_started'].includes(service.UpdateStatus?.State ?? '')
-  if (isUpdating && all.filter(isWanted).length > running)
+  if (isUpdating && all.filter(shouldRun).length > running)
     problems.push('Docker is updating it; wait for the end of that')
 
   const named = withNetworkNames(spec, networks)
@@ -64,13 +64,13 @@ function hasRunOnce({ Mode, TaskTemplate }: ServiceSpec, tasks: readonly Task[])
 const listStranded = (source: DockerSource, all: readonly Task[]): readonly string[] =>
   source.nodes
     .filter(
-      ({ id, isActive }) => !isActive && all.some((task) => task.NodeID === id && isLive(task) && !isWanted(task)),
+      ({ id, isActive }) => !isActive && all.some((task) => task.NodeID === id && isLive(task) && !shouldRun(task)),
     )
     .map(
       ({ hostname }) => `an old task may still run on ${hostname}; start that node, or remove it with "docker node rm"`,
     )
 
-const isWanted = ({ DesiredState }: Task): boolean => DesiredState === 'running' || DesiredState === 'ready'
+const shouldRun = ({ DesiredState }: Task): boolean => DesiredState === 'running' || DesiredState === 'ready'
 
 /** Returns the task that has last had the data of each slot. That need not run just now. */
 function listNewest(all: readonly Task[]): readonly Task[] {
@@ -80,7 +80,7 @@ function listNewest(all: readonly Task[]): readonly Task[] {
     .sort((a, b) => (a.CreatedAt < b.CreatedAt ? -1 : 1))
   const newest = new Map([...started, ...started.filter(isUp)].map((task) => [slotOf(task), task]))
   // The history also has slots that the service has given up.
-  const current = all.filter(isWanted).map(slotOf)
+  const current = all.filter(shouldRun).map(slotOf)
   return [...newest].flatMap(([slot, task]) => (current.length === 0 || current.includes(slot) ? task : []))
 }
 

@@ -12,7 +12,7 @@ import { listRunning, takeSurvey } from './survey.ts'
 /** No node meets it. Unlike scaling, it works for global services, and keeps the containers with their logs. */
 const STOPPED = 'node.id == moved-to-essaim'
 /** A rolling update would wait for the first new task, and leave the other old ones running. */
-const AT_ONCE = { Parallelism: 0, Order: 'stop-first', FailureAction: 'continue', MaxFailureRatio: 1 }
+const UPDATE_ALL_TASKS = { Parallelism: 0, Order: 'stop-first', FailureAction: 'continue', MaxFailureRatio: 1 }
 
 const ofSwarm = (originals: readonly Original[]) => originals.filter((each) => each.kind === 'swarm')
 const containersOf = (originals: readonly Original[]) =>
@@ -26,7 +26,7 @@ export async function stopOld(source: DockerSource, originals: readonly Original
     ...ofSwarm(originals).map(({ id, spec }) =>
       updateService(first, id, {
         ...withConstraints(spec, [STOPPED]),
-        UpdateConfig: AT_ONCE,
+        UpdateConfig: UPDATE_ALL_TASKS,
         EndpointSpec: { ...spec.EndpointSpec, Ports: [] },
       }),
     ),
@@ -64,7 +64,7 @@ export async function findRunning(
   return task && `Docker's task ${task.ID} is ${task.Status.State} on ${source.hostname(task.NodeID ?? '')}`
 }
 
-/** Returns those that run, also if a deployment has replaced them with others of the same name. */
+/** Returns those that run, even if a deployment has replaced them with others of the same name. */
 export async function listRestarted(
   source: DockerSource,
   originals: readonly Original[],
@@ -90,11 +90,12 @@ export async function requireOld(
   ]
   for (const [client, path, what] of objects)
     if ((await client.json('GET', path).catch(unlessMissing)) === undefined)
-      throw failedPrecondition('migrate-removed', `cannot go back, because Docker no longer has ${what}`)
+      throw failedPrecondition('migrate-removed', `cannot roll back, because Docker no longer has ${what}`)
 }
 
 /**
- * Starts the services in the order of their dependencies. Returns a sentence for each container that does not keep running.
+ * Starts the services in the order of their dependencies. Returns a sentence for each container that does not keep
+ * running.
  *
  * @throws deadline-exceeded `migrate-timeout`
  */
@@ -134,7 +135,7 @@ async function startService(
     spec,
     others.map((node) => `node.id != ${node.id}`),
   )
-  await updateService(source.first, id, { ...pinned, UpdateConfig: AT_ONCE })
+  await updateService(source.first, id, { ...pinned, UpdateConfig: UPDATE_ALL_TASKS })
   await waitFor(waiting, async () => {
     const tasks = await listTasks(source.first, [id])
     const error = tasks.map(({ Status }) => Status.Err).findLast(Boolean) ?? 'its tasks are starting'
@@ -145,4 +146,4 @@ async function startService(
 }
 
 const isChangedByUs = ({ UpdateConfig: update }: ServiceSpec): boolean =>
-  update?.Parallelism === AT_ONCE.Parallelism && update.MaxFailureRatio === AT_ONCE.MaxFailureRatio
+  update?.Parallelism === UPDATE_ALL_TASKS.Parallelism && update.MaxFailureRatio === UPDATE_ALL_TASKS.MaxFailureRatio

@@ -15,7 +15,7 @@ const USUAL_PORTS = { http: 80, https: 443 }
 export function checkAccess(planning: Planning, moving: readonly OldService[]): void {
   const { survey, routing, kept, note, ask } = planning
   if (moving.some((service) => hasRoutes(service) || service.spec.EndpointSpec?.Ports?.length))
-    note("ports and routes answer on every new node, and the rules of Docker's firewalls do not move")
+    note("ports and routes respond on every new node, and the rules of Docker's firewalls do not move")
   if (routing === undefined) return
   const { traefik, isIngressEnabled } = routing
   const proxies = survey.services.filter(

@@ -3,7 +3,7 @@
  * decide: a task's data is what its own node has.
  */
 import type { Mount } from '../../../shared/api-types/containers.ts'
-import { formatAddedVolume, toAdditionLabels } from '../../../shared/base/migration-labels.ts'
+import { formatAddedVolume, toAdditionLabels } from '../../../shared/api-types/migration-labels.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { mountsOf, sourceKey, targetKey, withConstraints, withContainer, type OldNode } from '../model.ts'
 import type { DataItem, NewService, OldService, OldTask, MigrationPlan } from '../model.ts'
@@ -54,9 +54,9 @@ function planService(context: DataPlanning, service: OldService): ServiceData {
   const written = mountsOf(service.spec).filter(({ Target }) => !named.some(({ mount }) => mount.Target === Target))
   const mounts: Mount[] = []
   const uses: DataUse[] = []
-  for (const wanted of [...written.map((mount) => ({ mount })), ...named]) {
-    const plans = tasks.map((task, index) => planMount(context, { ...wanted, service, task, slot: index + 1 }))
-    mounts.push(plans[0]?.mount ?? wanted.mount)
+  for (const entry of [...written.map((mount) => ({ mount })), ...named]) {
+    const plans = tasks.map((task, index) => planMount(context, { ...entry, service, task, slot: index + 1 }))
+    mounts.push(plans[0]?.mount ?? entry.mount)
     uses.push(...plans.flatMap(({ use }) => use ?? []))
   }
   return {
@@ -164,7 +164,10 @@ function mayMissData(
   return uses.some(({ item }) => data.some(({ target, to }) => target === item.target && to !== item.to))
 }
 
-/** Returns constraints that allow only these nodes. They use ids, because the names of Docker's hosts are rewritten later. */
+/**
+ * Returns constraints that allow only these nodes. They use ids, because the names of Docker's hosts are rewritten
+ * later.
+ */
 function pinTo({ destination, note }: DataPlanning, name: string, nodeIds: readonly string[]): readonly string[] {
   const excluded = destination.nodes.filter(({ id }) => !nodeIds.includes(id))
   const constraints =

@@ -1,6 +1,6 @@
 /** Decides what moves, where it goes, and what stands in the way. Pure. */
 import type { ServiceSpec } from '../../../shared/api-types/swarm.ts'
-import { describeInvalidConsent, toConsentToken } from '../../../shared/base/consent.ts'
+import { describeInvalidConsent, toConsentToken } from '../../../shared/releases/consent.ts'
 import { notFound } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { NODE_NETWORKS } from '../../../shared/compose/names.ts'

@@ -1,4 +1,6 @@
-/** Decides for one mount of one task whether its data is copied. Pure. Nothing that the new cluster has is overwritten. */
+/**
+ * Decides for one mount of one task whether its data is copied. Pure. Nothing that the new cluster has is overwritten.
+ */
 import type { Mount } from '../../../shared/api-types/containers.ts'
 import type { SwarmVolume, Volume } from '../../../shared/api-types/volumes.ts'
 import {

@@ -16,8 +16,8 @@ export function toStartOrder(originals: readonly Original[]): Groups {
 }
 
 /**
- * Each service comes before those that it depends on, so it can still save its state there. A swarm knows no dependencies,
- * and many files name none. So among equals, the services with data stop last.
+ * Each service comes before those that it depends on, so it can still save its state there. A swarm knows no
+ * dependencies, and many files name none. So among equals, the services with data stop last.
  */
 export function toStopOrder(originals: readonly Original[], services: readonly NewService[]): Groups {
   const hasData = ({ name }: Original): boolean =>

@@ -25,7 +25,9 @@ export function isSystemPath(written: string): boolean {
   return SYSTEM_PATHS.includes(path) || SYSTEM_TREES.some((directory) => isIn(path, directory))
 }
 
-/** Returns whether a task that mounts `path` reaches files of the directory. Agents that mount the system do not count. */
+/**
+ * Returns whether a task that mounts `path` reaches files of the directory. Agents that mount the system do not count.
+ */
 export function reaches(path: string, directory: string): boolean {
   if (isIn(path, directory)) return true
   return path.startsWith('/') && !isSystemPath(path) && isIn(directory, withoutEndSlash(path))

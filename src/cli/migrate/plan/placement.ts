@@ -1,4 +1,6 @@
-/** Rewrites the constraints of services for the new nodes, and gives these the labels that the services ask for. Pure. */
+/**
+ * Rewrites the constraints of services for the new nodes, and gives these the labels that the services ask for. Pure.
+ */
 import type { MigrationPlan, NamedMachine, NewService } from '../model.ts'
 import type { Planning } from './input.ts'
 
@@ -104,7 +106,7 @@ function fitToNodes({ refuse }: Planning, service: NewService, candidates: reado
   return { ...service, running: Math.min(running, Math.max(eligible.length, 1) * tasksPerNode) }
 }
 
-/** A constraint that only the scheduler can judge, such as a subnet, counts as met. */
+/** A constraint that only the scheduler can evaluate, such as a subnet, counts as met. */
 function meets(node: NamedMachine, constraint: string): boolean {
   const { key, operator, value } = parseConstraint(constraint)
   const actual = readKey(node, key)

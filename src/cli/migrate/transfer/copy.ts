@@ -18,9 +18,9 @@ const RSYNC = `rsync --archive --hard-links --acls --xattrs --sparse --numeric-i
 /**
  * Lists the files that may have changed since the last pass, and then serves the receiver's rsync.
  *
- * rsync skips a file with the same size and modification time, but a program can keep both. No program can keep the inode
- * and the change time of a path. Files of the last two seconds count as changed in the next pass too, because the clock
- * of file times is coarse. The sync makes the next write to a mapped page set a time.
+ * rsync skips a file with the same size and modification time, but a program can keep both. No program can keep the
+ * inode and the change time of a path. Files of the last two seconds count as changed in the next pass too, because the
+ * clock of file times is coarse. The sync makes the next write to a mapped page set a time.
  */
 const SEND = String.raw`path=$1 seen=/tmp/$2
   export LC_ALL=C
@@ -36,8 +36,8 @@ const SEND = String.raw`path=$1 seen=/tmp/$2
   exec $command`
 
 /**
- * Gives the listed files a time that no real file has, so that rsync compares their content. Its "remote shell" sends the
- * sender's command line, and connects it to the streams of this script.
+ * Gives the listed files a time that no real file has, so that rsync compares their content. Its "remote shell" sends
+ * the sender's command line, and connects it to the streams of this script.
  */
 const RECEIVE = String.raw`path=$1 source=$2 isLive=$3
   while IFS= read -r -d '' file && [ -n "$file" ]; do
@@ -52,8 +52,8 @@ const RECEIVE = String.raw`path=$1 source=$2 isLive=$3
   sync -f "$path"
   exit $status`
 
-/** sshd refuses more than ten logins at once. */
-const COPIES_AT_ONCE = 4
+/** sshd refuses more than ten logins at a time. */
+const MAX_CONCURRENT_COPIES = 4
 
 export interface Copier {
   /**
@@ -76,7 +76,7 @@ export async function startCopier(
   const originals = await mountOriginals(helpers, data)
   const copies = await mountCopies(helpers, data)
   await requireSpace(copies, measurements, waiting)
-  const limit = pLimit(COPIES_AT_ONCE)
+  const limit = pLimit(MAX_CONCURRENT_COPIES)
   return {
     async pass(isLive, onBytes) {
       const transfers = originals.map((original, index) => {

@@ -1,6 +1,7 @@
 /**
  * The containers in which a migration reads and writes files. Their image is made of the programs of an Essaim manager,
- * so neither side needs a registry. They have no network: all data passes through this client, as the streams of `exec`.
+ * so neither side needs a registry. They have no network: all data passes through this client, as the streams of
+ * `exec`.
  */
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
@@ -62,7 +63,7 @@ export class Helpers {
     await this.#lock.take(IMAGE)
   }
 
-  /** Removes all helpers, if this run has the lock and the engines answer. Otherwise the next run does. */
+  /** Removes all helpers, if this run has the lock and the engines respond. Otherwise the next run does. */
   async stop(): Promise<void> {
     const isHeld = await this.#lock.isHeld().catch(() => false)
     if (isHeld) await this.removeAll().catch(() => undefined)
@@ -109,7 +110,11 @@ export class Helpers {
     return client
   }
 
-  /** Starts a container on one of Docker's nodes. It can only read the mounts. */
+  /**
+   * Starts a container on one of Docker's nodes. It can only read the mounts.
+   *
+   * @throws failed-precondition `migrate-architecture` if the node and the new manager have different architectures
+   */
   async startOld(node: string, mounts: readonly Mount[], isPrivileged: boolean): Promise<Shell> {
     const client = await this.#prepareOld(node)
     const HostConfig = {
@@ -124,7 +129,11 @@ export class Helpers {
     return { client, id }
   }
 
-  /** Starts a task in Docker's swarm, because only tasks get secrets. */
+  /**
+   * Starts a task in Docker's swarm, because only tasks get secrets.
+   *
+   * @throws failed-precondition `migrate-architecture` if the node and the new manager have different architectures
+   */
   async startOldTask(node: string, container: ContainerSpec): Promise<Shell> {
     const client = await this.#prepareOld(node)
     return { client, id: await this.#startTask(this.#source.first, node, { ...container, Image: IMAGE }) }

@@ -84,7 +84,10 @@ export async function copyImage(
   return Descriptor ? `${reference}@${Descriptor.digest}` : reference
 }
 
-/** Makes the nodes fetch the images, so that this is not part of the pause. @throws failed-precondition `migrate-image` */
+/**
+ * Makes the nodes fetch the images, so that this is not part of the pause.
+ * @throws failed-precondition `migrate-image`
+ */
 export async function spreadImages(
   { target, loginOf }: ImageAccess,
   services: readonly NewService[],

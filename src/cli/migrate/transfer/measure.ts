@@ -33,13 +33,13 @@ async function askEach(
   script: string,
   waiting: Waiting,
 ): Promise<ReadonlyMap<DataItem, readonly string[]>> {
-  const answers = new Map<DataItem, readonly string[]>()
+  const responses = new Map<DataItem, readonly string[]>()
   for (const [shell, group] of Map.groupBy(mounted, (each) => each.shell)) {
     const output = await run(shell, bash(script, ...group.map(({ path }) => path)), waiting)
     const lines = output.toString().split('\n')
-    for (const [index, { item }] of group.entries()) answers.set(item, lines[index]?.split(' ') ?? [])
+    for (const [index, { item }] of group.entries()) responses.set(item, lines[index]?.split(' ') ?? [])
   }
-  return answers
+  return responses
 }
 
 /** Returns the measurements by `sourceKey`. @throws failed-precondition `migrate-helper`, `migrate-program` */

@@ -51,7 +51,7 @@ export async function execute({ client, id }: Shell, command: readonly string[],
       if (ExitCode === 0) return undefined
       throw failedPrecondition(
         'migrate-program',
-        toPlainText(errors.trim()) || `a program has ended with status ${ExitCode}`,
+        toPlainText(errors.trim()) || `a program has exited with status ${ExitCode}`,
       )
     })
   return { input: socket, output: read(), requireSuccess }

@@ -1,4 +1,4 @@
-/** Parses the URL of a target. The forms are restic's, so the same URL works when restic is run by hand. */
+/** Parses the URL of a backup target. The syntax is restic's, so the same URL works when a user runs restic by hand. */
 import { posix } from 'node:path'
 import { invalidArgument } from '../../../shared/base/errors.ts'
 
@@ -16,11 +16,15 @@ export type TargetAddress =
 
 const FORMS = 's3:https://HOST/BUCKET[/PATH], sftp://USER@HOST[:PORT]/PATH, rest:https://HOST[/PATH] or /DIRECTORY'
 
-/** The message does not repeat the URL, which may contain a password. */
+/** Creates the error for an invalid URL. The message omits the URL, which may contain a password. */
 const badTarget = (problem: string): Error =>
   invalidArgument('bad-backup-target', `invalid backup target: ${problem}`, { facts: { field: 'URL' } })
 
-/** @throws invalid-argument `bad-backup-target` */
+/**
+ * Parses an S3, SFTP or REST URL, or the absolute path of a directory.
+ *
+ * @throws invalid-argument `bad-backup-target`
+ */
 export function parseTargetAddress(text: string): TargetAddress {
   if (text.startsWith('/')) return { kind: 'directory', path: posix.resolve(text) }
   const [, kind, rest = ''] = /^(s3|sftp|rest):(.+)$/.exec(text) ?? []

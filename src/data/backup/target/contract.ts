@@ -12,23 +12,25 @@ export interface Download {
 }
 
 /**
- * Paths are those of restic's REST protocol, below a repository's name: `cluster/config`, `volume-x/data/<hash>`.
- * Every method throws unavailable `backup-target` if the target fails or does not answer.
+ * The files at a backup target. A path is a repository's name followed by a path of restic's REST protocol, such as
+ * `cluster/config` or `volume-x/data/<hash>`.
+ *
+ * @throws unavailable `backup-target` from every method, if the target fails or does not respond
  */
 export interface Target extends AsyncDisposable {
   /** Creates the directories of a repository. Does nothing if they exist. */
   createDirectories(repository: string): Promise<void>
   /** Lists a directory such as `cluster/keys`. A missing directory is empty. */
   list(directory: string): Promise<readonly StoredFile[]>
-  /** Returns undefined for a missing file. */
+  /** Returns the size of a file in bytes, or undefined if the file is missing. */
   size(path: string): Promise<number | undefined>
-  /** Returns undefined for a missing file. `range` is the value of the HTTP header. */
+  /** Downloads a file, or returns undefined if it is missing. `range` is the value of an HTTP Range header. */
   read(path: string, range?: string): Promise<Download | undefined>
-  /** Stores a file. After a failure, a part of it may exist. */
+  /** Stores a file from a stream. A failure may leave a partial file. */
   upload(path: string, file: Download): Promise<void>
-  /** Stores a file completely or not at all. restic cannot open a repository with a truncated index or snapshot. */
+  /** Stores a file atomically, because restic cannot open a repository with a truncated index or snapshot. */
   write(path: string, data: Buffer): Promise<void>
-  /** Does nothing for a missing file. */
+  /** Deletes a file. Does nothing if the file is missing. */
   remove(path: string): Promise<void>
 }
 
@@ -46,11 +48,11 @@ export interface RestReply extends Download {
 /** A server that speaks restic's REST protocol, version 2. */
 export interface RestServer extends AsyncDisposable {
   send(request: RestRequest): Promise<RestReply>
-  /** Returns what the server has logged about its last failure, or ''. */
+  /** Returns the server's log message about its last failure, or ''. */
   explain(): Promise<string>
-  /** Renames a file. Absent if an upload is atomic by itself. */
+  /** Renames a file. Undefined if the server's uploads are already atomic. */
   rename?(from: string, to: string): Promise<void>
-  /** Writes a file to the disk. Absent if the server does that. */
+  /** Flushes a file to disk. Undefined if that is left to the server. */
   sync?(path: string): Promise<void>
 }
 

@@ -3,10 +3,13 @@ import { Transform, type Readable } from 'node:stream'
 import { countMoved } from '../../../shared/base/streams.ts'
 
 /**
- * Returns the body of an HTTP/2 request or response. Node's own stream may end normally when it was cut off, and may
- * fail when it is complete but was closed before the reader began. Destroying the result leaves the stream open.
+ * Returns the body of an HTTP/2 request or response, as a stream that fails if the body is truncated. Destroying the
+ * result leaves the HTTP/2 stream open.
  *
- * @param size the announced length; NaN if there is none
+ * The stream from Node.js is not reliable enough. It may end normally when it was cut off, and it may fail when it is
+ * complete but was closed before reading began.
+ *
+ * @param size the Content-Length; NaN if the header is missing
  */
 export function bodyOf(stream: Http2Stream, size: number): Readable {
   let bytes = 0
@@ -19,7 +22,7 @@ export function bodyOf(stream: Http2Stream, size: number): Readable {
     },
     flush: (done) => done(bytes < size ? cutOff() : null),
   })
-  // Readers see errors through their own listeners. A discarded body has none.
+  // Prevent an unhandled error on a discarded body. Readers still get errors through their own listeners.
   body.on('error', () => undefined)
   if (stream.destroyed) return body.destroy(cutOff())
   return stream.once('close', () => stream.readableEnded || body.destroy(cutOff())).pipe(body)

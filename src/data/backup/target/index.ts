@@ -1,7 +1,7 @@
 /**
- * Access to a backup target. Only managers use this directory, because it needs the target's credentials.
+ * Provides access to a backup target. Only managers use this module, because it needs the target's credentials.
  *
- * Every kind of target is reached through restic's REST protocol: a REST server directly, and S3, SFTP and directories
+ * All targets are accessed through restic's REST protocol. A REST server is used directly. S3, SFTP and directories go
  * through `rclone serve restic`.
  */
 import { Readable } from 'node:stream'
@@ -21,10 +21,15 @@ export { checkReachable } from './reachable.ts'
 export { scanHostKeys } from './rclone.ts'
 
 export const REST_V2 = 'application/vnd.x.restic.rest.v2'
-/** Enough for the packs of 10 TB. */
+/** The size limit of a directory listing. It is enough for the pack files of a 10 TB repository. */
 const LISTING_BYTES = 64 << 20
 const LISTING = z.nullable(z.array(z.object({ name: z.string(), size: z.number() })))
 
+/**
+ * Opens a backup target. The caller must dispose of the result.
+ *
+ * @throws invalid-argument `bad-backup-target`; failed-precondition `program-missing`; unavailable `backup-target`
+ */
 export async function openTarget(settings: BackupTarget): Promise<Target> {
   const address = parseTargetAddress(settings.url)
   const server = address.kind === 'rest' ? connectRestServer(address, settings) : await startRclone(address, settings)
@@ -34,7 +39,10 @@ export async function openTarget(settings: BackupTarget): Promise<Target> {
 class RestTarget implements Target {
   readonly #server: RestServer
   readonly #url: string
-  /** rest-server answers 404 for a missing directory. rclone answers with an empty list, and with 404 for errors. */
+  /**
+   * The HTTP statuses that mean a missing directory. rest-server responds with 404. rclone responds with an empty list,
+   * and uses 404 for errors.
+   */
   readonly #missingDirectory: readonly number[]
 
   constructor(server: RestServer, url: string, isRestServer: boolean) {
@@ -44,7 +52,7 @@ class RestTarget implements Target {
   }
 
   async createDirectories(repository: string): Promise<void> {
-    // rclone creates directories when it needs them, which saves 260 requests.
+    // Skip this for rclone, which creates directories on demand. That saves 260 requests.
     if (this.#missingDirectory.length > 0) await this.#command({ method: 'POST', path: `${repository}/?create=true` })
   }
 
@@ -55,7 +63,7 @@ class RestTarget implements Target {
     try {
       return LISTING.parse(JSON.parse((await readAtMost(reply.body, LISTING_BYTES)).toString())) ?? []
     } catch {
-      throw this.#failure(request, 'the answer is not a complete list of files')
+      throw this.#failure(request, 'the response is not a complete list of files')
     }
   }
 
@@ -77,7 +85,7 @@ class RestTarget implements Target {
   async write(path: string, data: Buffer): Promise<void> {
     const file = { size: data.length, body: Readable.from([data]) }
     if (!this.#server.rename) return this.upload(path, file)
-    // restic ignores files in this place, and names that are not hashes.
+    // A leftover partial file is harmless. restic ignores unknown top-level files, and names that are not hashes.
     const partial = `${path}.partial`
     await this.upload(partial, file)
     await this.#server.rename(partial, path)
@@ -97,12 +105,12 @@ class RestTarget implements Target {
     reply?.body.resume()
   }
 
-  /** Returns undefined for a status in `absent`. */
+  /** Sends a request. Returns undefined if the response status is in `absent`. */
   async #send(request: RestRequest, absent: readonly number[]): Promise<RestReply | undefined> {
     const reply = await this.#server.send(request).catch(async (error: unknown) => {
       throw this.#failure(request, (await this.#server.explain()) || messageOf(error))
     })
-    // Readers see errors through their own listeners. A discarded body has none.
+    // Prevent an unhandled error on a discarded body. Readers still get errors through their own listeners.
     reply.body.on('error', () => undefined)
     if (reply.status === 200 || reply.status === 206) return reply
     reply.body.destroy()

@@ -1,8 +1,9 @@
 /**
- * Runs `rclone serve restic` for S3, SFTP and directories. It speaks HTTP/2 on its standard input and output, so it opens
- * no port and ends with essaimd. A directory on a file server that hangs blocks only rclone.
+ * Runs `rclone serve restic` for S3, SFTP and directory targets.
  *
- * Its sandbox has either the network or the target's directory.
+ * rclone speaks HTTP/2 on its standard input and output, so it opens no port and exits with essaimd. If a directory is
+ * on a file server that hangs, only rclone blocks. The sandbox has either network access or the target's directory,
+ * never both.
  */
 import { lookup } from 'node:dns/promises'
 import { readFile } from 'node:fs/promises'
@@ -35,21 +36,29 @@ import { bodyOf } from './http2-body.ts'
 
 type Confinement = Omit<SandboxSpec, 'command'>
 
-const OFFLINE: Confinement = { rights: asUser('backup'), env: { HOME: '/nonexistent', RCLONE_CONFIG: '' } }
+const OFFLINE: Confinement = { privileges: asUser('backup'), env: { HOME: '/nonexistent', RCLONE_CONFIG: '' } }
 const ONLINE: Confinement = { ...OFFLINE, network: true }
-/** In the sandbox, the path of the target's directory starts with this. */
+/** The path prefix under which the target's directory is mounted in the sandbox. */
 const HOST = '/essaim-host'
 const CA_FILE = '/run/ca.pem'
 const HOST_KEYS_FILE = '/run/known_hosts'
-/** Prints the nearest directory that exists. rclone creates the rest with the first file. The dot triggers an automount. */
+/**
+ * Prints the path, or its nearest existing parent. rclone creates the missing directories when it writes the first
+ * file. The trailing `/.` triggers an automount.
+ */
 const FIND_EXISTING = 'until [ -d "$1/." ]; do set -- "$(dirname "$1")"; done; echo "$1"'
 
-/** rclone logs an error on another pipe than its answer, so the text may arrive a moment later. */
+/** How long to wait for rclone's log message. The log uses a different pipe than the response, and may arrive later. */
 const LOG_DELAY_MS = 200
 const LOG_BYTES = 4_096
-/** Variables of essaimd that rclone gets too. */
+/** The environment variables that rclone inherits from essaimd. */
 const INHERITED = /^(SSL_CERT_(FILE|DIR)|(https?|no)_proxy)$/i
 
+/**
+ * Starts rclone as a REST server for the target. Disposing of the result kills rclone.
+ *
+ * @throws failed-precondition `program-missing`; unavailable `backup-target`
+ */
 export async function startRclone(address: TargetAddress, target: BackupTarget): Promise<RestServer> {
   await run(OFFLINE, ['rclone', 'version'])
   const sandbox = await createConfinement(address, target)
@@ -61,14 +70,14 @@ export async function startRclone(address: TargetAddress, target: BackupTarget):
   child.stderr.on('data', (text: string) => (log = (log + text).slice(-LOG_BYTES)))
   const pipes = Duplex.from({ readable: child.stdout, writable: child.stdin })
   const session = connect('http://rclone', { createConnection: () => toHttp2Transport(pipes) })
-  // Each request gets the error too.
+  // Session errors can be ignored here, because each request receives them too.
   session.on('error', () => undefined)
   const inRoot = (path: string): string => (root.endsWith(':') ? root + path : `${root}/${path}`)
   return {
     send: (request) => send(session, request),
     async explain() {
       await delay(LOG_DELAY_MS)
-      // For a listing, the server logs only Go's pointers. The command prints the reason.
+      // For a failed listing, the server logs only Go pointer values. Run `rclone lsf` to get the real reason.
       if (!lastMessage(log).includes('list failed')) return lastMessage(log)
       return run(sandbox, ['rclone', 'lsf', root]).then(() => lastMessage(log), messageOf)
     },
@@ -86,7 +95,10 @@ export async function startRclone(address: TargetAddress, target: BackupTarget):
   }
 }
 
-/** Returns the file's place in a directory, and all directories above it. Packs are in subdirectories. */
+/**
+ * Returns a file's path in a directory target, followed by all its parent directories. On disk, a pack is in a
+ * subdirectory that is named after the first two digits of its hash.
+ */
 function withParents(path: string): readonly string[] {
   const paths = [path.replace(/\/data\/(..)/, '/data/$1/$1')]
   for (let last = paths[0] ?? '.'; last !== '.'; paths.push(last)) last = dirname(last)
@@ -97,7 +109,7 @@ function send(session: ClientHttp2Session, { method, path, headers, body }: Rest
   return new Promise((resolve, reject) => {
     const stream = session.request({ ...headers, ':method': method, ':path': `/${path}` }, { endStream: !body })
     const cancel = (): void => stream.close(constants.NGHTTP2_CANCEL)
-    stream.setTimeout(TARGET_SILENCE_MS, () => stream.destroy(new Error('it does not answer')))
+    stream.setTimeout(TARGET_SILENCE_MS, () => stream.destroy(new Error('it does not respond')))
     stream.on('error', reject).on('close', () => reject(new Error('rclone has ended')))
     stream.on('response', (reply) => {
       const size = Number(reply['content-length'])
@@ -115,17 +127,20 @@ async function createConfinement(address: TargetAddress, target: BackupTarget): 
     return { ...ONLINE, env, files: { ...files, ...(await resolveLocalName(address.host)) } }
   const search = runProgram('sh', ['-c', FIND_EXISTING, 'sh', address.path], { timeoutMs: TARGET_SILENCE_MS })
   const source = await toOutput('rclone', search)
-  // The files of a directory belong to root, and a file server knows no other user of ours.
-  // rclone does not start without a /dev/null, though it never writes there.
+  // Run as root: root owns the target's files, and a file server does not know Essaim's own users. Provide an empty
+  // /dev/null, because rclone does not start without it, although it never writes to it.
   return {
-    rights: WRITE_FILES,
+    privileges: WRITE_FILES,
     env,
     files: { ...files, '/dev/null': '' },
     mounts: [{ source, target: HOST + source, writable: true }],
   }
 }
 
-/** Returns a hosts file for a name such as `nas.local`. The sandbox cannot ask the host's services for such names. */
+/**
+ * Resolves a local name such as `nas.local`, and returns an /etc/hosts file for it. Programs in the sandbox cannot
+ * reach the host's services that resolve such names.
+ */
 async function resolveLocalName(host: string): Promise<Readonly<Record<string, string>>> {
   const found = /^[\w-]+(\.local)?$/i.test(host)
     ? ((await lookup(host, { all: true }).catch(ignoreFailedLookup)) ?? [])
@@ -135,7 +150,9 @@ async function resolveLocalName(host: string): Promise<Readonly<Record<string, s
   return { '/etc/hosts': found.map(({ address }) => `${address} ${host}\n`).join('') + known }
 }
 
-/** Secrets are in the environment, because every user can read the arguments of a process. */
+/**
+ * Returns rclone's options as environment variables. They contain secrets, and any user can read a process's arguments.
+ */
 async function createEnvironment(address: TargetAddress, target: BackupTarget): Promise<NodeJS.ProcessEnv> {
   const options: Record<string, string> = { low_level_retries: '2', retries: '1', contimeout: '15s' }
   if (target.caPem !== '') options['ca_cert'] = CA_FILE
@@ -166,8 +183,9 @@ async function createEnvironment(address: TargetAddress, target: BackupTarget): 
 }
 
 /**
- * Returns the keys that an SFTP server shows now, as lines of `known_hosts`.
- * @throws unavailable `backup-target`
+ * Fetches the current host keys of an SFTP server, as lines for `known_hosts`.
+ *
+ * @throws unavailable `backup-target`; failed-precondition `program-missing`
  */
 export async function scanHostKeys({ host, port }: { readonly host: string; readonly port: string }): Promise<string> {
   const sandbox = { ...ONLINE, files: await resolveLocalName(host) }
@@ -175,7 +193,7 @@ export async function scanHostKeys({ host, port }: { readonly host: string; read
     if (systemErrorCode(error) === 'program-missing') throw error
     return ''
   })
-  if (keys === '') throw unavailable('backup-target', `no SSH server answers at ${host}, port ${port}`)
+  if (keys === '') throw unavailable('backup-target', `no SSH server responds at ${host}, port ${port}`)
   return keys
 }
 
@@ -199,8 +217,8 @@ async function toOutput(program: string, running: Promise<ProgramResult>): Promi
   const { exitCode, stdout, stderr } = await running.catch((error: unknown) => {
     throw hasCode(error, 'program-missing')
       ? failedPrecondition('program-missing', `this backup target needs ${program} on every manager`)
-      : unavailable('backup-target', `${program} failed: it does not answer`)
+      : unavailable('backup-target', `${program} failed: it does not respond`)
   })
   if (exitCode === 0) return stdout.trim()
-  throw unavailable('backup-target', `${program} failed: ${lastMessage(stderr) || 'it does not answer'}`)
+  throw unavailable('backup-target', `${program} failed: ${lastMessage(stderr) || 'it does not respond'}`)
 }

@@ -1,15 +1,19 @@
-/** Finds a wrong address of a target at once. rclone would try it for minutes. */
+/** Detects a wrong target address quickly. rclone would keep retrying it for minutes. */
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { messageOf, systemErrorCode, unavailable } from '../../../shared/base/errors.ts'
 import type { TargetAddress } from './address.ts'
 
-/** Includes the look-up, for which a second name server is asked after 5 s. */
+/** The connection timeout. It includes the DNS lookup, which falls back to a second name server after 5 s. */
 const CONNECT_MS = 8_000
 
-/** @throws unavailable `backup-target` if this node cannot connect to the target's server */
+/**
+ * Checks that this node can open a TCP connection to the target's server.
+ *
+ * @throws unavailable `backup-target`
+ */
 export async function checkReachable(address: TargetAddress): Promise<void> {
-  // A proxy may know hosts that this node does not.
+  // Skip the check behind a proxy, which may reach hosts that this node cannot.
   const hasProxy = address.kind === 's3' && Object.keys(process.env).some((name) => /^https?_proxy$/i.test(name))
   if (address.kind === 'directory' || hasProxy) return
   const { host } = address
@@ -18,8 +22,8 @@ export async function checkReachable(address: TargetAddress): Promise<void> {
       ? address.port
       : new URL(address.origin).port || (address.origin.startsWith('https:') ? '443' : '80')
   const socket = connect({ host, port: Number(port) }).on('error', () => undefined)
-  let silence = `cannot look up ${host}: the name server does not answer`
-  const resolved = (): void => void (silence = `${host} does not answer on port ${port}`)
+  let silence = `cannot look up ${host}: the name server does not respond`
+  const resolved = (): void => void (silence = `${host} does not respond on port ${port}`)
   socket.once('connectionAttempt', resolved)
   try {
     await once(socket, 'connect', { signal: AbortSignal.timeout(CONNECT_MS) })

@@ -16,7 +16,7 @@ export function connectRestServer(
     send: ({ method, path, headers, body }) =>
       new Promise((resolve, reject) => {
         const request = protocol.request(`${address.origin}${address.path}/${path}`, { ...options, method, headers })
-        request.on('error', reject).on('timeout', () => request.destroy(new Error('it does not answer')))
+        request.on('error', reject).on('timeout', () => request.destroy(new Error('it does not respond')))
         request.on('response', (reply) =>
           resolve({ status: reply.statusCode ?? 0, size: Number(reply.headers['content-length']), body: reply }),
         )

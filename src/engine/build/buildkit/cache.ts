@@ -1,4 +1,4 @@
-/** Answers `docker buildx ls`, `inspect`, `du` and `prune`. The engine appears as one BuildKit worker. */
+/** Implements `docker buildx ls`, `inspect`, `du` and `prune`. The engine appears as one BuildKit worker. */
 import type { ControlServer, PruneRequest, Timestamp, UsageRecord } from '../../../../proto/gen/buildkit.ts'
 import { notImplemented } from '../../../shared/base/errors.ts'
 import type { BuildCacheRecord } from '../../../shared/api-types/system.ts'

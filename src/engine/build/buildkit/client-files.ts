@@ -157,15 +157,17 @@ async function* uploaded(session: Session, path: string, signal: AbortSignal): A
 }
 
 export async function readSecret(session: Session, id: string, signal: AbortSignal): Promise<Uint8Array | undefined> {
-  const answer = await optional(
+  const response = await optional(
     session.ask('/moby.buildkit.secrets.v1.Secrets/GetSecret', GetSecretRequest.encode({ id }).finish(), signal),
   )
-  return answer === undefined ? undefined : GetSecretResponse.decode(answer).data
+  return response === undefined ? undefined : GetSecretResponse.decode(response).data
 }
 
 const SSH = '/moby.sshforward.v1.SSH'
 
-/** Returns an SSH agent of the client, or undefined if it has none with this id. Source: BuildKit, session/sshforward. */
+/**
+ * Returns an SSH agent of the client, or undefined if it has none with this id. Source: BuildKit, session/sshforward.
+ */
 export async function sshAgentOf(session: Session, id: string, signal: AbortSignal): Promise<SshAgent | undefined> {
   try {
     await session.ask(`${SSH}/CheckAgent`, CheckAgentRequest.encode({ id }).finish(), signal)
@@ -176,26 +178,26 @@ export async function sshAgentOf(session: Session, id: string, signal: AbortSign
   return async (connection, gone) => {
     const call = session.open(`${SSH}/ForwardAgent`, { 'buildkit.ssh.id': [id] }, gone)
     async function* requests(): AsyncGenerator<Uint8Array> {
-      // Keep the connection open when its input ends, because the agent's answers may still come.
+      // Keep the connection open when its input ends, because the agent's responses may still come.
       for await (const data of connection.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>)
         yield BytesMessage.encode({ data }).finish()
       call.end()
     }
-    async function* answers(): AsyncGenerator<Buffer> {
+    async function* responses(): AsyncGenerator<Buffer> {
       for await (const message of call.messages) yield BytesMessage.decode(message).data
     }
-    await Promise.all([call.sendAll(requests()), pipeline(answers, connection)])
+    await Promise.all([call.sendAll(requests()), pipeline(responses, connection)])
   }
 }
 
 /** Returns the client's credentials for a registry. A secret without a user name is an identity token. */
 export async function fetchCredentials(session: Session, registry: string, signal: AbortSignal): Promise<AuthConfig> {
   const host = registry === 'docker.io' ? 'registry-1.docker.io' : registry
-  const answer = await optional(
+  const response = await optional(
     session.ask('/moby.filesync.v1.Auth/Credentials', CredentialsRequest.encode({ host }).finish(), signal),
   )
-  if (answer === undefined) return {}
-  const { username, secret } = CredentialsResponse.decode(answer)
+  if (response === undefined) return {}
+  const { username, secret } = CredentialsResponse.decode(response)
   if (secret === '') return {}
   return username === ''
     ? { identitytoken: secret, serveraddress: registry }

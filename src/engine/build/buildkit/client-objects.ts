@@ -2,7 +2,7 @@
 import type { Clock } from '../../../shared/base/clock.ts'
 import { notFound } from '../../../shared/base/errors.ts'
 
-/** Time limit for waiting until an object is added. */
+/** Timeout for waiting until an object is added. */
 const ARRIVAL_TIMEOUT_MS = 20_000
 
 /**
@@ -39,7 +39,7 @@ export class ClientObjects<T> {
 
   /**
    * Waits until the object is added, and returns it.
-   * @throws not-found `no-such-id` after the time limit; the signal's reason
+   * @throws not-found `no-such-id` after the timeout; the signal's reason
    */
   async get(id: string, signal: AbortSignal): Promise<T> {
     signal.throwIfAborted()

@@ -18,13 +18,13 @@ export class CallFailure extends Error {
   readonly details: string
   readonly metadata: Metadata
 
-  constructor(answer: RpcStatus) {
-    super(answer.message)
-    this.code = answer.code
-    this.details = answer.message
+  constructor(response: RpcStatus) {
+    super(response.message)
+    this.code = response.code
+    this.details = response.message
     this.metadata = new Metadata()
-    if (answer.details.length > 0)
-      this.metadata.set('grpc-status-details-bin', Buffer.from(RpcStatus.encode(answer).finish()))
+    if (response.details.length > 0)
+      this.metadata.set('grpc-status-details-bin', Buffer.from(RpcStatus.encode(response).finish()))
   }
 }
 

@@ -67,8 +67,8 @@ interface Entry {
 }
 
 /**
- * Returns the entries in the order that clients require: a directory's content directly follows the directory. Skips devices,
- * pipes and sockets, which clients do not accept.
+ * Returns the entries in the order that clients require: a directory's content directly follows the directory. Skips
+ * devices, pipes and sockets, which clients do not accept.
  */
 async function readEntries(directory: string): Promise<readonly Entry[]> {
   const entries: Entry[] = []

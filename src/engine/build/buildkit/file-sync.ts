@@ -1,6 +1,6 @@
 /**
- * Receives directories from the client with fsutil's protocol. The client announces all entries in order. We request the
- * content of files, and it arrives in parts.
+ * Receives directories from the client with fsutil's protocol. The client announces all entries in order. We request
+ * the content of files, and it arrives in parts.
  *
  * The client is not trusted. An entry is accepted only if its parent was announced earlier as a directory, and not as a
  * symbolic link. So nothing is written outside the destination, which is also sealed.
@@ -128,7 +128,7 @@ export async function receiveDirectory(session: Session, request: DirectoryReque
 const entriesFile = (destination: string): string => `${destination}.entries.json`
 
 /**
- * Returns an id that changes with each boot. Received files are not synced, so a power failure may damage them. They
+ * Returns an id that changes with each boot. Received files are not synced, so a power failure may corrupt them. They
  * are therefore only reused within the same boot.
  */
 const bootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
@@ -216,7 +216,8 @@ class Receiver {
     if (!this.#finished)
       throw internalError('transfer-cut', `the client interrupted the transfer of ${this.#request.directory}`)
     this.hasChanged ||= this.#kept.size > 0
-    // Remove files that the client no longer has. If the parent directory was removed or replaced, they are already gone.
+    // Remove files that the client no longer has. If the parent directory was removed or replaced, they are already
+    // gone.
     for (const path of this.#kept.keys())
       if (this.#directories.has(dirname(path))) await rm(this.#pathOf(path), { recursive: true, force: true })
     for (const { path, original } of this.#links) linkSync(this.#pathOf(original), this.#pathOf(path))

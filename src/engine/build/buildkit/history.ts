@@ -1,7 +1,7 @@
 /**
  * Keeps the options, result and progress of the last builds, for `docker buildx history`.
  *
- * Each build has two files: its record, and its progress. They are not synced, so a power cut may lose or damage them.
+ * Each build has two files: its record, and its progress. They are not synced, so a power cut may lose or corrupt them.
  */
 import { hash } from 'node:crypto'
 import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
@@ -145,7 +145,7 @@ export class BuildHistory {
     for (const ending of ['', LOG_ENDING]) rmSync(this.#pathOf(ref) + ending, { force: true })
   }
 
-  /** Returns the stored records, the oldest first. Deletes files that are damaged or belong to none. */
+  /** Returns the stored records, the oldest first. Deletes files that are corrupt or belong to none. */
   #load(): readonly BuildHistoryRecord[] {
     const directory = this.#parts.historyDirectory
     mkdirSync(directory, { recursive: true, mode: 0o700 })

@@ -82,7 +82,7 @@ function check(name: string, value: string): void {
       '--no-cache-filter is not supported: use --no-cache to rebuild all stages',
     )
   if (name === 'platform' && value.includes(','))
-    throw notImplemented('no-such-attribute', `cannot build several platforms at once: ${value}`)
+    throw notImplemented('no-such-attribute', `cannot build several platforms at the same time: ${value}`)
   if (
     !PLAIN.has(name) &&
     !/^(?:build-arg|label|context):/.test(name) &&

@@ -4,7 +4,8 @@
  * One build consists of several calls, which arrive in any order and carry the client's reference. `Solve` lasts as
  * long as the build. `Status` reports its progress. The client acts as the frontend: it asks for the result of a
  * Dockerfile (`frontend.Solve`) and returns that result (`Return`). The build starts only then, or when the client or
- * another build needs its result. Files, secrets and credentials come from the client's session, which is a separate connection.
+ * another build needs its result. Files, secrets and credentials come from the client's session, which is a separate
+ * connection.
  */
 import type { Duplex } from 'node:stream'
 import { Server, ServerCredentials, type ConnectionInjector, type Metadata } from '@grpc/grpc-js'
@@ -44,7 +45,7 @@ import { askedBuild, cacheSources, toExport, type AskedBuild, type FrontendAttri
 import { Session } from './session.ts'
 import { Trace } from './trace.ts'
 
-/** How long a finished job is kept. If a build fails at once, the client's `Status` call arrives after its end. */
+/** How long a finished job is kept. If a build fails immediately, the client's `Status` call arrives after its end. */
 const REMEMBERED_MS = 30_000
 const BUILD_ID = 'buildkit-controlapi-buildid'
 
@@ -156,7 +157,7 @@ export class BuildkitServer {
       asked: Promise.withResolvers(),
       ended: Promise.withResolvers(),
     }
-    // A rejection may come when nobody waits for this promise. It must not end the process.
+    // A rejection may come when nobody waits for this promise. It must not crash the process.
     void whenSettled(job.asked.promise)
     signal.addEventListener('abort', () => job.asked.reject(signal.reason), { once: true })
     this.#jobs.add(request.ref, job)
@@ -339,7 +340,7 @@ function frontendOptions(frontend: string, options: FrontendAttributes): Fronten
 }
 
 const HEALTH_PERIOD_MS = 2_000
-/** Time limit for an answer. A client may be busy with files for some time. */
+/** Timeout for a response. A client may be busy with files for some time. */
 const HEALTH_TIMEOUT_MS = 60_000
 
 /**
@@ -366,7 +367,7 @@ async function checkHealth(session: Session, clock: Clock): Promise<void> {
   try {
     await session.ask('/grpc.health.v1.Health/Check', new Uint8Array(), late.signal)
   } catch (error) {
-    // A refusal is also an answer: the client is alive.
+    // A refusal is also a response: the client is alive.
     if (!hasCode(error, 'session-refused')) throw error
   } finally {
     timer.clear()

@@ -119,17 +119,17 @@ export class Session {
   }
 
   /**
-   * Sends one message and returns the client's one answer.
-   * @throws not-found, not-implemented, … as the client answers
+   * Sends one message and returns the client's one response.
+   * @throws not-found, not-implemented, … as the client responds
    */
   async ask(path: string, message: Uint8Array, signal: AbortSignal): Promise<Buffer> {
     const call = this.open(path, {}, signal)
     call.send(message)
     call.end()
-    let answer: Buffer | undefined
-    for await (const each of call.messages) answer ??= each
-    if (answer === undefined) throw internalError('no-answer', `the client did not answer ${path}`)
-    return answer
+    let response: Buffer | undefined
+    for await (const each of call.messages) response ??= each
+    if (response === undefined) throw internalError('no-answer', `the client did not respond to ${path}`)
+    return response
   }
 
   open(path: string, metadata: CallMetadata, signal: AbortSignal): SessionCall {

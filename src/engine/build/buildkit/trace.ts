@@ -49,7 +49,7 @@ class Shared {
 }
 
 export class Trace implements BuildReporter {
-  readonly stagesAtOnce = Number.POSITIVE_INFINITY
+  readonly maxConcurrentStages = Number.POSITIVE_INFINITY
   readonly #clock: Clock
   readonly #shared: Shared
   #step: Instruction | undefined
@@ -67,7 +67,8 @@ export class Trace implements BuildReporter {
   }
 
   /**
-   * Sends the earlier and all later messages to the reader. The first reader gets the kept ones, others the recorded ones.
+   * Sends the earlier and all later messages to the reader. The first reader gets the kept ones, others the recorded
+   * ones.
    * @returns a function that removes the reader
    */
   async read(reader: TraceReader): Promise<() => void> {

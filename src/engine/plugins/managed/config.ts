@@ -98,7 +98,8 @@ function settableIn({ Env, Mounts, Linux, Args }: PluginConfig): readonly string
 }
 
 /**
- * Reads the arguments of `docker plugin set`: `NAME[.FIELD]=VALUE`. Errors do not repeat values, which may be passwords.
+ * Reads the arguments of `docker plugin set`: `NAME[.FIELD]=VALUE`. Errors do not repeat values, which may be
+ * passwords.
  *
  * @throws invalid-argument `bad-plugin-setting`, `bad-plugin-json`
  */

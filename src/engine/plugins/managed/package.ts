@@ -122,11 +122,16 @@ export class PackageTransfers {
     return this.#connections.stop()
   }
 
+  /** @throws the result of `pullError` if the request to the registry fails */
   config(reference: ImageReference, context: TransferContext): Promise<PluginConfig> {
     return this.#pulling(reference, context, async (remote) => (await fetchDocuments(remote)).config)
   }
 
-  /** Fills a directory from a registry. Downloads no layer unless the privileges are granted. */
+  /**
+   * Fills a directory from a registry. Downloads no layer unless the privileges are granted.
+   *
+   * @throws the result of `pullError` if the request to the registry fails
+   */
   pull(directory: string, reference: ImageReference, granted: unknown, context: TransferContext): Promise<Package> {
     return this.#pulling(reference, context, async (remote) => {
       const { config, configBytes, manifestBytes, mediaType, layers } = await fetchDocuments(remote)

@@ -10,7 +10,7 @@ import { booleanFilter, type FilterValues } from '../../../runtime/image/filters
 import { familiarString, parseReference, referenceKey, withDefaultTag } from '../../../runtime/image/reference.ts'
 import type { TransferContext } from '../../../runtime/image/transfers.ts'
 import type { RegistryOptions } from '../../../runtime/registry/index.ts'
-import type { ActivePlugin, EnabledPlugins } from '../directory.ts'
+import type { ActivePlugin, EnabledPlugins } from '../catalog.ts'
 import { capabilitiesOf, privilegesOf, readChoices, settingsOf } from './config.ts'
 import { createPackage, PackageTransfers, type Package } from './package.ts'
 import { PluginProcesses, type ProcessOptions } from './processes.ts'
@@ -40,7 +40,7 @@ export class ManagedPlugins implements EnabledPlugins {
   readonly #transfers: PackageTransfers
   /** Runs the changes of a plugin one after another, by its name. */
   readonly #changes = new KeyedQueue()
-  /** By id. Each plugin has its own back-off. */
+  /** By id. Each plugin has its own backoff. */
   readonly #loops = new Map<string, ReconcileLoop>()
 
   constructor(options: ManagedPluginOptions) {
@@ -63,6 +63,7 @@ export class ManagedPlugins implements EnabledPlugins {
     if (withMachine) await Promise.all(this.#records.all().map(({ id }) => this.#processes.end(id)))
   }
 
+  /** @throws conflict `plugin-disabled` */
   active(name: string): ActivePlugin | undefined {
     const record = this.#named(name)
     if (record?.enabled === false) throw conflict('plugin-disabled', `plugin ${record.name} found but disabled`)
@@ -79,14 +80,15 @@ export class ManagedPlugins implements EnabledPlugins {
   /** Supported filters: capability, enabled. */
   list(filters: FilterValues): readonly Plugin[] {
     const enabled = booleanFilter(filters, 'enabled')
-    const wanted = filters.get('capability')?.map((capability) => capability.toLowerCase())
+    const requested = filters.get('capability')?.map((capability) => capability.toLowerCase())
     return this.#records
       .all()
       .filter((record) => enabled === undefined || record.enabled === enabled)
-      .filter(({ config }) => wanted?.some((capability) => capabilitiesOf(config).includes(capability)) ?? true)
+      .filter(({ config }) => requested?.some((capability) => capabilitiesOf(config).includes(capability)) ?? true)
       .map(toPlugin)
   }
 
+  /** @throws not-found `plugin-not-found` */
   inspect(reference: string): Plugin {
     return toPlugin(this.#get(reference))
   }
@@ -95,7 +97,11 @@ export class ManagedPlugins implements EnabledPlugins {
     return privilegesOf(await this.#transfers.config(parseReference(remote), context))
   }
 
-  /** Returns the name that a plugin gets: its alias, or else its remote name without a digest. */
+  /**
+   * Returns the name that a plugin gets: its alias, or else its remote name without a digest.
+   *
+   * @throws invalid-argument `bad-plugin-name` if the name contains a digest
+   */
   nameFor(remote: string, alias: string): string {
     const named = parseReference(alias || remote)
     if (alias !== '' && named.digest !== undefined)
@@ -103,6 +109,7 @@ export class ManagedPlugins implements EnabledPlugins {
     return familiarString(withDefaultTag({ ...named, digest: undefined }))
   }
 
+  /** @throws invalid-argument `bad-plugin-name` if the name contains a digest */
   async create(name: string, archive: Readable): Promise<void> {
     await this.#install('create', { name: this.nameFor('', name) }, (directory) => createPackage(directory, archive))
   }
@@ -114,6 +121,7 @@ export class ManagedPlugins implements EnabledPlugins {
     )
   }
 
+  /** @throws not-found `plugin-not-found` */
   upgrade(reference: string, remote: string, granted: unknown, context: TransferContext): Promise<void> {
     return this.#change(reference, async (record) => {
       if (record.enabled) throw conflict('plugin-enabled', 'plugin must be disabled before upgrading')
@@ -125,7 +133,11 @@ export class ManagedPlugins implements EnabledPlugins {
     })
   }
 
-  /** Does not lock the plugin, which may have to be restarted during a long upload. */
+  /**
+   * Does not lock the plugin, which may have to be restarted during a long upload.
+   *
+   * @throws not-found `plugin-not-found`
+   */
   async push(reference: string, context: TransferContext): Promise<void> {
     const record = this.#get(reference)
     await this.#transfers.push(
@@ -137,6 +149,7 @@ export class ManagedPlugins implements EnabledPlugins {
     this.#options.onEvent('push', record)
   }
 
+  /** @throws not-found `plugin-not-found` */
   set(reference: string, assignments: unknown): Promise<void> {
     return this.#change(reference, async (record) => {
       if (record.enabled)
@@ -145,7 +158,10 @@ export class ManagedPlugins implements EnabledPlugins {
     })
   }
 
-  /** @param timeoutMs 0 for the default */
+  /**
+   * @param timeoutMs 0 for the default
+   * @throws not-found `plugin-not-found`
+   */
   enable(reference: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
     return this.#change(reference, async (record) => {
       if (record.enabled) throw conflict('plugin-enabled', `plugin ${record.name} is already enabled`)
@@ -155,6 +171,7 @@ export class ManagedPlugins implements EnabledPlugins {
     })
   }
 
+  /** @throws not-found `plugin-not-found` */
   disable(reference: string, { force }: { readonly force: boolean }): Promise<void> {
     return this.#change(reference, async (record) => {
       if (!record.enabled) throw conflict('plugin-disabled', `plugin ${record.name} is already disabled`)
@@ -163,6 +180,7 @@ export class ManagedPlugins implements EnabledPlugins {
     })
   }
 
+  /** @throws not-found `plugin-not-found` */
   async remove(reference: string, { force }: { readonly force: boolean }): Promise<void> {
     const { id } = this.#get(reference)
     await this.#change(id, async (record) => {

@@ -29,7 +29,7 @@ import {
 import { isInMountTable } from '../../../runtime/layers/overlay-mount.ts'
 import { buildSpec } from '../../../runtime/spec/index.ts'
 import { statInRoot, withRoot } from '../../../runtime/tree/index.ts'
-import type { ActivePlugin } from '../directory.ts'
+import type { ActivePlugin } from '../catalog.ts'
 import { capabilitiesOf, settingsOf } from './config.ts'
 import { rootOf } from './package.ts'
 import { removeDirectory, type PluginRecord, type PluginRecords } from './records.ts'

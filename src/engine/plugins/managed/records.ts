@@ -44,7 +44,10 @@ export class PluginRecords {
     this.#root = join(dataRoot, 'plugins')
   }
 
-  /** Reads the records, and deletes what interrupted changes have left. `adopt` also gets those that leave the quarantine. */
+  /**
+   * Reads the records, and deletes what interrupted changes have left. `adopt` also gets those that leave the
+   * quarantine.
+   */
   async load(quarantine: RecordQuarantine, adopt: (record: PluginRecord) => void): Promise<void> {
     const ids = listIfPresent(this.#root).filter((name) => /^[0-9a-f]{64}$/.test(name))
     // A directory with config.json is a plugin of a dockerd that has used this data root.
@@ -73,7 +76,11 @@ export class PluginRecords {
     this.#records.set(record.id, record)
   }
 
-  /** Stores a record with a new package, which `fill` writes into an empty directory. A failure changes nothing. */
+  /**
+   * Stores a record with a new package, which `fill` writes into an empty directory. A failure changes nothing.
+   *
+   * @throws failed-precondition `plugin-mount-left` if a mount remains in the directory to delete
+   */
   async putWithPackage(
     record: Omit<PluginRecord, keyof Package | 'packageName'>,
     fill: (directory: string) => Promise<Package>,
@@ -90,6 +97,7 @@ export class PluginRecords {
     }
   }
 
+  /** @throws failed-precondition `plugin-mount-left` if a mount remains in the directory to delete */
   async remove(id: string): Promise<void> {
     await removeDurably(this.path(id, RECORD))
     this.#records.delete(id)
@@ -110,7 +118,11 @@ function parseRecord(text: string, id: string): PluginRecord | undefined {
   return record.id === id && record.packageName.startsWith(PACKAGE_PREFIX) ? record : undefined
 }
 
-/** Unmounts and deletes a directory. It never deletes through a mount, which may be a user's network storage. */
+/**
+ * Unmounts and deletes a directory. It never deletes through a mount, which may be a user's network storage.
+ *
+ * @throws failed-precondition `plugin-mount-left` if a mount remains in the directory to delete
+ */
 export async function removeDirectory(directory: string): Promise<void> {
   if (!pathExists(directory)) return
   const real = realpathSync(directory)

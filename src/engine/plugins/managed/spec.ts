@@ -72,8 +72,8 @@ function checkSystemDirectories(root: string, mounts: readonly PlannedMount[]): 
 }
 
 /**
- * Returns whether the plugin may mount file systems. Only then do its mounts propagate to the host. Otherwise any plugin
- * could have the runtime add mounts to the host at each start.
+ * Returns whether the plugin may mount file systems. Only then do its mounts propagate to the host. Otherwise any
+ * plugin could have the runtime add mounts to the host at each start.
  */
 function canMount({ Linux }: PluginConfig): boolean {
   return Linux.Capabilities.some((name) => /^(CAP_)?(SYS_ADMIN|ALL)$/i.test(name.trim()))

@@ -2,8 +2,8 @@
  * Remembers what plugins have allocated for each network and endpoint. Each has a "claim": the list of the calls that
  * release these resources.
  *
- * The same list serves a normal removal, a creation that failed halfway, and the cleanup after a crash or a reboot. It is
- * on disk, one file per network or endpoint, until the plugins have received all its calls.
+ * The same list serves a normal removal, a creation that failed halfway, and the cleanup after a crash or a reboot. It
+ * is on disk, one file per network or endpoint, until the plugins have received all its calls.
  */
 import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,7 +14,7 @@ import type { Logger } from '../../../shared/base/logger.ts'
 import { RecordQuarantine, requireIntact } from '../../../shared/base/quarantine.ts'
 import { readRecord } from '../../../shared/base/read-state.ts'
 import { callPlugin } from '../call.ts'
-import type { PluginDirectory } from '../directory.ts'
+import type { PluginCatalog } from '../catalog.ts'
 import { nothing } from '../shape.ts'
 
 export interface ClaimRelease {
@@ -40,7 +40,7 @@ export interface Claim {
 
 /**
  * Adds a release call to a claim. Where possible, add it before making the call that it undoes. Then a crash between
- * the two leaves nothing allocated for good.
+ * the two leaves nothing allocated permanently.
  */
 export type Defer = (release: ClaimRelease) => void
 
@@ -93,9 +93,9 @@ export class Claims {
   }
 
   /** Sends the claim's calls and forgets it. Throws if a plugin cannot be reached; the remaining calls are kept. */
-  async release(claim: Claim, directory: PluginDirectory): Promise<void> {
+  async release(claim: Claim, catalog: PluginCatalog): Promise<void> {
     for (const { plugin, method, body } of claim.releases.toReversed()) {
-      const { address } = await directory.find(method.startsWith('Ipam') ? 'ipamdriver' : 'networkdriver', plugin)
+      const { address } = await catalog.find(method.startsWith('Ipam') ? 'ipamdriver' : 'networkdriver', plugin)
       await callPlugin(address, { method, body, reply: nothing, timeoutMs: RELEASE_TIMEOUT_MS }).catch(
         (error: unknown) => {
           if (hasCode(error, 'plugin-method-unknown')) return

@@ -1,8 +1,10 @@
-/** The calls that the leader makes to an IPAM plugin. It checks the meaning of the answers, and this file their form. */
+/**
+ * The calls that the leader makes to an IPAM plugin. It checks the meaning of the responses, and this file their form.
+ */
 import { IpamAnswer, IpamQuery_Method as Method, type IpamQuery } from '../../../../proto/gen/control.ts'
 import { hasCode, messageOf } from '../../../shared/base/errors.ts'
 import { callPlugin, type PluginAddress } from '../call.ts'
-import type { PluginDirectory } from '../directory.ts'
+import type { PluginCatalog } from '../catalog.ts'
 import { nothing, object, text } from '../shape.ts'
 import { addressIn, everyAddress, parsed, required, subnet } from './addresses.ts'
 import { CAPABILITIES, GATEWAY, noCapabilities } from './ipam.ts'
@@ -20,9 +22,9 @@ const POOL = object({
 })
 
 /** Never throws, and does not wait for a plugin that is down: the leader shows the error and retries. */
-export async function answerIpamQuery(directory: PluginDirectory, query: IpamQuery): Promise<IpamAnswer> {
+export async function answerIpamQuery(catalog: PluginCatalog, query: IpamQuery): Promise<IpamAnswer> {
   try {
-    const { address } = await directory.find('ipamdriver', query.plugin)
+    const { address } = await catalog.find('ipamdriver', query.plugin)
     return IpamAnswer.fromPartial({ ...(await call(address, query)), id: query.id })
   } catch (error) {
     const refused = hasCode(error, 'plugin-refused') || hasCode(error, 'plugin-method-unknown')

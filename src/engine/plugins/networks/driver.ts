@@ -8,7 +8,7 @@ import type {
   HostPortBinding,
 } from '../../../overlay/contract.ts'
 import { familyOf, prefixLengthPart, type Family } from '../../../shared/ipam/index.ts'
-import type { PluginDirectory } from '../directory.ts'
+import type { PluginCatalog } from '../catalog.ts'
 import { list, nothing, object, text, type Shape } from '../shape.ts'
 import { addressIn, cidrIn, formatCidr, everyAddress, parsed, required, subnet } from './addresses.ts'
 import type { Defer } from './claims.ts'
@@ -50,21 +50,21 @@ export interface Joining {
 }
 
 export class DriverPlugin {
-  readonly #directory: PluginDirectory
+  readonly #catalog: PluginCatalog
   readonly #name: string
   readonly #defer: Defer
 
-  constructor(directory: PluginDirectory, name: string, defer: Defer) {
-    this.#directory = directory
+  constructor(catalog: PluginCatalog, name: string, defer: Defer) {
+    this.#catalog = catalog
     this.#name = name
     this.#defer = defer
   }
 
   /** @throws failed-precondition `plugin-scope` */
-  async requireScope(wanted: 'local' | 'global'): Promise<void> {
-    const { Scope } = await this.#directory.call('networkdriver', this.#name, GET_SCOPE)
-    if (Scope !== wanted)
-      throw failedPrecondition('plugin-scope', `network plugin ${this.#name} does not have the scope "${wanted}"`, {
+  async requireScope(expected: 'local' | 'global'): Promise<void> {
+    const { Scope } = await this.#catalog.call('networkdriver', this.#name, GET_SCOPE)
+    if (Scope !== expected)
+      throw failedPrecondition('plugin-scope', `network plugin ${this.#name} does not have the scope "${expected}"`, {
         hint: 'create the network on a manager that has the same plugin',
       })
   }
@@ -132,7 +132,7 @@ export class DriverPlugin {
   }
 
   #call<T>(method: string, body: object, reply: Shape<T>): Promise<T> {
-    return this.#directory.call('networkdriver', this.#name, { method: `NetworkDriver.${method}`, body, reply })
+    return this.#catalog.call('networkdriver', this.#name, { method: `NetworkDriver.${method}`, body, reply })
   }
 }
 

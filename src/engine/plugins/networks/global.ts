@@ -1,8 +1,10 @@
-/** The calls that managers make to a network plugin with the scope `global`. Source: moby, libnetwork/drivers/remote. */
+/**
+ * The calls that managers make to a network plugin with the scope `global`. Source: moby, libnetwork/drivers/remote.
+ */
 import { hasCode, ignoreFailedRequest, invalidArgument } from '../../../shared/base/errors.ts'
 import type { NetworkDefinition } from '../../../overlay/contract.ts'
 import { callPlugin, type PluginAddress } from '../call.ts'
-import type { PluginDirectory } from '../directory.ts'
+import type { PluginCatalog } from '../catalog.ts'
 import { nothing, object, texts } from '../shape.ts'
 import { GET_SCOPE, poolsOf } from './driver.ts'
 
@@ -11,10 +13,10 @@ export type GlobalNetwork = Pick<NetworkDefinition, 'id' | 'subnets' | 'ipv6' | 
 }
 
 export class GlobalDrivers {
-  readonly #directory: PluginDirectory
+  readonly #catalog: PluginCatalog
 
-  constructor(directory: PluginDirectory) {
-    this.#directory = directory
+  constructor(catalog: PluginCatalog) {
+    this.#catalog = catalog
   }
 
   /**
@@ -24,10 +26,10 @@ export class GlobalDrivers {
    */
   async isGlobal(driver: string): Promise<boolean> {
     // Creating the network reports a missing plugin. For a network of the cluster, other nodes may have it.
-    const plugin = await this.#directory.find('networkdriver', driver).catch(ignoreFailedRequest)
-    if (plugin === undefined || (await this.#directory.call('networkdriver', driver, GET_SCOPE)).Scope !== 'global')
+    const plugin = await this.#catalog.find('networkdriver', driver).catch(ignoreFailedRequest)
+    if (plugin === undefined || (await this.#catalog.call('networkdriver', driver, GET_SCOPE)).Scope !== 'global')
       return false
-    if (this.#directory.isManaged(driver)) return true
+    if (this.#catalog.isManaged(driver)) return true
     throw invalidArgument(
       'legacy-plugin',
       `legacy plugin ${driver} of type NetworkDriver is not supported in swarm mode`,
@@ -54,6 +56,6 @@ export class GlobalDrivers {
   }
 
   async #addressOf(plugin: string): Promise<PluginAddress> {
-    return (await this.#directory.find('networkdriver', plugin)).address
+    return (await this.#catalog.find('networkdriver', plugin)).address
   }
 }

@@ -3,7 +3,7 @@
  *
  * Plugins are called before and after the plane's own operations, never inside them. So a plugin that hangs, or that
  * calls the Engine API, delays only the containers on its own networks. Stopping a container and removing a network
- * succeed without the plugin: the calls are kept, and sent when the plugin answers again (claims.ts).
+ * succeed without the plugin: the calls are kept, and sent when the plugin responds again (claims.ts).
  *
  * A cluster network exists on this node only while containers use it; that local copy is an "instance". It is created
  * in the plugin for the first container, and deleted after the last.
@@ -26,7 +26,7 @@ import type {
   SandboxRequest,
   SandboxState,
 } from '../../../overlay/contract.ts'
-import type { Capability, PluginDirectory } from '../directory.ts'
+import type { Capability, PluginCatalog } from '../catalog.ts'
 import { Claims, type Claim, type Defer } from './claims.ts'
 import { DriverPlugin, NO_IPAM } from './driver.ts'
 import { IpamPlugin } from './ipam.ts'
@@ -35,7 +35,7 @@ export interface NetworkPluginComponents {
   readonly plane: NetworkPlane
   readonly clock: Clock
   readonly logger: Logger
-  directory(): PluginDirectory
+  catalog(): PluginCatalog
 }
 
 type NetworkRequest = Parameters<NetworkPlane['createNetwork']>[0]
@@ -81,7 +81,7 @@ export function withNetworkPlugins(components: NetworkPluginComponents, director
 class NetworkPlugins {
   readonly #plane: NetworkPlane
   readonly #logger: Logger
-  readonly #directory: () => PluginDirectory
+  readonly #catalog: () => PluginCatalog
   readonly #claims: Claims
   readonly #loop: ReconcileLoop
   /**
@@ -97,7 +97,7 @@ class NetworkPlugins {
   constructor(components: NetworkPluginComponents, directory: string) {
     this.#plane = components.plane
     this.#logger = components.logger
-    this.#directory = components.directory
+    this.#catalog = components.catalog
     this.#claims = new Claims(components, directory)
     this.#loop = new ReconcileLoop(components, {
       failed: 'cannot send pending releases to network plugins; retrying',
@@ -132,7 +132,7 @@ class NetworkPlugins {
     }
     return await this.#claiming(async (begin) => {
       const defer = begin({ id, networkId: id })
-      const driver = plugin ? new DriverPlugin(this.#directory(), plugin, defer) : undefined
+      const driver = plugin ? new DriverPlugin(this.#catalog(), plugin, defer) : undefined
       await driver?.requireScope('local')
       const pools = ipam && (await (await this.#ipamPlugin(ipam, defer)).requestPools(asked))
       const network = await this.#plane.createNetwork({ ...asked, ...pools, ...(plugin && { plugin }), id })
@@ -172,7 +172,9 @@ class NetworkPlugins {
     })
   }
 
-  /** Releases what a container or network no longer uses. Stops at the first failure, and leaves the rest to the loop. */
+  /**
+   * Releases what a container or network no longer uses. Stops at the first failure, and leaves the rest to the loop.
+   */
   async releaseUnused(id: string): Promise<void> {
     const own = this.#claims.all().filter((claim) => [claim.containerId, claim.networkId].includes(id))
     const instances = this.#claims
@@ -230,7 +232,7 @@ class NetworkPlugins {
     if (endpoint === undefined)
       throw notFound('endpoint-not-found', `container ${containerId} has left network ${network.name}`)
     if (network.scope === 'swarm') await this.#announceInstance(network, network.plugin)
-    const driver = new DriverPlugin(this.#directory(), network.plugin, request.defer)
+    const driver = new DriverPlugin(this.#catalog(), network.plugin, request.defer)
     const joining = { endpoint, request, ports, netnsPath: this.#plane.sandbox(containerId)?.netnsPath ?? '' }
     await this.#plane.adoptLink(containerId, network.id, await driver.join(joining))
     if (!network.internal) await driver.connectOutside(joining)
@@ -252,7 +254,7 @@ class NetworkPlugins {
           `plugin ${plugin} has not yet removed an earlier instance of network ${network.name}`,
         )
       await this.#claiming(async (begin) => {
-        const driver = new DriverPlugin(this.#directory(), plugin, begin({ id, networkId: id, subnets }))
+        const driver = new DriverPlugin(this.#catalog(), plugin, begin({ id, networkId: id, subnets }))
         await driver.requireScope(network.global === true ? 'global' : 'local')
         await driver.createNetwork(network)
       })
@@ -278,7 +280,7 @@ class NetworkPlugins {
           await (containerId === undefined
             ? this.#plane.removeNetwork(id)
             : this.#plane.disconnect(containerId, networkId))
-        await this.#claims.release(claim, this.#directory())
+        await this.#claims.release(claim, this.#catalog())
         return true
       } catch (error) {
         if (!this.#postponed.has(claim))
@@ -293,7 +295,7 @@ class NetworkPlugins {
   }
 
   async #ipamPlugin(ipam: ExternalIpam, defer: Defer): Promise<IpamPlugin> {
-    const plugin = new IpamPlugin(this.#directory(), ipam, defer)
+    const plugin = new IpamPlugin(this.#catalog(), ipam, defer)
     await this.#queue.run(ipam.driver, async () => {
       if (this.#replayed.has(ipam.driver)) return
       // The plugin would assign an address again that the replay leaves out.
@@ -312,7 +314,7 @@ class NetworkPlugins {
   /** Returns a plugin's name with its tag. Unlike a call, it does not wait for an unknown plugin to appear. */
   async #fullName(capability: Capability, name: string): Promise<string> {
     try {
-      return (await this.#directory().find(capability, name)).name
+      return (await this.#catalog().find(capability, name)).name
     } catch (error) {
       if (!hasCode(error, 'plugin-not-found')) throw error
       throw notFound('driver-not-found', `could not find plugin ${name} in v1 plugin registry: plugin not found`)

@@ -9,7 +9,7 @@ import type {
   SubnetDefinition,
 } from '../../../overlay/contract.ts'
 import { familyOf, Prefix, type Family } from '../../../shared/ipam/index.ts'
-import type { PluginDirectory } from '../directory.ts'
+import type { PluginCatalog } from '../catalog.ts'
 import { flag, nothing, object, text, type Shape } from '../shape.ts'
 import { addressIn, cidrIn, everyAddress, required, subnet, type HostAddress } from './addresses.ts'
 import type { Defer, ClaimRelease } from './claims.ts'
@@ -22,12 +22,12 @@ type Network = Pick<NetworkDefinition, 'subnets' | 'ipv4' | 'ipv6'>
 type Pool = ExternalIpam['pools'][number]
 
 export class IpamPlugin {
-  readonly #directory: PluginDirectory
+  readonly #catalog: PluginCatalog
   readonly #ipam: ExternalIpam
   readonly #defer: Defer
 
-  constructor(directory: PluginDirectory, ipam: ExternalIpam, defer: Defer) {
-    this.#directory = directory
+  constructor(catalog: PluginCatalog, ipam: ExternalIpam, defer: Defer) {
+    this.#catalog = catalog
     this.#ipam = ipam
     this.#defer = defer
   }
@@ -54,14 +54,14 @@ export class IpamPlugin {
     const pools: Pool[] = []
     for (const family of familiesOf(network)) {
       const asked = network.subnets.filter((each) => familyOf(each.subnet) === family)
-      for (const wanted of asked.length > 0 ? asked : [{ subnet: '' }]) {
-        const { pool, offered } = await this.#requestPool(spaces.LocalDefaultAddressSpace, family, wanted)
+      for (const requested of asked.length > 0 ? asked : [{ subnet: '' }]) {
+        const { pool, offered } = await this.#requestPool(spaces.LocalDefaultAddressSpace, family, requested)
         const gateway =
-          (wanted.gateway ? undefined : offered) ??
-          (await this.#requestAddress(pool, wanted.gateway, { RequestAddressType: GATEWAY })).address
-        for (const address of Object.values(wanted.reserved ?? {})) await this.#requestAddress(pool, address, {})
+          (requested.gateway ? undefined : offered) ??
+          (await this.#requestAddress(pool, requested.gateway, { RequestAddressType: GATEWAY })).address
+        for (const address of Object.values(requested.reserved ?? {})) await this.#requestAddress(pool, address, {})
         pools.push(pool)
-        subnets.push({ ...wanted, subnet: pool.subnet, gateway })
+        subnets.push({ ...requested, subnet: pool.subnet, gateway })
       }
     }
     return { subnets, ipam: { ...this.#ipam, pools } }
@@ -82,16 +82,21 @@ export class IpamPlugin {
   }
 
   /** Tries the network's pools in order, because the first may be full. */
-  async #fromPools(network: Network, family: Family, wanted: string | undefined, options: object): Promise<Ipv6State> {
+  async #fromPools(
+    network: Network,
+    family: Family,
+    requested: string | undefined,
+    options: object,
+  ): Promise<Ipv6State> {
     let refusal: Error = invalidArgument(
       'address-outside',
-      `no configured subnet contains the IP address ${wanted ?? ''}`,
+      `no configured subnet contains the IP address ${requested ?? ''}`,
     )
     for (const pool of this.#ipam.pools) {
-      if (familyOf(pool.subnet) !== family || (wanted && !Prefix.parse(pool.subnet)?.member(wanted))) continue
+      if (familyOf(pool.subnet) !== family || (requested && !Prefix.parse(pool.subnet)?.member(requested))) continue
       try {
         const gateway = network.subnets.find((each) => each.subnet === pool.subnet)?.gateway ?? ''
-        return { ...(await this.#requestAddress(pool, wanted, options)), gateway }
+        return { ...(await this.#requestAddress(pool, requested, options)), gateway }
       } catch (error) {
         if (!hasCode(error, 'plugin-refused')) throw error
         refusal = error
@@ -103,12 +108,12 @@ export class IpamPlugin {
   async #requestPool(
     addressSpace: string,
     family: Family,
-    wanted: SubnetDefinition,
+    requested: SubnetDefinition,
   ): Promise<{ pool: Pool; offered: string | undefined }> {
     const body = {
       AddressSpace: addressSpace,
-      Pool: wanted.subnet,
-      SubPool: wanted.range ?? '',
+      Pool: requested.subnet,
+      SubPool: requested.range ?? '',
       Options: this.#ipam.options,
       V6: family === 6,
     }
@@ -123,9 +128,13 @@ export class IpamPlugin {
     return { pool: { id: PoolID, subnet: Pool, addressSpace }, offered: Data[GATEWAY] }
   }
 
-  async #requestAddress(pool: Pool, wanted: string | undefined, Options: object): Promise<HostAddress> {
+  async #requestAddress(pool: Pool, requested: string | undefined, Options: object): Promise<HostAddress> {
     const reply = object({ Address: required(cidrIn(pool.subnet)) })
-    const { Address } = await this.#call('RequestAddress', { PoolID: pool.id, Address: wanted ?? '', Options }, reply)
+    const { Address } = await this.#call(
+      'RequestAddress',
+      { PoolID: pool.id, Address: requested ?? '', Options },
+      reply,
+    )
     const body = { PoolID: pool.id, Address: Address.address }
     const replay = { method: 'RequestAddress', body: { ...body, Options } }
     this.#defer({ plugin: this.#ipam.driver, method: 'IpamDriver.ReleaseAddress', body, replay })
@@ -137,7 +146,7 @@ export class IpamPlugin {
   }
 
   #call<T>(method: string, body: object, reply: Shape<T>): Promise<T> {
-    return this.#directory.call('ipamdriver', this.#ipam.driver, { method: `IpamDriver.${method}`, body, reply })
+    return this.#catalog.call('ipamdriver', this.#ipam.driver, { method: `IpamDriver.${method}`, body, reply })
   }
 }
 

@@ -27,7 +27,7 @@ const TAG_BYTES = 16
 /** Limit for a record. A chunk has 1 MiB, or contains one larger object of at most 8 MiB, the limit of a proposal. */
 const MAX_RECORD_BYTES = 16 * 1024 * 1024
 const ALGORITHM = 'aes-256-gcm'
-/** Largest piece that is yielded at once. */
+/** Largest piece that is yielded at a time. */
 const PIECE_BYTES = 64 * 1024
 
 const KEY_TEXT = /^SWMBAK-1-([A-Za-z0-9+/]{43})$/
@@ -113,9 +113,9 @@ export async function openBackup(key: Uint8Array, bytes: AsyncIterable<Uint8Arra
     throw failedPrecondition('backup-version', 'the backup was made by a later version')
   const records = new RecordReader(reader, derive(key, header), header)
   const first = await records.next()
-  // A wrong key and a damaged first record cannot be distinguished. A wrong key is more likely.
+  // A wrong key and a corrupt first record cannot be distinguished. A wrong key is more likely.
   if (!first || first.last)
-    throw permissionDenied('backup-key-wrong', 'the backup cannot be opened: the key is wrong, or the file is damaged')
+    throw permissionDenied('backup-key-wrong', 'the backup cannot be opened: the key is wrong, or the file is corrupt')
   return { meta: JSON.parse(first.plain.toString()) as BackupMeta, chunks: readChunks(records) }
 }
 
@@ -123,7 +123,7 @@ async function* readChunks(records: RecordReader): AsyncGenerator<Uint8Array, vo
   for (;;) {
     const record = await records.next()
     if (!record)
-      throw dataLoss('backup-damaged', `the backup is damaged or truncated at record ${String(records.number)}`)
+      throw dataLoss('backup-damaged', `the backup is corrupt or truncated at record ${String(records.number)}`)
     if (record.last) return
     yield record.plain
   }

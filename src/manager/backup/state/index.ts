@@ -40,7 +40,10 @@ export async function readRepositories(key: string, file: AsyncIterable<Uint8Arr
   return found
 }
 
-/** Writes the snapshot to an empty Raft directory `dir`, with git, image updates and schedules paused. See `writeRestoredSnapshot`. */
+/**
+ * Writes the snapshot to an empty Raft directory `dir`, with git, image updates and schedules paused. See
+ * `writeRestoredSnapshot`.
+ */
 export async function writeRestoredLog(
   components: { readonly random: Random },
   { dir, ...place }: { readonly dir: string; readonly key: Uint8Array; readonly self: Member },
@@ -50,7 +53,9 @@ export async function writeRestoredLog(
   await writeRestoredSnapshot(components, { ...place, disk: await openNodeDisk(dir) }, { ...backup, chunks })
 }
 
-/** Sets the pause in the snapshot itself. A later transaction would come too late for the loops, or never after a crash. */
+/**
+ * Sets the pause in the snapshot itself. A later transaction would come too late for the loops, or never after a crash.
+ */
 async function* pauseAutomation(transactions: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   for await (const encoded of transactions) {
     const { featureLevel, actions } = StoreTransaction.decode(encoded)
@@ -66,7 +71,8 @@ function withPause(action: StoreAction): StoreAction {
 
 /**
  * Writes the state of a backup as the first snapshot of a new Raft log. `self` becomes the only member, from which
- * other managers receive the state. Then start the node with `force-new-cluster`. Throws the errors of reading the backup.
+ * other managers receive the state. Then start the node with `force-new-cluster`. Throws the errors of reading the
+ * backup.
  */
 export async function writeRestoredSnapshot(
   components: { readonly random: Random },

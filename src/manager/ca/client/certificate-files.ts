@@ -47,6 +47,7 @@ export class CertificateFiles {
     )
   }
 
+  /** @throws failed-precondition `swarm-locked` if the key cannot be decrypted */
   async write(credentials: NodeCredentials, unlockKey?: string): Promise<void> {
     await mkdir(this.#dir, { recursive: true, mode: 0o700 })
     await chmod(this.#dir, 0o700)

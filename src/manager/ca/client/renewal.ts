@@ -58,8 +58,8 @@ export interface RenewalComponents {
 }
 
 /**
- * Renews the certificate in time, or at once with `renewNow`. One renewal runs at a time. Failed ones are retried with
- * growing pauses.
+ * Renews the certificate in time, or immediately with `renewNow`. One renewal runs at a time. Failed ones are retried
+ * with growing pauses.
  */
 export class RenewalLoop {
   readonly #components: RenewalComponents
@@ -87,7 +87,9 @@ export class RenewalLoop {
     await this.#running
   }
 
-  /** Renews at once, because the role or the root has changed. A call during a renewal starts another one after it. */
+  /**
+   * Renews immediately, because the role or the root has changed. A call during a renewal starts another one after it.
+   */
   renewNow(): void {
     if (!this.#stopping) return
     if (this.#running) this.#again = true

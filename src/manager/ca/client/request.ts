@@ -18,14 +18,14 @@ import { parseIdentity, type NodeIdentity } from '../../../shared/peer/identity.
 import { fromServiceError } from '../../rpc/status.ts'
 import { pinnedDigest, rootDigest } from '../tokens.ts'
 
-/** Time limit for each manager. */
+/** Timeout for each manager. */
 const CALL_TIMEOUT_MS = 10_000
 /** Certificates are valid from one hour before they are issued. This limit leaves half of that for later drift. */
 const MAX_CLOCK_DIFFERENCE_MS = 30 * 60_000
 
 export interface IssuedIdentity extends NodeIdentity {
   readonly credentials: NodeCredentials
-  /** `host:port` of the managers. The one that answered comes first. */
+  /** `host:port` of the managers. The one that responded comes first. */
   readonly managers: readonly string[]
 }
 
@@ -38,7 +38,7 @@ export interface JoinAttempt {
 }
 
 /**
- * Joins through the first address that answers. If a manager refuses, the attempt ends without asking the others. The
+ * Joins through the first address that responds. If a manager refuses, the attempt ends without asking the others. The
  * error `clock-is-off` says which clock is wrong.
  * @throws invalid-argument `invalid-join-token`; unavailable `no-manager-answers`
  */
@@ -46,7 +46,7 @@ export async function requestFirstCertificate(attempt: JoinAttempt, signal?: Abo
   if (attempt.token === '')
     throw invalidArgument('invalid-join-token', 'A valid join token is necessary to join this cluster')
   const digest = pinnedDigest(attempt.token)
-  return firstAnswer(attempt.addresses, async (address) => {
+  return firstResponse(attempt.addresses, async (address) => {
     const ca = await fetchRoot(address, digest, attempt.nowMs, signal)
     const anonymous: NodeCredentials = { ca, certificate: '', privateKey: '' }
     return issue(address, anonymous, { token: attempt.token, availability: attempt.availability }, signal)
@@ -63,7 +63,7 @@ export function requestRenewal(
   clusterId: string,
   signal?: AbortSignal,
 ): Promise<IssuedIdentity> {
-  return firstAnswer(addresses, (address) =>
+  return firstResponse(addresses, (address) =>
     issue(address, credentials, { token: '', availability: 0 }, signal, clusterId),
   )
 }
@@ -78,7 +78,7 @@ export function fetchCertificateStatus(
   clusterId: string,
   signal?: AbortSignal,
 ): Promise<CertificateStatus> {
-  return firstAnswer(addresses, async (address) => {
+  return firstResponse(addresses, async (address) => {
     const channel = openManagerChannel(address, credentials, { clusterId })
     try {
       return await callUnary(
@@ -190,7 +190,7 @@ export function identityOfPem(certificatePem: string): NodeIdentity {
   return identity
 }
 
-async function firstAnswer<T>(addresses: readonly string[], ask: (address: string) => Promise<T>): Promise<T> {
+async function firstResponse<T>(addresses: readonly string[], ask: (address: string) => Promise<T>): Promise<T> {
   const failures: string[] = []
   for (const address of addresses) {
     try {

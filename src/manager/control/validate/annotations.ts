@@ -12,7 +12,11 @@ const PAYLOAD_NAME = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$/
 const DNS_NAME_LENGTH = 63
 const PAYLOAD_NAME_LENGTH = 64
 
-/** Validates the name of a service or network. */
+/**
+ * Validates the name of a service or network.
+ *
+ * @throws invalid-argument `bad-spec` for an invalid name
+ */
 export function validateAnnotations(annotations: Annotations | undefined): void {
   const name = annotations?.name ?? ''
   if (name === '') throw badField('Name', 'meta: name must be provided')

@@ -1,8 +1,8 @@
 /** Validates a network spec. */
 import type { IpamConfig, NetworkSpec } from '../../../../proto/gen/objects.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
-import { checkIpv6Mtu } from '../../../shared/base/network-mtu.ts'
-import { ipamPluginOf } from '../../../shared/base/plugin-names.ts'
+import { checkIpv6Mtu } from '../../../shared/networks/network-mtu.ts'
+import { ipamPluginOf } from '../../../shared/service-spec/plugin-names.ts'
 import {
   addressPart,
   containsAddress,
@@ -77,12 +77,12 @@ function validateIpamDriver(spec: NetworkSpec): void {
 }
 
 /** Allows only one subnet per family, because each IPv6 address is derived from an IPv4 address. */
-function validateIpv6(isWanted: boolean, configs: readonly IpamConfig[]): void {
+function validateIpv6(isEnabled: boolean, configs: readonly IpamConfig[]): void {
   const [asked, another] = configs.filter((config) => isIpv6Text(config.subnet))
   const subnets = configs.filter((config) => !isIpv6Text(config.subnet))
-  if (asked !== undefined && !isWanted)
+  if (asked !== undefined && !isEnabled)
     throw badField('IPAM.Config.Subnet', `ipam configuration: subnet ${asked.subnet} needs IPv6 to be enabled`)
-  if (!isWanted) return
+  if (!isEnabled) return
   if (another !== undefined || subnets.length > 1)
     throw badField('IPAM.Config', 'ipam configuration: a network with IPv6 has one subnet of IPv4 and one of IPv6')
   // If the IPv4 subnet is chosen later, this check assumes a /24. The allocator checks again with the real subnet.

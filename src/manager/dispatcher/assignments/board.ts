@@ -47,7 +47,7 @@ export class AssignmentBoard {
   readonly #onDirty: () => void
   readonly #issueTicket: FeedContext['issueTicket']
   #ingressId: string | undefined
-  #ingressWanted = false
+  #isIngressNeeded = false
   #subnets: readonly string[] = []
 
   /** `onDirty` is called at least once when changes wait for `flush`. */
@@ -67,7 +67,7 @@ export class AssignmentBoard {
       this.#addresses.load(view)
     })
     this.#refreshSubnets()
-    this.#ingressWanted = this.#needsIngress()
+    this.#isIngressNeeded = this.#needsIngress()
   }
 
   /** Returns whether all nodes must be on the ingress network, to serve published ports or HTTP routes. */
@@ -88,7 +88,7 @@ export class AssignmentBoard {
       for (const volume of view.byName('volume', volumeKeys.node(nodeId))) feed.setVolume(volume.id, volume)
       for (const task of view.tasks({ nodeId })) feed.setTask(task.id, task)
     })
-    if (this.#ingressWanted && this.#ingressId !== undefined) feed.setIngress(this.#ingressId, true)
+    if (this.#isIngressNeeded && this.#ingressId !== undefined) feed.setIngress(this.#ingressId, true)
     this.#sendHttp(feed, this.#http.items())
     for (const [key, change] of this.#addresses.items()) feed.put(key, change)
     if (this.#subnets.length > 0) feed.put(SUBNETS_KEY, toSubnetsItem(this.#subnets))
@@ -149,10 +149,10 @@ export class AssignmentBoard {
     if (commit.changes.some(({ kind }) => kind === 'network')) this.#refreshSubnets()
     for (const [key, change] of this.#store.view((view) => this.#addresses.apply(view, commit.changes)))
       for (const feed of this.#feeds.values()) feed.put(key, change)
-    const wanted = this.#needsIngress()
-    if (wanted !== this.#ingressWanted && this.#ingressId !== undefined) {
-      this.#ingressWanted = wanted
-      for (const feed of this.#feeds.values()) feed.setIngress(this.#ingressId, wanted)
+    const isNeeded = this.#needsIngress()
+    if (isNeeded !== this.#isIngressNeeded && this.#ingressId !== undefined) {
+      this.#isIngressNeeded = isNeeded
+      for (const feed of this.#feeds.values()) feed.setIngress(this.#ingressId, isNeeded)
     }
   }
 
@@ -232,8 +232,8 @@ export class AssignmentBoard {
   #setNetwork(network: Network, gone: boolean): void {
     if (network.spec?.ingress === true) {
       if (gone && this.#ingressId === network.id) {
-        if (this.#ingressWanted) for (const feed of this.#feeds.values()) feed.setIngress(network.id, false)
-        this.#ingressWanted = false
+        if (this.#isIngressNeeded) for (const feed of this.#feeds.values()) feed.setIngress(network.id, false)
+        this.#isIngressNeeded = false
         this.#ingressId = undefined
       } else if (!gone && this.#ingressId !== network.id) {
         this.#ingressId = network.id

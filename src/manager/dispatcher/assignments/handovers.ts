@@ -32,11 +32,11 @@ export class Handovers {
 
 function toNeed(view: ReadView, serviceId: string): Need {
   const running = [...view.tasks({ serviceId })].filter(runs)
-  const wanted = running.filter(({ desiredState }) => desiredState === TaskState.RUNNING)
+  const activeTasks = running.filter(({ desiredState }) => desiredState === TaskState.RUNNING)
   return {
     serviceId,
-    isServing: wanted.some(({ draining, handover }) => !draining && handover === undefined),
+    isServing: activeTasks.some(({ draining, handover }) => !draining && handover === undefined),
     isPausing: running.some(isPausing),
-    finishingTaskIds: wanted.filter(isStopping).map(({ id }) => id),
+    finishingTaskIds: activeTasks.filter(isStopping).map(({ id }) => id),
   }
 }

@@ -1,7 +1,7 @@
 /**
- * The items of the HTTP ingress, which are the same for all nodes, except for the dashboard's certificate. They are read
- * from the store again after each change that may concern them, and compared with the previous ones. A change of a service
- * or a release concerns only a few items.
+ * The items of the HTTP ingress, which are the same for all nodes, except for the dashboard's certificate. They are
+ * read from the store again after each change that may concern them, and compared with the previous ones. A change of a
+ * service or a release concerns only a few items.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { HttpCertificate, type AssignmentChange, type HttpService } from '../../../../proto/gen/dispatcher.ts'

@@ -109,7 +109,7 @@ export function toEndpoint(
   const attachment = task.networks.find((candidate) => candidate.networkId === networkId)
   const address = attachment?.addresses[0]
   if (attachment === undefined || address === undefined) return undefined
-  const wanted = task.desiredState === TaskState.RUNNING || task.desiredState === TaskState.COMPLETE
+  const shouldRun = task.desiredState === TaskState.RUNNING || task.desiredState === TaskState.COMPLETE
   // The requests that are still running may have to open connections to it.
   const isStillNeeded = !ingress && task.handover?.phase === HandoverPhase.PAUSING
   return {
@@ -120,7 +120,7 @@ export function toEndpoint(
     address,
     name: containerName(task),
     aliases: attachment.aliases,
-    serving: stateOf(task) === TaskState.RUNNING && wanted && (!task.draining || isStillNeeded),
+    serving: stateOf(task) === TaskState.RUNNING && shouldRun && (!task.draining || isStillNeeded),
     ...(ingress && task.draining && task.drainTo === TaskState.SHUTDOWN && { isReplaced: true }),
     hostnames: hostnamesOf(task, node),
     stack: stackOf((task.serviceAnnotations ?? task.annotations)?.labels),

@@ -82,7 +82,7 @@ export class NetworkChannel {
 
   /**
    * Sets or removes (undefined) a task. Endpoints on a node that is down are removed until the node returns, so that
-   * connections to them fail at once.
+   * connections to them fail immediately.
    */
   setTask(taskId: string, task: Task | undefined, node: Node | undefined): void {
     const before = this.endpoints.get(taskId)

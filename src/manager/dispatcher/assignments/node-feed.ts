@@ -52,7 +52,7 @@ export class NodeFeed {
   readonly #counts = new Map<string, number>()
   readonly #channels = new Map<string, NetworkChannel>()
   readonly #peers = new Map<string, number>()
-  /** By volume id, the nodes that have the volume or a copy. */
+  /** By volume id, the nodes that have the volume or a replica. */
   readonly #volumePeers = new Map<string, readonly string[]>()
   #allPeers = false
 
@@ -69,7 +69,7 @@ export class NodeFeed {
 
   /**
    * Sets a volume, or removes it if it is undefined. The nodes of a replicated volume become peers, because they renew
-   * its lease with each other while no manager answers.
+   * its lease with each other while no manager responds.
    */
   setVolume(volumeId: string, volume: Volume | undefined): void {
     this.put(volumeKey(volumeId), volume ? upsert({ $case: 'volume', value: volume }) : removedVolume(volumeId))
@@ -163,10 +163,10 @@ export class NodeFeed {
   /**
    * Attaches the node to the ingress network, even without a task there, because published ports work on every node.
    */
-  setIngress(networkId: string, wanted: boolean): void {
+  setIngress(networkId: string, isNeeded: boolean): void {
     this.#countOne(
       networkKey(networkId),
-      wanted ? 1 : -1,
+      isNeeded ? 1 : -1,
       () => this.#subscribe(networkId),
       () => this.#unsubscribe(networkId),
     )

@@ -45,14 +45,16 @@ const RELAY_SILENCE_TICKS = 10
  * only afterwards.
  */
 const MAX_GRACE_MS = 30_000
-/** For the node whose turn it is in `swarm upgrade`. The lease of a replicated volume lasts as long across a restart. */
+/**
+ * For the node whose turn it is in `swarm upgrade`. The lease of a replicated volume lasts as long across a restart.
+ */
 const UPGRADE_GRACE_MS = 60_000
 /** After a longer pause of a follower, the heartbeats of its nodes may be lost. */
 const RELAY_STALL_MS = 500
 
 /**
- * A node that is being upgraded keeps its tasks until it has had the time to go back. The owner of a replicated volume
- * does not: its tasks cannot write after the lease, so a copy must take over.
+ * A node that is being upgraded keeps its tasks until it has had the time to roll back. The owner of a replicated
+ * volume does not: its tasks cannot write after the lease, so a replica must take over.
  */
 function grantedGraceMs(view: ReadView, nodeId: string, askedMs: number): number {
   const { upgrade, turn, timeoutMs = 0 } = view.cluster()?.maintenance ?? {}
@@ -196,11 +198,11 @@ export class LeaderHub implements ProgrammedTracker {
 
   #sessionOpened(relay: Relay, session: RelaySession): void {
     const { nodeId, sessionId } = session
-    const answer = { nodeId, sessionId, number: 0, superseded: false, refusal: '' }
+    const response = { nodeId, sessionId, number: 0, superseded: false, refusal: '' }
     const node = this.#components.store.view((view) => view.get('node', nodeId))
     if (node === undefined) {
       relay.channel.send({
-        frame: { $case: 'session', value: { ...answer, refusal: `node ${nodeId} is not in the cluster` } },
+        frame: { $case: 'session', value: { ...response, refusal: `node ${nodeId} is not in the cluster` } },
       })
       return
     }
@@ -226,7 +228,7 @@ export class LeaderHub implements ProgrammedTracker {
       ...(session.address === '' ? {} : { address: session.address }),
       ...(session.description === undefined ? {} : { description: session.description }),
     })
-    relay.channel.send({ frame: { $case: 'session', value: { ...answer, number } } })
+    relay.channel.send({ frame: { $case: 'session', value: { ...response, number } } })
     this.#sessionsChanged()
   }
 

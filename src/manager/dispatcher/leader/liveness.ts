@@ -21,7 +21,7 @@ interface Tracked {
   /** No message since this leader was elected, or the connection broke. The node then becomes UNKNOWN earlier. */
   doubtful: boolean
   unknown: boolean
-  /** The cause of the silence is probably on the managers' side, so the node has the time limit `massDownAfterMs`. */
+  /** The cause of the silence is probably on the managers' side, so the node has the timeout `massDownAfterMs`. */
   excused: boolean
 }
 
@@ -94,7 +94,7 @@ export class Liveness {
 
   /**
    * Records the first session of a node that was absent. Its heartbeat thread must still start and connect, which takes
-   * seconds on an overloaded machine. So the first heartbeat has the longer time limit `massDownAfterMs`.
+   * seconds on an overloaded machine. So the first heartbeat has the longer timeout `massDownAfterMs`.
    */
   arrived(nodeId: string): void {
     this.#nodes.delete(nodeId)

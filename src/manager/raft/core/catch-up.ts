@@ -4,7 +4,7 @@
  * votes are weak (quorum.ts), and the leader must reset its record of this member's log.
  *
  * The member refuses the leader's next append, and sets `context` to 1 in its response. The leader resets its progress
- * and answers with an append whose context is the leader's last index. Every entry that this member acknowledged and
+ * and responds with an append whose context is the leader's last index. Every entry that this member acknowledged and
  * that is still needed is at or below that index. The member has recovered when its log is durable up to that index,
  * under the same leader.
  */

@@ -30,8 +30,8 @@ import {
   type Write,
 } from './types.ts'
 
-/** One heartbeat may be in flight, and one answer may be late. */
-const MAX_UNANSWERED = 2
+/** One heartbeat may be in flight, and one response may be late. */
+const MAX_MISSED_HEARTBEATS = 2
 
 export interface Proposed {
   readonly index: number
@@ -63,7 +63,7 @@ export class RaftCore extends CoreState {
     if (incoming.term > this.term) {
       if (!this.#admitsHigherTerm(incoming)) return
     } else if (incoming.term < this.term && incoming.term !== 0) {
-      this.#answerStale(incoming)
+      this.#respondToStale(incoming)
       return
     }
     if (incoming.type === 'vote' || incoming.type === 'pre-vote') onVoteRequest(this, incoming)
@@ -75,7 +75,7 @@ export class RaftCore extends CoreState {
   #admitsHigherTerm(incoming: Message): boolean {
     const asksForVote = incoming.type === 'vote' || incoming.type === 'pre-vote'
     if (asksForVote && incoming.context === 0 && this.#hearsLeader()) return false
-    // A pre-vote asks about a future term that may never begin. The answer that grants it carries that term.
+    // A pre-vote asks about a future term that may never begin. The response that grants it carries that term.
     if (incoming.type === 'pre-vote' || (incoming.type === 'pre-vote-response' && !incoming.reject)) return true
     const fromLeader = incoming.type === 'append' || incoming.type === 'heartbeat' || incoming.type === 'snapshot'
     becomeFollower(this, incoming.term, fromLeader ? incoming.from : 0)
@@ -89,14 +89,14 @@ export class RaftCore extends CoreState {
   }
 
   /** Tells an old leader or candidate about the current term. */
-  #answerStale(incoming: Message): void {
+  #respondToStale(incoming: Message): void {
     if (incoming.type === 'append' || incoming.type === 'heartbeat')
       this.send(message('append-response', incoming.from))
     else if (incoming.type === 'pre-vote')
       this.send(message('pre-vote-response', incoming.from, { term: this.term, reject: true }))
   }
 
-  /** Appends several proposals at once, as entries of the leader's term. */
+  /** Appends several proposals together, as entries of the leader's term. */
   propose(payloads: readonly Uint8Array[]): Proposed | ProposalRefusal {
     const refusal = this.#refusal()
     if (refusal !== undefined) return refusal
@@ -134,11 +134,11 @@ export class RaftCore extends CoreState {
     return { index: this.log.lastIndex, term: this.term }
   }
 
-  /** Leader only: returns true when every voter that answers has the entry at `index` on its disk. */
+  /** Leader only: returns true when every voter that responds has the entry at `index` on its disk. */
   isHeldByVoters(index: number): boolean {
     return this.voters.every((raftId) => {
       const progress = this.progress.get(raftId)
-      return progress === undefined || progress.match >= index || progress.unanswered > MAX_UNANSWERED
+      return progress === undefined || progress.match >= index || progress.missedHeartbeats > MAX_MISSED_HEARTBEATS
     })
   }
 
@@ -149,8 +149,8 @@ export class RaftCore extends CoreState {
   }
 
   /**
-   * Requests a linearizable read. The answer is a `ReadState` with the same context. It may never come, so the driver
-   * has a time limit.
+   * Requests a linearizable read. The response is a `ReadState` with the same context. It may never come, so the driver
+   * has a timeout.
    */
   readIndex(context: number): void {
     this.step(message('read-index', this.id, { from: this.id, context }))
@@ -190,12 +190,12 @@ export class RaftCore extends CoreState {
     progress.probeSent = true
   }
 
-  /** Leader only: returns the voter with the most complete log. Voters that answer are preferred. */
+  /** Leader only: returns the voter with the most complete log. Voters that respond are preferred. */
   bestSuccessor(): number | undefined {
     const candidates = [...this.progress].filter(([raftId]) => raftId !== this.id && this.voters.includes(raftId))
-    const answering = candidates.filter(([, { unanswered }]) => unanswered <= MAX_UNANSWERED)
+    const responding = candidates.filter(([, { missedHeartbeats }]) => missedHeartbeats <= MAX_MISSED_HEARTBEATS)
     let best: readonly [number, Progress] | undefined
-    for (const candidate of answering.length > 0 ? answering : candidates)
+    for (const candidate of responding.length > 0 ? responding : candidates)
       if (best === undefined || candidate[1].match > best[1].match) best = candidate
     return best?.[0]
   }
@@ -235,8 +235,8 @@ export class RaftCore extends CoreState {
   // Outputs.
 
   /**
-   * Returns the next committed entries to apply, in order. Membership changes among them take effect in the core at
-   * once.
+   * Returns the next committed entries to apply, in order. Membership changes among them take effect in the core
+   * immediately.
    */
   takeCommitted(maxBytes: number): readonly Entry[] {
     const entries = this.log.nextCommitted(maxBytes)
@@ -318,6 +318,6 @@ export class RaftCore extends CoreState {
     maybeCommit(this)
     for (const [raftId, progress] of this.progress) if (progress.match === 0) sendAppend(this, raftId, false)
     if (this.transferee !== 0 && findMember(this.configuration, this.transferee)?.learner !== false) this.transferee = 0
-    for (const round of this.reads.confirmed(() => false)) this.answerRead(round.from, round.context, round.index)
+    for (const round of this.reads.confirmed(() => false)) this.respondToRead(round.from, round.context, round.index)
   }
 }

@@ -59,7 +59,7 @@ export function campaign(core: CoreState, kind: CampaignKind): void {
   core.send(message(`${type}-response`, core.id, { term, context: core.catchUp.needed ? 1 : 0 }))
 }
 
-/** Answers a request for a vote or a pre-vote (paper 5.2, 5.4.1; thesis 9.6). */
+/** Responds to a request for a vote or a pre-vote (paper 5.2, 5.4.1; thesis 9.6). */
 export function onVoteRequest(core: CoreState, request: Message): void {
   const isPre = request.type === 'pre-vote'
   const isFree =

@@ -1,4 +1,7 @@
-/** Followers store what the leader sends, answer it, and forward read requests to it. Candidates follow a leader that they hear. */
+/**
+ * Followers store what the leader sends, respond to it, and forward read requests to it. Candidates follow a leader
+ * that they hear.
+ */
 import { campaign, onVoteResponse } from './election.ts'
 import { becomeFollower, type CoreState } from './state.ts'
 import { message, type Message } from './types.ts'
@@ -22,10 +25,10 @@ export function stepFollower(core: CoreState, incoming: Message): void {
       // cannot circulate for ever.
       if (core.leader !== 0 && incoming.from === core.id)
         core.send(message('read-index', core.leader, { context: incoming.context }))
-      else core.answerRead(incoming.from, incoming.context, 0)
+      else core.respondToRead(incoming.from, incoming.context, 0)
       break
     case 'read-index-response':
-      core.answerRead(core.id, incoming.context, incoming.index)
+      core.respondToRead(core.id, incoming.context, incoming.index)
       break
     case 'timeout-now':
       campaign(core, 'transfer')
@@ -87,7 +90,8 @@ function onAppend(core: CoreState, incoming: Message): void {
 function onHeartbeat(core: CoreState, incoming: Message): void {
   const { log } = core
   const { commit, logTerm } = incoming
-  // This member has acknowledged the entry at `commit`. If it lacks that entry, its disk has returned to an older state.
+  // This member has acknowledged the entry at `commit`. If it lacks that entry, its disk has returned to an older
+  // state.
   const isHeld = commit <= log.committed || (logTerm === 0 ? commit <= log.lastIndex : log.matches(commit, logTerm))
   if (isHeld) log.commitTo(commit)
   else core.catchUp.begin()
@@ -132,7 +136,7 @@ export function stepCandidate(core: CoreState, incoming: Message): void {
       onVoteResponse(core, incoming)
       break
     case 'read-index':
-      core.answerRead(incoming.from, incoming.context, 0)
+      core.respondToRead(incoming.from, incoming.context, 0)
       break
     case 'timeout-now':
       campaign(core, 'transfer')

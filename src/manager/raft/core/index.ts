@@ -13,10 +13,10 @@
  * Members 1, 2 and 3; member 1 leads in term 4. `5:4` is the entry at index 5 of term 4, `|` is the commit index.
  *
  *     1  1:1 2:1 3:4 | 4:4          `propose` appended entry 4, and `ready()` returns it twice: as a write for the
- *     2  1:1 2:1 3:4 |              disk and as `append` messages for members 2 and 3. Both can happen at once.
+ *     2  1:1 2:1 3:4 |              disk and as `append` messages for members 2 and 3. Both can happen at the same time.
  *     3  1:1 2:1 3:4 |
  *
- *     1  1:1 2:1 3:4 | 4:4          Member 2 has written the entry and answers `append-response` with index 4. Member 1
+ *     1  1:1 2:1 3:4 | 4:4          Member 2 has written the entry and responds with `append-response` with index 4. Member 1
  *     2  1:1 2:1 3:4 | 4:4          has written it, too (`written`). Two of three have it: that is a majority.
  *     3  1:1 2:1 3:4 |
  *
@@ -49,7 +49,7 @@
  *    when a snapshot message was sent or failed, and `compact` when a snapshot of this member is on disk.
  *
  * A candidate asks for votes while its own vote is still being written. If it crashes then, it must not receive the
- * answers after its restart, because its log may have lost entries. So connections end with the process, and messages
+ * responds after its restart, because its log may have lost entries. So connections end with the process, and messages
  * queued for one connection are never sent over the next.
  *
  * Check each message of another member with `implausible`, and drop it if it is rejected. Pass a `snapshot` message to

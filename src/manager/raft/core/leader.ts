@@ -51,7 +51,7 @@ export function maybeCommit(core: CoreState): boolean {
   core.uncommittedBytes = Math.max(0, core.uncommittedBytes)
   core.log.commitTo(index)
   core.hasUnannouncedCommit = true
-  // Sent at once, while members that this change removes are still in the configuration.
+  // Sent immediately, while members that this change removes are still in the configuration.
   if (committed.some(({ type }) => type === 'membership')) announceCommit(core, index)
   for (const request of core.reads.takeDeferred()) openRead(core, request.from, request.context)
   return true
@@ -72,7 +72,7 @@ export function tickLeader(core: CoreState): void {
 }
 
 /**
- * Steps down if no majority answered within an election time-out (thesis 6.2). Returns true if this member stays
+ * Steps down if no majority responded within an election timeout (thesis 6.2). Returns true if this member stays
  * leader.
  */
 function checkQuorum(core: CoreState): boolean {
@@ -85,7 +85,7 @@ function checkQuorum(core: CoreState): boolean {
 function broadcastHeartbeat(core: CoreState): void {
   for (const [raftId, progress] of core.progress) {
     if (raftId === core.id) continue
-    progress.unanswered += 1
+    progress.missedHeartbeats += 1
     const commit = Math.min(progress.match, core.log.committed)
     const logTerm = core.log.termAt(commit) ?? 0
     core.send(message('heartbeat', raftId, { commit, logTerm, context: core.reads.lastRound }))
@@ -131,16 +131,17 @@ export function sendAppend(core: CoreState, raftId: number, sendIfEmpty: boolean
 }
 
 function sendSnapshot(core: CoreState, raftId: number, progress: Progress): boolean {
-  // A snapshot to an unreachable member would be lost. It is sent after the member's next answer.
+  // A snapshot to an unreachable member would be lost. It is sent after the member's next response.
   if (!progress.recentlyActive) return false
   progress.becomeSnapshot(core.snapshot.index)
   core.send(message('snapshot', raftId, { snapshot: core.snapshot }))
   return true
 }
 
+/** @throws Error if the term has a second leader */
 export function stepLeader(core: CoreState, incoming: Message): void {
   const progress = core.progress.get(incoming.from)
-  if (progress !== undefined) progress.unanswered = 0
+  if (progress !== undefined) progress.missedHeartbeats = 0
   switch (incoming.type) {
     case 'append-response':
       if (progress !== undefined) onAppendResponse(core, progress, incoming)
@@ -209,28 +210,31 @@ function onRefusal(core: CoreState, progress: Progress, response: Message): void
 function onHeartbeatResponse(core: CoreState, progress: Progress, response: Message): void {
   progress.recentlyActive = true
   progress.probeSent = false
-  // If the answers to a full window were lost, nothing would ever be sent again.
+  // If the responses to a full window were lost, nothing would ever be sent again.
   if (progress.state === 'replicate' && progress.inflight.length >= core.options.maxInflight) progress.inflight.shift()
   if (progress.match < core.log.lastIndex || progress.state === 'probe') sendAppend(core, response.from, true)
-  const confirmed = core.reads.answer(response.from, response.context, (answered) => core.isQuorum(answered))
-  for (const round of confirmed) core.answerRead(round.from, round.context, round.index)
+  const confirmed = core.reads.recordResponse(response.from, response.context, (hasResponded) =>
+    core.isQuorum(hasResponded),
+  )
+  for (const round of confirmed) core.respondToRead(round.from, round.context, round.index)
 }
 
 function onReadIndex(core: CoreState, request: Message): void {
-  if (core.reads.isFull) core.answerRead(request.from, request.context, 0)
+  if (core.reads.isFull) core.respondToRead(request.from, request.context, 0)
   else if (!core.hasCommittedInTerm()) core.reads.defer({ from: request.from, context: request.context })
   else openRead(core, request.from, request.context)
 }
 
 function openRead(core: CoreState, from: number, context: number): void {
   core.reads.open({ from, context }, core.log.committed)
-  const confirmed = core.reads.confirmed((answered) => core.isQuorum(answered))
-  for (const round of confirmed) core.answerRead(round.from, round.context, round.index)
+  const confirmed = core.reads.confirmed((hasResponded) => core.isQuorum(hasResponded))
+  for (const round of confirmed) core.respondToRead(round.from, round.context, round.index)
   if (core.voters.length > 1 || !core.isVoter()) broadcastHeartbeat(core)
 }
 
 /**
- * Starts a leadership transfer: brings the target up to date, then tells it to start an election at once (thesis 3.10).
+ * Starts a leadership transfer: brings the target up to date, then tells it to start an election immediately (thesis
+ * 3.10).
  */
 function onTransfer(core: CoreState, to: number): void {
   const target = findMember(core.configuration, to)

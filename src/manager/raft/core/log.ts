@@ -80,6 +80,7 @@ export class RaftLog {
     return this.#entries.slice(first, stop)
   }
 
+  /** @throws Error if a committed entry would be replaced */
   append(entries: readonly Entry[]): void {
     const first = entries[0]
     if (first === undefined) return
@@ -99,6 +100,8 @@ export class RaftLog {
   /**
    * Appends the missing entries of a leader's append and replaces conflicting ones (paper 5.3). Returns the last index
    * that now agrees with the leader's log, or undefined if the entry before them is missing.
+   *
+   * @throws Error if a committed entry would be replaced
    */
   maybeAppend(index: number, term: number, entries: readonly Entry[]): number | undefined {
     if (!this.matches(index, term)) return undefined
@@ -119,6 +122,7 @@ export class RaftLog {
     return { index: this.#offset, term: this.#offsetTerm }
   }
 
+  /** @throws Error if the index is beyond the end of the log */
   commitTo(index: number): boolean {
     if (index <= this.committed) return false
     if (index > this.lastIndex)

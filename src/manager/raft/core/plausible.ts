@@ -45,7 +45,7 @@ export function implausible(core: RaftCore, incoming: Message): string | undefin
     return 'a number in the message is too large'
   if (term === 0 && NEEDS_TERM.has(incoming.type)) return 'the message has no term'
   if (core.term > 0 && term > core.term + MAX_TERM_STEP) return `its term ${term} is far ahead of ${core.term}`
-  // Messages of an old term are answered or dropped, whatever they contain.
+  // Messages of an old term get a response or are dropped, whatever they contain.
   if (term < core.term) return undefined
   if (isAlone(core)) {
     const mayStand = mayHaveMadeVoters(core)
@@ -96,7 +96,7 @@ function implausibleEntries({ type, term, index, logTerm, entries }: Message): s
 
 /**
  * Returns false for a membership change that this version cannot read. Once committed, it could neither be applied nor
- * skipped, and the process would end at every start. So it is refused, and this member falls behind.
+ * skipped, and the process would exit at every start. So it is refused, and this member falls behind.
  */
 function isReadable({ data }: Entry): boolean {
   return unlessMalformed(() => decodeChange(data)) !== undefined
@@ -143,7 +143,7 @@ function implausibleNow(core: RaftCore, incoming: Message): string | undefined {
       return `it acknowledges entry ${incoming.index}, which is beyond the end of the log at ${core.log.lastIndex}`
     case 'heartbeat-response':
       return core.role === 'leader' && incoming.context > core.reads.lastRound
-        ? `the message answers read round ${incoming.context}, which was never started`
+        ? `the message responds to read round ${incoming.context}, which was never started`
         : undefined
     case 'vote':
     case 'vote-response':

@@ -1,9 +1,9 @@
 /**
  * The leader's record of one follower's log, and how fast it may send (as etcd's progress tracker).
  *
- * - probe: the follower's position is a guess. One append is sent at a time, and the next one after an answer or a
+ * - probe: the follower's position is a guess. One append is sent at a time, and the next one after a response or a
  *   heartbeat response.
- * - replicate: appends are sent without waiting for answers, up to `maxInflight`.
+ * - replicate: appends are sent without waiting for responses, up to `maxInflight`.
  * - snapshot: the log no longer holds the entries that the follower needs. Nothing is sent until the snapshot has
  *   arrived.
  */
@@ -16,16 +16,16 @@ export class Progress {
   /** Index of the next entry to send. */
   next: number
   state: ProgressState = 'probe'
-  /** In state probe: an append is unanswered. */
+  /** In state probe: an append is waiting for its response. */
   probeSent = false
   /** In state snapshot: index of the snapshot being sent. */
   pendingSnapshot = 0
   /** Commit index of the last append. That append may have been lost, so heartbeats repeat the commit index. */
   commitSent = 0
-  /** The follower answered since the last quorum check. */
+  /** The follower responded since the last quorum check. */
   recentlyActive = false
-  /** Number of heartbeats since its last answer. */
-  unanswered = 0
+  /** Number of heartbeats since its last response. */
+  missedHeartbeats = 0
   /** Last index of each append in flight, in the order of sending. At most `maxInflight`. */
   readonly inflight: number[] = []
 
@@ -66,8 +66,8 @@ export class Progress {
   }
 
   /**
-   * Records that the follower refused the append after index `refused`. Returns false if the answer is old or contains
-   * nothing new. So a follower that keeps refusing entries it once acknowledged is asked again only with each
+   * Records that the follower refused the append after index `refused`. Returns false if the response is old or
+   * contains nothing new. So a follower that keeps refusing entries it once acknowledged is asked again only with each
    * heartbeat.
    */
   refuse(refused: number, hint: number): boolean {

@@ -1,8 +1,8 @@
 /**
  * Linearizable reads, each confirmed by a round of heartbeats (thesis 6.4). Leases are not used, because a paused
  * leader does not notice that its lease has expired. A request records the commit index and waits until a majority has
- * answered a heartbeat that was sent later. Rounds are numbered, and an answer to one round also answers all earlier
- * ones.
+ * responded to a heartbeat that was sent later. Rounds are numbered, and a response to one round also confirms all
+ * earlier ones.
  */
 export interface ReadRequest {
   /** The member that asked: the leader itself, or a follower that forwarded a request. */
@@ -15,13 +15,13 @@ interface Round extends ReadRequest {
   readonly index: number
 }
 
-/** Limit of waiting requests. Further ones are answered with index 0, and the caller retries. */
+/** Limit of waiting requests. Further requests get index 0, and the caller retries. */
 const MAX_WAITING_READS = 4096
 
 export class ReadRounds {
   #number = 0
   #waiting: Round[] = []
-  readonly #answered = new Map<number, number>()
+  readonly #lastRounds = new Map<number, number>()
   /**
    * Requests received before the leader committed an entry of its term. Until then its commit index may be out of date.
    */
@@ -48,27 +48,31 @@ export class ReadRounds {
     return this.#deferred.splice(0)
   }
 
-  /** Records an answer. Returns the requests whose round a quorum has now answered. */
-  answer(from: number, round: number, isQuorum: (answered: (raftId: number) => boolean) => boolean): readonly Round[] {
-    if (round > (this.#answered.get(from) ?? 0)) this.#answered.set(from, round)
+  /** Records a response. Returns the requests whose round a quorum has now confirmed. */
+  recordResponse(
+    from: number,
+    round: number,
+    isQuorum: (hasResponded: (raftId: number) => boolean) => boolean,
+  ): readonly Round[] {
+    if (round > (this.#lastRounds.get(from) ?? 0)) this.#lastRounds.set(from, round)
     return this.confirmed(isQuorum)
   }
 
-  confirmed(isQuorum: (answered: (raftId: number) => boolean) => boolean): readonly Round[] {
+  confirmed(isQuorum: (hasResponded: (raftId: number) => boolean) => boolean): readonly Round[] {
     let count = 0
     for (const round of this.#waiting) {
-      if (!isQuorum((raftId) => (this.#answered.get(raftId) ?? 0) >= round.number)) break
+      if (!isQuorum((raftId) => (this.#lastRounds.get(raftId) ?? 0) >= round.number)) break
       count += 1
     }
     return this.#waiting.splice(0, count)
   }
 
-  /** Returns and forgets all waiting requests, when leadership ends. The caller answers them with index 0. */
+  /** Returns and forgets all waiting requests, when leadership ends. The caller responds to them with index 0. */
   abandon(): readonly ReadRequest[] {
     const all = [...this.#waiting, ...this.#deferred]
     this.#waiting = []
     this.#deferred = []
-    this.#answered.clear()
+    this.#lastRounds.clear()
     return all
   }
 }

@@ -83,15 +83,15 @@ export class CoreState {
     else this.messages.push(sent)
   }
 
-  answerRead(from: number, context: number, index: number): void {
+  respondToRead(from: number, context: number, index: number): void {
     if (from === this.id) this.readStates.push({ context, index })
     else this.send(message('read-index-response', from, { context, index }))
   }
 
-  /** Returns true when a majority of the voters consists of this member and those for which `answered` is true. */
-  isQuorum(answered: (raftId: number) => boolean): boolean {
+  /** Returns true when a majority of the voters consists of this member and those for which `hasResponded` is true. */
+  isQuorum(hasResponded: (raftId: number) => boolean): boolean {
     let count = 0
-    for (const voter of this.voters) if (voter === this.id || answered(voter)) count += 1
+    for (const voter of this.voters) if (voter === this.id || hasResponded(voter)) count += 1
     return count >= majorityOf(this.voters.length) && this.voters.length > 0
   }
 
@@ -118,7 +118,7 @@ export class CoreState {
     for (const member of configuration) {
       if (this.progress.has(member.raftId)) continue
       const progress = new Progress(this.log.lastIndex + 1)
-      // A new member counts as active for one election time-out, so that adding it does not depose the leader.
+      // A new member counts as active for one election timeout, so that adding it does not depose the leader.
       progress.recentlyActive = true
       this.progress.set(member.raftId, progress)
     }
@@ -146,5 +146,5 @@ export function becomeFollower(core: CoreState, term: number, leader: number): v
   resetElectionTimer(core)
   if (!wasLeader) return
   core.progress.clear()
-  for (const request of core.reads.abandon()) core.answerRead(request.from, request.context, 0)
+  for (const request of core.reads.abandon()) core.respondToRead(request.from, request.context, 0)
 }

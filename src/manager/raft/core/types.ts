@@ -115,8 +115,8 @@ export function message(type: MessageType, to: number, fields: Fields = {}): Mes
 export type Role = 'follower' | 'pre-candidate' | 'candidate' | 'leader'
 
 /**
- * The answer to a linearizable read: it may be served once `index` is applied. Index 0 means that the round failed and
- * can be retried.
+ * The response to a linearizable read: it may be served once `index` is applied. Index 0 means that the round failed
+ * and can be retried.
  */
 export interface ReadState {
   readonly context: number
@@ -139,9 +139,9 @@ export interface Write {
 
 /** The work that the core asks the driver to do. Fields may be handled in parallel unless they say otherwise. */
 export interface Ready {
-  /** Messages to send at once, without waiting for the disk. */
+  /** Messages to send immediately, without waiting for the disk. */
   readonly messages: readonly Message[]
-  /** Give this to the log at once. When it is durable, call `RaftCore.written(sequence)`. */
+  /** Give this to the log immediately. When it is durable, call `RaftCore.written(sequence)`. */
   readonly write: Write | undefined
   /** Messages to send only when `write` and all earlier writes are durable. */
   readonly messagesAfterWrite: readonly Message[]
@@ -150,12 +150,12 @@ export interface Ready {
 
 export interface CoreOptions {
   readonly raftId: number
-  /** Ticks without a leader before an election. Each time-out is random in [electionTicks, 2 × electionTicks). */
+  /** Ticks without a leader before an election. Each timeout is random in [electionTicks, 2 × electionTicks). */
   readonly electionTicks: number
   readonly heartbeatTicks: number
   /** Limit for the entries of one append message. A single larger entry is still sent. */
   readonly maxMessageBytes: number
-  /** Limit of unanswered append messages to one follower in the replicate state. */
+  /** Limit of unacknowledged append messages to one follower in the replicate state. */
   readonly maxInflight: number
   /** A leader refuses proposals while it has more uncommitted bytes than this. */
   readonly maxUncommittedBytes: number

@@ -3,8 +3,8 @@ import type { AppliedEntry } from '../contract.ts'
 
 export interface Applier {
   /**
-   * Delivers entries, in order, and calls `done` when they are applied. Answers to proposals are sent later on the same
-   * path. So a caller that receives an index finds it applied.
+   * Delivers entries, in order, and calls `done` when they are applied. Responses to proposals are sent later on the
+   * same path. So a caller that receives an index finds it applied.
    */
   apply(entries: readonly AppliedEntry[], done: () => void): void
   /** Returns the state as of the last applied entry, which may be older than the last delivered one. */

@@ -78,11 +78,13 @@ export class RaftDriver implements RaftNode {
     this.#peers = new RaftPeers(this)
   }
 
+  /** @throws unavailable `raft-stopped` if the driver is not running */
   get core(): RaftCore {
     if (this.#core === undefined) throw stopped()
     return this.#core
   }
 
+  /** @throws unavailable `raft-stopped` if the driver is not running */
   get store(): LogStore {
     if (this.#store === undefined) throw stopped()
     return this.#store
@@ -110,6 +112,7 @@ export class RaftDriver implements RaftNode {
 
   // Start and stop.
 
+  /** @throws unavailable `raft-stopped` if the driver was stopped */
   async start(): Promise<void> {
     if (this.#state !== 'new') return
     this.#state = 'starting'
@@ -338,7 +341,7 @@ export class RaftDriver implements RaftNode {
     const direct = ready.messages.filter((outgoing) => outgoing.type !== 'snapshot')
     if (direct.length > 0) transport.send(direct)
     for (const outgoing of ready.messages) if (outgoing.type === 'snapshot') void this.#snapshots?.send(outgoing)
-    for (const state of ready.readStates) this.#reads.answered(state)
+    for (const state of ready.readStates) this.#reads.onResponse(state)
     const { write } = ready
     if (write === undefined) return
     const { snapshot } = write
@@ -428,6 +431,10 @@ export class RaftDriver implements RaftNode {
 
   // Requests of the callers.
 
+  /**
+   * @throws unavailable `raft-stopped`, `not-leader` unless this member is the leader
+   * @throws an error if the data is empty or too large
+   */
   async propose(data: Uint8Array, signal?: AbortSignal): Promise<Proposed> {
     if (this.#state !== 'running') throw stopped()
     if (data.length > MAX_PROPOSAL_BYTES) throw tooLarge(data.length, MAX_PROPOSAL_BYTES)
@@ -439,6 +446,7 @@ export class RaftDriver implements RaftNode {
     return outcome
   }
 
+  /** @throws unavailable `raft-stopped` if the driver is not running */
   async readIndex(signal?: AbortSignal): Promise<number> {
     if (this.#state !== 'running') throw stopped()
     const outcome = this.#reads.add(signal)
@@ -446,6 +454,7 @@ export class RaftDriver implements RaftNode {
     return outcome
   }
 
+  /** @throws unavailable `raft-stopped` if the driver is not running */
   async campaign(): Promise<void> {
     if (this.#state !== 'running') throw stopped()
     this.core.campaign()
@@ -488,6 +497,7 @@ export class RaftDriver implements RaftNode {
     await this.#snapshots?.take()
   }
 
+  /** @throws unavailable `raft-stopped`; failed-precondition `raft-restoring` while a snapshot is being restored */
   async rotateKey(current: Uint8Array): Promise<void> {
     if (this.#state !== 'running') throw stopped()
     if (this.#application.isRestoring)

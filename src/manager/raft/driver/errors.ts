@@ -40,7 +40,7 @@ export const tooLarge = (bytes: number, limit: number): EssaimError =>
   })
 
 export const noQuorum = (what: string): EssaimError =>
-  unavailable('no-quorum', `${what}: no majority of the managers answered in time`, {
+  unavailable('no-quorum', `${what}: no majority of the managers responded in time`, {
     hint: 'Make sure more than half of the managers are online.',
   })
 
@@ -66,7 +66,11 @@ export const learnerBehind = (raftId: number): EssaimError =>
 export const lastMember = (): EssaimError =>
   failedPrecondition('last-member', 'attempting to remove the last manager: the swarm would lose its state')
 
-/** Throws `raft-message-refused` for a message that no correct member would send now. */
+/**
+ * Rejects a message that no correct member would send now.
+ *
+ * @throws invalid-argument `raft-message-refused`
+ */
 export function refuseImplausible(core: RaftCore, incoming: Message): void {
   const why = implausible(core, incoming)
   if (why !== undefined) throw invalidArgument('raft-message-refused', why)

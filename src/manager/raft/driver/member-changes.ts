@@ -51,6 +51,11 @@ export class MemberChanges {
     this.#host = host
   }
 
+  /**
+   * @throws unavailable `not-leader`
+   * @throws conflict `member-exists`, `membership-change-pending`
+   * @throws resource-exhausted `disk-full`
+   */
   async addLearner(member: Member, signal?: AbortSignal): Promise<void> {
     this.#assertLeader()
     const { configuration } = this.#host.core
@@ -63,6 +68,7 @@ export class MemberChanges {
     return this.#change({ kind: 'add-learner', member: memberFrom(member) }, signal)
   }
 
+  /** @throws as `updateMember`; failed-precondition `learner-behind` if the learner does not catch up in time */
   async promote(raftId: number, signal?: AbortSignal): Promise<void> {
     this.#assertLeader()
     const { core, waits } = this.#host
@@ -77,6 +83,12 @@ export class MemberChanges {
     await this.#makeKnown(signal)
   }
 
+  /**
+   * @throws unavailable `not-leader`
+   * @throws conflict `membership-change-pending`
+   * @throws resource-exhausted `disk-full`
+   * @throws an error for the last voter
+   */
   async removeMember(raftId: number, signal?: AbortSignal): Promise<void> {
     this.#assertLeader()
     const { core } = this.#host
@@ -92,6 +104,12 @@ export class MemberChanges {
     if (!member.learner) await this.#makeKnown(signal)
   }
 
+  /**
+   * @throws unavailable `not-leader`
+   * @throws not-found `member-unknown`
+   * @throws conflict `membership-change-pending`
+   * @throws resource-exhausted `disk-full`
+   */
   async updateMember(member: Member, signal?: AbortSignal): Promise<void> {
     this.#assertLeader()
     const present = this.#member(member.raftId)
@@ -99,6 +117,11 @@ export class MemberChanges {
     return this.#change({ kind: 'update', member: { ...memberFrom(member), nodeId: present.nodeId } }, signal)
   }
 
+  /**
+   * @throws unavailable `not-leader`
+   * @throws not-found `member-unknown` unless the target is a voter
+   * @throws an error if the transfer times out
+   */
   async transferLeadership(to: number | undefined, signal?: AbortSignal): Promise<void> {
     this.#assertLeader()
     const { core, waits, electionMs } = this.#host
@@ -131,7 +154,7 @@ export class MemberChanges {
   /**
    * Waits until the voters know that a change of the voters is committed. At first only the leader knows it. If the
    * leader were lost then, the others would still need a majority of the old voters, which may include the leader.
-   * Voters that do not answer are not waited for.
+   * Voters that do not respond are not waited for.
    */
   async #makeKnown(signal: AbortSignal | undefined): Promise<void> {
     const { core, waits } = this.#host

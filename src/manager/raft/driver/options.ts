@@ -53,7 +53,7 @@ export const MAX_PROPOSAL_BYTES = 8 << 20
 /** Limits for proposals that are queued or wait for a majority. Further ones are refused, so that callers slow down. */
 export const MAX_PENDING_BYTES = 64 << 20
 export const MAX_PENDING_PROPOSALS = 16_384
-/** Time limit for a proposal. Without a majority, check-quorum deposes the leader much earlier. */
+/** Timeout for a proposal. Without a majority, check-quorum deposes the leader much earlier. */
 export const PROPOSAL_TIMEOUT_MS = 10_000
 export const READ_TIMEOUT_MS = 5_000
 export const MEMBERSHIP_TIMEOUT_MS = 10_000
@@ -70,11 +70,14 @@ export const MAX_UNAPPLIED_BYTES = 2 << 20
 export const MAX_MESSAGE_BYTES = 1 << 20
 export const MAX_INFLIGHT_APPENDS = 256
 
-/** etcd's advice: an election time-out of at least ten round trips. */
+/** etcd's advice: an election timeout of at least ten round trips. */
 const ELECTION_ROUND_TRIPS = 10
 const MAX_MEASURED_ELECTION_MS = 5_000
 
-/** Returns the election time-out: the configured one, or a longer one if a member is far away. Safety never depends on it. */
+/**
+ * Returns the election timeout: the configured one, or a longer one if a member is far away. Safety never depends on
+ * it.
+ */
 export function electionTicks({ electionMs, tickMs }: RaftTimings, roundTripMs: number): number {
   const measuredMs = Math.min(MAX_MEASURED_ELECTION_MS, ELECTION_ROUND_TRIPS * roundTripMs)
   return Math.max(2, Math.round(Math.max(electionMs, measuredMs) / tickMs))

@@ -21,7 +21,7 @@ export class RaftPeers {
   readonly #heardFrom = new Map<number, Member>()
   readonly #lastHeardMs = new Map<number, number>()
   /**
-   * Admitted senders outside the configuration. They may have joined while this member was offline, and need answers.
+   * Admitted senders outside the configuration. They may have joined while this member was offline, and need responses.
    */
   readonly #temporaryPeers = new Map<number, Member>()
   #silentTicks = 0
@@ -187,7 +187,7 @@ export class RaftPeers {
 const FIRST_TERM = 1
 
 /**
- * Election time-outs without a leader until non-members are admitted. A majority elects a leader within two or three.
+ * Election timeouts without a leader until non-members are admitted. A majority elects a leader within two or three.
  */
 const NON_MEMBER_ELECTIONS = 5
 

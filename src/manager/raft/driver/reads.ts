@@ -13,7 +13,7 @@ interface Reader {
 
 export class Reads {
   readonly #clock: Clock
-  /** A round without an answer is repeated after this time, because its messages may be lost. */
+  /** A round without a response is repeated after this time, because its messages may be lost. */
   readonly #retryMs: number
   #waiting: Reader[] = []
   #round: { readonly context: number; readonly readers: Reader[]; readonly startedMs: number } | undefined
@@ -21,7 +21,9 @@ export class Reads {
   /** Reads confirmed by a quorum that wait until the index is applied. */
   #confirmed: { readonly index: number; readonly reader: Reader }[] = []
 
-  /** @param firstContext differs after each start, so that an answer to a request from before the restart is ignored */
+  /**
+   * @param firstContext differs after each start, so that a response to a request from before the restart is ignored
+   */
   constructor(clock: Clock, retryMs: number, firstContext: number) {
     this.#clock = clock
     this.#context = firstContext
@@ -59,7 +61,7 @@ export class Reads {
   }
 
   /** Handles the result of a round. After a failed one (index 0), `tick` starts a new round. */
-  answered(state: ReadState): void {
+  onResponse(state: ReadState): void {
     if (state.context !== this.#round?.context || state.index === 0) return
     const { readers } = this.#round
     this.#round = undefined

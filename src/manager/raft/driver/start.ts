@@ -16,6 +16,10 @@ const EMPTY: InitialState = {
   entries: [],
 }
 
+/**
+ * @throws conflict `raft-state-exists` if there is an unexpected log
+ * @throws failed-precondition `raft-state-missing` if a required log is missing
+ */
 export function planStart(start: RaftStart, self: Member, found: InitialState | undefined): StartState {
   switch (start.mode) {
     case 'bootstrap':

@@ -1,4 +1,4 @@
-/** Errors for a damaged log, with hints for the operator. */
+/** Errors for a corrupt log, with hints for the operator. */
 import { dataLoss, failedPrecondition, type EssaimError } from '../../../shared/base/errors.ts'
 
 const REBUILD =
@@ -6,7 +6,7 @@ const REBUILD =
   'it takes the state from its peers; if no other manager is left, restore the swarm from a backup'
 
 export function corruptLog(file: string, offset: number, what: string): EssaimError {
-  return dataLoss('raft-log-corrupt', `raft log ${file} is damaged at offset ${offset}: ${what}`, {
+  return dataLoss('raft-log-corrupt', `raft log ${file} is corrupt at offset ${offset}: ${what}`, {
     facts: { file, offset },
     hint: REBUILD,
   })

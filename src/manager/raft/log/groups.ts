@@ -1,10 +1,11 @@
-/** The plaintext of one record in a segment: everything that was written at once. */
+/** The plaintext of one record in a segment: everything that was written together. */
 import type { Entry, HardState } from '../core/index.ts'
 import { paddedLength, readSafe, writeSafe } from './records.ts'
 
 export interface WriteGroup {
   /**
-   * The segment was durable up to this offset when the group was written. Damage below it is not an incomplete write.
+   * The segment was durable up to this offset when the group was written. Corruption below it is not an incomplete
+   * write.
    */
   readonly syncedTo: number
   /**

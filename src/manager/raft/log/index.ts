@@ -2,11 +2,11 @@
  * The log on disk: encrypted segments, written in groups, and snapshot files.
  *
  * Writes complete in order, and only when they would survive a power failure. If the log ends with an incomplete write
- * at the start, that write is removed and reported. Any other damage to synced data stops the start with an error that
- * names the file, the offset and what to do.
+ * at the start, that write is removed and reported. Any other corruption to synced data stops the start with an error
+ * that names the file, the offset and what to do.
  *
  * The caller must:
- * - end the process on `onFatal`
+ * - terminate the process on `onFatal`
  * - stop proposing on `onFull(true)`
  * - expect that a member may have lost acknowledged entries if the end of its log was removed (`hardState.catchingUp`)
  * - compact only entries before a snapshot that is on disk

@@ -67,7 +67,7 @@ function combine(recovered: RecoveredLog, snapshot: SnapshotMeta): InitialState 
   const entries = entriesBehind(recovered.entries, snapshot)
   const found = recovered.hardState ?? { term: 0, vote: 0, commit: 0, catchingUp: false }
   const hardState: HardState = {
-    // The process may have ended after a snapshot was stored but before its term was written to the log.
+    // The process may have exited after a snapshot was stored but before its term was written to the log.
     term: Math.max(found.term, snapshot.term),
     vote: snapshot.term > found.term ? 0 : found.vote,
     commit: Math.max(found.commit, snapshot.index),
@@ -77,9 +77,9 @@ function combine(recovered: RecoveredLog, snapshot: SnapshotMeta): InitialState 
 }
 
 /**
- * Returns the snapshot as the new base of the log if no entries follow it. The process may have ended after it stored a
- * received snapshot, but before it wrote that base. The segments then still hold older entries, which the next entries
- * would not continue.
+ * Returns the snapshot as the new base of the log if no entries follow it. The process may have exited after it stored
+ * a received snapshot, but before it wrote that base. The segments then still hold older entries, which the next
+ * entries would not continue.
  */
 function baseOf({ snapshot, entries }: InitialState): LogStart['base'] {
   return snapshot.index > 0 && entries.length === 0 ? { index: snapshot.index, term: snapshot.term } : undefined

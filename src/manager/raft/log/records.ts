@@ -7,7 +7,7 @@
  *
  * The key of a file is HKDF-SHA256(key, salt), and the nonce is the record's offset. No nonce repeats, because no
  * offset is written twice: every start opens a new segment. Records begin at multiples of 8, so that a scan can find
- * the next record after a damaged one.
+ * the next record after a corrupt one.
  */
 import { createCipheriv, createDecipheriv, createHmac, createSecretKey, hkdfSync, type KeyObject } from 'node:crypto'
 import { crc32 } from 'node:zlib'
@@ -20,7 +20,8 @@ const RECORD_HEAD = 8
 const TAG_BYTES = 16
 const SALT_BYTES = 32
 /**
- * Limit for a record, larger than the largest group (one entry of 8 MiB and its fields). A greater length means damage.
+ * Limit for a record, larger than the largest group (one entry of 8 MiB and its fields). A greater length means
+ * corruption.
  */
 const MAX_CIPHERTEXT = 16 << 20
 

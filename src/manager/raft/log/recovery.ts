@@ -1,4 +1,4 @@
-/** Reads the segments at the start. Removes an incomplete write at the end and refuses any other damage. */
+/** Reads the segments at the start. Removes an incomplete write at the end and refuses any other corruption. */
 import type { Entry, HardState } from '../core/index.ts'
 import type { RaftKeys } from '../contract.ts'
 import type { Disk } from './disk.ts'
@@ -52,6 +52,7 @@ interface ScannedSegment {
   readonly cutBytes: number
 }
 
+/** @throws data-loss `raft-log-corrupt`; failed-precondition `raft-key-wrong` if no key decrypts a segment */
 export async function recoverLog(disk: Disk, keys: RaftKeys): Promise<RecoveredLog> {
   const scanned: ScannedSegment[] = []
   for (const sequence of segmentSequences(await disk.list())) {
@@ -101,7 +102,7 @@ function scanRecords(name: string, sequence: number, bytes: Uint8Array, cipher: 
   }
   const cutBytes = endOfData(bytes, end) - end
   if (cutBytes <= 0) return { sequence, name, groups, end, cutBytes: 0 }
-  // The data at `end` is damaged. A later record written after a sync past `end` proves that this is not an incomplete
+  // The data at `end` is corrupt. A later record written after a sync past `end` proves that this is not an incomplete
   // write.
   for (let at = end + ALIGNMENT; at < end + cutBytes; at += ALIGNMENT) {
     const later = cipher.open(bytes, at)

@@ -62,7 +62,7 @@ export class SnapshotWriter {
 
   /**
    * Creates an unfinished snapshot. `attempt` must be unique in this process, because two snapshots of the same index
-   * may be written at once.
+   * may be written concurrently.
    */
   static async create(
     disk: Disk,
@@ -162,7 +162,7 @@ export class SnapshotReader {
   /**
    * Returns the chunks from byte `from` on and closes the file at the end.
    *
-   * @throws `raft-log-corrupt` at a damaged chunk
+   * @throws `raft-log-corrupt` at a corrupt chunk
    */
   async *chunks(from = 0): AsyncGenerator<Uint8Array> {
     try {

@@ -10,7 +10,7 @@ import { paddedLength, recordBytes } from './records.ts'
 import { SegmentSupply, createSegment, type Segment } from './segments.ts'
 
 /**
- * Limit for the entries of one record, which bounds how much a reader must hold and decrypt at once. A single larger
+ * Limit for the entries of one record, which bounds how much a reader must hold and decrypt at a time. A single larger
  * entry gets its own record.
  */
 const MAX_GROUP_BYTES = 1 << 20
@@ -44,7 +44,7 @@ export interface LogStoreOptions {
   /** Called when the log is about to run out of room, and when it has room again. Writes that do not fit wait. */
   onFull(full: boolean): void
   /**
-   * Called when a write or sync failed. Nothing more is written, and the process must end: a failed fsync cannot be
+   * Called when a write or sync failed. Nothing more is written, and the process must exit: a failed fsync cannot be
    * retried.
    */
   onFatal(error: unknown): void

@@ -58,7 +58,7 @@ export type FromThread =
       readonly packed: ArrayBuffer
       readonly results: readonly ProposalResult[]
     }
-  | { readonly kind: 'snapshot-wanted'; readonly id: number }
+  | { readonly kind: 'snapshot-needed'; readonly id: number }
   | { readonly kind: 'restore'; readonly id: number; readonly index: number; readonly stream: number }
   | { readonly kind: 'status'; readonly status: RaftStatus }
   /** Shows that the thread is running. */

@@ -47,7 +47,7 @@ export class ChunkStreams {
   }
 
   receive(message: StreamMessage): void {
-    if (message.kind === 'chunk-pull') void this.#answer(message.stream)
+    if (message.kind === 'chunk-pull') void this.#respond(message.stream)
     else if (message.kind === 'chunk-cancel') void this.#cancel(message.stream)
     else {
       const pull = this.#pulls.get(message.stream)
@@ -57,7 +57,7 @@ export class ChunkStreams {
     }
   }
 
-  async #answer(stream: number): Promise<void> {
+  async #respond(stream: number): Promise<void> {
     try {
       const next = await this.#serving.get(stream)?.next()
       if (next === undefined || next.done === true) {

@@ -22,7 +22,7 @@ const LAST_PAUSE_MS = 1000
  */
 const SILENCE_MS = 2000
 const CHECK_MS = 500
-/** The time limits for a distant peer are longer by this many round trips. */
+/** The timeouts for a distant peer are longer by this many round trips. */
 const EXTRA_ROUND_TRIPS = 4
 
 export interface LinkHost {
@@ -47,7 +47,7 @@ export class PeerLink {
   #pauseMs = FIRST_PAUSE_MS
   #retry: Timer | undefined
   #check: Timer | undefined
-  #lastAnswerMs = 0
+  #lastResponseMs = 0
   /** The last measured value. It outlasts the connection. */
   roundTripMs = 0
 
@@ -89,18 +89,18 @@ export class PeerLink {
     }
     this.#isOpen = true
     this.#pauseMs = FIRST_PAUSE_MS
-    this.#lastAnswerMs = this.#host.clock.monotonicMs()
+    this.#lastResponseMs = this.#host.clock.monotonicMs()
     socket.write(framed(encodeHello(this.#host.self(), this.peer.raftId, 'messages', this.#host.recoveredAtMs)))
     this.#check = this.#host.clock.every(CHECK_MS, () => {
       this.roundTripMs = roundTripMs(socket)
-      if (this.#host.clock.monotonicMs() - this.#lastAnswerMs > SILENCE_MS + EXTRA_ROUND_TRIPS * this.roundTripMs)
+      if (this.#host.clock.monotonicMs() - this.#lastResponseMs > SILENCE_MS + EXTRA_ROUND_TRIPS * this.roundTripMs)
         socket.destroy(new Error('the peer does not respond'))
     })
     this.#host.onUp(this.peer)
   }
 
   #received(reader: FrameReader, chunk: Buffer): void {
-    this.#lastAnswerMs = this.#host.clock.monotonicMs()
+    this.#lastResponseMs = this.#host.clock.monotonicMs()
     try {
       for (const body of reader.push(chunk))
         if (body.length > 0 && RaftFrame.decode(body).removed) this.#host.onRemoved()

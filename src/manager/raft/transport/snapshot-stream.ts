@@ -1,5 +1,5 @@
 /**
- * Sends and receives a snapshot over a separate connection. The sender sends the metadata, the receiver answers with
+ * Sends and receives a snapshot over a separate connection. The sender sends the metadata, the receiver responds with
  * the offset that it needs, the sender sends chunks, and the receiver confirms the end.
  */
 import { once } from 'node:events'
@@ -20,7 +20,11 @@ async function* readBodies(socket: RaftSocket, first: readonly Buffer[], reader:
   for await (const chunk of socket) yield* reader.push(chunk as Buffer)
 }
 
-/** Sends a snapshot over a socket on which the hello message was already sent. */
+/**
+ * Sends a snapshot over a socket on which the hello message was already sent.
+ *
+ * @throws unavailable `snapshot-broken`, `snapshot-refused` if the connection closes or the peer rejects the snapshot
+ */
 export async function sendSnapshotOver(
   socket: RaftSocket,
   message: Message,
@@ -43,24 +47,24 @@ export async function sendSnapshotOver(
       }).finish()
       if (!socket.write(framed(body))) await once(socket, 'drain', { signal })
     }
-    const answers = readBodies(socket, [], new FrameReader(1 << 20))
+    const responses = readBodies(socket, [], new FrameReader(1 << 20))
     await write({ message: toWire(message) })
-    let offset = (await nextAck(answers)).offset
+    let offset = (await nextAck(responses)).offset
     for await (const chunk of open(offset)) {
       signal.throwIfAborted()
       await write({ chunk: asBuffer(chunk), offset })
       offset += chunk.length
     }
     await write({ offset, last: true })
-    if (!(await nextAck(answers)).done) throw unavailable('snapshot-refused', 'the peer did not accept the snapshot')
+    if (!(await nextAck(responses)).done) throw unavailable('snapshot-refused', 'the peer did not accept the snapshot')
   } finally {
     signal.removeEventListener('abort', stop)
     socket.destroy()
   }
 }
 
-async function nextAck(answers: AsyncGenerator<Buffer>): Promise<SnapshotAck> {
-  const next = await answers.next()
+async function nextAck(responses: AsyncGenerator<Buffer>): Promise<SnapshotAck> {
+  const next = await responses.next()
   if (next.done === true) throw unavailable('snapshot-broken', 'the connection closed during the snapshot transfer')
   const ack = SnapshotAck.decode(next.value)
   if (ack.error !== '') throw unavailable('snapshot-refused', `the peer refused the snapshot: ${ack.error}`)
@@ -84,7 +88,7 @@ export async function receiveSnapshotFrom(
   /** Called with the reason when the sender sends something that no correct member would send. */
   onRefused: (why: string) => void,
 ): Promise<void> {
-  const answer = (ack: Partial<SnapshotAck>): void => {
+  const respond = (ack: Partial<SnapshotAck>): void => {
     socket.write(framed(SnapshotAck.encode({ offset: 0, done: false, error: '', ...ack }).finish()))
   }
   socket.setTimeout(IDLE_MS, () => socket.destroy())
@@ -98,7 +102,7 @@ export async function receiveSnapshotFrom(
           throw invalidArgument('snapshot-malformed', 'the stream does not begin with a snapshot message')
         sink = await openSnapshot(fromWire(frame.message))
         offset = sink.offset
-        answer({ offset })
+        respond({ offset })
       } else if (frame.offset !== offset) {
         throw invalidArgument(
           'snapshot-out-of-order',
@@ -107,7 +111,7 @@ export async function receiveSnapshotFrom(
       } else if (frame.last) {
         await sink.finish()
         sink = undefined
-        answer({ done: true })
+        respond({ done: true })
         return
       } else {
         await sink.write(frame.chunk)
@@ -118,7 +122,7 @@ export async function receiveSnapshotFrom(
     // If the connection broke, the sender did nothing wrong.
     if (socket.destroyed) return
     if (hasClass(error, 'invalid-argument')) onRefused(error.message)
-    answer({ error: messageOf(error) })
+    respond({ error: messageOf(error) })
   } finally {
     await sink?.suspend()
     socket.end()

@@ -12,7 +12,7 @@ import { connectTls, toSecureOptions } from '../../../shared/peer/tls.ts'
 import type { Member, PeerPolicy, RaftCredentials, RefusedNodes } from '../contract.ts'
 
 const PROTOCOL = 'essaim-raft/1'
-/** Time limit for the TCP and TLS handshakes together. After it, the connection is tried again. */
+/** Timeout for the TCP and TLS handshakes together. After it, the connection is tried again. */
 export const CONNECT_TIMEOUT_MS = 1500
 
 export type RaftSocket = net.Socket | tls.TLSSocket

@@ -37,7 +37,7 @@ const PROTOCOL_VERSION = 1
 const MAX_HELLO_BYTES = 4096
 /** Limit of snapshot connections from one member: one in use, and some that broke without this side noticing. */
 const MAX_SNAPSHOTS_PER_MEMBER = 4
-/** Limits log lines about refused connections: three at once, then one in ten minutes, for each address. */
+/** Limits log lines about refused connections: three in a burst, then one in ten minutes, for each address. */
 const WARNING_LIMIT = { perSecond: 1 / 600, burst: 3, maxKeys: 1024 }
 
 export interface TcpTransportOptions {
@@ -141,14 +141,14 @@ class TcpTransport implements Transport {
 
   setPeers(peers: readonly Member[]): void {
     if (this.#events === undefined) return
-    const wanted = new Map(peers.filter((peer) => peer.raftPort > 0).map((peer) => [peer.raftId, peer]))
+    const desired = new Map(peers.filter((peer) => peer.raftPort > 0).map((peer) => [peer.raftId, peer]))
     for (const [raftId, link] of this.#links) {
-      const peer = wanted.get(raftId)
+      const peer = desired.get(raftId)
       if (peer?.address === link.peer.address && peer.raftPort === link.peer.raftPort) continue
       link.stop()
       this.#links.delete(raftId)
     }
-    for (const [raftId, peer] of wanted)
+    for (const [raftId, peer] of desired)
       if (!this.#links.has(raftId)) this.#links.set(raftId, new PeerLink(this.#linkHost(), peer))
   }
 
@@ -202,7 +202,7 @@ class TcpTransport implements Transport {
       })
       opening.once('close', () => {
         timeout.clear()
-        reject(unavailable('raft-peer-unreachable', `member ${message.to} does not answer`))
+        reject(unavailable('raft-peer-unreachable', `member ${message.to} does not respond`))
       })
     })
     socket.write(framed(encodeHello(this.#self(), message.to, 'snapshot', this.#recoveredAtMs)))
@@ -270,7 +270,7 @@ class TcpTransport implements Transport {
     const from = peer.raftId
     const count = (this.#snapshots.get(from) ?? 0) + 1
     if (count > MAX_SNAPSHOTS_PER_MEMBER) {
-      this.#refuse(socket, `member ${from} sends too many snapshots at once`)
+      this.#refuse(socket, `member ${from} sends too many snapshots at a time`)
       return
     }
     this.#snapshots.set(from, count)
@@ -332,13 +332,13 @@ class TcpTransport implements Transport {
   }
 
   /**
-   * Refuses a member at a new address while it still answers at its old one. One of the two is a copied machine, and
+   * Refuses a member at a new address while it still responds at its old one. One of the two is a copied machine, and
    * together they could vote twice in a term. A member that has moved is accepted when its old connection is silent.
    */
   #whyCopied({ self }: Hello): string | undefined {
     const present = self && this.#incoming.get(self.raftId)
     if (!present || present.address === self.address || !this.isReachable(self.raftId)) return undefined
-    return `member ${self.raftId} still answers at ${present.address}: this is a copy of its machine`
+    return `member ${self.raftId} still responds at ${present.address}: this is a copy of its machine`
   }
 
   #refuse(socket: RaftSocket, why: string): void {

@@ -134,6 +134,7 @@ export class FrameReader {
     this.#limit = limit
   }
 
+  /** @throws invalid-argument `raft-frame-too-large` */
   push(chunk: Buffer): readonly Buffer[] {
     this.#chunks.push(chunk)
     this.#bytes += chunk.length
@@ -153,6 +154,8 @@ export class FrameReader {
   /**
    * Returns the first body and the unread bytes after it, or undefined if the body is incomplete. The size limit
    * applies only to the first body.
+   *
+   * @throws invalid-argument `raft-frame-too-large`
    */
   takeFirst(chunk: Buffer): { readonly first: Buffer; readonly rest: Buffer } | undefined {
     this.#chunks.push(chunk)

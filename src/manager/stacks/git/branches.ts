@@ -1,4 +1,4 @@
-/** Keeps the list of a repository's branches: which commit each has handled, and which of them have a preview. */
+/** Tracks a repository's branches: the last handled commit of each branch, and which branches have a preview. */
 import { isDeepStrictEqual } from 'node:util'
 import type { GitListing, GitResult } from '../../../../proto/gen/git.ts'
 import { GitBranch, type GitSource, type Release } from '../../../../proto/gen/objects.ts'
@@ -7,20 +7,20 @@ import { listKnownStacks } from '../../../shared/access/index.ts'
 import { MAX_BRANCHES } from '../../../shared/api-types/git.ts'
 import { conflict } from '../../../shared/base/errors.ts'
 import { PROJECTS_LEVEL } from '../../../shared/base/feature-level.ts'
-import { fitName } from '../../../shared/base/fit-name.ts'
+import { fitName } from '../../../shared/releases/fit-name.ts'
 import { Glob } from '../../../shared/base/glob.ts'
 import { sortByPreference } from '../../../shared/base/preference.ts'
 import { hostsOf, sourcesOfServices } from '../../../shared/http-routes/index.ts'
 import { declaredHttpServices } from '../../http-services.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { writeAccounts } from './previews.ts'
-import { judgeRelease } from './rights.ts'
+import { authorizeRelease } from './permissions.ts'
 import { parseHostKey } from './settings.ts'
 
 const MAX_LABEL_LENGTH = 20
 /** Leaves room for the names of the preview's services, networks and secrets. */
 const MAX_PREVIEW_NAME_LENGTH = 45
-/** Of a release's plan. */
+/** The number of warnings from a release's plan that are stored with a branch. */
 const MAX_WARNINGS = 3
 const MAX_WARNING_LENGTH = 300
 
@@ -29,7 +29,7 @@ export const isPreview = ({ id }: GitSource, { stack }: GitBranch): boolean => s
 /** Returns true if the branch has a new commit, but no preview yet. */
 export const isWaiting = ({ stack, head, commit }: GitBranch): boolean => stack === '' && head !== commit
 
-/** Gives free places to the branches that wait, and stores the source if it has changed. */
+/** Gives previews to waiting branches as far as the limit allows, and stores the source if it has changed. */
 export function writeSource(view: WriteView, source: GitSource): void {
   const stored = view.get('gitSource', source.id)
   const next = withPreviews(view, source)
@@ -56,22 +56,29 @@ function withPreviews(view: ReadView, source: GitSource): GitSource {
   return { ...source, branches }
 }
 
-/** Drops the branches that are gone, or that the settings no longer name. One with a preview stays until that is removed. */
+/**
+ * Drops the branches that were deleted or no longer match the settings. A branch with a preview stays in the list until
+ * the preview has been removed.
+ */
 function listKeptBranches(source: GitSource): GitBranch[] {
   const pattern = source.previews && new Glob(source.previews.pattern, { slashes: true })
-  const isWanted = ({ name, head, stack }: GitBranch): boolean => {
+  const shouldKeep = ({ name, head, stack }: GitBranch): boolean => {
     if (stack === source.id) return source.url !== '' && name === source.branch
     return head !== '' && name !== source.branch && pattern?.matches(name) === true
   }
   return source.branches.flatMap((branch) => {
-    if (isWanted(branch)) return [branch]
+    if (shouldKeep(branch)) return [branch]
     if (!isPreview(source, branch)) return []
-    // It gets a name that git forbids, because the stack itself may follow that branch now.
+    // Free the branch name, because the stack itself may follow that branch now. Git forbids `:` in names, so the new
+    // name cannot collide.
     return [{ ...branch, name: `:${branch.stack}`, head: '', removing: true, error: '', warnings: [] }]
   })
 }
 
-/** A preview is removed with its volumes, so it must never get the name of a stack that exists. */
+/**
+ * Chooses an unused stack name and host label for a preview. A preview is removed together with its volumes, so it must
+ * never get the name of an existing stack.
+ */
 function chooseNames(
   view: ReadView,
   { id, previews }: GitSource,
@@ -79,7 +86,7 @@ function chooseNames(
   others: readonly GitBranch[],
 ): Pick<GitBranch, 'stack' | 'label'> {
   const base = toHostLabel(name, previews?.pattern ?? '')
-  // It must not inherit a `stack contain --off` either.
+  // Avoid names with stored settings too, so that the preview cannot inherit `stack contain --off`.
   const configured = [...view.list('stackSettings')].map((settings) => settings.id)
   const stacks = [...listKnownStacks(view), ...configured, ...others.map(({ stack }) => stack)]
   const prefixes = stacks.map((stack) => `${stack.toLowerCase()}_`)
@@ -94,7 +101,10 @@ function chooseNames(
 
 const toHost = (previews: GitSource['previews'], label: string): string => label + (previews?.domain.slice(1) ?? '')
 
-/** Several stacks can have their previews in one domain, and a preview can have several hosts. */
+/**
+ * Returns the hosts of all routes and previews in the cluster. Several stacks can share a preview domain, and a preview
+ * can have several hosts.
+ */
 function listTakenHosts(view: ReadView): ReadonlySet<string> {
   const routers = sourcesOfServices(declaredHttpServices(view)).flatMap(({ declarations }) => declarations.routers)
   const ofPreviews = [...view.list('gitSource')].flatMap((source) =>
@@ -113,11 +123,11 @@ function toHostLabel(branch: string, pattern: string): string {
   return words.slice(0, MAX_LABEL_LENGTH).replaceAll(/^-|-$/g, '') || 'branch'
 }
 
-/** Stores what the leader's essaimd has found. Ignores a result that belongs to earlier settings. */
+/** Stores a result that the leader's essaimd reports for a repository. Ignores results for outdated settings. */
 export function recordResult(view: WriteView, { stack, revision, result, hostKey }: GitResult, nowMs: number): void {
   const stored = view.get('gitSource', stack)
   if (stored?.revision !== revision || result === undefined) return
-  // The first key that the server shows is pinned.
+  // Trust on first use: pin the first host key that the server presents.
   const source = stored.hostKey === '' ? { ...stored, hostKey: parseHostKey(hostKey) ?? '' } : stored
   writeSource(view, withResult(view, source, result, nowMs))
 }
@@ -149,7 +159,7 @@ function withListing(source: GitSource, listing: GitListing): GitSource {
   const known = source.branches.map((each) => {
     const head = heads.get(each.name) ?? ''
     const isNewPush = source.listed && head !== each.head
-    // The answers were for the commit that is being tried again.
+    // The confirmations were given for the commit that is being retried, so a new push discards them.
     const confirmed = isNewPush && each.isRetried === true && each.commit !== '' ? [] : each.confirmed
     return { ...each, head, confirmed, pushed: each.pushed || isNewPush }
   })
@@ -167,7 +177,7 @@ function withCommit(source: GitSource, handled: GitBranch, handledAtMs: number):
   const { name, stack, commit, subject, outcome, error, warnings, release, digest, url, isRetried } = handled
   const stored = source.branches.find((each) => each.name === name && each.stack === stack && !each.removing)
   if (stored === undefined) return source
-  // Another attempt is no use of a preview, which must still expire.
+  // A retry leaves `handledAtMs` unchanged. Otherwise retries would keep the preview from expiring.
   if (isRetried === true && stored.commit === commit) return withBranch(source, name, { error, head: commit })
   const confirmed = isRetried === true ? stored.confirmed : []
   const fields = { commit, subject, outcome, error, handledAtMs, head: commit, confirmed, isRetried }
@@ -179,7 +189,8 @@ function withCommit(source: GitSource, handled: GitBranch, handledAtMs: number):
 /**
  * Records that a commit has become a release. Call it in the transaction that stores the release.
  *
- * @throws conflict `git-changed` if the release was made from earlier settings, or its commit was handled; permission-denied `not-granted`
+ * @throws conflict `git-changed` if the release was made from earlier settings, or its commit was handled;
+ * permission-denied `not-granted`
  */
 export function recordRelease(
   view: WriteView,
@@ -192,7 +203,7 @@ export function recordRelease(
     stored.stack === branch?.stack && (stored.commit !== branch.commit || stored.isRetried === true) && !stored.removing
   if (source?.revision !== revision || branch === undefined || !source.branches.some(awaitsCommit))
     throw conflict('git-changed', `the repository of ${stack} has other settings by now`)
-  judgeRelease(view, source, branch.stack)
+  authorizeRelease(view, source, branch.stack)
   const url = withPort(view, branch.url)
   const warnings = [
     ...branch.warnings,

@@ -1,4 +1,4 @@
-/** Creates SSH keys. The formats are those of OpenSSH's PROTOCOL.key and of RFC 8709. Node.js writes neither. */
+/** Creates SSH keys in the formats of OpenSSH's PROTOCOL.key and RFC 8709, which Node.js cannot write. */
 import { generateKeyPairSync, hash } from 'node:crypto'
 
 const TYPE = 'ssh-ed25519'
@@ -17,7 +17,8 @@ export function createDeployKey(comment: string): { readonly privateKey: string;
   const seed = Buffer.from(d, 'base64url')
   const point = Buffer.from(x, 'base64url')
   const publicKey = toStrings(TYPE, point)
-  // It starts with two equal numbers, by which a reader checks a password, and is padded to a multiple of 8 bytes.
+  // The private section starts with two equal check numbers, which detect a wrong passphrase. It is padded to a
+  // multiple of 8 bytes.
   const secret = Buffer.concat([Buffer.alloc(8), toStrings(TYPE, point, Buffer.concat([seed, point]), '')])
   const missingBytes = (8 - (secret.length % 8)) % 8
   const padding = Buffer.from([1, 2, 3, 4, 5, 6, 7]).subarray(0, missingBytes)

@@ -1,4 +1,4 @@
-/** Says how a stack stands with its repository, for the Engine API and for `essaim status`. */
+/** Describes the state of a stack's repository, for the Engine API and `essaim status`. */
 import { ReleaseOrigin } from '../../../../proto/gen/objects.ts'
 import type { GitBranch, GitSource, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
@@ -13,10 +13,13 @@ import { listServices } from '../../stack-index.ts'
 import { isPreview } from './branches.ts'
 import { formatFingerprint } from './deploy-key.ts'
 
-/** The real errors quote git and the repository's server. */
+/** Shown to viewers instead of the real error, which quotes git and the repository's server. */
 const HIDDEN_ERROR = "the stack's deployers can read why"
 
-/** @param deploys false for a user who may only view the stack */
+/**
+ * Converts a git source to the Engine API's JSON.
+ * @param deploys false for a user who may only view the stack
+ */
 export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): StackGit {
   const { previews, publicKey, hostKey, error, statusError } = source
   return {
@@ -76,7 +79,7 @@ function stateOf(view: ReadView, source: GitSource, branch: GitBranch): Followed
 const isAsleep = (services: readonly Service[]): boolean =>
   services.some(({ scaling }) => scaling !== undefined) && services.every(({ scaling }) => !scaling?.replicas)
 
-/** Returns the services that differ from what the last release from git has left. Automatic changes do not count. */
+/** Returns the services that have changed since the last release from git. Automatic changes do not count. */
 function findDrift(view: ReadView, { id, branches }: GitSource): readonly string[] {
   const number = branches.find(({ stack }) => stack === id)?.release ?? 0
   const releases = listReleases(view, id)
@@ -84,12 +87,13 @@ function findDrift(view: ReadView, { id, branches }: GitSource): readonly string
   const current = new Map(listServices(view, id).map((service) => [nameOf(service), service]))
   const release = releases.find((each) => each.number === number)
   if (release === undefined) {
-    // Ten later releases have replaced it. Image updates alone can do that.
+    // Ten later releases have pushed that release out of the history. They may all be image updates, which are not
+    // drift.
     const names = releases.flatMap(({ steps }) => steps.map(({ name }) => name))
     return [...new Set(names)].filter((name) => name !== '' && current.get(name)?.imageUpdate === undefined).sort()
   }
   const left = new Map(contentOf(view, release).services.map((entry) => [entry.name, specLeftBy(release, entry)]))
-  // New values of variables are what the same commit would give now.
+  // Applying variables is not drift: deploying the same commit now would give the same specs.
   const applied = releases.filter((each) => each.number > number && each.origin === ReleaseOrigin.VARIABLES)
   for (const each of applied.toReversed()) {
     const changed = contentOf(view, each).services.filter(
@@ -101,10 +105,13 @@ function findDrift(view: ReadView, { id, branches }: GitSource): readonly string
   return [...names].filter((name) => hasDrifted(current.get(name), left.get(name))).sort()
 }
 
-/** @param deployed undefined if the release has left no such service */
+/**
+ * Returns whether a service differs from its deployed spec, apart from automatic image updates.
+ * @param deployed undefined if the service did not exist after the release
+ */
 function hasDrifted(service: Service | undefined, deployed: ServiceSpec | undefined): boolean {
   if (service?.spec === undefined) return deployed !== undefined
-  // A job that somebody has run by hand does not change what the stack serves.
+  // A job that somebody ran manually is not drift, because the stack still serves the same code.
   if (deployed === undefined) return !runsOnce(service.spec)
   const image = containerOf(service.spec)?.image ?? ''
   const expected = service.imageUpdate === undefined ? deployed : withContainer(deployed, { image })

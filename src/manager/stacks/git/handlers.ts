@@ -1,4 +1,4 @@
-/** The calls that connect a stack to a repository, and those of the leader's essaimd. */
+/** Handles the calls with which users connect a stack to a repository, and the leader's essaimd follows it. */
 import { isDeepStrictEqual } from 'node:util'
 import type { Empty } from '../../../../proto/gen/control.ts'
 import type { GitRequest, GitResult, GitSourceChange } from '../../../../proto/gen/git.ts'
@@ -19,14 +19,14 @@ import { toGitJson } from './describe.ts'
 import { applySettings } from './settings.ts'
 
 export interface GitHandlerParts {
-  /** The whole store. The handlers check the user's rights themselves. */
+  /** The unfiltered store. The handlers check the user's permissions themselves. */
   readonly store: Store
   /** The machine's clock. */
   readonly clock: Clock
   readonly random: Random
 }
 
-/** For the settings. The branches must fit into the same transaction. */
+/** Limits a repository's settings, so that its branches fit into the same transaction. */
 const MAX_SETTINGS_BYTES = 64 << 10
 
 export function gitHandlers({ store, clock, random }: GitHandlerParts) {
@@ -37,25 +37,34 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
       return { json: JSON.stringify(toGitJson(view, source, user === undefined || mayDeploy(user, source.id))) }
     })
   return {
-    /** @throws not-found `no-repository`; permission-denied `user-removed` */
+    /**
+     * Returns the settings and state of a stack's repository.
+     * @throws not-found `no-repository`; permission-denied `user-removed`
+     */
     getStackGit: async ({ stack }: GitRequest, call: CallContext): Promise<ReleaseReply> => show(stack, call),
 
-    /** @throws the errors of `applySettings`; resource-exhausted `bad-repository` */
+    /**
+     * Connects a stack to a repository, or changes the settings.
+     * @throws the errors of `applySettings`; resource-exhausted `bad-repository`
+     */
     async updateStackGit({ stack, json }: GitRequest, call: CallContext): Promise<ReleaseReply> {
-      // Only this call needs the schema library in the manager's process.
+      // Imported lazily, because no other call needs the schema library in the manager's process.
       const { parseUpdate } = await import('../../../shared/api-types/git-update.ts')
       const change = parseUpdate(json)
       await store.update((view) => update(view, { random, user: userOf(view, call) }, stack, change))
       return show(stack, call)
     },
 
-    /** @throws not-found `no-repository`; permission-denied `not-granted` */
+    /**
+     * Disconnects a stack from its repository, or expires a preview.
+     * @throws not-found `no-repository`; permission-denied `not-granted`
+     */
     async removeStackGit({ stack }: GitRequest, call: CallContext): Promise<Empty> {
       await store.update((view) => remove(view, userOf(view, call), stack))
       return {}
     },
 
-    /** Sends every source, and then each one that changes. A removed one has only its `stack`. */
+    /** Streams all sources, and then every change. The message for a removed source has only `stack`. */
     async watchGitSources(_: Empty, replies: MessageSink<GitSourceChange>, { signal }: CallContext): Promise<void> {
       await untilResumed(store, signal)
       const { initial, watch } = store.watch((view) => [...view.list('gitSource')], { kinds: ['gitSource'] })
@@ -80,7 +89,10 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
   }
 }
 
-/** A pause begins only with a restored manager, so it never interrupts a watch. */
+/**
+ * Waits until automation is no longer paused. One check before the watch is enough, because a pause begins only when a
+ * manager is restored.
+ */
 async function untilResumed(store: Store, signal: AbortSignal): Promise<void> {
   if (!store.view(isAutomationPaused)) return
   const resumed = Promise.withResolvers<undefined>()
@@ -90,7 +102,7 @@ async function untilResumed(store: Store, signal: AbortSignal): Promise<void> {
   await untilAborted(resumed.promise, signal).finally(unsubscribe)
 }
 
-/** Returns undefined for an admin. */
+/** Returns the calling user, or undefined for an admin. */
 function userOf(view: ReadView, { caller }: CallContext): StoredUser | undefined {
   if (caller.kind !== 'user') return undefined
   const user = findDeployer(view, caller.userId)
@@ -100,7 +112,7 @@ function userOf(view: ReadView, { caller }: CallContext): StoredUser | undefined
 
 const noRepository = (stack: string): Error => notFound('no-repository', `stack ${stack} follows no repository`)
 
-/** Finds the source of a stack or a preview. One that the user may not see does not exist. */
+/** Finds the source of a stack or preview. A source that the user may not see is reported as missing. */
 function findSource(view: ReadView, user: StoredUser | undefined, stack: string): GitSource {
   const source = view.get('gitSource', stack) ?? view.byName('gitSource', stack)[0]
   if (source === undefined || source.url === '' || !maySee(user, source.id)) throw noRepository(stack)
@@ -133,7 +145,7 @@ function update(
   const branches = next.branches.map((branch) => {
     if (change.Redeploy === true && branch.stack === stack)
       return { ...branch, commit: '', digest: '', reported: '', confirmed: change.Confirmed ?? [] }
-    // A deployer's answers must not count for a release with an admin's rights.
+    // Drop the confirmations: a deployer's consent must not apply to a release with admin permissions.
     return isOutdated(branch, current, next) ? { ...branch, commit: '', confirmed: [] } : branch
   })
   writeSource(view, {
@@ -147,7 +159,7 @@ function update(
   })
 }
 
-/** Returns true if the branch's last commit would become another release with the new settings. */
+/** Returns true if the branch's last commit would produce a different release with the new settings. */
 function isOutdated(branch: GitBranch, before: GitSource, after: GitSource): boolean {
   if (branch.stack === '' || branch.removing) return false
   if (before.url !== after.url || !isDeepStrictEqual(before.files, after.files)) return true

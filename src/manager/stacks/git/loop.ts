@@ -1,4 +1,4 @@
-/** Notes how the releases from git have ended, keeps the rights of previews, and removes previews. */
+/** Records the outcomes of releases from git, keeps the permissions of previews current, and removes previews. */
 import { ReleaseState, type GitBranch, type GitSource, type Release } from '../../../../proto/gen/objects.ts'
 import type { Clock, DateRange } from '../../../shared/base/clock.ts'
 import { CLOCK_SKEW_MS, isInFuture, readDate } from '../../../shared/base/dates.ts'
@@ -19,7 +19,7 @@ interface GitLoopComponents {
   readonly logger: Logger
 }
 
-/** A removal waits for tasks to stop, and for nodes to delete volumes. */
+/** How often a preview's removal is retried while its tasks stop and the nodes delete its volumes. */
 const REMOVAL_PERIOD_MS = 1_000
 const EXPIRY_PERIOD_MS = 60_000
 
@@ -72,7 +72,10 @@ function step(view: WriteView, id: string, { earliestMs, latestMs }: DateRange):
   writeSource(view, { ...source, branches })
 }
 
-/** Returns the branches whose previews are gone now. One transaction has room for the objects of one preview. */
+/**
+ * Advances the removal of previews, and returns the branches whose previews are gone. Stops at the first preview that
+ * removes objects, because a transaction has room for only one preview's objects.
+ */
 function removePreviews(view: WriteView, { branches }: GitSource): ReadonlySet<GitBranch> {
   const removed = new Set<GitBranch>()
   for (const branch of branches.filter(({ removing }) => removing)) {
@@ -83,7 +86,10 @@ function removePreviews(view: WriteView, { branches }: GitSource): ReadonlySet<G
   return removed
 }
 
-/** The second attempt sends the whole context of the service. There is no third. */
+/**
+ * Returns whether the release failed on an incomplete build context and should be retried. The retry sends the
+ * service's whole context, so the same failure is retried only once.
+ */
 function needsSecondAttempt(view: ReadView, release: Release): boolean {
   const previous = view.get('release', releaseId(release.stack, release.number - 1))
   return findReleaseCause(release)?.code === 'context-incomplete' && previous?.causeJson !== release.causeJson
@@ -94,7 +100,7 @@ function withOutcome(view: ReadView, branch: GitBranch): GitBranch {
   if (branch.outcome !== 'running' || (release !== undefined && isInProgress(release))) return branch
   if (release?.state === ReleaseState.COMPLETE) return { ...branch, outcome: 'complete' }
   if (release && needsSecondAttempt(view, release)) return { ...branch, outcome: 'failed', commit: '', digest: '' }
-  // Without a digest, the next commit is tried even if it has the same files.
+  // Clear the digest, so that the next commit is deployed even if it has the same files.
   return {
     ...branch,
     outcome: 'failed',
@@ -104,10 +110,13 @@ function withOutcome(view: ReadView, branch: GitBranch): GitBranch {
   }
 }
 
-/** Each attempt takes the place of an older release in the history. */
+/** Kept low, because each attempt pushes an older release out of the history. */
 const BUILD_ATTEMPTS = 2
 
-/** A failed download in `RUN` looks like any other error. No service has changed yet, so another attempt is safe. */
+/**
+ * Returns whether a release whose images failed should be retried. A transient download error in `RUN` looks like any
+ * other build error. No service has changed yet, so a retry is safe.
+ */
 function mayPass(view: ReadView, release: Release): boolean {
   const code = release.causeJson === undefined ? undefined : findReleaseCause(release)?.code
   const attempts = listReleases(view, release.stack).filter(({ commit }) => commit === release.commit)
@@ -116,7 +125,10 @@ function mayPass(view: ReadView, release: Release): boolean {
 
 const needsPlace = (branch: GitBranch): boolean => isWaiting(branch) && branch.pushed
 
-/** Returns the previews that were unused for too long. If a pushed branch needs a place, the least recently used one is. */
+/**
+ * Returns the previews that have been unused for too long. If a pushed branch is waiting for a preview, the least
+ * recently used preview expires early.
+ */
 function findExpired(view: ReadView, source: GitSource, nowMs: number): readonly GitBranch[] {
   const unused = source.branches
     .filter((branch) => isPreview(source, branch) && !branch.removing)
@@ -128,7 +140,10 @@ function findExpired(view: ReadView, source: GitSource, nowMs: number): readonly
   return unused.filter((each) => each === displaced || each.sinceMs <= limitMs).map(({ branch }) => branch)
 }
 
-/** Returns Infinity while a commit is deployed, or requests keep the preview awake. One without routes has only commits. */
+/**
+ * Returns when a preview was last used, or Infinity while a commit is being deployed or requests keep it awake. For a
+ * preview without routes, only commits count as use.
+ */
 function findLastUse(view: ReadView, { head, commit, outcome, handledAtMs, stack }: GitBranch): number {
   if (head !== commit || outcome === 'running') return Infinity
   const times = listServices(view, stack).flatMap(({ scaling, endpoint }) => {

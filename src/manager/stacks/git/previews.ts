@@ -1,4 +1,4 @@
-/** The rights of previews, and their removal. */
+/** Maintains the accounts of previews, and removes previews. */
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, UserSpec, type GitSource, type Network } from '../../../../proto/gen/objects.ts'
 import { findDeployer, PREVIEW_GRANTS, stackAccountId } from '../../../shared/access/index.ts'
@@ -13,10 +13,13 @@ import type { ReadView, WriteView } from '../../store/index.ts'
 import { listOwned } from '../../stack-index.ts'
 
 const MAX_TASKS = 20
-/** Each takes up to three of a transaction's 200 changes. */
-const REMOVALS_AT_ONCE = 25
+/** Each removal takes up to three of the 200 changes that fit into a transaction. */
+const REMOVALS_PER_BATCH = 25
 
-/** Gives each preview its account, and tells the stack's account of them, so that the stack's users see them. */
+/**
+ * Creates or updates the account of each preview. Also lists the previews in the stack's account, which makes them
+ * visible to the stack's users.
+ */
 export function writeAccounts(view: WriteView, { id, previews, branches }: GitSource): void {
   const account = findDeployer(view, stackAccountId(id))
   const withPreview = branches.filter(({ stack }) => stack !== id && stack !== '')
@@ -24,14 +27,14 @@ export function writeAccounts(view: WriteView, { id, previews, branches }: GitSo
   if (!isDeepStrictEqual({ ...account?.previews }, owners)) putStackAccount(view, id, account?.spec, owners)
   if (previews === undefined) return
   for (const { stack } of withPreview.filter(({ removing }) => !removing)) {
-    const wanted = toPreviewAccount(account?.spec, stack, previews.domain)
+    const desired = toPreviewAccount(account?.spec, stack, previews.domain)
     const stored = view.get('user', stackAccountId(stack))?.spec
-    const isCurrent = stored !== undefined && isDeepStrictEqual(UserSpec.fromPartial(stored), wanted)
-    if (!isCurrent) putStackAccount(view, stack, wanted, { [stack]: id })
+    const isCurrent = stored !== undefined && isDeepStrictEqual(UserSpec.fromPartial(stored), desired)
+    if (!isCurrent) putStackAccount(view, stack, desired, { [stack]: id })
   }
 }
 
-/** A preview gets the limits of its stack, and only those grants that lead to none of the stack's data. */
+/** Builds a preview's account. It inherits the stack's limits, but no grant that exposes the stack's data. */
 function toPreviewAccount(ofStack: UserSpec | undefined, preview: string, domain: string): UserSpec {
   const inherited = Object.entries(ofStack?.grants ?? {}).filter(([grant]) => PREVIEW_GRANTS.includes(grant))
   return UserSpec.fromPartial({
@@ -42,15 +45,18 @@ function toPreviewAccount(ofStack: UserSpec | undefined, preview: string, domain
   })
 }
 
-/** After `wrote`, the transaction may have no room for more. */
+/** After `wrote`, the transaction may have no room for more changes. */
 type RemovalProgress = 'wrote' | 'waits' | 'gone'
 
-/** Removes as much of a preview as is possible now. Its volumes go last, and may wait for a node that is down. */
+/**
+ * Removes as many of a preview's objects as possible now. Volumes are removed last, and may have to wait for a node
+ * that is down.
+ */
 export function removeSome(view: WriteView, stack: string): RemovalProgress {
   const removals = new Removals()
   const releases = listReleases(view, stack)
   const services = listOwned(view, 'service', stack)
-  // A release must go first, or it would bring services back.
+  // Remove the releases first, because a release in progress would recreate the services.
   for (const release of releases) removals.attempt(() => removeRelease(view, release))
   for (const { id } of services) removals.attempt(() => removeService(view, id))
   if (releases.length > 0 || services.length > 0) return removals.progress
@@ -58,7 +64,8 @@ export function removeSome(view: WriteView, stack: string): RemovalProgress {
   removeUnusedFiles(view, stack, removals)
   const networks = listOwned(view, 'network', stack)
   const volumes = [...view.list('volume')].filter(({ labels }) => ownerOf(labels) === stack)
-  // A task that stops may still report a new volume, so the networks keep the preview until all tasks have ended.
+  // A stopping task may still report a new volume. Keeping the networks until all tasks have stopped prevents the
+  // removal from finishing before that report.
   if (!networks.some((network) => hasLiveTasks(view, network)))
     for (const network of networks) removals.attempt(() => removeNetwork(view, network))
   for (const volume of volumes.filter(({ removing }) => !removing))
@@ -71,7 +78,7 @@ export function removeSome(view: WriteView, stack: string): RemovalProgress {
   return 'gone'
 }
 
-/** A file stays if an admin has given it to a service of another stack. */
+/** Removes the preview's secrets and configs, unless an admin has given them to another stack's service. */
 function removeUnusedFiles(view: WriteView, stack: string, removals: Removals): void {
   for (const kind of ['secret', 'config'] as const) {
     const unused = listOwned(view, kind, stack).filter(({ id }) => [...view.servicesUsing(kind, id)].length === 0)
@@ -95,9 +102,9 @@ class Removals {
     return this.#count > 0 ? 'wrote' : 'waits'
   }
 
-  /** Leaves the removal to a later round if the transaction is full, or the object is still in use. */
+  /** Tries a removal. Leaves it to a later round if the transaction is full or the object is still in use. */
   attempt(remove: () => void): void {
-    if (this.#count >= REMOVALS_AT_ONCE) return
+    if (this.#count >= REMOVALS_PER_BATCH) return
     try {
       remove()
       this.#count += 1

@@ -12,13 +12,13 @@ import { parseGitAddress, TAG_PREFIX } from '../../../shared/syntax/git-address.
 import type { ReadView } from '../../store/index.ts'
 import { createDeployKey } from './deploy-key.ts'
 import {
-  judgeLimits,
-  judgePreviews,
-  judgeUpdate,
+  checkStackLimits,
+  authorizePreviews,
+  authorizeUpdate,
   PREVIEW_LIMITS,
   requireKnownAddresses,
   requireOnlyAdminsChoices,
-} from './rights.ts'
+} from './permissions.ts'
 
 export interface SettingsContext {
   readonly view: ReadView
@@ -35,9 +35,9 @@ const DEFAULT_PREVIEWS = PreviewSettings.fromPartial({
 })
 const MIN_MEMORY_BYTES = 16 << 20
 const MAX_PREVIEWS = 50
-/** Each change of the source matches its branches again, in a transaction. */
+/** Kept short, because every write of the source matches all branches against the pattern, inside a transaction. */
 const MAX_PATTERN_LENGTH = 64
-/** The name of a preview begins with that of its stack, and must leave room for those of its services. */
+/** A preview's name starts with its stack's name, and must leave room for the names of its services. */
 const MAX_STACK_LENGTH = 24
 const HOST_KEY = /^(?:\S+ )??((?:ssh|ecdsa)-[\w@.-]+ [A-Za-z\d+/=]{40,2000})(?: .*)?$/
 /** Matches a path that is empty, absolute or like an option, leaves the repository, or has a control character. */
@@ -48,17 +48,16 @@ const MAX_DOMAIN_LENGTH = 180
 
 const bad = (field: string, problem: string): Error => invalidArgument('bad-repository', problem, { facts: { field } })
 
-/** Returns the key of a line of `ssh-keyscan`, of `known_hosts` or of a `.pub` file; undefined if it has none. */
+/** Extracts the key from a line of `ssh-keyscan`, `known_hosts` or a `.pub` file. Returns undefined if it has none. */
 export const parseHostKey = (line: string): string | undefined => HOST_KEY.exec(line.trim())?.[1]
 
 /**
- * Returns the source with the new settings, and its old branches.
- *
+ * Returns the source with the new settings. Its branches are unchanged.
  * @throws invalid-argument `bad-repository`, `bad-pattern`; permission-denied `not-granted`
  */
 export function applySettings(context: SettingsContext, current: GitSource, update: StackGitUpdate): GitSource {
   const { view, user, random } = context
-  if (user !== undefined) judgeUpdate(user, current, update)
+  if (user !== undefined) authorizeUpdate(user, current, update)
   requireKnownAddresses(user, current, update)
   const source = withCredentials(withAddresses(context, current, update), update)
   const files = update.Files ?? current.files
@@ -77,7 +76,7 @@ export function applySettings(context: SettingsContext, current: GitSource, upda
   return next
 }
 
-/** Returns the deployer who has chosen the branch or the files. An admin who names both takes them over. */
+/** Returns the deployer who chose the branch or the Compose files. An admin who names both clears the author. */
 function findProjectAuthor(
   { view, user }: SettingsContext,
   current: GitSource,
@@ -92,7 +91,7 @@ function findProjectAuthor(
   return isChanged && recordsAuthors(view) ? user.id : current.projectAuthor
 }
 
-/** An empty value removes a credential. */
+/** Applies the update's token, host key and registry logins. An empty value removes a credential. */
 function withCredentials(source: GitSource, update: StackGitUpdate): GitSource {
   const { Token: token = source.token, HostKey: keyLine = source.hostKey } = update
   const hostKey = keyLine === '' ? '' : parseHostKey(keyLine)
@@ -103,12 +102,15 @@ function withCredentials(source: GitSource, update: StackGitUpdate): GitSource {
   return { ...source, token, hostKey, registryAuth: Object.fromEntries(logins) }
 }
 
-/** Credentials and rights were given for one repository. Whoever names another one, or trusts another server, gets none. */
+/**
+ * Applies the update's URL, web URL and CA. Credentials and permissions are given for one repository, so a new URL
+ * drops them all. A new web URL or CA drops the token.
+ */
 function withAddresses({ view, user }: SettingsContext, current: GitSource, update: StackGitUpdate): GitSource {
   if (update.URL === undefined && current.url === '')
     throw bad('URL', `stack ${current.id} follows no repository; run "essaim stack deploy --git URL ${current.id}"`)
   const { url, branch: named, isSsh } = parseGitAddress(update.URL ?? `${current.url}#${current.branch}`)
-  // The same command must still mean the tag, also if somebody has pushed a branch of that name.
+  // A name that has resolved to a tag keeps that meaning, even if somebody pushes a branch with the same name.
   const branch = url === current.url && current.branch === TAG_PREFIX + named ? current.branch : named
   const source = url === current.url ? current : toOtherRepository(current, url, isSsh)
   const { WebURL: webUrl = source.webUrl, CA: caPem = source.caPem } = update
@@ -121,11 +123,14 @@ function withAddresses({ view, user }: SettingsContext, current: GitSource, upda
     const isAdopted = user === undefined && update.URL !== undefined
     return { ...current, branch, deployerId: isAdopted ? '' : current.deployerId }
   }
-  if (user !== undefined) judgeLimits(view, user, current.id)
+  if (user !== undefined) checkStackLimits(view, user, current.id)
   return { ...source, branch, webUrl, caPem, token: '', deployerId: user?.id ?? '' }
 }
 
-/** Lists what is kept, so that a new kind of credential or right is dropped by default. */
+/**
+ * Resets the source for a different repository. The fields to keep are listed explicitly, so that any credential or
+ * permission added in future is dropped by default.
+ */
 function toOtherRepository(current: GitSource, url: string, isSsh: boolean): GitSource {
   const { id, meta, revision, pollRequests, webhookId, webhookToken, branches, files, previews } = current
   return {
@@ -141,7 +146,7 @@ function isCertificate(pem: string): boolean {
   return unlessMalformed(() => new X509Certificate(pem).raw.length > 0) ?? false
 }
 
-/** Returns undefined if the update turns the previews off. */
+/** Merges and checks the preview settings. Returns undefined if the update turns previews off. */
 function toPreviews(
   { view, user }: SettingsContext,
   { id, previews }: GitSource,
@@ -162,7 +167,7 @@ function toPreviews(
   validatePreviews(id, next)
   // An admin who names the domain takes the previews over from a deployer.
   if (user === undefined) return sent.Domain === undefined ? next : { ...next, author: undefined }
-  judgePreviews(view, user, id, { kept: previews, next })
+  authorizePreviews(view, user, id, { kept: previews, next })
   return next.domain !== current.domain && recordsAuthors(view) ? { ...next, author: user.id } : next
 }
 
@@ -175,7 +180,7 @@ function validatePreviews(stack: string, previews: PreviewSettings): void {
     )
   if (pattern.length > MAX_PATTERN_LENGTH)
     throw bad('Previews.Pattern', `the pattern of previews may have ${MAX_PATTERN_LENGTH} characters`)
-  // It throws for an invalid pattern.
+  // The constructor throws if the pattern is invalid.
   new Glob(pattern)
   if (stack.length > MAX_STACK_LENGTH)
     throw bad('Previews', `a stack with previews needs a name of at most ${MAX_STACK_LENGTH} characters`)

@@ -1,10 +1,13 @@
 /**
- * Chooses the node for a build. That node decides what the service runs, and gets the build's files and secrets. So only
- * its role and its labels make a node a builder, because admins set those. What a node reports only chooses among builders.
+ * Chooses the node for a build.
+ *
+ * A builder must be trusted: it controls the code that the service runs, and receives the build's files and secrets. So
+ * a node qualifies only by its role and labels, which admins set. The node's own reports only affect the choice among
+ * qualified nodes.
  */
 import { NodeAvailability, type BuildSpec, type Node, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { findDeployer, imagesIn, inStack } from '../../../shared/access/index.ts'
-import { BUILDER_LABEL, formatBuilderCommand, SHIPPED_DOCKERFILE } from '../../../shared/base/built-images.ts'
+import { BUILDER_LABEL, formatBuilderCommand, SHIPPED_DOCKERFILE } from '../../../shared/releases/built-images.ts'
 import { failedPrecondition, unavailable } from '../../../shared/base/errors.ts'
 import { sortByPreference } from '../../../shared/base/preference.ts'
 import type { MissingBuilder } from '../../../shared/problems/index.ts'
@@ -13,18 +16,18 @@ import type { ReadView } from '../../store/index.ts'
 import { imagesOfStack } from './images.ts'
 import { architectureOf, isManager, isUsable, nodesForService } from './nodes.ts'
 
-interface BuildRights {
+interface BuildPermissions {
   readonly stack: string
-  /** The release's user may run nothing on managers. */
+  /** True if the release's user may not run anything on managers. */
   readonly workersOnly: boolean
 }
 
-export interface BuildPlace extends BuildRights {
+export interface BuildPlace extends BuildPermissions {
   readonly spec: BuildSpec
   readonly service: ServiceSpec | undefined
-  /** The nodes that have worked on this image, the latest first. */
+  /** The nodes that may have a build cache for this image, best candidate first. */
   readonly cacheNodeIds: readonly string[]
-  /** That of the image's latest build; '' if there is none. */
+  /** The architecture of the image's latest build; '' if it was never built. */
   readonly architecture: string
   readonly failedNodeIds: readonly string[]
   readonly leaderId: string
@@ -41,10 +44,10 @@ interface Builders {
 
 const hasLabel = (node: Node, label: string): boolean => node.spec?.annotations?.labels[label] === 'true'
 
-/** A preview has the builders of the stack that follows the repository. */
+/** Returns the stack whose builder label applies. A preview uses the builders of its parent stack. */
 const findLabelledStack = (view: ReadView, stack: string): string => view.byName('gitSource', stack)[0]?.id ?? stack
 
-function listBuilders(view: ReadView, { stack, workersOnly }: BuildRights): Builders {
+function listBuilders(view: ReadView, { stack, workersOnly }: BuildPermissions): Builders {
   const nodes = [...view.list('node')].filter((node) => !(workersOnly && isManager(node)))
   const labelled = nodes.filter((node) => hasLabel(node, BUILDER_LABEL))
   const ownLabel = `${BUILDER_LABEL}.${findLabelledStack(view, stack)}`
@@ -56,9 +59,8 @@ function listBuilders(view: ReadView, { stack, workersOnly }: BuildRights): Buil
 
 /**
  * Returns the node that should run a build now.
- *
- * @throws failed-precondition `no-such-platform`; `no-builder` if no node may build it; `no-space` or `no-build-node` if none of those
- * that may is ready; unavailable `no-other-node` if the build has failed on all of them
+ * @throws failed-precondition `no-such-platform`; `no-builder` if no node is allowed to build the image; `no-space` or
+ * `no-build-node` if no builder is ready; unavailable `no-other-node` if the build has failed on every ready builder
  */
 export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
   const { spec, service, cacheNodeIds, failedNodeIds, leaderId } = place
@@ -82,7 +84,10 @@ const isReady = (node: Node, { level }: BuildPlace): boolean =>
 const toRefusalCode = (unready: readonly Node[]): string =>
   unready.some(({ description }) => description?.diskNearlyFull) ? 'no-space' : 'no-build-node'
 
-/** Packing runs no code of the project, and its result fits every architecture. So the managers always do it. */
+/**
+ * Returns the managers that can pack mounted files into an image. Managers always do this, because packing runs none of
+ * the project's code, and the image fits every architecture.
+ */
 function requirePackers(view: ReadView, place: BuildPlace): readonly Node[] {
   const managers = [...view.list('node')].filter((node) => isManager(node) && isReady(node, place))
   if (managers.length > 0) return managers
@@ -122,7 +127,7 @@ function chooseArchitecture(view: ReadView, place: BuildPlace, { regular, substi
   const [best = ''] = sortByPreference(
     [...nodes.keys()],
     [
-      // The service's data may be on such a node.
+      // Prefer the previous architecture, because the service's data may be on a node that has it.
       (name) => name === place.architecture,
       (name) => regular.some((node) => architectureOf(node) === name),
       (name) => substitutes.some((node) => architectureOf(node) === name),

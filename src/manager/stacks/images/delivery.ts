@@ -7,12 +7,12 @@ import type { ReadView, WriteView } from '../../store/index.ts'
 import { withBuiltImages } from './images.ts'
 import { isUsable, nodesForService } from './nodes.ts'
 
-/** A new task may start beside the old one, on a node that has none yet. */
+/** Extra nodes that get the image, because a new task may start on another node while the old task still runs. */
 const SPARE_NODES = 2
 /** Nodes beyond this number fetch the image when they get a task. */
 const MAX_DELIVERY_NODES = 100
 
-/** Asks for the builds of a release, and for the delivery of its new images. The release's content must be stored. */
+/** Requests a release's builds and the delivery of its new images. Store the release's content first. */
 export function startImages(
   view: WriteView,
   { id, stack }: Pick<Release, 'id' | 'stack'>,
@@ -20,7 +20,7 @@ export function startImages(
 ): void {
   const needsBuild = builds.some(({ image }) => image === '')
   const hasWork = needsBuild || planDelivery(view, id).images.length > 0
-  // Reused builds are stored too, so that later releases still find them after the first one is gone.
+  // Store reused builds too, so that later releases find them after the original release has been removed.
   if (hasWork || builds.length > 0)
     view.create('releaseImages', { ...ReleaseImages.create(), id, stack, builds, ended: !hasWork })
 }
@@ -42,7 +42,7 @@ function listNewImages(view: ReadView, spec: ServiceSpec): DeliveryStep['images'
     .filter((reference) => !present.includes(reference))
     .map((reference) => ({
       reference,
-      // The registries of mounted images must not see the login.
+      // Send the credentials only for the main image. The registries of mounted images must not see them.
       registryAuth: reference === container?.image ? container.registryAuth : '',
       nodeIds: nodes.map(({ id }) => id),
       count: Math.min(countNodes(spec), nodes.length),

@@ -12,14 +12,14 @@ import { findOpenWork, recordResult, startNextStep, toWorkKey } from './work.ts'
 
 export interface BuildHandlerParts {
   readonly store: Store
-  /** This manager. Only the leader serves the call that needs it. */
+  /** This manager's node id. It is used as the leader's id, because only the leader serves `nextImageStep`. */
   readonly nodeId: string
   issueTicket(nodeId: string, digest: string): string
 }
 
 export function createBuildHandlers({ store, nodeId, issueTicket }: BuildHandlerParts) {
   return {
-    /** Sends the releases whose images are not ready: at once, and whenever that list changes. */
+    /** Streams the list of releases whose images are not ready: immediately, and whenever the list changes. */
     async watchImageWork(_: Empty, replies: MessageSink<calls.OpenImageWork>, { signal }: CallContext): Promise<void> {
       const { initial, watch } = store.watch(findOpenWork, { kinds: ['releaseImages'] })
       const close = (): void => watch.close()
@@ -39,7 +39,10 @@ export function createBuildHandlers({ store, nodeId, issueTicket }: BuildHandler
       }
     },
 
-    /** @throws the errors of `startNextStep` */
+    /**
+     * Starts and returns the next build or delivery of a release.
+     * @throws the errors of `startNextStep`
+     */
     nextImageStep: (request: calls.ImageStepRequest, { signal }: CallContext): Promise<calls.ImageStep> =>
       store.update((view) => startNextStep(view, request, nodeId), signal),
 
@@ -48,7 +51,10 @@ export function createBuildHandlers({ store, nodeId, issueTicket }: BuildHandler
       return {}
     },
 
-    /** Returns the key '' for a release without builds or deliveries. @throws not-found `no-such-release` */
+    /**
+     * Returns the key of a release's image work, or the key '' if the release has no builds or deliveries.
+     * @throws not-found `no-such-release`
+     */
     async getImageWork({ releaseId }: calls.ImageStepRequest): Promise<calls.ImageWork> {
       return store.view((view) => {
         if (view.get('release', releaseId) === undefined)

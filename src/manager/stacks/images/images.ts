@@ -1,4 +1,4 @@
-/** Puts the results of a release's builds into the specs of its services, and tells how far the builds are. */
+/** Inserts a release's built images into its service specs, and reports the progress of the builds. */
 import {
   Placement,
   type BuildSpec,
@@ -7,18 +7,18 @@ import {
   type ServiceSpec,
 } from '../../../../proto/gen/objects.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
-import { isBasePlaceholder, isShippedPlaceholder } from '../../../shared/base/built-images.ts'
+import { isBasePlaceholder, isShippedPlaceholder } from '../../../shared/releases/built-images.ts'
 
 export interface ImagesState {
   readonly state: 'running' | 'done' | 'failed'
   readonly error: string
-  /** A full disk is to blame for the error. */
+  /** True if a full disk caused the error. */
   readonly lacksSpace: boolean
   /** The builds run one after another, in this order. The delivery runs when all are `done`. */
   readonly builds: readonly {
     readonly service: string
     readonly state: 'pending' | 'running' | 'done' | 'failed'
-    /** It has failed because a base image reads files that were not uploaded. */
+    /** True if the build failed because a base image reads files that were not uploaded. */
     readonly lacksFiles: boolean
     /** Such as `on manager2`. */
     readonly progress: string
@@ -27,7 +27,7 @@ export interface ImagesState {
 
 const numberOf = ({ id }: ReleaseImages): number => Number(id.slice(id.lastIndexOf('/') + 1))
 
-/** Returns the objects of a stack's releases, newest first. */
+/** Returns the `ReleaseImages` of a stack's releases, newest first. */
 export function imagesOfStack(view: ReadView, stack: string): readonly ReleaseImages[] {
   return view.byName('releaseImages', stack).toSorted((a, b) => numberOf(b) - numberOf(a))
 }
@@ -37,7 +37,7 @@ export function withBuiltImages(view: ReadView, releaseId: string, spec: Service
   return withImages(spec, view.get('releaseImages', releaseId)?.builds ?? [])
 }
 
-/** Replaces the placeholders of those builds that have an image. */
+/** Replaces the image placeholders in a spec with the results of the finished builds. */
 export function withImages(spec: ServiceSpec, builds: readonly ImageBuild[]): ServiceSpec {
   const { task } = spec
   if (task?.runtime?.$case !== 'container' || builds.length === 0) return spec
@@ -51,7 +51,7 @@ export function withImages(spec: ServiceSpec, builds: readonly ImageBuild[]): Se
   return { ...spec, task: { ...task, runtime, placement: { ...(task.placement ?? Placement.create()), platforms } } }
 }
 
-/** Ends the work as failed, and forgets the secrets of builds that have not run. */
+/** Marks the image work as failed. Deletes the specs of unfinished builds, because they contain secrets. */
 export function endImages(view: WriteView, releaseId: string, error: string, lacksSpace = false): void {
   const images = view.get('releaseImages', releaseId)
   if (images === undefined || images.ended) return
@@ -59,7 +59,7 @@ export function endImages(view: WriteView, releaseId: string, error: string, lac
   view.update('releaseImages', { ...images, builds, ended: true, error, ...(lacksSpace && { lacksSpace }) })
 }
 
-/** A release without builds and deliveries is `done`. */
+/** Returns the progress of a release's builds and delivery. A release that has neither is `done`. */
 export function imagesState(view: ReadView, releaseId: string): ImagesState {
   const images = view.get('releaseImages', releaseId)
   if (images === undefined) return { state: 'done', error: '', lacksSpace: false, builds: [] }
@@ -94,16 +94,22 @@ export function provenImages(view: ReadView, releaseId: string): readonly string
   return builds.filter(isForServices).map(({ image }) => image)
 }
 
-/** An image that only other builds use may have files of its author that no service has got. */
+/**
+ * Returns whether services may use the build's image. An image that is only a base for other builds is excluded,
+ * because it may contain files that its author never gave to a service.
+ */
 const isForServices = ({ name, image }: ImageBuild): boolean => image !== '' && !isBasePlaceholder(name)
 
-/** Returns those of a release's builds from whose images this one is made. */
+/** Returns the builds whose images this build uses as contexts. */
 export function listParents({ contexts }: BuildSpec, builds: readonly ImageBuild[]): readonly ImageBuild[] {
   const names = Object.values(contexts).flatMap(({ source }) => (source?.$case === 'build' ? source.value : []))
   return names.sort().flatMap((name) => builds.find((build) => build.name === name) ?? [])
 }
 
-/** Returns `ReleaseContent.NeedsWholeContext`. An old build had its whole context, and keeps it until its files change. */
+/**
+ * Returns `ReleaseContent.NeedsWholeContext`. A build from before `hasTriggers` was recorded received its whole
+ * context, and keeps receiving it until its files change.
+ */
 export function listContextNeeds(view: ReadView, releaseId: string): Readonly<Record<string, boolean>> {
   const builds = view.get('releaseImages', releaseId)?.builds.filter(({ name }) => !isShippedPlaceholder(name)) ?? []
   const needs = new Map<string, boolean>()
@@ -114,7 +120,7 @@ export function listContextNeeds(view: ReadView, releaseId: string): Readonly<Re
   return Object.fromEntries(needs)
 }
 
-/** Returns true for a built image of an old release that no node has any more. */
-export function hasYielded(view: ReadView, stack: string, image: string): boolean {
+/** Returns true if the image was built for an old release, and no node has it any more. */
+export function isEvicted(view: ReadView, stack: string, image: string): boolean {
   return imagesOfStack(view, stack).some(({ builds }) => builds.some((build) => build.lost && build.image === image))
 }

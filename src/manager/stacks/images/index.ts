@@ -1,9 +1,9 @@
 /**
- * The images of releases, as the store sees them. docs/design/builds.md describes the design.
+ * Tracks the images of releases in the store. docs/design/builds.md describes the design.
  *
- * The loop of releases calls `startImages`, and waits until `imagesState` has ended. The leader's essaimd does the work
- * in between (src/stacks/images), and stores each result through the calls of `handlers.ts`. So the next leader continues
- * with the first image that is missing.
+ * A release calls `startImages`, and waits until `imagesState` is no longer `running`. Meanwhile the leader's essaimd
+ * builds and delivers the images (src/stacks/images). It stores each result through `handlers.ts`, so a new leader
+ * continues with the first missing image.
  *
  * Callers must call `endImages` when a release fails, and remove a `ReleaseImages` object together with its release.
  */
@@ -12,7 +12,7 @@ export { startImages } from './delivery.ts'
 export { createBuildHandlers, type BuildHandlers } from './handlers.ts'
 export {
   endImages,
-  hasYielded,
+  isEvicted,
   imagesState,
   listContextNeeds,
   provenImages,

@@ -1,4 +1,4 @@
-/** Lists what the nodes must keep for the stored releases, and which nodes can take a copy. */
+/** Lists the images and uploads that nodes must keep for the stored releases, and the nodes that can hold them. */
 import type { KeptImages } from '../../../../proto/gen/builds.ts'
 import {
   ReleaseOrigin,
@@ -8,14 +8,14 @@ import {
   type ServiceSpec,
 } from '../../../../proto/gen/objects.ts'
 import { ADMIN, imagesIn } from '../../../shared/access/index.ts'
-import { digestIn, toUploadScope } from '../../../shared/base/built-images.ts'
+import { digestIn, toUploadScope } from '../../../shared/releases/built-images.ts'
 import type { ReadView } from '../../store/index.ts'
 import { SPARE_IMAGES_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { ReleaseContent } from '../../../shared/api-types/releases.ts'
 import { listKeepingManagers, listKeepingWorkers, listRunners } from './nodes.ts'
 import { toWorkKey } from './work.ts'
 
-/** Keeps the orders to the nodes small. Further trees yield an hour after their last use. */
+/** Keeps the requests to the nodes small. Trees beyond this number can be evicted an hour after their last use. */
 const MAX_SPARE_TREES = 1_000
 
 export function listKeptImages(view: ReadView): KeptImages {
@@ -40,7 +40,7 @@ export function listKeptImages(view: ReadView): KeptImages {
 const listNewestFirst = (view: ReadView): readonly Release[] =>
   [...view.list('release')].sort((a, b) => (b.meta?.createdAtMs ?? 0) - (a.meta?.createdAtMs ?? 0))
 
-/** Returns what the nodes may delete when their space is short. */
+/** Returns the images and uploaded trees that nodes may evict when disk space is low. */
 export function listSpare(view: ReadView): Pick<KeptImages, 'spareImages' | 'spareTrees'> {
   if ((view.cluster()?.featureLevel ?? 0) < SPARE_IMAGES_LEVEL) return { spareImages: [], spareTrees: [] }
   const releases = listNewestFirst(view)
@@ -64,7 +64,10 @@ export function listSpare(view: ReadView): Pick<KeptImages, 'spareImages' | 'spa
   }
 }
 
-/** Returns those of a stack's releases that are in progress, the one that runs, and the last good one with other images. */
+/**
+ * Returns the releases of a stack whose images must not be evicted. These are the releases in progress, the current
+ * release, and the earlier complete releases back to the last one with different images.
+ */
 function listNeededReleases(view: ReadView, releases: readonly Release[]): readonly Release[] {
   const open = releases.filter(({ state }) => state === ReleaseState.RUNNING || state === ReleaseState.REVERTING)
   const complete = releases.filter(({ state }) => state === ReleaseState.COMPLETE)
@@ -73,7 +76,8 @@ function listNeededReleases(view: ReadView, releases: readonly Release[]): reado
   const listImages = (release: Release): readonly string[] => listReleaseSpecs(view, release).flatMap(listPinnedImages)
   const runningImages = listImages(running)
   const lastGood = earlier.findIndex((release) => listImages(release).some((image) => !runningImages.includes(image)))
-  // A release that has only scaled a service has no builds. The one before it knows the base images.
+  // Keep the releases in between too. A release that only scaled a service has no builds, so the base images are
+  // recorded in an earlier release.
   return [...open, running, ...(lastGood === -1 ? earlier : earlier.slice(0, lastGood + 1))]
 }
 
@@ -103,14 +107,17 @@ function listReleaseImages(view: ReadView, release: Release): readonly string[] 
   return [...listReleaseSpecs(view, release).flatMap(listPinnedImages), ...ofBuilds.filter((image) => image !== '')]
 }
 
-/** Returns the specs of all services, and those to which they can return. */
+/** Returns the current specs of all services, and the earlier specs to which they can roll back. */
 function listServiceSpecs(view: ReadView): readonly (ServiceSpec | undefined)[] {
   const current = [...view.list('service')].flatMap(({ spec, previousSpec }) => [spec, previousSpec])
   const versions = [...view.list('serviceVersions')].flatMap((each) => each.versions)
   return [...current, ...versions.map(({ spec }) => spec)]
 }
 
-/** @param releases newest first. The newest one with an image decides its nodes */
+/**
+ * Maps each image to the nodes that `listNodes` returns for the newest spec with that image.
+ * @param releases sorted newest first
+ */
 function listNodesByImage(
   view: ReadView,
   releases: readonly Release[],

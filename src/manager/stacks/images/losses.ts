@@ -1,14 +1,14 @@
-/** Records which releases have lost an image, so that their history can say that they cannot return. */
+/** Records which releases have lost an image, so that the history can show that a rollback to them is impossible. */
 import { isDeepStrictEqual } from 'node:util'
 import { ReleaseState, type ImageBuild, type Release } from '../../../../proto/gen/objects.ts'
 import { imagesIn } from '../../../shared/access/index.ts'
 import { WHOLE_RESTORES_LEVEL } from '../../../shared/base/feature-level.ts'
 import { isJobMode } from '../../service-state.ts'
 import type { ReadView, Store } from '../../store/index.ts'
-import { digestIn } from '../../../shared/base/built-images.ts'
+import { digestIn } from '../../../shared/releases/built-images.ts'
 import { listSpare } from './kept.ts'
 
-/** Writes only the releases whose record changes, each in its own transaction. */
+/** Updates `lostImages` in each release whose list has changed, with one transaction per release. */
 export async function recordLosses(store: Store, lost: ReadonlySet<string>, signal: AbortSignal): Promise<void> {
   if (store.view((view) => view.cluster()?.featureLevel ?? 0) < WHOLE_RESTORES_LEVEL) return
   const outdated = store.view((view) =>
@@ -24,7 +24,10 @@ export async function recordLosses(store: Store, lost: ReadonlySet<string>, sign
   await recordLostBuilds(store, lost, signal)
 }
 
-/** Only spare images count. The others never yield, so their node or their backup can still bring them back. */
+/**
+ * Marks the builds whose images are lost. Only spare images count: other images are never evicted, so they can still
+ * come back with their node or from a backup.
+ */
 async function recordLostBuilds(store: Store, lost: ReadonlySet<string>, signal: AbortSignal): Promise<void> {
   const spare = new Set(lost.size === 0 ? [] : store.view(listSpare).spareImages)
   const isLost = ({ image }: ImageBuild): true | undefined =>
@@ -42,7 +45,7 @@ async function recordLostBuilds(store: Store, lost: ReadonlySet<string>, signal:
     }, signal)
 }
 
-/** A rollback runs no job. */
+/** Returns the lost images that a rollback to the release would need. Jobs do not count: a rollback runs none. */
 function listLost(view: ReadView, { id, state }: Release, lost: ReadonlySet<string>): readonly string[] {
   if (state !== ReleaseState.COMPLETE) return []
   const services = view.get('releaseContent', id)?.services ?? []

@@ -7,13 +7,13 @@ import { isLost } from '../../task-rules/task-life.ts'
 import { belongsOn, imageArchitecture, takesTasks } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 
-/** One may have the image already, and one may not answer. */
+/** The number of candidates for keeping an image. One node may have it already, and another may not respond. */
 const KEEPING_NODES = 3
 
 export const architectureOf = (node: Node): string => imageArchitecture(node.description?.platform?.architecture ?? '')
 export const isManager = (node: Node): boolean => node.role === NodeRole.MANAGER
 
-/** Returns whether a node answers, serves the calls for images, and has room. */
+/** Returns whether a node is ready, serves image calls, and has free disk space. */
 export const isUsable = (node: Node): boolean => node.status?.state === NodeState.READY && takesImages(node)
 
 function takesImages(node: Node): boolean {
@@ -21,7 +21,7 @@ function takesImages(node: Node): boolean {
   return peerAddress !== '' && !diskNearlyFull && findBlockingCondition(node) === undefined
 }
 
-/** Returns the nodes on which a service can run, those with its tasks first. */
+/** Returns the nodes on which a service can run. Nodes that already run its tasks come first. */
 export function nodesForService(view: ReadView, spec: ServiceSpec | undefined): readonly Node[] {
   const [service] = view.byName('service', spec?.annotations?.name ?? '')
   const tasks = service === undefined ? [] : [...view.tasks({ serviceId: service.id })]
@@ -37,14 +37,20 @@ export function nodesForService(view: ReadView, spec: ServiceSpec | undefined): 
   return sortByPreference(nodes, [({ id }) => running.has(id)])
 }
 
-/** Returns the managers that can take a copy of an image. They are the first choice, because every node can fetch from them. */
+/**
+ * Returns the managers that can keep a copy of an image. Managers are preferred, because every node can fetch from
+ * them.
+ */
 export function listKeepingManagers(view: ReadView): readonly string[] {
-  // A new leader has not heard from them yet. The caller skips those that do not answer.
+  // Do not require READY: a new leader has not heard from the nodes yet. The caller skips unresponsive nodes.
   const nodes = [...view.list('node')].filter((node) => isManager(node) && !isLost(node) && takesImages(node))
   return sortByPreference(nodes, [takesTasks]).map(({ id }) => id)
 }
 
-/** Returns some workers that can take a copy of a service's images. Constraints may keep its code and files from the others. */
+/**
+ * Returns a few workers that can keep a copy of a service's images. They must meet the service's constraints, which may
+ * be meant to keep its code and files off other nodes.
+ */
 export function listKeepingWorkers(view: ReadView, spec: ServiceSpec | undefined): readonly string[] {
   return listKeepers(view, (node) => !isManager(node) && belongsOn(spec?.task, node))
 }

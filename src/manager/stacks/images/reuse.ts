@@ -14,7 +14,7 @@ import {
   recordsAuthors,
   UNKNOWN_AUTHOR,
 } from '../../../shared/access/index.ts'
-import { isWanted, newestFirst, stateOf } from '../../task-rules/task-life.ts'
+import { shouldRun, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { belongsOn } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { imagesOfStack, listParents } from './images.ts'
@@ -28,10 +28,9 @@ interface BuildContext {
 }
 
 /**
- * Returns an earlier build or a new one for each spec. Only a new one has no `image`.
- *
- * @param specs each after those that it needs
- * @param services the release's specs, with placeholders
+ * Returns a reused or a new build for each spec. Only new builds have an empty `image`.
+ * @param specs sorted so that each build follows the builds that it depends on
+ * @param services the release's service specs, with image placeholders
  */
 export function planBuilds(
   context: BuildContext,
@@ -52,7 +51,8 @@ export function planBuilds(
   const isOwn = ({ author }: ImageBuild): boolean => author === context.deployerId
   const first = plan(() => true)
   const parents = specs.flatMap((spec) => listParents(spec, first))
-  // A new build reads all files of its parents, and runs their code with its own secrets. So they must be its author's.
+  // A new build can read all files of its parent images, and exposes its secrets to their code. So the parents must
+  // have the same author as the new build.
   const hasOwnParents = first.every(({ spec }) => spec === undefined || listParents(spec, first).every(isOwn))
   const builds = hasOwnParents
     ? first
@@ -65,7 +65,10 @@ function createBuild({ deployerId }: BuildContext, spec: BuildSpec): ImageBuild 
   return ImageBuild.fromPartial({ name: spec.name, service: spec.service, spec, key, author: deployerId })
 }
 
-/** @param users the services that get the image */
+/**
+ * Returns an earlier build whose image can be reused, if there is one.
+ * @param users the services that get the image
+ */
 function findReusable(context: BuildContext, spec: BuildSpec, users: readonly ServiceSpec[]): ImageBuild | undefined {
   if (spec.noCache || spec.pull) return undefined
   const build = findNewest(context, spec, users)
@@ -73,7 +76,7 @@ function findReusable(context: BuildContext, spec: BuildSpec, users: readonly Se
   return fitsNodes(context.view, spec, build, users) ? build : undefined
 }
 
-/** As in Docker, other values of secrets and other logins are no reason to build again. */
+/** Hashes the inputs of a build. As in Docker, a changed secret or registry login does not cause a rebuild. */
 function computeKey(spec: BuildSpec, isOfDeployer: boolean): string {
   const { name, context, dockerfile, target, platform, extraHosts, noNetwork } = spec
   const pairs = [spec.args, spec.labels].map((values) => Object.entries(values).sort())
@@ -94,7 +97,8 @@ function findNewest(context: BuildContext, spec: BuildSpec, users: readonly Serv
     if (!isTrusted(context, author, users)) continue
     // A release that has failed to deliver its images may have lost them.
     if (error !== '' && builds.every(({ image }) => image !== '')) return undefined
-    // The later builds of a release's user start from these base images. Another user must neither get nor choose them.
+    // A user's later builds start from the base images that its releases record. So another user's base images are
+    // dropped: users must not obtain or choose each other's base images.
     const isOwnRelease = view.get('release', id)?.deployerId === deployerId
     return { ...build, author, bases: isOwnRelease ? build.bases : {} }
   }
@@ -102,8 +106,9 @@ function findNewest(context: BuildContext, spec: BuildSpec, users: readonly Serv
 }
 
 /**
- * The inputs do not decide an image: its author also chooses the base images, the secrets and the cache. So another user
- * takes it only while the author could deploy the services itself.
+ * Returns whether the release may reuse an image that `author` built. Equal inputs do not guarantee an equal image,
+ * because the author also controls the base images, secrets and cache. So another user reuses the image only while the
+ * author could deploy the services itself.
  */
 function isTrusted({ view, stack, deployerId }: BuildContext, author: string, users: readonly ServiceSpec[]): boolean {
   if (author === ADMIN || author === deployerId) return true
@@ -111,12 +116,15 @@ function isTrusted({ view, stack, deployerId }: BuildContext, author: string, us
   const isStillDeployer =
     author === UNKNOWN_AUTHOR ? hasDeployers(view, stack) : user !== undefined && mayDeploy(user, stack)
   const writer = findDeployer(view, deployerId)
-  // The specs do not have the constraint yet that the leader adds for their writer.
+  // The leader adds the writer's placement constraint only later, but the check needs it now.
   const placed = users.map((spec) => (writer ? withConstraintOf(inStack(view, writer, stack), spec) : spec))
   return isStillDeployer && placed.every((spec) => mayAuthorRun(view, author, spec))
 }
 
-/** Returns false if the service's constraints have moved it to nodes of another architecture. Nodes that are down count. */
+/**
+ * Returns false if the service's constraints now allow only nodes of another architecture than the image's. Nodes that
+ * are down count too.
+ */
 function fitsNodes(view: ReadView, spec: BuildSpec, build: ImageBuild, users: readonly ServiceSpec[]): boolean {
   const service = users.find(({ task }) => imagesIn(task)[0] === spec.name)
   if (service === undefined || spec.platform !== '') return true
@@ -125,8 +133,9 @@ function fitsNodes(view: ReadView, spec: BuildSpec, build: ImageBuild, users: re
 }
 
 /**
- * Returns true if the last task with the image was rejected, and none runs. That happens after a cluster was restored from a
- * backup, which has no images. If the tasks have another problem, the build comes from the cache and changes nothing.
+ * Returns true if the newest task with the image was rejected, and no such task runs. This happens after a cluster is
+ * restored from a backup without images. A wrong guess is harmless: the rebuild comes from the cache and changes
+ * nothing.
  */
 function seemsLost(view: ReadView, { image }: ImageBuild, users: readonly ServiceSpec[]): boolean {
   const tasks = users
@@ -134,6 +143,6 @@ function seemsLost(view: ReadView, { image }: ImageBuild, users: readonly Servic
     .flatMap(({ id }) => [...view.tasks({ serviceId: id })])
     .filter((task) => imagesIn(task.spec).includes(image) && stateOf(task) >= TaskState.RUNNING)
   const [newest] = tasks.sort(newestFirst)
-  const isRunning = tasks.some((task) => stateOf(task) === TaskState.RUNNING && isWanted(task))
+  const isRunning = tasks.some((task) => stateOf(task) === TaskState.RUNNING && shouldRun(task))
   return newest !== undefined && stateOf(newest) === TaskState.REJECTED && !isRunning
 }

@@ -1,4 +1,6 @@
-/** Hands out the steps for a release's images, one at a time: each build, and then the delivery. Stores their results. */
+/**
+ * Hands out the steps for a release's images, one at a time: each build, and then the delivery. Stores their results.
+ */
 import { hash } from 'node:crypto'
 import type {
   BuildStep,
@@ -10,7 +12,7 @@ import type {
 } from '../../../../proto/gen/builds.ts'
 import type { BuildSpec, ImageBuild, ReleaseImages, StoredUser } from '../../../../proto/gen/objects.ts'
 import { ADMIN, findBuildContainment, findDeployer, inStack, mayDeploy } from '../../../shared/access/index.ts'
-import { toUploadScope, usesContexts } from '../../../shared/base/built-images.ts'
+import { toUploadScope, usesContexts } from '../../../shared/releases/built-images.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
 import {
   AUTHORS_LEVEL,
@@ -25,7 +27,7 @@ import { planDelivery } from './delivery.ts'
 import { endImages, imagesOfStack, listParents } from './images.ts'
 import { architectureOf, listKeepingManagers, listKeepingWorkers } from './nodes.ts'
 
-/** Returns `ImageWork.key`. The time tells a release from one of a removed stack with the same name. */
+/** Returns `ImageWork.key`. It includes the creation time, because release ids repeat when a stack is recreated. */
 export const toWorkKey = ({ id, meta }: ReleaseImages): string =>
   hash('sha256', `${id} ${meta?.createdAtMs ?? 0}`).slice(0, 32)
 
@@ -42,9 +44,8 @@ function findOpenImages(view: ReadView, { releaseId, key }: ImageWork): ReleaseI
 }
 
 /**
- * Returns the first build without an image, and records its node. After the builds it returns the delivery, and no step
- * once the work has ended.
- *
+ * Returns the next step: the first unfinished build, or the delivery after all builds. Records the node that it chooses
+ * for a build. Returns no step once the work has ended.
  * @throws permission-denied `not-granted` if the release's user may no longer deploy; the errors of `chooseBuildNode`
  */
 export function startNextStep(view: WriteView, request: ImageStepRequest, leaderId: string): ImageStep {
@@ -98,7 +99,7 @@ function assignBuild(
 /** Returns the feature level that the build's node must support. */
 function computeLevel(spec: BuildSpec, author: string): number {
   if (usesContexts(spec)) return BUILD_CONTEXTS_LEVEL
-  // An older node would look for a deployer's files among those of the admins.
+  // An older node would look for a deployer's files among the admins' uploads.
   return author === ADMIN ? OLDEST_LEVEL : AUTHORS_LEVEL
 }
 
@@ -117,14 +118,17 @@ function readEarlierBuilds(
   }
 }
 
-/** Returns the newest version of each base image in this user's builds. Those of others may have needed their login. */
+/**
+ * Returns the newest version of each base image in this user's builds. Other users' base images are excluded, because
+ * pulling them may have required those users' credentials.
+ */
 function listKnownBases(view: ReadView, stack: string, deployerId: string): BuildStep['knownBases'] {
   const own = imagesOfStack(view, stack).filter(({ id }) => view.get('release', id)?.deployerId === deployerId)
   const oldestFirst = own.toReversed().flatMap(({ builds }) => builds)
   return Object.fromEntries(oldestFirst.flatMap(({ bases }) => Object.entries(bases)))
 }
 
-/** Returns the release's user with its present rights in the stack, or undefined for an admin. */
+/** Returns the release's user with its current permissions in the stack, or undefined for an admin. */
 function requireDeployer(view: ReadView, { id, stack }: ReleaseImages): StoredUser | undefined {
   const release = view.get('release', id)
   if (release === undefined || release.deployerId === ADMIN) return undefined
@@ -133,7 +137,7 @@ function requireDeployer(view: ReadView, { id, stack }: ReleaseImages): StoredUs
   throw permissionDenied('not-granted', `user ${release.user} may no longer deploy the stack ${stack}`)
 }
 
-/** Does nothing if the work has ended meanwhile. */
+/** Stores the result of a build or delivery. Does nothing if the work has already ended. */
 export function recordResult(view: WriteView, { result, ...work }: ImageResult): void {
   const images = findOpenImages(view, work)
   if (images === undefined || result === undefined) return
@@ -152,7 +156,10 @@ export function recordResult(view: WriteView, { result, ...work }: ImageResult):
   }
 }
 
-/** A build reports its base images before it runs. With its image, the store forgets the spec and the secrets in it. */
+/**
+ * Stores a build's report. A build reports its base images before it runs, and its image when it finishes. The second
+ * report deletes the build's spec, which contains secrets.
+ */
 function recordBuild(view: WriteView, images: ReleaseImages, result: ImageBuild): void {
   const { key, image, architecture, bases } = result
   const spec = images.builds.find((build) => build.key === key)?.spec

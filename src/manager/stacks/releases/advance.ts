@@ -1,13 +1,13 @@
 /**
- * Carries out the steps of a running release. Each call reads the store, and makes at most one change to a service,
- * in the transaction that records it. So a new leader repeats nothing, and leaves nothing out.
+ * Executes the steps of a running release. Each call changes at most one service, and records the step in the same
+ * transaction. So a new leader neither repeats nor skips a step.
  */
 import { StepKind, StepState } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep } from '../../../../proto/gen/objects.ts'
 import { isCancellation, type ReleaseCause } from '../../../shared/causes/releases.ts'
 import { copy } from './copies.ts'
 import { advanceExchange, advanceStaging, advanceStart, advanceStop } from './data-steps.ts'
-import { finish, goBack } from './ending.ts'
+import { finish, rollBack } from './ending.ts'
 import { followBuild, followDistribution } from './image-steps.ts'
 import { findInterference } from './interference.ts'
 import { findLiveTask } from './observe.ts'
@@ -44,22 +44,25 @@ export function advance(run: Run): void {
   const verdict = result.kind === 'failed' ? result : undefined
   const mayBeOutage = awaitsNodes(run, verdict !== undefined && blamesTasksOrRoutes(run, verdict))
   if (verdict !== undefined && !mayBeOutage && !awaitsMigration(run, verdict)) {
-    goBack(run, verdict)
+    rollBack(run, verdict)
     return
   }
 
-  const timeOut = findTimeOut(run)
-  if (timeOut !== undefined) goBack(run, { cause: timeOut, service: '' })
+  const timeout = findTimeout(run)
+  if (timeout !== undefined) rollBack(run, { cause: timeout, service: '' })
   else if (verdict === undefined && run.release.steps.every(hasEnded)) finish(run)
 }
 
-/** The steps that have started come first, so that no further service is changed after a failure. */
+/**
+ * Advances the steps until one writes or fails. Started steps go first, so that a failure is noticed before another
+ * service is changed.
+ */
 function takeSteps(run: Run): StepResult {
   const isPending = (index: number): boolean => run.release.steps[index]?.state === StepState.PENDING
   const indexes = [...run.release.steps.keys()]
   const started = indexes.filter((index) => !isPending(index))
   for (const index of [...started, ...indexes.filter(isPending)]) {
-    // Each step replaces the list when it starts or ends.
+    // Read the list again, because starting or ending a step replaces it.
     const { steps } = run.release
     const step = steps[index]
     if (step === undefined || (isPending(index) && !isDue(steps, step))) continue
@@ -74,7 +77,10 @@ function blamesTasksOrRoutes({ release }: Run, { service, cause }: ReleaseVerdic
   return release.steps.some((step) => step.name === service && step.watched && step.startedAtMs > 0)
 }
 
-/** A migration that is stopped may leave the data half changed. So the failure of another step waits for its end. */
+/**
+ * Returns true if the rollback must wait for a running migration. Stopping a migration because another step has failed
+ * could leave the data half migrated.
+ */
 function awaitsMigration(run: Run, { cause, service }: ReleaseVerdict): boolean {
   if (isCancellation(cause)) return false
   return run.release.steps
@@ -82,7 +88,7 @@ function awaitsMigration(run: Run, { cause, service }: ReleaseVerdict): boolean 
     .some((step) => findLiveTask(run.view, step.serviceId, false) !== undefined)
 }
 
-function findTimeOut({ view, release, nowMs }: Run): ReleaseCause | undefined {
+function findTimeout({ view, release, nowMs }: Run): ReleaseCause | undefined {
   const { steps, deadlineMs, meta } = release
   if (nowMs < deadlineMs) return undefined
   const open = steps.find(({ state }) => state === StepState.RUNNING) ?? steps.find((step) => !hasEnded(step))

@@ -1,6 +1,7 @@
 /**
- * Keeps a release from giving its user's rights to what another user has chosen: a variable, an image, a mount, or the
- * data of a secret or config. docs/design/access.md explains the rules.
+ * Prevents privilege escalation through a release. A release runs with its user's permissions, but another user may
+ * have chosen a variable, an image, a mount, or the data of a secret or config. docs/design/access.md explains the
+ * rules.
  */
 import { isDeepStrictEqual } from 'node:util'
 import {
@@ -11,7 +12,7 @@ import {
   type ServiceSpec,
   type SpecAuthors,
 } from '../../../../proto/gen/objects.ts'
-import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import type { DesiredStack } from '../../../../proto/gen/releases.ts'
 import {
   ADMIN,
   formatAuthor,
@@ -38,25 +39,24 @@ type Written = ReleaseService & { readonly spec: ServiceSpec }
 
 interface AuthorCheck {
   readonly draft: Draft
-  readonly wanted: WantedStack
+  readonly desired: DesiredStack
   readonly plan: ServicePlan
-  /** 0 for a deployment, and for a release that only applies variables. */
+  /** The number of the release to roll back to; 0 for a deployment, or a release that only applies variables. */
   readonly rollbackTo: number
 }
 
-/** A part of a service whose author has fewer rights than the service. */
+/** A part of a service that was chosen by an author with fewer permissions than the service has. */
 interface Influence {
   readonly author: string
   /** Such as `its image app:1`. */
   readonly part: string
-  /** Differs if the author replaces the part by another one of the same name. */
+  /** Changes if the author replaces the part without renaming it, which invalidates earlier consent. */
   readonly version?: string
 }
 
 /**
- * Asks the user about each service that has more rights than one of its authors. Returns the plan's services with their
- * authors. A confirmed part becomes the user's own, so nobody is asked twice.
- *
+ * Asks the user about each service that has more permissions than one of its authors. Returns the plan's services with
+ * their authors recorded. The user becomes the author of each confirmed part, so nobody is asked twice.
  * @throws failed-precondition `deployer-inputs`; conflict `variables-changed`
  */
 export function checkAuthors(check: AuthorCheck): readonly ReleaseService[] {
@@ -65,29 +65,38 @@ export function checkAuthors(check: AuthorCheck): readonly ReleaseService[] {
   const isWritten = (entry: ReleaseService): entry is Written => entry.spec !== undefined && names.has(entry.name)
   requireCurrentVariables(check)
   requireOwnInputs(check)
-  if (draft.kind === 'wanted') checkVariables(draft, plan.services.filter(isWritten))
+  if (draft.kind === 'desired') checkVariables(draft, plan.services.filter(isWritten))
   recordTemplateAuthor(draft)
   return plan.services.map((entry) => (isWritten(entry) ? { ...entry, spec: checkService(check, entry) } : entry))
 }
 
-/** A stack's account has only the rights that all its deployers have, so none of them gains by a release from git. */
+/**
+ * Returns whether the author could gain permissions through this release. Nobody gains through a release by the stack's
+ * account, because all deployers of the stack already have that account's permissions.
+ */
 function mayGain({ writer: { deployerId, stack } }: Draft, author: string): boolean {
   return author !== deployerId && deployerId !== stackAccountId(stack)
 }
 
-/** The client may have read a deployer's value that somebody has replaced since. The store no longer shows that author. */
-function requireCurrentVariables({ draft, wanted }: AuthorCheck): void {
+/**
+ * Checks that the variables have not changed since the client read them. Otherwise the request could contain a
+ * deployer's value whose author the store no longer records.
+ */
+function requireCurrentVariables({ draft, desired }: AuthorCheck): void {
   const { view, stack } = draft.writer
   const version = view.get('stackVariables', stack)?.meta?.version
-  if (wanted.variablesVersion !== undefined && wanted.variablesVersion !== version)
+  if (desired.variablesVersion !== undefined && desired.variablesVersion !== version)
     throw conflict('variables-changed', `the variables of ${stack} have changed during this deployment; deploy again`)
 }
 
-/** The dashboard copies Dockerfiles and contexts from an earlier release, and its user does not see them. */
-function requireOwnInputs({ draft, wanted, plan }: AuthorCheck): void {
-  if (wanted.inputsFrom === undefined) return
+/**
+ * Refuses to build from files that another deployer has uploaded. The dashboard reuses the Dockerfiles and contexts of
+ * an earlier release, and its user cannot review them.
+ */
+function requireOwnInputs({ draft, desired, plan }: AuthorCheck): void {
+  if (desired.inputsFrom === undefined) return
   const { view, stack } = draft.writer
-  const id = releaseId(stack, wanted.inputsFrom)
+  const id = releaseId(stack, desired.inputsFrom)
   const releaseAuthor = view.get('release', id)?.deployerId ?? UNKNOWN_AUTHOR
   for (const { service } of plan.builds.filter(({ image }) => image === '')) {
     const spec = contentOf(view, { id }).services.find(({ name }) => name === service)?.spec
@@ -100,8 +109,8 @@ function requireOwnInputs({ draft, wanted, plan }: AuthorCheck): void {
 }
 
 /**
- * In an admin's deployment, a variable can choose what no spec shows, such as a base image or a file of the admin's
- * machine. So it needs confirmed variables, whatever the result is.
+ * Asks about variables that deployers have set. An admin is asked whatever the resulting specs are, because a variable
+ * can select inputs that no spec shows, such as a base image or a file on the admin's machine.
  */
 function checkVariables(draft: Draft, written: readonly Written[]): void {
   const { view, deployerId } = draft.writer
@@ -115,7 +124,10 @@ function checkVariables(draft: Draft, written: readonly Written[]): void {
   askAboutVariableAuthors(draft, isTrusted)
 }
 
-/** Before level 8, deployers could set the variables of a `--git-admin` stack. Those with which it runs count as confirmed. */
+/**
+ * Treats the variables of a `--git-admin` stack as confirmed if the stack already runs with them. Before feature level
+ * 8, deployers could set the variables of such a stack.
+ */
 function adoptDeployedVariables(draft: Draft): void {
   const { view, stack } = draft.writer
   const variables = view.get('stackVariables', stack)
@@ -161,12 +173,16 @@ function checkService(check: AuthorCheck, entry: Written): ServiceSpec {
   })
 }
 
-/** Nobody has seen what a template gives with new values. It can also be a route, so its author must be allowed the whole write. */
+/**
+ * Returns the parts of a service that need consent because they come from deployers' templates or values. Nobody has
+ * reviewed the expanded templates, and they can even define routes. So each author must be allowed to write the whole
+ * spec.
+ */
 function checkTemplates(draft: Draft, { name, spec, before }: Written): readonly Influence[] {
   const { view } = draft.writer
   const others = (draft.variableAuthors.get(name) ?? []).filter((author) => mayGain(draft, author))
   if (others.length === 0) return []
-  // A step of `pre_start` has left the draft.
+  // The service may be missing, because `pre_start` jobs have already been removed from the draft.
   const [service = Service.create()] = view.byName('service', name)
   return others.flatMap((author) => {
     const unproven = draft.kind === 'variables' ? listUnprovenParts(draft, author, { before, spec }) : []
@@ -183,7 +199,11 @@ function findValuesVersion({ writer: { view, stack } }: Draft, author: string): 
   return String(variables.meta?.version)
 }
 
-/** Images are looked up, and networks created, with the user's permissions. Nodes find an image by its digest, whatever its name is. */
+/**
+ * Returns the new images and networks that the author may not be allowed to use. The release resolves images and
+ * creates networks with its user's permissions, not the author's. Images are compared by digest, because nodes find
+ * them by digest under any name.
+ */
 function listUnprovenParts(
   { writer: { view, stack }, created, imageProofs }: Draft,
   author: string,
@@ -199,7 +219,7 @@ function listUnprovenParts(
   return [...images.map((image) => `the image ${image}`), ...networks.map((each) => `the network ${nameOf(each)}`)]
 }
 
-/** A secret or config that the leader makes from a deployer's template is that deployer's. */
+/** Records a deployer as the author of the secrets and configs that the leader generates from its templates. */
 function recordTemplateAuthor(draft: Draft): void {
   const author = [...draft.variableAuthors.values()].flat().find((each) => mayGain(draft, each))
   if (author === undefined) return
@@ -209,7 +229,7 @@ function recordTemplateAuthor(draft: Draft): void {
   }
 }
 
-/** Returns the stored spec from which the new one has taken parts. A step of `pre_start` takes those of its service. */
+/** Returns the stored spec from which the new spec inherits parts. A `pre_start` job inherits from its service. */
 function findBasis({ draft, plan, rollbackTo }: AuthorCheck, { name, preStartOf }: Written): ServiceSpec | undefined {
   const { view, stack } = draft.writer
   if (rollbackTo === 0) return plan.services.find((each) => each.name === (preStartOf || name))?.before
@@ -231,7 +251,10 @@ function findAuthors(
   return { ...inherited, image: build.author === undefined ? [] : [build.author] }
 }
 
-/** The authors of the record and of the values have chosen an image or a mount that is new. */
+/**
+ * Returns a service's authors after new variables are applied. A changed image or mount is attributed to the authors of
+ * the templates and of the values.
+ */
 function addVariableAuthors(
   draft: Draft,
   name: string,
@@ -247,7 +270,10 @@ function addVariableAuthors(
   }
 }
 
-/** A rollback finds secrets and networks by their names and paths. These may lead out of the stack by now. */
+/**
+ * Describes the references that now resolve to a different object outside the stack. This can happen because a rollback
+ * looks up secrets and networks by name or path, not by id.
+ */
 function listRedirectedReferences(
   { writer: { view, stack } }: Draft,
   spec: ServiceSpec,
@@ -264,16 +290,19 @@ function listRedirectedReferences(
     .map((object) => `a name that now leads to ${nameOf(object)}, which does not belong to ${stack}`)
 }
 
-/** Checks the stack's files whose data the request does not bring: external ones, kept ones, and all of a rollback. */
+/**
+ * Checks the authors of the stack's secrets and configs whose data is not in the request. These are external files,
+ * kept files, and all files of a rollback.
+ */
 function checkFiles(
-  { draft, wanted }: AuthorCheck,
+  { draft, desired }: AuthorCheck,
   kind: PayloadKind,
   spec: ServiceSpec,
   basis: ServiceSpec | undefined,
 ): readonly Influence[] {
   const { view, stack } = draft.writer
-  const sent = new Set((kind === 'secret' ? wanted.secrets : wanted.configs).map((each) => nameOf({ spec: each })))
-  const external = kind === 'secret' ? wanted.externalSecrets : wanted.externalConfigs
+  const sent = new Set((kind === 'secret' ? desired.secrets : desired.configs).map((each) => nameOf({ spec: each })))
+  const external = kind === 'secret' ? desired.externalSecrets : desired.externalConfigs
   const files = referencesOf(kind, spec)
     .flatMap(({ objectId }) => view.get(kind, objectId) ?? [])
     .filter((file) => ownerOf(file.spec?.annotations?.labels) === stack)
@@ -289,7 +318,10 @@ function checkFiles(
   return influences
 }
 
-/** In a stack with deployers, a file without an author is a deployer's, unless an admin's service has it already. */
+/**
+ * Returns the assumed author of a file that has no recorded author. In a stack with deployers this is `UNKNOWN_AUTHOR`,
+ * unless an admin's service already mounts the file.
+ */
 function assumeAuthor(
   { writer: { view, stack } }: Draft,
   kind: PayloadKind,
@@ -301,7 +333,7 @@ function assumeAuthor(
   return basis !== undefined && isMounted && isAdminsSpec(view, basis) ? ADMIN : UNKNOWN_AUTHOR
 }
 
-/** Like every preparation, this is stored only after the user has confirmed all questions. */
+/** Sets the author of a secret or config. Like every preparation, it takes effect only after the user consents. */
 function setFileAuthor(draft: Draft, kind: PayloadKind, file: Config, author: string): void {
   draft.prepare(`${kind} ${nameOf(file)}`, ({ view }) => {
     const current = view.get(kind, file.id)
@@ -313,7 +345,7 @@ function setFileAuthor(draft: Draft, kind: PayloadKind, file: Config, author: st
 function askAbout({ writer, questions }: Draft, service: string, influences: readonly Influence[]): void {
   for (const { author, part, version = '' } of influences) {
     const verb = author === UNKNOWN_AUTHOR ? 'may have chosen' : 'has chosen'
-    const Text = `${service} would have more rights than its authors: ${formatAuthor(writer.view, author)} ${verb} ${part}`
+    const Text = `${service} would have more permissions than its authors: ${formatAuthor(writer.view, author)} ${verb} ${part}`
     questions.push({ ID: `trust-deployer:${service}`, Text, facts: [author, part, version] })
   }
 }

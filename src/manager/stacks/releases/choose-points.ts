@@ -1,4 +1,4 @@
-/** Chooses the restore points of `essaim stack rollback --data`, so that the earlier code finds data that fits together. */
+/** Chooses the restore points for `essaim stack rollback --data`, so that the earlier code gets consistent data. */
 import { PointKind } from '../../../../proto/gen/objects.ts'
 import type { Release, ReleasePoint, ReleaseService, RestorePoint } from '../../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../../shared/base/errors.ts'
@@ -21,7 +21,7 @@ const refuseUnlessKept = (stack: string, name: string, why: string): Error =>
   refuse(stack, `${why}; "--keep ${name}" leaves it as it is, and ${OTHER_SOURCES}`)
 
 interface DataTarget {
-  /** The data returns to the time before the release after this one. */
+  /** The data is restored to its state just before the release that followed `target`. */
   readonly target: Release
   /** The release whose code ran on that data. */
   readonly code: Release
@@ -29,20 +29,23 @@ interface DataTarget {
   readonly keep: readonly string[]
 }
 
-/** @throws failed-precondition `no-data-rollback`; invalid-argument `bad-release` */
-export function choosePoints(draft: Draft, wanted: DataTarget): readonly RestorePoint[] {
+/**
+ * Returns a restore point for each volume that the rollback must restore.
+ * @throws failed-precondition `no-data-rollback`; invalid-argument `bad-release`
+ */
+export function choosePoints(draft: Draft, dataTarget: DataTarget): readonly RestorePoint[] {
   const { view, stack } = draft.writer
-  const { number } = wanted.target
-  const later = listLaterReleases(view, wanted.target)
+  const { number } = dataTarget.target
+  const later = listLaterReleases(view, dataTarget.target)
   if (later.some((release, index) => release.number !== number + index + 1))
     throw refuse(stack, `the releases after ${number} are no longer kept; ${OTHER_SOURCES}`)
-  checkKeptNames(view, wanted.keep, [wanted.code, ...later])
-  const points = listFirstPoints(view, wanted, later)
+  checkKeptNames(view, dataTarget.keep, [dataTarget.code, ...later])
+  const points = listFirstPoints(view, dataTarget, later)
   if (points.length === 0)
     throw refuse(stack, `no release after ${number} has made a restore point that could be used; ${OTHER_SOURCES}`)
   for (const point of points) refuseGap(view, point, later)
-  for (const database of contentOf(view, wanted.code).services.filter((entry) => isDatabase(view, entry))) {
-    requireDatabase(view, database, { ...wanted, points })
+  for (const database of contentOf(view, dataTarget.code).services.filter((entry) => isDatabase(view, entry))) {
+    requireDatabase(view, database, { ...dataTarget, points })
     askAboutSplit(draft, database, points)
   }
   return points
@@ -53,7 +56,7 @@ function listDataNames(view: ReadView, entry: ReleaseService): readonly string[]
   return [...listWrittenVolumes(view, entry).map(({ name }) => name), ...unmanaged]
 }
 
-/** A misspelt name would restore the very volume that the user wants to keep. */
+/** Rejects unknown names in `--keep`. A typo would otherwise restore the volume that the user wants to keep. */
 function checkKeptNames(view: ReadView, keep: readonly string[], releases: readonly Release[]): void {
   if (keep.length === 0) return
   const mounted = releases
@@ -65,7 +68,7 @@ function checkKeptNames(view: ReadView, keep: readonly string[], releases: reado
     throw invalidArgument('bad-release', `invalid --keep ${unknown}: use one of ${[...known].sort().join(', ')}`)
 }
 
-/** Each volume returns to the point of the first release that has changed it. */
+/** Returns, for each volume, the restore point of the first later release that changed the volume. */
 function listFirstPoints(
   view: ReadView,
   { code, keep }: DataTarget,
@@ -87,13 +90,16 @@ function listFirstPoints(
   return points
 }
 
-/** Redis saves when it stops. So only the point before a migration, for which it keeps running, may lack its data. */
+/**
+ * Returns true if the point may lack data that a server had only in memory. Redis saves when it stops, so this affects
+ * only points that were taken while it kept running, such as before a migration.
+ */
 function lacksUnsavedData(view: ReadView, { volumeId, database, point }: ReleasePoint): boolean {
   const volume = view.get('volume', volumeId)
   return database === '' && point?.kind !== PointKind.REPLACED && volume !== undefined && mayBeUnsaved(view, volume)
 }
 
-/** A volume that a later release has added holds nothing that the earlier code reads. */
+/** Returns whether a service of `target` mounts the volume. The earlier code reads no volume that was added later. */
 function isKnownTo(view: ReadView, target: Release, { volumeId, point }: ReleasePoint): boolean {
   const volume = view.get('volume', volumeId) ?? point?.volume
   return (
@@ -101,7 +107,10 @@ function isKnownTo(view: ReadView, target: Release, { volumeId, point }: Release
   )
 }
 
-/** This finds `service update --image`, and releases from before the upgrade or with the label `off`. */
+/**
+ * Returns whether a release may have changed the data of the matching services, with or without a restore point. This
+ * covers `service update --image`, releases that predate restore points, and releases with points turned `off`.
+ */
 function mayHaveChanged(view: ReadView, release: Release, isWriter: (entry: ReleaseService) => boolean): boolean {
   const runs = listMigrationRuns(view, release)
   const writers = contentOf(view, release).services.filter(isWriter)
@@ -124,7 +133,10 @@ function refuseGap(view: ReadView, { volume, beforeRelease }: RestorePoint, late
 const explainGap = ({ stack, number }: Release, name: string): Error =>
   refuseUnlessKept(stack, name, `release ${number} may have changed ${name} without a restore point`)
 
-/** With only the other volumes restored, the command would report success and leave the bad migration in place. */
+/**
+ * Refuses the rollback if a database's data may have changed but has no restore point. Restoring only the other volumes
+ * would report success and leave the bad migration in place.
+ */
 function requireDatabase(
   view: ReadView,
   database: ReleaseService,
@@ -139,7 +151,7 @@ function requireDatabase(
   if (missing !== undefined && gap !== undefined) throw explainGap(gap, missing)
 }
 
-/** A database may keep its tables and its log in two volumes. */
+/** Asks if a database's volumes would be from different times. Its tables and its log may be in separate volumes. */
 function askAboutSplit({ writer, questions }: Draft, database: ReleaseService, points: readonly RestorePoint[]): void {
   const volumes = listWrittenVolumes(writer.view, database)
   const moments = new Set(volumes.map(({ id }) => points.find(({ volume }) => volume?.id === id)?.beforeRelease))

@@ -1,15 +1,18 @@
-/** One token accepts all risks of a plan, and nothing else. See docs/design/releases.md#consent. */
+/** Derives and checks the token that accepts exactly the risks of one plan. See docs/design/releases.md#consent. */
 import { ReleaseState } from '../../../../proto/gen/objects.ts'
 import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
 import type { ReleasePlan, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
-import { describeInvalidConsent, LOCAL_VARIABLES, toConsentToken } from '../../../shared/base/consent.ts'
+import { describeInvalidConsent, LOCAL_VARIABLES, toConsentToken } from '../../../shared/releases/consent.ts'
 import { conflict, failedPrecondition, invalidArgument } from '../../../shared/base/errors.ts'
 import { CONSENT_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { ReadView } from '../../store/index.ts'
 import { listReleases } from './records.ts'
 
 export interface Risk extends ReleaseQuestion {
-  /** What the token covers instead of the text. Needed if the text omits an object, or may differ in a retry. */
+  /**
+   * The values that the token covers instead of the text. Set them if the text omits an affected object, or may differ
+   * on a retry.
+   */
   readonly facts?: readonly (string | number)[]
 }
 
@@ -20,7 +23,7 @@ export interface Consent {
   readonly acceptedRisks: readonly string[]
 }
 
-/** An error travels in a header of 16 KiB, in which each byte may take three. */
+/** The error must fit into a header of 16 KiB, where encoding can triple its size. */
 const MAX_LISTED_BYTES = 4_000
 
 const toDigest = ({ ID, Text, facts }: Risk): string => toConsentToken(ID, [JSON.stringify(facts ?? Text)])
@@ -31,10 +34,11 @@ export function planConsent(view: ReadView, { stack, confirmed }: ReleaseRequest
 
   const releases = listReleases(view, stack)
   const lastComplete = releases.find(({ state }) => state === ReleaseState.COMPLETE)
-  // The numbers begin again after a stack was removed, but the ids of its services do not recur.
+  // Include the service ids: release numbers restart when a stack is recreated, but ids never repeat.
   const subject = JSON.stringify([stack, lastComplete?.number, lastComplete?.steps.map(({ serviceId }) => serviceId)])
   const toToken = (digests: readonly string[]): string => toConsentToken(subject, digests)
-  // A failed attempt may have settled some of its risks, as by taking a port. Its token still accepts the others.
+  // Some risks of a failed attempt may be gone, for example because it has already taken a port. Its token stays valid
+  // for the remaining risks.
   const attempts = releases
     .filter(({ number }) => number > (lastComplete?.number ?? 0))
     .map(({ acceptedRisks }) => acceptedRisks)
@@ -45,7 +49,10 @@ export function planConsent(view: ReadView, { stack, confirmed }: ReleaseRequest
   return { missingToken: '', acceptedRisks: (view.cluster()?.featureLevel ?? 0) >= CONSENT_LEVEL ? accepted : [] }
 }
 
-/** @throws conflict `plan-changed`; failed-precondition `not-confirmed`; invalid-argument `bad-consent` */
+/**
+ * Checks that the plan is still the plan that the user saw, and that the request accepts all of its risks.
+ * @throws conflict `plan-changed`; failed-precondition `not-confirmed`; invalid-argument `bad-consent`
+ */
 export function requireConsent(
   { Digest, Questions, Token }: ReleasePlan,
   { planDigest, confirmed }: ReleaseRequest,
@@ -60,7 +67,10 @@ export function requireConsent(
   if (problem !== undefined) throw invalidArgument('bad-consent', `${problem}; repeat the command without it`)
 }
 
-/** The error has the fact `token` only if it lists every risk, one in each line after the first. */
+/**
+ * Creates the error `not-confirmed`, which lists one risk per line after the first line. If the list is too long, the
+ * error omits both the risks and the fact `token`.
+ */
 function toRefusal(token: string, questions: readonly ReleaseQuestion[]): Error {
   const risks = questions.map(({ Text }) => Text).join('\n')
   if (Buffer.byteLength(risks) > MAX_LISTED_BYTES)

@@ -9,10 +9,10 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import {
   isStackAccount,
-  judgeVolumeSource,
+  authorizeVolumeSource,
   mayDeploy,
   refusal,
-  judgeVolumeLimit,
+  checkVolumeLimit,
   nameOf,
 } from '../../../shared/access/index.ts'
 import { EssaimError, invalidArgument, alreadyExists } from '../../../shared/base/errors.ts'
@@ -37,10 +37,14 @@ import type { Run } from './run.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from './step-result.ts'
 import { actorOf, type Writer } from './writes.ts'
 
-/** @throws permission-denied unless the user may deploy both stacks and mount each volume, and so could read the data anyway */
+/**
+ * Plans and authorises the copies. The user must be allowed to deploy both stacks and mount each volume, so copying
+ * reveals no data that the user could not already read.
+ * @throws permission-denied `not-granted`
+ */
 function findCopies(writer: Writer, from: string, services: readonly ReleaseService[]) {
   const actor = actorOf(writer).user
-  // An admin has chosen this for the previews of a stack.
+  // A preview needs no permission for the source stack that an admin has configured.
   const isChosen = writer.view.byName('gitSource', writer.stack)[0]?.previews?.dataFrom === from
   const user = actor && isChosen && isStackAccount(actor) ? undefined : actor
   if (user && !mayDeploy(user, from)) throw refusal(user, 'DataFrom', `read the data of ${from}`, ['Stacks', from])
@@ -50,8 +54,8 @@ function findCopies(writer: Writer, from: string, services: readonly ReleaseServ
   const deployer = user && { user, facts: writer.view, images: [] }
   const replaced = plans.flatMap((plan) => plan.replaced ?? [])
   if (deployer)
-    for (const volume of [...plans.map(({ source }) => source), ...replaced]) judgeVolumeSource(deployer, volume)
-  if (deployer) judgeVolumeLimit(deployer, 'DataFrom', replaced.length)
+    for (const volume of [...plans.map(({ source }) => source), ...replaced]) authorizeVolumeSource(deployer, volume)
+  if (deployer) checkVolumeLimit(deployer, 'DataFrom', replaced.length)
   if (replaced.length > 0)
     requireLevel(
       writer.view.cluster()?.featureLevel ?? 0,
@@ -61,7 +65,11 @@ function findCopies(writer: Writer, from: string, services: readonly ReleaseServ
   return { request, plans, replaced }
 }
 
-/** Returns the steps with that of the copy, which ends before any service is written. */
+/**
+ * Adds the copy step to the release's steps. The copy finishes before any service is written.
+ * @throws permission-denied `not-granted`; invalid-argument `bad-release`; the errors of `planCopies` and
+ * `requireLevel`
+ */
 export function planCopyStep(
   draft: Draft,
   dataFrom: string,
@@ -97,8 +105,8 @@ function toChange({ name: Name, source, replaced }: VolumeCopyPlan): ReleaseChan
 }
 
 /**
- * Returns the steps that wait until the unchanged users of replaced volumes run again. The migrations need the databases,
- * and the other services may need the migrations.
+ * Returns steps that wait for unchanged services to run again after their volumes are replaced. Databases are listed
+ * separately: migrations need the databases, and the other services may need the migrations.
  */
 function planRestarts(view: ReadView, replaced: readonly Volume[], steps: readonly ReleaseStep[]) {
   const users = [...new Set(replaced.flatMap((volume) => servicesUsing(view, volume)))]
@@ -110,29 +118,34 @@ function planRestarts(view: ReadView, replaced: readonly Volume[], steps: readon
   }
 }
 
-/** Ends the copies of a release that has failed. Returns false if it has none. */
+/** Cleans up the volume copies of a failed release. Returns false if the release has none. */
 export function endCopies(run: Run): boolean {
   const step = run.release.steps.find(
     ({ volumeIds, replacedData }) => volumeIds.length + Object.keys(replacedData).length > 0,
   )
   if (step === undefined) return false
   dropCopies(run.view, step, run.nowMs)
-  // Otherwise the step has noted this at its end.
+  // A completed step has already added these notes.
   if (step.state !== StepState.DONE) noteReplacedData(run, step)
   run.changeStep(step, { volumeIds: [], replacedData: {} })
   return true
 }
 
 function noteReplacedData(run: Run, { replacedData, dataFrom }: ReleaseStep): void {
-  for (const [id, earlierHash] of Object.entries(replacedData)) {
+  for (const [id, earlierDataId] of Object.entries(replacedData)) {
     const volume = run.view.get('volume', id)
-    if (volume === undefined || volume.secretHash === earlierHash) continue
+    if (volume === undefined || volume.dataId === earlierDataId) continue
     run.note(
       `${volume.name} has the data of ${dataFrom} now; "essaim volume history ${volume.name}" lists its earlier data`,
     )
   }
 }
 
+/**
+ * @throws permission-denied `not-granted` if the user may not read the source
+ * @throws invalid-argument `bad-release` if the source is the same stack
+ * @throws already-exists `volume-exists` if a target was created after the plan
+ */
 export function copy(run: Run, step: ReleaseStep): StepResult {
   if (hasEnded(step)) return CONTINUE
   if (step.state === StepState.PENDING) return start(run, step)
@@ -144,7 +157,7 @@ export function copy(run: Run, step: ReleaseStep): StepResult {
   return CONTINUE
 }
 
-/** The cluster may have changed since the plan. */
+/** Starts the copies. They are planned again, because the cluster may have changed since the release was planned. */
 function start(run: Run, step: ReleaseStep): StepResult {
   const { view, writer, content, nowMs } = run
   try {
@@ -160,7 +173,10 @@ function start(run: Run, step: ReleaseStep): StepResult {
   }
 }
 
-/** @throws already-exists `volume-exists` for a volume that was not in the plan's question */
+/**
+ * Checks that the user agreed to replace each of these volumes.
+ * @throws already-exists `volume-exists`
+ */
 function requireConsent({ content }: Run, replaced: readonly Volume[]): void {
   const changes = JSON.parse(content.changesJson) as readonly ReleaseChange[]
   const agreed = changes.filter(({ Kind, Action }) => Kind === 'volume' && Action === 'update').map(({ Name }) => Name)

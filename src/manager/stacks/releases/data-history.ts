@@ -1,4 +1,4 @@
-/** Reads from a stack's releases what they have done to its data, and which restore points lead back. Pure. */
+/** Determines how a stack's releases have changed its data, and which restore points can undo that. Pure. */
 import { ReleaseOrigin, ReleaseState, StepKind, StepState } from '../../../../proto/gen/objects.ts'
 import type { Release, ReleasePoint, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -13,7 +13,10 @@ import { runsOnce } from './specs.ts'
 export const hasExchangedData = ({ steps }: Release): boolean =>
   steps.some(({ kind, state }) => kind === StepKind.EXCHANGE && state === StepState.DONE)
 
-/** Returns the entries of the volumes that the release may have changed. It may have failed before it came to that. */
+/**
+ * Returns the release's point entries for the volumes that it may have changed. A failed release may have stopped
+ * before it touched some volumes.
+ */
 export function listChangedData(view: ReadView, release: Release): readonly ReleasePoint[] {
   const { points, steps } = release
   if (hasExchangedData(release) || listMigrationRuns(view, release).length > 0) return points
@@ -26,27 +29,32 @@ export function listChangedData(view: ReadView, release: Release): readonly Rele
 
 const hasWritten = ({ steps }: Release): boolean => steps.some((step) => isWrite(step) && step.startedAtMs > 0)
 
-/** Returns true if the release has started new code, and does not declare what changes its data. */
+/** Returns true if the release started new code without declaring a migration. Such code may migrate at startup. */
 export function mayHaveMigratedAtStart(release: Release): boolean {
   return release.points.length > 0 && release.points.every(({ bestEffort }) => bestEffort) && hasWritten(release)
 }
 
-/** Beside a declared migration, a volume without its best-effort point stays as it is. Otherwise it may be the one with SQLite. */
+/**
+ * Returns true if a data rollback may skip a volume whose best-effort point is missing. This requires a declared
+ * migration. Without one, the volume might hold the database, such as an SQLite file.
+ */
 export const isDispensable = (release: Release, { bestEffort, point }: ReleasePoint): boolean =>
   bestEffort !== undefined &&
   point === undefined &&
   release.steps.some(({ kind }) => kind === StepKind.JOB) &&
   !mayHaveMigratedAtStart(release)
 
-/** A variable that changes an image brings new code too. */
+/** Returns whether a release deploys code. Applying variables counts if it changes an image. */
 export function isDeployment(view: ReadView, release: Release): boolean {
   if (release.origin !== ReleaseOrigin.VARIABLES) return release.origin === ReleaseOrigin.DEPLOY
   return contentOf(view, release).services.some(({ spec, before }) => before && imageOf(spec) !== imageOf(before))
 }
 
 /**
- * Returns the release that `rollback --data` undoes by default. People first try a plain rollback or change a service,
- * so such releases do not count. Neither does one that has changed nothing, or has failed before it came to the data.
+ * Returns the release that `rollback --data` undoes by default.
+ *
+ * Plain rollbacks and changes of single services are skipped, because users often try those first. So are releases that
+ * changed nothing, or failed before they touched the data.
  */
 export function findLastDeployment(view: ReadView, stack: string): Release | undefined {
   return listReleases(view, stack).find((release) => {
@@ -55,7 +63,7 @@ export function findLastDeployment(view: ReadView, stack: string): Release | und
   })
 }
 
-/** Returns the complete release whose code ran after this one: itself, or the one to which it has gone back. */
+/** Returns the complete release whose code ran after `release` ended: itself, or the release it rolled back to. */
 export function findCodeAfter(view: ReadView, release: Release): Release | undefined {
   const left = listLeftSpecs(view, release)
   const hasSameCode = (earlier: Release): boolean => {
@@ -74,8 +82,8 @@ function listLeftSpecs(view: ReadView, release: Release): readonly ServiceSpec[]
 }
 
 /**
- * Returns the target of the `rollback --data` that undoes this release, and no earlier one. That may be a failed release:
- * the stack may have run for weeks after its migration, and those rows must not go too.
+ * Returns the `rollback --data` target that undoes this release and no earlier release. The target may be a failed
+ * release: the stack may have run for weeks after that release's migration, and those writes must be kept.
  */
 export function findStateBefore(view: ReadView, { stack, number }: Release): Release | undefined {
   return listReleases(view, stack)
@@ -87,7 +95,7 @@ export function findStateBefore(view: ReadView, { stack, number }: Release): Rel
 const hasChangedData = (view: ReadView, release: Release): boolean =>
   listChangedData(view, release).length > 0 || listMigrationRuns(view, release).length > 0
 
-/** Returns the target of the `rollback --data` that gives the code of `target` its newest data from before `undone`. */
+/** Returns the `rollback --data` target that combines the code of `target` with its newest data before `undone`. */
 export function findStateFor(view: ReadView, target: Release, undone: Release): Release {
   const state = findStateBefore(view, undone)
   if (state !== undefined && findCodeAfter(view, state)?.number === target.number) return state
@@ -101,16 +109,16 @@ export function listLaterReleases(view: ReadView, { stack, number }: Release): r
     .reverse()
 }
 
-/** Returns the release that has first deployed the code of this one. */
+/** Follows a chain of rollbacks to the release that first deployed the code. */
 function findFirstDeployment(view: ReadView, release: Release): Release {
   const earlier = view.get('release', releaseId(release.stack, release.rollbackTo))
   return earlier === undefined ? release : findFirstDeployment(view, earlier)
 }
 
-/** Returns a sentence for each migration by which the current data differs from what the code of `target` knows. */
+/** Returns a note for each migration by which the current data differs from the schema that `target` expects. */
 export function describeSchemaDifferences(view: ReadView, target: Release): readonly string[] {
   const volumes = listStackVolumes(view, target.stack)
-  // Without such a volume, the migration has written to a database outside the stack.
+  // If the migration can write to none of the stack's volumes, its database is external, so its changes remain.
   const stays = (run: MigrationRun): boolean => {
     const written = volumes.filter((volume) => mayWriteTo(view, run, volume))
     return written.length === 0 || written.some(({ origin }) => origin === undefined || !isUndone(origin, run))
@@ -136,7 +144,7 @@ export function describeLeftRun(run: MigrationRun): string {
   return `the migration ${formatRun(run)} has not completed, but may have written; that stays in place`
 }
 
-/** Returns true if the release has changed data, and has a point on a living node for all of it. */
+/** Returns true if the release changed data, and all of that data has restore points on nodes that are not lost. */
 export function hasAllPoints(view: ReadView, release: Release): boolean {
   const changed = listChangedData(view, release).filter((entry) => !isDispensable(release, entry))
   return (
@@ -147,18 +155,21 @@ export function hasAllPoints(view: ReadView, release: Release): boolean {
 export const adviseDataRollback = ({ stack, number }: Release): string =>
   `"essaim stack rollback --data ${stack} ${number}" takes the data back too, without what was written since`
 
-/** @param code the last complete release before some failed ones */
+/**
+ * Returns advice on how to undo the data changes of earlier failed releases too. The argument is the last complete
+ * release before those failures.
+ */
 export const adviseFurtherBack = ({ stack, number }: Release): string =>
   `only if that has done damage too: "essaim stack rollback --data ${stack} ${number}" goes further back, and also drops all that was written since`
 
-/** Names the command that brings back what a rollback with data has replaced. */
+/** Returns advice on how to recover the data that a `rollback --data` has replaced. */
 export function adviseUndo(view: ReadView, rollback: Release): string {
   const { stack, number, points } = rollback
   const before = findStateBefore(view, rollback)
   const next = before && listLaterReleases(view, before).find((release) => hasChangedData(view, release))
   if (before !== undefined && (next?.number ?? number) === number)
     return `to undo it, run "essaim stack rollback --data ${stack} ${before.number}"`
-  // A failed release has left code that no rollback can return to.
+  // No rollback can return to the code that a failed release left, so suggest restoring only the volumes.
   const kept = points.filter(({ point }) => point !== undefined)
   if (kept[0] === undefined) return 'the data that it has replaced was out of reach'
   const names = kept.map(({ volumeName }) => volumeName).join(' ')

@@ -1,4 +1,7 @@
-/** The steps of `essaim stack rollback --data`: stage the older data, stop the services, exchange the data, and start them. */
+/**
+ * The steps of `essaim stack rollback --data`: stage the older data, stop the services, exchange the data, and start
+ * them.
+ */
 import { OperationPhase, StepKind, StepState } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, Volume } from '../../../../proto/gen/objects.ts'
 import { EssaimError } from '../../../shared/base/errors.ts'
@@ -7,7 +10,7 @@ import { findLinks } from '../../task-rules/route-needs.ts'
 import { commitOperation, enterPhase, volumesOfOperation } from '../../volumes/operations.ts'
 import { decidePhase } from '../../volumes/phases.ts'
 import { adviseUndo } from './data-history.ts'
-import { CRASHES_AT_FIRST_START, hasSurvivedRestart } from './judge.ts'
+import { CRASHES_AT_FIRST_START, hasSurvivedRestart } from './verify.ts'
 import { askForConfirmation, listUnconfirmed } from './life-checks.ts'
 import { findFailure, findLiveTask, isSettled, observe } from './observe.ts'
 import { SERVER_START_MS } from './outages.ts'
@@ -17,7 +20,10 @@ import { hasEnded } from './records.ts'
 import type { Run } from './run.ts'
 import { CONTINUE, failed, WROTE, type StepResult } from './step-result.ts'
 
-/** Lets the nodes copy the points beside the live data. A point that is gone fails here, before anything stops. */
+/**
+ * Has the nodes copy the restore points next to the live data. A missing point fails the release here, before any
+ * service stops.
+ */
 export function advanceStaging(run: Run, step: ReleaseStep): StepResult {
   if (step.state === StepState.PENDING) return startStaging(run, step)
   if (hasEnded(step)) return CONTINUE
@@ -27,7 +33,7 @@ export function advanceStaging(run: Run, step: ReleaseStep): StepResult {
   return CONTINUE
 }
 
-/** The cluster may have changed since the plan. */
+/** Starts the restore. It can still be refused, because the cluster may have changed since the plan. */
 function startStaging(run: Run, step: ReleaseStep): StepResult {
   const { view, writer, release } = run
   try {
@@ -50,7 +56,7 @@ function explainAbort({ view, release }: Run): StepResult {
   return failed({ code: 'restore-failed', quote: reason ?? 'a volume was removed' })
 }
 
-/** Returns the steps of the same kind that this one needs, and that have not ended. */
+/** Returns the unfinished steps of the same kind that this step depends on. */
 function listAwaited({ release }: Run, { kind, needs }: ReleaseStep): readonly ReleaseStep[] {
   return release.steps.filter(
     (other) => other.kind === kind && !hasEnded(other) && needs.some(({ service }) => service === other.name),
@@ -69,7 +75,7 @@ export function advanceStop(run: Run, step: ReleaseStep): StepResult {
   return CONTINUE
 }
 
-/** Keeps a service that the rollback has just written from starting before the exchange. */
+/** Suspends a service that the rollback has just written, so that it cannot start before the data is exchanged. */
 export function holdUntilStart(run: Run, name: string): void {
   const service = run.serviceOf(name)
   if (service && run.release.steps.some((step) => step.kind === StepKind.START && step.name === name))
@@ -88,7 +94,10 @@ export function resumeOne(view: WriteView, services: readonly Service[]): boolea
   return service !== undefined
 }
 
-/** The data changes in the transaction that ends this step. So the release always knows which data its services would find. */
+/**
+ * Replaces the live data with the staged data. The same transaction ends the step, so the release always knows which
+ * data its services would find.
+ */
 export function advanceExchange(run: Run, step: ReleaseStep): StepResult {
   if (hasEnded(step)) return CONTINUE
   if (step.state === StepState.PENDING) run.start(step)
@@ -116,7 +125,10 @@ function hasRunningTasks(run: Run, { name, state }: ReleaseStep): boolean {
   return state === StepState.RUNNING && service !== undefined && isSettled(observe(run.view, service))
 }
 
-/** Ends when the tasks have kept running. Their clients do not wait for that, because the site is down until they start. */
+/**
+ * Resumes a service, and ends the step once its tasks have stayed up for long enough. Its clients resume as soon as the
+ * tasks run, because the site is down until the clients start.
+ */
 export function advanceStart(run: Run, step: ReleaseStep): StepResult {
   const service = run.serviceOf(step.name)
   if (hasEnded(step) || service === undefined) return CONTINUE

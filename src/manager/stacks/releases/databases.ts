@@ -1,6 +1,6 @@
-/** Keeps a database on its files, and an older server away from files that a newer one has opened. Pure. */
+/** Compares database images, so that an older server does not start on files that a newer server has opened. Pure. */
 import type { ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { BUILT_PREFIX } from '../../../shared/base/built-images.ts'
+import { BUILT_PREFIX } from '../../../shared/releases/built-images.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { canonical, splitReference } from '../../../shared/syntax/image-reference.ts'
 import { containerOf } from '../../service-state.ts'
@@ -15,8 +15,8 @@ export const formatImage = (spec: ServiceSpec | undefined): string => imageOf(sp
 
 /**
  * Returns true if both specs run a known database on the same files, with different images.
- *
- * @param isDatabase a node has recognised a server in one of them. Specs show only the common images
+ * @param isDatabase true if a node has detected a database server in either service. A spec alone identifies only the
+ * common images
  */
 export function isOtherServer(
   left: ServiceSpec | undefined,
@@ -26,13 +26,13 @@ export function isOtherServer(
   const [a, b] = [left, right].map((spec) => imageOf(spec).replace(/.*@/, ''))
   if (a === b || !sharesData(left, right)) return false
   const servers = [left, right].filter((spec) => findServiceDatabase(spec?.task) !== undefined).length
-  // Another service on the same volume may be a tool, such as one for backups.
+  // Services with different names must both be servers. One of them could be a backup tool on the same volume.
   return left?.annotations?.name === right?.annotations?.name ? isDatabase || servers > 0 : servers === 2
 }
 
 /**
- * Returns true if PostgreSQL's files still have the version that `spec` names, so that `later` cannot have opened them.
- * The node checks the program itself.
+ * Returns true if PostgreSQL's files still have the major version in the tag of `spec`. The newer server in `later`
+ * then cannot have opened them. The node checks the actual binary.
  */
 export function returnsToItsFiles(view: ReadView, spec: ServiceSpec, later: ServiceSpec): boolean {
   const [service] = view.byName('service', spec.annotations?.name ?? '')
@@ -44,12 +44,13 @@ export function returnsToItsFiles(view: ReadView, spec: ServiceSpec, later: Serv
   )
 }
 
-/** What the names of two images prove about the first one's version. */
+/** How one image's version relates to another's, as far as their names show. */
 export type VersionOrder = 'older' | 'newer' | 'unknown' | 'other-repository'
 
 /**
- * Compares the tags of two images of one repository. A tag may name several versions, as `0.8.0-pg17` does. It is `older`
- * if any of them is, and `newer` only if none may be older. `16` and `16.4` cannot be compared.
+ * Compares the image of `spec` with the image of `than`, by their tags. A tag may contain several versions, as in
+ * `0.8.0-pg17`. The result is `older` if any version is older, and `newer` only if no version can be older. `16` and
+ * `16.4` cannot be compared.
  */
 export function compareImages(spec: ServiceSpec | undefined, than: ServiceSpec | undefined): VersionOrder {
   const own = parseImage(spec)
@@ -62,8 +63,9 @@ export function compareImages(spec: ServiceSpec | undefined, than: ServiceSpec |
 }
 
 /**
- * Returns true if a tag names a version that the old one left open, as `8.0` does after `latest` or `8`. The old tag may
- * have stood for a newer version. So may any tag before `lts`. PostgreSQL is exempt, because the node checks its files.
+ * Returns true if the new tag pins a version that the old tag left open, such as `8.0` after `latest` or `8`. The old
+ * tag may have pointed to a newer version. A change to `lts` has the same risk. PostgreSQL is exempt, because the node
+ * checks its files.
  */
 export function mayPinOlderVersion(spec: ServiceSpec, old: ServiceSpec): boolean {
   const [own = []] = parseImage(spec).versions
@@ -75,12 +77,12 @@ export function mayPinOlderVersion(spec: ServiceSpec, old: ServiceSpec): boolean
 
 const isLts = (spec: ServiceSpec): boolean => /^lts($|-)/.test(parseImage(spec).pattern)
 
-/** Digits within a word, such as a commit's id, are no version. */
+/** Matches the versions in a tag, but not digits inside a word such as a commit id. */
 const VERSION = /(?<=(?:^|[-_])(?:v|pg|ts)?)\d{1,4}(?:\.\d+)*(?=$|[-_])/g
 
 function parseImage(spec: ServiceSpec | undefined) {
   const { name, tag } = splitReference(formatImage(spec))
-  // An image that a deployer has loaded has a prefix with that user's name.
+  // Ignore the per-user prefix of an image that a deployer has loaded.
   const repository = name.startsWith(BUILT_PREFIX) ? BUILT_PREFIX : canonical(name.replace(/^[^/]+\.invalid\//, ''))
   const versions = (tag.match(VERSION) ?? []).map((version) => version.split('.').map(Number))
   return { repository, versions, pattern: tag.replaceAll(VERSION, '#') }

@@ -13,7 +13,7 @@ import { PUBLIC_FIELD } from './specs.ts'
 import { listUrls, noteUnservedRoutes } from './urls.ts'
 import { readRecord } from './variables/record.ts'
 
-// In the order of the stored numbers.
+// These lists are indexed by the stored enum values.
 const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const
 const ORIGINS = ['deploy', 'rollback', 'services', 'variables'] as const
 const STEP_KINDS = [
@@ -40,7 +40,10 @@ export const toSummary = ({ stack, number, origin, state }: Release): Json.Newes
   State: STATES[state],
 })
 
-/** @param showsValues false for a user who may only view the stack */
+/**
+ * Converts a release to JSON, with the current progress of its steps.
+ * @param showsValues false for a user who may only view the stack
+ */
 export function toReleaseJson(view: ReadView, release: Release, showsValues: boolean): Json.Release {
   const { origin, commit, endedAtMs, failedTaskId, lastLines } = release
   const changes = JSON.parse(contentOf(view, release).changesJson || '[]') as readonly Json.ReleaseChange[]
@@ -96,7 +99,7 @@ function withoutValues({ Fields, ...change }: Json.ReleaseChange): Json.ReleaseC
   return { ...change, ...(Fields && { Fields: Fields.map(hide) }) }
 }
 
-/** Networks are shown by name, because a network of an old release may no longer exist. */
+/** Converts a release's content to JSON. Networks appear by name, because their ids may no longer exist. */
 export function toContentJson(content: ReleaseContent): Json.ReleaseContent {
   const { sources, services, networks, inputsJson } = content
   const VariableUsage = readRecord(content)?.Sources.Usage

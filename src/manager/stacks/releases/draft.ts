@@ -1,4 +1,4 @@
-/** What the parts of the planner collect while they change a draft of the store. */
+/** Collects the changes, warnings and questions of a plan while the planner works on a draft of the store. */
 import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../../../proto/gen/objects.ts'
 import type { VariablesTarget } from '../../../../proto/gen/releases.ts'
 import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
@@ -13,23 +13,23 @@ import { actorOf, type Writer } from './writes.ts'
 /** A write that affects no task, such as creating a secret. It is made when the release is stored. */
 export type Preparation = (actor: Actor) => void
 
-/** Where the specs come from: the request, an earlier release, or what runs with new values of its variables. */
-export type DraftKind = 'wanted' | 'rollback' | 'variables'
+/** The source of the specs: the request, an earlier release, or the running services with new variable values. */
+export type DraftKind = 'desired' | 'rollback' | 'variables'
 
 export class Draft {
   readonly writer: Writer
-  /** The images that the user has proven. */
+  /** The images to which the user has proven access. */
   readonly images: string[]
   readonly kind: DraftKind
   readonly memory: OverlapBudget
   variables: VariableRecord | undefined
-  /** For each service to which the leader gives other values: the deployers who have chosen these, or their templates. */
+  /** The deployers who chose the templates or values, by the name of each service that gets new variable values. */
   readonly variableAuthors = new Map<string, readonly string[]>()
-  /** The new images that these deployers may use too. */
+  /** The new images that the deployers in `variableAuthors` may use too. */
   imageProofs: VariablesTarget['proofs'] = []
-  /** The services that stay as they are, also if the user could not deploy them. */
+  /** The services that the release leaves unchanged. The user needs no permission to deploy their specs. */
   readonly untouched = new Set<string>()
-  /** The points to which a rollback with data returns. */
+  /** The restore points that `rollback --data` restores. */
   readonly restored: RestorePoint[] = []
   /** Warnings that also stay in the release's history. */
   readonly notes: string[] = []
@@ -52,13 +52,17 @@ export class Draft {
     return this.kind === 'rollback'
   }
 
-  /** Makes the write on the draft, and records it. @param subject such as `secret shop_key` */
+  /**
+   * Applies a write to the draft, and records it so that it is repeated when the release is stored.
+   * @param subject names the object in errors, such as `secret shop_key`
+   * @throws the errors of `preparation` and `actorOf`
+   */
   prepare(subject: string, preparation: Preparation): void {
     naming(subject, () => preparation(actorOf(this.writer)))
     this.preparations.push(preparation)
   }
 
   reportLeftover(kind: string, name: string): void {
-    if (this.kind === 'wanted') this.warnings.push(`${kind} ${name} is not in the file; --prune removes it`)
+    if (this.kind === 'desired') this.warnings.push(`${kind} ${name} is not in the file; --prune removes it`)
   }
 }

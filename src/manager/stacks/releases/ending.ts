@@ -1,4 +1,4 @@
-/** Ends a release: goes back after a failure, and removes what is no longer needed. */
+/** Ends a release: rolls it back after a failure, and removes the objects that are no longer needed. */
 import { FailureAction, ReleaseState, StepKind, StepState, TaskState } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, Task } from '../../../../proto/gen/objects.ts'
 import { EssaimError } from '../../../shared/base/errors.ts'
@@ -7,7 +7,7 @@ import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { endImages } from '../images/index.ts'
 import { checkUnused } from '../../control/networks.ts'
 import { shorten } from '../../history/changes.ts'
-import { createdAtMs, isLost, isWanted, mayRun, stateOf } from '../../task-rules/task-life.ts'
+import { createdAtMs, isLost, shouldRun, mayRun, stateOf } from '../../task-rules/task-life.ts'
 import { isPaused } from '../../task-rules/update-status.ts'
 import { removeService } from '../../service-versions.ts'
 import { listOneOffTasks } from '../../service-state.ts'
@@ -24,7 +24,7 @@ import {
 import { resumeOne } from './data-steps.ts'
 import { formatImage, isOtherServer } from './databases.ts'
 import { isMissing } from './interference.ts'
-import { CRASHES_AT_FIRST_START, failureActionOf } from './judge.ts'
+import { CRASHES_AT_FIRST_START, failureActionOf } from './verify.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
 import { FILE_KINDS, isFileNeeded } from './plan-files.ts'
 import { isHeldByPoint } from './point-steps.ts'
@@ -37,19 +37,19 @@ import { compareFiles, listProofs } from './unchanged-files.ts'
 import { restoreService, stopJob } from './writes.ts'
 import { endCopies } from './copies.ts'
 
-/** After this time the release ends all the same. The orchestrator keeps working towards the restored specs. */
-const GO_BACK_LIMIT_MS = 10 * 60_000
-/** The wait for a task of the failed version to stop. Its grace period may be hours. */
+/** The timeout of a rollback. The release then ends, and the orchestrator keeps applying the restored specs. */
+const ROLLBACK_TIMEOUT_MS = 10 * 60_000
+/** How long a rollback waits for a task of the failed version to stop. The task's grace period may be hours. */
 const STOP_LIMIT_MS = 30_000
 const MAX_ERROR_LENGTH = 1_000
-/** Further objects stay until the next release. A transaction has 200 changes. */
+/** A transaction holds at most 200 changes. Objects beyond this limit stay until the next release. */
 const MAX_REMOVALS = 150
 
-/** Going back never fails as a whole. A step that fails leaves a note. */
+/** A rollback never fails as a whole. A step that fails adds a note instead. */
 type UndoResult = typeof CONTINUE | typeof WROTE
 
-/** Stops the release's steps, and adds one for each change that has to be undone. */
-export function goBack(run: Run, verdict: ReleaseVerdict): void {
+/** Starts the rollback: ends the release's open steps, and adds a revert step for each change to undo. */
+export function rollBack(run: Run, verdict: ReleaseVerdict): void {
   const { cause, service } = verdict
   const { steps, id } = run.release
   const undone = listUndone(run, verdict)
@@ -68,13 +68,13 @@ export function goBack(run: Run, verdict: ReleaseVerdict): void {
   run.setCause(cause)
   run.change({
     state: ReleaseState.REVERTING,
-    deadlineMs: run.nowMs + GO_BACK_LIMIT_MS,
+    deadlineMs: run.nowMs + ROLLBACK_TIMEOUT_MS,
     cancelled: isCancellation(cause),
     steps: [...steps.map(toEnded), ...reverts.reverse()],
   })
 }
 
-/** Returns the steps that have failed. A service can have two: its build, and its change. */
+/** Returns the steps to mark as failed. A service can have several steps, such as its build and its update. */
 function listFailedSteps(steps: readonly ReleaseStep[], { cause, service }: ReleaseVerdict): readonly ReleaseStep[] {
   if (isCancellation(cause)) return []
   const named = steps.filter((step) => step.name === service)
@@ -85,9 +85,9 @@ function listFailedSteps(steps: readonly ReleaseStep[], { cause, service }: Rele
   return named.filter(steps.some(isOpenBuild) ? isOpenBuild : isChange)
 }
 
-/** Returns the changes that have to be taken back. */
+/** Returns the steps whose changes must be rolled back. */
 function listUndone(run: Run, { service: name }: ReleaseVerdict): readonly ReleaseStep[] {
-  // Clients may have written to the older data already, and the newer code does not fit it.
+  // Clients may already have written to the restored data, and the newer code does not match its schema.
   if (hasExchangedData(run.release)) {
     run.note(`code and data stay as in release ${run.release.rollbackTo}, because the data was exchanged already`)
     return []
@@ -95,12 +95,12 @@ function listUndone(run: Run, { service: name }: ReleaseVerdict): readonly Relea
   const changed = run.release.steps.filter(hasChanged)
   const pauses = failureActionOf(run, name) === FailureAction.PAUSE && changed.some((step) => step.name === name)
   if (pauses) {
-    run.note(`nothing has gone back, because the failure_action of ${name} is pause`)
+    run.note(`nothing has rolled back, because the failure_action of ${name} is pause`)
     return changed.filter((step) => step.kind === StepKind.JOB && !hasEnded(step))
   }
   if (!run.content.services.some((each) => isMissing(run, each))) return changed
-  // Somebody may be removing the stack. So nothing is created again. Nothing is removed either, because `stack rm` fails
-  // for an object that it has listed and then does not find.
+  // A service is missing, so `stack rm` may be running. Do not recreate any object. Do not remove any either, because
+  // `stack rm` fails if an object that it has listed disappears.
   run.view.update('releaseContent', { ...run.content, created: [] })
   const created = changed.filter((step) => run.creates(step.name))
   if (created.length > 0) run.note('what the release has created stays, because somebody has removed a service')
@@ -115,7 +115,7 @@ function noteJob(run: Run, { name, state, serviceId }: ReleaseStep): void {
   run.note(`the job ${name} ${what}; what it has done to the data stays`)
 }
 
-/** A migration that has failed, or has lost its power, may have committed a part of its work. */
+/** Adds a note that a failed or interrupted migration may have committed part of its work. */
 function noteFailedMigration(run: Run, { service, cause }: ReleaseVerdict): void {
   const step = run.changeOf(service)
   if (step === undefined || !run.isMigration(step) || !hasChanged(step) || cause.code === 'cannot-start') return
@@ -134,16 +134,19 @@ function noteDataRollback(run: Run): void {
 
 const hasChanged = (step: ReleaseStep): boolean => isChange(step) && step.startedAtMs > 0
 
-/** Returns the databases whose new server may have opened the files, and their predecessors under another name. */
+/**
+ * Returns the databases that must not roll back, because their new server may have opened the files. For a renamed
+ * database, the list includes the old name.
+ */
 function listDatabasesThatStay(run: Run, changed: readonly ReleaseStep[]): readonly string[] {
   const entries = changed.map(({ name }) => run.entryOf(name))
   return changed.flatMap((step) => {
     const { name, spec } = run.entryOf(step.name)
-    // Its files have the new version already.
+    // The database's files have already been upgraded.
     if (step.upgradeId !== undefined) return [name]
     const old = entries.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))
     if (old === undefined || !mayHaveStarted(run, step) || isHeldByPoint(run, name)) return []
-    // `undo` decides, when the files are compared.
+    // `undo` decides later, after the files have been compared with the restore point.
     if (listProofs(run, name).length > 0) return []
     noteStayingDatabase(run, name)
     return [name, old.name]
@@ -157,7 +160,10 @@ function noteStayingDatabase(run: Run, name: string): void {
   )
 }
 
-/** Returns false while the files of a database are being compared, and ends the step if they may have changed. */
+/**
+ * Returns true if the service may roll back, and false while its database files are being compared. If the files may
+ * have changed, skips the step and returns false.
+ */
 function awaitUnchangedFiles(run: Run, step: ReleaseStep): boolean {
   const proofs = listProofs(run, step.name)
   if (proofs.length === 0) return true
@@ -179,7 +185,7 @@ function mayHaveStarted(run: Run, { serviceId, startedAtMs }: ReleaseStep): bool
   )
 }
 
-/** Carries out the steps that go back. Like `advance`, it changes at most one service. */
+/** Executes the steps of a rollback. Like `advance`, each call changes at most one service. */
 export function revert(run: Run): void {
   const isLate = run.nowMs >= run.release.deadlineMs
   for (const step of run.release.steps.filter((each) => each.kind === StepKind.REVERT && !hasEnded(each))) {
@@ -189,17 +195,20 @@ export function revert(run: Run): void {
   if (run.release.steps.every(hasEnded) && !awaitsRecovery(run) && !awaitsLog(run)) finish(run)
 }
 
-/** Ends the wait for the earlier versions, once all services have their specs again. A fix may be urgent. */
+/**
+ * Stops waiting for the earlier versions to run, so that an urgent fix can be deployed. Does nothing until every
+ * service has its earlier spec again.
+ */
 export function stopWaiting(run: Run): void {
   const open = run.release.steps.filter((step) => !hasEnded(step))
   if (open.some(({ state }) => state === StepState.PENDING)) return
   for (const step of open) {
     run.end(step, StepState.SKIPPED)
-    run.note(`${step.name} is still going back; the release no longer waits for it`)
+    run.note(`${step.name} is still rolling back; the release no longer waits for it`)
   }
 }
 
-/** Ends a release that cannot even go back, so that it does not block its stack. */
+/** Ends a release that cannot even roll back, so that it does not block its stack. */
 export function abandon(run: Run, why: string): void {
   for (const step of run.release.steps.filter((each) => !hasEnded(each))) fail(run, step, why)
   run.change({ state: ReleaseState.FAILED, endedAtMs: run.context.dateMs })
@@ -207,15 +216,18 @@ export function abandon(run: Run, why: string): void {
 
 const awaitsLog = ({ release }: Run): boolean => release.failedTaskId !== '' && release.lastLines === undefined
 
-/** Gives a service its earlier spec, or removes it if it had none. @param isLate the time for going back is over */
+/**
+ * Restores a service's earlier spec, or removes the service if the release created it.
+ * @param isLate true if the rollback has timed out
+ */
 function undo(run: Run, step: ReleaseStep, isLate: boolean): UndoResult {
   const entry = run.entryOf(step.name)
   const service = run.serviceOf(step.name)
   if (stopJob(run.view, service)) return WROTE
-  // The new server may have started since the release began to go back.
+  // Check again, because a new database server may have started since the rollback began.
   const stays = listDatabasesThatStay(run, run.release.steps.filter(hasChanged)).includes(step.name)
   if (stays || !isSameVersion(entry.spec, service?.spec)) {
-    // The orchestrator has already rolled it back, or else it keeps what it has now.
+    // If the orchestrator has already rolled the service back, wait for its tasks. Otherwise leave it as it is.
     if (isSameVersion(entry.before, service?.spec)) run.start(step, service?.id)
     else run.end(step, StepState.SKIPPED)
     return CONTINUE
@@ -225,11 +237,14 @@ function undo(run: Run, step: ReleaseStep, isLate: boolean): UndoResult {
   return service !== undefined && isNew ? withdraw(run, step, service, isLate) : restore(run, step, service, isLate)
 }
 
-/** Removes a service that the release has created. One that it has turned into a job stays a job, or it would run again. */
+/**
+ * Removes a service that the release created. A service that the release turned into a job stays a job, because
+ * restoring its spec would run it again.
+ */
 function withdraw(run: Run, step: ReleaseStep, service: Service, isLate: boolean): UndoResult {
   const isRunningJob = runsOnce(service.spec) && findLiveTask(run.view, service.id, false) !== undefined
   if (!isLate && (awaitsLog(run) || isRunningJob)) return CONTINUE
-  // The next release has to know of a run that may not have ended.
+  // Keep a job whose task may still run on a lost node, so that the next release knows about that task.
   const lost = runsOnce(service.spec) ? findLiveTask(run.view, service.id, true) : undefined
   if (lost !== undefined) run.note(`the job ${step.name} stays: ${formatLostNode(run.view, lost)}`)
   if (lost !== undefined || !run.creates(step.name)) {
@@ -243,7 +258,7 @@ function withdraw(run: Run, step: ReleaseStep, service: Service, isLate: boolean
 
 function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLate: boolean): UndoResult {
   const entry = run.entryOf(step.name)
-  // A service that was removed returns when its successor has given up its files.
+  // Recreate a removed service only after its successor has released their shared files.
   const hasSuccessor = (each: ReleaseStep): boolean =>
     each.kind === StepKind.REVERT &&
     !hasEnded(each) &&
@@ -268,11 +283,11 @@ function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLa
   }
 }
 
-/** Ends a step when its service runs the earlier version again, or has no tasks left. */
+/** Ends a revert step when its service runs the earlier version again, or has no tasks left. */
 function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
   const service = run.view.get('service', step.serviceId)
-  if (hasGoneBack(run, step, service)) {
-    // Until its tasks have stopped, the failed version may still work on a queue, and `exec` may enter it.
+  if (hasRolledBack(run, step, service)) {
+    // Wait for the failed version's tasks to stop. Until then they may consume a queue, and `exec` may enter them.
     const tasks = [...run.view.tasks({ serviceId: step.serviceId })]
     if (isLate || !tasks.some((task) => isStopping(run, task))) run.end(step)
     return
@@ -282,12 +297,12 @@ function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
   else if (isLate) fail(run, step, 'its tasks were not replaced in time')
 }
 
-function hasGoneBack({ view }: Run, step: ReleaseStep, service: Service | undefined): boolean {
+function hasRolledBack({ view }: Run, step: ReleaseStep, service: Service | undefined): boolean {
   if (service !== undefined && service.jobStatus === undefined) return isSettled(observe(view, service))
   return service?.schedule !== undefined || findLiveTask(view, step.serviceId, false) === undefined
 }
 
-/** Returns a sentence that says why the earlier version will not run, or undefined while it may. */
+/** Returns why the earlier version cannot run, or undefined if it still may. */
 function findObstacle(run: Run, step: ReleaseStep, service: Service): string | undefined {
   if (service.jobStatus === undefined) {
     const crashes = isPaused(service) ? 1 : CRASHES_AT_FIRST_START
@@ -295,10 +310,10 @@ function findObstacle(run: Run, step: ReleaseStep, service: Service): string | u
     if (cause !== undefined) return formatPublicCause(cause)
   }
   const tasks = [...run.view.tasks({ serviceId: service.id })]
-  return tasks.find((task) => isWanted(task) && waitsForServerThatStays(run, task))?.status?.error
+  return tasks.find((task) => shouldRun(task) && waitsForServerThatStays(run, task))?.status?.error
 }
 
-/** Returns true if the task waits for a database server that going back will not stop. */
+/** Returns true if the task is blocked by a database server that the rollback will not stop. */
 function waitsForServerThatStays({ view, release }: Run, { status }: Task): boolean {
   const cause = findTaskCause(status)
   if (cause?.code !== 'database-in-use') return false
@@ -309,13 +324,13 @@ function waitsForServerThatStays({ view, release }: Run, { status }: Task): bool
 
 const isStopping = ({ view, nowMs }: Run, task: Task): boolean =>
   mayRun(task) &&
-  !isWanted(task) &&
+  !shouldRun(task) &&
   !isLost(view.get('node', task.nodeId)) &&
   nowMs - (task.meta?.updatedAtMs ?? 0) < STOP_LIMIT_MS
 
 function fail(run: Run, step: ReleaseStep, why: string): void {
   run.end(step, StepState.FAILED)
-  run.note(shorten(`${step.name} has not gone back completely: ${why}`, MAX_ERROR_LENGTH))
+  run.note(shorten(`${step.name} has not rolled back completely: ${why}`, MAX_ERROR_LENGTH))
 }
 
 /** Removes the jobs of `pre_start` and the objects that are no longer needed, and gives the release its final state. */
@@ -329,24 +344,27 @@ export function finish(run: Run): void {
     return
   }
   const hasFailed = release.state === ReleaseState.REVERTING
-  // This takes a transaction of its own.
+  // Cleaning up the copies needs its own transaction.
   if (hasFailed && endCopies(run)) return
   if (hasFailed) noteDataRollback(run)
   const failedState = release.cancelled ? ReleaseState.CANCELLED : ReleaseState.FAILED
   run.change({ state: hasFailed ? failedState : ReleaseState.COMPLETE, endedAtMs: run.context.dateMs })
-  // What the release itself needed in order to go back is free now.
+  // Save first: once the release has ended, it no longer holds the objects that its rollback would need.
   run.save()
   removeUnused(view, release.stack, hasFailed ? listAbandoned(run) : content.obsolete)
 }
 
-/** After a failed first release, `stack run` needs its secrets and configs. They go when the stack is removed or forgotten. */
+/**
+ * Returns the objects that a failed release created and should now remove. A failed first release keeps its secrets and
+ * configs for `stack run`, until the stack is removed or forgotten.
+ */
 function listAbandoned({ view, release, content }: Run): Run['content']['created'] {
   const mayBeExamined =
     !release.cancelled && release.steps.some(hasChanged) && listServices(view, release.stack).length === 0
   return content.created.filter(({ kind }) => kind === 'network' || !mayBeExamined)
 }
 
-/** Removes those of the secrets, configs and networks that nothing uses. */
+/** Removes each candidate secret, config or network that is unused. */
 export function removeUnused(view: WriteView, stack: string, candidates: Run['content']['created']): void {
   const objects = candidates.slice(0, MAX_REMOVALS)
   for (const kind of FILE_KINDS) {
@@ -359,13 +377,13 @@ export function removeUnused(view: WriteView, stack: string, candidates: Run['co
       checkUnused(view, network)
       view.remove('network', network.id)
     } catch (error) {
-      // A container has joined it. The next deployment reports it.
+      // A container has joined the network, so it stays. The next deployment reports it.
       if (!(error instanceof EssaimError)) throw error
     }
   }
 }
 
-/** Removes the releases of a stack without services, and what the failed ones have left. */
+/** Removes the releases of a stack without services, and the objects that its failed releases left behind. */
 export function forgetStack(view: WriteView, stack: string): void {
   const releases = listReleases(view, stack)
   const failed = releases.filter(({ state }) => state === ReleaseState.FAILED)

@@ -18,11 +18,11 @@ import type { ClusterUsage } from '../../usage.ts'
 import { listServices } from '../../stack-index.ts'
 import { requireConsent } from './consent.ts'
 import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
-import { goBack, stopWaiting } from './ending.ts'
+import { rollBack, stopWaiting } from './ending.ts'
 import { planRelease, type PlannedRelease } from './plan.ts'
 import { watchRoutes } from './plan-routes.ts'
 import { watch } from './recording.ts'
-import { addRelease, contentOf, isCarriedOut, isInProgress, listReleases, releaseId } from './records.ts'
+import { addRelease, contentOf, isDrivenByLeader, isInProgress, listReleases, releaseId } from './records.ts'
 import { MAX_CONTENT_BYTES, sizeOf } from './records.ts'
 import { MAX_NOTES, Run, RunMemory } from './run.ts'
 import { replicasOf } from './specs.ts'
@@ -30,13 +30,13 @@ import { describePendingSettings, listSettingsAuthors } from './variables/settin
 import { actorOf } from './writes.ts'
 
 export interface ReleaseHandlerParts {
-  /** The whole store. The handlers check the user's rights themselves. */
+  /** The unfiltered store. The handlers check the user's permissions themselves. */
   readonly store: Store
   /** The machine's clock. */
   readonly clock: Clock
   readonly random: Random
   readonly usage: Pick<ClusterUsage, 'reports' | 'samples'>
-  /** Notes that a commit has become a release, in the transaction that stores it. It may refuse the release. */
+  /** Records that a commit has become a release, in the release's transaction. It throws to refuse the release. */
   readonly recordRelease?: (view: WriteView, commit: GitCommit, release: Release, warnings: readonly string[]) => void
 }
 
@@ -44,7 +44,7 @@ export interface ReleaseHandlerParts {
 const DEFAULT_TIMEOUT_MS = 30 * 60_000
 const MAX_TIMEOUT_MS = 24 * 3_600_000
 
-const ORIGINS = { wanted: ReleaseOrigin.DEPLOY, rollback: ReleaseOrigin.ROLLBACK, variables: ReleaseOrigin.VARIABLES }
+const ORIGINS = { desired: ReleaseOrigin.DEPLOY, rollback: ReleaseOrigin.ROLLBACK, variables: ReleaseOrigin.VARIABLES }
 
 const reply = (value: unknown): ReleaseReply => ({ json: JSON.stringify(value) })
 const deployerOf = ({ caller }: CallContext): string => (caller.kind === 'user' ? caller.userId : '')
@@ -53,31 +53,45 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
   const { store } = parts
   const show = (selector: Omit<ReleaseSelector, 'user'>, call: CallContext): ReleaseReply =>
     store.view((view) =>
-      reply(toReleaseJson(view, findRelease(view, selector, call), rightsOf(view, selector, call).deploys)),
+      reply(toReleaseJson(view, findRelease(view, selector, call), permissionsOf(view, selector, call).deploys)),
     )
   return {
+    /**
+     * Returns the plan of a release without changing the store.
+     * @throws invalid-argument `bad-release`; the errors of `planRelease` in plan.ts
+     */
     async planRelease(request: ReleaseRequest, call: CallContext): Promise<ReleaseReply> {
       return reply(plan(parts, request, call).shown)
     },
 
+    /**
+     * Plans and starts a release.
+     * @throws conflict `release-in-progress`; the errors of `planRelease`, `requireConsent` and `recordRelease`
+     */
     async createRelease(request: ReleaseRequest, call: CallContext): Promise<ReleaseReply> {
       return show({ stack: request.stack, number: await create(parts, request, call) }, call)
     },
 
+    /**
+     * Lists a stack's releases, or the newest release of each visible stack if none is named.
+     * @throws permission-denied `user-removed`
+     */
     async listReleases(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
       return store.view((view) => {
         if (selector.stack === '') return reply(listNewest(view, call).map(toSummary))
-        const { sees, deploys } = rightsOf(view, selector, call)
+        const { sees, deploys } = permissionsOf(view, selector, call)
         return reply(
           sees ? listReleases(view, selector.stack).map((release) => toReleaseJson(view, release, deploys)) : [],
         )
       })
     },
 
+    /** @throws not-found `release-not-found`; permission-denied `user-removed` */
     async getRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
       return show(selector, call)
     },
 
+    /** @throws not-found `release-not-found`; permission-denied `user-removed`, `not-granted` */
     async getReleaseContent(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
       return store.view((view) => {
         const release = findOwnRelease(view, selector, call)
@@ -88,6 +102,7 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
       })
     },
 
+    /** @throws permission-denied `user-removed`, `not-granted`; the errors of `describePendingSettings` */
     async getPendingVariables(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
       return store.view((view) => {
         requireDeployer(view, selector, call)
@@ -99,6 +114,10 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
       return store.view((view) => reply(listSettingsAuthors(view, reference)))
     },
 
+    /**
+     * Rolls a running release back, or stops waiting for its rollback.
+     * @throws not-found `release-not-found`; permission-denied `user-removed`, `not-granted`; conflict `release-ended`
+     */
     async cancelRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
       await store.update((view) => cancel(toRun(parts, view, findOwnRelease(view, selector, call)), selector.user))
       return show(selector, call)
@@ -106,7 +125,7 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
   }
 }
 
-function rightsOf(view: ReadView, { stack }: Pick<ReleaseSelector, 'stack'>, call: CallContext) {
+function permissionsOf(view: ReadView, { stack }: Pick<ReleaseSelector, 'stack'>, call: CallContext) {
   if (deployerOf(call) === '') return { user: undefined, sees: true, deploys: true }
   const user = findDeployer(view, deployerOf(call))
   if (user === undefined) throw permissionDenied('user-removed', 'the user was removed')
@@ -116,14 +135,14 @@ function rightsOf(view: ReadView, { stack }: Pick<ReleaseSelector, 'stack'>, cal
 function listNewest(view: ReadView, call: CallContext): readonly Release[] {
   const stacks = new Set([...view.list('release')].map(({ stack }) => stack))
   return [...stacks].flatMap((stack) =>
-    rightsOf(view, { stack }, call).sees ? listReleases(view, stack).slice(0, 1) : [],
+    permissionsOf(view, { stack }, call).sees ? listReleases(view, stack).slice(0, 1) : [],
   )
 }
 
-/** A release that the user may not see does not exist. */
+/** Returns the selected release. A release that the user may not see is reported as missing. */
 function findRelease(view: ReadView, selector: Omit<ReleaseSelector, 'user'>, call: CallContext): Release {
   const { stack, number } = selector
-  const release = rightsOf(view, selector, call).sees ? view.get('release', releaseId(stack, number)) : undefined
+  const release = permissionsOf(view, selector, call).sees ? view.get('release', releaseId(stack, number)) : undefined
   if (release === undefined) throw notFound('release-not-found', `stack ${stack} has no release ${number}`)
   return release
 }
@@ -135,14 +154,14 @@ function findOwnRelease(view: ReadView, selector: ReleaseSelector, call: CallCon
 }
 
 function requireDeployer(view: ReadView, selector: ReleaseSelector, call: CallContext): void {
-  const { user, deploys } = rightsOf(view, selector, call)
+  const { user, deploys } = permissionsOf(view, selector, call)
   if (user === undefined || deploys) return
   throw refusal(user, '', `change the stack ${selector.stack}, or read its files`, ['Stacks', selector.stack])
 }
 
 function toRun({ store, clock, random, usage }: ReleaseHandlerParts, view: WriteView, release: Release): Run {
   const nowMs = store.clock.wallMs()
-  // A handler decides at once, and waits for no node.
+  // A handler decides immediately and waits for no node, so it needs no heartbeat times.
   const outages = { silenceMs: () => 0, memoryOf: () => new RunMemory() }
   return new Run(
     { view, random, usage, nowMs, awakeSinceMs: nowMs, dateMs: readDate(clock).latestMs, ...outages },
@@ -154,18 +173,18 @@ function cancel(run: Run, user: string): void {
   const { stack, number, state, origin } = run.release
   const refuse = (why: string): Error =>
     conflict('release-ended', `release ${number} of ${stack} cannot be cancelled: ${why}`)
-  // This is how `stack rm` removes a stack of which only a failed release is left.
+  // `stack rm` cancels the failed release of a stack without services, which takes the stack off the list.
   if (state === ReleaseState.FAILED && listServices(run.view, stack).length === 0) {
     run.note(`it had failed when the stack was removed${user && ` by ${user}`}`)
     run.change({ state: ReleaseState.CANCELLED })
     run.save()
     return
   }
-  if (!isInProgress(run.release)) throw refuse(`it has ended; "essaim stack rollback ${stack}" goes back`)
+  if (!isInProgress(run.release)) throw refuse(`it has ended; "essaim stack rollback ${stack}" rolls back`)
   if (origin === ReleaseOrigin.SERVICES)
-    throw refuse(`its services were changed one by one; "essaim stack rollback ${stack}" goes back`)
+    throw refuse(`its services were changed one by one; "essaim stack rollback ${stack}" rolls back`)
   if (state === ReleaseState.REVERTING) stopWaiting(run)
-  else goBack(run, { cause: { code: 'cancelled', user }, service: '' })
+  else rollBack(run, { cause: { code: 'cancelled', user }, service: '' })
   run.save()
 }
 
@@ -187,7 +206,7 @@ function plan(
   return store.draft((view) => planRelease({ ...context, view }, request))
 }
 
-/** Returns the number of the new release, or of the newest one if nothing at all differs from it. */
+/** Plans and stores a release, and returns its number. If nothing has changed, returns the newest release's number. */
 async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): Promise<number> {
   const { store, random } = parts
   const { stack, user } = request
@@ -219,20 +238,23 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
     checkRoutes()
     return number
   }
-  // In one transaction, so that a refusal changes nothing.
+  // Use a single transaction, so that a refused release changes nothing.
   return await store.update(write, undefined, LARGE_TRANSACTION)
 }
 
-/** A release that is only being watched does not hold up the next one. */
+/** Throws if the leader is executing a release of the stack. A release that it only watches does not count. */
 function requireNoRelease(view: ReadView, stack: string): void {
   const [newest] = listReleases(view, stack)
-  if (newest === undefined || !isCarriedOut(newest)) return
+  if (newest === undefined || !isDrivenByLeader(newest)) return
   const what = `release ${newest.number} of ${stack}${newest.user && ` by ${newest.user}`}`
-  const state = newest.state === ReleaseState.RUNNING ? 'is in progress' : 'is going back'
+  const state = newest.state === ReleaseState.RUNNING ? 'is in progress' : 'is rolling back'
   throw conflict('release-in-progress', `${what} ${state}; wait for it, or run "essaim stack cancel ${stack}"`)
 }
 
-/** The same specs may come from other sources by now, or the release may be older than such records. */
+/**
+ * Updates the newest release's variable record when a deployment changes nothing else. The same values may now come
+ * from other sources, or the release may have no record yet.
+ */
 function renewVariables(view: WriteView, stack: string, { number, content: { variablesJson } }: PlannedRelease): void {
   const stored = view.get('releaseContent', releaseId(stack, number - 1))
   if (stored === undefined || variablesJson === undefined || stored.variablesJson === variablesJson) return
@@ -265,7 +287,7 @@ function start(
     run.save()
   }
   const number = (newest?.number ?? 0) + 1
-  const origin = ORIGINS[request.target?.$case ?? 'wanted']
+  const origin = ORIGINS[request.target?.$case ?? 'desired']
   const release = {
     ...Release.create({ id: releaseId(stack, number), stack, number, origin, rollbackTo, user, deployerId, commit }),
     commitSubject: planned.commitSubject,
@@ -286,7 +308,7 @@ function start(
   return number
 }
 
-/** Returns the time for which the file itself asks the updates to pause. */
+/** Returns the total `delay` and `monitor` time that the services' `update_config` adds to the release. */
 function sumPausesMs({ content }: PlannedRelease): number {
   return content.services.reduce((sum, { spec, before }) => {
     const { delayNs = 0, monitorNs = 0, parallelism = 0 } = (before && spec?.update) ?? {}

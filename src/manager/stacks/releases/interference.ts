@@ -10,10 +10,10 @@ import { isSameVersion } from './records.ts'
 import type { Run } from './run.ts'
 import type { ReleaseVerdict } from './step-result.ts'
 
-/** Returns a verdict if somebody else has changed or removed a service or a new network that the release is about. */
+/** Returns a verdict if somebody else has changed or removed one of the release's services or new networks. */
 export function findInterference(run: Run): ReleaseVerdict | undefined {
   if (isFromBackup(run)) return { cause: { code: 'cluster-restored' }, service: '' }
-  // During the first build, `stack rm` finds nothing else.
+  // During a stack's first build no service exists, so a missing network is the only sign of `stack rm`.
   if (run.content.created.some(({ kind, id }) => kind === 'network' && run.view.get('network', id) === undefined))
     return { cause: { code: 'network-removed' }, service: '' }
   for (const entry of run.content.services) {
@@ -23,7 +23,10 @@ export function findInterference(run: Run): ReleaseVerdict | undefined {
   return undefined
 }
 
-/** A restored cluster holds still. The release may be the one that has destroyed the data. */
+/**
+ * Returns true if the release was restored from a backup of the cluster. It must not continue, because it may be the
+ * release that destroyed the data.
+ */
 function isFromBackup({ release, view }: Run): boolean {
   const version = release.meta?.version ?? 0
   return version > 0 && countRestores(version) < countRestores(view.index)
@@ -46,8 +49,10 @@ const expectedSpec = (run: Run, { name, spec, before }: ReleaseService): Service
   run.changeOf(name)?.startedAtMs === 0 ? before : spec
 
 /**
- * Returns true if somebody else has removed a service of the release. The release itself removes the finished jobs of
- * `pre_start`. A service that is not in the file may go: a renamed database even waits for that.
+ * Returns true if somebody else has removed a service of the release.
+ *
+ * Finished `pre_start` jobs do not count, because the release removes them itself. Services that are not in the file do
+ * not count either: a renamed database even waits for its predecessor's removal.
  */
 export function isMissing(run: Run, entry: ReleaseService): boolean {
   if (entry.isLeftover) return false
@@ -55,7 +60,10 @@ export function isMissing(run: Run, entry: ReleaseService): boolean {
   return expectedSpec(run, entry) !== undefined && run.serviceOf(entry.name) === undefined
 }
 
-/** With `failure_action: rollback`, the orchestrator may have restored the service before the release saw the crash. */
+/**
+ * Returns the crash that made the orchestrator roll a service back, if any. With `failure_action: rollback`, the
+ * orchestrator may act before the release sees the crash.
+ */
 export function findRollbackCause(run: Run, step: ReleaseStep, service: Service): ReleaseCause | undefined {
   const { updateStatus } = service
   const isRolledBack = updateStatus !== undefined && updateStatus.state >= UpdateState.ROLLBACK_STARTED

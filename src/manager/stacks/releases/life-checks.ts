@@ -1,6 +1,6 @@
 /**
- * Asks the nodes whether new tasks have survived their watch. Silence is no evidence: a busy node reports a crash many
- * seconds late, while its heartbeats arrive in time.
+ * Asks the nodes to confirm that new tasks are still alive at the end of the watch. The absence of a crash report
+ * proves nothing: a busy node can report a crash many seconds late, while its heartbeats arrive on time.
  */
 import { Task, TaskState } from '../../../../proto/gen/objects.ts'
 import { LIFE_CHECKS_LEVEL } from '../../../shared/base/feature-level.ts'
@@ -8,13 +8,15 @@ import { isLost, nsToMs, stateOf } from '../../task-rules/task-life.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import type { TaskCensus } from './observe.ts'
 
-/** A shorter `monitor` is how a file switches the watch off. */
+/** A Compose file turns the watch off by setting a shorter `monitor` than this. */
 const MIN_WATCH_MS = 1_000
-/** For one transaction. The next round asks for the other tasks. */
+/** Limits for one transaction. The next round handles the remaining tasks. */
 const MAX_TASKS = 100
 const MAX_BYTES = 256 << 10
 
-/** Returns the running tasks that their nodes have yet to confirm. Earlier builds cannot. */
+/**
+ * Returns the running tasks that their nodes have not confirmed yet. Skips nodes that are lost or too old to confirm.
+ */
 export function listUnconfirmed(view: ReadView, { service, slots }: TaskCensus): readonly Task[] {
   const isWatched = nsToMs(service.spec?.update?.monitorNs ?? Infinity) >= MIN_WATCH_MS
   if (!isWatched || (view.cluster()?.featureLevel ?? 0) < LIFE_CHECKS_LEVEL) return []

@@ -1,4 +1,4 @@
-/** The leader's loop that carries out, records and forgets releases. All of its state is in the store. */
+/** The leader's loop that executes, records and forgets releases. All state that a new leader needs is in the store. */
 import type { LogsReply, LogsRequest } from '../../../../proto/gen/control.ts'
 import { ReleaseState, type Release } from '../../../../proto/gen/objects.ts'
 import { bestEffort } from '../../../shared/base/best-effort.ts'
@@ -15,10 +15,10 @@ import type { Change, ReadView, Store, WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { advance } from './advance.ts'
 import { resumeOne } from './data-steps.ts'
-import { abandon, goBack, revert, forgetStack } from './ending.ts'
+import { abandon, rollBack, revert, forgetStack } from './ending.ts'
 import { collectPoints } from './point-steps.ts'
 import { record } from './recording.ts'
-import { isCarriedOut, isInProgress, listReleases, stackOfSpec } from './records.ts'
+import { isDrivenByLeader, isInProgress, listReleases, stackOfSpec } from './records.ts'
 import { rememberPreviousStage } from './route-reports.ts'
 import { Run, RunMemory, type RunContext } from './run.ts'
 
@@ -35,17 +35,20 @@ export interface ReleaseLoopComponents {
   }
 }
 
-/** For time limits and the proxies' counts, of which no commit tells. */
+/** The polling interval for timeouts and the proxies' request counts, which cause no commit to wake the loop. */
 const PERIOD_MS = 500
-/** Changes of tasks come in bursts, and each round reads all tasks of the changed services. */
+/** Batches task changes. They come in bursts, and each round reads all tasks of the changed services. */
 const TASK_DELAY_MS = 20
 /** A stack without services keeps its history for this long, so that a user can read why it has none. */
 const FORGET_AFTER_MS = 24 * 3_600_000
-/** If the time of day gains more than this between two rounds, somebody has set the clock, or the machine has slept. */
+/** If the wall clock jumps forward by this much between two rounds, it was set or the machine was suspended. */
 const CLOCK_JUMP_MS = 5_000
 const LOG_LINES = 20
 const LOG_LINE_LENGTH = 300
-/** A node that does not answer delays the end of a failed release by this time. A busy one can need some seconds. */
+/**
+ * The timeout for reading a failed task's log. A busy node can need several seconds, but an unresponsive node delays
+ * the end of the release by this long.
+ */
 const LOG_TIMEOUT_MS = 15_000
 const LOG_RETRY_MS = 1_000
 
@@ -53,7 +56,7 @@ export class ReleaseLoop extends RoundLoop {
   readonly #components: ReleaseLoopComponents
   /** Stacks to look at in the next round. */
   readonly #due = new Set<string>()
-  /** Stacks whose release the leader carries out. */
+  /** Stacks whose release the leader is executing. */
   readonly #active = new Set<string>()
   /** When to look at a stack again if nothing changes, by the store's clock. */
   readonly #nextMs = new Map<string, number>()
@@ -61,9 +64,9 @@ export class ReleaseLoop extends RoundLoop {
   readonly #services = new Map<string, Set<string>>()
   /** Releases whose failed task's log is being read. */
   readonly #reading = new Set<string>()
-  /** By stack, for its release in progress. */
+  /** The in-memory state of each release in progress, by stack. */
   readonly #memories = new Map<string, { readonly id: string; readonly memory: RunMemory }>()
-  /** See `Circumstances`. */
+  /** See `ObservationContext`. */
   #awakeSinceMs = 0
   /** The store's clock minus the monotonic one, at the last round. */
   #clockOffsetMs = 0
@@ -134,7 +137,7 @@ export class ReleaseLoop extends RoundLoop {
     for (const result of results) if (result.status === 'rejected') throw result.reason
   }
 
-  /** Moves the time limits by as much as the clock has jumped forward. Otherwise the jump would stop migrations. */
+  /** Extends the releases' deadlines after the clock jumps forward. Otherwise the jump would time out migrations. */
   async #allowForClockJump(signal: AbortSignal): Promise<void> {
     const { store } = this.#components
     const nowMs = store.clock.wallMs()
@@ -144,7 +147,8 @@ export class ReleaseLoop extends RoundLoop {
     this.#awakeSinceMs = nowMs
     const postpone = (view: WriteView, stack: string): void => {
       const [newest] = listReleases(view, stack)
-      if (newest && isCarriedOut(newest)) view.update('release', { ...newest, deadlineMs: newest.deadlineMs + jumpMs })
+      if (newest && isDrivenByLeader(newest))
+        view.update('release', { ...newest, deadlineMs: newest.deadlineMs + jumpMs })
     }
     await Promise.all([...this.#active].map((stack) => store.update((view) => postpone(view, stack), signal)))
   }
@@ -156,7 +160,7 @@ export class ReleaseLoop extends RoundLoop {
     } catch (error) {
       const isTooLarge = hasCode(error, 'transaction-too-large')
       if (!isTooLarge) this.#due.add(stack)
-      const open = store.view((view) => listReleases(view, stack).find(isCarriedOut))
+      const open = store.view((view) => listReleases(view, stack).find(isDrivenByLeader))
       if (open === undefined || !(isTooLarge || open.deadlineMs <= store.clock.wallMs())) throw error
       await store.update((view) => this.#giveUp(view, open.id, messageOf(error)), signal)
     }
@@ -187,7 +191,7 @@ export class ReleaseLoop extends RoundLoop {
   #step(view: WriteView, stack: string): void {
     const context = this.#contextOf(view)
     const [newest] = listReleases(view, stack)
-    if (newest !== undefined && isCarriedOut(newest)) {
+    if (newest !== undefined && isDrivenByLeader(newest)) {
       const run = new Run(context, newest)
       collectPoints(run)
       rememberPreviousStage(run)
@@ -197,7 +201,7 @@ export class ReleaseLoop extends RoundLoop {
       return
     }
     const services = [...(this.#services.get(stack) ?? [])].flatMap((id) => view.get('service', id) ?? [])
-    // A release that was abandoned could not do this itself.
+    // An abandoned release may have left services suspended.
     if (resumeOne(view, services)) return
     record(
       context,
@@ -214,13 +218,16 @@ export class ReleaseLoop extends RoundLoop {
     return FORGET_AFTER_MS - Math.max(0, ageMs)
   }
 
-  /** For a step that can never succeed: it does not fit into a transaction, or has failed until the time limit. */
+  /**
+   * Rolls back or abandons a release whose step cannot be stored. Either the step does not fit into a transaction, or
+   * it has kept failing until the deadline.
+   */
   #giveUp(view: WriteView, id: string, error: string): void {
     const release = view.get('release', id)
     if (release === undefined || !isInProgress(release)) return
     const run = new Run(this.#contextOf(view), release)
     if (release.state === ReleaseState.RUNNING)
-      goBack(run, { cause: { code: 'internal-error', quote: error }, service: '' })
+      rollBack(run, { cause: { code: 'internal-error', quote: error }, service: '' })
     else abandon(run, error)
     run.save()
   }
@@ -231,19 +238,19 @@ export class ReleaseLoop extends RoundLoop {
     this.#nextMs.delete(stack)
     if (newest === undefined || !isInProgress(newest)) this.#memories.delete(stack)
     if (newest === undefined || signal.aborted) return
-    if (isCarriedOut(newest)) this.#active.add(stack)
+    if (isDrivenByLeader(newest)) this.#active.add(stack)
     const nowMs = this.#components.store.clock.wallMs()
     if (isInProgress(newest)) this.#nextMs.set(stack, nowMs + PERIOD_MS)
     else if (!this.#services.has(stack)) this.#nextMs.set(stack, nowMs + this.#forgetInMs(newest))
     if (newest.failedTaskId === '' || newest.lastLines !== undefined || this.#reading.has(newest.id)) return
     this.#reading.add(newest.id)
-    // If this fails, the leadership is lost, and the next leader reads the log.
+    // A failure means that this manager has lost the leadership. The next leader then reads the log.
     void bestEffort("keep a task's last log lines", () => this.#keepLastLines(newest, signal)).finally(() =>
       this.#reading.delete(newest.id),
     )
   }
 
-  /** Returns undefined if the node has not sent the log. */
+  /** Reads the end of a task's log. Returns undefined if the node has not sent it. */
   async #readLog(taskId: string, signal: AbortSignal): Promise<string | undefined> {
     const read = { text: '', isWhole: true }
     const write = async ({ lines, missing }: LogsReply): Promise<void> => {
@@ -277,7 +284,7 @@ export class ReleaseLoop extends RoundLoop {
     const timer = clock.after(LOG_TIMEOUT_MS, () => limit.abort())
     const limited = AbortSignal.any([signal, limit.signal])
     let text = await this.#readLog(failedTaskId, limited)
-    // After a change of the leader, the node needs a moment for its new session.
+    // Retry, because after a leader change the node needs a moment to open its new session.
     while (text === undefined && !limited.aborted) {
       await sleep(clock, LOG_RETRY_MS, signal)
       text = await this.#readLog(failedTaskId, limited)

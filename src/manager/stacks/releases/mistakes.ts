@@ -1,6 +1,6 @@
-/** Asks before a deployment that is evidently a mistake. An ordinary one must get no question. */
+/** Asks for consent to a deployment that looks like a mistake. An ordinary deployment must raise no question. */
 import { ReleaseState, type Service } from '../../../../proto/gen/objects.ts'
-import type { OpenPorts, WantedStack } from '../../../../proto/gen/releases.ts'
+import type { OpenPorts, DesiredStack } from '../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { shortCommit } from '../../../shared/api-types/git.ts'
 import type { ReleaseProject } from '../../../shared/api-types/releases.ts'
@@ -9,27 +9,36 @@ import { listServices } from '../../stack-index.ts'
 import type { Draft } from './draft.ts'
 import { contentOf, listReleases } from './records.ts'
 
-/** A project in a directory of another name is the same if at least this share of its marks are. */
+/**
+ * Projects in differently named directories count as the same if they share at least this fraction of their marks.
+ * Marks stand for a project's services, rules, variables, volumes and top-level files.
+ */
 const SAME_PROJECT_SHARE = 2 / 3
-/** The same in a directory of the same name, such as `deploy`. There, a tiny project may change completely. */
+/**
+ * The threshold for directories with the same name, such as `deploy`. In that case, a project with fewer than
+ * `MIN_MARKS` marks may change completely.
+ */
 const SAME_DIRECTORY_SHARE = 1 / 4
 const MIN_MARKS = 5
 
-/** Call this when the draft has the new services. @param existing the stack's services before */
+/**
+ * Adds a question for each likely mistake. Call this after the new services are written to the draft.
+ * @param existing the stack's services before the release
+ */
 export function askAboutMistakes(
   draft: Draft,
-  wanted: WantedStack,
+  desired: DesiredStack,
   existing: readonly Service[],
   openPorts: readonly OpenPorts[],
 ): void {
   const { view, stack } = draft.writer
   const isPreview = view.byName('gitSource', stack).length > 0
   if (isPreview || existing.length === 0) return
-  if (wanted.projectJson !== undefined) askAboutDirectory(draft, JSON.parse(wanted.projectJson) as ReleaseProject)
+  if (desired.projectJson !== undefined) askAboutDirectory(draft, JSON.parse(desired.projectJson) as ReleaseProject)
   const before = existing.flatMap(listRoutes)
   const after = listServices(view, stack).flatMap(listRoutes)
   askAboutDomains(draft, before, after)
-  askAboutOldServices(draft, wanted, before, after)
+  askAboutOldServices(draft, desired, before, after)
   for (const service of existing) askAboutPorts(draft, service, openPorts)
 }
 
@@ -54,7 +63,10 @@ function askAboutDirectory({ writer: { view, stack }, questions }: Draft, projec
   questions.push({ ID: 'missing-commit', Text })
 }
 
-/** One directory often has more files than the other, so the smaller one is the measure. */
+/**
+ * Returns whether the projects have too few marks in common to be the same. The share is relative to the smaller
+ * project, because one checkout often has extra files.
+ */
 function isOtherProject(running: ReleaseProject, project: ReleaseProject): boolean {
   const common = new Set(running.Marks).intersection(new Set(project.Marks))
   const count = Math.min(running.Marks.length, project.Marks.length)
@@ -85,14 +97,17 @@ function askAboutDomains({ writer, questions }: Draft, before: readonly Route[],
     questions.push({ ID: `lost-domain:${host}`, Text: `${writer.stack} would no longer have a route for ${host}` })
 }
 
-/** Without `--prune`, a renamed service keeps running beside its successor. */
+/**
+ * Asks if a service that is no longer in the file would share its route with another service. Without `--prune`, a
+ * renamed service keeps running beside its successor.
+ */
 function askAboutOldServices(
   { questions }: Draft,
-  wanted: WantedStack,
+  desired: DesiredStack,
   before: readonly Route[],
   after: readonly Route[],
 ): void {
-  const inFile = new Set(wanted.services.map(({ name }) => name))
+  const inFile = new Set(desired.services.map(({ name }) => name))
   const known = new Set(before.map(({ service, key }) => `${service} ${key}`))
   const added = after.filter(({ service, key }) => !known.has(`${service} ${key}`))
   const successors = new Map(added.map(({ service, key }) => [key, service]))
@@ -103,7 +118,10 @@ function askAboutOldServices(
   }
 }
 
-/** A route's port changes at once, also for the tasks that run. Visitors would get errors long before a release notices. */
+/**
+ * Asks if a route would lead to a port on which the running tasks do not listen. The new port applies to those tasks
+ * immediately, so visitors would get errors long before the release notices.
+ */
 function askAboutPorts({ writer: { view }, questions }: Draft, before: Service, openPorts: readonly OpenPorts[]): void {
   const open = openPorts.find(({ serviceId }) => serviceId === before.id)?.ports
   if (open === undefined) return

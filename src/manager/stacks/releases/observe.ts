@@ -1,4 +1,4 @@
-/** Tells from the tasks of a service how far its update or its run has come, and whether it has failed. Pure. */
+/** Derives the progress or failure of a service's update, or of a job's run, from its tasks. Pure. */
 import {
   NodeAvailability,
   NodeState,
@@ -21,31 +21,31 @@ import { shouldRestart } from '../../task-rules/restart.ts'
 import {
   createdAtMs,
   hasCrashed,
-  hasDoneItsWork,
+  isCompletedOneShot,
   isDead,
   isDrained,
   isLost,
   isUnplaced,
 } from '../../task-rules/task-life.ts'
-import { isWanted, mayRun, newestFirst, stateOf } from '../../task-rules/task-life.ts'
+import { shouldRun, mayRun, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { belongsOn, takesTasks } from '../../placement/index.ts'
 import { effectiveMode } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { findService, listReleases } from './records.ts'
 
-/** A task without a node may wait for an old task that holds the resources, for as long as a stop can take. */
+/** How long a task may wait for a node. It allows time for an old task to stop and free its resources. */
 const UNPLACED_LIMIT_MS = 70_000
-/** For a task without a health check whose port stays closed. Large Java applications need two minutes. */
+/** How long a task without a health check may take to open its port. Large Java applications need two minutes. */
 const CLOSED_PORT_LIMIT_MS = 180_000
 const MAX_ERROR_LENGTH = 400
 
 export interface TaskCensus {
   readonly service: Service
   /** Number of slots, or of nodes for a global service. */
-  readonly wanted: number
-  /** Slots whose task has the current spec and runs, or has done its work. For a job, only the latter. */
+  readonly desired: number
+  /** Slots whose task has the current spec and is running or has completed. For a job, only completed tasks count. */
   readonly ready: number
-  /** The same with tasks that are not healthy yet. */
+  /** Slots whose task is running or has completed, or has started but is not healthy yet. */
   readonly started: number
   readonly completed: number
   /** Tasks of another spec that still get requests. */
@@ -63,8 +63,8 @@ export function observe(view: ReadView, service: Service): TaskCensus {
 
   const hasLostNode = (task: Task): boolean => task.nodeId !== '' && isLost(view.get('node', task.nodeId))
   const isActiveIn = (task: Task, state: TaskState): boolean =>
-    stateOf(task) === state && isWanted(task) && !hasLostNode(task)
-  const isReady = (task: Task): boolean => hasDoneItsWork(task) || isActiveIn(task, TaskState.RUNNING)
+    stateOf(task) === state && shouldRun(task) && !hasLostNode(task)
+  const isReady = (task: Task): boolean => isCompletedOneShot(task) || isActiveIn(task, TaskState.RUNNING)
   const hasStarted = (task: Task): boolean => isReady(task) || isActiveIn(task, TaskState.STARTING)
   const isOutdated = (task: Task): boolean =>
     !isDead(task) && task.desiredState <= TaskState.COMPLETE && !isCurrent(task) && !hasLostNode(task)
@@ -73,16 +73,16 @@ export function observe(view: ReadView, service: Service): TaskCensus {
   const isJob = service.jobStatus !== undefined
   return {
     service,
-    wanted: countWanted(view, service),
-    ready: countSlots(isJob ? hasDoneItsWork : isReady),
+    desired: countDesired(view, service),
+    ready: countSlots(isJob ? isCompletedOneShot : isReady),
     started: countSlots(hasStarted),
-    completed: countSlots(hasDoneItsWork),
+    completed: countSlots(isCompletedOneShot),
     outdated: isJob ? 0 : tasks.filter(isOutdated).length,
     slots,
   }
 }
 
-/** Leaves out the slots that are being removed, and the nodes on which a global service is not updated. */
+/** Returns a service's tasks, except in slots being removed and on nodes where a global service is not updated. */
 function listCountedTasks(view: ReadView, service: Service): readonly Task[] {
   const tasks = [...view.tasks({ serviceId: service.id })].filter(
     ({ desiredState }) => desiredState !== TaskState.REMOVE,
@@ -91,7 +91,10 @@ function listCountedTasks(view: ReadView, service: Service): readonly Task[] {
   return isGlobal ? tasks.filter(({ nodeId }) => getsGlobalTask(service, view.get('node', nodeId))) : tasks
 }
 
-/** Comparing specs is slow, and the tasks of one version and state on one node have the same answer. */
+/**
+ * Returns a predicate for tasks of the current spec or job run. Comparing specs is slow, so it caches the result for
+ * tasks with the same version, state and node.
+ */
 function createCurrentCheck(view: ReadView, service: Service): (task: Task) => boolean {
   const { jobStatus } = service
   if (jobStatus !== undefined) return (task) => (task.jobIteration ?? 0) === jobStatus.iteration
@@ -104,24 +107,27 @@ function createCurrentCheck(view: ReadView, service: Service): (task: Task) => b
   }
 }
 
-function countWanted(view: ReadView, service: Service): number {
+function countDesired(view: ReadView, service: Service): number {
   const mode = effectiveMode(service)
   if (mode?.$case === 'replicated') return mode.value.replicas
   if (mode?.$case === 'replicatedJob') return mode.value.totalCompletions
   const nodes = [...view.list('node')]
   const count = nodes.filter((node) => getsGlobalTask(service, node)).length
-  // Unhealthy nodes are updated later. But without any new task, nothing shows that the release works.
+  // Unhealthy nodes are updated later. But at least one new task must run to show that the release works.
   const awaitsHealth = (node: Node): boolean => takesTasks(node) && eligibility(service, node) === 'keeps'
   return count === 0 && nodes.some(awaitsHealth) ? 1 : count
 }
 
-/** The orchestrator does not update a global service on a paused node. It does on a silent one, unless that goes down. */
+/**
+ * Returns whether the orchestrator will update a global service on the node. It skips paused nodes. It does update a
+ * silent node, unless that node goes down.
+ */
 function getsGlobalTask(service: Service, node: Node | undefined): boolean {
   const isSilent = node?.status?.state === NodeState.UNKNOWN && node.spec?.availability === NodeAvailability.ACTIVE
   return eligibility(service, node) === (isSilent ? 'keeps' : 'takes')
 }
 
-export const isSettled = ({ ready, wanted, outdated }: TaskCensus): boolean => ready >= wanted && outdated === 0
+export const isSettled = ({ ready, desired, outdated }: TaskCensus): boolean => ready >= desired && outdated === 0
 
 /** Returns when the task entered its state, by the store's clock. */
 export const changedAtMs = (task: Task): number => task.status?.appliedAtMs || createdAtMs(task)
@@ -133,35 +139,37 @@ export interface Tolerance {
   readonly crashes: number
   /** The share of the slots that may fail. Default: none. */
   readonly ratio?: number
-  /** Until this time, a program that has started may crash, if its restart policy starts it again. */
+  /** Crashes before this time do not count, provided that the program started and its restart policy restarts it. */
   readonly graceUntilMs?: number
 }
 
-export interface Circumstances {
+export interface ObservationContext {
   readonly view: ReadView
   /** By the store's clock. */
   readonly nowMs: number
-  /** Since then, this leader has followed the cluster without a pause. What happened before may not be reported yet. */
+  /** The time since which this leader has observed the cluster without a gap. Earlier events may be unreported. */
   readonly awakeSinceMs: number
 }
 
-/** Returns why the service will not get its tasks running, or undefined while it may. */
+/** Returns why the service's tasks have failed or cannot start, or undefined while they may still succeed. */
 export function findFailure(
-  circumstances: Circumstances,
+  context: ObservationContext,
   census: TaskCensus,
   tolerance: Tolerance,
 ): ReleaseCause | undefined {
-  const { service, slots, wanted } = census
+  const { service, slots, desired } = census
   const failures = slots.flatMap((slot) => {
-    if (slot.some(hasDoneItsWork)) return []
-    const task =
-      findLastCrash(circumstances.view, service, slot, tolerance) ?? findStuckTask(circumstances, slot, tolerance)
+    if (slot.some(isCompletedOneShot)) return []
+    const task = findLastCrash(context.view, service, slot, tolerance) ?? findStuckTask(context, slot, tolerance)
     return task ? blameTask(service, task) : []
   })
-  return failures.length > (tolerance.ratio ?? 0) * Math.max(1, wanted) ? failures[0] : undefined
+  return failures.length > (tolerance.ratio ?? 0) * Math.max(1, desired) ? failures[0] : undefined
 }
 
-/** Returns the task with which a slot has used up its attempts. @param slot its tasks, newest first */
+/**
+ * Returns the task whose failure used up the slot's attempts, if any.
+ * @param slot the slot's tasks, newest first
+ */
 function findLastCrash(
   view: ReadView,
   service: Service,
@@ -170,7 +178,7 @@ function findLastCrash(
 ): Task | undefined {
   const ended = slot.filter((task) => hasCrashed(task) && changedAtMs(task) >= tolerance.sinceMs)
   const crashes = ended.filter((task) => changedAtMs(task) >= (tolerance.graceUntilMs ?? 0))
-  // The reaper keeps only so many tasks, and one of them is the next attempt.
+  // Only crashes in the task history can be counted. The reaper limits it, and the next attempt takes one entry.
   const kept = countKeptTasks(view, service)
   const limit = kept < 0 ? tolerance.crashes : Math.max(1, Math.min(tolerance.crashes, kept - 1))
   if (crashes.length >= limit) return crashes[0]
@@ -182,22 +190,25 @@ function findLastCrash(
 
 /** Returns the newest task of a slot if it has waited too long for a node, or for its port. */
 function findStuckTask(
-  { view, nowMs, awakeSinceMs }: Circumstances,
+  { view, nowMs, awakeSinceMs }: ObservationContext,
   [task]: readonly Task[],
   { sinceMs }: Tolerance,
 ): Task | undefined {
   const cause = findTaskCause(task?.status)
-  if (task === undefined || cause === undefined || cause.code === 'node-fault' || !isWanted(task)) return undefined
+  if (task === undefined || cause === undefined || cause.code === 'node-fault' || !shouldRun(task)) return undefined
   const waitedMs = nowMs - Math.max(sinceMs, awakeSinceMs, changedAtMs(task))
   if (stateOf(task) === TaskState.STARTING) return waitedMs > CLOSED_PORT_LIMIT_MS ? task : undefined
   if (!isUnplaced(task) || waitedMs <= UNPLACED_LIMIT_MS) return undefined
   const fitsNowhere = cause.code === 'no-suitable-node' && !awaitsNode(view, task)
-  // Only scaling down ends the wait for another replica.
+  // If another replica holds the database, the task would wait until somebody scales the service down.
   const isSurplus = cause.code === 'database-in-use' && cause.holder === 'replica'
   return fitsNowhere || isSurplus ? task : undefined
 }
 
-/** A lost node is no failure of a release: the task may find room when it returns. */
+/**
+ * Returns whether a node that suits the task is unavailable. That must not fail the release, because the task may be
+ * placed when the node returns.
+ */
 const awaitsNode = (view: ReadView, { spec }: Task): boolean =>
   [...view.list('node')].some(
     (node) => node.status?.state !== NodeState.READY && !isDrained(node) && belongsOn(spec, node),
@@ -217,13 +228,11 @@ export function blameTask(service: Service, task: Task): ReleaseCause {
 }
 
 /**
- * Returns a task of the service that may have processes, on a node that is not down. One that waits for its restart delay
- * has none.
- *
- * @param alsoLost also search the nodes that are down, which may only be cut off
+ * Returns a task of the service that may have processes. A task that is waiting out its restart delay has none.
+ * @param alsoLost include nodes that are down, since they may only be partitioned
  */
 export function findLiveTask(view: ReadView, serviceId: string, alsoLost: boolean): Task | undefined {
-  // A step without a service has this id, and so have the attachments of all containers.
+  // A step without a service has the empty id, which would match the network attachments of all containers.
   if (serviceId === '') return undefined
   return [...view.tasks({ serviceId })].find(
     (task) =>
@@ -231,16 +240,16 @@ export function findLiveTask(view: ReadView, serviceId: string, alsoLost: boolea
   )
 }
 
-/** Returns a task of the job that may have processes, also if its service or its whole stack was removed since. */
+/** Returns a task of the job that may have processes, even if the job or its whole stack has since been removed. */
 export function findEarlierRun(view: ReadView, stack: string, name: string): Task | undefined {
   const steps = listReleases(view, stack).flatMap((release) => release.steps.filter((step) => step.name === name))
   const ids = new Set([findService(view, stack, name)?.id ?? '', ...steps.map(({ serviceId }) => serviceId)])
   return [...ids].map((id) => findLiveTask(view, id, true)).find((task) => task !== undefined)
 }
 
-/** Returns what the service is waiting for. Viewers read it too. */
-export function formatProgress(view: ReadView, { service, ready, wanted, slots }: TaskCensus): string {
-  const counted = `${Math.min(ready, wanted)} of ${wanted} tasks ${service.jobStatus ? 'have completed' : 'run'}`
+/** Describes a service's progress and the reason for any wait. Viewers can read the text, so it must hold no secret. */
+export function formatProgress(view: ReadView, { service, ready, desired, slots }: TaskCensus): string {
+  const counted = `${Math.min(ready, desired)} of ${desired} tasks ${service.jobStatus ? 'have completed' : 'run'}`
   const tasks = slots.flatMap(([newest]) => newest ?? [])
   const lost = tasks.find((task) => mayRun(task) && isLost(view.get('node', task.nodeId)))
   if (lost !== undefined) return `${counted}; ${formatLostNode(view, lost)}`

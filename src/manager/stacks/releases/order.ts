@@ -35,7 +35,7 @@ export function sortByNeeds(names: readonly string[], needsOf: Needs): readonly 
   return [...order]
 }
 
-/** Returns what each service waits for by `depends_on` and `pre_start`. */
+/** Returns each service's dependencies from `depends_on` and `pre_start`. */
 export function listDeclaredNeeds(all: readonly ReleaseService[]): ReadonlyMap<string, readonly ReleaseDependency[]> {
   const needs = new Map<string, readonly ReleaseDependency[]>()
   for (const service of all.filter(({ preStartOf }) => preStartOf === '')) {
@@ -55,7 +55,11 @@ interface Write {
   readonly startsTasks: boolean
 }
 
-/** @param writes in an order that `needs` allows */
+/**
+ * Creates the job and update steps, with their declared and implicit dependencies.
+ * @param writes sorted so that dependencies come first
+ * @throws invalid-argument `compose-file` for a dependency cycle
+ */
 export function toWriteSteps(
   writes: readonly Write[],
   all: readonly ReleaseService[],
@@ -73,14 +77,15 @@ export function toWriteSteps(
   const withDatabases = sortByNeeds([...early, ...databases], (name) => needs.get(name) ?? [])
   return writes.map(({ name, exists, startsTasks }) => {
     const own = (needs.get(name) ?? []).flatMap((need) => {
-      // As in Compose, a list of names waits for the containers to start. But it never makes the release fail.
+      // As in Compose, the list form of `depends_on` waits for the containers to start. It never fails the release.
       if (need.condition === DependencyCondition.IN_ORDER)
         return hasStep(need.service) ? { ...need, condition: DependencyCondition.STARTED, optional: true } : []
       return hasStep(need.service) || ((startsTasks || isJob(name)) && !isJob(need.service)) ? need : []
     })
-    // A migration that fails must find the running services unchanged. It may need a new one without saying so.
+    // Existing services wait for the migrations, so that a failed migration leaves them unchanged. New services do not
+    // wait, because a migration may have an undeclared dependency on them.
     const waits = exists && !early.includes(name) ? migrations.map(after) : []
-    // The new tasks would be blamed for their errors while the database restarts.
+    // Wait for restarting databases too, or the new tasks would be blamed for the errors that the restart causes.
     if (exists && !withDatabases.includes(name)) waits.push(...databases.map(after))
     const kind = isJob(name) ? StepKind.JOB : StepKind.UPDATE
     return newStep(kind, name, { needs: [...own, ...waits], watched: startsTasks && !isJob(name) })
@@ -88,10 +93,11 @@ export function toWriteSteps(
 }
 
 /**
- * Lets the steps of each group start together: each waits for what any of them needs, unless that waits for the group.
- * A volume moves only when all its services have their new constraints, so none of them can wait for another.
- *
- * @param groups names of services that share a volume which must move
+ * Makes the steps of each group start together. A volume moves only when all its services have their new constraints,
+ * so they cannot wait for each other. Each step gets the dependencies of the whole group, except those that themselves
+ * wait for the group.
+ * @param groups the names of services that share a volume which must move
+ * @throws invalid-argument `compose-file` for a dependency cycle
  */
 export function withJointStarts(
   all: readonly ReleaseStep[],

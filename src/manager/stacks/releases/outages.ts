@@ -1,25 +1,28 @@
 /**
- * Keeps a lost node from failing a release. The errors and crashes that it causes begin seconds before the leader
- * declares it down, and last until its services run again.
+ * Prevents a lost node from failing a release. The resulting errors and crashes begin seconds before the leader
+ * declares the node down, and last until its services run again.
  */
 import { NodeState, type Node, type ReleaseStep, type Service, type Task } from '../../../../proto/gen/objects.ts'
 import { isDiskFailure, listConditions } from '../../../shared/causes/conditions.ts'
-import { hasEndedWithNode, isLost, isWanted, mayRun } from '../../task-rules/task-life.ts'
+import { hasEndedWithNode, isLost, shouldRun, mayRun } from '../../task-rules/task-life.ts'
 import { isSettled, observe } from './observe.ts'
 import type { Run } from './run.ts'
 
-/** A heartbeat may reach the leader this much later than an error that came after it. */
+/** A heartbeat that was sent before an error may reach the leader up to this long after that error. */
 const HEARTBEAT_DELAY_MS = 500
-/** After a node has returned or gone down, its tasks and the proxies' counts need this time to show it. */
+/** The time until task states and the proxies' counts reflect that a node has returned or gone down. */
 const AFTERMATH_MS = 3_000
-/** Without a health check, a server runs long before it answers. MySQL needs half a minute to create its files. */
+/**
+ * The time allowed for a server to become ready. Without a health check, its task runs long before it responds. MySQL
+ * needs half a minute to create its files.
+ */
 export const SERVER_START_MS = 45_000
 
 const listTasks = ({ view }: Run, { id }: Service): readonly Task[] => [...view.tasks({ serviceId: id })]
 
-/** Such a task may look healthy, and still fail every request. */
+/** Returns whether the task runs on a node with a failed disk. It may look healthy and still fail every request. */
 const hasFailedDisk = ({ view }: Run, task: Task): boolean =>
-  mayRun(task) && isWanted(task) && listConditions(view.get('node', task.nodeId)).some(isDiskFailure)
+  mayRun(task) && shouldRun(task) && listConditions(view.get('node', task.nodeId)).some(isDiskFailure)
 
 function listNodes(run: Run): readonly Node[] {
   const services = run.content.services.flatMap(({ name }) => run.serviceOf(name) ?? [])
@@ -43,8 +46,8 @@ export function isInOutage(run: Run): boolean {
 }
 
 /**
- * Returns true if the new tasks seem to fail, but a node of the stack has not been heard from since. Call it in every
- * round, because a failure that has gone ends the wait.
+ * Returns true if the new tasks seem to fail, but a node of the stack has sent no heartbeat since the failure began.
+ * Call this in every round, so that the wait resets when the failure clears.
  */
 export function awaitsNodes(run: Run, seemsToFail: boolean): boolean {
   const { nowMs, memory, context } = run
@@ -55,8 +58,8 @@ export function awaitsNodes(run: Run, seemsToFail: boolean): boolean {
 }
 
 /**
- * Returns the services that the step may need, and that have lost a node during the release: databases, those of
- * `depends_on`, and any other that has no task left.
+ * Returns the step's possible dependencies that have lost a node during the release. These are databases, services in
+ * `depends_on`, and any other service that has no task left.
  */
 export function listLostDependencies(run: Run, { name }: Pick<ReleaseStep, 'name'>): readonly Service[] {
   const { view, content, release } = run
@@ -64,8 +67,8 @@ export function listLostDependencies(run: Run, { name }: Pick<ReleaseStep, 'name
   const hasLostNode = (task: Task): boolean => {
     if (hasFailedDisk(run, task)) return true
     const isRecent = (task.meta?.updatedAtMs ?? 0) >= (release.meta?.createdAtMs ?? 0)
-    // A task with a volume is not replaced, so its node's loss does not change it.
-    if (mayRun(task)) return (isRecent || isWanted(task)) && isLost(view.get('node', task.nodeId))
+    // A task with a volume is not replaced when its node is lost, so it may have no recent update.
+    if (mayRun(task)) return (isRecent || shouldRun(task)) && isLost(view.get('node', task.nodeId))
     return isRecent && hasEndedWithNode(task)
   }
   return content.services.flatMap((other) => {
@@ -77,16 +80,16 @@ export function listLostDependencies(run: Run, { name }: Pick<ReleaseStep, 'name
   })
 }
 
-/** Returns true while a service that the step may need waits for a lost node, or for new tasks in its place. */
+/** Returns true while a possible dependency of the step waits for a lost node, or for replacement tasks. */
 export const lacksDependency = (run: Run, step: ReleaseStep): boolean =>
   listLostDependencies(run, step).some(
     (service) =>
       !isSettled(observe(run.view, service)) || listTasks(run, service).some((task) => hasFailedDisk(run, task)),
   )
 
-/** Returns until when the crashes of the step's tasks do not count. Many programs end when they lose their database. */
-export function excusedUntilMs(run: Run, step: ReleaseStep): number {
-  const { excusedUntilMs: byStep } = run.memory
+/** Returns the time until which the step's crashes are ignored. Many programs exit when they lose their database. */
+export function ignoreCrashesUntilMs(run: Run, step: ReleaseStep): number {
+  const { ignoreCrashesUntilMs: byStep } = run.memory
   if (lacksDependency(run, step)) byStep.set(step.name, run.nowMs + SERVER_START_MS)
   return byStep.get(step.name) ?? 0
 }

@@ -8,7 +8,7 @@ import { runsDatabase, writableMounts } from '../../volumes/index.ts'
 import { changedAtMs } from './observe.ts'
 import type { Run } from './run.ts'
 
-/** A shorter pause is like a slow page. */
+/** To a visitor, a shorter pause only looks like a slow page. */
 const NOTABLE_PAUSE_MS = 1_000
 
 /** Adds a note if the service had no task for a while. Call it when its update has ended. */
@@ -28,7 +28,7 @@ function explain(run: Run, { name }: ReleaseStep, service: Service): string {
   const advice = 'set deploy.update_config.order to start-first'
   if (runsDatabase(run.view, service)) return 'a database must stop before its successor starts'
   if (!isStartFirst(service)) {
-    if (run.entryOf(name).hasOrder) return `its order is stop-first; if two versions may run at once, ${advice}`
+    if (run.entryOf(name).hasOrder) return `its order is stop-first; if two versions may run concurrently, ${advice}`
     if (writableMounts(service.spec?.task).length > 0)
       return `it has a writable mount; if two tasks may share these files, as with uploads or SQLite, ${advice}`
   }

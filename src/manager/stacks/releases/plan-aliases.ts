@@ -1,10 +1,13 @@
-/** Warns of the names that other stacks lose when a deployer first writes an admin's service. */
+/** Warns about aliases that other stacks can no longer resolve once a deployer takes over an admin's service. */
 import type { Service } from '../../../../proto/gen/objects.ts'
 import { isDeployersSpec, nameOf } from '../../../shared/access/index.ts'
 import { isPublicAlias, ownerOf } from '../../../shared/base/stack-labels.ts'
 import type { ReadView } from '../../store/index.ts'
 
-/** @param view has the service after the release */
+/**
+ * Returns a warning for each alias that the service loses on a shared network.
+ * @param view contains the service as it will be after the release
+ */
 export function listAliasWarnings(view: ReadView, before: Service): readonly string[] {
   const spec = view.get('service', before.id)?.spec
   if (isDeployersSpec(before.spec) || !isDeployersSpec(spec)) return []

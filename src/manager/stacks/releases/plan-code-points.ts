@@ -5,7 +5,7 @@ import type { ReleaseService, ServiceSpec, Volume } from '../../../../proto/gen/
 import { imagesIn } from '../../../shared/access/index.ts'
 import { CODE_POINTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
-import { MAX_COPIED_POINT_BYTES } from '../../../shared/base/volume-limits.ts'
+import { MAX_COPIED_POINT_BYTES } from '../../../shared/volumes/volume-limits.ts'
 import { groupVolumes } from '../../backup/coverage.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -16,13 +16,16 @@ import { formatObstacle, MAX_POINTS, type Changes } from './plan-points.ts'
 import { isWrite, listReleases } from './records.ts'
 import { findForeignUser, hasPeers, isDatabase, listWrittenVolumes, writesTo } from './stack-data.ts'
 
-/** Almost every release makes these points, and nobody has asked for them. */
+/** Strict limits, because almost every release takes these points without the user asking for them. */
 export const BEST_EFFORT_LIMITS = { maxBytes: MAX_COPIED_POINT_BYTES, maxPauseMs: 2_000 }
-/** After so many pauses in a row that were too long, a volume is left alone until the first of them is this old. */
+/** A volume gets no point while its last `attempts` points, all within `forMs`, exceeded the pause limit. */
 const BUSY = { attempts: 2, forMs: 24 * 3_600_000 }
 const TOO_BUSY = 'it changes too fast for a short pause; with the driver "replicated", a restore point needs no copy'
 
-/** @param declared the points for the release's migrations and new database images */
+/**
+ * Returns best-effort points for the volumes without a declared point, if the release brings new code.
+ * @param declared the points for the release's migrations and new database images
+ */
 export function planCodePoints(
   draft: Draft,
   changes: Changes,
@@ -42,7 +45,8 @@ export function planCodePoints(
   const room = Math.max(0, MAX_POINTS - declared.length)
   for (const { name } of volumes.slice(room))
     draft.warnings.push(`volume ${name} gets no restore point, because a release makes at most ${MAX_POINTS}`)
-  // The volumes of one id are captured together. A busy database must not cost other services their points.
+  // Volumes with the same point id are captured together. Each group gets its own id, so that a busy database cannot
+  // make other services' points fail.
   return groupVolumes(volumes.slice(0, room)).flatMap((group) => {
     const id = findJointId(view, group, declared) ?? `release-${number}-${newClusterObjectId(random).slice(0, 8)}`
     const required = hasLabel(group.flatMap(listWriters), 'required')
@@ -50,7 +54,10 @@ export function planCodePoints(
   })
 }
 
-/** The volumes of a task need a common moment. So they join the point that one of them gets before the migration. */
+/**
+ * Returns the id of the pre-migration point that the group must join, if any. All volumes of a task must be captured at
+ * the same moment.
+ */
 function findJointId(view: ReadView, group: readonly Volume[], declared: readonly ReleasePoint[]): string | undefined {
   const companions = new Set(group.flatMap((volume) => listCompanions(view, volume)).map(({ id }) => id))
   return declared.find(
@@ -58,14 +65,19 @@ function findJointId(view: ReadView, group: readonly Volume[], declared: readonl
   )?.id
 }
 
-/** A new database image has a point of its own, and changes no other volume. */
+/**
+ * Returns whether the release changes the code of any service but a database. A new database image gets its own point,
+ * and changes no other volume.
+ */
 function hasNewCode(view: ReadView, { services, steps }: Changes): boolean {
   return services
     .filter((entry) => steps.some((step) => step.name === entry.name && isWrite(step)) && !isDatabase(view, entry))
     .some(({ spec, before }) => !isDeepStrictEqual(describeCode(spec), describeCode(before)))
 }
 
-/** The files of a project are mounted as images or as configs. */
+/**
+ * Returns the parts of a spec that define its code. Mounted images and configs count, since they hold project files.
+ */
 function describeCode(spec: ServiceSpec | undefined): readonly (readonly string[])[] {
   const { command = [], args = [], configs = [] } = containerOf(spec) ?? {}
   const digests = imagesIn(spec?.task).map((image) => image.replace(/.*@/, ''))
@@ -75,7 +87,10 @@ function describeCode(spec: ServiceSpec | undefined): readonly (readonly string[
 const hasLabel = (services: readonly ReleaseService[], value: string): boolean =>
   services.some(({ spec }) => spec?.annotations?.labels[POINTS_LABEL] === value)
 
-/** A point pauses every container that uses the volume, so all of them must belong to the stack. */
+/**
+ * Returns whether a volume should get a best-effort point. A point pauses every container that uses the volume, so all
+ * of those containers must belong to the stack.
+ */
 function wantsPoint({ writer: { view, stack } }: Draft, volume: Volume, writers: readonly ReleaseService[]): boolean {
   if (hasLabel(writers, 'off') || writers.some((entry) => hasPeers(view, entry)) || mayBeUnsaved(view, volume))
     return false

@@ -13,7 +13,10 @@ import { containIfNew, isNewStack } from '../../stack-settings.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { trackedMounts } from '../../volumes/index.ts'
 
-/** Contains a new stack. Returns a warning if the cluster cannot do that yet, because nothing does it later. */
+/**
+ * Turns containment on for a new stack. Returns a warning if the cluster does not support it yet, because the stack
+ * will not be contained automatically later.
+ */
 export function planDefaultContainment(view: WriteView, stack: string): readonly string[] {
   if (!isNewStack(view, stack)) return []
   containIfNew(view, stack)
@@ -23,7 +26,10 @@ export function planDefaultContainment(view: WriteView, stack: string): readonly
   ]
 }
 
-/** Outside contained stacks, a new `userns_mode` is ignored, as by Docker's client. It would only replace the tasks. */
+/**
+ * Drops a newly added `userns_mode` in a stack that is not contained, as Docker's client does. Its only effect there
+ * would be to replace the tasks.
+ */
 export function withoutNeedlessUserns(
   { view, stack }: { readonly view: ReadView; readonly stack: string },
   task: TaskSpec,
@@ -34,7 +40,10 @@ export function withoutNeedlessUserns(
   return { ...task, runtime: { $case: 'container', value: { ...task.runtime.value, usernsMode: undefined } } }
 }
 
-/** Names the exceptions. Leaves out what was true before the release, so that a daily deployment does not repeat it. */
+/**
+ * Returns warnings about exceptions to the stack's containment. Omits warnings that already applied before the release,
+ * so that they do not repeat with every deployment.
+ */
 export function listContainmentWarnings(
   view: ReadView,
   existing: readonly Service[],
@@ -51,7 +60,7 @@ export function listContainmentWarnings(
 function listUnknownVolumes(view: ReadView, task: TaskSpec | undefined): readonly string[] {
   const external = trackedMounts(task).filter(({ volume }) => ownerOf(volume?.labels) === '')
   const names = new Set(external.map(({ source }) => source))
-  return [...names].filter((name) => view.byName('volume', name).every(({ secretHash }) => secretHash === ''))
+  return [...names].filter((name) => view.byName('volume', name).every(({ dataId }) => dataId === ''))
 }
 
 function describeService(view: ReadView, spec: ServiceSpec | undefined): readonly string[] {

@@ -1,4 +1,4 @@
-/** Plans the data's part of `essaim stack rollback --data`: which volumes return to which point, and in which steps. */
+/** Plans the data part of `essaim stack rollback --data`: the restore point of each volume, and the steps. */
 import { StartRestoreRequest, type StartedRestore } from '../../../../proto/gen/backup.ts'
 import {
   DependencyCondition,
@@ -37,7 +37,10 @@ import { findForeignUser, hasPeers, isDatabase, listMainMounts, listMountsOf } f
 import { listUnmanagedData, listWrittenVolumes, writesTo } from './stack-data.ts'
 import type { Writer } from './writes.ts'
 
-/** Returns the number of the release that ran before the last deployment. @throws failed-precondition `no-data-rollback` */
+/**
+ * Returns the number of the release that ran before the last deployment.
+ * @throws failed-precondition `no-data-rollback`
+ */
 export function findDataTarget({ view, stack }: Writer): number {
   const undone = findLastDeployment(view, stack)
   if (undone !== undefined && hasExchangedData(undone)) throw refuseRepeat(view, undone)
@@ -46,7 +49,7 @@ export function findDataTarget({ view, stack }: Writer): number {
   throw refuse(stack, `it has no complete release before its last "essaim stack deploy"; ${OTHER_SOURCES}`)
 }
 
-/** People repeat a command when they are not sure that it has worked. */
+/** Creates the error for a repeated data rollback. Users repeat a command when they are unsure that it worked. */
 function refuseRepeat(view: ReadView, rollback: Release): Error {
   const done = `release ${rollback.number} has already done that, so nothing was changed`
   return refuse(rollback.stack, `${done}; ${adviseUndo(view, rollback)}`)
@@ -63,7 +66,7 @@ function findSameRollback(view: ReadView, target: Release, points: readonly Rest
   return points.every(isRestored) ? last : undefined
 }
 
-/** After a plain rollback, the data follows the code. */
+/** Returns the data target that matches the running code, if a plain rollback has already undone the deployment. */
 function findAfterPlainRollback(view: ReadView, undone: Release): Pick<Release, 'number'> | undefined {
   const current = listLaterReleases(view, undone).findLast(
     ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
@@ -75,15 +78,15 @@ function findAfterPlainRollback(view: ReadView, undone: Release): Pick<Release, 
 }
 
 /**
- * Chooses the points that have the data as it was until the release after `target`, and adds them to the draft. Returns
+ * Chooses the restore points from just before the release that followed `target`, and adds them to the draft. Returns
  * the release whose code ran on that data.
- *
  * @param keep the volumes and host directories that stay as they are
- * @throws failed-precondition `no-data-rollback`; the errors of a restore
+ * @throws failed-precondition `no-data-rollback`; invalid-argument `bad-release`; the errors of `startRestore` and
+ * `requireLevel`
  */
 export function planDataRollback(draft: Draft, target: Release, keep: readonly string[]): Release {
   const { view } = draft.writer
-  requireLevel(view.cluster()?.featureLevel ?? 0, RESTORE_POINTS_LEVEL, 'data can go back with a release')
+  requireLevel(view.cluster()?.featureLevel ?? 0, RESTORE_POINTS_LEVEL, 'data can roll back with a release')
   const code = findCodeAfter(view, target) ?? target
   const points = choosePoints(draft, { target, code, keep })
   const same = findSameRollback(view, target, points)
@@ -108,7 +111,10 @@ export function planDataRollback(draft: Draft, target: Release, keep: readonly s
   return code
 }
 
-/** A migration that has failed twice may have done its damage in the first attempt. */
+/**
+ * Returns notes about earlier failed releases whose writes remain. A migration that failed twice may have corrupted the
+ * data in its first attempt.
+ */
 function describeEarlierAttempts(view: ReadView, target: Release, code: Release): readonly string[] {
   const failed = listLaterReleases(view, code).filter(({ number }) => number <= target.number)
   const runs = failed.flatMap((release) => listMigrationRuns(view, release))
@@ -123,9 +129,9 @@ const listCurrentEntries = ({ view, stack }: Writer): readonly ReleaseService[] 
   listServices(view, stack).map(({ spec }) => ({ ...ReleaseService.create(), name: nameOf({ spec }), spec }))
 
 /**
- * Checks the restore with the user's current rights, and starts it unless it is a dry run. A refusal writes nothing.
- *
- * @throws failed-precondition `no-data-rollback`; the errors of a restore
+ * Authorises the restore with the user's current permissions, and starts it unless this is a dry run. A refused restore
+ * writes nothing.
+ * @throws failed-precondition `no-data-rollback`; the errors of `startRestore`
  */
 export function restorePoints(
   writer: Writer,
@@ -157,7 +163,10 @@ function findObstacle(writer: Writer, volume: Volume): string | undefined {
   return member && `the database ${member.name} has peers, which would not follow it into the past; ${byHand}`
 }
 
-/** The spec of a primary may not show its peers. A server of the same kind in its stack then does. */
+/**
+ * Returns a member of a database cluster that writes to the volume. A primary's spec may not mention its peers, so a
+ * server also counts if another server of the same kind in the stack has peers.
+ */
 function findClusterMember(writer: Writer, volume: Volume): ReleaseService | undefined {
   const entries = listCurrentEntries(writer)
   const members = entries.filter((entry) => hasPeers(writer.view, entry))
@@ -168,17 +177,19 @@ function findClusterMember(writer: Writer, volume: Volume): ReleaseService | und
     .find((entry) => members.includes(entry) || kinds.some((kind) => kind === kindOf(entry)))
 }
 
-/** Returns true if the rollback gives the service the files that it had with this spec. Its guards then do not apply. */
+/**
+ * Returns true if the rollback restores all data that the service had with this spec. The database guards then do not
+ * apply.
+ */
 export function getsItsFiles({ restored }: Draft, { spec }: Pick<ReleaseService, 'spec'>): boolean {
   const covered = restored.flatMap(({ volume }) => (volume ? listMountsOf(spec, volume) : []))
   return covered.length > 0 && listMainMounts(spec).every((mount) => covered.includes(mount))
 }
 
 /**
- * Returns the steps of a rollback with data. The specs change while the services are stopped, and the exchange comes last.
- * So everything before it can go back, and nothing after it needs to.
- *
- * @param steps those of a plain rollback
+ * Returns the steps of `rollback --data`. The specs change while the services are stopped, and the data exchange is the
+ * last change. So every step before the exchange can be undone, and no later step needs to be.
+ * @param steps the steps of the equivalent plain rollback
  */
 export function toDataRollbackSteps(
   draft: Draft,
@@ -209,7 +220,10 @@ export function toDataRollbackSteps(
   ]
 }
 
-/** Any service may be a client of the restored data, except another database. That one may keep its data only in memory. */
+/**
+ * Returns whether a service must stop for the exchange. Any service may be a client of the restored data. A database
+ * without a restored volume keeps running, because its data may be only in memory.
+ */
 function mustStop({ writer: { view, stack }, restored }: Draft, entry: ReleaseService): boolean {
   if (runsOnce(entry.spec))
     return findLiveTask(view, findService(view, stack, entry.name)?.id ?? '', false) !== undefined
@@ -219,7 +233,7 @@ function mustStop({ writer: { view, stack }, restored }: Draft, entry: ReleaseSe
   )
 }
 
-/** A service waits for its dependencies, and for the databases that do not depend on it. */
+/** Creates the start steps. A service waits for its dependencies, and for the databases that do not depend on it. */
 function toStartSteps(entries: readonly ReleaseService[], databases: readonly string[]): readonly ReleaseStep[] {
   const names = entries.map(({ name }) => name)
   const dependenciesOf = (name: string) => entries.find((entry) => entry.name === name)?.dependsOn ?? []

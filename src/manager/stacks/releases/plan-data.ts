@@ -3,7 +3,7 @@ import { MountType, ReleaseState } from '../../../../proto/gen/objects.ts'
 import type { Mount, ReleaseService, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../shared/access/index.ts'
-import { UPGRADE_DATABASE } from '../../../shared/base/database-upgrades.ts'
+import { UPGRADE_DATABASE } from '../../../shared/releases/database-upgrades.ts'
 import { listDataMounts } from '../../../shared/service-spec/data-mounts.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -22,12 +22,15 @@ import { listReleases } from './records.ts'
 import { runsOnce, sharesData } from './specs.ts'
 import { planUpgrade } from './upgrades.ts'
 
-/** What was true before the planner changed its draft. */
+/** The request, and the stack's services before the planner changed the draft. */
 export interface DataFacts extends Pick<ReleaseRequest, 'confirmed' | 'emptyData' | 'target'> {
   readonly existing: readonly Service[]
 }
 
-/** Adds the questions. Returns the services as they are after the user's consent. */
+/**
+ * Adds the questions about data to the draft. Returns the services as they will be once the user consents.
+ * @throws failed-precondition `no-upgrade`
+ */
 export function planData(
   draft: Draft,
   facts: DataFacts,
@@ -35,7 +38,7 @@ export function planData(
 ): readonly ReleaseService[] {
   const wantsUpgrade = !draft.isRollback && facts.confirmed.includes(UPGRADE_DATABASE)
   const planned = services.map((stored) => {
-    // A rollback has the entries of an earlier release.
+    // A rollback reuses an earlier release's entries. That release's consent and upgrade must not carry over.
     const { leavesData: _consent, upgradedVolumeId: _upgrade, ...entry } = stored
     const { name, spec, before } = entry
     const current = facts.existing.find((service) => nameOf(service) === name)
@@ -46,7 +49,7 @@ export function planData(
     const old = current ?? findPredecessor(facts, services, spec)
     const asked = old && askAboutSeparation(draft, facts, old, change)
     const hasPlaces = draft.writer.view.byName('service', name)[0]?.data !== undefined
-    // Consent about a directory of dumps does not let the database start empty.
+    // Consent to leave another mount, such as a directory of dumps, must not let the database start empty.
     const leavesData = hasPlaces && asked === 'place'
     if (asked !== undefined && !runsOnce(spec)) noteWayBack(draft, entry)
     return { ...entry, ...(leavesData && { leavesData }), ...(upgradedVolumeId && { upgradedVolumeId }) }
@@ -78,7 +81,7 @@ function askAboutImage(draft: Draft, services: readonly ReleaseService[], { name
   if (old === undefined || returnsToItsFiles(draft.writer.view, spec, old)) return
   const order = compareImages(spec, old)
   const start = `${name} would start ${formatImage(spec)} on files that`
-  const risk = 'An older database may refuse such files, or damage them'
+  const risk = 'An older database may refuse such files, or corrupt them'
   if (order === 'older') {
     const Text = `${start} the newer ${formatImage(old)} has opened. ${risk}`
     draft.questions.push({ ID: `older-database:${name}`, Text })
@@ -88,7 +91,10 @@ function askAboutImage(draft: Draft, services: readonly ReleaseService[], { name
   }
 }
 
-/** Returns the service that a new one seems to replace. It is no longer in the file, and has such a database or mount. */
+/**
+ * Returns the service that a new service seems to replace. The predecessor is no longer in the file, and has the same
+ * data, kind of database or mount target.
+ */
 function findPredecessor({ existing }: DataFacts, services: readonly ReleaseService[], spec: ServiceSpec) {
   const isDropped = (service: Service): boolean =>
     services.some((entry) => entry.name === nameOf(service) && (entry.isLeftover || entry.spec === undefined))
@@ -102,7 +108,10 @@ function findPredecessor({ existing }: DataFacts, services: readonly ReleaseServ
   return candidates.find((old) => sharesData(old.spec, spec)) ?? candidates[0]
 }
 
-/** Returns what it has asked about: a place that a node has reported, or only other mounts. */
+/**
+ * Asks if the change would separate a service from its data. Returns `place` if the question is about a data location
+ * that a node has reported, `other-mounts` if it is only about other mounts, or undefined without a question.
+ */
 function askAboutSeparation(
   draft: Draft,
   facts: DataFacts,
@@ -114,7 +123,7 @@ function askAboutSeparation(
   const isEmpty: IsEmpty = (nodeId, source) =>
     facts.emptyData.some((each) => each.nodeId === nodeId && each.sources.includes(source))
   const loss = change.isUpgrade ? undefined : describeLostDatabase(view, old, spec)
-  // Without that flag, a rollback gives a database other files only by restoring them.
+  // Without `--older-databases`, a rollback changes a database's files only by restoring them.
   if (loss !== undefined && draft.isRollback && !changesDatabases(facts)) return undefined
   const mounts = listLeftMounts(view, old, spec, isEmpty)
   const directory = findLeftDirectory(view, old, spec, isEmpty)
@@ -140,7 +149,7 @@ function askAboutSeparation(
 const UPGRADE_ADVICE =
   '. To take the data to a new major version of PostgreSQL, do not confirm this, but add --upgrade-database'
 
-/** Returns '' unless another volume takes the path of an old one. */
+/** Returns advice on keeping the old volume if another volume takes over its mount path, and otherwise ''. */
 function adviseOldName(old: Service, spec: ServiceSpec): string {
   const listVolumes = (each: ServiceSpec | undefined): readonly Mount[] =>
     listDataMounts(each?.task).filter(({ type }) => type === MountType.VOLUME)

@@ -11,10 +11,13 @@ import type { UntrustedVolume } from '../../volumes/provenance.ts'
 import type { Draft } from './draft.ts'
 import { replicasOf } from './specs.ts'
 
-/** The leader serves nobody else while it plans. The task of a further slot waits, and says why. */
+/** Limited because planning blocks the leader. An affected task in a later slot waits, and reports the reason. */
 const MAX_CHECKED_SLOTS = 10
 
-/** @throws failed-precondition `untrusted-volume` if the user cannot consent */
+/**
+ * Asks before a service uses a volume from a node that its constraints exclude, and warns about lost replicas.
+ * @throws failed-precondition `untrusted-volume` for a deployer, because only an admin can consent
+ */
 export function planExcludedNodes(draft: Draft, services: readonly ReleaseService[]): void {
   const { view } = draft.writer
   for (const { name, spec, before } of services) {
@@ -28,7 +31,7 @@ export function planExcludedNodes(draft: Draft, services: readonly ReleaseServic
 }
 
 function listUntrusted(view: ReadView, name: string, spec: ServiceSpec): Iterable<UntrustedVolume> {
-  // A step of `pre_start` has left the draft.
+  // The service may be missing, because `pre_start` jobs have already been removed from the draft.
   const [service = { ...Service.create(), spec }] = view.byName('service', name)
   const isPerSlot = trackedMounts(spec.task).some(({ source }) => source.includes('.Task.Slot'))
   const slots = isPerSlot ? Math.min(replicasOf(spec) ?? 1, MAX_CHECKED_SLOTS) : 1

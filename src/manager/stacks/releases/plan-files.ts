@@ -7,10 +7,10 @@
 import { hash, timingSafeEqual } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { Config, FileReference, SecretSpec, ServiceSpec } from '../../../../proto/gen/objects.ts'
-import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import type { DesiredStack } from '../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { notFound } from '../../../shared/base/errors.ts'
-import { fitName } from '../../../shared/base/fit-name.ts'
+import { fitName } from '../../../shared/releases/fit-name.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { secretsUsedBy, validateOwnCertificate } from '../../acme/index.ts'
@@ -26,7 +26,7 @@ import { actorOf } from './writes.ts'
 export const FILE_KINDS = ['secret', 'config'] as const
 export type PayloadKind = (typeof FILE_KINDS)[number]
 
-/** The object that each name of the request stands for. */
+/** Maps each secret or config name in the request to the chosen version. */
 export type ChosenFiles = Readonly<
   Record<PayloadKind, ReadonlyMap<string, Pick<FileReference, 'objectId' | 'objectName'>>>
 >
@@ -35,8 +35,11 @@ export type ChosenFiles = Readonly<
 const FILE_LABEL = 'essaim.stack.file'
 const MAX_NAME_LENGTH = 64
 
-/** @throws not-found `secret`, `config`, and the errors of creating one */
-export function planFiles(draft: Draft, wanted: WantedStack): ChosenFiles {
+/**
+ * Chooses a version of each secret and config in the request, and creates the missing versions on the draft.
+ * @throws not-found `secret`, `config`; the errors of `addSecret` and `addConfig`
+ */
+export function planFiles(draft: Draft, desired: DesiredStack): ChosenFiles {
   const choose = (
     kind: PayloadKind,
     specs: readonly SecretSpec[],
@@ -48,10 +51,10 @@ export function planFiles(draft: Draft, wanted: WantedStack): ChosenFiles {
       ...kept.map((name) => [name, findKept(draft, kind, name)] as const),
       ...specs.map((spec) => [nameOf({ spec }), chooseVersion(draft, kind, spec)] as const),
     ])
-  const configs = wanted.configs.map((spec) => ({ ...spec, driver: undefined }))
+  const configs = desired.configs.map((spec) => ({ ...spec, driver: undefined }))
   return {
-    secret: choose('secret', wanted.secrets, wanted.externalSecrets, wanted.keptSecrets),
-    config: choose('config', configs, wanted.externalConfigs, wanted.keptConfigs),
+    secret: choose('secret', desired.secrets, desired.externalSecrets, desired.keptSecrets),
+    config: choose('config', configs, desired.externalConfigs, desired.keptConfigs),
   }
 }
 
@@ -68,14 +71,17 @@ export function referencesOf(kind: PayloadKind, spec: ServiceSpec | undefined): 
 
 const toReference = (file: Config) => ({ objectId: file.id, objectName: nameOf(file) })
 
-/** Returns the name of a file's first version. A deployer can write the label, so it counts only if the name agrees. */
+/**
+ * Returns the name of a file's first version. A deployer can forge `FILE_LABEL`, so the label counts only if it matches
+ * the file's name.
+ */
 export function baseNameOf(file: Config): string {
   const name = nameOf(file)
   const base = file.spec?.annotations?.labels[FILE_LABEL]
   return base !== undefined && toVersionName(base, parseVersion(name)) === name ? base : name
 }
 
-/** Returns 0 for a name without a version. */
+/** Returns the number in a name's `_vN` suffix, or 0 if the name has no such suffix. */
 const parseVersion = (name: string): number => Number(/_v([1-9]\d{0,8})$/.exec(name)?.[1] ?? 0)
 
 function versionOf(file: Config, base: string): number {
@@ -95,7 +101,10 @@ function listVersions({ writer }: Draft, kind: PayloadKind, base: string): reado
     .sort((a, b) => versionOf(b, base) - versionOf(a, base))
 }
 
-/** Returns the version that the stack's services use, or else the newest one. */
+/**
+ * Returns the version that the stack's services use, or else the newest version.
+ * @throws the errors of `actorOf`
+ */
 export function findCurrentVersion(draft: Draft, kind: PayloadKind, base: string): Config | undefined {
   const { view, stack } = draft.writer
   const versions = listVersions(draft, kind, base)
@@ -104,7 +113,10 @@ export function findCurrentVersion(draft: Draft, kind: PayloadKind, base: string
   return versions.find(isUsed) ?? versions.find((file) => !isForeign(draft, file))
 }
 
-/** A deployer of `shop` may have created `shop_eu_key` before the stack `shop_eu` existed. */
+/**
+ * Returns whether the file belongs to a stack whose name is a prefix of this stack's name. A deployer of `shop` may
+ * have created `shop_eu_key` before the stack `shop_eu` existed.
+ */
 function isForeign({ writer: { stack } }: Draft, file: Config): boolean {
   const owner = ownerOf(file.spec?.annotations?.labels)
   return owner !== '' && stack.startsWith(`${owner}_`)
@@ -113,7 +125,7 @@ function isForeign({ writer: { stack } }: Draft, file: Config): boolean {
 function findExternal({ writer }: Draft, kind: PayloadKind, name: string) {
   const [found] = actorOf(writer).view.byName(kind, name)
   if (found !== undefined) return toReference(found)
-  // The check of each service names the grant that a deployer lacks.
+  // A deployer gets a better error when the service is authorised: that error names the missing grant.
   if (writer.deployerId !== '') return { objectId: '', objectName: name }
   throw notFound(kind, `${kind} not found: ${name}`)
 }
@@ -157,7 +169,7 @@ function toVersionName(base: string, number: number): string {
   return fitName(base, MAX_NAME_LENGTH - suffix.length) + suffix
 }
 
-/** Skips the names that the deployers of another stack have taken. */
+/** Returns the next version number, skipping names that another stack's deployers have taken. */
 function findNextVersion(draft: Draft, kind: PayloadKind, base: string, versions: readonly Config[]): number {
   const newest = versions.find((file) => !isForeign(draft, file))
   const isTaken = (number: number): boolean =>
@@ -182,7 +194,10 @@ function relabel(draft: Draft, kind: PayloadKind, id: string, spec: SecretSpec):
   draft.changes.push({ Action: 'update', Kind: kind, Name, Effect: 'changes its labels' })
 }
 
-/** Plans the removal of old versions, and of files that the request lacks. Call this when the draft has the new services. */
+/**
+ * Plans the removal of old versions, and of files that are not in the request. Call this after the new services are
+ * written to the draft.
+ */
 export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolean): void {
   const { view, stack } = draft.writer
   for (const kind of FILE_KINDS) {
@@ -194,7 +209,7 @@ export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolea
       if (!isOldVersion && !prunes) draft.reportLeftover(kind, Name)
       else if (!isFileNeeded(view, stack, { kind, id: file.id })) {
         draft.obsolete.push({ kind, id: file.id })
-        // An old version is housekeeping, and no change of the stack.
+        // Removing an old version is only cleanup, so the plan does not list it as a change.
         if (!isOldVersion) draft.changes.push({ Action: 'remove', Kind: kind, Name })
       } else if (!isOldVersion)
         draft.warnings.push(`${kind} ${Name} stays, because a service uses it or needs it for a rollback`)

@@ -1,7 +1,7 @@
 /** Compares the networks that a release asks for with those that exist. Networks cannot be changed. */
 import ipaddr from 'ipaddr.js'
 import type { Network, NetworkSpec } from '../../../../proto/gen/objects.ts'
-import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import type { DesiredStack } from '../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { failedPrecondition, hasCode, notFound } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
@@ -15,11 +15,14 @@ import { actorOf } from './writes.ts'
 
 type Labels = Readonly<Record<string, string>>
 
-/** @throws not-found `network`, failed-precondition `network-changed`, and the errors of creating a network */
-export function planNetworks(draft: Draft, wanted: WantedStack): void {
+/**
+ * Creates the missing networks on the draft, and checks that the existing networks match the request.
+ * @throws not-found `network`; failed-precondition `network-changed`; the errors of `addNetwork`
+ */
+export function planNetworks(draft: Draft, desired: DesiredStack): void {
   const { view, stack, random } = draft.writer
-  for (const name of wanted.externalNetworks) requireExternal(draft, name)
-  for (const spec of wanted.networks) {
+  for (const name of desired.externalNetworks) requireExternal(draft, name)
+  for (const spec of desired.networks) {
     const Name = nameOf({ spec })
     const found = view.byName('network', Name).find((each) => stackOfSpec(each.spec) === stack)
     if (found !== undefined) {
@@ -33,15 +36,18 @@ export function planNetworks(draft: Draft, wanted: WantedStack): void {
   }
 }
 
-/** Call this when the draft has the new services. */
-export function planUnusedNetworks(draft: Draft, wanted: WantedStack): void {
+/**
+ * Prunes or reports the stack's networks that are not in the request. Call this after the new services are written to
+ * the draft.
+ */
+export function planUnusedNetworks(draft: Draft, desired: DesiredStack): void {
   const { view, stack } = draft.writer
-  const names = [...wanted.externalNetworks, ...wanted.networks.map((spec) => nameOf({ spec }))]
+  const names = [...desired.externalNetworks, ...desired.networks.map((spec) => nameOf({ spec }))]
   for (const network of listOwned(view, 'network', stack)) {
     const Name = nameOf(network)
     if (stackOfSpec(network.spec) !== stack || names.includes(Name)) continue
     const isUsed = [...view.servicesUsing('network', network.id)].length > 0
-    if (!wanted.prune) draft.reportLeftover('network', Name)
+    if (!desired.prune) draft.reportLeftover('network', Name)
     else if (isUsed) draft.warnings.push(`network ${Name} stays, because a service uses it`)
     else {
       draft.obsolete.push({ kind: 'network', id: network.id })
@@ -51,7 +57,7 @@ export function planUnusedNetworks(draft: Draft, wanted: WantedStack): void {
 }
 
 function requireExternal({ writer }: Draft, name: string): void {
-  // The check of each service names the grant that a deployer lacks.
+  // A deployer gets a better error when the service is authorised: that error names the missing grant.
   if (writer.deployerId !== '' || name === 'none') return
   try {
     find(actorOf(writer).view, 'network', name)
@@ -64,12 +70,12 @@ function requireExternal({ writer }: Draft, name: string): void {
   }
 }
 
-function checkSettings(draft: Draft, wanted: NetworkSpec, found: Network): void {
+function checkSettings(draft: Draft, desired: NetworkSpec, found: Network): void {
   const name = nameOf(found)
   const { [OWNER_LABEL]: _, ...foundLabels } = found.spec?.annotations?.labels ?? {}
-  const labels = mapDifferences('labels', wanted.annotations?.labels ?? {}, foundLabels)
+  const labels = mapDifferences('labels', desired.annotations?.labels ?? {}, foundLabels)
   if (labels.length > 0) draft.warnings.push(`network ${name} keeps its labels: ${labels.join('; ')}`)
-  const settings = [...listDifferences(wanted, found), ...listIpamDifferences(wanted, found)]
+  const settings = [...listDifferences(desired, found), ...listIpamDifferences(desired, found)]
   if (settings.length === 0) return
   throw failedPrecondition(
     'network-changed',
@@ -78,33 +84,35 @@ function checkSettings(draft: Draft, wanted: NetworkSpec, found: Network): void 
   )
 }
 
-function difference(key: string, wanted: unknown, found: unknown): readonly string[] {
-  const [inFile, inCluster] = [wanted, found].map((value) => (value === undefined ? 'not set' : JSON.stringify(value)))
+function difference(key: string, desired: unknown, found: unknown): readonly string[] {
+  const [inFile, inCluster] = [desired, found].map((value) => (value === undefined ? 'not set' : JSON.stringify(value)))
   return inFile === inCluster ? [] : [`${key} is ${inFile} in the file, but ${inCluster} in the cluster`]
 }
 
-function mapDifferences(key: string, wanted: Labels, found: Labels): readonly string[] {
-  return Object.keys({ ...wanted, ...found }).flatMap((name) => difference(`${key}.${name}`, wanted[name], found[name]))
+function mapDifferences(key: string, desired: Labels, found: Labels): readonly string[] {
+  return Object.keys({ ...desired, ...found }).flatMap((name) =>
+    difference(`${key}.${name}`, desired[name], found[name]),
+  )
 }
 
-function listDifferences(wanted: NetworkSpec, { spec: found }: Network): readonly string[] {
+function listDifferences(desired: NetworkSpec, { spec: found }: Network): readonly string[] {
   const driverOf = (spec: NetworkSpec | undefined): string => (spec?.driver?.name || 'overlay').replace(/:latest$/, '')
   return [
-    ...difference('driver', driverOf(wanted), driverOf(found)),
-    ...difference('internal', wanted.internal, found?.internal),
-    ...difference('attachable', wanted.attachable, found?.attachable),
-    ...difference('enable_ipv6', wanted.ipv6, found?.ipv6),
-    ...mapDifferences('driver_opts', wanted.driver?.options ?? {}, found?.driver?.options ?? {}),
+    ...difference('driver', driverOf(desired), driverOf(found)),
+    ...difference('internal', desired.internal, found?.internal),
+    ...difference('attachable', desired.attachable, found?.attachable),
+    ...difference('enable_ipv6', desired.ipv6, found?.ipv6),
+    ...mapDifferences('driver_opts', desired.driver?.options ?? {}, found?.driver?.options ?? {}),
   ]
 }
 
-/** Compares only what the file sets, because the cluster chooses the rest. */
-function listIpamDifferences({ ipam: wanted }: NetworkSpec, { ipam, spec }: Network): readonly string[] {
+/** Compares only the IPAM settings that the file sets, because the cluster chooses the rest. */
+function listIpamDifferences({ ipam: desired }: NetworkSpec, { ipam, spec }: Network): readonly string[] {
   const configs = (ipam ?? spec?.ipam)?.configs ?? []
-  const driver = wanted?.driver?.name ?? 'default'
+  const driver = desired?.driver?.name ?? 'default'
   return [
     ...(driver === 'default' ? [] : difference('ipam.driver', driver, spec?.ipam?.driver?.name || 'default')),
-    ...(wanted?.configs ?? []).flatMap(({ subnet, range, gateway }) => {
+    ...(desired?.configs ?? []).flatMap(({ subnet, range, gateway }) => {
       const same = configs.find((each) => subnet === '' || isSameSubnet(each.subnet, subnet))
       if (same === undefined) return difference('ipam.config.subnet', subnet || undefined, configs[0]?.subnet)
       return [
@@ -115,10 +123,10 @@ function listIpamDifferences({ ipam: wanted }: NetworkSpec, { ipam, spec }: Netw
   ]
 }
 
-/** The cluster stores a subnet without host bits, and IPv6 addresses in their shortest form. */
+/** Compares subnets by value, because the cluster stores them without host bits and in the shortest IPv6 form. */
 function isSameSubnet(stored: string, written: string): boolean {
   if (!ipaddr.isValidCIDR(stored) || !ipaddr.isValidCIDR(written)) return false
   const [base, length] = ipaddr.parseCIDR(stored)
-  const [address, wantedLength] = ipaddr.parseCIDR(written)
-  return base.kind() === address.kind() && length === wantedLength && address.match(base, length)
+  const [address, desiredLength] = ipaddr.parseCIDR(written)
+  return base.kind() === address.kind() && length === desiredLength && address.match(base, length)
 }

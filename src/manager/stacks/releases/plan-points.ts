@@ -10,7 +10,7 @@ import type { Draft } from './draft.ts'
 import { isChange, isWrite, newStep } from './records.ts'
 import { findForeignUser, hasPeers, isDatabase, listUnmanagedData, listWrittenVolumes, writesTo } from './stack-data.ts'
 
-/** All points are ordered in one transaction, and restored in one. */
+/** All points of a release must fit into one transaction, both when they are requested and when they are restored. */
 export const MAX_POINTS = 50
 
 export interface Changes {
@@ -21,15 +21,18 @@ export interface Changes {
 /** A service whose data the release puts at risk. */
 interface Risk {
   readonly entry: ReleaseService
-  /** It is a database that gets another image. Otherwise, the migrations are the risk. */
+  /** True if the service is a database that gets another image. False if the risk comes from migrations. */
   readonly hasNewImage: boolean
-  /** The services whose labels count for all of its data. */
+  /** The services that cause the risk. Their `POINTS_LABEL` applies to all data of `entry`. */
   readonly causes: readonly ReleaseService[]
 }
 
 type PointPolicy = 'off' | 'auto' | 'required'
 
-/** @throws failed-precondition `no-restore-point` if a label demands a point that cannot be made */
+/**
+ * Plans restore points for the volumes that migrations or new database images put at risk.
+ * @throws failed-precondition `no-restore-point` if a label requires a point that cannot be taken
+ */
 export function planPoints(draft: Draft, changes: Changes): readonly ReleasePoint[] {
   const { view, stack, number, random } = draft.writer
   // A preview's data is disposable.
@@ -40,7 +43,8 @@ export function planPoints(draft: Draft, changes: Changes): readonly ReleasePoin
   const points = new Map<string, ReleasePoint>()
   for (const [index, risk] of risks.entries()) {
     reportUnmanaged(draft, risk)
-    // The volumes of one id are captured together, and each database starts at its own time.
+    // Volumes with the same point id are captured together. Each database restarts at its own time, so it needs its own
+    // id.
     const id = risk.hasNewImage ? `${sharedId}-${index + 1}` : sharedId
     for (const volume of listWrittenVolumes(view, risk.entry).filter((each) => !points.has(each.id))) {
       const writers = changes.services.filter(({ spec }) => writesTo(spec, volume))
@@ -54,7 +58,10 @@ export function planPoints(draft: Draft, changes: Changes): readonly ReleasePoin
   return (view.cluster()?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL ? [] : [...points.values()]
 }
 
-/** Databases with a new image come first, because that change comes before the migrations. */
+/**
+ * Lists the services whose data is at risk. Databases with a new image come first, because they are updated before the
+ * migrations run.
+ */
 function listRisks({ writer: { view } }: Draft, { services, steps }: Changes): readonly Risk[] {
   const stepOf = ({ name }: ReleaseService) => steps.find((step) => step.name === name && isWrite(step))
   const migrations = services.filter((entry) => stepOf(entry)?.kind === StepKind.JOB && isAwaited(entry, services))
@@ -77,11 +84,14 @@ function findPolicy({ isRollback }: Draft, { causes }: Risk, writers: readonly R
 
 interface Terms {
   readonly policy: PointPolicy
-  /** The release has as many points as it can have. */
+  /** True if the release already has `MAX_POINTS` points. */
   readonly isFull: boolean
 }
 
-/** Returns undefined if the user wants no point. Such a volume does not keep the others from going back. */
+/**
+ * Plans one volume's point. Returns undefined if the user has turned points off, so that this volume does not block a
+ * data rollback of the other volumes.
+ */
 function planPoint(draft: Draft, risk: Risk, volume: Volume, terms: Terms): ReleasePoint | undefined {
   const { entry, hasNewImage } = risk
   const subject = `volume ${volume.name}`
@@ -113,7 +123,7 @@ function findObstacle({ writer }: Draft, { entry }: Risk, volume: Volume, { poli
   return obstacle ? formatObstacle(obstacle) : ''
 }
 
-/** Adds the cure for an obstacle that a demanded point does not have. */
+/** Formats why a volume gets no point. For a size or pause limit, adds that the label value `required` raises it. */
 export function formatObstacle({ cause, reason }: PointObstacle): string {
   const isLimit = cause === PointFailure.TOO_LARGE || cause === PointFailure.PAUSE_TOO_LONG
   return isLimit ? `${reason}; the label ${POINTS_LABEL}=required raises this limit` : reason

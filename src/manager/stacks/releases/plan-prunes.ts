@@ -10,8 +10,9 @@ import type { Draft } from './draft.ts'
 import { runsOnce } from './specs.ts'
 
 /**
- * Returns the pruned services that a remaining route may need. They are removed before the watch, which shows whether it does.
- * Known connections are not enough: a failed release creates the service again, with another id.
+ * Returns the pruned services that a remaining route may need. They are removed before the watch, so that the watch
+ * detects a broken route. Known connections are not enough to find them, because a failed release recreates a service
+ * with a new id.
  */
 export function listPossibleBackends(
   view: ReadView,
@@ -21,7 +22,7 @@ export function listPossibleBackends(
   const routed = existing.filter((service) => hasRoutes(service, view))
   const leaving = routed.filter((service) => pruned.includes(service))
   if (leaving.length === routed.length) return []
-  // These serve visitors until the watch has ended.
+  // Pruned services with routes, and their dependencies, keep serving visitors until the watch ends.
   const serving = leaving.flatMap((service) => [service, ...listNeededServices(view, service)]).map(({ id }) => id)
   return pruned.filter(
     (service) => !serving.includes(service.id) && !runsOnce(service.spec) && findLinks(view, service)?.sockets !== 0,
@@ -29,9 +30,8 @@ export function listPossibleBackends(
 }
 
 /**
- * Asks if a task that stays has connected to a pruned service. A rollback may not help it: the service returns with another
- * address, and nginx resolves a name only once.
- *
+ * Asks if a task that keeps running has connected to a pruned service. A rollback may not repair that task: the service
+ * returns with a new address, and nginx resolves a name only once.
  * @param changing the names of the services whose tasks the release stops
  */
 export function askAboutUsedServices(

@@ -1,4 +1,4 @@
-/** Refuses a release that would get requests of another stack. */
+/** Refuses a release whose routes would take requests from another stack. */
 import { isDeepStrictEqual } from 'node:util'
 import { Service } from '../../../../proto/gen/objects.ts'
 import { maySee } from '../../../shared/access/index.ts'
@@ -7,15 +7,15 @@ import { wantsRoutes } from '../../../shared/http-routes/index.ts'
 import type { RouteConflict } from '../../../shared/problems/index.ts'
 import { findRouteConflicts, SHARED_ROUTE_LABEL } from '../../route-conflicts.ts'
 import { defineSelection, type ReadView } from '../../store/index.ts'
-import { contentOf, findService, isCarriedOut } from './records.ts'
+import { contentOf, findService, isDrivenByLeader } from './records.ts'
 import { actorOf, type Writer } from './writes.ts'
 
 const keyOf = ({ services }: RouteConflict): string => services.map(({ name, rule }) => `${name} ${rule}`).join()
 
 /**
- * Notes the conflicts that exist now. They are only reported, so that such a stack can still be deployed.
- *
- * @returns a function to call after the changes. It returns warnings, or throws failed-precondition `route-conflict`
+ * Records the current route conflicts. They cause only warnings, so that an affected stack can still be deployed.
+ * @returns a function to call after the changes. It returns the warnings, or throws failed-precondition
+ * `route-conflict` for a new conflict
  */
 export function watchRoutes(writer: Writer): () => readonly string[] {
   const { view, stack } = writer
@@ -29,7 +29,7 @@ export function watchRoutes(writer: Writer): () => readonly string[] {
       const rival = maySee(actorOf(writer).user, other.stack) ? `the service ${other.name}` : 'another stack'
       const advice = `change its rule, or add the label ${SHARED_ROUTE_LABEL}=true if that is intended`
       const text = `service ${own.name} and ${rival} compete for the requests of ${own.rule}; ${advice}`
-      // A deployer blocks an admin only with a host that an admin has granted by name.
+      // A deployer's route blocks an admin's release only if its host was granted by exact name.
       const isOverruled = other.hasLost || (other.confined && own.host === '')
       const grant = `; or take the host from its deployers, with "essaim user update USER --domain-rm ${other.host}"`
       const remedy = other.confined && writer.deployerId === '' ? grant : ''
@@ -38,11 +38,11 @@ export function watchRoutes(writer: Writer): () => readonly string[] {
     })
 }
 
-const listCarriedOut = defineSelection('release', isCarriedOut)
+const listDrivenByLeader = defineSelection('release', isDrivenByLeader)
 
-/** Returns the versions of services with routes that releases in progress have yet to write, or may go back to. */
+/** Returns the versions of routed services that releases in progress have yet to write, or may roll back to. */
 function listComingRoutes(view: ReadView): readonly Service[] {
-  return listCarriedOut(view).flatMap((release) =>
+  return listDrivenByLeader(view).flatMap((release) =>
     contentOf(view, release).services.flatMap(({ name, spec, before }) => {
       const current = findService(view, release.stack, name)?.spec?.annotations
       return [before, spec]

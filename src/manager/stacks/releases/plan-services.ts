@@ -3,10 +3,10 @@ import { isDeepStrictEqual } from 'node:util'
 import { MountType, NodeAvailability, PublishMode, ReleaseService, StepKind } from '../../../../proto/gen/objects.ts'
 import type { ImageBuild, NetworkAttachmentConfig, ReleaseDependency } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
-import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import type { DesiredStack } from '../../../../proto/gen/releases.ts'
 import { hasDeployers, imagesIn, nameOf, withoutShortName } from '../../../shared/access/index.ts'
 import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
-import { isPlaceholder } from '../../../shared/base/built-images.ts'
+import { isPlaceholder } from '../../../shared/releases/built-images.ts'
 import { failedPrecondition, invalidArgument, naming } from '../../../shared/base/errors.ts'
 import { planBuilds, provenImages, withImages } from '../images/index.ts'
 import { hasRoutes } from '../../http-services.ts'
@@ -43,13 +43,13 @@ import {
 } from './specs.ts'
 import { becomesJob, deployService, dropService } from './writes.ts'
 
-type Wanted = ReleaseService & { readonly spec: ServiceSpec }
+type DesiredService = ReleaseService & { readonly spec: ServiceSpec }
 
 /** A service as the release would write it. */
 interface Outcome {
-  readonly entry: Wanted
+  readonly entry: DesiredService
   readonly current: Service | undefined
-  /** The spec must be written, if only for a new login to the registry. */
+  /** True if the spec must be written, even if only the registry credentials have changed. */
   readonly differs: boolean
   readonly replacesTasks: boolean
   readonly startsTasks: boolean
@@ -62,12 +62,16 @@ export interface ServicePlan {
   readonly builds: readonly ImageBuild[]
 }
 
-export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFiles): ServicePlan {
+/**
+ * Writes the requested services to the draft, and returns the entries, steps and builds of the release.
+ * @throws invalid-argument `compose-file`; failed-precondition `move-with-job`; the errors of `deployService`
+ */
+export function planServices(draft: Draft, desired: DesiredStack, files: ChosenFiles): ServicePlan {
   const { view, stack } = draft.writer
-  const all = wanted.services.flatMap(({ spec, ...rest }): Wanted[] => (spec ? [{ ...rest, spec }] : []))
+  const all = desired.services.flatMap(({ spec, ...rest }): DesiredService[] => (spec ? [{ ...rest, spec }] : []))
   const existing = listServices(view, stack)
   const others = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
-  const removed = wanted.prune ? others : []
+  const removed = desired.prune ? others : []
   const movers = listMovers(view, all)
   const succeeds = createSuccessorCheck(view, existing, movers)
   // A renamed service must give up its ports and its files before its successor starts.
@@ -78,22 +82,22 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   for (const service of first) remove(draft, service)
   const builds = planBuilds(
     draft.writer,
-    wanted.builds,
+    desired.builds,
     all.map(({ spec }) => withFiles(spec, files)),
   )
   const outcomes = tryAll(draft, sortServices(all, needs), builds, files)
-  const written = chooseWritten(draft, wanted, outcomes)
+  const written = chooseWritten(draft, desired, outcomes)
   checkMovingJobs(written, movers)
   draft.changes.push(...written.flatMap(({ change }) => change ?? []))
   const replaced = written.filter(({ startsTasks }) => startsTasks).map(({ entry }) => entry.name)
   askAboutUsedServices(draft, needed, [...replaced, ...removed.map(nameOf)])
   for (const service of last) remove(draft, service)
-  if (!wanted.prune) for (const service of others) draft.reportLeftover('service', nameOf(service))
+  if (!desired.prune) for (const service of others) draft.reportLeftover('service', nameOf(service))
   const watched = written.filter(({ entry, startsTasks }) => startsTasks || runsOnce(entry.spec))
-  const unbuilt = wanted.builds.filter(({ name }) =>
+  const unbuilt = desired.builds.filter(({ name }) =>
     written.some(({ entry }) => imagesIn(entry.spec.task).includes(name)),
   )
-  // A job can break the routes of services that do not change, as by dropping a column.
+  // A job can break the routes of unchanged services, for example by dropping a column.
   const isRouted = existing.some((service) => hasRoutes(service, view))
   const needsWatch = needed.length > 0 || watched.some(({ entry }) => isRouted || !runsOnce(entry.spec))
   const entries = outcomes.map(({ entry }) => entry)
@@ -106,13 +110,13 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
         ReleaseService.create({
           name: nameOf({ spec }),
           hasOrder: true,
-          ...(wanted.prune ? { before: spec } : { spec, isLeftover: true }),
+          ...(desired.prune ? { before: spec } : { spec, isLeftover: true }),
         }),
       ),
     ],
     steps: [
       ...[...new Set(unbuilt.map(({ service }) => service))].map((name) => newStep(StepKind.BUILD, name)),
-      ...(watched.length + wanted.builds.length > 0 ? [newStep(StepKind.DISTRIBUTE)] : []),
+      ...(watched.length + desired.builds.length > 0 ? [newStep(StepKind.DISTRIBUTE)] : []),
       ...withRemovals(withJointStarts(writes, [...movers.values()]), first, (step, old) =>
         all.some((each) => each.name === step.name && succeeds(each, old)),
       ),
@@ -128,7 +132,7 @@ const toRemoval = (service: Service): ReleaseStep => newStep(StepKind.REMOVE, na
 /** For each service whose volumes must move: all services that use these volumes. */
 type Movers = ReadonlyMap<string, readonly string[]>
 
-function listMovers(view: ReadView, all: readonly Wanted[]): Movers {
+function listMovers(view: ReadView, all: readonly DesiredService[]): Movers {
   return new Map(
     all.flatMap(({ name, spec }) => {
       const groups = listDisplaced(view, view.byName('service', name)[0]?.spec, spec)
@@ -137,7 +141,10 @@ function listMovers(view: ReadView, all: readonly Wanted[]): Movers {
   )
 }
 
-/** A service cannot wait for a job with which it moves, so its new version could start before its migration. */
+/**
+ * Refuses to replace a service's tasks while a volume that it shares with a job must move. The service cannot wait for
+ * that job, so its new version could start before the migration.
+ */
 function checkMovingJobs(written: readonly Outcome[], movers: Movers): void {
   for (const { entry, replacesTasks } of written) {
     const job = written.find(
@@ -150,12 +157,13 @@ function checkMovingJobs(written: readonly Outcome[], movers: Movers): void {
 }
 
 /**
- * The check returns true if a service gets a port or files of the old one, which it has not had before. A database that an
- * earlier deployment has renamed still waits for them, and so does a volume that must move.
+ * Returns a predicate that says whether a service must wait for the removal of an old service. That is the case if it
+ * takes over a port or files, or if both share a volume that must move. A database that an earlier deployment renamed
+ * also still waits for its predecessor's files.
  */
 function createSuccessorCheck(view: ReadView, existing: readonly Service[], movers: Movers) {
   const databases = new Set(existing.filter((service) => runsDatabase(view, service)).map(nameOf))
-  return ({ name, spec }: Wanted, old: Service): boolean => {
+  return ({ name, spec }: DesiredService, old: Service): boolean => {
     const before = existing.find((service) => nameOf(service) === name)?.spec
     if (movers.get(name)?.includes(nameOf(old))) return true
     if (databases.has(name) && databases.has(nameOf(old)) && sharesData(old.spec, spec)) return true
@@ -171,8 +179,11 @@ function remove(draft: Draft, service: Service): void {
 
 type Needs = ReadonlyMap<string, readonly ReleaseDependency[]>
 
-/** A service also waits for the one whose port it takes. @throws invalid-argument `compose-file` */
-function listNeeds(all: readonly Wanted[], existing: readonly Service[]): Needs {
+/**
+ * Returns each service's dependencies: the declared ones, and any service whose port it takes over.
+ * @throws invalid-argument `compose-file`
+ */
+function listNeeds(all: readonly DesiredService[], existing: readonly Service[]): Needs {
   const declared = listDeclaredNeeds(all)
   const givesUpPort = (service: Service, taker: ServiceSpec): boolean =>
     sharesPort(service.spec, taker) &&
@@ -184,7 +195,7 @@ function listNeeds(all: readonly Wanted[], existing: readonly Service[]): Needs 
       if (unknown)
         throw invalidArgument('compose-file', `service ${name} depends on undefined service ${unknown.service}`)
       const holders = existing.filter((service) => givesUpPort(service, spec)).map(nameOf)
-      // Two services that swap ports get the error of the port.
+      // Two services that swap ports should fail with a port conflict, not with a dependency cycle.
       const isSwap = (holder: string): boolean =>
         all.some(
           (other) =>
@@ -196,8 +207,8 @@ function listNeeds(all: readonly Wanted[], existing: readonly Service[]): Needs 
   )
 }
 
-/** Migrations come first, after what they depend on. */
-function sortServices(all: readonly Wanted[], needs: Needs): readonly Wanted[] {
+/** Sorts the services in dependency order, with migrations as early as possible. */
+function sortServices(all: readonly DesiredService[], needs: Needs): readonly DesiredService[] {
   const migrations = all.filter((each) => runsOnce(each.spec) && isAwaited(each, all))
   const names = sortByNeeds(
     [...migrations, ...all].map(({ name }) => name),
@@ -208,16 +219,16 @@ function sortServices(all: readonly Wanted[], needs: Needs): readonly Wanted[] {
 
 function tryAll(
   draft: Draft,
-  all: readonly Wanted[],
+  all: readonly DesiredService[],
   builds: readonly ImageBuild[],
   files: ChosenFiles,
 ): readonly Outcome[] {
   const { view, stack, number } = draft.writer
-  // The user needs no proof for what the cluster builds from the stack's files.
+  // The user needs no proof of access to images that the cluster builds from the stack's files.
   const images = [...draft.images, ...provenImages(view, releaseId(stack, number)), ...builds.map(({ name }) => name)]
   return all.map((entry) => {
     const spec = withFiles(withImages(entry.spec, builds), files)
-    // A rollback's entry has the verdict of the earlier release.
+    // In a rollback, the entry still has `lacksMemory` from the earlier release.
     const sent = { ...entry, spec, lacksMemory: undefined }
     return checkMemory(
       draft,
@@ -237,7 +248,7 @@ function checkMemory(draft: Draft, outcome: Outcome): Outcome {
   return { ...outcome, entry: { ...entry, lacksMemory: true } }
 }
 
-function tryOne(draft: Draft, sent: Wanted, images: readonly string[]): Outcome {
+function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): Outcome {
   const { view, stack } = draft.writer
   const current = findService(view, stack, sent.name)
   const task = sent.spec.task && {
@@ -248,7 +259,7 @@ function tryOne(draft: Draft, sent: Wanted, images: readonly string[]): Outcome 
   if (draft.untouched.has(sent.name) && current?.spec)
     return { ...UNCHANGED, current, entry: { ...sent, spec: current.spec } }
   const { service, warnings } = deployService(draft.writer, { ...sent, spec: { ...sent.spec, task } }, images)
-  // The allocator frees the old ports before the next service asks for them.
+  // Simulate the allocator, which frees the old ports before the next service asks for them.
   view.update('service', { ...service, endpoint: undefined })
   const entry = {
     ...sent,
@@ -276,8 +287,8 @@ function tryOne(draft: Draft, sent: Wanted, images: readonly string[]): Outcome 
 }
 
 /**
- * A deployer's service has no short name on a network of another stack. An admin's release does not add it, because the
- * deployer's next one would remove it, and both would replace the tasks.
+ * Omits the service's short name on another stack's network if the running service lacks it there. A deployer's release
+ * removes that alias. If an admin's release added it back, alternating releases would replace the tasks every time.
  */
 function keepWithoutShortName({ writer }: Draft, config: NetworkAttachmentConfig, current: Service | undefined) {
   const { view, stack } = writer
@@ -307,9 +318,9 @@ function describeEffect(view: ReadView, current: Service, next: Service) {
     startsTasks,
   })
   const before = current.spec?.task
-  const wanted = next.spec?.task
+  const desired = next.spec?.task
   const isOther =
-    !isSameTask(before && { ...before, placement: wanted?.placement }, wanted) ||
+    !isSameTask(before && { ...before, placement: desired?.placement }, desired) ||
     !isSameEndpoint(current.spec?.endpoint, next.spec?.endpoint)
   if (next.spec && becomesJob(current.spec, next.spec)) return effect('replaces the service by a job', true)
   if (runsOnce(next.spec)) return effect('runs the job again', isOther)
@@ -318,13 +329,16 @@ function describeEffect(view: ReadView, current: Service, next: Service) {
   const joinsIngress = hasRoutes(next, view) && current.endpoint?.routed !== true && !isInMesh
   if (isOther || joinsIngress) return effect('replaces its tasks', true)
   if (isPaused(current) || observe(view, current).outdated > 0) return effect('continues its unfinished update', true)
-  if (!isSameTask(before, wanted)) return effect('moves the tasks that no longer fit their nodes', false, true)
+  if (!isSameTask(before, desired)) return effect('moves the tasks that no longer fit their nodes', false, true)
   const [from = 0, to = 0] = [current, next].map((each) => each.scaling?.replicas ?? replicasOf(each.spec))
   return from === to ? effect('its tasks keep running', false) : effect('adds or removes tasks', false, to > from)
 }
 
-/** This is only a warning, because a node may join or get its label while the release runs. */
-function checkPlacement(view: ReadView, { name, spec }: Wanted): readonly string[] {
+/**
+ * Warns about tasks that cannot be placed. This is not an error, because a node may join or get its label while the
+ * release runs.
+ */
+function checkPlacement(view: ReadView, { name, spec }: DesiredService): readonly string[] {
   const nodes = [...view.list('node')].filter((node) => belongsOn(spec.task, node))
   if (nodes.length === 0) return [`no node meets the constraints of ${name}, so its tasks cannot start`]
   const paused =
@@ -336,7 +350,7 @@ function checkPlacement(view: ReadView, { name, spec }: Wanted): readonly string
   )
 }
 
-/** Returns a warning for each volume that gets other options. */
+/** Returns a warning for each local volume whose driver options change. */
 function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec): readonly string[] {
   const optionsOf = (of: ServiceSpec | undefined) =>
     new Map(
@@ -353,12 +367,12 @@ function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec):
     .map(([name]) => `volume ${name} has other driver_opts than before; nodes that already have it keep the old ones`)
 }
 
-/** Returns the services that get a step. Removes the jobs from the draft that do not outlive the release. */
-function chooseWritten(draft: Draft, { dataFrom }: WantedStack, outcomes: readonly Outcome[]): readonly Outcome[] {
+/** Returns the services that get a step. Also removes the temporary `pre_start` jobs from the draft. */
+function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: readonly Outcome[]): readonly Outcome[] {
   const { view, stack } = draft.writer
   const all = outcomes.map(({ entry }) => entry)
   const isNewCode = outcomes.some(({ entry, replacesTasks }) => replacesTasks && entry.preStartOf === '')
-  // A rollback leaves the jobs as the last deployment has run them.
+  // Rollbacks run no jobs, so the last deployment determines which migrations the data should have.
   const deployed = listReleases(view, stack).find((release) => isDeployment(view, release))
   const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume, deployed?.number))
   const runs = ({ entry, current, change }: Outcome): boolean => {
@@ -375,8 +389,8 @@ function chooseWritten(draft: Draft, { dataFrom }: WantedStack, outcomes: readon
     if (entry.preStartOf !== '')
       return outcomes.some((each) => each.entry.name === entry.preStartOf && each.replacesTasks)
     if (isNewCode || current === undefined || !isAwaited(entry, all)) return true
-    const { ready, wanted } = observe(view, current)
-    return ready < wanted || (change?.Fields ?? []).length > 0
+    const { ready, desired } = observe(view, current)
+    return ready < desired || (change?.Fields ?? []).length > 0
   }
   const written = outcomes.filter((each) => (runsOnce(each.entry.spec) ? runs(each) : each.differs))
   for (const { entry, current } of outcomes) {
@@ -389,9 +403,9 @@ function chooseWritten(draft: Draft, { dataFrom }: WantedStack, outcomes: readon
 }
 
 function warnOfFailures(draft: Draft, service: Service): void {
-  const { ready, wanted } = observe(draft.writer.view, service)
-  if (ready < wanted && service.jobStatus === undefined)
-    draft.warnings.push(`service ${nameOf(service)} is unchanged, but only ${ready} of its ${wanted} tasks run`)
+  const { ready, desired } = observe(draft.writer.view, service)
+  if (ready < desired && service.jobStatus === undefined)
+    draft.warnings.push(`service ${nameOf(service)} is unchanged, but only ${ready} of its ${desired} tasks run`)
 }
 
 const toWrite = ({ entry: { name }, current, startsTasks }: Outcome) => ({
@@ -402,6 +416,7 @@ const toWrite = ({ entry: { name }, current, startsTasks }: Outcome) => ({
 
 function toEntry({ entry, current }: Outcome, isWritten: boolean): readonly ReleaseService[] {
   if (isWritten) return [{ ...entry, before: entry.preStartOf === '' ? current?.spec : undefined }]
-  // A job of `pre_start` exists only if its node was lost in an earlier release. With an entry, this one removes it.
+  // A skipped `pre_start` job still exists only if its node was lost in an earlier release. Giving it an entry makes
+  // this release remove it.
   return current ? [{ ...entry, spec: current.spec, before: undefined }] : []
 }

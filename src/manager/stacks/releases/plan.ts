@@ -1,12 +1,12 @@
 /**
- * The planner: what a release would change, and in which steps. It makes every change on a draft of the store, with the
- * checks and the rights of the control API. So a release that has a plan meets no refusal later, unless the cluster changes.
+ * Plans the changes and steps of a release. The planner makes every change on a draft of the store, with the control
+ * API's validation and authorisation. So a planned release is not refused later, unless the cluster changes.
  */
 import { hash } from 'node:crypto'
 import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../../../../proto/gen/objects.ts'
 import type { Release, ReleaseService, ReleaseStep } from '../../../../proto/gen/objects.ts'
-import { WantedStack, type ReleaseRequest } from '../../../../proto/gen/releases.ts'
-import { judgeSize, nameOf } from '../../../shared/access/index.ts'
+import { DesiredStack, type ReleaseRequest } from '../../../../proto/gen/releases.ts'
+import { checkSpecSize, nameOf } from '../../../shared/access/index.ts'
 import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../../shared/api-types/releases.ts'
 import { invalidArgument, naming } from '../../../shared/base/errors.ts'
 import { PROJECTS_LEVEL } from '../../../shared/base/feature-level.ts'
@@ -40,7 +40,7 @@ import { planApplication } from './variables/apply.ts'
 import { planVariables, TOO_LARGE } from './variables/plan.ts'
 import { actorOf, type Writer } from './writes.ts'
 
-/** The leader serves nobody else while it plans. */
+/** These limits bound the time for which planning blocks the leader. */
 const MAX_FILES = 500
 const MAX_DEPENDENCIES = 2_000
 
@@ -51,7 +51,7 @@ export interface PlannedRelease extends Pick<
   readonly number: number
   readonly rollbackTo: number
   readonly commit: string
-  /** What the user sees. */
+  /** The plan as the user sees it. */
   readonly shown: ReleasePlan
   readonly preparations: readonly Preparation[]
   readonly builds: readonly ImageBuild[]
@@ -60,7 +60,7 @@ export interface PlannedRelease extends Pick<
 }
 
 export interface PlanContext extends Pick<Writer, 'view' | 'random' | 'nowMs' | 'deployerId'> {
-  /** The images that a deployer has proven. */
+  /** The images to which the user has proven access. */
   readonly images: readonly string[]
   readonly samples: SamplesByNode
 }
@@ -73,7 +73,12 @@ const NO_PROJECT = {
   commitAuthor: undefined,
 }
 
-/** @param context its view must be a draft @throws every refusal of the release */
+/**
+ * Plans a deployment, a rollback, or a release that applies variables.
+ * @param context its view must be a draft, because the planner writes to it
+ * @throws invalid-argument `bad-release`, `release-too-large`; permission-denied `not-granted`; the errors of each part
+ * of the plan, such as `planServices` and `planRollback`
+ */
 export function planRelease(context: PlanContext, request: ReleaseRequest): PlannedRelease {
   const { view } = context
   const { stack, user, target } = request
@@ -83,43 +88,43 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   const draft = new Draft(writer, [...context.images], target.$case, context.samples)
   draft.warnings.push(...request.warnings)
   if (target.$case === 'variables') {
-    validate(draft, target.value.changed ?? WantedStack.create(), true)
+    validate(draft, target.value.changed ?? DesiredStack.create(), true)
     return planStack(draft, request, planApplication(draft, target.value), 0)
   }
-  if (target.$case === 'wanted') {
-    const wanted = knowsProjects(view) ? target.value : { ...target.value, ...NO_PROJECT }
+  if (target.$case === 'desired') {
+    const desired = knowsProjects(view) ? target.value : { ...target.value, ...NO_PROJECT }
     draft.warnings.push(...planDefaultContainment(view, stack))
-    draft.questions.push(...wanted.questions.map(({ id, text }) => ({ ID: id, Text: text })))
-    planVariables(draft, wanted)
-    return planStack(draft, request, wanted, 0)
+    draft.questions.push(...desired.questions.map(({ id, text }) => ({ ID: id, Text: text })))
+    planVariables(draft, desired)
+    return planStack(draft, request, desired, 0)
   }
   const rollback = planRollback(draft, target.value)
   draft.images.push(...rollback.images)
-  return planStack(draft, request, rollback.wanted, rollback.target.number)
+  return planStack(draft, request, rollback.desired, rollback.target.number)
 }
 
-function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, rollbackTo: number): PlannedRelease {
+function planStack(draft: Draft, request: ReleaseRequest, desired: DesiredStack, rollbackTo: number): PlannedRelease {
   const { view, stack, number, deployerId } = draft.writer
-  validate(draft, wanted, draft.kind === 'wanted')
-  if (deployerId === '') planTakeovers(draft, wanted)
+  validate(draft, desired, draft.kind === 'desired')
+  if (deployerId === '') planTakeovers(draft, desired)
   const checkRoutes = watchRoutes(draft.writer)
-  planNetworks(draft, wanted)
-  const files = planFiles(draft, wanted)
+  planNetworks(draft, desired)
+  const files = planFiles(draft, desired)
   const existing = listServices(view, stack)
-  const planned = planServices(draft, wanted, files)
+  const planned = planServices(draft, desired, files)
   const { builds } = planned
-  const authored = checkAuthors({ draft, wanted, plan: planned, rollbackTo })
+  const authored = checkAuthors({ draft, desired, plan: planned, rollbackTo })
   const services = planData(draft, { ...request, existing }, authored)
-  const { steps, points } = planDataSteps(draft, wanted, planned)
-  if (draft.kind === 'wanted') {
-    planUnusedFiles(draft, files, wanted.prune)
-    planUnusedNetworks(draft, wanted)
+  const { steps, points } = planDataSteps(draft, desired, planned)
+  if (draft.kind === 'desired') {
+    planUnusedFiles(draft, files, desired.prune)
+    planUnusedNetworks(draft, desired)
   }
   askAboutStrandedVolumes(draft, services)
   planExcludedNodes(draft, services)
   draft.warnings.push(...existing.flatMap((service) => listAliasWarnings(view, service)))
   draft.warnings.push(...listContainmentWarnings(view, existing, services))
-  if (rollbackTo === 0 && knowsProjects(view)) askAboutMistakes(draft, wanted, existing, request.openPorts)
+  if (rollbackTo === 0 && knowsProjects(view)) askAboutMistakes(draft, desired, existing, request.openPorts)
   const updated = steps.flatMap(({ kind, name }) =>
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
   )
@@ -127,10 +132,10 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
   const { changes: Changes, created, obsolete, preparations, restored, notes } = draft
   const content = withVariables(draft, {
     ...ReleaseContent.create(),
-    ...{ services, networks: listNetworks(view, services), sources: wanted.sources, created, obsolete },
+    ...{ services, networks: listNetworks(view, services), sources: desired.sources, created, obsolete },
     changesJson: JSON.stringify(Changes),
-    inputsJson: wanted.inputsJson,
-    projectJson: wanted.projectJson,
+    inputsJson: desired.inputsJson,
+    projectJson: desired.projectJson,
   })
   if (sizeOf(content) > MAX_CONTENT_BYTES) {
     const advice = 'put large values into configs, or divide the stack'
@@ -146,9 +151,9 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
   return {
     number,
     rollbackTo,
-    commit: wanted.commit,
-    commitSubject: wanted.commitSubject,
-    commitAuthor: wanted.commitAuthor,
+    commit: desired.commit,
+    commitSubject: desired.commitSubject,
+    commitAuthor: desired.commitAuthor,
     shown,
     acceptedRisks,
     preparations,
@@ -161,7 +166,9 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
   }
 }
 
-/** A stack that fits only without the record can still be deployed. */
+/**
+ * Adds the variable record to the content. If it does not fit, warns instead, so that the stack can still be deployed.
+ */
 function withVariables({ variables, warnings }: Draft, content: ReleaseContent): ReleaseContent {
   if (variables === undefined) return content
   const whole = { ...content, variablesJson: JSON.stringify(variables) }
@@ -173,23 +180,26 @@ function withVariables({ variables, warnings }: Draft, content: ReleaseContent):
 /** Adds the steps that copy, save or restore the data of volumes. */
 function planDataSteps(
   draft: Draft,
-  { dataFrom }: WantedStack,
+  { dataFrom }: DesiredStack,
   planned: ServicePlan,
 ): Pick<Release, 'steps' | 'points'> {
   if (draft.restored.length > 0) return { steps: toDataRollbackSteps(draft, planned), points: [] }
   const steps = dataFrom === '' ? planned.steps : planCopyStep(draft, dataFrom, planned)
-  // Data that a copy replaces is kept anyway.
+  // No restore points are needed, because the data that a copy replaces is kept anyway.
   if (restoresData({ Changes: draft.changes })) return { steps, points: [] }
   const declared = planPoints(draft, planned)
   const points = [...declared, ...planCodePoints(draft, planned, declared)]
   return { steps: withPointStep(steps, points), points }
 }
 
-/** @param isSent false if the leader has made the request from stored specs */
-function validate({ writer }: Draft, wanted: WantedStack, isSent: boolean): void {
-  const { services, networks, secrets, configs } = wanted
+/**
+ * Checks the size, names and stack labels of a request.
+ * @param isSent false if the leader built the request from stored specs
+ */
+function validate({ writer }: Draft, desired: DesiredStack, isSent: boolean): void {
+  const { services, networks, secrets, configs } = desired
   const { stack, view } = writer
-  const { externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs } = wanted
+  const { externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs } = desired
   // A rollback names a file once for each service that uses it.
   const named = isSent ? [externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs].flat() : []
   const bad = (message: string): Error => invalidArgument('bad-release', message)
@@ -200,7 +210,7 @@ function validate({ writer }: Draft, wanted: WantedStack, isSent: boolean): void
     throw bad(`the services of a release may have ${MAX_DEPENDENCIES} dependencies in all`)
   const { user } = actorOf(writer)
   for (const { name, spec } of isSent ? services : [])
-    if (user && spec) naming(`service ${name}`, () => judgeSize({ user, facts: view, images: [] }, spec))
+    if (user && spec) naming(`service ${name}`, () => checkSpecSize({ user, facts: view, images: [] }, spec))
   const lists = { service: services.map(({ spec }) => spec), network: networks, secret: secrets, config: configs }
   for (const [kind, specs] of Object.entries(lists)) {
     const names = specs.map((spec) => nameOf({ spec }))
@@ -217,12 +227,15 @@ export function listNetworks(view: ReadView, services: readonly ReleaseService[]
   return Object.fromEntries(ids.flatMap((id) => [view.get('network', id)?.spec ?? []].flat().map((spec) => [id, spec])))
 }
 
-/** The orchestrator stops a task that must leave its node, also if its data cannot follow. */
+/**
+ * Asks if new constraints move a service to where its volume cannot follow. The orchestrator would stop the task
+ * anyway, so the service would be down.
+ */
 function askAboutStrandedVolumes({ writer, questions }: Draft, services: readonly ReleaseService[]): void {
   for (const { name, before, spec } of services) {
     const cause = describeStranding(writer.view, before, writer.nowMs)
     if (cause === undefined) continue
-    // The cause may name free space.
+    // The token must not cover the text: it may mention free disk space, which differs on a retry.
     const facts = spec?.task?.placement?.constraints ?? []
     questions.push({ ID: `stranded:${name}`, Text: `${name} would be down, because ${cause}`, facts })
   }

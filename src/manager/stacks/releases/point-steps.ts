@@ -1,6 +1,6 @@
 /**
- * Makes the restore points of a running release. The nodes copy from its start, while the images build. The last pass
- * comes just before a migration, or between the old and the new server of a database.
+ * Takes the restore points of a running release. The nodes start copying when the release starts, while the images are
+ * built. The final pass runs just before a migration, or between the old and the new server of a database.
  */
 import {
   PointFailure,
@@ -22,18 +22,24 @@ import { hasEnded } from './records.ts'
 import type { Run } from './run.ts'
 import { CONTINUE, failed, WROTE, type StepResult } from './step-result.ts'
 
-/** A demanded point may cost as much as a backup. */
+/** A required point may cost as much space and pause time as a backup. */
 const REQUIRED_LIMITS = { maxBytes: Number.MAX_SAFE_INTEGER, maxPauseMs: 60_000 }
 /** A release waits this long for the copies of best-effort points, and as long again for their capture. */
 const PATIENCE_MS = { usual: 30_000, required: 10 * 60_000 }
 
 export const isOpen = ({ point, failure }: ReleasePoint): boolean => point === undefined && failure === ''
 
-/** A release keeps the promises of its plan. But a rollback of code may be urgent, and must also work on a full disk. */
+/**
+ * Returns whether a failure of this point stops the release. A release must take the points that its plan promised.
+ * Best-effort points are exempt. So are rollbacks, which may be urgent and must work on a full disk.
+ */
 const isBinding = ({ release }: Run, { bestEffort }: ReleasePoint): boolean =>
   release.origin !== ReleaseOrigin.ROLLBACK && bestEffort === undefined
 
-/** Returns a failed point that stops the release. The plan has warned of those that were never ordered. */
+/**
+ * Returns a failed point that stops the release. Points that were never requested do not count, because the plan has
+ * warned about them.
+ */
 function findMissed(run: Run): ReleasePoint | undefined {
   return run.release.points.find((each) => isBinding(run, each) && each.goal !== undefined && each.failure !== '')
 }
@@ -45,7 +51,7 @@ export function isHeldByPoint({ view, release }: Run, name: string): boolean {
     .some(({ volumeId, id }) => holdsStart(view, volumeId, id))
 }
 
-/** Stores the answers of the nodes. A point can also be taken while the release goes back. */
+/** Stores the results that the nodes report for open points. A point can also complete during the rollback. */
 export function collectPoints(run: Run): void {
   for (const planned of run.release.points.filter((each) => isOpen(each) && each.goal !== undefined)) {
     const progress = followPoint(run.view, planned.volumeId, planned.id)
@@ -100,7 +106,8 @@ export function advancePoints(run: Run, step: ReleaseStep): StepResult {
   }
   const unordered = open.filter(({ goal }) => goal === undefined)
   if (unordered.length > 0) return order(run, unordered, PointGoal.PREPARE)
-  // No new server has started on these, for example because their service has no replicas.
+  // These databases were updated without starting a new server, for example with 0 replicas. No start will trigger
+  // their points, so take them now.
   const unused = open.filter(({ database }) => {
     const update = run.changeOf(database)
     return update !== undefined && hasEnded(update)
@@ -108,7 +115,7 @@ export function advancePoints(run: Run, step: ReleaseStep): StepResult {
   return order(run, unused, PointGoal.TAKE)
 }
 
-/** Orders the points that a step needs before it writes its service. Returns undefined when it may write. */
+/** Requests the points that a step needs before it writes its service. Returns undefined when the step may write. */
 export function awaitPoints(run: Run, step: ReleaseStep): StepResult | undefined {
   if (findMissed(run) !== undefined) return CONTINUE
   const waiting = awaitCodePoints(run)
@@ -117,7 +124,7 @@ export function awaitPoints(run: Run, step: ReleaseStep): StepResult | undefined
   if (run.isMigration(step)) return open.length > 0 ? takeTogether(run, open) : undefined
 
   const own = open.filter(({ database }) => database === step.name)
-  // An upgrade replaces the files before the new server starts.
+  // Take the point now, because an upgrade replaces the files before the new server starts.
   if (own.length > 0 && run.entryOf(step.name).upgradedVolumeId !== undefined) return order(run, own, PointGoal.TAKE)
   const isArmed = (planned: ReleasePoint): boolean => planned.goal === PointGoal.TAKE_AT_START && isCopied(run, planned)
   return own.every(isArmed) ? undefined : order(run, own, PointGoal.TAKE_AT_START)
@@ -126,19 +133,19 @@ export function awaitPoints(run: Run, step: ReleaseStep): StepResult | undefined
 const isCopied = ({ view }: Run, { volumeId, id }: ReleasePoint): boolean =>
   followPoint(view, volumeId, id).state === 'ready'
 
-/** Waits for the slowest copy first, so that the points of all nodes are of almost the same moment. */
+/** Takes the points once the slowest copy is ready, so that all nodes capture almost the same moment. */
 function takeTogether(run: Run, points: readonly ReleasePoint[]): StepResult {
   startStep(run)
   return points.every((planned) => isCopied(run, planned)) ? order(run, points, PointGoal.TAKE) : CONTINUE
 }
 
-/** The step counts as running only while the release waits for it. */
+/** Marks the point step as running. The step stays pending until the release actually has to wait for it. */
 function startStep(run: Run): void {
   const step = run.release.steps.find(({ kind }) => kind === StepKind.POINT)
   if (step?.state === StepState.PENDING) run.start(step)
 }
 
-/** Gives the points a new goal. One that is being taken keeps that goal. */
+/** Requests a new goal for the points. A point that already has the goal `TAKE` keeps it. */
 function order(run: Run, points: readonly ReleasePoint[], goal: PointGoal): StepResult {
   const changed = points.filter((each) => each.goal !== goal && each.goal !== PointGoal.TAKE)
   if (changed.length === 0) return CONTINUE
@@ -185,7 +192,10 @@ export function toReplacedPoint({ release, context }: Run, volume: Volume): Rele
   return { ...entry, id: point.id, point }
 }
 
-/** The old files of an upgrade have every row, unlike the point from before its pause. Call this before the commit. */
+/**
+ * Makes the pre-upgrade files the release's restore point. Unlike the point that was taken while the database still
+ * ran, they contain every row. Call this before committing the upgrade.
+ */
 export function keepUpgradedFiles(run: Run, volume: Volume): void {
   if (listMigrationRuns(run.view, run.release).length > 0) return
   const replaced = toReplacedPoint(run, volume)

@@ -1,4 +1,4 @@
-/** Says how far a step is. This is computed when somebody asks, so that progress causes no writes. Pure. */
+/** Describes the progress of a step. It is computed on request, so that progress causes no writes. Pure. */
 import {
   DependencyCondition,
   StepKind,
@@ -15,7 +15,7 @@ import { isOpen } from './point-steps.ts'
 import { findService, hasEnded, isWrite } from './records.ts'
 import { describeUpgrade } from './upgrades.ts'
 
-/** Returns '' if there is nothing to say. */
+/** Returns a short description of the step's progress, or '' if there is nothing to report. */
 export function describeProgress(view: ReadView, release: Release, step: ReleaseStep): string {
   if (step.state === StepState.PENDING)
     return isWrite(step) ? (describeUpgrade(view, step) ?? describeWait(view, release, step)) : ''
@@ -34,7 +34,7 @@ export function describeProgress(view: ReadView, release: Release, step: Release
   return service.jobStatus?.stopped === true ? 'its tasks are stopping' : formatProgress(view, observe(view, service))
 }
 
-/** Names only what the release itself is not working on. The other steps show that. */
+/** Describes why a pending step waits. Omits waits for other steps, because those steps show their own progress. */
 function describeWait(view: ReadView, { stack, steps }: Release, { kind, name, needs }: ReleaseStep): string {
   if (steps.some(({ state }) => state === StepState.RUNNING)) return ''
   for (const { service: other, condition } of needs) {
@@ -44,14 +44,14 @@ function describeWait(view: ReadView, { stack, steps }: Release, { kind, name, n
     if (service === undefined || condition === DependencyCondition.AFTER) continue
     const observation = observe(view, service)
     const count = condition === DependencyCondition.COMPLETED ? observation.completed : observation.ready
-    if (count < observation.wanted) return `waits for ${other}: ${formatProgress(view, observation)}`
+    if (count < observation.desired) return `waits for ${other}: ${formatProgress(view, observation)}`
   }
   const earlier = kind === StepKind.JOB ? findEarlierRun(view, stack, name) : undefined
   if (earlier === undefined) return ''
   return `waits for its earlier run to end${isLost(view.get('node', earlier.nodeId)) ? `: ${formatLostNode(view, earlier)}` : ''}`
 }
 
-/** A user who sees a failure here can still cancel the release. */
+/** Lists the volumes with open or failed points. A user who sees a failure here can still cancel the release. */
 function describePoints({ points }: Release, { state }: ReleaseStep): string {
   const open = state === StepState.RUNNING ? points.filter(isOpen) : []
   const failed = points.filter(({ goal, failure }) => goal !== undefined && failure !== '')

@@ -4,7 +4,7 @@ import type { ReleaseDependency, ReleaseStep, Service } from '../../../../proto/
 import { type ReleaseCause, formatPublicCause } from '../../../shared/causes/releases.ts'
 import { parsePolicies } from '../../automation/policy.ts'
 import { listServices } from '../../stack-index.ts'
-import { CRASHES_AT_FIRST_START } from './judge.ts'
+import { CRASHES_AT_FIRST_START } from './verify.ts'
 import { findFailure, observe, type TaskCensus } from './observe.ts'
 import { hasEnded, isWrite } from './records.ts'
 import type { Run } from './run.ts'
@@ -19,7 +19,10 @@ type Readiness =
 const READY: Readiness = { kind: 'ready' }
 const WAITING: Readiness = { kind: 'waiting' }
 
-/** Steps of one phase run at the same time. A phase begins when the earlier ones have ended. */
+/**
+ * Returns whether the step's phase has begun. A phase begins when all earlier phases have ended, and its steps run
+ * concurrently.
+ */
 export function isDue(steps: readonly ReleaseStep[], step: ReleaseStep): boolean {
   // Restore points belong to no phase. The steps that need one wait for it.
   if (step.kind === StepKind.POINT) return true
@@ -28,7 +31,7 @@ export function isDue(steps: readonly ReleaseStep[], step: ReleaseStep): boolean
   return earlier.every((each) => hasEnded(each) || phaseOf(steps, each) === phase)
 }
 
-/** A removal that makes room for another service belongs to the updates. */
+/** Returns a step's phase. A removal that makes room for another service belongs to the update phase. */
 export function phaseOf(steps: readonly ReleaseStep[], step: ReleaseStep): StepKind {
   const makesRoom = step.kind === StepKind.REMOVE && steps.indexOf(step) < steps.findLastIndex(isWrite)
   return isWrite(step) || makesRoom ? StepKind.UPDATE : step.kind
@@ -36,9 +39,10 @@ export function phaseOf(steps: readonly ReleaseStep[], step: ReleaseStep): StepK
 
 /** Calls `start` if the step may make its change now. Fails if a dependency that it requires will never be ready. */
 export function startWhenReady(run: Run, step: ReleaseStep, start: () => StepResult): StepResult {
-  // The cluster may have been without a leader for long, or restored from a backup.
+  // Start nothing after the deadline. The cluster may have been leaderless for a long time, or restored from a backup.
   if (run.nowMs >= run.release.deadlineMs) return CONTINUE
-  // The autoscaler wakes such services for a release: a migration needs its database, and new tasks must be judged.
+  // Wait until the autoscaler has woken the sleeping services. A migration needs its database, and new tasks must run
+  // to be verified.
   if (listServices(run.view, run.release.stack).some(sleepsWithStack)) return CONTINUE
 
   for (const need of step.needs) {
@@ -72,8 +76,8 @@ function checkDependency(run: Run, { service: name, condition }: ReleaseDependen
   if (service === undefined || step?.state === StepState.FAILED) return { kind: 'failed' }
   if (isScheduled(service)) return READY
   const census = observe(run.view, service)
-  if (countFulfilling(census, condition) >= census.wanted) return READY
-  // Its own step reports its failure.
+  if (countFulfilling(census, condition) >= census.desired) return READY
+  // If the dependency fails, its own step reports that.
   if (isChanging) return WAITING
 
   const sinceMs = run.release.meta?.createdAtMs ?? 0

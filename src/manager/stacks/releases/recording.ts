@@ -1,9 +1,10 @@
 /**
- * Gives a history to stacks that are changed service by service: by the stock client, `service update` or an image update.
+ * Records a history for stacks that are changed one service at a time: by Docker's client, `service update` or an image
+ * update.
  *
- * The leader compares a stack's services with what its newest release has left, and records the difference as a release.
- * So nothing is missed if a leader dies, and stacks from before the upgrade need no migration. Such a release is watched
- * like any other, but never goes back.
+ * The leader compares a stack's services with the result of its newest release, and records the difference as a
+ * release. So no change is missed if a leader dies, and stacks that predate releases need no migration. A recorded
+ * release is watched like any other, but never rolls back.
  */
 import { FailureAction, Release, ReleaseContent, ReleaseOrigin, ReleaseService } from '../../../../proto/gen/objects.ts'
 import {
@@ -20,7 +21,7 @@ import type { ReleaseCause } from '../../../shared/causes/releases.ts'
 import { isSameEndpoint, isSameTask } from '../../task-rules/same-spec.ts'
 import type { ReadView } from '../../store/index.ts'
 import { findRollbackCause } from './interference.ts'
-import { CRASHES_AT_FIRST_START, isProven, judgeStart, judgeStep } from './judge.ts'
+import { CRASHES_AT_FIRST_START, isProven, verifyStart, verifyStep } from './verify.ts'
 import { isSettled, observe } from './observe.ts'
 import { awaitsNodes } from './outages.ts'
 import { listNetworks } from './plan.ts'
@@ -32,12 +33,18 @@ import { Run, type RunContext } from './run.ts'
 import { listFieldChanges, listSecretValues, runsOnce } from './specs.ts'
 import { findRunningContent } from './variables/record.ts'
 
-/** Changes by one user with shorter pauses are one release. The stock client looks up each image in between. */
+/**
+ * Changes by one user form one release if they are less than this far apart. Docker's client pauses between services to
+ * look up each image.
+ */
 const GROUP_MS = 5_000
-/** A release whose tasks have not all started by then counts as failed. */
+/** A recorded release fails if its tasks have not all started within this time. */
 const WATCH_LIMIT_MS = 30 * 60_000
 
-/** Records what has changed since the newest release, and watches it. @param services all of the stack */
+/**
+ * Records the changes since the newest release, and watches the recorded release.
+ * @param services all services of the stack
+ */
 export function record(context: RunContext, stack: string, services: readonly Service[]): void {
   const { view } = context
   const [newest] = listReleases(view, stack)
@@ -59,7 +66,7 @@ export function record(context: RunContext, stack: string, services: readonly Se
 interface ServiceState {
   readonly name: string
   readonly known: ReleaseService | undefined
-  /** The spec that the release has left it with. */
+  /** The service's spec after the newest release. */
   readonly left: ServiceSpec | undefined
   readonly service: Service | undefined
   readonly isChanged: boolean
@@ -76,12 +83,12 @@ function compareServices(
     const known = entries.get(name)
     const service = current.get(name)
     const left = newest && known && specLeftBy(newest, known)
-    // The job of a `pre_start` outlives its release if its node is down. That is no change of the stack.
+    // A `pre_start` job outlives its release if its node is down. That does not count as a change to the stack.
     return { name, known, left, service, isChanged: !known?.preStartOf && !isSameVersion(left, service?.spec) }
   })
 }
 
-/** Returns undefined for removals, which leave no trace of their user. */
+/** Returns the user who made the changes. Returns undefined if all are removals, which record no user. */
 function findUser(changed: readonly ServiceState[]): string | undefined {
   const service = changed.find((each) => each.service !== undefined)?.service
   return service && (service.changedBy ?? '')
@@ -93,7 +100,7 @@ function belongsTo({ release, nowMs }: Run, changed: readonly ServiceState[]): b
   return isSameUser && isRecent && release.steps.every(({ name }) => changed.every((each) => each.name !== name))
 }
 
-/** Returns undefined for a service that an earlier release has removed. */
+/** Returns a service's entry for the recorded release, or undefined if an earlier release removed the service. */
 function toEntry(
   { name, known, left, service, isChanged }: ServiceState,
   continues: boolean,
@@ -102,7 +109,7 @@ function toEntry(
   const before = isChanged ? left : continues ? known?.before : undefined
   if (spec === undefined && before === undefined) return undefined
   if (known !== undefined && !isChanged) return { ...known, spec, before }
-  // A stored spec does not tell whether the user has written a default, so an update's settings are taken as they are.
+  // A stored spec does not show which defaults the user wrote explicitly, so infer that from the stored values.
   const hasFailureAction = (spec?.update?.failureAction ?? FailureAction.PAUSE) !== FailureAction.PAUSE
   const hasOrder = spec?.update !== undefined
   const hasRollbackOrder = spec?.rollback !== undefined
@@ -114,7 +121,7 @@ function toStep({ nowMs }: RunContext, name: string, before: ServiceSpec | undef
   const watched = service.jobStatus === undefined ? replacesTasks(before, service.spec) : runsOnce(service.spec)
   return newStep(runsOnce(service.spec) ? StepKind.JOB : StepKind.UPDATE, name, {
     state: watched ? StepState.RUNNING : StepState.DONE,
-    // The change was made a moment ago, and its first tasks may exist already.
+    // Backdate the step to the change, because the service's first new tasks may already exist.
     startedAtMs: Math.max(nowMs - 1_000, Math.min(nowMs, service.meta?.updatedAtMs ?? nowMs)),
     serviceId: service.id,
     watched,
@@ -149,10 +156,10 @@ function store(
     services: entries,
     networks: listNetworks(view, entries),
     changesJson: JSON.stringify(changes),
-    // An image update or a change by hand leaves the variables where they were.
+    // Image updates and manual changes do not affect the variables, so carry their record over.
     variablesJson: entries.some(({ spec }) => spec) ? findRunningContent(view, stack).variablesJson : undefined,
   }
-  // Such a stack has several hundred services. It works as before, without a history.
+  // This takes several hundred services. Such a stack still works, but gets no history.
   if (sizeOf(content) > MAX_CONTENT_BYTES) return
   if (newest !== undefined && continues) {
     view.update('release', { ...newest, steps })
@@ -184,9 +191,8 @@ function toChange(view: ReadView, { name: Name, spec, before }: ReleaseService):
 }
 
 /**
- * Ends a recorded release when its new tasks have failed or have proven themselves.
- *
- * @param isReplaced another release follows now, so this one must end with what is known
+ * Ends a recorded release when its new tasks have failed or passed verification.
+ * @param isReplaced true if another release is starting, so this release must end now
  */
 export function watch(run: Run, isReplaced: boolean): void {
   const { steps, deadlineMs } = run.release
@@ -195,7 +201,8 @@ export function watch(run: Run, isReplaced: boolean): void {
   for (const { step, hasStarted } of states) if (hasStarted && !hasEnded(step)) run.end(step)
   const failure = states.find(({ cause }) => cause !== undefined)
   if (!isReplaced) {
-    // The client may have further services to change. In a release of their own, they would look complete.
+    // Stay open while the client may change more services. Those changes would otherwise form a separate release, which
+    // would look complete even if this release fails.
     const mayGrow = steps.some(({ startedAtMs }) => run.nowMs - startedAtMs < GROUP_MS)
     if (mayGrow || awaitsNodes(run, failure !== undefined)) return
   }
@@ -217,7 +224,7 @@ export function watch(run: Run, isReplaced: boolean): void {
 /** The state of the new tasks of one step. */
 interface WatchedStep {
   readonly step: ReleaseStep
-  /** Set if they have failed. */
+  /** Set if the tasks have failed. */
   readonly cause: ReleaseCause | undefined
   readonly hasStarted: boolean
   readonly isProven: boolean
@@ -232,10 +239,10 @@ function checkStep(run: Run, step: ReleaseStep): WatchedStep {
   const census = observe(run.view, service)
   if (step.kind === StepKind.JOB) {
     // A job may run for hours, so the release does not wait for its end.
-    const hasStarted = census.started >= Math.min(1, census.wanted)
-    return { step, cause: judgeStart(run, step, census, CRASHES_AT_FIRST_START), hasStarted, isProven: true }
+    const hasStarted = census.started >= Math.min(1, census.desired)
+    return { step, cause: verifyStart(run, step, census, CRASHES_AT_FIRST_START), hasStarted, isProven: true }
   }
-  const cause = judgeStep(run, step, census)
+  const cause = verifyStep(run, step, census)
   return { step, cause, hasStarted: isSettled(census), isProven: isProven(run, step, census) }
 }
 

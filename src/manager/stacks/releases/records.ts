@@ -14,7 +14,7 @@ import { withRunningState } from '../../service-versions.ts'
 import { MAX_TRANSACTION_BYTES, type ReadView, type WriteView } from '../../store/index.ts'
 
 const KEPT_RELEASES = 10
-/** The release itself must fit into the same transaction. */
+/** Leaves room for the `Release` object, which is written in the same transaction. */
 export const MAX_CONTENT_BYTES = (MAX_TRANSACTION_BYTES * 3) / 4
 
 export const releaseId = (stack: string, number: number): string => `${stack}/${number}`
@@ -25,8 +25,8 @@ export const stackOfSpec = (spec: Pick<ServiceSpec, 'annotations'> | undefined):
 export const isInProgress = ({ state }: Release): boolean =>
   state === ReleaseState.RUNNING || state === ReleaseState.REVERTING
 
-/** Returns true while the leader changes services for the release. It only watches those of other clients. */
-export const isCarriedOut = (release: Release): boolean =>
+/** Returns true while the leader is executing the release. Recorded releases are only watched, so they never count. */
+export const isDrivenByLeader = (release: Release): boolean =>
   isInProgress(release) && release.origin !== ReleaseOrigin.SERVICES
 
 export const hasEnded = ({ state }: ReleaseStep): boolean => state !== StepState.PENDING && state !== StepState.RUNNING
@@ -34,7 +34,7 @@ export const hasEnded = ({ state }: ReleaseStep): boolean => state !== StepState
 /** Returns true for a step that creates or updates a service. */
 export const isWrite = ({ kind }: ReleaseStep): boolean => kind === StepKind.JOB || kind === StepKind.UPDATE
 
-/** Returns true for a step that changes a service on the way to the release's specs. */
+/** Returns true for a step that creates, updates or removes a service. Revert steps do not count. */
 export const isChange = (step: ReleaseStep): boolean => isWrite(step) || step.kind === StepKind.REMOVE
 
 export const newStep = (kind: StepKind, name = '', fields: Partial<ReleaseStep> = {}): ReleaseStep => ({
@@ -57,23 +57,25 @@ export function findService(view: ReadView, stack: string, name: string): Servic
   return view.byName('service', name).find(({ spec }) => stackOfSpec(spec) === stack)
 }
 
-/** Compares two specs by meaning. Scaling and restarts make no other version. */
+/** Returns whether two specs are equivalent, ignoring scaling and forced restarts. */
 export function isSameVersion(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
   if (left === undefined || right === undefined) return left === right
   if (left.mode?.mode?.$case !== right.mode?.mode?.$case) return false
   return isSameService(withRunningState(left, right), withRunningState(right, right))
 }
 
-/** Returns the spec that the release has left a service with; undefined if it has left no such service. */
+/**
+ * Returns a service's spec after the release and any rollback of it, or undefined if the service did not exist then.
+ */
 export function specLeftBy(
   { steps }: Release,
   { name, spec, before, preStartOf }: ReleaseService,
 ): ServiceSpec | undefined {
   const own = steps.filter((step) => step.name === name)
   const change = own.find(isChange)
-  const hasGoneBack = own.some(({ kind, startedAtMs }) => kind === StepKind.REVERT && startedAtMs > 0)
+  const hasRolledBack = own.some(({ kind, startedAtMs }) => kind === StepKind.REVERT && startedAtMs > 0)
   if (preStartOf !== '') return undefined
-  return change === undefined || (change.startedAtMs > 0 && !hasGoneBack) ? spec : before
+  return change === undefined || (change.startedAtMs > 0 && !hasRolledBack) ? spec : before
 }
 
 /** Stores a new release, and removes the oldest ones. The newest complete release always stays. */
@@ -92,7 +94,7 @@ export function removeRelease(view: WriteView, { id }: Release): void {
   if (view.get('releaseImages', id) !== undefined) view.remove('releaseImages', id)
 }
 
-/** Returns the specs to which the stack can go back: those of its releases that have not failed. */
+/** Returns the specs to which the stack can roll back, from its complete releases and its releases in progress. */
 export function listKeptSpecs(view: ReadView, releases: Iterable<Release>): readonly ServiceSpec[] {
   return [...releases].flatMap((release) => {
     const { services } = contentOf(view, release)

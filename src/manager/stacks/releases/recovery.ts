@@ -1,19 +1,22 @@
-/** Checks that an automatic rollback has helped. The earlier code may not work with what the release has done to the data. */
+/** Checks that the routes recover after an automatic rollback. The earlier code may not work on the changed data. */
 import { StepKind, type Service } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { findPhase } from '../../release-stages.ts'
-import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
+import { isWorse, MIN_REQUESTS, sumResponses } from './responses.ts'
 import { findStateBefore, hasAllPoints } from './data-history.ts'
 import { listReports, listRouted, measureStageMs, readStages } from './route-reports.ts'
 import type { Run } from './run.ts'
 import { listSymptoms, sumWaits } from './waits.ts'
 
-/** The longest check. It delays the fix, because a stack has only one release in progress. */
+/** The maximum duration of the check. It delays a fix, because a stack can have only one release in progress. */
 const CHECK_MS = 10_000
 /** This many requests without an error end the check early. */
 const ENOUGH_REQUESTS = 2 * MIN_REQUESTS
 
-/** Returns true while the check lasts. Then it adds a note for each route that still fails. Call it after the last step. */
+/**
+ * Returns true while the check runs. When it ends, adds a note for each route that still fails. Call this after the
+ * last revert step.
+ */
 export function awaitsRecovery(run: Run): boolean {
   if (run.memory.hasCheckedRecovery || run.release.cancelled || findPhase(run.release) !== 'reverted') return false
   const doubtful = listRouted(run).filter((routed) => hasVisitors(run, routed) && !hasRecovered(run, routed))
@@ -28,23 +31,23 @@ export function awaitsRecovery(run: Run): boolean {
 
 function hasVisitors(run: Run, routed: Service): boolean {
   const ofStages = listReports(run, routed).filter(({ stage }) => stage !== undefined)
-  return sumAnswers(ofStages).requests >= MIN_REQUESTS
+  return sumResponses(ofStages).requests >= MIN_REQUESTS
 }
 
 function hasRecovered(run: Run, routed: Service): boolean {
-  const { requests, errors } = sumAnswers(readStages(run, routed).current)
+  const { requests, errors } = sumResponses(readStages(run, routed).current)
   return requests >= ENOUGH_REQUESTS && errors === 0 && describeFailure(run, routed) === undefined
 }
 
 function describeFailure(run: Run, routed: Service): string | undefined {
   const { before, current } = readStages(run, routed)
-  const answers = sumAnswers(current)
-  if (isWorse(sumAnswers(before), answers))
-    return `still answers ${answers.errors} of ${answers.requests} requests with a server error`
+  const responses = sumResponses(current)
+  if (isWorse(sumResponses(before), responses))
+    return `still responds to ${responses.errors} of ${responses.requests} requests with a server error`
   const waits = sumWaits(current.map((report) => report.waits))
   const symptoms = listSymptoms(sumWaits(before.map((report) => report.waits)), waits)
   const hangs = symptoms.some(({ name }) => name === 'hanging' || name === 'abandoned')
-  return hangs ? 'still leaves requests without an answer' : undefined
+  return hangs ? 'still leaves requests without a response' : undefined
 }
 
 function advise({ view, release }: Run): string {

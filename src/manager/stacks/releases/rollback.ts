@@ -1,9 +1,9 @@
 /** Turns an earlier release into the request of a new one. */
 import { ReleaseOrigin, ReleaseState, type FileReference, type Release } from '../../../../proto/gen/objects.ts'
 import type { ReleaseContent, ReleaseService, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { WantedStack, type RollbackTarget } from '../../../../proto/gen/releases.ts'
+import { DesiredStack, type RollbackTarget } from '../../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../../shared/access/index.ts'
-import { isPlaceholder } from '../../../shared/base/built-images.ts'
+import { isPlaceholder } from '../../../shared/releases/built-images.ts'
 import { failedPrecondition, notFound } from '../../../shared/base/errors.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { loginFor } from '../../control/services.ts'
@@ -13,7 +13,7 @@ import { withRunningState } from '../../service-versions.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeLostDatabase, runsDatabase } from '../../volumes/index.ts'
 import { hasImageBackup } from '../../backup/index.ts'
-import { hasYielded } from '../images/index.ts'
+import { isEvicted } from '../images/index.ts'
 import { listServices } from '../../stack-index.ts'
 import { describeSchemaDifferences } from './data-history.ts'
 import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from './databases.ts'
@@ -31,12 +31,16 @@ type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
 export interface Rollback {
   readonly target: Release
-  readonly wanted: WantedStack
-  /** They have run in this stack, so its deployers need no other proof. */
+  readonly desired: DesiredStack
+  /** The target's images. They have run in this stack, so its deployers need no other proof of access. */
   readonly images: readonly string[]
 }
 
-/** @throws not-found `release-not-found`, failed-precondition `no-rollback` */
+/**
+ * Chooses the release to roll back to, and builds the request that restores its services.
+ * @throws not-found `release-not-found`; failed-precondition `no-rollback`; the errors of `planDataRollback` and
+ * `keepVariables`
+ */
 export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const { view, stack } = draft.writer
   const number = request.data && request.number === 0 ? findDataTarget(draft.writer) : request.number
@@ -62,8 +66,8 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   if (number === 0) askAboutSecondStep(draft, target)
   const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
   if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
-  if (images.some((image) => hasYielded(view, stack, image) && !hasImageBackup(view, image)))
-    throw refuse(target, 'no node that answers has its images any more; deploy the files of that release instead')
+  if (images.some((image) => isEvicted(view, stack, image) && !hasImageBackup(view, image)))
+    throw refuse(target, 'no node that responds has its images any more; deploy the files of that release instead')
   for (const { name, spec } of entries) {
     requireConfigs(draft, target, spec)
     if (runsOnce(spec) || isAtRest(view, findService(view, stack, name), spec)) draft.untouched.add(name)
@@ -83,10 +87,10 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
     secrets,
   )
   const about = { ...describeProject(target, content), projectJson: content.projectJson, prune: true }
-  return { target, images, wanted: { ...WantedStack.create(), services, networks, ...files, ...about } }
+  return { target, images, desired: { ...DesiredStack.create(), services, networks, ...files, ...about } }
 }
 
-/** Returns what a release passes on to another one with the same code. */
+/** Returns the source files, build inputs and commit that a new release with the same code inherits. */
 export function describeProject(
   { commit, commitSubject, commitAuthor }: Release,
   { sources, inputsJson }: ReleaseContent,
@@ -101,9 +105,9 @@ function isAtRest(view: ReadView, service: Service | undefined, spec: ServiceSpe
 }
 
 const refuse = ({ stack, number }: Release, why: string): Error =>
-  failedPrecondition('no-rollback', `cannot go back to release ${number} of ${stack}: ${why}`)
+  failedPrecondition('no-rollback', `cannot roll back to release ${number} of ${stack}: ${why}`)
 
-/** People read "rollback 5" as "undo release 5". */
+/** Asks before a rollback to an incomplete release, because users misread "rollback 5" as "undo release 5". */
 function askAboutIncomplete({ questions }: Draft, { number, state }: Release): void {
   if (state === ReleaseState.COMPLETE) return
   const what = `release ${number} ${state === ReleaseState.FAILED ? 'has failed' : 'has not completed'}`
@@ -111,14 +115,17 @@ function askAboutIncomplete({ questions }: Draft, { number, state }: Release): v
   questions.push({ ID: 'incomplete-release', Text })
 }
 
-/** After a failure, people type `rollback` although the release has gone back by itself. */
+/**
+ * Asks if the rollback would return to an older release than the user probably expects. After a failure, users often
+ * run `rollback` although the release has already rolled back automatically.
+ */
 function askAboutSecondStep({ writer: { view, stack }, questions }: Draft, target: Release): void {
   const [newest, ...earlier] = listReleases(view, stack)
   const running = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
-  const hasGoneBack = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
+  const hasRolledBack = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
   const hasOnlyNewValues = newest?.origin === ReleaseOrigin.VARIABLES
-  if (!(hasGoneBack || hasOnlyNewValues) || running === undefined || running.number === target.number) return
-  const why = hasGoneBack
+  if (!(hasRolledBack || hasOnlyNewValues) || running === undefined || running.number === target.number) return
+  const why = hasRolledBack
     ? `has not completed, and ${stack} already runs release ${running.number} again`
     : 'has changed only secrets, which no rollback takes back'
   const Text = `release ${newest.number} ${why}. This rollback goes further back, to release ${target.number}`
@@ -144,17 +151,20 @@ function chooseTarget(draft: Draft, number: number): Release {
 
 function differs(draft: Draft, entries: readonly Entry[]): boolean {
   const { view, stack } = draft.writer
-  const wanted = entries.filter(({ spec }) => !runsOnce(spec))
+  const desired = entries.filter(({ spec }) => !runsOnce(spec))
   const running = listServices(view, stack).filter(({ spec }) => !runsOnce(spec))
   const runs = ({ spec }: Entry): boolean =>
     running.some(
       (each) =>
         isSameVersion(spec, each.spec) && (each.scaling !== undefined || replicasOf(spec) === replicasOf(each.spec)),
     )
-  return wanted.length > 0 && (wanted.length !== running.length || !wanted.every(runs))
+  return desired.length > 0 && (desired.length !== running.length || !desired.every(runs))
 }
 
-/** Returns the release's services with what a rollback keeps: secrets, logins and manual scaling. Jobs stay as they are. */
+/**
+ * Returns the target's services with the current secrets, registry credentials and manual scaling, which a rollback
+ * preserves. Jobs keep their current specs.
+ */
 function listRestored(draft: Draft, target: Release): readonly Entry[] {
   const { view, stack } = draft.writer
   const newest = listReleases(view, stack).find((release) => !isInProgress(release))
@@ -174,13 +184,17 @@ function listRestored(draft: Draft, target: Release): readonly Entry[] {
   })
 }
 
-/** A key that was replaced stays replaced, whether the new one is a version of the same file or has another name. */
+/**
+ * Points a reference at the current secret, so that a rollback does not bring back a rotated key. The current secret
+ * may be a newer version of the same file, or another secret at the same mount path.
+ */
 function toCurrentSecret(draft: Draft, reference: FileReference, current: ServiceSpec | undefined): FileReference {
   const mounted = referencesOf('secret', current).find(({ file }) => file?.name === reference.file?.name)
   if (mounted !== undefined) return { ...reference, objectId: mounted.objectId, objectName: mounted.objectName }
   const old = draft.writer.view.get('secret', reference.objectId)
   const bases = old ? [baseNameOf(old)] : [reference.objectName, reference.objectName.replace(/_v\d+$/, '')]
-  // A deployer may have chosen the name, so it must not lead out of the stack that has had the secret.
+  // The replacement must have the same owner, because a deployer may have chosen a name that matches another stack's
+  // secret.
   const owner = old ? ownerOf(old.spec?.annotations?.labels) : draft.writer.stack
   const found = bases
     .flatMap((base) => findCurrentVersion(draft, 'secret', base) ?? [])
@@ -188,7 +202,10 @@ function toCurrentSecret(draft: Draft, reference: FileReference, current: Servic
   return found ? { ...reference, objectId: found.id, objectName: nameOf(found) } : reference
 }
 
-/** Leaves each database as it is if the release had it on other files. It would start with old data, or with none. */
+/**
+ * Keeps a database's current spec if the target release stored its files elsewhere. The database would otherwise start
+ * with stale data, or empty.
+ */
 function keepDatabaseFiles(draft: Draft, entries: readonly Entry[]): readonly Entry[] {
   const { view, stack } = draft.writer
   return entries.map((entry) => {
@@ -205,7 +222,10 @@ function reportKept({ warnings }: Draft, { name }: Entry, risk: string): void {
   warnings.push(`the database ${name} stays as it is: ${risk}; --older-databases changes it too`)
 }
 
-/** Leaves each database as it is if the release had an older server, or one of unknown age. With `olderDatabases`, it asks instead. */
+/**
+ * Keeps a database's current spec if the target release had an older server, or the versions cannot be compared. With
+ * `olderDatabases`, asks for consent instead.
+ */
 function planDatabases(
   draft: Draft,
   target: Release,
@@ -214,7 +234,7 @@ function planDatabases(
 ): readonly Entry[] {
   const { view, stack } = draft.writer
   const running = listServices(view, stack).flatMap(({ spec }) => spec ?? [])
-  // A database that was removed since has left its files.
+  // Include the specs of later releases, because the files of a removed database still exist.
   const since = listReleases(view, stack)
     .filter(({ number }) => number > target.number)
     .flatMap((release) => contentOf(view, release).services.flatMap((each) => specLeftBy(release, each) ?? []))
@@ -223,7 +243,7 @@ function planDatabases(
     const service = findService(view, stack, entry.name)
     const isOther = (spec: ServiceSpec): boolean =>
       isOtherServer(entry.spec, spec, entry.wasDatabase || (service !== undefined && runsDatabase(view, service)))
-    // The server that has opened the files last decides.
+    // Compare with the server that opened the files last.
     const last = [...running, ...since].find(
       (spec) => isOther(spec) || (nameOf({ spec }) === entry.name && sharesData(entry.spec, spec)),
     )
@@ -241,7 +261,10 @@ function planDatabases(
   })
 }
 
-/** Another config of the same name may have other data, and one that belongs to a stack may be from a deployer. */
+/**
+ * Checks that the spec's configs still exist. A recreated config is refused if it belongs to a stack, because a
+ * deployer may have given it different data.
+ */
 function requireConfigs({ writer: { view } }: Draft, target: Release, spec: ServiceSpec): void {
   for (const { objectId, objectName } of referencesOf('config', spec)) {
     const [found] = view.byName('config', objectName)

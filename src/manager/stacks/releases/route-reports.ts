@@ -10,8 +10,8 @@ import type { Run } from './run.ts'
 import { TrafficMemory, type TaskReport } from './traffic-memory.ts'
 
 export function listReports(run: Run, { id }: Service): readonly TaskReport[] {
-  return [...run.context.usage.reports()].flatMap(([nodeId, { answers }]) =>
-    answers
+  return [...run.context.usage.reports()].flatMap(([nodeId, { responses }]) =>
+    responses
       .filter(({ serviceId }) => serviceId === id)
       .map((each) => ({
         ...each,
@@ -27,7 +27,10 @@ export function memoryIn(memories: Map<string, TrafficMemory>, name: string): Tr
   return known
 }
 
-/** Returns the stack's services with routes. A new one counts only if it takes over a route: a new site has no visitors to lose. */
+/**
+ * Returns the stack's services with routes. A new service counts only if it takes over an existing route, because a new
+ * site has no visitors to lose.
+ */
 export function listRouted(run: Run): readonly Service[] {
   if (run.view.cluster()?.http?.enabled !== true) return []
   const isNew = (name: string): boolean => run.changeOf(name) !== undefined && run.creates(name)
@@ -59,7 +62,10 @@ export function readStages(run: Run, routed: Service): Record<'before' | 'curren
   }
 }
 
-/** Call this in every round. The proxies forget the previous stage after two minutes, and a migration may take longer. */
+/**
+ * Saves the request counts from before the release. Call this in every round: the proxies forget the previous stage
+ * after two minutes, and a migration may take longer.
+ */
 export function rememberPreviousStage(run: Run): void {
   if (findPhase(run.release) !== undefined) for (const routed of listRouted(run)) readStages(run, routed)
 }
@@ -72,8 +78,8 @@ export function measureStageMs({ release, memory, nowMs }: Run): number {
 }
 
 /**
- * Returns the step that fails if the service's routes get worse: its own, or else the most likely cause. That step's
- * `update_config` applies, and the user gets its log.
+ * Returns the step to blame if the service's routes get worse: the service's own step, or else the most likely cause.
+ * That step's `update_config` applies, and the user sees the log of its task.
  */
 export function findResponsibleStep(run: Run, routed: Service): ReleaseStep | undefined {
   const steps = listWatchedUpdates(run.release.steps)
@@ -83,7 +89,7 @@ export function findResponsibleStep(run: Run, routed: Service): ReleaseStep | un
   return needed[0] ?? steps.at(-1)
 }
 
-/** Returns the removal or the job by which a release is verified if it starts no task of a service. */
+/** Returns the removal or job step to verify if the release starts no service tasks, and otherwise undefined. */
 export function findStepWithoutTasks(run: Run): ReleaseStep | undefined {
   if (listWatchedUpdates(run.release.steps).length > 0) return undefined
   const jobs = run.release.steps.filter(({ kind }) => kind === StepKind.JOB)

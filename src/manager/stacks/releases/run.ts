@@ -1,4 +1,4 @@
-/** One release within one transaction: what its steps read, and the changes that they make to it. */
+/** Holds a release during one transaction. Steps read their context from it, and record their changes in it. */
 import {
   ReleaseService,
   StepKind,
@@ -14,7 +14,7 @@ import { shorten } from '../../history/changes.ts'
 import type { WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { isAwaited } from '../../volumes/index.ts'
-import type { Circumstances } from './observe.ts'
+import type { ObservationContext } from './observe.ts'
 import { contentOf, findService, isChange } from './records.ts'
 import type { TrafficMemory } from './traffic-memory.ts'
 import type { Writer } from './writes.ts'
@@ -24,34 +24,34 @@ export const MAX_NOTES = 50
 
 const MAX_ERROR_LENGTH = 1_000
 
-/** What the leader has seen of lost nodes and of requests during one release. The next leader starts without it. */
+/** The leader's observations of lost nodes and requests during one release. A new leader starts without them. */
 export class RunMemory {
-  /** Since then, the new tasks seem to fail. */
+  /** When the new tasks first appeared to fail. */
   failsSinceMs: number | undefined
   outageUntilMs = 0
   /** The ids of the stack's nodes that were down in the last round. */
   lostNodes = ''
-  /** By the name of a step. */
-  readonly excusedUntilMs = new Map<string, number>()
-  /** By the name of a step. */
+  /** The time until which crashes are ignored, by step name. */
+  readonly ignoreCrashesUntilMs = new Map<string, number>()
+  /** The traffic of updated services, by step name. */
   readonly traffic = new Map<string, TrafficMemory>()
-  /** The same for whole routes, by the name of their service. */
+  /** The traffic of whole routes, by service name. */
   readonly routes = new Map<string, TrafficMemory>()
   /** The stack's current stage, and when this leader first saw it. */
   stage = { name: '', sinceMs: 0 }
-  /** When bad answers were last ignored. */
+  /** When bad responses were last discarded. */
   ignoredAtMs = 0
   hasCheckedRecovery = false
 }
 
-export interface RunContext extends Circumstances {
+export interface RunContext extends ObservationContext {
   readonly view: WriteView
   readonly random: Random
   readonly usage: Pick<ClusterUsage, 'reports'>
   /** Returns the time since the node's last heartbeat; Infinity if this leader has had none. */
   silenceMs(nodeId: string): number
   memoryOf(release: Release): RunMemory
-  /** By this machine's clock, for people. */
+  /** The current time by this machine's clock, for dates that users see. */
   readonly dateMs: number
 }
 
@@ -111,7 +111,7 @@ export class Run {
     this.#release = { ...this.#release, ...fields }
   }
 
-  /** A step is identified by its kind and name. */
+  /** Updates the step that has the same kind and name. */
   changeStep({ kind, name }: ReleaseStep, fields: Partial<ReleaseStep>): void {
     const isIt = (step: ReleaseStep): boolean => step.kind === kind && step.name === name
     this.change({ steps: this.#release.steps.map((step) => (isIt(step) ? { ...step, ...fields } : step)) })
@@ -135,7 +135,7 @@ export class Run {
     })
   }
 
-  /** Adds a sentence for the user. Viewers read it too. */
+  /** Adds a note for the user. Viewers can read notes, so the text must hold no secret. */
   note(text: string): void {
     const notes = [...new Set([...this.#release.notes, text])].slice(0, MAX_NOTES)
     if (notes.length > this.#release.notes.length) this.change({ notes })

@@ -6,8 +6,8 @@ import { type ReleaseCause, formatPublicCause } from '../../../shared/causes/rel
 import { isPaused, updateStarted } from '../../task-rules/update-status.ts'
 import { listWaiting } from '../../volumes/index.ts'
 import { holdUntilStart } from './data-steps.ts'
-import { failureActionOf, isProven, isWatchOver } from './judge.ts'
-import { judgeStart, judgeStep } from './judge.ts'
+import { failureActionOf, isProven, isWatchOver } from './verify.ts'
+import { verifyStart, verifyStep } from './verify.ts'
 import { askForConfirmation, listUnconfirmed } from './life-checks.ts'
 import { findEarlierRun, findLiveTask, isSettled, observe, type TaskCensus } from './observe.ts'
 import { lacksDependency } from './outages.ts'
@@ -18,15 +18,21 @@ import { hasEnded } from './records.ts'
 import { findStepWithoutTasks } from './route-reports.ts'
 import type { Run } from './run.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from './step-result.ts'
-import { noteFewRequests, awaitsEvidence, judgeTraffic } from './traffic.ts'
+import { noteFewRequests, awaitsEvidence, verifyTraffic } from './traffic.ts'
 import { awaitUpgrade, commitUpgrade } from './upgrades.ts'
 import { awaitNode, awaitPorts, deployService, dropService, stopJob } from './writes.ts'
 
-/** For a job that is restarted without a limit. */
+/** The number of attempts for a job whose restart policy sets no limit. */
 const JOB_ATTEMPTS = 3
-/** A job that no service waits for may be a batch of many hours. After this time, it runs on without the release. */
+/**
+ * How long the release waits for a job that no service depends on. Such a job may run for hours, so it continues after
+ * the release.
+ */
 const UNAWAITED_JOB_MS = 5 * 60_000
-/** The tasks of a pruned service may have a grace period of hours. If nothing needs their place, they stop without the release. */
+/**
+ * How long the release waits for a pruned service's tasks to stop, unless a successor needs their ports or files. Their
+ * grace period may be hours.
+ */
 const LAST_STOP_MS = 60_000
 
 export function advanceJob(run: Run, step: ReleaseStep): StepResult {
@@ -40,7 +46,7 @@ export function advanceJob(run: Run, step: ReleaseStep): StepResult {
   }
 
   const attempts = service.spec?.task?.restart?.maxAttempts ? Infinity : JOB_ATTEMPTS
-  const cause = judgeStart(run, step, census, attempts)
+  const cause = verifyStart(run, step, census, attempts)
   if (cause !== undefined) return giveUpJob(run, step, service, cause)
   if (!run.isMigration(step) && run.nowMs - step.startedAtMs > UNAWAITED_JOB_MS) {
     run.end(step)
@@ -49,7 +55,7 @@ export function advanceJob(run: Run, step: ReleaseStep): StepResult {
   return CONTINUE
 }
 
-/** A failed job fails the release, unless all services that wait for it have `required: false`. */
+/** Fails the release because of a failed job, unless all services that wait for the job have `required: false`. */
 function giveUpJob(run: Run, step: ReleaseStep, job: Service, cause: ReleaseCause): StepResult {
   const waiting = listWaiting(run.entryOf(step.name), run.content.services)
   const isOptional = waiting.length > 0 && waiting.every(({ optional }) => optional)
@@ -59,7 +65,7 @@ function giveUpJob(run: Run, step: ReleaseStep, job: Service, cause: ReleaseCaus
   return stopJob(run.view, job) ? WROTE : CONTINUE
 }
 
-/** A step that is done is still judged, until the watch has ended. */
+/** Writes a service and verifies its new tasks. Verification continues after the step is done, until the watch ends. */
 export function advanceUpdate(run: Run, step: ReleaseStep): StepResult {
   if (step.state === StepState.PENDING) return startWhenReady(run, step, () => write(run, step))
   if (!step.watched) {
@@ -74,10 +80,10 @@ export function advanceUpdate(run: Run, step: ReleaseStep): StepResult {
 
 function followUpdate(run: Run, step: ReleaseStep, service: Service): StepResult {
   const census = observe(run.view, service)
-  const cause = judgeStep(run, step, census)
+  const cause = verifyStep(run, step, census)
   if (cause !== undefined && failureActionOf(run, step.name) !== FailureAction.CONTINUE) return failed(cause, step.name)
 
-  // The orchestrator has paused the update for a crash that a lost node excuses.
+  // Resume the update: the orchestrator paused it for a crash that is attributed to a lost node.
   if (cause === undefined && isPaused(service) && !lacksDependency(run, step)) {
     run.view.update('service', updateStarted(service, run.nowMs))
     return WROTE
@@ -95,8 +101,8 @@ function followUpdate(run: Run, step: ReleaseStep, service: Service): StepResult
 }
 
 /**
- * Returns a failure that `update_config` allows, once the update can get no further. The step would otherwise never end:
- * a slot whose new task keeps failing never settles, and with start-first it keeps its old task.
+ * Returns a failure that `update_config` allows, once the update can get no further. The step would otherwise never
+ * end: a slot whose new task keeps failing never settles, and with start-first it keeps its old task.
  *
  * @param cause a failure that `failure_action: continue` has allowed
  */
@@ -110,7 +116,7 @@ function findToleratedFailure(
   if (cause !== undefined) return hasTriedAllSlots || census.outdated === 0 ? cause : undefined
   if (!hasTriedAllSlots || isSettled(census)) return undefined
   // This finds the failures that stay within `max_failure_ratio`.
-  return judgeStep(run, step, census, 0)
+  return verifyStep(run, step, census, 0)
 }
 
 /** Creates or updates the service of a step. */
@@ -137,7 +143,10 @@ function write(run: Run, step: ReleaseStep): StepResult {
   })
 }
 
-/** The cluster may have changed since the plan. The checks come before the write, so a refusal leaves nothing behind. */
+/**
+ * Makes a change, and turns a refusal into a failed step: the cluster may have changed since the plan. The checks run
+ * before the write, so a refusal leaves no partial change.
+ */
 function attempt({ name }: ReleaseStep, change: () => void): StepResult {
   try {
     change()
@@ -148,7 +157,7 @@ function attempt({ name }: ReleaseStep, change: () => void): StepResult {
   }
 }
 
-/** Ends when the new tasks of every service have proven themselves. Their own steps report failures. */
+/** Ends the watch when the new tasks of every service have passed verification. The update steps report failures. */
 export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
   if (hasEnded(watch)) return CONTINUE
   if (watch.state === StepState.PENDING) run.start(watch)
@@ -168,10 +177,13 @@ export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
   return CONTINUE
 }
 
-/** A failure is that of the watch, because the job or the removal itself has completed. */
+/**
+ * Watches the routes of a release that starts no service tasks. A failure is attributed to the watch, because the job
+ * or removal itself has completed.
+ */
 function watchOnlyRoutes(run: Run, watch: ReleaseStep, step: ReleaseStep): StepResult {
   const noTasks = { slots: [] }
-  const cause = judgeTraffic(run, step, noTasks)
+  const cause = verifyTraffic(run, step, noTasks)
   if (cause !== undefined) return failed(cause)
   if (isWatchOver(run, step, run.serviceOf(step.name)) && !awaitsEvidence(run, step, noTasks)) run.end(watch)
   return CONTINUE

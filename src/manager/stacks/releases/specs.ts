@@ -12,13 +12,13 @@ import { containerOf, isJobMode } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { writableMounts } from '../../volumes/index.ts'
 
-/** The changes of all services are stored with the release, so each has a limit. */
+/** Limits the changed fields listed per service, because the lists of all services are stored with the release. */
 const MAX_FIELDS = 50
 const MAX_VALUE_LENGTH = 200
-/** Shorter values, such as a port, are part of many fields by chance. */
+/** Shorter values, such as a port number, are not treated as secrets: they occur in many fields by chance. */
 const MIN_SECRET_LENGTH = 8
 
-/** The fields whose values viewers see in a service too. Commands and labels may contain passwords. */
+/** The fields whose values viewers may see, as they do in a service. Commands and labels may contain passwords. */
 export const PUBLIC_FIELD =
   /^(image$|deploy\.(replicas|resources|placement|restart_policy|update_config|rollback_config)|ports)/
 
@@ -42,8 +42,8 @@ export function replicasOf(spec: ServiceSpec | undefined): number | undefined {
 
 /** Returns `spec` with the replicas of `current`, if somebody has scaled the service since it was `deployed`. */
 export function withManualScaling(spec: ServiceSpec, deployed?: ServiceSpec, current?: ServiceSpec): ServiceSpec {
-  const [wanted, then, now] = [spec, deployed, current].map(replicasOf)
-  return [wanted, then, now].includes(undefined) || then === now ? spec : { ...spec, mode: current?.mode }
+  const [desired, then, now] = [spec, deployed, current].map(replicasOf)
+  return [desired, then, now].includes(undefined) || then === now ? spec : { ...spec, mode: current?.mode }
 }
 
 /** Returns true if both write to the same volume or host directory. */
@@ -65,7 +65,11 @@ export function listSecretValues(view: ReadView, stack: string): readonly string
   )
 }
 
-/** @param secrets a field that contains one shows neither of its values: the other one has the previous password */
+/**
+ * Lists the fields that differ between two specs, for display in a plan.
+ * @param secrets values to hide. If either side of a change contains a secret, both sides are hidden, because the other
+ * side may contain the previous password
+ */
 export function listFieldChanges(
   view: ReadView,
   before: ServiceSpec,
@@ -76,7 +80,7 @@ export function listFieldChanges(
   const networks = new Map(ids.map((id) => [id, nameOf(view.get('network', id) ?? {}) || id]))
   const toJson = (spec: ServiceSpec): object => SERVICE.write(withDefaults(spec)) as object
   const [old = '', image = ''] = [before, after].map((spec) => containerOf(spec)?.image)
-  // A deployer's copy of an image has another name.
+  // A deployer's copy of an image has a different name, which should not appear as a change.
   const isRenamed =
     old.replace(/.*@/, '') === image.replace(/.*@/, '') &&
     before.annotations?.labels[IMAGE_LABEL] === after.annotations?.labels[IMAGE_LABEL]
@@ -95,9 +99,12 @@ export function listFieldChanges(
   })
 }
 
-/** Looks only for the starts and the ends of the secrets. A deployer could make a search for each of them take minutes. */
+/**
+ * Returns a predicate for texts that may contain a secret. It matches only the start and end of each secret, because a
+ * deployer could make a full search for every secret take minutes.
+ */
 function createSecretCheck(secrets: readonly string[]): (text: string) => boolean {
-  // A list, such as a command, is shown as JSON.
+  // Match the JSON-escaped form too, because a list such as a command is shown as JSON.
   const forms = secrets.flatMap((secret) => [secret, JSON.stringify(secret).slice(1, -1)])
   const starts = new Set(forms.map((form) => form.slice(0, MIN_SECRET_LENGTH)))
   const ends = new Set(forms.map((form) => form.slice(-MIN_SECRET_LENGTH)))

@@ -45,7 +45,10 @@ export function listMountsOf(spec: ServiceSpec | undefined, volume: Volume): rea
 export const writesTo = (spec: ServiceSpec | undefined, volume: Volume): boolean =>
   listMountsOf(spec, volume).some(({ readOnly }) => !readOnly)
 
-/** Returns the volumes with data that the service would write to. Until it has claimed one, any of that name counts. */
+/**
+ * Returns the volumes with data that the service would write to. Until the service has claimed a volume for a mount,
+ * every volume with that name counts.
+ */
 export function listWrittenVolumes(view: ReadView, { name, spec }: ReleaseService): readonly Volume[] {
   const claimed = view.byName('volume', volumeKeys.service(name))
   const sources = trackedMounts(spec?.task).map(({ source }) => source)
@@ -53,7 +56,7 @@ export function listWrittenVolumes(view: ReadView, { name, spec }: ReleaseServic
     .filter((source) => claimed.every((volume) => volume.name !== source))
     .flatMap((source) => view.byName('volume', source))
   return [...new Set([...claimed, ...unclaimed])].filter(
-    (volume) => volume.secretHash !== '' && !volume.removing && writesTo(spec, volume),
+    (volume) => volume.dataId !== '' && !volume.removing && writesTo(spec, volume),
   )
 }
 
@@ -63,7 +66,7 @@ export function listMainMounts(spec: ServiceSpec | undefined): readonly Mount[] 
   return known.length > 0 ? known : writableMounts(spec?.task).filter(({ source }) => !NO_DATA.test(source))
 }
 
-/** Returns the host directories, and the volumes of file servers and plugins. */
+/** Returns the data mounts that the cluster does not manage: bind mounts, and volumes of file servers and plugins. */
 export function listUnmanagedData(spec: ServiceSpec | undefined): readonly Mount[] {
   const managed = trackedMounts(spec?.task)
   return listMainMounts(spec).filter((mount) => !managed.includes(mount))

@@ -1,4 +1,4 @@
-/** What a step of a release tells the loop. */
+/** The results that a release's steps return to the loop. */
 import type { ReleaseCause } from '../../../shared/causes/releases.ts'
 
 /** The decision that a release cannot go on. */
@@ -11,7 +11,7 @@ export interface ReleaseVerdict {
 export type StepResult =
   /** The step has changed at most the release itself, so the other steps get their turn. */
   | { readonly kind: 'continue' }
-  /** The step has changed another object, and the transaction has no room for a second one. */
+  /** The step has changed another object, so the transaction has no room for another step's change. */
   | { readonly kind: 'wrote' }
   | ({ readonly kind: 'failed' } & ReleaseVerdict)
 

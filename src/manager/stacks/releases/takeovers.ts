@@ -1,6 +1,6 @@
 /** Lets an admin's release take the names and ports that deployers of other stacks have used first. */
 import { PublishMode, type PortConfig, type ReleaseService, type Service } from '../../../../proto/gen/objects.ts'
-import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import type { DesiredStack } from '../../../../proto/gen/releases.ts'
 import { hasDeployers, isDeployersSpec, nameOf } from '../../../shared/access/index.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { nextSpecVersion } from '../../service-state.ts'
@@ -13,16 +13,16 @@ import type { Draft } from './draft.ts'
  * Takes the names and ports that the release needs from the deployers of other stacks. The admin must agree, because a
  * mistaken port would stop a colleague's service. While the release runs, deployers cannot take them again.
  */
-export function planTakeovers(draft: Draft, { services, networks }: WantedStack): void {
+export function planTakeovers(draft: Draft, { services, networks }: DesiredStack): void {
   takeFromServices(draft, services)
   const { view, stack } = draft.writer
   for (const { id, spec } of networks.flatMap((each) => view.byName('network', nameOf({ spec: each })))) {
     const Name = nameOf({ spec })
     const owner = ownerOf(spec?.annotations?.labels)
     if (!stack.startsWith(`${owner}_`) || !hasDeployers(view, owner)) continue
-    // Its tasks know it by its id, so they keep running.
+    // Tasks refer to the network by id, so renaming it does not disturb them.
     const name = `${owner}_${id}`
-    const Text = `the network ${Name} of the stack ${owner} has the name that ${stack} needs. It would be renamed to ${name} at once`
+    const Text = `the network ${Name} of the stack ${owner} has the name that ${stack} needs. It would be renamed to ${name} immediately`
     draft.questions.push({ ID: `take-from:${Name}`, Text })
     draft.prepare(`network ${Name}`, (actor) => {
       const network = actor.view.get('network', id)
@@ -32,10 +32,10 @@ export function planTakeovers(draft: Draft, { services, networks }: WantedStack)
   }
 }
 
-function takeFromServices(draft: Draft, wanted: readonly ReleaseService[]): void {
+function takeFromServices(draft: Draft, desired: readonly ReleaseService[]): void {
   const { view, stack, user, nowMs } = draft.writer
-  const ports = wanted.flatMap(({ spec }) => spec?.endpoint?.ports ?? [])
-  const isWanted = ({ protocol, publishedPort, mode }: PortConfig): boolean =>
+  const ports = desired.flatMap(({ spec }) => spec?.endpoint?.ports ?? [])
+  const isClaimed = ({ protocol, publishedPort, mode }: PortConfig): boolean =>
     publishedPort !== 0 &&
     ports.some(
       (each) =>
@@ -50,17 +50,17 @@ function takeFromServices(draft: Draft, wanted: readonly ReleaseService[]): void
   for (const { id, spec } of holders) {
     const Name = nameOf({ spec })
     const owner = ownerOf(spec?.annotations?.labels)
-    const hasName = wanted.some(({ name }) => name === Name)
-    const lost = new Set(spec?.endpoint?.ports.filter(isWanted).map(({ publishedPort }) => publishedPort))
+    const hasName = desired.some(({ name }) => name === Name)
+    const lost = new Set(spec?.endpoint?.ports.filter(isClaimed).map(({ publishedPort }) => publishedPort))
     if (!isDeployersSpec(spec) || owner === stack || !(hasName || lost.size > 0)) continue
     const what = hasName ? 'name' : `port ${[...lost].join(', ')}`
-    const Text = `the service ${Name} of the stack ${owner} has the ${what} that ${stack} needs. It would ${hasName ? 'be removed' : 'lose it'} at once, also if this release fails`
+    const Text = `the service ${Name} of the stack ${owner} has the ${what} that ${stack} needs. It would ${hasName ? 'be removed' : 'lose it'} immediately, even if this release fails`
     draft.questions.push({ ID: `take-from:${Name}`, Text })
     const change = { cause: `gave the ${what} to the stack ${stack}`, user: user || undefined, atMs: nowMs }
     draft.prepare(`service ${Name}`, (actor) => {
       const service = actor.view.get('service', id)
       if (service !== undefined && hasName) removeService(actor.view, id)
-      else if (service !== undefined) writeService(actor.view, withoutPorts(actor.view, service, isWanted), change)
+      else if (service !== undefined) writeService(actor.view, withoutPorts(actor.view, service, isClaimed), change)
     })
   }
 }
@@ -68,7 +68,7 @@ function takeFromServices(draft: Draft, wanted: readonly ReleaseService[]): void
 function withoutPorts(view: WriteView, service: Service, isLost: (port: PortConfig) => boolean): Service {
   const without = <T extends { readonly ports: readonly PortConfig[] }>(endpoint: T | undefined): T | undefined =>
     endpoint && { ...endpoint, ports: endpoint.ports.filter((port) => !isLost(port)) }
-  // A failed update returns to the previous spec without a check.
+  // Remove the ports from the previous spec too, because a failed update restores that spec without any check.
   const [spec, previousSpec] = [service.spec, service.previousSpec].map(
     (each) => each && { ...each, endpoint: without(each.endpoint) },
   )

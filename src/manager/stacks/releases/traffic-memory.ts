@@ -1,13 +1,13 @@
-/** What the leader remembers of the requests of one service during a release. Times are by the store's clock. */
+/** Holds the leader's observations of one service's requests during a release. Times use the store's clock. */
 import type { RequestWaits } from '../../../../proto/gen/usage.ts'
-import { type Answers, subtractAnswers } from './answers.ts'
+import { type ResponseCounts, subtractResponses } from './responses.ts'
 import { type Symptom, combineWaits } from './waits.ts'
 
-/** A node can invent tasks. Further reports are dropped. */
+/** Bounds memory, because a malicious node could report made-up tasks. Further reports are dropped. */
 const MAX_OLD_REPORTS = 10_000
 
-/** What one proxy reports about one task. */
-export interface TaskReport extends Answers {
+/** One proxy's request counts for one task or stage. */
+export interface TaskReport extends ResponseCounts {
   /** The ids of the proxy's node and of the task or stage. */
   readonly key: string
   readonly taskId: string
@@ -22,13 +22,16 @@ export interface LastingSymptom extends Symptom {
 export class TrafficMemory {
   /** Stands in for `ReleaseStep.lostDependency` while the feature level does not allow that field. */
   hasLostDependency = false
-  /** The watch has had its evidence. Two services with long polls may never be free of symptoms at the same moment. */
+  /**
+   * True once the service has been seen without symptoms. This is remembered, because two services with long polls may
+   * never be free of symptoms at the same moment.
+   */
   hasEvidence = false
   /** Only for an unchanged route: when its errors first exceeded the limits. */
   firstErrorsAtMs: number | undefined
-  /** When a service that the route needs was last seen in its update, if the route had errors before. */
+  /** When a dependency of the route was last seen updating. Set only if the route had errors before the release. */
   repairingAtMs = -Infinity
-  /** Since when most of its few requests have failed. */
+  /** When the watch began to wait for more requests, because most of the service's few requests had failed. */
   doubtfulSinceMs: number | undefined
   #symptoms: readonly LastingSymptom[] = []
   readonly #old = new Map<string, TaskReport>()
@@ -38,7 +41,7 @@ export class TrafficMemory {
     return this.#symptoms
   }
 
-  /** A symptom that was also in the previous call keeps its start. */
+  /** Replaces the symptoms. A symptom that persists from the previous call keeps its start time. */
   setSymptoms(symptoms: readonly Symptom[], nowMs: number): void {
     this.#symptoms = symptoms.map((symptom) => {
       const earlier = this.#symptoms.find(({ name }) => name === symptom.name)
@@ -46,7 +49,10 @@ export class TrafficMemory {
     })
   }
 
-  /** Returns the highest counts so far of all old tasks. The proxies forget them after two minutes, and an update may take longer. */
+  /**
+   * Merges reports about old tasks, and returns the highest counts seen for each. The proxies forget the counts after
+   * two minutes, and an update may take longer.
+   */
   keepOld(reports: readonly TaskReport[]): readonly TaskReport[] {
     for (const report of reports) {
       const earlier = this.#old.get(report.key)
@@ -62,7 +68,7 @@ export class TrafficMemory {
     return [...this.#old.values()]
   }
 
-  /** Leaves the counts so far out of the judgement, because a lost node or a restart may have caused them. */
+  /** Excludes the counts so far from verification, because a lost node or a restart may have caused them. */
   ignore(reports: readonly TaskReport[]): void {
     for (const report of reports) this.#ignored.set(report.key, report)
   }
@@ -71,7 +77,7 @@ export class TrafficMemory {
     const ignored = this.#ignored.get(report.key)
     if (ignored === undefined) return report
     const waits = combineWaits(report.waits, ignored.waits, (all, earlier) => Math.max(0, all - earlier))
-    const { justAnswered } = report.waits
-    return { ...report, ...subtractAnswers(report, ignored), waits: { ...waits, justAnswered } }
+    const { recentResponses } = report.waits
+    return { ...report, ...subtractResponses(report, ignored), waits: { ...waits, recentResponses } }
   }
 }

@@ -1,4 +1,4 @@
-/** Verifies a step by what the proxies report: about its new tasks, and about the unchanged routes in front of them. */
+/** Verifies a step with the proxies' reports about its new tasks, and about unchanged routes that depend on them. */
 import { TaskState } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, Task } from '../../../../proto/gen/objects.ts'
 import type { RequestWaits } from '../../../../proto/gen/usage.ts'
@@ -9,7 +9,7 @@ import { findPhase, listWatchedRemovals, listWatchedUpdates } from '../../releas
 import { listNeededServices } from '../../task-rules/route-needs.ts'
 import { isSameTask } from '../../task-rules/same-spec.ts'
 import { createdAtMs, hasCrashed, isDead, isLost, stateOf } from '../../task-rules/task-life.ts'
-import { isWorse, MIN_REQUESTS, sumAnswers, type Answers } from './answers.ts'
+import { isWorse, MIN_REQUESTS, sumResponses, type ResponseCounts } from './responses.ts'
 import type { TaskCensus } from './observe.ts'
 import { isInOutage, listLostDependencies } from './outages.ts'
 import { hasEnded } from './records.ts'
@@ -22,7 +22,7 @@ import { allowForGap, listSymptoms, sumWaits } from './waits.ts'
 const NOTABLE_WAIT_MS = 3_000
 /** After the restart of a server, each pooled connection to it may fail once. */
 const RECONNECT_MS = 3_000
-/** After this further time, health alone decides about a site with few requests. */
+/** How long the watch waits for more requests to a quiet site. After that, only the tasks' health decides. */
 const MORE_REQUESTS_MS = 60_000
 
 type Slots = Pick<TaskCensus, 'slots'>
@@ -33,17 +33,20 @@ interface Traffic {
   readonly memory: TrafficMemory
   readonly old: readonly TaskReport[]
   readonly fresh: readonly TaskReport[]
-  /** Without outages, and without the new tasks that have lost their node. A machine that shuts down refuses connections. */
-  readonly judged: readonly TaskReport[]
+  /**
+   * The part of `fresh` that is verified. It excludes requests during outages, and tasks that have lost their node,
+   * because a machine that shuts down refuses connections.
+   */
+  readonly evaluated: readonly TaskReport[]
 }
 
 /** Returns the services by whose requests the step is verified. */
-function listJudgedRoutes(run: Run, step: ReleaseStep): readonly Service[] {
+function listEvaluatedRoutes(run: Run, step: ReleaseStep): readonly Service[] {
   return listRouted(run).filter((routed) => findResponsibleStep(run, routed)?.name === step.name)
 }
 
 /** Returns a cause if requests are served clearly worse than before the step. Call it in every round. */
-export function judgeTraffic(run: Run, step: ReleaseStep, census: Slots): ReleaseCause | undefined {
+export function verifyTraffic(run: Run, step: ReleaseStep, census: Slots): ReleaseCause | undefined {
   const newTasks = listNewTasks(step, census)
   const hasGap = newTasks.some(({ exclusive }) => exclusive)
   for (const traffic of readTraffic(run, step, census)) {
@@ -62,8 +65,8 @@ function findTrafficFailure(run: Run, traffic: Traffic, hasGap: boolean): Traffi
     ignoreOutage(run, traffic)
     return undefined
   }
-  const { memory, old, judged } = traffic
-  const symptoms = listSymptoms(waitsOf(old), waitsOf(judged))
+  const { memory, old, evaluated } = traffic
+  const symptoms = listSymptoms(waitsOf(old), waitsOf(evaluated))
   memory.setSymptoms(hasGap ? symptoms.map(allowForGap) : symptoms, run.nowMs)
   const overdue = memory.symptoms.filter((symptom) => isOverdue(run, symptom))
   return compareErrors(traffic) ?? overdue.find((symptom) => symptom.failure)?.failure
@@ -71,7 +74,7 @@ function findTrafficFailure(run: Run, traffic: Traffic, hasGap: boolean): Traffi
 
 const isOverdue = ({ nowMs }: Run, { sinceMs, limitMs }: LastingSymptom): boolean => nowMs - sinceMs >= limitMs
 
-/** Discards the bad answers so far, and lets the watch begin again. */
+/** Discards the bad responses so far, and restarts the watch. */
 function restartWatch(run: Run, { memory, fresh }: Traffic): void {
   memory.ignore(fresh)
   run.memory.ignoredAtMs = run.nowMs
@@ -86,11 +89,14 @@ function excuseFirstErrors(run: Run, traffic: Traffic, failure: TrafficFailure |
   return true
 }
 
-/** The new tasks of a failing route may still reach the old version of a service behind it. Returns true while their errors are discarded. */
+/**
+ * Discards the errors of a route that was already failing, while one of its dependencies is being updated. The route's
+ * new tasks may still reach the dependency's broken version. Returns true while errors are discarded.
+ */
 function excuseOldErrors(run: Run, traffic: Traffic): boolean {
   const { name, memory, old } = traffic
   const routed = run.serviceOf(name)
-  if (routed === undefined || sumAnswers(old).errors === 0) return false
+  if (routed === undefined || sumResponses(old).errors === 0) return false
   const needed = listNeededServices(run.view, routed).map(nameOf)
   const isRepairing = listWatchedUpdates(run.release.steps).some(
     (step) => needed.includes(step.name) && !hasEnded(step),
@@ -105,22 +111,25 @@ function ignoreOutage(run: Run, traffic: Traffic): void {
   const { name, memory, old, fresh } = traffic
   memory.setSymptoms([], run.nowMs)
   const counted = fresh.map((report) => memory.withoutIgnored(report))
-  const hasErrors = sumAnswers(counted).errors > 0
+  const hasErrors = sumResponses(counted).errors > 0
   if (!hasErrors && listSymptoms(waitsOf(old), waitsOf(counted)).length === 0) return
   restartWatch(run, traffic)
   const what = hasErrors ? 'server errors' : 'waiting requests'
   run.note(`the ${what} of ${name} were not counted while a node of the stack was silent`)
 }
 
-/** Returns true until the unchanged routes in front of the step have been watched for `watchMs` after the last update or removal. */
+/**
+ * Returns true until the unchanged routes that depend on the step have been watched for `watchMs`, counted from the
+ * last update or removal.
+ */
 export function awaitsRoutes(run: Run, step: ReleaseStep, watchMs: number): boolean {
-  const hasOnlyOwnRoutes = listJudgedRoutes(run, step).every((routed) => nameOf(routed) === step.name)
+  const hasOnlyOwnRoutes = listEvaluatedRoutes(run, step).every((routed) => nameOf(routed) === step.name)
   const followsRemoval = listWatchedRemovals(run.release.steps).length > 0 && listRouted(run).length > 0
   if (hasOnlyOwnRoutes && !followsRemoval) return false
   return findPhase(run.release) !== 'changed' || measureStageMs(run) < watchMs
 }
 
-/** Returns true while waiting requests leave it open whether the new tasks work. Call it when their watch would end. */
+/** Returns true while the traffic does not yet show whether the new tasks work. Call this when the watch would end. */
 export function awaitsEvidence(run: Run, step: ReleaseStep, census: Slots): boolean {
   const unclear = readTraffic(run, step, census).filter(
     (traffic) => lacksEvidence(run, traffic) || awaitsMoreRequests(run, traffic),
@@ -129,10 +138,10 @@ export function awaitsEvidence(run: Run, step: ReleaseStep, census: Slots): bool
 }
 
 /** Returns true while most requests of a quiet site fail, but are too few for a verdict. */
-function awaitsMoreRequests({ nowMs }: Run, { memory, old, judged }: Traffic): boolean {
-  const mostlyFails = ({ errors, requests }: Answers): boolean => errors * 2 > requests
-  const fresh = sumAnswers(judged)
-  if (fresh.requests >= MIN_REQUESTS || !mostlyFails(fresh) || mostlyFails(sumAnswers(old))) return false
+function awaitsMoreRequests({ nowMs }: Run, { memory, old, evaluated }: Traffic): boolean {
+  const mostlyFails = ({ errors, requests }: ResponseCounts): boolean => errors * 2 > requests
+  const fresh = sumResponses(evaluated)
+  if (fresh.requests >= MIN_REQUESTS || !mostlyFails(fresh) || mostlyFails(sumResponses(old))) return false
   memory.doubtfulSinceMs ??= nowMs
   return nowMs - memory.doubtfulSinceMs < MORE_REQUESTS_MS
 }
@@ -142,13 +151,13 @@ function lacksEvidence(run: Run, { name, memory }: Traffic): boolean {
   if (open.length === 0) memory.hasEvidence = true
   if (memory.hasEvidence && open.every(({ failure }) => failure === undefined)) return false
   if (open.some(({ sinceMs }) => run.nowMs - sinceMs >= NOTABLE_WAIT_MS))
-    run.note(`${name} was watched for longer, because requests waited for its answers`)
+    run.note(`${name} was watched for longer, because requests waited for its responses`)
   return true
 }
 
 function compareErrors(traffic: Traffic): TrafficFailure | undefined {
-  const old = sumAnswers(traffic.old)
-  const fresh = sumAnswers(traffic.judged)
+  const old = sumResponses(traffic.old)
+  const fresh = sumResponses(traffic.evaluated)
   if (!isWorse(old, fresh)) return undefined
   return {
     code: 'server-errors',
@@ -159,19 +168,20 @@ function compareErrors(traffic: Traffic): TrafficFailure | undefined {
   }
 }
 
-/** Says so if the requests were too few to judge the service by. */
+/** Adds a note if the service had too few requests to verify its responses. */
 export function noteFewRequests(run: Run, step: ReleaseStep, census: Slots): void {
   const all = readTraffic(run, step, census)
   const own = all.filter(({ name }) => name === step.name)
   const relevant = own.length > 0 ? own : all
-  if (relevant.length === 0 || relevant.some(({ judged }) => sumAnswers(judged).requests >= MIN_REQUESTS)) return
-  const { errors, requests } = sumAnswers(relevant.flatMap(({ judged }) => judged))
+  if (relevant.length === 0 || relevant.some(({ evaluated }) => sumResponses(evaluated).requests >= MIN_REQUESTS))
+    return
+  const { errors, requests } = sumResponses(relevant.flatMap(({ evaluated }) => evaluated))
   if (errors > 0)
     run.note(`${errors} of ${requests} requests got a server error; see "essaim http errors ${run.release.stack}"`)
   run.note(
     own.length > 0
-      ? `${step.name} got too few requests to judge its answers, so only its health was checked`
-      : `the stack's routes got too few requests to judge ${step.name}, so only its health was checked`,
+      ? `${step.name} got too few requests to evaluate its responses, so only its health was checked`
+      : `the stack's routes got too few requests to evaluate ${step.name}, so only its health was checked`,
   )
 }
 
@@ -180,9 +190,9 @@ function listNewTasks(step: ReleaseStep, { slots }: Slots): readonly Task[] {
 }
 
 function readTraffic(run: Run, step: ReleaseStep, census: Slots): readonly Traffic[] {
-  return listJudgedRoutes(run, step).flatMap((routed) => {
+  return listEvaluatedRoutes(run, step).flatMap((routed) => {
     if (nameOf(routed) === step.name) return readOwnTraffic(run, step, routed, census)
-    // Until then, the errors may be those of the old version, or of a planned pause.
+    // Until all changes are done, errors may come from the old version or from a planned pause.
     return findPhase(run.release) === 'changed' ? readUnchangedRoute(run, routed) : []
   })
 }
@@ -190,7 +200,7 @@ function readTraffic(run: Run, step: ReleaseStep, census: Slots): readonly Traff
 function readOwnTraffic(run: Run, step: ReleaseStep, routed: Service, census: Slots): Traffic {
   const newTasks = listNewTasks(step, census)
   const newIds = new Set(newTasks.map(({ id }) => id))
-  const judgedIds = new Set(newTasks.filter((task) => !hasLostNode(run, task)).map(({ id }) => id))
+  const evaluatedIds = new Set(newTasks.filter((task) => !hasLostNode(run, task)).map(({ id }) => id))
   const reports = listReports(run, routed).filter(({ stage }) => stage === undefined)
   const old = reports.filter(({ taskId }) => !newIds.has(taskId) && ranPreviousVersion(run, step, taskId))
   const memory = memoryIn(run.memory.traffic, step.name)
@@ -199,7 +209,7 @@ function readOwnTraffic(run: Run, step: ReleaseStep, routed: Service, census: Sl
     memory,
     old: memory.keepOld(old),
     fresh: reports.filter(({ taskId }) => newIds.has(taskId)),
-    judged: reports.filter(({ taskId }) => judgedIds.has(taskId)).map((report) => memory.withoutIgnored(report)),
+    evaluated: reports.filter(({ taskId }) => evaluatedIds.has(taskId)).map((report) => memory.withoutIgnored(report)),
   }
 }
 
@@ -207,7 +217,13 @@ function readUnchangedRoute(run: Run, routed: Service): Traffic {
   const name = nameOf(routed)
   const memory = memoryIn(run.memory.routes, name)
   const { before, current } = readStages(run, routed)
-  return { name, memory, old: before, fresh: current, judged: current.map((report) => memory.withoutIgnored(report)) }
+  return {
+    name,
+    memory,
+    old: before,
+    fresh: current,
+    evaluated: current.map((report) => memory.withoutIgnored(report)),
+  }
 }
 
 const waitsOf = (reports: readonly TaskReport[]): RequestWaits => sumWaits(reports.map(({ waits }) => waits))
@@ -216,7 +232,10 @@ function hasLostNode({ view }: Run, task: Task): boolean {
   return isLost(view.get('node', task.nodeId)) || (isDead(task) && !hasCrashed(task))
 }
 
-/** The errors of a release that has just gone back must not excuse those of the next one. */
+/**
+ * Returns whether the task ran the spec from before this release. Only such tasks form the baseline: errors of a
+ * release that has just rolled back must not excuse the next release's errors.
+ */
 function ranPreviousVersion(run: Run, { name }: ReleaseStep, taskId: string): boolean {
   const spec = run.view.get('task', taskId)?.spec
   // With a short task history, the old tasks are removed as soon as they have stopped.
@@ -232,6 +251,6 @@ function hasLostDependency(run: Run, step: ReleaseStep, { name, memory }: Traffi
   if ([step, { name }].every((client) => listLostDependencies(run, client).length === 0)) return false
   if (keepsCauses(run.view)) run.changeStep(step, { lostDependency: true })
   else memory.hasLostDependency = true
-  run.note(`the server errors of ${name} were not judged, because a service that it needs has lost its node`)
+  run.note(`the server errors of ${name} were not evaluated, because a service that it needs has lost its node`)
   return true
 }

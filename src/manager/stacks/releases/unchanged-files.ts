@@ -1,6 +1,6 @@
 /**
- * Proves that a database's failed image has left its files alone, so that the old image may open them again. The proof
- * is the restore point from between the old and the new server.
+ * Verifies that a database's failed image has not changed its files, so that the old image may open them again. The
+ * files are compared with the restore point taken between the old and the new server.
  */
 import { PointGoal, type ReleasePoint } from '../../../../proto/gen/objects.ts'
 import { createdAtMs, hasCrashed } from '../../task-rules/task-life.ts'
@@ -10,7 +10,10 @@ import { endPointOrder, followPoint, orderPoint } from '../../volumes/points.ts'
 import { imageOf } from './databases.ts'
 import type { Run } from './run.ts'
 
-/** Returns the points to compare with. There are none if the new server works, or if one of its volumes has no such point. */
+/**
+ * Returns the points to compare with. There are none if the new server works, or if one of its volumes has no such
+ * point.
+ */
 export function listProofs(run: Run, name: string): readonly ReleasePoint[] {
   const step = run.changeOf(name)
   if (step === undefined || run.creates(name)) return []
@@ -24,7 +27,10 @@ export function listProofs(run: Run, name: string): readonly ReleasePoint[] {
   return isCovered && areTaken ? points : []
 }
 
-/** Has the nodes compare the files with the points. Unless the result is `unproven`, no task of the failed image starts any more. */
+/**
+ * Has the nodes compare the files with the points. Tasks of the failed image are blocked from starting, unless the
+ * result is `unproven`.
+ */
 export function compareFiles(
   run: Run,
   name: string,

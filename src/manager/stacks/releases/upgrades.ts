@@ -1,6 +1,6 @@
 /**
- * Upgrades the files of PostgreSQL before its service gets the new image. The node does the work, as an operation on the
- * volume (src/data/databases). The release commits it, in the transaction that writes the service.
+ * Upgrades the files of PostgreSQL before its service gets the new image. The node does the work, as an operation on
+ * the volume (src/data/databases). The release commits it, in the transaction that writes the service.
  */
 import { OperationPhase, type ReleaseStep, type Service, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { Volume } from '../../../../proto/gen/objects.ts'
@@ -89,7 +89,9 @@ function startUpgrade(run: Run, step: ReleaseStep, volume: Volume): StepResult {
   return WROTE
 }
 
-/** Exchanges the files. Call this in the transaction that gives the service its new image. */
+/**
+ * Replaces the old files with the upgraded files. Call this in the transaction that gives the service its new image.
+ */
 export function commitUpgrade(run: Run, step: ReleaseStep): void {
   const volume = findUpgraded(run.view, step)
   const operation = volume?.operation
@@ -116,7 +118,7 @@ const PROGRESS = {
   [OperationPhase.FINISHING]: 'the database is down while its data goes to the new version',
 }
 
-/** Returns what the step's upgrade is doing, for people. */
+/** Describes the progress of the step's database upgrade. Returns undefined if no upgrade is running. */
 export function describeUpgrade(view: ReadView, step: ReleaseStep): string | undefined {
   const { operation } = findUpgraded(view, step) ?? {}
   return operation && PROGRESS[operation.phase]

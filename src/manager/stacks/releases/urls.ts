@@ -4,10 +4,12 @@ import { hasRoutes, importedServices, toHttpServices } from '../../http-services
 import type { ReadView } from '../../store/index.ts'
 import { listServices } from '../../stack-index.ts'
 
-/** "essaim http ls" shows the others. */
+/** `essaim http ls` shows the URLs beyond this limit. */
 const MAX_URLS = 10
 
-/** Returns a URL for each host of the stack's routes: with HTTPS if it has a certificate, and with its shortest path. */
+/**
+ * Returns a URL for each host of the stack's routes: with HTTPS if it has a certificate, and with its shortest path.
+ */
 export function listUrls(view: ReadView, stack: string): readonly string[] {
   const http = view.cluster()?.http
   if (http?.enabled !== true) return []

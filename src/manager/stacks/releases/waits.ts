@@ -1,29 +1,32 @@
 /**
- * Compares how long requests wait at the new tasks of a service and at its old ones. Pure.
+ * Compares how long requests wait at a service's new tasks and at its old tasks. Pure.
  *
- * One reading cannot tell a request that hangs from one that has just arrived. So a reading only gives symptoms. The watch
- * goes on while there is one, and the release fails when one has lasted for its time.
+ * A single sample cannot distinguish a hanging request from a request that has just arrived, so it only gives symptoms.
+ * The watch continues while any symptom is present. The release fails if a symptom outlasts its limit.
  */
 import { RequestWaits } from '../../../../proto/gen/usage.ts'
 import type { TrafficFailure, RequestCounts } from '../../../shared/causes/releases.ts'
-import { MIN_COUNT, riseOf, isSignificant } from './answers.ts'
+import { MIN_COUNT, riseOf, isSignificant } from './responses.ts'
 
-/** Longer than a garbage collection or a cold cache. */
+/** How long a clear symptom may last. This is longer than a garbage collection or the warm-up of a cache. */
 const CLEAR_LIMIT_MS = 5_000
-/** The share of open requests falls with time, unless they hang. For answers within 2 s, it is below a tenth by then. */
+/**
+ * How long a backlog may last. The share of open requests falls over time, unless they hang. If responses take up to 2
+ * s, the share is below a tenth after this time.
+ */
 const BACKLOG_LIMIT_MS = 30_000
-/** Long polls are answered within a minute, because many proxies would break them off then. */
+/** How long an ambiguous symptom may last. Long polls finish within a minute, because many proxies time out then. */
 const UNCLEAR_LIMIT_MS = 60_000
-/** The share of requests without an answer must rise by this much. */
+/** The minimum rise in the share of requests without a response. */
 const MIN_RISE = 0.1
 /** The new tasks may have this many times the long polls of the old ones, because visitors come and go. */
 const GROWTH = 2
 
 export interface Symptom {
   readonly name: 'hanging' | 'few-hanging' | 'silent' | 'abandoned' | 'backlog' | 'slow' | 'few-slow'
-  /** How long it may last. */
+  /** How long the symptom may last. */
   readonly limitMs: number
-  /** What follows at the limit. Without a failure, the watch only stops waiting for evidence. */
+  /** The failure to report after `limitMs`. If it is unset, the watch only stops waiting for this symptom. */
   readonly failure?: TrafficFailure
 }
 
@@ -41,10 +44,10 @@ export function combineWaits(
   return RequestWaits.create(Object.fromEntries(fields.map((field) => [field, combine(left[field], right[field])])))
 }
 
-const countAnswered = ({ fast, medium, slow }: RequestWaits): number => fast + medium + slow
-const countEnded = (waits: RequestWaits): number => countAnswered(waits) + waits.abandoned + waits.held
+const countResponses = ({ fast, medium, slow }: RequestWaits): number => fast + medium + slow
+const countEnded = (waits: RequestWaits): number => countResponses(waits) + waits.abandoned + waits.held
 
-/** Returns how many requests may wait at the new tasks, because as many waited long at the old ones. */
+/** Returns how many waiting requests are normal for the new tasks, based on the long polls at the old tasks. */
 function countUsualWaiting(old: RequestWaits): number {
   return GROWTH * Math.max(old.held, Math.min(old.waiting, old.slow))
 }
@@ -53,20 +56,20 @@ const countUnusualWaiting = (old: RequestWaits, fresh: RequestWaits): number =>
   Math.max(0, fresh.waiting - countUsualWaiting(old))
 
 export function listSymptoms(old: RequestWaits, fresh: RequestWaits): readonly Symptom[] {
-  return [...checkSilence(old, fresh), ...checkUnanswered(old, fresh), ...checkSpeed(old, fresh)]
+  return [...checkSilence(old, fresh), ...checkMissingResponses(old, fresh), ...checkSpeed(old, fresh)]
 }
 
 /**
- * Gives more time to a service whose old task has to stop first. Servers such as gunicorn open their port before they load
- * the application. That only continues the gap, and going back would cause a second one.
+ * Extends a symptom's limit for a service whose old task must stop first. Servers such as gunicorn open their port
+ * before they load the application. That only prolongs the existing downtime, and a rollback would cause more.
  */
 export function allowForGap(symptom: Symptom): Symptom {
   if (symptom.name === 'hanging') return { ...symptom, limitMs: BACKLOG_LIMIT_MS }
-  // All requests of the gap were slow then. The fast ones need as long to outnumber them.
+  // Every request held during the gap counts as slow. Fast requests need about as long again to outnumber them.
   return symptom.name === 'slow' ? { ...symptom, limitMs: UNCLEAR_LIMIT_MS } : symptom
 }
 
-function toUnanswered(old: RequestWaits, fresh: RequestWaits, waiting: number): TrafficFailure {
+function toNoResponseFailure(old: RequestWaits, fresh: RequestWaits, waiting: number): TrafficFailure {
   return {
     code: 'no-answers',
     count: fresh.abandoned + waiting,
@@ -76,41 +79,42 @@ function toUnanswered(old: RequestWaits, fresh: RequestWaits, waiting: number): 
   }
 }
 
-/** The new tasks have requests, and answer none. This needs no statistics, so it also works for a quiet site. */
+/** Detects new tasks that get requests but respond to none. This needs no statistics, so it works for a quiet site. */
 function* checkSilence(old: RequestWaits, fresh: RequestWaits): Generator<Symptom> {
-  if (fresh.justAnswered > 0) return
+  if (fresh.recentResponses > 0) return
   if (fresh.waiting > 0) yield { name: 'silent', limitMs: UNCLEAR_LIMIT_MS }
 
   const waiting = countUnusualWaiting(old, fresh)
-  const unanswered = waiting + Math.max(0, fresh.abandonedSinceAnswer - GROWTH * old.abandoned)
-  const failure = toUnanswered(old, fresh, fresh.waiting)
-  // Without old answers, the requests may be the first long polls.
-  if (unanswered >= MIN_COUNT && countAnswered(old) > 0) yield { name: 'hanging', limitMs: CLEAR_LIMIT_MS, failure }
-  // Beside answers, a single request may be an upload. And a single visitor may just have left.
-  const hasNeverAnswered = waiting > 0 && countAnswered(fresh) === 0
-  if (unanswered > 1 || hasNeverAnswered) yield { name: 'few-hanging', limitMs: UNCLEAR_LIMIT_MS, failure }
+  const missing = waiting + Math.max(0, fresh.abandonedSinceResponse - GROWTH * old.abandoned)
+  const failure = toNoResponseFailure(old, fresh, fresh.waiting)
+  // If the old tasks sent no responses, the waiting requests may be the site's first long polls.
+  if (missing >= MIN_COUNT && countResponses(old) > 0) yield { name: 'hanging', limitMs: CLEAR_LIMIT_MS, failure }
+  // One unanswered request counts only if the tasks have never responded. Otherwise it may be an upload, or its visitor
+  // may have left.
+  const hasNeverResponded = waiting > 0 && countResponses(fresh) === 0
+  if (missing > 1 || hasNeverResponded) yield { name: 'few-hanging', limitMs: UNCLEAR_LIMIT_MS, failure }
 }
 
-/** A part of the requests gets no answer: those for one page, or for one task. */
-function* checkUnanswered(old: RequestWaits, fresh: RequestWaits): Generator<Symptom> {
+/** Detects that some requests get no response, such as the requests for one page or to one task. */
+function* checkMissingResponses(old: RequestWaits, fresh: RequestWaits): Generator<Symptom> {
   const isWorse = (counts: RequestCounts): boolean =>
     counts.count > GROWTH * counts.oldCount && riseOf(counts) >= MIN_RISE && isSignificant(counts)
-  const abandoned = toUnanswered(old, fresh, 0)
+  const abandoned = toNoResponseFailure(old, fresh, 0)
   if (isWorse(abandoned)) yield { name: 'abandoned', limitMs: CLEAR_LIMIT_MS, failure: abandoned }
-  const withWaiting = toUnanswered(old, fresh, countUnusualWaiting(old, fresh))
+  const withWaiting = toNoResponseFailure(old, fresh, countUnusualWaiting(old, fresh))
   if (isWorse(withWaiting)) yield { name: 'backlog', limitMs: BACKLOG_LIMIT_MS, failure: withWaiting }
 }
 
-/** At least half of the answers that were fast are slow now. */
+/** Detects that at least half of the formerly fast responses are now slow. */
 function* checkSpeed(old: RequestWaits, fresh: RequestWaits): Generator<Symptom> {
   // When visitors stop loading pages, only their long polls are left.
   const hasOnlyUsualPolls = old.slow + old.held > 0 && countUnusualWaiting(old, fresh) === 0
   if (hasOnlyUsualPolls || old.fast === 0 || fresh.slow === 0) return
   const oldRequests = countEnded(old)
-  const counts = { count: fresh.slow, requests: countAnswered(fresh), oldCount: oldRequests - old.fast, oldRequests }
+  const counts = { count: fresh.slow, requests: countResponses(fresh), oldCount: oldRequests - old.fast, oldRequests }
   if (riseOf(counts) < old.fast / oldRequests / 2) return
   const failure = { ...counts, code: 'slow-answers', oldCount: old.slow } as const
   if (isSignificant(counts)) yield { name: 'slow', limitMs: CLEAR_LIMIT_MS, failure }
-  // One slow answer may have filled a cache.
+  // A single slow response is not a symptom, because it may have warmed a cache.
   else if (fresh.slow + fresh.waiting > 1) yield { name: 'few-slow', limitMs: UNCLEAR_LIMIT_MS }
 }

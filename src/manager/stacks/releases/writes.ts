@@ -10,7 +10,7 @@ import {
   findDeployer,
   inStack,
   imagesIn,
-  judgeResources,
+  checkResourceLimits,
   keepOffManagers,
   mayDeploy,
   refusal,
@@ -44,22 +44,30 @@ export interface Writer {
   readonly deployerId: string
 }
 
-/** @throws permission-denied unless the user may change the stack now */
+/**
+ * Returns the actor through which the release writes, with the current permissions of the release's user.
+ * @throws permission-denied `not-granted` if the user may not deploy the stack; the errors of `actAs`
+ */
 export function actorOf({ view, deployerId, stack }: Writer, images: readonly string[] = []): Actor {
   const actor = actAs(view, deployerId, images)
   if (actor.user === undefined || mayDeploy(actor.user, stack)) return actor
   throw refusal(actor.user, '', `change the stack ${stack}`, ['Stacks', stack])
 }
 
-/** Earlier versions, and other clients, deploy a migration as a service that is not restarted. */
+/**
+ * Returns whether a replicated service turns into a job. Earlier versions and other clients deploy a migration as a
+ * service that is never restarted.
+ */
 export function becomesJob(before: ServiceSpec | undefined, spec: ServiceSpec): boolean {
   return before?.mode?.mode?.$case === 'replicated' && runsOnce(spec)
 }
 
 /**
  * Creates or updates a service, with all checks of the control API.
- *
- * @param images those that the user has proven; default: the spec's, because the plan has accepted them
+ * @param images the images to which the user has proven access. Defaults to the spec's images, because the plan has
+ * accepted them
+ * @throws permission-denied `not-granted`; not-implemented `mode-change`; the errors of `validateServiceSpec`,
+ * `addService` and `changeService`
  */
 export function deployService(
   writer: Writer,
@@ -89,32 +97,43 @@ export function deployService(
   return { service, warnings }
 }
 
-/** In a new stack, a named volume is one directory. A stack from Docker's client or an earlier build keeps Swarm's meaning. */
+/**
+ * Decides `joinsVolumes` for a new service. In a new stack, a volume name refers to one directory in the cluster. A
+ * stack from Docker's client or an earlier build keeps Swarm's meaning: one directory per node.
+ */
 function findStackTraits({ view, stack }: Writer): Pick<Service, 'joinsVolumes'> {
   if ((view.cluster()?.featureLevel ?? 0) < STACK_VOLUMES_LEVEL) return {}
   const others = listServices(view, stack)
   return others.length === 0 || others.some(({ joinsVolumes }) => joinsVolumes) ? { joinsVolumes: true } : {}
 }
 
-/** Makes new tasks wait for their port. Only for a service whose tasks the release watches, and so proves to open it. */
+/**
+ * Makes new tasks count as starting until their port is open. Use this only for a service that the release watches,
+ * because the watch verifies that the port does open.
+ */
 export function awaitPorts(view: WriteView, { id }: Service): void {
   amend(view, id, () => ({ awaitsPorts: true }))
 }
 
-/** Keeps the cluster from interrupting or repeating a migration whose node may only be cut off. */
+/** Prevents the cluster from stopping or repeating a migration whose node is down, but may only be partitioned. */
 export function awaitNode(view: WriteView, { id }: Service): void {
   amend(view, id, ({ jobStatus }) => ({ jobStatus: jobStatus && { ...jobStatus, awaitsNode: true } }))
 }
 
+/**
+ * Removes a service with the permissions of the release's user.
+ * @throws permission-denied `not-granted`
+ */
 export function dropService(writer: Writer, { id }: Service): void {
   removeService(actorOf(writer).view, id)
 }
 
 /**
- * Gives a service the spec that it had before the release. A job does not run again.
+ * Restores the spec that a service had before the release. A job does not run again.
  *
- * A release must be able to go back whatever has become of its user's grants. Only the limits are checked: otherwise a
- * deployer could free resources in a release, use them elsewhere, and cancel.
+ * A rollback must work even if the user has lost grants, so only the limits are checked. Without that check, a deployer
+ * could free resources in a release, use them elsewhere, and then cancel the release.
+ * @throws permission-denied `not-granted`; the errors of `validateServiceSpec`, `addService` and `changeService`
  */
 export function restoreService(writer: Writer, entry: ReleaseService, earlier: ServiceSpec): Service {
   const { view, nowMs } = writer
@@ -127,7 +146,8 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
   const user = findDeployer(view, writer.deployerId)
   const spec = user ? keepOffManagers(inStack(view, user, writer.stack), earlier) : earlier
   validateServiceSpec(spec)
-  if (user) judgeResources({ user, facts: view, images: [] }, current, { ...(current ?? Service.create()), spec }, true)
+  if (user)
+    checkResourceLimits({ user, facts: view, images: [] }, current, { ...(current ?? Service.create()), spec }, true)
   if (current === undefined) {
     const id = newClusterObjectId(writer.random)
     addService(view, id, spec, change, findStackTraits(writer))
@@ -139,7 +159,7 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
     : mayStartFirst(view, { ...current, spec })
   const startsFirst = !entry.hasRollbackOrder && !entry.lacksMemory && wasStartFirst && mayStartFirst(view, current)
   return amend(view, current.id, ({ specVersion, jobStatus, imageUpdate }) => ({
-    // The tag still leads to the image that has failed.
+    // The tag still points to the failed image, so automatic image updates must not try it again.
     imageUpdate: imageUpdate && { ...imageUpdate, triedImage: containerOf(current.spec)?.image ?? '' },
     // As after an automatic rollback, `service rollback` must not bring the failed version back.
     previousSpec: undefined,

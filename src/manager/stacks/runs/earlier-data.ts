@@ -1,4 +1,7 @@
-/** Gives the command of `essaim stack run --at` private copies of earlier data, and no way to change the live data. Pure. */
+/**
+ * Gives the command of `essaim stack run --at` private copies of earlier data, and no way to change the live data.
+ * Pure.
+ */
 import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { ContainerSpec, Mount, MountType, Volume, type Task } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
@@ -14,7 +17,10 @@ import { listServices } from '../../stack-index.ts'
 import type { TaskModel } from './model.ts'
 import { toCommandTask, type NewOneOff } from './tasks.ts'
 
-/** @throws not-found `no-restore-point`; invalid-argument `bad-run`; failed-precondition `cannot-run` */
+/**
+ * Creates the task of a command that runs on copies of earlier data.
+ * @throws not-found `no-restore-point`; invalid-argument `bad-run`; failed-precondition `cannot-run`
+ */
 export function toEarlierTask(
   view: ReadView,
   model: TaskModel,
@@ -44,7 +50,10 @@ export function toEarlierTask(
   }
 }
 
-/** People first try the service with their application, although its data is in that of the database. */
+/**
+ * Creates the error for a service without earlier data, and suggests services that have volumes. Users often try the
+ * application's service first, although the data belongs to the database's service.
+ */
 function noEarlierData(view: ReadView, model: TaskModel, stack: string): Error {
   const writers = listServices(view, stack).filter(({ spec }) =>
     trackedMounts(spec?.task).some(({ readOnly }) => !readOnly),
@@ -59,7 +68,7 @@ function findDatabaseKind(view: ReadView, { spec, service }: TaskModel): string 
   return findServiceDatabase(spec.task)?.database.kind ?? reported
 }
 
-/** Returns the sources by the targets of their mounts. */
+/** Finds the source of earlier data for each volume mount, and returns the sources by mount target. */
 function matchSources(task: Task, sources: readonly DataSource[]): ReadonlyMap<string, DataSource> {
   const matched = new Map<string, DataSource>()
   for (const { source: name, target, readOnly, volume } of trackedMounts(task.spec)) {
@@ -74,7 +83,10 @@ function matchSources(task: Task, sources: readonly DataSource[]): ReadonlyMap<s
   return matched
 }
 
-/** A point is only on its node. A backup goes to the node that is trusted with the live data. */
+/**
+ * Chooses the node for the command. A restore point is available only on its own node. A backup is restored on the
+ * volume's owner, which is already trusted with the live data.
+ */
 function chooseNode(view: ReadView, sources: readonly DataSource[]): string {
   const owners = sources.flatMap(
     ({ original }) => view.get('node', (view.get('volume', original.id) ?? original).nodeId) ?? [],
@@ -90,7 +102,10 @@ function chooseNode(view: ReadView, sources: readonly DataSource[]): string {
   return node.id
 }
 
-/** The service's names lead to the task itself, so that a client with the usual settings reaches the copy. */
+/**
+ * Mounts the copies, and makes the other shared mounts read-only. The service's names resolve to the task itself, so
+ * that a client with its usual settings connects to the copy.
+ */
 function isolate(model: TaskModel, { spec }: Task, copied: ReadonlyMap<string, DataSource>): ContainerSpec {
   const container = containerOf({ ...model.spec, task: spec }) ?? ContainerSpec.create()
   const shared = writableMounts(spec)

@@ -6,10 +6,10 @@ import type { CreateRunRequest, RunStatus } from '../../../../proto/gen/runs.ts'
 import {
   ADMIN,
   inStack,
-  judgeEntry,
-  judgeOneOff,
-  judgeSize,
-  requireEntryRights,
+  authorizeEntry,
+  authorizeOneOff,
+  checkSpecSize,
+  requireEntryPermissions,
   withConstraintOf,
   type Deployer,
   claimOneOff,
@@ -32,7 +32,10 @@ import { prepareModels, type TaskModel } from './model.ts'
 import { describeRun, stackOfTask } from './status.ts'
 import { toCommandTask, toDependencyTask } from './tasks.ts'
 
-/** Below the time limit of a call. It is also how often the store records that a client was seen. */
+/**
+ * How long `followRun` waits for a change; shorter than the timeout of a call. It is also how often the store records
+ * that the client is still connected.
+ */
 const FOLLOW_MS = 10_000
 
 interface RunParts {
@@ -43,12 +46,21 @@ interface RunParts {
 export function runHandlers(parts: RunParts) {
   const { store } = parts
   return {
+    /**
+     * Creates a command's task, which waits for `startRun`.
+     * @throws permission-denied `not-granted`; failed-precondition `feature-level`; the errors of `prepareModels`,
+     * `toCommandTask` and `toEarlierTask`
+     */
     createRun: (request: CreateRunRequest, call: CallContext): Promise<RunStatus> =>
       store.update((view) => {
         const { id, oneOff } = createRun(parts, view, request, call)
         return { taskId: id, state: 'waiting', message: '', ...(oneOff?.earlier?.database && { runsServer: true }) }
       }),
 
+    /**
+     * Returns the run's status once it differs from `known`, or after `FOLLOW_MS`. Keeps the run alive.
+     * @throws not-found `no-such-run`; permission-denied `not-granted`
+     */
     async followRun(known: RunStatus, call: CallContext): Promise<RunStatus> {
       await store.update((view) => {
         const task = requireAllowedRun(view, known.taskId, call)
@@ -60,6 +72,7 @@ export function runHandlers(parts: RunParts) {
       return store.view((view) => describeRun(view, requireRun(view, known.taskId, call), store.clock.wallMs()))
     },
 
+    /** @throws not-found `no-such-run`; permission-denied `not-granted` */
     startRun: ({ reference }: GetRequest, call: CallContext): Promise<Empty> =>
       store.update((view) => {
         const task = requireAllowedRun(view, reference, call)
@@ -67,6 +80,7 @@ export function runHandlers(parts: RunParts) {
         return {}
       }),
 
+    /** @throws not-found `no-such-run` */
     removeRun: ({ reference }: GetRequest, call: CallContext): Promise<Empty> =>
       store.update((view) => {
         removeOneOffTask(view, requireRun(view, reference, call))
@@ -75,28 +89,28 @@ export function runHandlers(parts: RunParts) {
   }
 }
 
-/** Returns undefined for an admin. */
+/** Returns the calling deployer, or undefined for an admin. */
 function findCaller(view: WriteView, call: CallContext): Deployer | undefined {
   const { user } = actAs(view, authorOf(call), [])
   return user && { user, facts: view, images: [] }
 }
 
-/** Returns the command's task. */
+/** Creates the tasks of a command and of its missing dependencies. Returns the command's task. */
 function createRun({ store, random }: RunParts, view: WriteView, request: CreateRunRequest, call: CallContext): Task {
   const { stack } = request
   const deployer = findCaller(view, call)
-  // This comes first, because other errors name the stack's services.
-  if (deployer) requireEntryRights(deployer, stack)
+  // Authorise first, because the other errors reveal the names of the stack's services.
+  if (deployer) requireEntryPermissions(deployer, stack)
   requireLevel(view.cluster()?.featureLevel ?? 0, RUNS_LEVEL, '"stack run" works')
   const { model, dependencies } = prepareModels({ view, random, stack }, request.service)
   const newIdentity = () => ({ id: newClusterObjectId(random), userId: authorOf(call), nowMs: store.clock.wallMs() })
-  const add = ({ spec }: TaskModel, wanted: Task): void => {
-    const asked = { ...spec, task: wanted.spec }
-    if (deployer) judgeSize(deployer, asked)
+  const add = ({ spec }: TaskModel, requested: Task): void => {
+    const asked = { ...spec, task: requested.spec }
+    if (deployer) checkSpecSize(deployer, asked)
     validateServiceSpec(asked)
     const confined = deployer ? withConstraintOf(inStack(view, deployer.user, stack), asked) : asked
-    const task = deployer ? claimOneOff(deployer, { ...wanted, spec: confined.task }) : wanted
-    if (deployer) judgeOneOff(deployer, task)
+    const task = deployer ? claimOneOff(deployer, { ...requested, spec: confined.task }) : requested
+    if (deployer) authorizeOneOff(deployer, task)
     view.create('task', task)
   }
   const sources = request.earlier && listSources(view, { ...request.earlier, deployerId: deployer?.user.id })
@@ -109,20 +123,21 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Create
   return command
 }
 
-/** A deployer finds only its own commands. */
+/** Returns the task of a run. A deployer can find only its own runs. */
 function requireRun(view: ReadView, id: string, call: CallContext): OneOffTask {
   const task = findOneOffTask(view, id)
   if (task !== undefined && [ADMIN, task.oneOff.userId].includes(authorOf(call))) return task
   throw notFound('no-such-run', `run ${id} not found`)
 }
 
-/** The user may have lost its rights since it created the command. */
+/** Returns the task of a run after authorising the user again, since its permissions may have been revoked. */
 function requireAllowedRun(view: WriteView, id: string, call: CallContext): OneOffTask {
   const task = requireRun(view, id, call)
   const deployer = findCaller(view, call)
-  // Once it has started, a release may remove its old secrets. It would then no longer pass the whole check.
-  if (deployer && task.desiredState === TaskState.READY) judgeEntry(deployer, task)
-  else if (deployer) requireEntryRights(deployer, stackOfTask(task))
+  // The full check applies only before the start. Later, a release may remove the task's old secrets, which would make
+  // that check fail.
+  if (deployer && task.desiredState === TaskState.READY) authorizeEntry(deployer, task)
+  else if (deployer) requireEntryPermissions(deployer, stackOfTask(task))
   return task
 }
 

@@ -1,4 +1,4 @@
-/** Stops the one-off tasks that are in the way, and removes those that nobody needs any more. */
+/** Stops the one-off tasks that cannot continue, and removes those that are no longer needed. */
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
@@ -8,7 +8,7 @@ import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import { isDead } from '../../task-rules/task-life.ts'
 import { serviceNameOf } from '../../volumes/mounts.ts'
 import { removeUnused } from '../releases/ending.ts'
-import { findService, isCarriedOut, listReleases, stackOfSpec } from '../releases/records.ts'
+import { findService, isDrivenByLeader, listReleases, stackOfSpec } from '../releases/records.ts'
 import { findEndReason, stackOfTask } from './status.ts'
 
 /** A command is removed when its client was not seen for this long. That happens when the client's manager dies. */
@@ -19,7 +19,10 @@ const MAX_PAUSE_MS = 15_000
 
 export class RunLoop extends RoundLoop {
   readonly #store: Store
-  /** No client could be seen while the cluster had no leader, or in the time that the clock has skipped. */
+  /**
+   * A client's absence counts only from this time. Clients could not check in while the cluster had no leader, or
+   * during time that the clock skipped.
+   */
   #awakeSinceMs = 0
   #checkedAtMs = 0
 
@@ -59,24 +62,30 @@ export class RunLoop extends RoundLoop {
   }
 }
 
-/** A dependency yields to the real service, when a release creates that. */
+/**
+ * Returns whether a command still needs a dependency task. The real service replaces it once a release creates that
+ * service.
+ */
 function isNeeded(view: ReadView, dependency: Task): boolean {
   const stack = stackOfTask(dependency)
   if (findService(view, stack, serviceNameOf(dependency)) !== undefined) return false
   return listOneOffTasks(view, stack).some(({ oneOff }) => !oneOff.isDependency)
 }
 
-/** Returns undefined also for a task that is being removed. */
+/** Returns the one-off task with this id, or undefined if it does not exist or is being removed. */
 export function findOneOffTask(view: ReadView, id: string): OneOffTask | undefined {
   const task = view.get('task', id)
   return task?.oneOff && task.desiredState < TaskState.REMOVE ? { ...task, oneOff: task.oneOff } : undefined
 }
 
-/** Lets the node stop the task, and the reaper remove it. The networks of a failed release go with their last task. */
+/**
+ * Marks the task for removal: its node stops it, and the reaper deletes it. The networks of a failed release are
+ * removed together with their last task.
+ */
 export function removeOneOffTask(view: WriteView, task: OneOffTask): void {
   view.update('task', { ...task, desiredState: TaskState.REMOVE })
   const stack = stackOfTask(task)
-  if (!task.oneOff.fromRelease || listReleases(view, stack).some(isCarriedOut)) return
+  if (!task.oneOff.fromRelease || listReleases(view, stack).some(isDrivenByLeader)) return
   const ids = task.spec?.networks.map(({ target }) => target) ?? []
   const own = ids.filter((id) => stackOfSpec(view.get('network', id)?.spec) === stack)
   removeUnused(

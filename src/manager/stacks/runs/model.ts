@@ -1,4 +1,4 @@
-/** Finds the spec from which a one-off task is made: that of a service, or of a release that has failed to create it. */
+/** Finds the spec for a one-off task, either in a service or in a release that failed to create the service. */
 import {
   ReleaseState,
   type ReleaseContent,
@@ -8,7 +8,7 @@ import {
   type TaskSpec,
 } from '../../../../proto/gen/objects.ts'
 import { imagesIn, nameOf } from '../../../shared/access/index.ts'
-import { isPlaceholder } from '../../../shared/base/built-images.ts'
+import { isPlaceholder } from '../../../shared/releases/built-images.ts'
 import { failedPrecondition, notFound } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
@@ -22,7 +22,7 @@ import { listServices } from '../../stack-index.ts'
 
 export interface TaskModel {
   readonly spec: ServiceSpec & { readonly task: TaskSpec }
-  /** Undefined if the spec is that of a failed release. */
+  /** Undefined if the spec comes from a failed release. */
   readonly service: Service | undefined
 }
 
@@ -33,9 +33,8 @@ export interface ModelContext {
 }
 
 /**
- * Returns the model of a command, and those of the missing services that must start with it. Creates the networks that
- * have gone with a failed release.
- *
+ * Returns the models for a command and for the missing services that must start with it. Recreates the networks that a
+ * failed release has removed.
  * @throws not-found `service-not-found`; failed-precondition `cannot-run`
  */
 export function prepareModels(
@@ -68,7 +67,10 @@ function explainUnknown({ view, stack }: ModelContext, reference: string, failed
   return notFound('service-not-found', `stack ${stack} has no service ${reference}; ${advice}`)
 }
 
-/** A service may need a database without saying so. Jobs are left out: the command probably examines their failure. */
+/**
+ * Returns the missing services to start with the command. All databases count, because a service may need one without
+ * declaring it. Jobs are excluded, because the command is probably meant to debug their failure.
+ */
 function listMissingDependencies(
   view: ReadView,
   stack: string,
@@ -95,7 +97,7 @@ function toModel(context: ModelContext, content: ReleaseContent, { name, spec }:
   return { spec: { ...spec, task: { ...spec.task, networks } }, service: undefined }
 }
 
-/** Returns the id that a network of the release has now. */
+/** Returns the current id of one of the release's networks, and recreates the network if necessary. */
 function provideNetwork({ view, random, stack }: ModelContext, content: ReleaseContent, earlierId: string): string {
   if (view.get('network', earlierId) !== undefined) return earlierId
   const spec = content.networks[earlierId]

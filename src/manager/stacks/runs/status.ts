@@ -1,4 +1,4 @@
-/** Tells how far a one-off task is, and why it must end. Pure. */
+/** Describes the progress of a one-off task, and decides when it must stop. Pure. */
 import { TaskState, type Task, type Volume } from '../../../../proto/gen/objects.ts'
 import type { RunStatus } from '../../../../proto/gen/runs.ts'
 import { nameOf } from '../../../shared/access/index.ts'
@@ -16,9 +16,9 @@ import { serviceNameOf } from '../../volumes/mounts.ts'
 import { findService, listReleases, stackOfSpec } from '../releases/records.ts'
 import { listServices } from '../../stack-index.ts'
 
-/** A task that has found no node in this time ends, with the scheduler's reason. */
+/** A task that gets no node within this time is stopped, and reports the scheduler's reason. */
 const PLACEMENT_LIMIT_MS = 30_000
-/** After this time, a command starts without the services that it has waited for. */
+/** After this time, a command starts even if its dependencies are not running yet. */
 const DEPENDENCY_LIMIT_MS = 60_000
 
 export const stackOfTask = ({ serviceAnnotations }: Task): string => stackOfSpec({ annotations: serviceAnnotations })
@@ -41,7 +41,9 @@ export function describeRun(view: ReadView, task: OneOffTask, nowMs: number): Ru
   return awaited.length > 0 ? toStatus('waiting', `starting ${awaited.join(', ')}`) : toStatus('ready')
 }
 
-/** Returns the services that start because of a command: the missing ones, and those of a sleeping preview. */
+/**
+ * Returns the services that are still starting for a command: missing dependencies, and a sleeping preview's services.
+ */
 function listStarting(view: ReadView, stack: string): readonly string[] {
   const hasStarted = (task: Task): boolean => task.desiredState < TaskState.REMOVE && stateOf(task) >= TaskState.RUNNING
   const missing = listOneOffTasks(view, stack).filter((task) => task.oneOff.isDependency && !hasStarted(task))
@@ -69,7 +71,7 @@ function findRemoval(view: ReadView, task: OneOffTask): string | undefined {
 
 function findEviction(view: ReadView, task: Task): string | undefined {
   const volumes = task.volumeIds.flatMap((id) => view.get('volume', id) ?? [])
-  // Its container could not be created before the data has arrived.
+  // The task's container cannot be created while one of its volumes is still on another node.
   const isEarly = volumes.some(({ nodeId }) => nodeId !== task.nodeId)
   if (isEarly || standingOf(view, task) === 'evicted') return describeOperation(volumes)
   const node = view.get('node', task.nodeId)

@@ -6,12 +6,12 @@ import { conflict } from '../../../shared/base/errors.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
-import { isWanted, mayRun, newestFirst } from '../../task-rules/task-life.ts'
+import { shouldRun, mayRun, newestFirst } from '../../task-rules/task-life.ts'
 import { GLOBAL_SLOT, trackedMounts } from '../../volumes/mounts.ts'
 import { listGuarded } from '../../volumes/warnings.ts'
 import type { TaskModel } from './model.ts'
 
-/** A command that ignores its signal must not hold up a restore for the whole grace period of its service. */
+/** Caps the grace period, so that a command that ignores its stop signal cannot delay a restore for long. */
 const MAX_GRACE_NS = 10e9
 
 export interface NewOneOff {
@@ -20,7 +20,10 @@ export interface NewOneOff {
   readonly nowMs: number
 }
 
-/** Returns the task of a command. It waits in the state READY for its client. @throws conflict `database-in-use` */
+/**
+ * Creates the task of a command. The task waits in the state READY until its client starts it.
+ * @throws conflict `database-in-use`
+ */
 export function toCommandTask(view: ReadView, model: TaskModel, request: CreateRunRequest, identity: NewOneOff): Task {
   const { task } = model.spec
   const container = withCommand(containerOf(model.spec) ?? ContainerSpec.create(), request)
@@ -29,7 +32,7 @@ export function toCommandTask(view: ReadView, model: TaskModel, request: CreateR
     ...task,
     runtime: { $case: 'container', value: protectDatabase(view, model, container, request) },
     networks: task.networks.map((config) => ({ ...config, aliases: [], addresses: [] })),
-    // A console is needed most when the node of the data is full.
+    // Reserve no CPU or memory: users need a console most when the node with the data is full.
     resources: task.resources && {
       ...task.resources,
       reservations: reservations && { ...reservations, nanoCpus: 0, memoryBytes: 0 },
@@ -38,7 +41,7 @@ export function toCommandTask(view: ReadView, model: TaskModel, request: CreateR
   return { ...toOneOff(view, model, identity, false), spec, desiredState: TaskState.READY }
 }
 
-/** Returns a task that answers to the names of a missing service. */
+/** Creates a task that stands in for a missing service, under that service's DNS names. */
 export function toDependencyTask(view: ReadView, model: TaskModel, identity: NewOneOff): Task {
   const { task } = model.spec
   const networks = task.networks.map((config) => ({ ...config, aliases: [...config.aliases, nameOf(model)] }))
@@ -52,7 +55,7 @@ function toOneOff(view: ReadView, model: TaskModel, { id, userId, nowMs }: NewOn
     annotations: { name: `${nameOf(model)}.run.${id}` },
     serviceAnnotations: model.spec.annotations,
     status: { state: TaskState.NEW, message: 'created', timestampMs: nowMs },
-    // Viewers read logs, and the output may be a dump of the database.
+    // Keep no log: viewers can read logs, and the output may be a database dump.
     logDriver: { name: 'none' },
     containment: findTaskContainment(view, model.spec),
     sharesDatabase: false,
@@ -60,11 +63,14 @@ function toOneOff(view: ReadView, model: TaskModel, { id, userId, nowMs }: NewOn
   })
 }
 
-/** A one-off task gets the data of the service's first slot. The scheduler finds its volumes, but not its host directories. */
+/**
+ * Chooses the slot and node of a one-off task, so that it gets the data of the service's first slot. The scheduler
+ * follows volumes but not bind mounts, so a task with only bind mounts is pinned to the slot's node.
+ */
 function findPlace(view: ReadView, { spec, service }: TaskModel): Pick<Task, 'slot' | 'nodeId'> {
   const placed = service ? [...view.tasks({ serviceId: service.id })].filter(({ nodeId }) => nodeId !== '') : []
   const [first] = placed.sort(
-    (a, b) => a.slot - b.slot || Number(isWanted(b)) - Number(isWanted(a)) || newestFirst(a, b),
+    (a, b) => a.slot - b.slot || Number(shouldRun(b)) - Number(shouldRun(a)) || newestFirst(a, b),
   )
   if (first?.slot === GLOBAL_SLOT) return { slot: GLOBAL_SLOT, nodeId: first.nodeId }
   const slot = first?.slot ?? 1
@@ -86,19 +92,22 @@ function withCommand(container: ContainerSpec, request: CreateRunRequest): Conta
     dir: workingDir || container.dir,
     tty,
     openStdin: true,
-    // Other tasks can resolve a hostname.
+    // Drop the service's hostname, or other tasks could resolve it to this task.
     hostname: '',
     healthCheck: { test: ['NONE'] },
     stopGracePeriodNs: Math.min(container.stopGracePeriodNs ?? MAX_GRACE_NS, MAX_GRACE_NS),
   })
 }
 
-/** The node expands templates in a task's variables. Those of a command line are meant as they are. */
+/** Escapes `{{` in a variable from the command line, which the node would otherwise expand as a template. */
 const escapeTemplates = (text: string): string => text.replaceAll(/\{{2,}/g, '{{"$&"}}')
 
 const hasOwnCommand = ({ command, entrypoint }: CreateRunRequest): boolean => command.length + entrypoint.length > 0
 
-/** The node refuses a second server at its start. But it cannot know what somebody will type into a shell. */
+/**
+ * Refuses a command that would start a second database server, and mounts the database's files read-only for any other
+ * command. The node refuses a second server at container start, but cannot know what a user will type into a shell.
+ */
 function protectDatabase(
   view: ReadView,
   { spec, service }: TaskModel,
@@ -107,13 +116,13 @@ function protectDatabase(
 ): ContainerSpec {
   if (service === undefined || request.earlier !== undefined) return container
   const guarded = listGuarded(view, service).map(({ source }) => source)
-  const hasServer = [...view.tasks({ serviceId: service.id })].some((task) => isWanted(task) || mayRun(task))
+  const hasServer = [...view.tasks({ serviceId: service.id })].some((task) => shouldRun(task) || mayRun(task))
   if (guarded.length === 0 || !hasServer) return container
 
   const named = findServiceDatabase({ ...spec.task, runtime: { $case: 'container', value: container } })
   if (!hasOwnCommand(request) || (named !== undefined && container.command.length === 0)) {
     const advice = `name another command, or first stop the service with "essaim service scale ${nameOf(service)}=0"`
-    throw conflict('database-in-use', `a second server would damage the database in ${guarded.join(', ')}; ${advice}`)
+    throw conflict('database-in-use', `a second server would corrupt the database in ${guarded.join(', ')}; ${advice}`)
   }
   const mounts = container.mounts.map((mount) =>
     guarded.includes(mount.source) ? { ...mount, readOnly: true } : mount,

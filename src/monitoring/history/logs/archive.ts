@@ -1,4 +1,6 @@
-/** The node's archive of log files, as essaimd sees it. It only renames files, and leaves all other work to `tidy.ts`. */
+/**
+ * The node's archive of log files, as essaimd sees it. It only renames files, and leaves all other work to `tidy.ts`.
+ */
 import { mkdir, open, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../../shared/base/clock.ts'
@@ -12,7 +14,9 @@ import type { ArchiveLimits, JobReport } from './contract.ts'
 import { readJsonLines, type LogJobs } from './jobs.ts'
 import { formatDirectoryName, formatSegmentName, listNames, measureRoom, readFirstNs } from './layout.ts'
 
-/** So many new bytes are compressed at once. Less waits, so that a crash loop does not start a process each time. */
+/**
+ * So many new bytes are compressed immediately. Less waits, so that a crash loop does not start a process each time.
+ */
 const PROMPT_BYTES = 2 ** 20
 const SMALL_FILES_MS = 5 * 60_000
 const FULL_DISK_MS = 10_000
@@ -110,7 +114,7 @@ export class LogArchive {
       if (report.problem !== undefined) throw new Error(report.problem)
       last = { ...last, ...report }
     }
-    if (last.done !== true) throw new Error('the process has ended unexpectedly')
+    if (last.done !== true) throw new Error('the process has exited unexpectedly')
     if (last.postponed) this.#newBytes += PROMPT_BYTES
   }
 

@@ -3,11 +3,11 @@
  *
  * A compressed file has one zstd frame for each block, so `zstdcat` reads it. Before each frame is a skippable frame
  * (RFC 8878, 3.1.2) with its length and the times of its first and last line. A search decompresses only the blocks of
- * its time, and damage in a frame costs only that block. The frames have whole lines. Only lines that continue in the
- * next file are in a last frame without times.
+ * its time, and corruption in a frame costs only that block. The frames have whole lines. Only lines that continue in
+ * the next file are in a last frame without times.
  *
- * A second skippable frame may follow a frame, with the block's filter (`trigrams.ts`) and a checksum. It counts towards
- * the frame's length, so builds without filters read such files too.
+ * A second skippable frame may follow a frame, with the block's filter (`trigrams.ts`) and a checksum. It counts
+ * towards the frame's length, so builds without filters read such files too.
  */
 import { fstatSync, readSync } from 'node:fs'
 import { promisify } from 'node:util'
@@ -25,7 +25,7 @@ const SLACK_BYTES = 9 * 1_024
 const MAX_FRAME_BYTES = BLOCK_BYTES + 3 * SLACK_BYTES + 2 * MAX_LINE_BYTES
 /** V8 takes new pages from the kernel for each string above 128 kB, which is five times slower. */
 const PIECE_BYTES = 48 * 1_024
-/** The engine's gzip files are read at once. Their default size is 20 MB. */
+/** The engine's gzip files are read whole. Their default size is 20 MB. */
 const MAX_GZIP_BYTES = 256 * 2 ** 20
 const SKIPPABLE_MAGIC = 0x184d2a5e
 /** Magic number, length of the rest, length of the frame (each 4 bytes), and two times in ms (each a double). */
@@ -44,9 +44,9 @@ export interface Block {
   /** The times of the first and the last line, rounded down. NaN for a block that may have parts of lines. */
   readonly firstMs: number
   readonly lastMs: number
-  /** Returns undefined if the block has no filter, or a damaged one. */
+  /** Returns undefined if the block has no filter, or a corrupt one. */
   readFilter?(): Buffer | undefined
-  /** @throws if the block is damaged */
+  /** @throws if the block is corrupt */
   read(): Promise<Buffer>
 }
 
@@ -108,7 +108,7 @@ function parseTrailer(trailer: Buffer): Buffer | undefined {
   return isWhole ? trailer.subarray(8, -4) : undefined
 }
 
-/** Frees a block now. The next one then gets memory that is still in the processor's cache, which halves its cost. */
+/** Frees a block now. The next one then gets memory that is still in the CPU's cache, which halves its cost. */
 export function releaseBlock({ buffer }: Buffer): void {
   // Small buffers share their memory.
   if (buffer instanceof ArrayBuffer && buffer.byteLength > Buffer.poolSize) buffer.transfer(0)

@@ -1,13 +1,13 @@
 /**
- * Searches the logs of all nodes from a manager. It first asks each node which services it has logs of, decides which of
- * them the caller wants and may see, and then merges the lines of the nodes that have some.
+ * Searches the logs of all nodes from a manager. It first asks each node which services it has logs of, decides which
+ * of them the caller wants and may see, and then merges the lines of the nodes that have some.
  */
 import type { ListRequest } from '../../../../proto/gen/control.ts'
 import type { Service } from '../../../../proto/gen/objects.ts'
 import type { LogLineJson, LogSearchMessage, LogServices, MissingLogs } from '../../../shared/api-types/logs.ts'
 import { resourceExhausted } from '../../../shared/base/errors.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
-import type { NodeAnswer } from '../../../shared/peer/contract.ts'
+import type { NodeResponse } from '../../../shared/peer/contract.ts'
 import type {
   ClusterLogs,
   LineFilter,
@@ -35,9 +35,9 @@ export interface ClusterSearchComponents extends NodeCalls, FollowComponents {
   }
 }
 
-type Inventories = readonly NodeAnswer<NodeInventory>[]
+type Inventories = readonly NodeResponse<NodeInventory>[]
 
-const toNodeName = ({ nodeId, hostname }: NodeAnswer): NamedNode => ({ NodeID: nodeId, Node: hostname })
+const toNodeName = ({ nodeId, hostname }: NodeResponse): NamedNode => ({ NodeID: nodeId, Node: hostname })
 const listMissing = (nodes: Inventories): MissingLogs[] =>
   nodes.flatMap((node) => (node.error ? toMissing(toNodeName(node), node.error) : []))
 
@@ -60,6 +60,7 @@ export class ClusterSearch implements ClusterLogs {
     return { Services, Missing: listMissing(nodes) }
   }
 
+  /** @throws resource-exhausted `tail-too-large` if the requested last lines are too long */
   async search(
     search: LogSearch,
     visibleStacks: VisibleStacks,
@@ -89,6 +90,7 @@ export class ClusterSearch implements ClusterLogs {
     })()
   }
 
+  /** @throws resource-exhausted `tail-too-large` if the requested last lines are too long */
   async archived(serviceId: string, filter: LineFilter, signal: AbortSignal): ReturnType<ClusterLogs['archived']> {
     const nodes = await askInventories(this.#components, signal)
     const found = nodes.flatMap(({ reply }) => {
@@ -146,24 +148,24 @@ export class ClusterSearch implements ClusterLogs {
   /** Yields the stored lines, oldest first, and what is missing. With `endsNow`, they end where `nodes` were asked. */
   async *#read(
     nodes: Inventories,
-    wanted: readonly StoredService[],
+    requested: readonly StoredService[],
     { filter, endsNow }: { filter: LineFilter; endsNow: boolean },
     signal: AbortSignal,
   ): AsyncGenerator<LogSearchMessage> {
     const missing = listMissing(nodes)
     const ended = new AbortController()
     const { tail } = filter
-    const sources = nodes.flatMap((answer) => {
-      const ids = new Set(answer.reply?.services.map(({ id }) => id))
-      const services = new Map(wanted.filter(({ id }) => ids.has(id)).map((service) => [service.id, service]))
-      if (answer.reply === undefined || services.size === 0) return []
-      const until = endsNow ? formatTime(answer.reply.nowMs) : filter.until
+    const sources = nodes.flatMap((response) => {
+      const ids = new Set(response.reply?.services.map(({ id }) => id))
+      const services = new Map(requested.filter(({ id }) => ids.has(id)).map((service) => [service.id, service]))
+      if (response.reply === undefined || services.size === 0) return []
+      const until = endsNow ? formatTime(response.reply.nowMs) : filter.until
       let reasons = 0
       const report = (reason: MissingLogs): void => {
         if (reasons++ < MAX_REASONS_PER_NODE) missing.push(reason)
       }
-      const question = { node: toNodeName(answer), services, filter: { ...filter, until }, report }
-      const batches = searchNode(this.#components, question, AbortSignal.any([signal, ended.signal]))
+      const nodeRequest = { node: toNodeName(response), services, filter: { ...filter, until }, report }
+      const batches = searchNode(this.#components, nodeRequest, AbortSignal.any([signal, ended.signal]))
       // Each node is read from the start. These two texts sort before and after all times.
       return { startsAt: tail === undefined ? '' : '~', batches }
     })

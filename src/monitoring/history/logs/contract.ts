@@ -28,7 +28,9 @@ export interface LogSearch extends LineFilter {
 /** The stacks whose services the caller may see. Undefined stands for all services, also those without a stack. */
 export type VisibleStacks = readonly string[] | undefined
 
-/** `Attributes` are those of `logs --details`. The archive has none, because they may have values of the environment. */
+/**
+ * `Attributes` are those of `logs --details`. The archive has none, because they may have values of the environment.
+ */
 export type FoundLine = LogLineJson & { readonly Attributes?: TaskLog['attributes'] | undefined }
 
 export interface FoundMessage extends LogSearchMessage {

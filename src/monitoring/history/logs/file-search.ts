@@ -13,7 +13,7 @@ import type { JobReport, LogJob, NodeSearch, StoredLine } from './contract.ts'
 import * as layout from './layout.ts'
 import { formatTime, mergeByTime, takeLines, type LineSource } from './merge.ts'
 import { BlockScanner } from './scan.ts'
-import { withTimeLimit } from './time-limit.ts'
+import { withTimeout } from './timeout.ts'
 import { createFilterTest } from './trigrams.ts'
 import { joinBackwards, joinForwards, type BlockText } from './whole-lines.ts'
 
@@ -22,7 +22,7 @@ const MAX_CPU_SECONDS = 60
 /** Other threads decompress so many blocks while one is scanned. */
 const BLOCKS_AHEAD = 2
 
-/** The time limit starts a thread for each block. Patterns without repetitions and groups need none. */
+/** The timeout starts a thread for each block. Patterns without repetitions and groups need none. */
 const MAY_BACKTRACK = /[*+?{(]/
 
 interface LogFile extends layout.LogSegment {
@@ -135,7 +135,9 @@ class FileReader {
     this.#send = send
   }
 
-  /** Returns the lines of one task's files, which are sorted by time. Returns undefined if none is in the search's time. */
+  /**
+   * Returns the lines of one task's files, which are sorted by time. Returns undefined if none is in the search's time.
+   */
   toSource(files: readonly LogFile[]): LineSource<StoredLine> | undefined {
     const covered = files.filter((file) => this.#covers(firstMsOf(file), file.lastMs))
     const first = covered[0]
@@ -179,7 +181,7 @@ class FileReader {
     for await (const block of blocks) {
       if (block.length === 0) continue
       const pieces = this.#inReadingOrder(splitBlock(block))
-      yield* MAY_BACKTRACK.test(grep) ? [withTimeLimit(() => pieces.flatMap(scan))] : pieces.values().map(scan)
+      yield* MAY_BACKTRACK.test(grep) ? [withTimeout(() => pieces.flatMap(scan))] : pieces.values().map(scan)
       releaseBlock(block)
       checkCpuTime()
       // Plain files are read synchronously, and the process must still report that it is alive.
@@ -191,7 +193,7 @@ class FileReader {
     for (const file of this.#inReadingOrder(files)) {
       const errors: unknown[] = []
       yield* this.#readBlocks(file, (error) => void errors.push(error))
-      const fault = isSystemError(errors[0]) ? `cannot be read: ${messageOf(errors[0])}` : 'is damaged'
+      const fault = isSystemError(errors[0]) ? `cannot be read: ${messageOf(errors[0])}` : 'is corrupt'
       if (errors.length > 0) await this.#send({ problem: `a log file of task ${file.taskId} ${fault}` })
     }
   }
@@ -209,9 +211,9 @@ class FileReader {
         const hasParts = Number.isNaN(block.firstMs)
         // Lines of the neighbouring files may end in the first block, and begin in the last ones.
         const isAtEdge = index === 0 || (hasParts && index >= blocks.length - 2)
-        const isWanted = isAtEdge || (isCovered && this.#mayMatch(block))
+        const shouldRead = isAtEdge || (isCovered && this.#mayMatch(block))
         reading.push(
-          isWanted ? block.read().then((text) => ({ text, hasParts }), onFailure) : Promise.resolve(undefined),
+          shouldRead ? block.read().then((text) => ({ text, hasParts }), onFailure) : Promise.resolve(undefined),
         )
         if (opened.encoding === '' || reading.length > BLOCKS_AHEAD) yield await reading.shift()
       }

@@ -14,7 +14,7 @@ const STDERR = 2
 /** A crash loop adds tasks for ever. At this number, their names are looked up again. */
 const MAX_KNOWN_TASKS = 10_000
 /** Keeps a list of texts below the limit of a process's input. */
-const CHARACTERS_AT_ONCE = 512 * 1_024
+const CHARACTERS_PER_BATCH = 512 * 1_024
 
 export interface FollowComponents {
   readonly jobs: LogJobs
@@ -90,7 +90,7 @@ function startGrep(jobs: LogJobs, filter: LineFilter, signal: AbortSignal) {
   return async (lines: readonly LogLineJson[]): Promise<readonly LogLineJson[]> => {
     const found: LogLineJson[] = []
     const longest = lines.reduce((most, { Text }) => Math.max(most, Text.length), 1)
-    const step = Math.ceil(CHARACTERS_AT_ONCE / longest)
+    const step = Math.ceil(CHARACTERS_PER_BATCH / longest)
     for (let start = 0; start < lines.length; start += step) {
       const some = lines.slice(start, start + step)
       job.send(some.map(({ Text }) => Text))

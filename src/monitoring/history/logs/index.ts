@@ -1,9 +1,10 @@
 /**
  * The logs of services, also of removed tasks: each node keeps its own, and a manager searches those of all nodes.
  *
- * A log file that the engine would delete is moved to the node's archive instead (`archive.ts`). So a line is in exactly
- * one file, a running container costs nothing, and a crash loses nothing. Short-lived processes compress, delete and
- * search the files (`process.ts`). They have limits of time and memory, and no pattern of a user runs in essaimd.
+ * A log file that the engine would delete is moved to the node's archive instead (`archive.ts`). So a line is in
+ * exactly one file, a running container costs nothing, and a crash loses nothing. Short-lived processes compress,
+ * delete and search the files (`process.ts`). They have limits of time and memory, and no pattern of a user runs in
+ * essaimd.
  *
  * `cluster-search.ts` and `node-search.ts` are not exported here, so that the daemon can load them at the first search.
  */

@@ -7,7 +7,7 @@ import type { LogJob } from './contract.ts'
 
 /** Limit for the processes of one kind. Each needs about 50 MB. More are refused. */
 const MAX_PROCESSES = 8
-/** A process that needs more is ended by V8. */
+/** V8 aborts a process that needs more. */
 const MAX_HEAP_MB = 256
 /** Ends a search whose client does not read, so that it does not keep its place. */
 const MAX_SEARCH_MS = 10 * 60_000

@@ -1,5 +1,5 @@
 /**
- * The files of the archive. Their names hold all facts, so there is no index that could be lost or damaged:
+ * The files of the archive. Their names hold all facts, so there is no index that could be lost or corrupted:
  *
  *     <service id>+<service name>+<stack>/<time of the first line in ns>.<slot>.<task id>.log[.gz|.zst]
  *
@@ -72,7 +72,7 @@ export async function listServices(archive: string): Promise<readonly (StoredSer
 
 /**
  * Returns the time of the first line in a file of the engine, which also identifies the file. Returns undefined for an
- * empty file, and the modification time if the line is damaged.
+ * empty file, and the modification time if the line is corrupt.
  */
 export async function readFirstNs(handle: FileHandle, isGzip: boolean): Promise<bigint | undefined> {
   const { buffer, bytesRead } = await handle.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0)

@@ -24,7 +24,7 @@ interface Cursor<T> {
   index: number
 }
 
-/** Yields non-empty batches. The lines of one source keep their order, also if its clock was set back. */
+/** Yields non-empty batches. The lines of one source keep their order, even if its clock was set back. */
 export async function* mergeByTime<T extends Line>(
   sources: readonly LineSource<T>[],
   newestFirst: boolean,

@@ -1,4 +1,7 @@
-/** How a manager asks nodes for their logs. A node may be slow, dead or hostile, so each answer has limits and is checked. */
+/**
+ * How a manager asks nodes for their logs. A node may be slow, dead or hostile, so each response has limits and is
+ * checked.
+ */
 import type { Socket } from 'node:net'
 import type { MissingLogs } from '../../../shared/api-types/logs.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
@@ -6,12 +9,12 @@ import { messageOf } from '../../../shared/base/errors.ts'
 import { whenSettled } from '../../../shared/base/lifecycle.ts'
 import { LOG_LINES } from '../../../shared/peer/calls/history.ts'
 import { parseMessage } from '../../../shared/peer/calls/index.ts'
-import type { NodeAnswer, Peers } from '../../../shared/peer/contract.ts'
+import type { NodeResponse, Peers } from '../../../shared/peer/contract.ts'
 import type { FoundLine, JobReport, LineFilter, NodeInventory, StoredService } from './contract.ts'
 import { readJsonLines } from './jobs.ts'
 
 const LIST_TIMEOUT_MS = 5_000
-/** A search reports every second, except while a slow pattern runs into its own time limit. */
+/** A search reports every second, except while a slow pattern runs into its own timeout. */
 const SILENCE_MS = 15_000
 /** The merge waits for each node, so one that reports for ever without a line would block it. */
 const MAX_EMPTY_REPORTS = 300
@@ -27,7 +30,7 @@ export type NamedNode = Pick<MissingLogs, 'NodeID' | 'Node'>
 export function askInventories(
   { peers }: NodeCalls,
   signal: AbortSignal,
-): Promise<readonly NodeAnswer<NodeInventory>[]> {
+): Promise<readonly NodeResponse<NodeInventory>[]> {
   const ask = (nodeId: string, limited: AbortSignal) => peers.call(nodeId, 'logs.list', {}, { signal: limited })
   return peers.askEach(ask, { signal, timeoutMs: LIST_TIMEOUT_MS })
 }
@@ -41,7 +44,7 @@ export const toMissing = (node: NamedNode, reason: unknown): MissingLogs => ({
     .slice(0, MAX_REASON_LENGTH),
 })
 
-export interface NodeQuestion {
+export interface NodeSearchRequest {
   readonly node: NamedNode
   readonly services: ReadonlyMap<string, StoredService>
   readonly filter: LineFilter
@@ -49,13 +52,13 @@ export interface NodeQuestion {
   report(missing: MissingLogs): void
 }
 
-/** Starts the search at once, so that all nodes work at the same time. Its lines never throw. */
+/** Starts the search immediately, so that all nodes work at the same time. Its lines never throw. */
 export function searchNode(
   access: NodeCalls,
-  question: NodeQuestion,
+  request: NodeSearchRequest,
   signal: AbortSignal,
 ): AsyncGenerator<readonly FoundLine[]> {
-  const { node, services, filter, report } = question
+  const { node, services, filter, report } = request
   const opening = access.peers.stream(
     node.NodeID,
     'logs.search',
@@ -96,7 +99,7 @@ export function searchNode(
 
 async function* readReports(socket: Socket, clock: Clock): AsyncGenerator<JobReport> {
   const expectReport = () =>
-    clock.after(SILENCE_MS, () => socket.destroy(new Error(`the node has not answered for ${SILENCE_MS / 1_000} s`)))
+    clock.after(SILENCE_MS, () => socket.destroy(new Error(`the node has not responded for ${SILENCE_MS / 1_000} s`)))
   let timer = expectReport()
   let empty = 0
   try {

@@ -1,4 +1,4 @@
-/** A node's answers to the calls `logs.list` and `logs.search`, which only managers may make. */
+/** A node's responses to the calls `logs.list` and `logs.search`, which only managers may make. */
 import { stat } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import type { Clock } from '../../../shared/base/clock.ts'

@@ -9,7 +9,7 @@ import { searchFiles } from './file-search.ts'
 import { readJsonLines } from './jobs.ts'
 import { createMatcher } from './scan.ts'
 import { tidy } from './tidy.ts'
-import { withTimeLimit } from './time-limit.ts'
+import { withTimeout } from './timeout.ts'
 
 const ALIVE_MS = 1_000
 const clock = systemClock()
@@ -22,10 +22,10 @@ async function perform(job: LogJob, input: AsyncIterable<unknown>): Promise<void
   if (job.kind === 'match') {
     const matches = createMatcher(job.filter)
     for await (const texts of input as AsyncIterable<readonly string[]>)
-      await send({ matches: withTimeLimit(() => texts.map(matches)) })
+      await send({ matches: withTimeout(() => texts.map(matches)) })
     return
   }
-  // If essaimd has ended, this write fails and ends the process.
+  // If essaimd has ended, this write fails and terminates the process.
   clock.every(ALIVE_MS, () => {
     if (!process.stdout.writableNeedDrain) void send({})
   })
@@ -36,7 +36,7 @@ async function perform(job: LogJob, input: AsyncIterable<unknown>): Promise<void
 const input = readJsonLines<unknown>(process.stdin)
 const { value: job } = await input.next()
 if (job !== undefined) {
-  // Containers come first, for the processor and for memory.
+  // Containers come first, for the CPU and for memory.
   setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
   writeFileSync('/proc/self/oom_score_adj', '1000')
   await perform(job as LogJob, input).catch((error: unknown) => send({ problem: messageOf(error) }))

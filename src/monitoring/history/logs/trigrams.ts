@@ -1,6 +1,7 @@
 /**
- * Lets a search skip blocks that cannot match. A block's filter is a set of bits, one for the hash of each sequence of three
- * bytes in it, without regard to case. Pure. Source: Russ Cox, "Regular Expression Matching with a Trigram Index", 2012.
+ * Lets a search skip blocks that cannot match. A block's filter is a set of bits, one for the hash of each sequence of
+ * three bytes in it, without regard to case. Pure. Source: Russ Cox, "Regular Expression Matching with a Trigram
+ * Index", 2012.
  */
 import { withoutColours } from './scan.ts'
 

@@ -5,7 +5,7 @@
 import { LOOK_BACK_BYTES, MAX_LINE_BYTES } from '../../../runtime/log/messages.ts'
 import { parseHeader } from './scan.ts'
 
-/** Undefined stands for blocks that were skipped or are damaged. */
+/** Undefined stands for blocks that were skipped or are corrupt. */
 export type BlockText = { readonly text: Buffer; readonly hasParts: boolean } | undefined
 
 const NOTHING = Buffer.alloc(0)

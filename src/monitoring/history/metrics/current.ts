@@ -16,7 +16,7 @@ export interface ClusterView {
     readonly id: string
     readonly name: string
     readonly capacity: ResourceAmounts
-    /** Undefined if the node did not answer. */
+    /** Undefined if the node did not respond. */
     readonly report: NodeReport | undefined
   }[]
   readonly services: readonly {

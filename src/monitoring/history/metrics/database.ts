@@ -1,5 +1,5 @@
 /**
- * The SQLite files of the metrics: one for each tier, so that damage costs only that tier. All calls block, so only
+ * The SQLite files of the metrics: one for each tier, so that corruption costs only that tier. All calls block, so only
  * `thread.ts` uses this. Files are open only during a call.
  */
 import { mkdirSync, rmSync } from 'node:fs'
@@ -8,7 +8,7 @@ import { DatabaseSync } from 'node:sqlite'
 import type { DateRange } from '../../../shared/base/clock.ts'
 import { toPossibleDates } from '../../../shared/base/dates.ts'
 import { pathExists } from '../../../shared/base/read-state.ts'
-import { enableShrinking, isDamage } from '../sqlite.ts'
+import { enableShrinking, isCorruption } from '../sqlite.ts'
 import { AT, COLUMNS, type Sample } from './samples.ts'
 import { HOUR_MS, RETENTION_MS, TIERS, type SeriesLayer, type SeriesQuery, type Source, type Tier } from './tiers.ts'
 
@@ -28,7 +28,9 @@ const ADD_NODE = 'INSERT INTO nodes (nodeId) VALUES (?) ON CONFLICT DO UPDATE SE
 const ADD_STEP = 'INSERT INTO steps VALUES (?,?,?) ON CONFLICT DO UPDATE SET ms = ms + excluded.ms'
 const RENEW_SERIES = `UPDATE series SET serviceId = :serviceId, lastStep = max(lastStep, :step)
   WHERE (node, kind, name, service, stack) = (:node, :kind, :name, :service, :stack) RETURNING id`
-/** A node with more series in a tier gets no new ones, so that a hostile one cannot fill a manager's disk with names. */
+/**
+ * A node with more series in a tier gets no new ones, so that a hostile one cannot fill a manager's disk with names.
+ */
 const MAX_SERIES = 10_000
 const ADD_SERIES = `INSERT INTO series SELECT NULL, :node, :kind, :name, :service, :stack, :serviceId, :step
   WHERE (SELECT count(*) FROM series WHERE node = :node) < ${MAX_SERIES} RETURNING id`
@@ -38,7 +40,9 @@ const ADD_AMOUNTS = `INSERT INTO amounts VALUES (?,?,?,${COLUMNS.map(() => '?').
 /** So many rows still fit into a reply between nodes. */
 const MAX_ROWS = 100_000
 
-/** `scarce` keeps only an hour of the finest samples and of the copy, whose size workers decide. `none` deletes both. */
+/**
+ * `scarce` keeps only an hour of the finest samples and of the copy, whose size workers decide. `none` deletes both.
+ */
 export type DiskRoom = 'enough' | 'scarce' | 'none'
 
 export class MetricsDatabase {
@@ -48,7 +52,11 @@ export class MetricsDatabase {
     this.#directory = directory
   }
 
-  /** Adds the samples to each tier, and deletes what is too old. If a tier fails, the others still get them. */
+  /**
+   * Adds the samples to each tier, and deletes what is too old. If a tier fails, the others still get them.
+   *
+   * @throws the error of the first tier that failed
+   */
   add(source: Source, samples: readonly Sample[], room: DiskRoom, date = dateOf(samples)): void {
     mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
     const errors: unknown[] = []
@@ -82,7 +90,7 @@ export class MetricsDatabase {
     return layers
   }
 
-  /** Returns undefined if the file was damaged. It is then deleted, and the next write starts a new one. */
+  /** Returns undefined if the file was corrupt. It is then deleted, and the next write starts a new one. */
   #use<T>(tier: Tier, work: (db: DatabaseSync) => T): T | undefined {
     const db = new DatabaseSync(join(this.#directory, tier.file))
     try {
@@ -90,7 +98,7 @@ export class MetricsDatabase {
       db.exec(SCHEMA)
       return work(db)
     } catch (error) {
-      if (!isDamage(error)) throw error
+      if (!isCorruption(error)) throw error
       this.#remove(tier)
       return undefined
     } finally {

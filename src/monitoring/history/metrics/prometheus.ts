@@ -1,5 +1,6 @@
 /**
- * Writes the cluster's metrics in Prometheus's text format. Loaded at the first scrape. docs/reference/metrics.md lists them.
+ * Writes the cluster's metrics in Prometheus's text format. Loaded at the first scrape. docs/reference/metrics.md lists
+ * them.
  *
  * Counters have the label `node`, because each starts again at 0 with the essaimd that counts it.
  */
@@ -49,10 +50,10 @@ export function formatPrometheus(view: ClusterView, facts: ScrapeFacts): Promise
     const latest = toLatest(report)
     const latestByKey = Map.groupBy(latest, toKey)
     const reserved = report && sumResources(latest, 'reserved')
-    out.add('node_up', 'Whether the node has answered.', node, report ? 1 : 0)
-    out.add('node_cpu_capacity_cores', 'Processors that tasks can reserve.', node, capacity.Cpu)
+    out.add('node_up', 'Whether the node has responded.', node, report ? 1 : 0)
+    out.add('node_cpu_capacity_cores', 'CPUs that tasks can reserve.', node, capacity.Cpu)
     out.add('node_memory_capacity_bytes', 'Memory that tasks can reserve.', node, capacity.Memory)
-    out.add('node_cpu_reserved_cores', 'Processors that running tasks have reserved.', node, reserved?.Cpu)
+    out.add('node_cpu_reserved_cores', 'CPUs that running tasks have reserved.', node, reserved?.Cpu)
     out.add('node_memory_reserved_bytes', 'Memory that running tasks have reserved.', node, reserved?.Memory)
     for (const [key, [total]] of Map.groupBy(report?.totals ?? [], toKey)) {
       const service = services.get(total?.serviceId ?? '')
@@ -81,7 +82,7 @@ function addResources(
 ): void {
   const total = (name: keyof typeof AT): number => amounts[AT[name]] ?? 0
   const { Memory, DiskUsed, DiskSize } = toUsage(sumAmounts(now))
-  out.add(`${kind}_cpu_seconds_total`, 'Processor time used.', labels, total('cpuUs') / 1e6)
+  out.add(`${kind}_cpu_seconds_total`, 'CPU time used.', labels, total('cpuUs') / 1e6)
   out.add(`${kind}_memory_used_bytes`, 'Memory in use, without page cache that can be dropped.', labels, Memory)
   out.add(`${kind}_disk_read_bytes_total`, 'Bytes read from disks.', labels, total('readBytes'))
   out.add(`${kind}_disk_written_bytes_total`, 'Bytes written to disks.', labels, total('writtenBytes'))
@@ -101,7 +102,7 @@ function addTask(out: Exposition, labels: Labels, total: Measurement, now: reado
   )
   for (const field of ['reserved', 'limit'] as const) {
     const { Cpu, Memory } = sumResources(now, field)
-    out.add(`task_cpu_${field}_cores`, `Processors: ${field}. Absent if not set.`, labels, Cpu || undefined)
+    out.add(`task_cpu_${field}_cores`, `CPUs: ${field}. Absent if not set.`, labels, Cpu || undefined)
     out.add(`task_memory_${field}_bytes`, `Memory: ${field}. Absent if not set.`, labels, Memory || undefined)
   }
 }

@@ -1,4 +1,7 @@
-/** Measures this node, stores the samples, and answers the managers. On a manager, it also keeps the copy of all nodes. */
+/**
+ * Measures this node, stores the samples, and responds to the managers. On a manager, it also keeps the copy of all
+ * nodes.
+ */
 import { rm } from 'node:fs/promises'
 import type { Clock, Timer } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
@@ -153,8 +156,8 @@ export class MetricsRecorder {
   async #askMinutes(startMs: number): Promise<readonly Sample[]> {
     const { peers, logger } = this.#components
     const skip = (error: unknown): [] => (logger.debug({ reason: messageOf(error) }, 'metrics not copied'), [])
-    const answers = await peers.askAll('metrics.minute', {}, { timeoutMs: SAMPLE_MS / 2 }).catch(skip)
-    return answers.flatMap(({ nodeId, reply, error }) => {
+    const responses = await peers.askAll('metrics.minute', {}, { timeoutMs: SAMPLE_MS / 2 }).catch(skip)
+    return responses.flatMap(({ nodeId, reply, error }) => {
       const measurements = error ? skip(error) : reply
       return measurements.length === 0 ? [] : { nodeId, startMs, measurements }
     })

@@ -35,7 +35,7 @@ export interface MeasuredRequest {
   /** How many requests it stands for. */
   readonly weight: number
   readonly status: number
-  /** Negative if no task answered. */
+  /** Negative if no task responded. */
   readonly latencyMs: number
 }
 

@@ -1,11 +1,11 @@
 /**
  * What nodes measure, store and send.
  *
- * Every number is an amount, not a rate or a level: microseconds of processor time, or KiB times seconds of memory. So
+ * Every number is an amount, not a rate or a level: microseconds of CPU time, or KiB times seconds of memory. So
  * samples are combined over time, tasks and nodes by adding them. Rates and percentiles are computed last (`toUsage`).
  */
 import type { MetricName, ResourceAmounts, Usage } from '../../../shared/api-types/metrics.ts'
-import { AMOUNTS, COLUMNS, LATENCY_BOUNDS_MS, SAMPLE_MS } from '../../../shared/base/metric-columns.ts'
+import { AMOUNTS, COLUMNS, LATENCY_BOUNDS_MS, SAMPLE_MS } from '../../../shared/peer/metric-columns.ts'
 
 export { COLUMNS, LATENCY_BOUNDS_MS, SAMPLE_MS }
 

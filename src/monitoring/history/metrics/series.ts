@@ -1,4 +1,4 @@
-/** Chooses the steps of a query, and adds up the answers of the nodes. Pure. */
+/** Chooses the steps of a query, and adds up the responses of the nodes. Pure. */
 import type { MetricName, Series, SeriesKind, Usage } from '../../../shared/api-types/metrics.ts'
 import { addAmounts, AT, normalise, SAMPLE_MS, toUsage, type Amounts } from './samples.ts'
 import { DAY_MS, HOUR_MS, MINUTE_MS, RETENTION_MS, TIERS, type SeriesLayer, type TimeRange } from './tiers.ts'
@@ -11,15 +11,17 @@ const STEPS_MS = [
 /** The newest step is shown when all nodes have had this time to measure it. Otherwise a sum would dip at its end. */
 const SETTLING_MS = 1_500
 
-/** Returns the range with the shortest step that gives at most `points` values. If a day is too short, the newest days. */
-export function planRange(wish: { sinceMs: number; untilMs: number; points: number }, nowMs: number): TimeRange {
-  const endMs = Math.floor(Math.min(wish.untilMs, nowMs - SETTLING_MS) / SAMPLE_MS) * SAMPLE_MS
+/**
+ * Returns the range with the shortest step that gives at most `points` values. If a day is too short, the newest days.
+ */
+export function planRange(requested: { sinceMs: number; untilMs: number; points: number }, nowMs: number): TimeRange {
+  const endMs = Math.floor(Math.min(requested.untilMs, nowMs - SETTLING_MS) / SAMPLE_MS) * SAMPLE_MS
   // Without this shift, the last hour would need 361 steps for a moment after each sample.
-  const shiftMs = Math.min(wish.untilMs, nowMs) - endMs
-  const sinceMs = Math.min(Math.max(wish.sinceMs, nowMs - RETENTION_MS) - shiftMs, endMs - SAMPLE_MS)
-  const finestMs = wish.sinceMs < nowMs - DAY_MS - MINUTE_MS ? TIERS.own[1].stepMs : SAMPLE_MS
-  const stepMs = STEPS_MS.find((ms) => ms >= finestMs && (endMs - sinceMs) / ms <= wish.points) ?? DAY_MS
-  const first = Math.max(Math.floor(sinceMs / stepMs), Math.ceil(endMs / stepMs) - wish.points, 0)
+  const shiftMs = Math.min(requested.untilMs, nowMs) - endMs
+  const sinceMs = Math.min(Math.max(requested.sinceMs, nowMs - RETENTION_MS) - shiftMs, endMs - SAMPLE_MS)
+  const finestMs = requested.sinceMs < nowMs - DAY_MS - MINUTE_MS ? TIERS.own[1].stepMs : SAMPLE_MS
+  const stepMs = STEPS_MS.find((ms) => ms >= finestMs && (endMs - sinceMs) / ms <= requested.points) ?? DAY_MS
+  const first = Math.max(Math.floor(sinceMs / stepMs), Math.ceil(endMs / stepMs) - requested.points, 0)
   return { startMs: first * stepMs, endMs, stepMs }
 }
 

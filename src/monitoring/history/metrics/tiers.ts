@@ -10,7 +10,10 @@ export const RETENTION_MS = 30 * DAY_MS
 export interface Tier {
   readonly file: string
   readonly stepMs: number
-  /** Counts only the time in which the node was measured. So a dead node keeps its last hour, and a wrong clock deletes nothing. */
+  /**
+   * Counts only the time in which the node was measured. So a dead node keeps its last hour, and a wrong clock deletes
+   * nothing.
+   */
   readonly keepMs: number
 }
 
@@ -43,7 +46,7 @@ export interface SeriesQuery extends TimeRange {
   readonly stacks?: readonly string[] | undefined
 }
 
-/** The part of a node's answer that comes from one tier. The layers of a node do not overlap. */
+/** The part of a node's response that comes from one tier. The layers of a node do not overlap. */
 export interface SeriesLayer {
   /** That of the query, or that of the tier if it is longer. */
   readonly stepMs: number

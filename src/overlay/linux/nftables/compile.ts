@@ -92,7 +92,7 @@ const SELECTORS: Readonly<Record<string, Selector>> = {
   'rt ip6 nexthop': { type: TYPES.ipv6_addr, load: (slot) => x.loadRoute(x.RT.nexthop6, slot) },
   'fib daddr type': { type: TYPES.fib_addrtype, load: x.loadAddressKind },
   'fib saddr type': { type: TYPES.fib_addrtype, load: x.loadSourceKind },
-  'fib saddr oifname': { type: TYPES.ifname, load: x.loadWayBack },
+  'fib saddr oifname': { type: TYPES.ifname, load: x.loadReplyInterface },
 }
 
 /** Statements by their words. If two start with the same words, the longer one must come first. */
@@ -266,7 +266,9 @@ class Compiler {
     this.put(selector.load(0, selector.type.bytes), x.mask(bits), x.compare(Buffer.alloc(bits.length), true))
   }
 
-  /** Compares a prefix. As nft does, it loads fewer bytes if the prefix consists of whole bytes, and masks otherwise. */
+  /**
+   * Compares a prefix. As nft does, it loads fewer bytes if the prefix consists of whole bytes, and masks otherwise.
+   */
   #comparePrefix({ type, load }: Selector, token: string, inverted: boolean): void {
     const [address = '', length = ''] = token.split('/')
     const value = type.parse(address)

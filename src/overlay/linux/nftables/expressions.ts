@@ -113,7 +113,7 @@ export const loadSourceKind = (slot: number): Expression => loadFib(FIB_SADDR, F
 export const loadIsSymmetric: Expression = loadFib(FIB_SADDR | FIB_IIF | FIB_PRESENT, FIB_RESULT_OIF, 0)
 
 /** Loads the name of the interface through which a reply would leave. */
-export const loadWayBack = (slot: number): Expression => loadFib(FIB_SADDR, FIB_RESULT_OIFNAME, slot)
+export const loadReplyInterface = (slot: number): Expression => loadFib(FIB_SADDR, FIB_RESULT_OIFNAME, slot)
 
 /** Ends the rule when the register differs from the value. With `unequal`, ends it when they are equal. */
 export const compare = (value: Buffer, unequal: boolean): Expression =>

@@ -1,5 +1,5 @@
 /**
- * Changes nftables rules without libnftables: one message to the kernel and one answer per transaction.
+ * Changes nftables rules without libnftables: one message to the kernel and one response per transaction.
  *
  * libnftables reads all tables, chains and sets of the namespace before each transaction. With 100 services, that is
  * nine tenths of the 2 ms that it needs to change one rule. This code computes the messages from the change alone.
@@ -58,13 +58,13 @@ export function runTransaction(
 ): boolean {
   const transaction = toTransaction(changes, options.owned === true)
   expectGeneration(transaction, options.generation ?? 0)
-  const answers = socket.transact(transaction.data, transaction.last, 'nftables')
-  const refusal = answers.find(({ errno }) => errno !== 0)
-  if (refusal === undefined && answers.length > 0) return true
+  const responses = socket.transact(transaction.data, transaction.last, 'nftables')
+  const refusal = responses.find(({ errno }) => errno !== 0)
+  if (refusal === undefined && responses.length > 0) return true
   if (refusal?.sequence === WHOLE_BATCH && refusal.errno === ERESTART) return false
   const name = refusal === undefined ? 'ENODATA' : errorName(refusal.errno)
   const command = refusal === undefined ? '' : transaction.commandOf(refusal.sequence)
-  const words = refusal === undefined ? 'the kernel did not answer' : (refusal.detail ?? name)
+  const words = refusal === undefined ? 'the kernel did not respond' : (refusal.detail ?? name)
   throw new EssaimError({
     class: 'internal',
     code: 'nft-refused',

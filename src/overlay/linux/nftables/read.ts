@@ -106,9 +106,9 @@ export function describeTable(socket: NetlinkSocket, family: number, table: stri
 function tableLines(socket: NetlinkSocket, family: number, table: string): readonly string[] {
   const lines: string[] = []
   const sets: string[] = []
-  const visitAll = (get: number, answer: number, visit: (attributes: Attributes) => void): void => {
+  const visitAll = (get: number, response: number, visit: (attributes: Attributes) => void): void => {
     socket.query(request(get, NLM_F_DUMP, family).attrString(NFTA_TABLE, table), `list ${table}`, (type, payload) => {
-      const attributes = type === messageType(answer) ? attributesOf(payload) : undefined
+      const attributes = type === messageType(response) ? attributesOf(payload) : undefined
       if (attributes !== undefined && attributeString(attributes.get(NFTA_TABLE)) === table) visit(attributes)
     })
   }

@@ -115,6 +115,7 @@ export function bytesOf(types: readonly DataType[]): number {
   return only !== undefined && types.length === 1 ? only.bytes : types.reduce((sum, type) => sum + 4 * slotsOf(type), 0)
 }
 
+/** @throws Error if the value has the wrong number of parts */
 export function encodeValue(types: readonly DataType[], text: string): Buffer {
   const [only] = types
   if (only !== undefined && types.length === 1) return only.parse(text)
@@ -156,7 +157,11 @@ const DYNAMIC = '; flags dynamic'
 
 const declarations = new Map<string, Declaration>()
 
-/** Parses a set's declaration. The results are cached. There are only about a dozen different declarations. */
+/**
+ * Parses a set's declaration. The results are cached. There are only about a dozen different declarations.
+ *
+ * @throws Error for an unknown expression
+ */
 export function parseDeclaration(text: string): Declaration {
   const [types = '', timeout, unit] = text.split(/; flags dynamic,timeout; timeout (\d+)(m?s)$/)
   if (timeout !== undefined)

@@ -39,7 +39,7 @@ export interface TrustRoot {
 const PUBLIC_URL = 'https://tuf-repo-cdn.sigstore.dev'
 const PUBLIC = { url: PUBLIC_URL, firstRoot: Buffer.from(seeds[PUBLIC_URL]['root.json'], 'base64') }
 
-/** Time limit for all requests of an update, as in dockerd. After it, the cache is used. */
+/** Timeout for all requests of an update, as in dockerd. After it, the cache is used. */
 export const UPDATE_LIMIT_MS = 5_000
 /** The outcome of an update is kept this long, even a failure. So a node without the internet rarely waits. */
 export const UPDATE_PERIOD_MS = 15 * 60_000
@@ -70,7 +70,7 @@ export class TrustRoots {
 
   async #update(): Promise<TrustRoot> {
     const limit = new AbortController()
-    const timer = this.#clock.after(UPDATE_LIMIT_MS, () => limit.abort(new Error('no answer in time')))
+    const timer = this.#clock.after(UPDATE_LIMIT_MS, () => limit.abort(new Error('no response in time')))
     const dispatcher = new EnvHttpProxyAgent()
     const fetcher = new ProxyAwareFetcher(dispatcher, limit.signal)
     try {
@@ -99,7 +99,7 @@ export class TrustRoots {
     try {
       updater = new Updater({ ...options, fetcher, forceCache })
     } catch {
-      // The file is missing, or a crash has cut it. The library itself replaces other damaged files.
+      // The file is missing, or a crash has cut it. The library itself replaces other corrupt files.
       writeFileSync(join(cache, 'root.json'), firstRoot)
       updater = new Updater({ ...options, fetcher, forceCache })
     }

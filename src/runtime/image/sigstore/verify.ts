@@ -47,7 +47,7 @@ export function verifyBundle(content: Buffer, signed: Buffer, trust: TrustMateri
   try {
     return runInNewContext('check()', { check }, { timeout: CHECK_LIMIT_MS }) as SignatureIdentity
   } catch (cause) {
-    // The error of the time limit belongs to the new context, so it is no instance of our `Error`.
+    // The error of the timeout belongs to the new context, so it is no instance of our `Error`.
     if ((cause as NodeJS.ErrnoException).code !== 'ERR_SCRIPT_EXECUTION_TIMEOUT') throw cause
     throw invalidArgument('bad-signature', `not checked: the bundle takes more than ${CHECK_LIMIT_MS} ms`, { cause })
   }

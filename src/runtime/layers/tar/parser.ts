@@ -430,7 +430,11 @@ function seconds(value: string): number {
   return Number(value)
 }
 
-/** Parses a number that consists only of digits. A sign, a fraction or an empty text is refused. */
+/**
+ * Parses a number that consists only of digits. A sign, a fraction or an empty text is refused.
+ *
+ * @throws invalid-argument `bad-archive`
+ */
 export function decimal(value: string): number {
   const size = /^\d{1,16}$/.test(value) ? Number(value) : Number.NaN
   if (!Number.isSafeInteger(size)) throw badArchive('a pax size is malformed')

@@ -18,6 +18,7 @@ export class DatagramSocket {
     this.#clock = clock
   }
 
+  /** @throws Error if the socket is closed */
   async send(data: Buffer): Promise<void> {
     for (;;) {
       if (this.#closed) throw new Error('the socket was closed before the line was delivered')

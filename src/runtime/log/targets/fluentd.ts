@@ -1,4 +1,7 @@
-/** Sends lines to Fluentd and Fluent Bit. Source: Forward Protocol Specification v1 (message mode), with Docker's fields. */
+/**
+ * Sends lines to Fluentd and Fluent Bit. Source: Forward Protocol Specification v1 (message mode), with Docker's
+ * fields.
+ */
 import type { Clock } from '../../../shared/base/clock.ts'
 import { newLocalId } from '../../../shared/base/ids.ts'
 import { parseFlag, parseServerAddress, refuse, type Options, type ServerAddress } from '../options.ts'

@@ -1,4 +1,6 @@
-/** Sends lines to Graylog, Logstash and other servers. Source: Graylog Extended Log Format 1.1, with Docker's fields. */
+/**
+ * Sends lines to Graylog, Logstash and other servers. Source: Graylog Extended Log Format 1.1, with Docker's fields.
+ */
 import { hostname } from 'node:os'
 import { deflateSync, gzipSync } from 'node:zlib'
 import type { Clock } from '../../../shared/base/clock.ts'

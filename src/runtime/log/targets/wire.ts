@@ -8,10 +8,10 @@ import type { Clock } from '../../../shared/base/clock.ts'
 import type { ServerAddress } from '../options.ts'
 import { DatagramSocket } from './datagrams.ts'
 
-/** A server that does not accept the connection, or does not answer, within this time is treated as unreachable. */
-const ANSWER_TIMEOUT_MS = 10_000
+/** A server that does not accept the connection, or does not respond, within this time is treated as unreachable. */
+const RESPONSE_TIMEOUT_MS = 10_000
 /** `received` looks for the server's receipt in each new chunk, and in this many bytes before it. */
-const ANSWER_LIMIT_BYTES = 1024
+const RESPONSE_LIMIT_BYTES = 1024
 
 /** Paths of the TLS files on this node. */
 export interface TlsPaths {
@@ -22,7 +22,7 @@ export interface TlsPaths {
 }
 
 export interface Wire {
-  /** Sends data. With `receipt`, a stream socket also waits until the server's answer contains those bytes. */
+  /** Sends data. With `receipt`, a stream socket also waits until the server's response contains those bytes. */
   send(data: Buffer, receipt?: Buffer): Promise<void>
   close(): void
 }
@@ -65,8 +65,8 @@ async function openStream(socket: Socket, ready: 'connect' | 'secureConnect'): P
   socket.on('error', (error) => (broken = error))
   socket.on('close', () => (broken ??= new Error('the log server has closed the connection')))
   await new Promise<void>((resolve, reject) => {
-    socket.on('timeout', () => socket.destroy(new Error('the log server does not answer')))
-    socket.setTimeout(ANSWER_TIMEOUT_MS)
+    socket.on('timeout', () => socket.destroy(new Error('the log server does not respond')))
+    socket.setTimeout(RESPONSE_TIMEOUT_MS)
     socket.once(ready, resolve)
     socket.once('error', reject)
   })
@@ -86,15 +86,15 @@ async function openStream(socket: Socket, ready: 'connect' | 'secureConnect'): P
 }
 
 async function received(socket: Socket, receipt: Buffer): Promise<void> {
-  socket.setTimeout(ANSWER_TIMEOUT_MS)
-  let answer = Buffer.alloc(0)
+  socket.setTimeout(RESPONSE_TIMEOUT_MS)
+  let response = Buffer.alloc(0)
   for await (const [data] of on(socket, 'data', { close: ['close'] }) as AsyncIterable<[Buffer]>) {
-    answer = Buffer.concat([answer.subarray(-ANSWER_LIMIT_BYTES), data])
-    if (!answer.includes(receipt)) continue
+    response = Buffer.concat([response.subarray(-RESPONSE_LIMIT_BYTES), data])
+    if (!response.includes(receipt)) continue
     socket.setTimeout(0)
     return
   }
-  throw new Error('the log server has closed the connection without an answer')
+  throw new Error('the log server has closed the connection without a response')
 }
 
 async function openUdp(host: string, port: number): Promise<Wire> {

@@ -80,7 +80,10 @@ export const BackupSubject = z.object({
   VolumeID: TEXT,
   Name: TEXT,
   Node: TEXT,
-  /** ok, off, waiting, overdue, failed, damaged, test-failed, incomplete, excluded, unused or removed. */
+  /**
+   * `ok`, `off`, `waiting`, `overdue`, `failed`, `damaged`, `test-failed`, `incomplete`, `excluded`, `unused` or
+   * `removed`.
+   */
   State: TEXT,
   Problem: TEXT,
   Next: z.nullable(TIME),
@@ -145,7 +148,7 @@ export const RestoredVolume = z.object({
   KeptAs: TEXT,
   /** The stack that owns the volume, or ''. */
   Stack: TEXT,
-  /** Set if the data is older than a migration that the stack's code expects. It names the ways out. */
+  /** Set if the data is older than a migration that the stack's code expects. It names the possible fixes. */
   Warning: z.optional(TEXT),
   /** The id of the replaced data in the volume's history. Restoring it undoes this restore. */
   UndoPoint: z.optional(TEXT),
@@ -198,7 +201,7 @@ export const BACKUP_ROUTES = {
   'POST /backups/key': { role: 'admin', reply: z.object({ RecoveryKey: TEXT }) },
   /** Makes backups now. */
   'POST /backups/save': { role: 'deployer', ...FOR_EACH_VOLUME },
-  /** Reads backups to find damage. */
+  /** Reads backups to find corruption. */
   'POST /backups/verify': { role: 'admin', ...FOR_EACH_VOLUME },
   /** Tests that backups can be restored. */
   'POST /backups/test': { role: 'admin', ...FOR_EACH_VOLUME },

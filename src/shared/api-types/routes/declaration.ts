@@ -4,15 +4,15 @@ import type { RouteName } from '../route-names.ts'
 import type { UserRole } from '../allowed-values.ts'
 
 /**
- * A request has a `body`, an `upload` or neither. An answer has a `reply`, `lines`, a `download` or nothing.
+ * A request has a `body`, an `upload` or neither. A response has a `reply`, `lines`, a `download` or nothing.
  *
- * In a body, `z.object` ignores the fields that it does not name, and `z.strictObject` refuses them. A field that is added
- * later must be optional, because the clients and managers of the previous release do not send it.
+ * In a body, `z.object` ignores the fields that it does not name, and `z.strictObject` refuses them. A field that is
+ * added later must be optional, because the clients and managers of the previous release do not send it.
  */
 export interface RouteDeclaration {
   /** The lowest role that may call the route. */
   readonly role: UserRole
-  /** True for requests without a time limit. They may not use the server's last free connections. */
+  /** True for requests without a timeout. They may not use the server's last free connections. */
   readonly long?: boolean
   /** The parameters of the path that do not accept every text. */
   readonly params?: z.ZodMiniObject
@@ -24,9 +24,9 @@ export interface RouteDeclaration {
   /** The status of a success. Default: 200. After 101, the connection carries raw bytes in both directions. */
   readonly status?: 101 | 201 | 204
   readonly reply?: z.ZodMiniType
-  /** The schema of each message, for an answer with one JSON message per line. */
+  /** The schema of each message, for a response with one JSON message per line. */
   readonly lines?: z.ZodMiniType
-  /** The content type of an answer that is not JSON. */
+  /** The content type of a response that is not JSON. */
   readonly download?: string
 }
 

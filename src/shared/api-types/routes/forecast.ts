@@ -1,4 +1,4 @@
-/** Answers to "what would happen if". */
+/** Routes that forecast the effect of a change. */
 import * as z from 'zod/mini'
 import { FLAG, INTEGER, TEXT, type Infer, type RouteTable } from './declaration.ts'
 
@@ -10,7 +10,7 @@ export const TaskForecast = z.object({
   /** `shop_db.1`; the service's name for a global service. */
   Name: TEXT,
   Service: TEXT,
-  /** `waits`: the service lacks this replica until something changes. `ends`: no replacement is wanted. */
+  /** `waits`: the service lacks this replica until something changes. `ends`: no replacement is needed. */
   Outcome: z.enum(['moves', 'waits', 'ends']),
   /** The hostname of the node that it moves to; otherwise ''. */
   Node: TEXT,
@@ -23,7 +23,7 @@ export const VolumeForecast = z.object({
   Name: TEXT,
   /** In bytes; -1 if it was not measured yet. */
   Size: INTEGER,
-  /** `fails-over`: a copy takes over, and the newest changes may be lost. */
+  /** `fails-over`: a replica takes over, and the newest changes may be lost. */
   Outcome: z.enum(['moves', 'fails-over', 'stays']),
   /** The hostname of its next owner; '' if it stays. */
   Node: TEXT,

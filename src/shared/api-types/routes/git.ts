@@ -23,7 +23,10 @@ export type PreviewOptions = Infer<typeof PreviewOptions>
 
 /** A field that is absent keeps its value. An empty text removes it. */
 export const StackGitUpdate = z.strictObject({
-  /** `https://…`, `ssh://…` or `git@host:path`, with an optional `#branch` or `#tag`. Another address drops all credentials. */
+  /**
+   * `https://…`, `ssh://…` or `git@host:path`, with an optional `#branch` or `#tag`. Another address drops all
+   * credentials.
+   */
   URL: z.optional(TEXT),
   /** Paths of Compose files in the repository. By default, the usual file at its top. */
   Files: z.optional(TEXTS),
@@ -37,11 +40,11 @@ export const StackGitUpdate = z.strictObject({
   CA: z.optional(TEXT),
   /** The repository's page, if commit statuses cannot go to the host of `URL`. */
   WebURL: z.optional(TEXT),
-  /** Releases get an admin's rights. So does whoever can push to the branch. */
+  /** Releases get an admin's permissions. So does whoever can push to the branch. */
   AdminRights: z.optional(FLAG),
   /** An empty `Pattern` removes all previews. */
   Previews: z.optional(z.partial(z.strictObject(PreviewOptions.shape))),
-  /** Deploys the newest commit of the stack or preview, also if it was deployed before. */
+  /** Deploys the newest commit of the stack or preview, even if it was deployed before. */
   Redeploy: z.optional(FLAG),
   /** As in the request for a release, but for the next release only. */
   Confirmed: z.optional(CONSENTS),

@@ -103,7 +103,7 @@ export const ServiceVersion = z.object({
 export type ServiceVersion = Infer<typeof ServiceVersion>
 
 export const HISTORY_ROUTES = {
-  /** Returns what happened, without control characters. Every manager answers, even without a majority. */
+  /** Returns what happened, without control characters. Every manager responds, even without a majority. */
   'GET /history': {
     role: 'viewer',
     query: z.object({

@@ -154,7 +154,7 @@ export const AccessLogEntry = z.object({
   Bytes: INTEGER,
   DurationMs: NUMBER,
   Router: TEXT,
-  /** `address:port`, or '' if the proxy has answered by itself. */
+  /** `address:port`, or '' if the proxy has responded by itself. */
   Task: TEXT,
 })
 export type AccessLogEntry = Infer<typeof AccessLogEntry>

@@ -2,7 +2,7 @@
 import * as z from 'zod/mini'
 import { FLAG, INTEGER, TEXT, TEXTS, type Infer, type RouteTable } from './declaration.ts'
 
-/** A layer that `POST /images/check` found damaged, or could not check. */
+/** A layer that `POST /images/check` found corrupt, or could not check. */
 export const LayerFinding = z.object({
   /** Chain id. */
   Layer: TEXT,
@@ -11,7 +11,7 @@ export const LayerFinding = z.object({
   Detail: TEXT,
   /** Names of the images that have the layer, or ids if none of them has a name. */
   Images: TEXTS,
-  /** Ids of the running containers that see the damaged files until they restart. */
+  /** Ids of the running containers that see the corrupt files until they restart. */
   Containers: TEXTS,
 })
 export type LayerFinding = Infer<typeof LayerFinding>
@@ -24,7 +24,7 @@ export const ImagesCheckReport = z.object({
 export type ImagesCheckReport = Infer<typeof ImagesCheckReport>
 
 export const IMAGE_ROUTES = {
-  /** Checks the layers of this node's images, and repairs damaged ones. */
+  /** Checks the layers of this node's images, and repairs corrupt ones. */
   'POST /images/check': { role: 'admin', long: true, reply: ImagesCheckReport },
   /** Returns the path at which the HTTP proxy of every node starts an image update of a service. */
   'POST /services/{id}/webhook': {

@@ -16,7 +16,7 @@ export const LogQuery = z.object({
   task: z.optional(TEXT),
   /** Seconds since the Unix epoch, a time in RFC 3339, or a duration before now. */
   since: z.optional(TEXT),
-  /** As `since`. Lines of exactly this time are left out. Lines that were written at once have the same time. */
+  /** As `since`. Lines of exactly this time are left out. Lines that were written together have the same time. */
   until: z.optional(TEXT),
   /** A regular expression of JavaScript, which the text must match. */
   grep: z.optional(TEXT.check(z.maxLength(MAX_PATTERN_LENGTH))),
@@ -59,7 +59,7 @@ export type MissingLogs = Infer<typeof MissingLogs>
 export const LogSearchMessage = z.object({
   Lines: z.optional(z.array(LogLineJson)),
   Missing: z.optional(MissingLogs),
-  /** All stored lines have been sent. Without `follow`, this is the last message of a complete answer. */
+  /** All stored lines have been sent. Without `follow`, this is the last message of a complete response. */
   Searched: z.optional(z.literal(true)),
 })
 export type LogSearchMessage = Infer<typeof LogSearchMessage>

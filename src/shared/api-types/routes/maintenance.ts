@@ -10,8 +10,9 @@ export const MaintenanceState = z.enum(['preparing', 'running', 'trial', 'undoin
 export type MaintenanceState = Infer<typeof MaintenanceState>
 
 /**
- * An upgrade goes through `pending`, `prepared`, `installing` and `done`, and perhaps to `undone`. A reboot goes through
- * `pending`, `emptying`, `rebooting`, `returning` and `done`. A `skipped` node has the version already, or was removed.
+ * An upgrade goes through `pending`, `prepared`, `installing` and `done`, and perhaps to `undone`. A reboot goes
+ * through `pending`, `emptying`, `rebooting`, `returning` and `done`. A `skipped` node has the version already, or was
+ * removed.
  */
 export const MemberState = z.enum([
   'pending',
@@ -82,7 +83,7 @@ export const MAINTENANCE_ROUTES = {
   'POST /swarm/upgrade': {
     role: 'admin',
     body: z.object({
-      /** Answers of `POST /swarm/packages`. Without them, the packages come from the repository. */
+      /** Responses of `POST /swarm/packages`. Without them, the packages come from the repository. */
       Files: z.optional(z.array(PackageFile)),
       /** A signed apt repository, with its OpenPGP key in ASCII armor. Default: that of the cluster. */
       Repository: z.optional(z.object({ URL: TEXT, Key: z._default(TEXT, '') })),

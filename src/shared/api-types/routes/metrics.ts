@@ -42,7 +42,7 @@ export const MetricsHistory = z.object({
   StepMs: INTEGER,
   Points: INTEGER,
   Series: z.array(Series),
-  /** A sentence for each node that did not answer. The managers' coarser copy stands in for it. */
+  /** A sentence for each node that did not respond. The managers' coarser copy stands in for it. */
   Warnings: TEXTS,
 })
 export type MetricsHistory = Infer<typeof MetricsHistory>
@@ -51,7 +51,7 @@ export type MetricsHistory = Infer<typeof MetricsHistory>
 export const Usage = z.partialRecord(z.enum(METRIC_NAMES), NUMBER)
 export type Usage = Infer<typeof Usage>
 
-/** Processors, and bytes of memory. */
+/** CPUs, and bytes of memory. */
 export const ResourceAmounts = z.object({
   Cpu: NUMBER,
   Memory: NUMBER,
@@ -61,7 +61,7 @@ export type ResourceAmounts = Infer<typeof ResourceAmounts>
 export const NodeUsage = z.object({
   ID: TEXT,
   Name: TEXT,
-  /** The whole machine. Empty if the node did not answer. */
+  /** The whole machine. Empty if the node did not respond. */
   Used: Usage,
   /** The sum of the reservations of its tasks. */
   Reserved: ResourceAmounts,
@@ -109,7 +109,7 @@ export const CurrentUsage = z.object({
   Services: z.array(ServiceUsage),
   /** The running tasks. Empty unless the query has `tasks=true`. */
   Tasks: z.array(TaskUsage),
-  /** A sentence for each node that did not answer. */
+  /** A sentence for each node that did not respond. */
   Warnings: TEXTS,
 })
 export type CurrentUsage = Infer<typeof CurrentUsage>

@@ -42,11 +42,14 @@ export const ReleaseQuestion = z.object({
 export type ReleaseQuestion = Infer<typeof ReleaseQuestion>
 
 export const ReleaseOptions = z.object({
-  /** The plan's `Token`, if the user accepts its risks. `local-variables` accepts that one risk, and `upgrade-database` starts an upgrade. */
+  /**
+   * The plan's `Token`, if the user accepts its risks. `local-variables` accepts that one risk, and `upgrade-database`
+   * starts an upgrade.
+   */
   Confirmed: z.optional(TEXTS),
   /** The `Digest` of the plan that the user has reviewed. The release is refused if its plan is another. */
   PlanDigest: z.optional(TEXT),
-  /** After this time the release fails, and goes back. Default: 30 minutes. */
+  /** After this time the release fails, and rolls back. Default: 30 minutes. */
   TimeoutMs: z.optional(INTEGER),
 })
 export type ReleaseOptions = Infer<typeof ReleaseOptions>
@@ -130,8 +133,8 @@ export type ShippedPath = Infer<typeof ShippedPath>
 
 export const ReleaseService = z.object({
   /**
-   * The body of `POST /services/create`. It names secrets, configs and networks without their ids. A job of the release,
-   * such as a migration, has the mode `ReplicatedJob`.
+   * The body of `POST /services/create`. It names secrets, configs and networks without their ids. A job of the
+   * release, such as a migration, has the mode `ReplicatedJob`.
    */
   Spec: JSON_OBJECT,
   DependsOn: z.optional(z.array(ReleaseDependency)),
@@ -217,9 +220,13 @@ export const ReleaseRequest = z.object({
   RegistryAuth: z.optional(TEXT_MAP),
   /** A stack from which the volumes of this new stack are filled. */
   DataFrom: z.optional(TEXT),
-  /** The `Version` of the stack's variables from which the request was made. It is refused if they have changed since. */
+  /**
+   * The `Version` of the stack's variables from which the request was made. It is refused if they have changed since.
+   */
   VariablesVersion: z.optional(z.int()),
-  /** The release from whose `Inputs` the client has copied `Build` and `Shipped`. Another user's inputs start no build. */
+  /**
+   * The release from whose `Inputs` the client has copied `Build` and `Shipped`. Another user's inputs start no build.
+   */
   InputsFrom: z.optional(z.int()),
   DataChecks: z.optional(z.array(DataCheck).check(z.maxLength(MAX_DATA_CHECKS))),
   /** The risks that the client has found in the Compose files. The plan lists them with its own. */
@@ -234,11 +241,16 @@ export const RollbackRequest = z.object({
   RollbackTo: INTEGER,
   /** Whether known databases get the images of that release too. By default, they never get an older one. */
   OlderDatabases: z.optional(FLAG),
-  /** Whether the volumes return to their restore points too. `RollbackTo: 0` then means the release before the last deployment. */
+  /**
+   * Whether the volumes return to their restore points too. `RollbackTo: 0` then means the release before the last
+   * deployment.
+   */
   Data: z.optional(FLAG),
   /** With `Data`: the volumes and host directories that stay as they are. */
   Keep: z.optional(TEXTS),
-  /** Whether the services get the values that the variables had in that release. By default, they get the current ones. */
+  /**
+   * Whether the services get the values that the variables had in that release. By default, they get the current ones.
+   */
   OldVariables: z.optional(FLAG),
 })
 export type RollbackRequest = Infer<typeof RollbackRequest>
@@ -258,7 +270,9 @@ export const ApplyRequest = z.object({
   ...ReleaseOptions.shape,
   ...z.partial(z.pick(ReleaseRequest, SETTINGS_FIELDS)).shape,
   ApplyVariables: z.literal(true),
-  /** Needed if `GET /stacks/{name}/pending/variables` has `Settings`. `Services` then has only those that these change. */
+  /**
+   * Needed if `GET /stacks/{name}/pending/variables` has `Settings`. `Services` then has only those that these change.
+   */
   SettingsDigest: z.optional(TEXT),
 })
 export type ApplyRequest = Infer<typeof ApplyRequest>
@@ -289,7 +303,7 @@ export const ReleaseChange = z.object({
 })
 export type ReleaseChange = Infer<typeof ReleaseChange>
 
-/** What a release would do. A release that would be refused has no plan: the route answers with the refusal. */
+/** What a release would do. A release that would be refused has no plan: the route responds with the refusal. */
 export const ReleasePlan = z.object({
   Digest: TEXT,
   /** Empty if nothing would change. */
@@ -297,7 +311,10 @@ export const ReleasePlan = z.object({
   /** Sentences for the user, such as that a service is no longer in the file. */
   Warnings: TEXTS,
   Questions: z.array(ReleaseQuestion),
-  /** Accepts exactly these `Questions`, until a release of the stack completes. Empty if the request needs no further consent. */
+  /**
+   * Accepts exactly these `Questions`, until a release of the stack completes. Empty if the request needs no further
+   * consent.
+   */
   Token: z.optional(TEXT),
 })
 export type ReleasePlan = Infer<typeof ReleasePlan>
@@ -342,16 +359,16 @@ export const Release = z.object({
   Cause: z.optional(Cause),
   /** The task that made it fail. Its log has the details. */
   FailedTask: z.optional(TEXT),
-  /** The end of that log. It is kept here, because going back may remove the task. */
+  /** The end of that log. It is kept here, because a rollback may remove the task. */
   LastLines: z.optional(TEXTS),
   /** Its images that neither a reachable node nor a backup has. A rollback to it would fail. */
   LostImages: z.optional(TEXTS),
   /** Where visitors reach the stack, at most 10. Only for its newest complete release, and not for viewers. */
   URLs: z.optional(TEXTS),
-  /** Sentences about the result: a database that stays, migrations that have run, too few requests to judge by. */
+  /** Sentences about the result: a database that stays, migrations that have run, too few requests to evaluate. */
   Notes: TEXTS,
   Changes: z.array(ReleaseChange),
-  /** In their order. Going back adds steps. */
+  /** In their order. A rollback adds steps. */
   Steps: z.array(ReleaseStep),
 })
 export type Release = Infer<typeof Release>

@@ -25,7 +25,10 @@ export const CreatedRun = z.object({
   ID: TEXT,
   /** With `At` or `Point`: the time of the data. */
   DataTime: z.optional(TIME),
-  /** The container runs the service's database on that data, instead of `Cmd`. At `running`, start the command with an exec. */
+  /**
+   * The container runs the service's database on that data, instead of `Cmd`. At `running`, start the command with an
+   * exec.
+   */
   RunsServer: z.optional(FLAG),
 })
 export type CreatedRun = Infer<typeof CreatedRun>
@@ -41,9 +44,13 @@ export const RunProgress = z.object({
 export type RunProgress = Infer<typeof RunProgress>
 
 export const RUN_ROUTES = {
-  /** Prepares a container with the settings of a service. It is removed after a minute, unless a client waits for it. */
+  /**
+   * Prepares a container with the settings of a service. It is removed after a minute, unless a client waits for it.
+   */
   'POST /stacks/{name}/runs': { role: 'deployer', body: StackRunRequest, status: 201, reply: CreatedRun },
-  /** Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the run. */
+  /**
+   * Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the run.
+   */
   'POST /runs/{id}/wait': { role: 'deployer', long: true, lines: RunProgress },
   /** Starts the command of a run. */
   'POST /runs/{id}/start': { role: 'deployer', status: 204 },

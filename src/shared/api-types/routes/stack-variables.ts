@@ -23,7 +23,9 @@ export type StackVariablesUpdate = Infer<typeof StackVariablesUpdate>
 export const VariableUsage = z.object({
   /** The names that the project refers to, as in `${NAME}`. */
   Mentioned: TEXTS,
-  /** The stack's variables that earlier releases have used elsewhere. The only env file does not take them for new ones. */
+  /**
+   * The stack's variables that earlier releases have used elsewhere. The only env file does not take them for new ones.
+   */
   Reserved: z.optional(TEXTS),
   /** For each env file of a service: the names in it that the stack's variables replace. */
   EnvFiles: z.record(TEXT, TEXTS),
@@ -59,7 +61,10 @@ export const VariableSources = z.object({
 })
 export type VariableSources = Infer<typeof VariableSources>
 
-/** The environment and the commands of a service, as they were written. A command is a list of words, or a line to split. */
+/**
+ * The environment and the commands of a service, as they were written. A command is a list of words, or a line to
+ * split.
+ */
 export const ServiceTemplates = z.object({
   Name: TEXT,
   EnvFiles: TEXTS,

@@ -127,7 +127,7 @@ export const AlertTestReply = z.object({
 export type AlertTestReply = Infer<typeof AlertTestReply>
 
 export const STATUS_ROUTES = {
-  /** Says what is wrong with the cluster. Every manager answers, even without a majority. */
+  /** Says what is wrong with the cluster. Every manager responds, even without a majority. */
   'GET /status': { role: 'viewer', reply: ClusterStatus },
   /** Lists the targets of alerts. */
   'GET /alerts': { role: 'admin', reply: z.array(AlertTarget) },

@@ -91,9 +91,9 @@ export const AuditEntry = z.object({
   /** Such as `service update`, `container exec` or `login`. */
   Action: TEXT,
   Object: TEXT,
-  /** `unknown` if the client has left before the answer. */
+  /** `unknown` if the client has left before the response. */
   Result: z.enum(['ok', 'refused', 'failed', 'unknown']),
-  /** Such as the image, and the rights that were given or taken: `+host-directory /etc, -port 80`. */
+  /** Such as the image, and the permissions that were granted or revoked: `+host-directory /etc, -port 80`. */
   Detail: TEXT,
 })
 export type AuditEntry = Infer<typeof AuditEntry>

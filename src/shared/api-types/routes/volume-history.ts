@@ -32,7 +32,7 @@ export type VolumeHistoryEntry = Infer<typeof VolumeHistoryEntry>
 export const VolumeHistory = z.object({
   /** The newest first. */
   Entries: z.array(VolumeHistoryEntry),
-  /** The hostnames of nodes that may have further points, and have not answered. */
+  /** The hostnames of nodes that may have further points, and have not responded. */
   SilentNodes: TEXTS,
 })
 export type VolumeHistory = Infer<typeof VolumeHistory>
@@ -105,7 +105,10 @@ export const VOLUME_HISTORY_ROUTES = {
   },
   /** Deletes such a point. */
   'DELETE /volume-history/points/{id}': { role: 'deployer', long: true, status: 204 },
-  /** Deletes the data and the restore points of a removed volume, and returns them. Backups stay. A worker deletes only its own. */
+  /**
+   * Deletes the data and the restore points of a removed volume, and returns them. Backups stay. A worker deletes only
+   * its own.
+   */
   'DELETE /volume-history/{volume}': {
     role: 'admin',
     long: true,

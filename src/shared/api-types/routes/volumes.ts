@@ -9,7 +9,7 @@ export const VolumeReplication = z.object({
       Node: TEXT,
       /** It is at most `max-lag` behind. */
       Current: FLAG,
-      /** How far it is behind. -1 if that is unknown, also in a stale read that a follower answers. */
+      /** How far it is behind. -1 if that is unknown, also in a stale read that a follower serves. */
       LagSeconds: INTEGER,
       /** It takes over by itself if the volume's node fails. */
       MayTakeOver: FLAG,
@@ -94,7 +94,7 @@ export const VOLUME_ROUTES = {
   },
   /** Returns a volume. */
   'GET /swarm/volumes/{id}': { role: 'viewer', reply: SwarmVolume },
-  /** Removes a volume, and answers when its name is free. */
+  /** Removes a volume, and responds when its name is free. */
   'DELETE /swarm/volumes/{id}': { role: 'deployer', query: z.object({ force: z._default(FLAG, false) }), status: 204 },
   /** Starts to move a volume to another node. */
   'POST /swarm/volumes/{id}/move': { role: 'admin', query: TO_NODE, reply: SwarmVolume },
@@ -102,6 +102,6 @@ export const VOLUME_ROUTES = {
   'DELETE /swarm/volumes/{id}/move': { role: 'admin', reply: SwarmVolume },
   /** Changes the driver of a volume, or its options. */
   'POST /swarm/volumes/{id}/update': { role: 'admin', body: VolumeUpdate, reply: SwarmVolume },
-  /** Tells a copy of a replicated volume to take over. The newest changes may be lost. */
+  /** Tells a replica of a replicated volume to take over. The newest changes may be lost. */
   'POST /swarm/volumes/{id}/failover': { role: 'admin', query: TO_NODE, reply: SwarmVolume },
 } satisfies RouteTable

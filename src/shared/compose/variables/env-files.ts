@@ -1,4 +1,7 @@
-/** Reads the env files of a project's services, and divides the stack's variables among them. See docs/design/variables.md. */
+/**
+ * Reads the env files of a project's services, and divides the stack's variables among them. See
+ * docs/design/variables.md.
+ */
 import { describeUnused, DOT_ENV, formatNames, type VariableUsage } from '../../api-types/stack-variables.ts'
 import { resolvePath } from '../../base/clean-path.ts'
 import { parseEnvFile as parseRawEnvFile } from '../../syntax/entries.ts'

@@ -6,7 +6,10 @@ import { expandLine, expandLines, type EnvLine, type Expansion, type Lookup } fr
 
 type Values = Readonly<Record<string, string>>
 
-/** Splitting a line scans the rest of it after each quote that is not closed. So many steps cost as much as one expanded character. */
+/**
+ * Splitting a line scans the rest of it after each quote that is not closed. So many steps cost as much as one expanded
+ * character.
+ */
 const SCANS_PER_CHARACTER = 100
 
 /** A value of null removes the image's variable. */
@@ -97,7 +100,9 @@ export class Expander {
 const FOR_SWARM =
   /\.(Service\.(ID|Name|Labels)|Node\.(ID|Hostname|Platform)|Task\.(ID|Name|Slot))\b|\{\{(- )? ?(["`]|\/\*)/
 
-/** For Compose, `{{` is text, such as a template for the program. The cluster would take it for a template of its own. */
+/**
+ * For Compose, `{{` is text, such as a template for the program. The cluster would take it for a template of its own.
+ */
 export const escapeTemplate = (value: string): string =>
   FOR_SWARM.test(value) ? value : value.replaceAll(/\{\{+/g, '{{"$&"}}')
 

@@ -68,11 +68,11 @@ function mergeField(key: string, { before, after, current }: Versions<unknown>):
 
 function mergeLists({ before, after, current }: Versions<readonly unknown[]>, identify: Identify): readonly unknown[] {
   const earlier = Map.groupBy(before, identify)
-  const wanted = Map.groupBy(after, identify)
+  const desired = Map.groupBy(after, identify)
   const running = Map.groupBy(current, identify)
-  const ids = new Set([...wanted.keys(), ...running.keys()])
+  const ids = new Set([...desired.keys(), ...running.keys()])
   return [...ids].flatMap((id) => {
-    const isUnchanged = isSame(earlier.get(id), wanted.get(id))
-    return (isUnchanged ? running.get(id) : wanted.get(id)) ?? []
+    const isUnchanged = isSame(earlier.get(id), desired.get(id))
+    return (isUnchanged ? running.get(id) : desired.get(id)) ?? []
   })
 }

@@ -38,7 +38,9 @@ interface Recording extends Pick<Conversion, 'stack' | 'file' | 'services'> {
 
 export interface RecordedVariables {
   readonly record: ReleaseVariables
-  /** The used values of local files, by the keys under which the stack would give the same release without these files. */
+  /**
+   * The used values of local files, by the keys under which the stack would give the same release without these files.
+   */
   readonly localValues: Variables
 }
 
@@ -99,7 +101,9 @@ function listImageNames(file: ComposeFile, references: readonly Reference[]): re
   return [...withIndirectNames(names, listDefaultLines(file))]
 }
 
-/** Returns undefined if one value for each name does not give the settings: included projects may have their own values. */
+/**
+ * Returns undefined if one value for each name does not give the settings: included projects may have their own values.
+ */
 function recordSettings(recording: Recording, references: readonly Reference[]): RecordedSettings | undefined {
   const { file } = recording
   const Names = [...new Set(references.map(({ name }) => name))]
@@ -133,10 +137,13 @@ function listDefaultLines({ defaults, shell, stackVariables }: ComposeFile): rea
   return [...defaults.values()].flat().filter(({ Name }) => valueOf(outer, Name) === undefined)
 }
 
-/** Returns the sources of these names, and of the env files. A line in git stays although the stack replaces it, for the day when that ends. */
+/**
+ * Returns the sources of these names, and of the env files. A line in git stays although the stack replaces it, for the
+ * day when that ends.
+ */
 function selectSources(
   recording: Recording,
-  wanted: readonly string[],
+  requested: readonly string[],
   files = recording.envFiles.all,
 ): VariableSources {
   const { file, envFiles, isLocal } = recording
@@ -150,7 +157,7 @@ function selectSources(
   )
   const effective = new Set(listDefaultLines(file))
   const names = withIndirectNames(
-    [...wanted, ...EnvFiles.flatMap(({ Lines }) => Lines.flatMap(listReferences))],
+    [...requested, ...EnvFiles.flatMap(({ Lines }) => Lines.flatMap(listReferences))],
     [...effective],
   )
   const Defaults = [...file.defaults].map(([path, lines]) =>

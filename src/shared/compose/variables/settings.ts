@@ -1,6 +1,7 @@
 /**
  * Gives the settings of running services other values: their images, ports, mounts, labels and so on. It converts the
- * recorded Compose files with the earlier values and with the current ones, as a deployment would. See docs/design/variables.md.
+ * recorded Compose files with the earlier values and with the current ones, as a deployment would. See
+ * docs/design/variables.md.
  */
 import type { ApplyRequest, ReleaseFile, ReleaseService } from '../../api-types/releases.ts'
 import type { PendingSettings } from '../../api-types/stack-variables.ts'
@@ -31,7 +32,8 @@ const TEMPLATE_PATHS = [['environment'], ['env_file'], ['command'], ['entrypoint
 const ANY_BUILD = { dockerfile_inline: 'FROM scratch' }
 
 /**
- * Returns the request that applies a stack's variables. It reads no file of this machine: another user may have written the project.
+ * Returns the request that applies a stack's variables. It reads no file of this machine: another user may have written
+ * the project.
  *
  * @param running must have been read after `pending`
  * @throws invalid-argument `compose-file`, `interpolation`; failed-precondition `needs-deployment`

@@ -15,7 +15,7 @@ const SAVE_REQUEST = z.object({
   volumes: listOf(
     z.object({
       name: z.string(),
-      /** `Volume.secretHash`. It tells the current data from an old copy of the same name. */
+      /** `Volume.dataId`. It tells the current data from an old copy of the same name. */
       dataId: z.string(),
       /** `Volume.generation`. Older data must not become the newest backup. */
       generation: z.number(),

@@ -56,7 +56,7 @@ export const BUILD_ORDER = z.object({
 })
 export type BuildOrder = MessageOf<typeof BUILD_ORDER>
 
-/** The frames with which the node answers. An empty one is a heartbeat. One with `built` or `failure` is the last. */
+/** The frames with which the node responds. An empty one is a heartbeat. One with `built` or `failure` is the last. */
 export const BUILD_EVENT = z.object({
   log: z.optional(z.string()),
   built: z.optional(
@@ -88,7 +88,7 @@ export const KEEP_ORDER = z.object({
   logs: listOf(KEY),
   /** The uploads to keep besides those of the stacks' admins. */
   uploadScopes: z.optional(TEXTS),
-  /** What only old releases need, the oldest first. It yields when space is short. */
+  /** What only old releases need, the oldest first. It is evicted when space is short. */
   spareImages: z.optional(listOf(DIGEST)),
   spareTrees: z.optional(listOf(DIGEST)),
 })

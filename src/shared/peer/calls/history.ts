@@ -1,4 +1,6 @@
-/** The calls for the history store and the logs. src/monitoring/history has the types of their messages, with comments. */
+/**
+ * The calls for the history store and the logs. src/monitoring/history has the types of their messages, with comments.
+ */
 import * as z from 'zod/mini'
 import { isText, mapOf } from '../../base/json-shape.ts'
 import { listOf, ID, MANAGERS, NOTHING, TEXTS, type CallTable } from './declaration.ts'

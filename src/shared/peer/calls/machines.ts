@@ -1,4 +1,7 @@
-/** The calls for upgrades and reboots (src/machines). They give nothing new to managers, which can start privileged tasks. */
+/**
+ * The calls for upgrades and reboots (src/machines). They give nothing new to managers, which can start privileged
+ * tasks.
+ */
 import * as z from 'zod/mini'
 import { MAX_KEY_LENGTH, ORDERS, PACKAGE_VERSION, REPOSITORY_URL } from '../../api-types/maintenance.ts'
 import { ID, listOf, MANAGERS, NODES, NOTHING, type CallTable, type MessageOf } from './declaration.ts'
@@ -33,7 +36,7 @@ export type MachineOrder = MessageOf<typeof ORDER>
 const REPORT = z.object({
   /** An `UpgradeState` of src/machines. */
   state: TEXT,
-  /** Why the node has failed or gone back. */
+  /** Why the node has failed or rolled back. */
   error: TEXT,
   /** Of the new package. */
   version: VERSION,

@@ -1,7 +1,7 @@
 /** The calls for metrics. src/monitoring/history/metrics has the types of their messages, with comments. */
 import * as z from 'zod/mini'
 import { SERIES_KINDS } from '../../api-types/metrics.ts'
-import { COLUMNS, MAX_TIERS, SAMPLE_MS } from '../../base/metric-columns.ts'
+import { COLUMNS, MAX_TIERS, SAMPLE_MS } from '../metric-columns.ts'
 import { listOf, MANAGERS, NOTHING, TEXTS, type CallTable } from './declaration.ts'
 
 /** Far more than the tasks and routes of a real node. */
@@ -31,7 +31,7 @@ const LAYER = z.object({
   series: listOf(z.object({ name: NAME, serviceId: NAME, rows: ROWS })),
 })
 
-/** Repeated or overlapping rows would let a small answer cause much work. */
+/** Repeated or overlapping rows would let a small response cause much work. */
 function isOrdered({ stepMs, steps, series }: z.output<typeof LAYER>): boolean {
   const ascends = (rows: readonly (readonly number[])[]): boolean =>
     rows.every(([startMs = 0], index) => startMs >= (rows[index - 1]?.[0] ?? -Infinity) + stepMs)

@@ -1,6 +1,6 @@
-/** The calls between the owner of a replicated volume and its copies. */
+/** The calls between the owner of a replicated volume and its replicas. */
 import * as z from 'zod/mini'
-import { SNAPSHOT_NAME } from '../../base/volume-limits.ts'
+import { SNAPSHOT_NAME } from '../../volumes/volume-limits.ts'
 import { listOf, NODES, type CallTable, type MessageOf } from './declaration.ts'
 
 const SNAPSHOT = z.string().check(z.regex(SNAPSHOT_NAME))
@@ -17,7 +17,7 @@ const PROMISE_ASKED = z.object({
   equal: z.exactOptional(z.object({ run: z.string(), atMs: z.number() })),
 })
 
-/** A `PromiseReply`, with the snapshots that the copy has. */
+/** A `PromiseReply`, with the snapshots that the replica has. */
 const PROMISE_GIVEN = z.object({
   promiseMs: z.number(),
   run: z.string().check(z.maxLength(32)),
@@ -34,14 +34,14 @@ const OFFER = z.object({
 })
 export type SnapshotOffer = MessageOf<typeof OFFER>
 
-/** `error` is '' if the snapshot is on the copy's disk. */
+/** `error` is '' if the snapshot is on the replica's disk. */
 export const RECEIPT = z.object({ error: z.string(), code: z.optional(z.string()) })
 export type Receipt = MessageOf<typeof RECEIPT>
 
 export const REPLICATION_CALLS = {
   /** The reply has null for a volume that the node does not know. */
   'replication.promise': { callers: NODES, request: listOf(PROMISE_ASKED), reply: listOf(z.nullable(PROMISE_GIVEN)) },
-  /** The output of `btrfs send` follows. The copy answers with a `Receipt` and ends. */
+  /** The output of `btrfs send` follows. The replica responds with a `Receipt` and ends. */
   'replication.receive': { callers: NODES, request: OFFER, reply: 'stream' },
   /** Makes the owner send its newest data to the caller, and returns the snapshot's name. */
   'replication.flush': {

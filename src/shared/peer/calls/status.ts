@@ -11,7 +11,10 @@ const REPORT = z.looseObject({
   routes: listOf(z.looseObject({ id: z.string(), problem: z.string() })),
 })
 
-/** A `Ledger` of src/monitoring/alerts. A problem keeps all its fields, because managers of different releases pass it on. */
+/**
+ * A `Ledger` of src/monitoring/alerts. A problem keeps all its fields, because managers of different releases pass it
+ * on.
+ */
 export const LEDGER = z.object({
   alerts: listOf(
     z.object({

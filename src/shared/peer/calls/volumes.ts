@@ -1,4 +1,4 @@
-/** The calls for volumes. In a move, the owner answers only the node to which the volume is moving. */
+/** The calls for volumes. In a move, the owner responds only to the node to which the volume is moving. */
 import * as z from 'zod/mini'
 import { listOf, MANAGERS, NODES, NOTHING, TEXTS, type CallTable } from './declaration.ts'
 
@@ -30,7 +30,9 @@ const COVERAGE = z.object({
 export const VOLUME_CALLS = {
   /** The reply has those of the directories in which the node has files, and those of the volumes that it has. */
   'data.find': { callers: MANAGERS, request: DATA, reply: DATA },
-  /** The reply has the node's removed volumes, and its points of these names or ids: each a `RestorePoint` in base64. */
+  /**
+   * The reply has the node's removed volumes, and its points of these names or ids: each a `RestorePoint` in base64.
+   */
   'points.list': {
     callers: MANAGERS,
     request: z.object({ names: TEXTS }),

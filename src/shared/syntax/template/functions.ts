@@ -7,7 +7,9 @@ import { templateError } from './lexer.ts'
 /** Its `length` is the least number of arguments. */
 export type TemplateFunction = (...parameters: readonly unknown[]) => unknown
 
-/** A value that a template prints as `text`, while `json` prints its fields, like a Go struct with a `String` method. */
+/**
+ * A value that a template prints as `text`, while `json` prints its fields, like a Go struct with a `String` method.
+ */
 export class Stringer {
   readonly text: string
   readonly toJSON: () => object

@@ -138,7 +138,7 @@ class Execution {
     const value = this.#evaluate(pipeline, frame)
     if (typeof value === 'string' || typeof value === 'boolean')
       throw templateError(`range can't iterate over ${formatText(value)}`)
-    // All rounds count at once, because sorting the keys of a map takes time also if the loop breaks.
+    // All rounds count in advance, because sorting the keys of a map takes time even if the loop breaks.
     this.#charge(typeof value === 'number' ? Math.max(0, value) : sizeOf(value))
     const entries = listEntries(value)
     if (entries.length === 0) return this.#nodes(otherwise, frame)
@@ -221,9 +221,9 @@ class Execution {
     }
     if (value instanceof Map) return value.get(name)
     if (typeof value !== 'object') throw fault(`can't evaluate field ${name} in type ${typeof value}`)
-    const isMeant = (key: string): boolean => ignoresCase === true && key.toLowerCase() === name.toLowerCase()
+    const matchesName = (key: string): boolean => ignoresCase === true && key.toLowerCase() === name.toLowerCase()
     // Never a property of JavaScript's own, such as `constructor`.
-    const key = Object.hasOwn(value, name) ? name : Object.keys(value).find(isMeant)
+    const key = Object.hasOwn(value, name) ? name : Object.keys(value).find(matchesName)
     if (key !== undefined) return (value as Record<string, unknown>)[key]
     if (strict === 'keys') throw fault(`map has no entry for key "${name}"`)
     if (strict === 'fields') throw fault(`can't evaluate field ${name}`)

@@ -38,7 +38,11 @@ const TOKEN = new RegExp(
   'uy',
 )
 
-/** Splits a template at `{{ … }}`. `{{-` and `-}}` remove the white space next to them. Comments are removed. */
+/**
+ * Splits a template at `{{ … }}`. `{{-` and `-}}` remove the white space next to them. Comments are removed.
+ *
+ * @throws invalid-argument `template` for a syntax error or too many actions
+ */
 export function splitTemplate(source: string): readonly Piece[] {
   const pieces: Piece[] = []
   const reader = { source, at: 0, tokens: 0 }

@@ -1,4 +1,6 @@
-/** Gives `src/shared/compose` the files of a checkout, and no others. The kernel resolves each link within the checkout. */
+/**
+ * Gives `src/shared/compose` the files of a checkout, and no others. The kernel resolves each link within the checkout.
+ */
 import { closeSync, lstatSync, openSync, readdirSync, readFileSync, readSync } from 'node:fs'
 import { resolvePath } from '../../../shared/base/clean-path.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'

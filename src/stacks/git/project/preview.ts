@@ -1,12 +1,13 @@
 /**
  * Turns a project into a preview, which shares nothing with the stack that the file was written for. Pure.
  *
- * This makes an ordinary file work. It protects only hosts and memory: the leader judges the result by the preview's grants.
+ * This makes an ordinary file work. It protects only hosts and memory: the leader checks the result against the
+ * preview's grants.
  */
 import { PREVIEW_HOST } from '../../../shared/api-types/git.ts'
 import type { ReleaseRequest, ReleaseService } from '../../../shared/api-types/releases.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
-import { fitKey } from '../../../shared/base/fit-name.ts'
+import { fitKey } from '../../../shared/releases/fit-name.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { referencesIn } from '../../../shared/compose/build-options.ts'
 import type { ComposeFile, Variables } from '../../../shared/compose/load.ts'
@@ -159,8 +160,8 @@ function toPreviewSpec(
 
 /** A preview reserves nothing, because production's tasks might then find no node. */
 function toResources(limits: Tree, maxBytes: number): Tree {
-  const wanted = Number(limits['MemoryBytes'])
-  return { Limits: { ...limits, MemoryBytes: wanted > 0 ? Math.min(wanted, maxBytes) : maxBytes } }
+  const requestedBytes = Number(limits['MemoryBytes'])
+  return { Limits: { ...limits, MemoryBytes: requestedBytes > 0 ? Math.min(requestedBytes, maxBytes) : maxBytes } }
 }
 
 /** The names of volumes, by the directory of the node for which each stands. */

@@ -1,6 +1,6 @@
 /**
- * Refuses a commit whose stack uses what a checkout lacks: submodules, and the files of Git LFS. A submodule could name any
- * repository that the credentials can read. Without these files, a site would be broken.
+ * Refuses a commit whose stack uses what a checkout lacks: submodules, and the files of Git LFS. A submodule could name
+ * any repository that the credentials can read. Without these files, a site would be broken.
  */
 import { readlinkSync } from 'node:fs'
 import { join, relative } from 'node:path'
@@ -14,8 +14,8 @@ import { TOP, toRealPath } from './directory.ts'
 
 /** As in Linux. */
 const MAX_LINKS = 40
-const WAY_OUT = 'deploy from a complete checkout with "essaim stack deploy", for example in CI'
-const WAY_OUT_OF_BUILDS = `fetch it in the Dockerfile, list it in .dockerignore, or ${WAY_OUT}`
+const WORKAROUND = 'deploy from a complete checkout with "essaim stack deploy", for example in CI'
+const BUILD_WORKAROUND = `fetch it in the Dockerfile, list it in .dockerignore, or ${WORKAROUND}`
 
 /** All its checks throw invalid-argument `bad-commit`. */
 export class UnfetchedFiles {
@@ -28,14 +28,17 @@ export class UnfetchedFiles {
     this.#submodules = new Set(submodules.map((path) => join(root, path)))
   }
 
-  /** Returns the directory with checks. A path in a submodule would otherwise count as missing, and might become a volume. */
+  /**
+   * Returns the directory with checks. A path in a submodule would otherwise count as missing, and might become a
+   * volume.
+   */
   guard(directory: ComposeDirectory): ComposeDirectory {
     return {
       ...directory,
       read: (path) => {
         this.#checkPath(path)
         const content = directory.read(path)
-        if (content && isLfsPointer(content)) throw refusePointer(relative(TOP, path), `or ${WAY_OUT}`)
+        if (content && isLfsPointer(content)) throw refusePointer(relative(TOP, path), `or ${WORKAROUND}`)
         return content
       },
       inspect: (path) => {
@@ -45,9 +48,13 @@ export class UnfetchedFiles {
     }
   }
 
-  /** Returns the check for the files of an upload. */
+  /**
+   * Returns the check for the files of an upload.
+   *
+   * @throws invalid-argument `bad-commit` for a path in a submodule
+   */
   createVisitor({ path: top, kind, ignore, paths }: Upload): Visitor {
-    const advice = kind === 'context' ? WAY_OUT_OF_BUILDS : `or ${WAY_OUT}`
+    const advice = kind === 'context' ? BUILD_WORKAROUND : `or ${WORKAROUND}`
     // With `*` and `!lib/src`, the submodule `lib` is not in the tree, but a part of it should be.
     const exceptions = paths === undefined ? ignorePatterns(ignore).filter((pattern) => pattern.startsWith('!')) : []
     for (const pattern of exceptions) this.#checkPath(`${top}/${pattern.slice(1)}`)
@@ -61,14 +68,14 @@ export class UnfetchedFiles {
     if (this.#submodules.size === 0 || !path.startsWith(`${TOP}/`) || links > MAX_LINKS) return
     const real = toRealPath(this.#root, path)
     if (real !== undefined && this.#submodules.has(real))
-      throw refuseSubmodule(relative(this.#root, real), `or ${WAY_OUT}`)
+      throw refuseSubmodule(relative(this.#root, real), `or ${WORKAROUND}`)
     if (real !== undefined) return
     const target = this.#readLink(path)
     if (target === undefined) this.#checkPath(dirname(path), links)
     else this.#checkPath(target, links + 1)
   }
 
-  /** Returns where a link leads, also if nothing is there. Returns undefined for anything else. */
+  /** Returns where a link leads, even if nothing is there. Returns undefined for anything else. */
   #readLink(path: string): string | undefined {
     const directory = toRealPath(this.#root, dirname(path))
     if (directory === undefined) return undefined

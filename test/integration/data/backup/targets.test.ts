@@ -71,7 +71,7 @@ test('an SFTP server keeps a backup, and is refused when it shows another key', 
   await assert.rejects(impostor.exists('volume-a'), /key mismatch/)
 })
 
-test('a stream that fails leaves no snapshot, and a verification finds a damaged pack', async () => {
+test('a stream that fails leaves no snapshot, and a verification finds a corrupt pack', async () => {
   const url = newDirectory()
   await using session = await openSession({ url }, root)
   await session.prepare('volume-a')
@@ -107,16 +107,16 @@ test('an interrupted creation of a repository is repeated, but one with backups 
   assert.equal(globSync(`${url}/volume-a/keys/*`).length, 1)
 })
 
-test('a repository keeps its key when a REST server answers "not found" for a moment', async () => {
+test('a repository keeps its key when a REST server responds with "not found" for a moment', async () => {
   using server = await serveTarget('restic', newDirectory())
   let hidden = 0
-  await using proxy = createServer((asked, answer) => {
+  await using proxy = createServer((asked, response) => {
     const { method, url: path, headers } = asked
-    if (hidden-- > 0) answer.writeHead(404).end()
+    if (hidden-- > 0) response.writeHead(404).end()
     else
       asked.pipe(
         request({ host: '127.0.0.1', port: server.port, method, path, headers }, (reply) =>
-          reply.pipe(answer.writeHead(reply.statusCode ?? 500, reply.headers)),
+          reply.pipe(response.writeHead(reply.statusCode ?? 500, reply.headers)),
         ),
       )
   }).listen(0, '127.0.0.1')

@@ -52,7 +52,7 @@ async function open(): Promise<void> {
   const measure = () => diskSpaceSync(dataRoot)
   collection = new DiskCollection({ clock, logger, measure, isOneDisk: () => true, settle: async () => undefined }, 85)
   collection.register('build-caches', {
-    yieldOne: () => rm(join(dataRoot, 'cache'), { force: true }).then(() => false),
+    evictOne: () => rm(join(dataRoot, 'cache'), { force: true }).then(() => false),
     measure: () => statSync(join(dataRoot, 'cache'), { throwIfNoEntry: false })?.size ?? 0,
   })
   points = new RestorePoints({
@@ -113,10 +113,7 @@ async function create(name: string, content: string | Buffer, stack = ''): Promi
     needed: true,
     claims: [{ serviceName: name, slots: [1] }],
   }
-  assign(
-    name,
-    Volume.fromPartial({ ...fields, secretHash: volumes.cluster.find(name)!.dataId, sizeBytes: content.length }),
-  )
+  assign(name, Volume.fromPartial({ ...fields, dataId: volumes.cluster.find(name)!.dataId, sizeBytes: content.length }))
   await eventually('the description', async () =>
     readFileSync(fileOf(name, '../volume.json'), 'utf8').includes('origin'),
   )
@@ -127,15 +124,15 @@ async function remove(name: string): Promise<void> {
   await volumes.remove(name, { force: false })
 }
 
-/** Orders the point `r<release>` of a volume, and returns the first answer. */
+/** Orders the point `r<release>` of a volume, and returns the first response. */
 function order(release: number, goal: PointGoal, { name = 'db', isBestEffort = false } = {}) {
   const terms = { maxBytes: 1e9, maxPauseMs: 60_000, isBestEffort }
-  const dataId = assigned.get(name)!.secretHash
+  const dataId = assigned.get(name)!.dataId
   assign(name, {
     origin: { ...assigned.get(name)!.origin!, release: release - 1 },
     pointOrder: PointOrder.create({ id: `r${release}`, release, goal, dataId, image: 'db:2', ...terms }),
   })
-  return eventually('the answer', async () => assigned.get(name)!.pointOrder!.result)
+  return eventually('the response', async () => assigned.get(name)!.pointOrder!.result)
 }
 
 async function passMinutes(minutes: number): Promise<void> {
@@ -469,7 +466,7 @@ test('the copy for a preview evicts caches, but fails before it costs any point'
   }
   const copier = new VolumeCopier(components as CaptureComponents)
   const copyTo = async (name: string): Promise<void> => {
-    const value = { name: 'shop', dataId: assigned.get('shop')!.secretHash, volumes: 1 }
+    const value = { name: 'shop', dataId: assigned.get('shop')!.dataId, volumes: 1 }
     const operation = VolumeOperation.fromPartial({ kind: { $case: 'copy', value } })
     const staged = await volumes.cluster.stage({ name, driver: LOCAL, labels: {} }, name)
     await copier.prepare({ volume: Volume.create({ name }), operation, staged, signal, progress: () => undefined })

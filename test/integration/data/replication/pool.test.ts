@@ -1,4 +1,7 @@
-/** Pools and snapshots on the real kernel. The second pool is a directory inside the first, as `--volume-pool` would name. */
+/**
+ * Pools and snapshots on the real kernel. The second pool is a directory inside the first, as `--volume-pool` would
+ * name.
+ */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'

@@ -24,14 +24,14 @@ writeFileSync(join(directory, 'page/index.html.gz'), gzipSync('the page'))
 writeFileSync(join(directory, 'secret.js.gz'), gzipSync('a secret'))
 
 const received: RouteContext[] = []
-const route = (method: 'GET' | 'POST', path: string, answer: (ctx: RouteContext) => void): ApiRoute => ({
+const route = (method: 'GET' | 'POST', path: string, respond: (ctx: RouteContext) => void): ApiRoute => ({
   method,
   path,
   role: 'admin',
   takesOver: path.endsWith('/start'),
   handle: async (ctx) => {
     received.push(ctx)
-    answer(ctx)
+    respond(ctx)
   },
 })
 const routes = [
@@ -228,7 +228,7 @@ test('no part of a request reaches a shell on the host, not even with ssh', asyn
   assert.ok(!existsSync(join(directory, 'pwned')))
 })
 
-test('the dashboard answers 502 while the API is away, and continues when it is back', async () => {
+test('the dashboard responds with 502 while the API is away, and continues when it is back', async () => {
   const { own } = await logIn()
   const closed = once(engine.close(), 'close')
   engine.closeAllConnections()

@@ -13,7 +13,7 @@ const node: AgentIdentity = {
 
 const cases: readonly (readonly [
   sentence: string,
-  wanted: AgentIdentity | undefined,
+  desired: AgentIdentity | undefined,
   removedId: string,
   running: AgentIdentity | undefined,
   step: string | undefined,
@@ -37,6 +37,6 @@ const cases: readonly (readonly [
   ['another root is told in another session', { ...node, tls: undefined }, '', node, 'reconnect'],
 ]
 
-for (const [sentence, wanted, removedId, running, step] of cases) {
-  test(sentence, () => assert.equal(planAgent(wanted, removedId, running)?.kind, step))
+for (const [sentence, desired, removedId, running, step] of cases) {
+  test(sentence, () => assert.equal(planAgent(desired, removedId, running)?.kind, step))
 }

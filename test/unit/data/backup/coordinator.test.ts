@@ -6,7 +6,7 @@ import { Coordinator, type CoordinatorComponents } from '../../../../src/data/ba
 import { untilAborted } from '../../../../src/shared/base/lifecycle.ts'
 import { named, scene, service, volume } from '../../manager/backup/scene.ts'
 
-test('a backup that is cancelled while it waits for its turn counts as failed, and does not start again at once', async () => {
+test('a backup that is cancelled while it waits for its turn counts as failed, and does not start again immediately', async () => {
   const names = ['first', 'second']
   const { calls, clock, item, save, store } = await scene(
     names.map((name) => service(name, [named(name)])),

@@ -9,7 +9,9 @@ import type { Target } from '../../../../src/data/backup/target/index.ts'
 
 const NAME = 'a'.repeat(64)
 
-/** Sends one request to a gateway before a repository that has only its `config`. Returns the status and the changes. */
+/**
+ * Sends one request to a gateway before a repository that has only its `config`. Returns the status and the changes.
+ */
 async function send(access: GatewayAccess, method: string, path: string): Promise<string> {
   const changes: string[] = []
   const target: Partial<Target> = {

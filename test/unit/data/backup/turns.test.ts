@@ -27,7 +27,7 @@ function mayOverlap(left: JobPlan, right: JobPlan): boolean {
   return !isShared || kinds === 'save test' || kinds === 'test verify'
 }
 
-test('any jobs all get their turn, also if others give up, and those that conflict never overlap', async () => {
+test('any jobs all get their turn, even if others give up, and those that conflict never overlap', async () => {
   const job = fc.record({
     kind: fc.constantFrom('save', 'prune', 'verify', 'test'),
     repositories: fc.shuffledSubarray(['a', 'b', 'c'], { minLength: 1 }),

@@ -77,7 +77,7 @@ test('a removed volume expires after seven days, and replaced data never', () =>
   )
 })
 
-test('points yield by their kind before their age, and replaced data does not', () => {
+test('points are evicted by their kind before their age, and replaced data does not', () => {
   const points = [point(REPLACED, 0), point(REMOVED, 1), point(RELEASE, 2, 1), point(RELEASE, 3, 2), point(PERIODIC, 4)]
   assert.deepEqual(Object.values(rankForDeletion(points)).flat(), [points[4], points[2], points[3], points[1]])
 })

@@ -1,4 +1,6 @@
-/** An owner confirms a new standby only when the record is on its disk and in its kernel. Until then, it says why not. */
+/**
+ * An owner confirms a new standby only when the record is on its disk and in its kernel. Until then, it says why not.
+ */
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -44,9 +46,9 @@ function createOwner(context: TestContext) {
   const file = join(directory, 'state')
   const holdings = new Holdings(components, { nodeId: 'a', file })
   holdings.join(renewal, record, false)
-  const parts = { holdings, fences: new Fences(components, holdings), probe: { unwritableMs: 0 }, answered: ignore }
+  const parts = { holdings, fences: new Fences(components, holdings), probe: { unwritableMs: 0 }, onResponse: ignore }
   const leases = new Leases(components, parts as unknown as LeaseParts)
-  /** Returns the report that follows an answer of the leader. */
+  /** Returns the report that follows a response of the leader. */
   const renew = async (): Promise<Partial<OwnerReport>> => {
     for (let count = 0; count < 2; count += 1) await leases.extend()
     return { enforcedVersion: report!.enforcedVersion, problem: report!.problem }

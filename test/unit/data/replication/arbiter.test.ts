@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Replication } from '../../../../proto/gen/objects.ts'
-import { CopyReport, OwnerReport } from '../../../../proto/gen/replication.ts'
+import { ReplicaReport, OwnerReport } from '../../../../proto/gen/replication.ts'
 import { nameNode } from '../../../../src/shared/replication/group.ts'
 import {
   Arbiter,
@@ -66,30 +66,36 @@ class Scene {
     const once = (): number => {
       const enforcedVersion = this.enforcesLeases ? this.record!.version : 0
       const owned = [OwnerReport.fromPartial({ volumeId: 'v', enforcedVersion, lagsMs })]
-      const hearing = this.#arbiter.hear(
+      const requestedLeases = this.#arbiter.hear(
         nodeId,
         { owned, copies: [], restarting: false, held: [] },
         () => this.record,
         this.nowMs,
       )
       this.review()
-      return this.#arbiter.grant(hearing, 'v', this.record!)
+      return this.#arbiter.grant(requestedLeases, 'v', this.record!)
     }
     once()
     return once()
   }
 
-  /** Lets the owner be silent for 30 s, and the copies report before and after the revocation. */
-  loseOwner(reports: Record<string, Partial<CopyReport>>): Review['start'] {
+  /** Lets the owner be silent for 30 s, and the replicas report before and after the revocation. */
+  loseOwner(reports: Record<string, Partial<ReplicaReport>>): Review['start'] {
     this.nowMs += 30_000
     this.set('a', { downForMs: 27_000 })
     const report = (): Review => {
       const { version, revoked: frozen } = this.record!
       for (const [nodeId, fields] of Object.entries(reports)) {
-        const copy = CopyReport.fromPartial({ volumeId: 'v', version, frozen, snapshots: ['0-1-aaaaaaaa'], ...fields })
+        const replica = ReplicaReport.fromPartial({
+          volumeId: 'v',
+          version,
+          frozen,
+          snapshots: ['0-1-aaaaaaaa'],
+          ...fields,
+        })
         this.#arbiter.hear(
           nodeId,
-          { owned: [], copies: [copy], restarting: false, held: [] },
+          { owned: [], copies: [replica], restarting: false, held: [] },
           () => this.record,
           this.nowMs,
         )
@@ -101,7 +107,7 @@ class Scene {
   }
 }
 
-/** Returns a scene in which all copies are standbys. */
+/** Returns a scene in which all replicas are standbys. */
 function protect(options: Record<string, string> = {}): Scene {
   const scene = new Scene(options)
   scene.renew({})
@@ -109,7 +115,7 @@ function protect(options: Record<string, string> = {}): Scene {
   return scene
 }
 
-test('the leader tells the lags of real copies, and only while their owner reports', () => {
+test('the leader tells the lags of real replicas, and only while their owner reports', () => {
   const scene = protect()
   scene.renew({ [scene.copies[0]!]: 1_500, stranger: 1 })
   assert.deepEqual(scene.lagsMs, { [scene.copies[0]!]: 1_500 })
@@ -117,7 +123,7 @@ test('the leader tells the lags of real copies, and only while their owner repor
   assert.deepEqual(scene.lagsMs, {})
 })
 
-test('the status warns for as long as a current copy may not take over', () => {
+test('the status warns for as long as a current replica may not take over', () => {
   const scene = new Scene()
   scene.renew({})
   const lagsMs = Object.fromEntries(scene.copies.map((nodeId) => [nodeId, 0]))
@@ -129,7 +135,7 @@ test('the status warns for as long as a current copy may not take over', () => {
   assert.equal(scene.record!.notice, '')
 })
 
-test('a copy goes to another zone than its volume, and then to the node with the fewest volumes', () => {
+test('a replica goes to another zone than its volume, and then to the node with the fewest volumes', () => {
   const scene = new Scene()
   for (const [id, zone, load] of [
     ['a', 'east', 1],
@@ -139,10 +145,10 @@ test('a copy goes to another zone than its volume, and then to the node with the
   ] as const)
     scene.set(id, { zone, load })
   scene.renew({})
-  assert.deepEqual([scene.copies, scene.record?.notice], [['d'], '1 of 2 copies (d: copying)'])
+  assert.deepEqual([scene.copies, scene.record?.notice], [['d'], '1 of 2 replicas (d: copying)'])
 })
 
-test('a copy whose node is down is replaced after max-lag, and is kept until the new one is current', () => {
+test('a replica whose node is down is replaced after max-lag, and is kept until the new one is current', () => {
   const scene = protect()
   scene.set('b', { downForMs: 60_000 })
   scene.renew({ b: 0 })
@@ -154,7 +160,7 @@ test('a copy whose node is down is replaced after max-lag, and is kept until the
   assert.deepEqual(scene.copies, ['c'])
 })
 
-test('a copy leaves a node that is drained or does not meet the constraints, and cannot take over there', () => {
+test('a replica leaves a node that is drained or does not meet the constraints, and cannot take over there', () => {
   const scene = protect()
   scene.unsuitedId = 'b'
   scene.renew({ b: 0 })
@@ -173,7 +179,7 @@ test('a node that a new constraint excludes gets no more data, and keeps its rep
   scene.renew({ b: 0 })
   assert.deepEqual([scene.copies, listReceivers(scene.record!)], [['b'], []])
   assert.ok(scene.record!.version > version)
-  assert.match(scene.record!.notice, /^1 of 2 copies \(b: excluded by the constraints.*no other active node/)
+  assert.match(scene.record!.notice, /^1 of 2 replicas \(b: excluded by the constraints.*no other active node/)
   scene.excludedIds = ['b']
   scene.renew({ b: 0 })
   assert.deepEqual([scene.copies, listReceivers(scene.record!)], [['b', 'c'], ['c']])
@@ -189,9 +195,9 @@ test('the first record of a new owner already excludes the previous one', () => 
   assert.deepEqual([scene.copies, listReceivers(scene.record)], [['b'], []])
 })
 
-test('a replicated volume says why it has too few copies', () => {
+test('a replicated volume says why it has too few replicas', () => {
   const scene = protect({ copies: '5' })
-  assert.equal(scene.record?.notice, '4 of 5 copies (no other active node has btrfs and meets the constraints)')
+  assert.equal(scene.record?.notice, '4 of 5 replicas (no other active node has btrfs and meets the constraints)')
 })
 
 test('only the owner of a replicated volume gets a lease', () => {
@@ -199,7 +205,7 @@ test('only the owner of a replicated volume gets a lease', () => {
   assert.deepEqual([scene.renew({ b: 0 }, 'b'), scene.renew({ b: 0 })], [0, 24_000])
 })
 
-test('the newest copy takes over, and the takeover says how much may be lost', () => {
+test('the newest replica takes over, and the takeover says how much may be lost', () => {
   const start = protect({ copies: '3' }).loseOwner({
     b: { ageMs: 36_000 },
     c: { ageMs: 31_000, snapshots: ['0-2-bbbbbbbb'] },
@@ -209,13 +215,13 @@ test('the newest copy takes over, and the takeover says how much may be lost', (
   assert.equal(start.takeovers[0]?.message, message)
 })
 
-test('a node that has just failed to take over does not block the other copies', () => {
+test('a node that has just failed to take over does not block the other replicas', () => {
   const scene = protect({ copies: '3' })
   scene.failedId = 'c'
   assert.equal(scene.loseOwner({ b: {}, c: { snapshots: ['0-2-bbbbbbbb'] } })?.nodeId, 'b')
 })
 
-test('a copy on a paused node does not take over, because the task could not start there', () => {
+test('a replica on a paused node does not take over, because the task could not start there', () => {
   const scene = protect()
   scene.set('b', { isPaused: true })
   assert.equal(scene.loseOwner({ b: {} }), undefined)
@@ -235,16 +241,16 @@ test('an earlier shutdown does not hide the loss of a later takeover', () => {
   assert.equal(scene.loseOwner({ b: { ageMs: 31_000, closedVersion } })?.takeovers[0]?.lostMs, 4_000)
 })
 
-test('a copy that is more than max-lag behind takes over only when a user forces it', () => {
+test('a replica that is more than max-lag behind takes over only when a user forces it', () => {
   const scene = protect()
   scene.renew({ b: 301_000 })
   assert.equal(scene.loseOwner({ b: { ageMs: 331_000 } }), undefined)
-  assert.match(scene.record!.notice, /waiting for a, because no copy that is known to be within max-lag/)
+  assert.match(scene.record!.notice, /waiting for a, because no replica that is known to be within max-lag/)
   scene.record = { ...scene.record!, forcedNodeId: 'b' }
   assert.equal(scene.loseOwner({ b: { ageMs: 331_000 } })?.takeovers[0]?.lostMs, 304_000)
 })
 
-test('with failover=manual, the owner has no standbys and no copy takes over', () => {
+test('with failover=manual, the owner has no standbys and no replica takes over', () => {
   const scene = protect({ failover: 'manual' })
   assert.deepEqual(scene.record?.copies, [{ nodeId: 'b', current: true, standbySince: 0, acknowledged: false }])
   assert.equal(scene.loseOwner({ b: {} }), undefined)

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MountType, Service } from '../../../../proto/gen/objects.ts'
 import { TaskNeeds } from '../../../../proto/gen/replication.ts'
-import { CopyNeeds } from '../../../../src/manager/replication/needs.ts'
+import { ReplicaNeeds } from '../../../../src/manager/replication/needs.ts'
 import { service, storeWith, task, volume } from '../../manager/volumes/world.ts'
 
 const mounts = [
@@ -20,13 +20,13 @@ const reportOf = (ofImage: string, ofPath: string): TaskNeeds =>
     ],
   })
 
-/** The volume is on node a, and node b has a copy. */
+/** The volume is on node a, and node b has a replica. */
 async function scene({ isFull = false, lacks = '' } = {}) {
   const big = service('big', { sources: [], memoryBytes: 60 })
   const copied = volume('data@a', { db: [1] }, { replication: { copies: [{ nodeId: 'b', ...(lacks && { lacks }) }] } })
   const tasks = [task(db, 1, { nodeId: 'a' }), ...(isFull ? [task(big, 1, { nodeId: 'b' })] : [])]
   const store = await storeWith({ services: [db, big], tasks, volumes: [copied] })
-  const needs = new CopyNeeds(() => 'ticket')
+  const needs = new ReplicaNeeds(() => 'ticket')
   return {
     needs,
     findLack: () => store.view((view) => needs.findLack(view, copied, 'b')),
@@ -41,20 +41,20 @@ for (const [what, report, isFull, expected] of [
   ['not looked yet', TaskNeeds.create(), false, /not checked yet/],
   ['no memory left', reportOf('', ''), true, /^cannot take the tasks: insufficient memory/],
 ] as const)
-  test(`the node of a copy that has ${what} is judged accordingly`, async () => {
+  test(`the node of a replica that has ${what} is assessed accordingly`, async () => {
     const { needs, findLack } = await scene({ isFull })
     needs.hear('b', report)
     assert.match(findLack(), expected)
   })
 
-test('the node of a copy gets the login only while it lacks the image', async () => {
+test('the node of a replica gets the login only while it lacks the image', async () => {
   const { needs, findLogin } = await scene()
   assert.equal(findLogin(), 'login')
   needs.hear('b', reportOf('', ''))
   assert.equal(findLogin(), '')
 })
 
-test('a new leader believes the stored lack until the node renews, also if that node has an earlier version', async () => {
+test('a new leader believes the stored lack until the node renews, even if that node has an earlier version', async () => {
   const { needs, findLack } = await scene({ lacks: 'cannot take the tasks: insufficient memory' })
   assert.match(findLack(), /insufficient memory/)
   needs.hear('b', undefined)

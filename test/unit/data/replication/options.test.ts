@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseOptions } from '../../../../src/shared/replication/index.ts'
 
-test('a replicated volume without options has two copies, and fails over after 30 s', () => {
+test('a replicated volume without options has two replicas, and fails over after 30 s', () => {
   const defaults = { copies: 2, everyMs: 5_000, automatic: true, waitMs: 30_000, maxLagMs: 300_000, sizeBytes: 0 }
   assert.deepEqual(parseOptions({}), defaults)
 })

@@ -11,7 +11,7 @@ const TWO_SERVERS = /serve the same volume/
 const FINDINGS = {
   'no-lease': TWO_SERVERS,
   'wall-clock-lease': TWO_SERVERS,
-  'stale-copy': /max-lag and the lease allow/,
+  'stale-replica': /max-lag and the lease allow/,
 }
 
 for (const [plant, finding] of Object.entries(FINDINGS))

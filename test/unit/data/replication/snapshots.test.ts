@@ -11,21 +11,21 @@ test('a snapshot is sent as the difference from the newest one that both nodes h
   assert.deepEqual(plan.planTransfer(D, [A, B, C], [B, A]), { snapshot: D, parent: B })
 })
 
-test('a snapshot is sent in full if the nodes have none in common, and not at all if the copy has it', () => {
+test('a snapshot is sent in full if the nodes have none in common, and not at all if the replica has it', () => {
   assert.deepEqual(plan.planTransfer(D, [C], [A]), { snapshot: D, parent: undefined })
   assert.equal(plan.planTransfer(D, [C], [D]), undefined)
 })
 
-test('the owner keeps its newest snapshot, and those that a copy may have', () => {
+test('the owner keeps its newest snapshot, and those that a replica may have', () => {
   assert.deepEqual(plan.planOwnerPruning([A, B, C, D], [A]), [B, C])
 })
 
-test('a copy deletes only snapshots that are older than a confirmed one that it has', () => {
-  assert.deepEqual(plan.planCopyPruning([A, C, D], C), [A])
-  assert.deepEqual(plan.planCopyPruning([A, B], C), [])
+test('a replica deletes only snapshots that are older than a confirmed one that it has', () => {
+  assert.deepEqual(plan.planReplicaPruning([A, C, D], C), [A])
+  assert.deepEqual(plan.planReplicaPruning([A, B], C), [])
 })
 
-test('the volumes of a task fail over to the newest moment that the copy has of all of them', () => {
+test('the volumes of a task fail over to the newest moment that the replica has of all of them', () => {
   assert.deepEqual(
     plan.findCommonMoment([
       [A, B, C],
@@ -45,10 +45,10 @@ test('a name that could leave the directory of the snapshots is not the name of 
   for (const name of ['..', `${A}/..`, `../${A}`, `${A}\n`, '', 7]) assert.equal(plan.isSnapshotName(name), false)
 })
 
-test('after a recovery, a new snapshot is newer than those that a copy has of the same epoch of the lost cluster', () => {
+test('after a recovery, a new snapshot is newer than those that a replica has of the same epoch of the lost cluster', () => {
   const lost = '1-500-ffffffff'
   const next = plan.nameNextSnapshot([A], 1, 'eeeeeeee', Date.UTC(2027, 0))
   assert.ok(plan.isSnapshotName(next))
   assert.deepEqual(plan.findCommonMoment([[lost, next]]), [next])
-  assert.deepEqual(plan.planCopyPruning([lost, next], next), [lost])
+  assert.deepEqual(plan.planReplicaPruning([lost, next], next), [lost])
 })

@@ -1,4 +1,4 @@
-/** Plugins at the addresses of spec files, and plugins that answer badly. */
+/** Plugins at the addresses of spec files, and plugins that respond badly. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { callPlugin, type PluginAddress } from '../../../../src/engine/plugins/call.ts'
 import { list, object, text } from '../../../../src/engine/plugins/shape.ts'
-import { addressIn } from '../../../../src/engine/plugins/directory.ts'
+import { addressIn } from '../../../../src/engine/plugins/catalog.ts'
 import { selfSigned } from '../../../kit/pebble.ts'
 import { servePlugin } from '../../../kit/test-plugin.ts'
 

@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { judgeControlGroups, judgeRelease } from '../../../../src/machines/preflight/kernel.ts'
-import { droppingTables, judgeFirewall } from '../../../../src/machines/preflight/firewall.ts'
+import { assessControlGroups, assessRelease } from '../../../../src/machines/preflight/kernel.ts'
+import { droppingTables, assessFirewall } from '../../../../src/machines/preflight/firewall.ts'
 import { CHECKS, examine, thisMachine, type Finding } from '../../../../src/machines/preflight/index.ts'
 import type { Machine } from '../../../../src/machines/preflight/contract.ts'
 import {
-  judgeClock,
-  judgeOpenFiles,
-  judgeReversePath,
-  judgeTracking,
+  assessClock,
+  assessOpenFiles,
+  assessReversePath,
+  assessTracking,
 } from '../../../../src/machines/preflight/limits.ts'
-import { boundSocket, judgeDocker, judgePort } from '../../../../src/machines/preflight/ports.ts'
+import { boundSocket, assessDocker, assessPort } from '../../../../src/machines/preflight/ports.ts'
 import { renderFindings } from '../../../../src/cli/commands/system.ts'
 
 const V1 = ['cpu,cpuacct', 'memory', 'pids', 'devices', 'freezer', 'cpuset', 'blkio'].map(
@@ -28,28 +28,28 @@ const inputOf = (policy: string, rules: readonly string[]): string => {
   return `table inet guard {\n\tchain in {\n${lines.join('')}\t}\n}\n`
 }
 
-for (const [sentence, judgement, expected] of [
-  ['a kernel of 2020 is new enough', judgeRelease('5.10.0-8-amd64'), 'fit'],
-  ['an earlier kernel is too old', judgeRelease('5.4.0'), 'unfit'],
-  ['the tenth minor is more than the second', judgeRelease('6.2.0'), 'fit'],
-  ['version 1 with all controllers is fit', judgeControlGroups([...V1, V2].join('\n'), ''), 'fit'],
+for (const [sentence, result, expected] of [
+  ['a kernel of 2020 is new enough', assessRelease('5.10.0-8-amd64'), 'fit'],
+  ['an earlier kernel is too old', assessRelease('5.4.0'), 'unfit'],
+  ['the tenth minor is more than the second', assessRelease('6.2.0'), 'fit'],
+  ['version 1 with all controllers is fit', assessControlGroups([...V1, V2].join('\n'), ''), 'fit'],
   [
     'version 1 without memory limits and without version 2 is unfit',
-    judgeControlGroups(V1.filter((line) => !line.includes('memory')).join('\n'), ''),
+    assessControlGroups(V1.filter((line) => !line.includes('memory')).join('\n'), ''),
     'unfit',
   ],
-  ['version 1 without blkio is limited', judgeControlGroups(V1.slice(0, 6).join('\n'), ''), 'limited'],
-  ['version 2 with all controllers is fit', judgeControlGroups(V2, 'cpuset cpu io memory hugetlb pids\n'), 'fit'],
-  ['version 2 without pids is unfit', judgeControlGroups(V2, 'cpuset cpu io memory\n'), 'unfit'],
-  ['a machine without any is unfit', judgeControlGroups('', ''), 'unfit'],
-  ['a free port is fit', judgePort(false, undefined, 'x'), 'fit'],
-  ['a port that another listens on is limited', judgePort(true, 'nginx: master', 'x'), 'limited'],
-  ['a port that a manager listens on is fit', judgePort(true, '/opt/node /opt/essaim/dist/manager.js', 'x'), 'fit'],
-  ['a port of the kernel is fit', judgePort(true, undefined, 'x'), 'fit'],
-  ['a firewall that drops is limited', judgeFirewall(FIREWALLED, ''), 'limited'],
+  ['version 1 without blkio is limited', assessControlGroups(V1.slice(0, 6).join('\n'), ''), 'limited'],
+  ['version 2 with all controllers is fit', assessControlGroups(V2, 'cpuset cpu io memory hugetlb pids\n'), 'fit'],
+  ['version 2 without pids is unfit', assessControlGroups(V2, 'cpuset cpu io memory\n'), 'unfit'],
+  ['a machine without any is unfit', assessControlGroups('', ''), 'unfit'],
+  ['a free port is fit', assessPort(false, undefined, 'x'), 'fit'],
+  ['a port that another listens on is limited', assessPort(true, 'nginx: master', 'x'), 'limited'],
+  ['a port that a manager listens on is fit', assessPort(true, '/opt/node /opt/essaim/dist/manager.js', 'x'), 'fit'],
+  ['a port of the kernel is fit', assessPort(true, undefined, 'x'), 'fit'],
+  ['a firewall that drops is limited', assessFirewall(FIREWALLED, ''), 'limited'],
   [
     'a firewall of iptables that drops what nobody accepts is fit: essaimd accepts',
-    judgeFirewall(
+    assessFirewall(
       'table ip filter {\n\tchain FORWARD {\n\t\ttype filter hook forward priority filter; policy drop;\n\t\tcounter packets 3 bytes 180 jump DOCKER-USER\n\t}\n}\n',
       '',
     ),
@@ -57,7 +57,7 @@ for (const [sentence, judgement, expected] of [
   ],
   [
     'a firewall of iptables that rejects before that is limited',
-    judgeFirewall(
+    assessFirewall(
       'table ip filter {\n\tchain FORWARD {\n\t\ttype filter hook forward priority filter; policy accept;\n\t\tcounter packets 3 bytes 180 reject\n\t}\n}\n',
       '',
     ),
@@ -65,37 +65,40 @@ for (const [sentence, judgement, expected] of [
   ],
   [
     'a legacy firewall that drops what nobody accepts is fit',
-    judgeFirewall('', '-P FORWARD DROP\n-A FORWARD -j X\n'),
+    assessFirewall('', '-P FORWARD DROP\n-A FORWARD -j X\n'),
     'fit',
   ],
   [
     'dockerd with its own bridge is fit',
-    judgeDocker('7', '3: docker0: <BROADCAST> mtu 1500 link/ether 02:42:00:00:00:01'),
+    assessDocker('7', '3: docker0: <BROADCAST> mtu 1500 link/ether 02:42:00:00:00:01'),
     'fit',
   ],
   [
     'dockerd on our bridge is limited',
-    judgeDocker('7', '3: docker0: <BROADCAST> mtu 1500 link/ether 02:42:00:00:00:01\\    alias essaim 0123abcd bridge'),
+    assessDocker(
+      '7',
+      '3: docker0: <BROADCAST> mtu 1500 link/ether 02:42:00:00:00:01\\    alias essaim 0123abcd bridge',
+    ),
     'limited',
   ],
   [
     'ufw that published ports bypass is limited',
-    judgeFirewall('', '-A ufw-before-input -j ufw-user-input\n'),
+    assessFirewall('', '-A ufw-before-input -j ufw-user-input\n'),
     'limited',
   ],
   [
     'ufw that decides about published ports is fit',
-    judgeFirewall(
+    assessFirewall(
       '',
       '-A ufw-before-input -j ufw-user-input\n-A ESSAIM-FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT\n',
     ),
     'fit',
   ],
-  ['a firewall that accepts is fit', judgeFirewall('', '-P INPUT ACCEPT\n-P FORWARD ACCEPT\n'), 'fit'],
-  ['a firewall that drops what comes in is limited', judgeFirewall(inputOf('drop', []), ''), 'limited'],
+  ['a firewall that accepts is fit', assessFirewall('', '-P INPUT ACCEPT\n-P FORWARD ACCEPT\n'), 'fit'],
+  ['a firewall that drops what comes in is limited', assessFirewall(inputOf('drop', []), ''), 'limited'],
   [
     'a firewall that rejects the rest is limited',
-    judgeFirewall(
+    assessFirewall(
       inputOf('accept', [
         'ct state established accept',
         'counter packets 3 bytes 180 reject with icmpx admin-prohibited',
@@ -106,12 +109,12 @@ for (const [sentence, judgement, expected] of [
   ],
   [
     'a firewall that rejects something else is fit',
-    judgeFirewall(inputOf('accept', ['ip saddr 192.0.2.1 drop']), ''),
+    assessFirewall(inputOf('accept', ['ip saddr 192.0.2.1 drop']), ''),
     'fit',
   ],
   [
     'a firewall that accepts the ports between nodes is fit',
-    judgeFirewall(
+    assessFirewall(
       inputOf('drop', ['ip saddr 192.0.2.0/24 tcp dport { 2377, 2378, 7946 } accept', 'udp dport 4789-4790 accept']),
       '',
     ),
@@ -119,22 +122,22 @@ for (const [sentence, judgement, expected] of [
   ],
   [
     'a firewall that leaves out the port of encrypted networks is limited',
-    judgeFirewall(inputOf('drop', ['tcp dport { 2377, 2378, 7946 } accept', 'udp dport 4789 accept']), ''),
+    assessFirewall(inputOf('drop', ['tcp dport { 2377, 2378, 7946 } accept', 'udp dport 4789 accept']), ''),
     'limited',
   ],
   [
     'a firewall that accepts some of them is limited',
-    judgeFirewall(inputOf('drop', ['tcp dport { 22, 2377 } accept']), ''),
+    assessFirewall(inputOf('drop', ['tcp dport { 22, 2377 } accept']), ''),
     'limited',
   ],
   [
     'a legacy firewall that drops what comes in is limited',
-    judgeFirewall('', '-P INPUT DROP\n-P FORWARD ACCEPT\n-A INPUT -p tcp -m tcp --dport 22 -j ACCEPT\n'),
+    assessFirewall('', '-P INPUT DROP\n-P FORWARD ACCEPT\n-A INPUT -p tcp -m tcp --dport 22 -j ACCEPT\n'),
     'limited',
   ],
   [
     'a legacy firewall with the ports open is fit',
-    judgeFirewall(
+    assessFirewall(
       '',
       '-P INPUT DROP\n-P FORWARD ACCEPT\n-A INPUT -p tcp -m multiport --dports 2377:2378,7946 -j ACCEPT\n-A INPUT -p udp -m udp --dport 4789:4790 -j ACCEPT\n',
     ),
@@ -142,24 +145,24 @@ for (const [sentence, judgement, expected] of [
   ],
   [
     'few files are limited',
-    judgeOpenFiles('Max open files            1024                 4096                 files\n'),
+    assessOpenFiles('Max open files            1024                 4096                 files\n'),
     'limited',
   ],
   [
     'any number of files is fit',
-    judgeOpenFiles('Max open files            1024                 unlimited            files\n'),
+    assessOpenFiles('Max open files            1024                 unlimited            files\n'),
     'fit',
   ],
-  ['few tracked connections are limited', judgeTracking('8192\n'), 'limited'],
-  ['tracking that is not loaded yet is fit', judgeTracking(undefined), 'fit'],
-  ['strict reverse paths are limited', judgeReversePath('1\n'), 'limited'],
-  ['loose ones are fit', judgeReversePath('2\n'), 'fit'],
-  ['a clock that nobody sets is limited', judgeClock('no'), 'limited'],
-  ['a clock that is set is fit', judgeClock('yes'), 'fit'],
+  ['few tracked connections are limited', assessTracking('8192\n'), 'limited'],
+  ['tracking that is not loaded yet is fit', assessTracking(undefined), 'fit'],
+  ['strict reverse paths are limited', assessReversePath('1\n'), 'limited'],
+  ['loose ones are fit', assessReversePath('2\n'), 'fit'],
+  ['a clock that nobody sets is limited', assessClock('no'), 'limited'],
+  ['a clock that is set is fit', assessClock('yes'), 'fit'],
 ] as const) {
   test(sentence, () => {
-    assert.equal(judgement.verdict, expected)
-    assert.equal(judgement.remedy === '', expected === 'fit', 'what is not fit has a remedy')
+    assert.equal(result.verdict, expected)
+    assert.equal(result.remedy === '', expected === 'fit', 'what is not fit has a remedy')
   })
 }
 
@@ -204,10 +207,10 @@ test('a check without its program reports the program as missing, not the module
   assert.deepEqual(findings.get('ipvlan'), { verdict: 'limited', remedy: 'apt-get install iproute2' })
 })
 
-test('a program that is killed before it answers is not reported as missing', async () => {
+test('a program that is killed before it responds is not reported as missing', async () => {
   const checks = CHECKS.filter(({ name }) => name === 'conmon')
   const [killed] = await examine({ ...thisMachine, ask: () => thisMachine.ask('sh', '-c', 'kill -9 $$') }, checks)
-  assert.equal(killed?.detail, 'could not be checked: sh failed: it was ended by SIGKILL')
+  assert.equal(killed?.detail, 'could not be checked: sh failed: it was killed by SIGKILL')
   const [missing] = await examine({ ...thisMachine, ask: () => thisMachine.ask('/no/such/program') }, checks)
   assert.equal(missing?.detail, 'not found')
 })

@@ -16,7 +16,7 @@ const NOW_MS = 1_000 * HOUR_MS
 const settings = AcmeSettings.create({ directoryUrl: 'https://ca' })
 const account = AcmeAccount.create({ id: 'https://ca', url: 'https://ca/1' })
 
-const wanting = (domains: readonly string[], trusted = true): PlanInput['wanted'] =>
+const toDesired = (domains: readonly string[], trusted = true): PlanInput['desired'] =>
   new Map(domains.map((domain) => [domain, { from: 'authority', challenge: 'http-01', trusted }]))
 const stored = (fields: Parameters<typeof AcmeCertificate.create>[0]): PlanInput['certificates'] =>
   new Map([['a.org', AcmeCertificate.create({ id: 'a.org', ...fields })]])
@@ -24,7 +24,7 @@ const plan = (change: Partial<PlanInput>): ReturnType<typeof planCertificates> =
   planCertificates({
     settings,
     account,
-    wanted: wanting(['a.org']),
+    desired: toDesired(['a.org']),
     certificates: new Map(),
     running: [],
     nowMs: NOW_MS,
@@ -33,12 +33,12 @@ const plan = (change: Partial<PlanInput>): ReturnType<typeof planCertificates> =
   })
 
 const issued = { accountId: account.id, notBeforeMs: NOW_MS, notAfterMs: NOW_MS + 90 * HOUR_MS, receivedAtMs: NOW_MS }
-const none = wanting([])
+const none = toDesired([])
 const CASES: readonly (readonly [string, Partial<PlanInput>, string])[] = [
-  ['the authority is not contacted before a name needs it', { account: undefined, wanted: none }, ''],
+  ['the authority is not contacted before a name needs it', { account: undefined, desired: none }, ''],
   [
     'a clock that is ahead deletes no unused certificate',
-    { certificates: stored({ issued }), wanted: none, dateMs: 9 * NOW_MS, earliestDateMs: NOW_MS },
+    { certificates: stored({ issued }), desired: none, dateMs: 9 * NOW_MS, earliestDateMs: NOW_MS },
     '',
   ],
   ['a new email address is sent to the authority', { settings: { ...settings, email: 'a@a.org' } }, 'register'],
@@ -55,20 +55,20 @@ const CASES: readonly (readonly [string, Partial<PlanInput>, string])[] = [
   ],
   [
     'an order without a route is abandoned',
-    { wanted: none, certificates: stored({ order: { accountId: account.id } }) },
+    { desired: none, certificates: stored({ order: { accountId: account.id } }) },
     'abandon',
   ],
   [
     'a certificate without a route is not renewed',
-    { wanted: none, certificates: stored({ issued }), dateMs: issued.notAfterMs - 1 },
+    { desired: none, certificates: stored({ issued }), dateMs: issued.notAfterMs - 1 },
     '',
   ],
   [
     'a certificate without a route is removed when it expires',
-    { wanted: none, certificates: stored({ issued }), dateMs: issued.notAfterMs },
+    { desired: none, certificates: stored({ issued }), dateMs: issued.notAfterMs },
     'forget',
   ],
-  ['a name and its wildcard are not ordered at once', { wanted: wanting(['a.org', '*.a.org']) }, 'order'],
+  ['a name and its wildcard are not ordered concurrently', { desired: toDesired(['a.org', '*.a.org']) }, 'order'],
 ]
 for (const [name, change, expected] of CASES) {
   test(name, () =>
@@ -82,17 +82,17 @@ for (const [name, change, expected] of CASES) {
 }
 
 test('running steps count towards the limit', () => {
-  const wanted = wanting('abcdefgh'.split(''))
-  const { steps } = plan({ wanted })
+  const desired = toDesired('abcdefgh'.split(''))
+  const { steps } = plan({ desired })
   assert.equal(steps.length, MAX_RUNNING_STEPS)
-  assert.deepEqual(plan({ wanted, running: steps.slice(1) }).steps, steps.slice(0, 1))
+  assert.deepEqual(plan({ desired, running: steps.slice(1) }).steps, steps.slice(0, 1))
 })
 
-test('a worker cannot use up the orders, and nobody exceeds 300 at once', () => {
+test('a worker cannot use up the orders, and nobody exceeds 300 in a burst', () => {
   let charged = account
   const drain = (trusted: boolean): number => {
     let orders = 0
-    for (; plan({ account: charged, wanted: wanting(['a.org'], trusted) }).steps.length > 0; orders += 1)
+    for (; plan({ account: charged, desired: toDesired(['a.org'], trusted) }).steps.length > 0; orders += 1)
       charged = chargeOrder(charged, NOW_MS)
     return orders
   }

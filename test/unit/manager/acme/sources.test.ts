@@ -8,7 +8,7 @@ import {
   validateAcmeSettings,
   validateOwnCertificate,
 } from '../../../../src/manager/acme/index.ts'
-import { MAX_NAMES_PER_WORKER, wantedNames } from '../../../../src/manager/acme/wanted.ts'
+import { MAX_NAMES_PER_WORKER, desiredNames } from '../../../../src/manager/acme/desired-names.ts'
 import { Tables } from '../../../../src/manager/store/tables.ts'
 import { selfSigned } from '../../../kit/pebble.ts'
 
@@ -32,7 +32,7 @@ function issue(view: Tables, id: string, receivedAtMs: number): void {
 }
 
 const sourcesIn = (view: Tables): string[] =>
-  [...wantedNames(view).values()].map((source) => (source.from === 'authority' ? source.challenge : source.from))
+  [...desiredNames(view).values()].map((source) => (source.from === 'authority' ? source.challenge : source.from))
 const servedIn = (view: Tables): string[] =>
   servedCertificates(view)
     .map(({ id, domains }) => `${id} ${domains.join()}`)
@@ -51,7 +51,7 @@ test('a worker gets no DNS challenge, no wildcard and a limited number of names'
 
 test('thousands of names of a worker are not even read', () => {
   const flood = Array.from({ length: 5_000 }, (_, at) => `n${at}.org`)
-  assert.ok(wantedNames(clusterWith(NodeRole.WORKER, flood)).size <= 10 * MAX_NAMES_PER_WORKER)
+  assert.ok(desiredNames(clusterWith(NodeRole.WORKER, flood)).size <= 10 * MAX_NAMES_PER_WORKER)
 })
 
 test("names that Let's Encrypt cannot validate are not ordered there", () => {

@@ -115,10 +115,10 @@ test('a plugin that is down shows its message, and gets the releases when it is 
   )
 })
 
-test('a call that hangs delays only its own network, and a late address goes back', async () => {
+test('a call that hangs delays only its own network, and a late address is released', async () => {
   const { lab, web } = await withTask()
   const late = Promise.withResolvers<undefined>()
-  lab.fault = (query) => (query.poolId.startsWith('10.77.1.') ? late.promise.then(() => lab.answer(query)) : undefined)
+  lab.fault = (query) => (query.poolId.startsWith('10.77.1.') ? late.promise.then(() => lab.respond(query)) : undefined)
   const waiting = await lab.addTask(web)
   await lab.addNetwork('other')
   await lab.addNetwork('plain', { ipam: { driver: { name: 'default' } } })
@@ -129,21 +129,21 @@ test('a call that hangs delays only its own network, and a late address goes bac
   await lab.cluster.settle()
   assert.deepEqual(lab.plugin.held().slice(0, 4), [...inFirstPool(199, 200, 254), '10.77.2.199'])
   lab.fault = never
-  const unanswered = await lab.addTask(web)
+  const pending = await lab.addTask(web)
   await lab.wait(40_000)
-  assert.match(lab.shown(unanswered), /the leader's essaimd does not answer$/)
+  assert.match(lab.shown(pending), /the leader's essaimd does not respond$/)
 })
 
 test('a container waits for the pool of a new network', async () => {
   const lab = await PluginCluster.start()
-  lab.fault = (query) => new Promise((resolve) => setImmediate(() => resolve(lab.answer(query))))
+  lab.fault = (query) => new Promise((resolve) => setImmediate(() => resolve(lab.respond(query))))
   const spec = { ...lab.network('ingress').spec!, annotations: { name: 'new', labels: {} }, ingress: false }
   const ipam = { driver: { name: 'lan', options: {} }, configs: [] }
   await lab.cluster.control.createNetwork({ spec: { ...spec, attachable: true, ipam } }, call)
   assert.equal(await attach(lab, 'new'), '10.77.1.200/24')
 })
 
-test('addresses that are kept for a waiting task or service go back when it is removed or changed', async () => {
+test('addresses that are kept for a waiting task or service are released when it is removed or changed', async () => {
   const { lab, web } = await withTask()
   await lab.addNetwork('second')
   const both = await lab.addService('both', 'leased', 'second')
@@ -189,7 +189,7 @@ for (const [address, message] of BAD_ADDRESSES) {
 
 test('a container does not get another address than it has asked for', async () => {
   const { lab } = await withTask()
-  lab.fault = (query) => (query.method === Method.REQUEST_ADDRESS ? lab.answer({ ...query, address: '' }) : undefined)
+  lab.fault = (query) => (query.method === Method.REQUEST_ADDRESS ? lab.respond({ ...query, address: '' }) : undefined)
   await assert.rejects(attach(lab, 'leased', '10.77.1.7'), /10\.77\.1\.197 instead of 10\.77\.1\.7$/)
   assert.deepEqual(lab.plugin.held(), inFirstPool(199, 200, 254))
 })
@@ -205,13 +205,13 @@ const BAD_POOLS: readonly (readonly [Partial<IpamAnswer>, RegExp, asked?: string
   [{ subnet: '10.9.0.0/24' }, /instead of 10\.8\.0\.0\/24$/, '10.8.0.0/24'],
 ]
 
-for (const [answer, message, subnet = ''] of BAD_POOLS) {
-  test(`the pool ${JSON.stringify(answer)} is refused and given back`, async () => {
+for (const [response, message, subnet = ''] of BAD_POOLS) {
+  test(`the pool ${JSON.stringify(response)} is refused and given back`, async () => {
     const { lab } = await withTask()
     const calls: IpamQuery[] = []
     lab.fault = (query) => {
       calls.push(query)
-      return { ...answer, poolId: 'bad' }
+      return { ...response, poolId: 'bad' }
     }
     const bad = await lab.addNetwork('bad', { ipam: { configs: [{ subnet }] } })
     assert.match(bad.allocationError, message)
@@ -282,7 +282,7 @@ test('no address is assigned twice or changed, under random faults and changes o
     undefined,
     DOWN,
     never,
-    (query) => ({ ...lab.answer(query), error: 'no reply in time', refused: false }),
+    (query) => ({ ...lab.respond(query), error: 'no reply in time', refused: false }),
     ({ method }) => (method === Method.REQUEST_ADDRESS ? { address: `10.77.1.${190 + pick(12)}` } : undefined),
   ]
   const steps: readonly (() => unknown)[] = [

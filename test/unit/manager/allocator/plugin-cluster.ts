@@ -1,4 +1,4 @@
-/** A manager in memory whose allocator reaches an IPAM plugin without sockets, so that tests control every answer. */
+/** A manager in memory whose allocator reaches an IPAM plugin without sockets, so that tests control every response. */
 import { IpamAnswer, IpamQuery_Method as Method, type IpamQuery } from '../../../../proto/gen/control.ts'
 import { NetworkSpec, TaskState, type Network, type Service, type Task } from '../../../../proto/gen/objects.ts'
 import { messageOf } from '../../../../src/shared/base/errors.ts'
@@ -19,7 +19,7 @@ export const DOWN = (): Reply => ({ error: 'the plugin accepts no connection' })
 export class PluginCluster {
   readonly cluster: TestCluster
   plugin = new AddressPlugin()
-  /** Answers instead of the plugin, unless it returns undefined. */
+  /** Responds instead of the plugin, unless it returns undefined. */
   fault: ((query: IpamQuery) => Reply | Promise<Reply> | undefined) | undefined
   readonly #ipam: IpamQueries
   readonly #allocator: LeaderLoop
@@ -30,8 +30,8 @@ export class PluginCluster {
     this.#ipam = new IpamQueries(clock)
     this.#allocator = createAllocator({ store, clock, logger: silentLogger, ipam: this.#ipam })
     const write = async (query: IpamQuery): Promise<void> => {
-      const reply = await (this.fault?.(query) ?? this.answer(query))
-      await this.#ipam.answer(IpamAnswer.fromPartial({ ...reply, id: query.id }))
+      const reply = await (this.fault?.(query) ?? this.respond(query))
+      await this.#ipam.respond(IpamAnswer.fromPartial({ ...reply, id: query.id }))
     }
     void this.#ipam.watch({}, { write }, { ...call, signal: new AbortController().signal })
   }
@@ -46,8 +46,8 @@ export class PluginCluster {
     return started
   }
 
-  /** Returns the plugin's own answer. */
-  answer({ method, poolId, subnet, address, options }: IpamQuery): Reply {
+  /** Returns the plugin's own response. */
+  respond({ method, poolId, subnet, address, options }: IpamQuery): Reply {
     const body = { AddressSpace: 'site', PoolID: poolId, Pool: subnet, Address: address, Options: options }
     try {
       const reply = this.plugin.methods[`IpamDriver.${METHODS[method]!}`]!(body) as Record<string, string>
@@ -64,7 +64,7 @@ export class PluginCluster {
     await this.cluster.settle()
   }
 
-  /** Lets the longest back-off pass. */
+  /** Lets the longest backoff pass. */
   async wait(delayMs = 30_000): Promise<void> {
     this.cluster.clock.advance(delayMs)
     await this.cluster.settle()

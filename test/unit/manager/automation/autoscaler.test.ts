@@ -17,7 +17,7 @@ async function under(leader: Leader, requestsPerSecond: number, seconds: number)
   return leader.running.length
 }
 
-test('tasks are added at once, and removed when the quiet period has not needed them', async () => {
+test('tasks are added immediately, and removed when the quiet period has not needed them', async () => {
   const leader = await Leader.with(BY_REQUESTS)
   assert.equal(await under(leader, 250, 2), 3)
   assert.equal(leader.service.scaling?.reason, '250 requests/s, target 100 requests/s per task')

@@ -60,7 +60,7 @@ test('a scheduled job gets the new image without running', async () => {
   assert.equal(leader.tasks.length, 0)
 })
 
-test('a late answer of the registry does not undo a deployment', async () => {
+test('a late response of the registry does not undo a deployment', async () => {
   const leader = await Leader.with(OFTEN)
   const late = Promise.withResolvers<string>()
   leader.registry = () => late.promise

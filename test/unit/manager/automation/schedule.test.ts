@@ -40,7 +40,7 @@ test('after an outage of a week, the job runs once', async () => {
   assert.deepEqual([await completed(leader, 2), await completed(leader, 20)], [1, 0])
 })
 
-test('a clock that goes back repeats no run, and one that was a year ahead does not stop the schedule', async () => {
+test('a clock that moves backwards repeats no run, and one that was a year ahead does not stop the schedule', async () => {
   const leader = await Leader.with(NIGHTLY, JOB)
   assert.equal(await completed(leader, 11), 1)
   leader.clock.aheadMs = -10_000

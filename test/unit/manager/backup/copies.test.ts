@@ -83,8 +83,8 @@ test('an existing volume is untouched if its copy is given up, also when no serv
     const started = startCopies(view, planCopies(view, request), { newId: () => 'copy', nowMs: 0 })
     assert.match(view.get('volume', existing.id)?.operation?.keepAs ?? '', /^staging_db\.before-restore-/)
     dropCopies(view, started, 0)
-    const { operation, removing, secretHash } = view.get('volume', existing.id)!
-    assert.deepEqual([operation, removing, secretHash], [undefined, false, existing.secretHash])
+    const { operation, removing, dataId } = view.get('volume', existing.id)!
+    assert.deepEqual([operation, removing, dataId], [undefined, false, existing.dataId])
   })
 })
 

@@ -47,7 +47,7 @@ test('a backup is shown as overdue, then as failed, until one succeeds', async (
   assert.doesNotMatch(await warnings(), /volume v/)
 })
 
-test('damaged backups stay reported after a new backup, until a verification succeeds', async () => {
+test('corrupt backups stay reported after a new backup, until a verification succeeds', async () => {
   const { item, record, save } = await database()
   await record('volume-v', { $case: 'lost', value: { ids: [(await save('volume-v')).snapshotId] } })
   await save('volume-v')

@@ -12,14 +12,14 @@ test('a deployer restores a removed volume in place of its backup only from a no
   // It has moved from a to b since its backup.
   const fields = { labels: { [STACK_LABEL]: 'shop' }, origin: { nodeIds: ['a', 'b'] } }
   const removed = volume('shop_db@b', { shop_db: [1] }, fields)
-  const { id: volumeId, name, secretHash } = removed
+  const { id: volumeId, name, dataId } = removed
   const store = await storeWith({ volumes: [removed] })
   await store.update((view) => {
     const spec = { role: 'deployer', grants: { Stacks: { values: ['shop'] } } }
     const backups = [{ origin: { nodeIds: ['a'] } }]
     view.create('user', StoredUser.create({ id: 'ci', spec }))
     view.create('backupRepository', BackupRepository.create({ id: 'r', volume: { id: volumeId, name }, backups }))
-    writeAbsent(view, node('b'), AbsentVolume.create({ volumeId, secretHash, removed: true }))
+    writeAbsent(view, node('b'), AbsentVolume.create({ volumeId, dataId, removed: true }))
   })
   const restore = (nodeId: string, deployerId?: string): string | undefined =>
     store.draft((view) => {

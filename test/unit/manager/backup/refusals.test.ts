@@ -35,7 +35,7 @@ test("a deployer's backup does not replace a volume that another stack has taken
   await assert.rejects(restore('shop_db'), { code: 'not-granted' })
 })
 
-test('the restore of a deployer who was removed does not run with the rights of an admin', async () => {
+test('the restore of a deployer who was removed does not run with the permissions of an admin', async () => {
   const { store, restore } = await withDeployer()
   await store.update((view) => view.remove('user', 'ci'))
   await assert.rejects(restore('bank_db'), { code: 'user-removed' })

@@ -32,7 +32,7 @@ export function service(name: string, mounts: DeepPartial<Mount>[], labels = {},
 
 export function volume(name: string, users: readonly string[], fields: DeepPartial<Volume> = {}): Volume {
   const claims = users.map((serviceName) => ({ serviceName, slots: [1] }))
-  return Volume.fromPartial({ id: name, name, nodeId: 'a', hostname: 'a', secretHash: 'x', claims, ...fields })
+  return Volume.fromPartial({ id: name, name, nodeId: 'a', hostname: 'a', dataId: 'x', claims, ...fields })
 }
 
 /** A cluster with the manager `a`, the worker `b`, the node `lost`, and backups enabled. */

@@ -55,10 +55,10 @@ describe('an encrypted backup', () => {
 
   test('an encrypted backup with any flipped byte is refused', async () => {
     for (let at = 0; at < sealed.length; at += 1) {
-      const damaged = Buffer.from(sealed)
-      damaged[at] = (damaged[at] ?? 0) ^ 0x10
+      const corrupt = Buffer.from(sealed)
+      corrupt[at] = (corrupt[at] ?? 0) ^ 0x10
       await assert.rejects(
-        read(damaged),
+        read(corrupt),
         (error: { readonly code?: string }) =>
           ['backup-damaged', 'backup-key-wrong', 'backup-version'].includes(error.code ?? ''),
         `byte ${String(at)}`,

@@ -14,7 +14,7 @@ test('renewal is due between 50% and 80% of the validity', () => {
   const life = { fromMs: 0, toMs: 1_000 }
   assert.equal(renewalDelayMs(life, 0, 0), 500)
   assert.equal(renewalDelayMs(life, 0, 1), 800)
-  assert.equal(renewalDelayMs(life, 600, 0), 0, 'one that is overdue is due at once')
+  assert.equal(renewalDelayMs(life, 600, 0), 0, 'one that is overdue is due immediately')
 })
 
 async function certificate(lifeMs: number): Promise<string> {
@@ -43,12 +43,12 @@ describe('the renewal loop', () => {
     assert.equal(renewals, 1)
   })
 
-  test('the renewal loop retries with back-off while the managers do not respond', async () => {
+  test('the renewal loop retries with backoff while the managers do not respond', async () => {
     const clock = new ManualClock(NOW_MS)
     const atMs: number[] = []
     const loop = loopOf(await certificate(90 * DAY_MS), clock, async () => {
       atMs.push(clock.monotonicMs() - NOW_MS)
-      throw new Error('nobody answers')
+      throw new Error('nobody responds')
     })
     loop.start()
     loop.renewNow()

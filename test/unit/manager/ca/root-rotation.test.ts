@@ -307,7 +307,7 @@ describe('the effect of an update on the root', () => {
 })
 
 describe('a node that is offered a root certificate', () => {
-  test('a node that is offered a root certificate keeps its own, adopts the one that its certificate leads to, renews for any other, and never goes back', async () => {
+  test('a node that is offered a root certificate keeps its own, adopts the one that its certificate leads to, renews for any other, and never returns', async () => {
     const old = await newRoot()
     const next = await newRoot()
     const strange = await newRoot()
@@ -325,7 +325,7 @@ describe('a node that is offered a root certificate', () => {
     )
   })
 
-  test('a node that is offered a root certificate does not go back by two roots either', async () => {
+  test('a node that is offered a root certificate does not regress by two roots either', async () => {
     const first = await newRoot()
     const second = await newRoot()
     const third = await newRoot()
@@ -380,7 +380,7 @@ describe('a round of the rotation', () => {
     assert.deepEqual(planRound(rotation(), [node('a', NodeState.READY)], asked, 1_000 + PLACE_HELD_MS - 1).ask, [])
     assert.deepEqual(planRound(rotation(), [node('a', NodeState.READY)], asked, 1_000 + PLACE_HELD_MS).ask, ['a'])
   })
-  test('a round of the root rotation limits the nodes that are asked at once', () => {
+  test('a round of the root rotation limits the nodes that are asked at a time', () => {
     const nodes = Array.from({ length: 250 }, (_, at) => node(`n${String(at).padStart(3, '0')}`, NodeState.READY))
     const first = planRound(rotation(), nodes, new Map(), 0).ask
     assert.equal(first.length, MAX_ASKED)

@@ -40,7 +40,7 @@ describe('reads of the control API', () => {
     }
   })
 
-  test('without a majority there is no leader, and no stale answer', async () => {
+  test('without a majority there is no leader, and no stale response', async () => {
     const events: string[] = []
     const service = linearizable(traced(events), () =>
       Promise.reject(unavailable('no-quorum', 'the read was not confirmed')),

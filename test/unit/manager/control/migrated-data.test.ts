@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MountType, ServiceSpec, type Mount } from '../../../../proto/gen/objects.ts'
 import { keepMigratedData } from '../../../../src/manager/control/migrated-data.ts'
-import { toAdditionLabels } from '../../../../src/shared/base/migration-labels.ts'
+import { toAdditionLabels } from '../../../../src/shared/api-types/migration-labels.ts'
 
 const PIN = 'node.id == n1'
 const VOLUME = { type: MountType.VOLUME, source: 'shop_db-data', target: '/data' }

@@ -300,7 +300,7 @@ test('a node that is marked as down still receives its own endpoints', async () 
   assert.deepEqual(
     news(back),
     ['+endpoint own/net1 serving', '+endpoint replaced/net1'],
-    'judged wrongly: its session goes on',
+    'wrongly marked as down: its session goes on',
   )
   assert.deepEqual(news(other), ['-endpoint own/net1', '-endpoint replaced/net1', '-peer w1'])
   await write((view) => {

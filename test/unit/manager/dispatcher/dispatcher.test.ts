@@ -355,7 +355,7 @@ test('a follower sends undelivered reports to the new leader', async () => {
   await group.close()
 })
 
-test('the observed state of a task never goes back', async () => {
+test('the observed state of a task never moves backwards', async () => {
   const group = await setUp(1)
   await group.write((view) => view.create('task', assignedTask({ id: 't1', nodeId: 'w1' })))
   const session = connect(group.managers[0], 'w1')
@@ -398,7 +398,7 @@ test('a manager reports a stalled store in its heartbeat replies', async () => {
   await group.close()
 })
 
-test('a new heartbeat period reaches all agents at once and sets the timeout', async () => {
+test('a new heartbeat period reaches all agents immediately and sets the timeout', async () => {
   const group = await setUp(2)
   const sessions = ['w1', 'w2', 'w3', 'w4', 'w5'].map((id, at) => connect(group.managers[at % 2], id))
   await live(group, 1_000, sessions)
@@ -491,9 +491,9 @@ test('a drain waits until every node with a session has programmed what concerns
   const index = (): number => group.managers[0]?.store.view((view) => view.index) ?? 0
   assert.equal(tracker.allProgrammedSince(index()), true)
   await group.write((view) => view.create('task', assignedTask({ id: 't2', nodeId: 'w2' })))
-  const wanted = index()
+  const targetIndex = index()
   await group.clock.advance(300)
-  assert.equal(tracker.allProgrammedSince(wanted), false, 'w2 has not told yet')
+  assert.equal(tracker.allProgrammedSince(targetIndex), false, 'w2 has not told yet')
   let changes = 0
   tracker.onChange(() => {
     changes += 1
@@ -501,7 +501,7 @@ test('a drain waits until every node with a session has programmed what concerns
   const second = sessions[1]
   second?.channel.send({ frame: { $case: 'programmed', value: { assignmentSequence: second.sequence } } })
   await group.clock.advance(100)
-  assert.equal(tracker.allProgrammedSince(wanted), true)
+  assert.equal(tracker.allProgrammedSince(targetIndex), true)
   assert.ok(changes > 0)
   assert.equal(group.managers[1]?.dispatcher.programmed.allProgrammedSince(0), false, 'a follower does not know')
   await group.close()
@@ -547,11 +547,11 @@ test('a drain waits for the nodes of a manager that is silent', async () => {
   assert.equal(tracker.allProgrammedSince(group.managers[0]?.store.view((view) => view.index) ?? 0), true)
   await group.managers[1]?.dispatcher.stop()
   await group.write((view) => view.create('task', assignedTask({ id: 't2', nodeId: 'w2' })))
-  const wanted = group.managers[0]?.store.view((view) => view.index) ?? 0
+  const targetIndex = group.managers[0]?.store.view((view) => view.index) ?? 0
   await live(group, 1_500, held)
-  assert.equal(tracker.allProgrammedSince(wanted), false)
+  assert.equal(tracker.allProgrammedSince(targetIndex), false)
   await live(group, 2_500, held)
-  assert.equal(tracker.allProgrammedSince(wanted), true, 'w2 is down')
+  assert.equal(tracker.allProgrammedSince(targetIndex), true, 'w2 is down')
   await group.close()
 })
 

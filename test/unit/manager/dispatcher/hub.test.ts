@@ -92,7 +92,7 @@ test('after a recovery, a node is disconnected until it times out or connects', 
 })
 
 for (const [what, hasElection, driver] of [
-  ['its time limit and a minute', false, 'local'],
+  ['its timeout and a minute', false, 'local'],
   ['as long from the next leader', true, 'local'],
   ['only a minute if it serves a replicated volume', false, 'replicated'],
 ] as const)

@@ -92,7 +92,7 @@ test('a node that sends heartbeats but no longer checks its disk counts as hung'
   assert.deepEqual(await report(1_000, { a: { ageMs: 20_000 }, b: { ageMs: 40_000 } }), ['b disk-hung'])
 })
 
-test('the clock that deviates from the majority is wrong, also if the leader agrees with it', async (context) => {
+test('the clock that deviates from the majority is wrong, even if the leader agrees with it', async (context) => {
   const { report } = await startLeader(context, ['a', 'b', 'c'])
   const ahead = { aheadMs: HOUR_MS }
   assert.deepEqual(await report(15_000, { a: ahead }), ['a clock-wrong'])

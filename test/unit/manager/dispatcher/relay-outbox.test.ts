@@ -50,7 +50,7 @@ test('heartbeats wait for a limited number of statuses, and every status arrives
   }
   const beats = unread.flatMap((frame) => (frame.$case === 'liveness' ? frame.value.beats : []))
   assert.equal(new Set(beats.map(({ nodeId }) => nodeId)).size, NODES)
-  for (let sent = takeStatuses(); sent > 0; sent = takeStatuses()) assert.ok(sent <= 1_000, `${sent} at once`)
+  for (let sent = takeStatuses(); sent > 0; sent = takeStatuses()) assert.ok(sent <= 1_000, `${sent} at a time`)
   assert.equal(told.size, NODES * TASKS_PER_NODE)
   assert.equal(acknowledged.size, NODES)
   outbox.stop()

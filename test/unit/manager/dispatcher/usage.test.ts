@@ -50,7 +50,7 @@ test('a node is silent while idle, and merges the reports of waiting requests', 
     logger: silentLogger,
     traffic: {
       sample: () => Promise.resolve(traffic),
-      answers: async () => [],
+      responses: async () => [],
       onWaiting: (listener) => (waiting = listener),
     },
     runners: () => [],

@@ -1,5 +1,5 @@
 /**
- * Logs of tasks whose nodes answer, stay silent, disconnect or are gone. The response has all available lines, names
+ * Logs of tasks whose nodes respond, stay silent, disconnect or are gone. The response has all available lines, names
  * the missing tasks, and ends.
  */
 import assert from 'node:assert/strict'
@@ -61,11 +61,11 @@ describe('logs of several nodes', () => {
     acceptedTaskIds: [],
   })
 
-  /** Adds a session whose agent answers at once or never. */
-  function session(number: number, answers: boolean): () => void {
+  /** Adds a session whose agent responds immediately or never. */
+  function session(number: number, responds: boolean): () => void {
     const node = `node${String(number)}`
     const send = (frame: DispatcherFrame): void => {
-      if (!answers || frame.frame?.$case !== 'logSubscription' || frame.frame.value.cancel) return
+      if (!responds || frame.frame?.$case !== 'logSubscription' || frame.frame.value.cancel) return
       const { subscriptionId } = frame.frame.value
       queueMicrotask(() => hub.received(node, batch(subscriptionId, `task${String(number)}`, `line of ${node}`)))
     }
@@ -73,7 +73,7 @@ describe('logs of several nodes', () => {
     return () => hub.closed(node, send)
   }
 
-  /** Requests logs through this manager, while the other managers do not answer. */
+  /** Requests logs through this manager, while the other managers do not respond. */
   async function asked(
     work: () => Promise<void>,
     otherManagers = 0,
@@ -93,7 +93,7 @@ describe('logs of several nodes', () => {
         ended = true
       })
     await work()
-    assert.ok(ended, 'the answer has not ended')
+    assert.ok(ended, 'the response has not ended')
     await run
     side.stop()
     assert.equal(clock.pending, 0)
@@ -215,7 +215,7 @@ describe('logs of several nodes', () => {
     )
   })
 
-  test('a request for logs is complete when all nodes answer', async () => {
+  test('a request for logs is complete when all nodes respond', async () => {
     for (const number of [1, 2, 3]) session(number, true)
     assert.deepEqual(await asked(() => clock.advance(0)), {
       lines: ['line of node1', 'line of node2', 'line of node3'],
@@ -244,7 +244,7 @@ describe('logs of several nodes', () => {
     session(2, false)
     const { lines, missing } = await asked(() => clock.advance(11_000))
     assert.deepEqual(lines, ['line of node1'])
-    assert.deepEqual(missing, ['task2: node node2 does not answer', 'task3: node node3 is not available'])
+    assert.deepEqual(missing, ['task2: node node2 does not respond', 'task3: node node3 is not available'])
   })
 
   test('a node that disconnects during the transfer is reported', async () => {

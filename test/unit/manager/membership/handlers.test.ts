@@ -126,9 +126,9 @@ describe('the cluster object', () => {
       },
       CALL,
     )
-    const answered = await cluster.getCluster({ reference: '' }, CALL)
-    assert.equal(answered.rootCa?.keyPem, '')
-    assert.equal(answered.unlockKey, '')
+    const response = await cluster.getCluster({ reference: '' }, CALL)
+    assert.equal(response.rootCa?.keyPem, '')
+    assert.equal(response.unlockKey, '')
     const stored = store.view((view) => view.cluster())
     assert.match(stored?.unlockKey ?? '', /^SWMKEY-1-/)
     assert.match(stored?.rootCa?.keyPem ?? '', /PRIVATE KEY/)

@@ -4,7 +4,7 @@ import { Node, NodeRole, NodeState } from '../../../../proto/gen/objects.ts'
 import { demotionRefusal, removalKeepsQuorum, removalRefusal } from '../../../../src/manager/membership/index.ts'
 import type { MemberStatus } from '../../../../src/manager/raft/contract.ts'
 
-/** `m1*` leads, `m2-` does not answer, `m3?` is a learner. */
+/** `m1*` leads, `m2-` does not respond, `m3?` is a learner. */
 function members(text: string): readonly MemberStatus[] {
   return text.split(' ').map((each) => {
     const nodeId = each.replaceAll(/[*?-]/g, '')

@@ -130,7 +130,7 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN', 'new READY in 5000'],
   },
   {
-    name: 'a task that leaves for a reboot is replaced, also if it has used up its restarts',
+    name: 'a task that leaves for a reboot is replaced, even if it has used up its restarts',
     tasks: [
       task('a', RUNNING, { spec: { restart: { maxAttempts: 1 } }, ...newer }),
       task('first', FAILED, { desiredState: SHUTDOWN }),
@@ -159,7 +159,7 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN', 'new READY in 60000'],
   },
   {
-    name: 'a task that ran for long is replaced at once, although its predecessors lost their nodes',
+    name: 'a task that ran for long is replaced immediately, although its predecessors lost their nodes',
     tasks: [task('a', RUNNING, { lostNodes: 3, meta: { createdAtMs: NOW_MS - 600_000 } })],
     nodes: [node('n1', { down: true })],
     steps: ['a → SHUTDOWN', 'new RUNNING'],
@@ -207,12 +207,12 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN', 'new READY in 5000'],
   },
   {
-    name: 'a task that ended with 0 is replaced after the delay too',
+    name: 'a task that exited with status 0 is replaced after the delay too',
     tasks: [task('a', COMPLETE)],
     steps: ['a → SHUTDOWN', 'new READY in 5000'],
   },
   {
-    name: 'without a delay the replacement runs at once',
+    name: 'without a delay the replacement runs immediately',
     tasks: [task('a', FAILED, { spec: { restart: { delayNs: 0 } } })],
     steps: ['a → SHUTDOWN', 'new RUNNING'],
   },
@@ -235,13 +235,13 @@ const cases: readonly Case[] = [
     occupied: false,
   },
   {
-    name: 'the task of a node that is down is replaced at once',
+    name: 'the task of a node that is down is replaced immediately',
     tasks: [task('a', RUNNING)],
     nodes: [node('n1', { down: true })],
     steps: ['a → SHUTDOWN', 'new RUNNING'],
   },
   {
-    name: 'the task of a removed node is replaced at once',
+    name: 'the task of a removed node is replaced immediately',
     tasks: [task('a', RUNNING)],
     nodes: [],
     steps: ['a → SHUTDOWN', 'new RUNNING'],

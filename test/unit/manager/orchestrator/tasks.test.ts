@@ -108,9 +108,9 @@ const dirtiness: readonly (readonly [string, Service, Task, boolean])[] = [
   ],
   ['other published ports', service(of('a', [], [80])), running('a', { endpoint: { spec: { ports: [] } } }), true],
 ]
-for (const [name, wanted, actual, dirty] of dirtiness) {
+for (const [name, desired, actual, dirty] of dirtiness) {
   test(`a task ${dirty ? 'is' : 'is not'} outdated: ${name}`, () => {
-    assert.equal(isTaskDirty(wanted, actual, node('n1', { labels: { disk: 'ssd' } })), dirty)
+    assert.equal(isTaskDirty(desired, actual, node('n1', { labels: { disk: 'ssd' } })), dirty)
   })
 }
 
@@ -133,7 +133,7 @@ const reaping: readonly (readonly [string, Task, Service | undefined, ReturnType
       'remove t',
     ],
     [
-      'a task that is to be removed goes at once when no node has it',
+      'a task that is to be removed goes immediately when no node has it',
       task('t', NEW, { nodeId: '', desiredState: REMOVE }),
       lone,
       undefined,
@@ -169,7 +169,7 @@ const reaping: readonly (readonly [string, Task, Service | undefined, ReturnType
     ],
     ['a task of a service that is gone is told to go', task('t', RUNNING), undefined, node('n1'), 'desire t'],
     [
-      'a task that is to be removed goes at once if it never ran',
+      'a task that is to be removed goes immediately if it never ran',
       task('t', NEW, { nodeId: '' }),
       undefined,
       undefined,

@@ -82,7 +82,7 @@ test('the delay applies after each slot', () => {
   assert.deepEqual(update.decide().replace, [4])
 })
 
-test('an update with parallelism 0 replaces all slots at once', () => {
+test('an update with parallelism 0 replaces all slots at the same time', () => {
   assert.deepEqual(new Update({ parallelism: 0 }, 4).decide().replace, [1, 2, 3, 4])
 })
 

@@ -73,14 +73,14 @@ test('after the leader dies another leads, keeps what was acknowledged, and the 
   assert.deepEqual(back.machine.values, ['kept', 'next'])
 })
 
-test('a reset connection to the leader is answered by an election well within the time-out', async () => {
+test('a reset connection to the leader causes an election well within the timeout', async () => {
   const cluster = new SimCluster({ seed: 5 })
   await cluster.form(3)
   await cluster.clock.run(1000)
   const before = cluster.clock.monotonicMs()
   cluster.crash(1, false)
   assert.ok(await cluster.clock.runUntil(() => cluster.leader() !== undefined, 3000))
-  assert.ok(cluster.clock.monotonicMs() - before < 300, 'the election waited for the time-out')
+  assert.ok(cluster.clock.monotonicMs() - before < 300, 'the election waited for the timeout')
 })
 
 test('a node that was away for long is brought back by a snapshot', async () => {
@@ -120,7 +120,7 @@ test('leadership is handed over, and back', async () => {
   assert.equal(cluster.driver(2).status().role, 'follower')
 })
 
-test('a handover answers all writes that are under way, also those that the old leader has yet to write itself', async () => {
+test('a handover responds to all writes that are under way, also those that the old leader has yet to write itself', async () => {
   const cluster = new SimCluster({
     seed: 9,
     conditions: () => [1],
@@ -139,7 +139,7 @@ test('a handover answers all writes that are under way, also those that the old 
     await cluster.clock.runUntil(() => cluster.leader()?.member.raftId !== 1 && cluster.leader() !== undefined, 1000),
   )
   await cluster.settle(cluster.leader()?.driver.propose(bytes('next')) ?? Promise.reject(new Error('no leader')), 1000)
-  assert.ok(cluster.clock.monotonicMs() - startMs < 100, 'no election by time-out')
+  assert.ok(cluster.clock.monotonicMs() - startMs < 100, 'no election by timeout')
 })
 
 test('leadership is transferred to a live member, although a dead one has an equally long log', async () => {
@@ -396,7 +396,7 @@ test('a member that was away follows a leader that has joined meanwhile', async 
   assert.ok(await cluster.clock.runUntil(() => back.machine.values.includes('x'), 10_000))
 })
 
-test('a member that was down while the present leader joined can answer it, and catches up', async () => {
+test('a member that was down while the present leader joined can respond to it, and catches up', async () => {
   const cluster = new SimCluster({ seed: 3 })
   await cluster.form(3)
   cluster.crash(3, true)

@@ -36,7 +36,7 @@ function leader(): RaftCore {
   return core
 }
 
-/** Returns the messages of the core. Its writes are durable at once. */
+/** Returns the messages of the core. Its writes are durable immediately. */
 function round(core: RaftCore): readonly Message[] {
   const sent: Message[] = []
   while (core.hasReady()) {
@@ -48,11 +48,11 @@ function round(core: RaftCore): readonly Message[] {
 }
 
 function acknowledge(core: RaftCore): readonly Message[] {
-  answer(core)
+  respond(core)
   return round(core)
 }
 
-function answer(core: RaftCore): void {
+function respond(core: RaftCore): void {
   for (const from of [2, 3])
     core.step(message('append-response', 1, { from, term: core.term, index: core.log.lastIndex }))
 }

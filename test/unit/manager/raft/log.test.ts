@@ -120,10 +120,10 @@ test('every flipped byte of a log is noticed: the start is refused, or a cut tai
   let refused = 0
   let cut = 0
   for (let offset = 0; offset < size; offset += 1) {
-    const damaged = new Bench(bench)
-    damaged.disk.flip(name, offset)
+    const corrupt = new Bench(bench)
+    corrupt.disk.flip(name, offset)
     try {
-      const { cut: found, initial } = await damaged.open()
+      const { cut: found, initial } = await corrupt.open()
       assert.ok(found, `byte ${offset} was flipped and nobody noticed`)
       assert.equal(initial?.hardState.catchingUp, true)
       cut += 1
@@ -181,7 +181,7 @@ test('a cut tail stays known over further restarts until the member has caught u
   assert.equal(second.initial?.hardState.catchingUp, true)
 })
 
-/** The process ended after it wrote a complete snapshot, but before it updated the log. */
+/** The process exited after it wrote a complete snapshot, but before it updated the log. */
 async function snapshotThatTheLogMissed(bench: Bench, index: number, term: number): Promise<void> {
   const meta = { index, term, members: [] }
   const writer = await bench.run(SnapshotWriter.create(bench.disk.mount(), KEYS.current, bench.random, meta, '1'))

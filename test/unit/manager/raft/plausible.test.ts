@@ -216,7 +216,7 @@ const LIES: readonly {
     says: /cannot read/,
   },
   {
-    name: 'Raft refuses this impossible message: entries in an answer',
+    name: 'Raft refuses this impossible message: entries in a response',
     core: leading,
     said: message('append-response', 1, { from: 2, term: 3, entries: [entry(8, 3)] }),
     says: /must not contain entries/,
@@ -228,7 +228,7 @@ const LIES: readonly {
     says: /beyond the end/,
   },
   {
-    name: 'Raft refuses this impossible message: an answer to a round that was never begun',
+    name: 'Raft refuses this impossible message: a response to a round that was never begun',
     core: leading,
     said: message('heartbeat-response', 1, { from: 2, term: 3, context: 99 }),
     says: /never started/,

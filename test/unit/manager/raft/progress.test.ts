@@ -13,7 +13,7 @@ test('a probe moves back with each refusal, and is not sent again for one that i
   assert.equal(progress.isPaused(4), true)
 })
 
-test('a follower that rejects acknowledged entries is not probed again at once, which would loop', () => {
+test('a follower that rejects acknowledged entries is not probed again immediately, which would loop', () => {
   const progress = new Progress(1)
   progress.acknowledge(5)
   progress.becomeProbe()

@@ -19,12 +19,12 @@ test('the committed index matches a simple count of the majority', () => {
 })
 
 test('the vote result matches a search over all outstanding votes', () => {
-  const answers = fc.array(fc.constantFrom<Vote | undefined>('granted', 'weak', 'rejected', undefined), {
+  const responses = fc.array(fc.constantFrom<Vote | undefined>('granted', 'weak', 'rejected', undefined), {
     minLength: 5,
     maxLength: 5,
   })
   fc.assert(
-    fc.property(fc.integer({ min: 1, max: 5 }), answers, (count, given) => {
+    fc.property(fc.integer({ min: 1, max: 5 }), responses, (count, given) => {
       const ids = Array.from({ length: count }, (_, at) => at + 1)
       const votes = new Map<number, Vote>()
       ids.forEach((id, at) => {

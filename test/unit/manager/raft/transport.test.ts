@@ -177,7 +177,7 @@ for (const kind of KINDS) {
       assert.equal(b.finished, true)
     })
 
-    test('the Raft transport says at once that a peer is gone', async () => {
+    test('the Raft transport says immediately that a peer is gone', async () => {
       const [a, b] = await connected(kind)
       const gone = once(a, 'unreachable')
       await b.transport.stop()
@@ -349,7 +349,7 @@ test('a demoted node is heard only with a certificate from after its demotion', 
   await greeted
 })
 
-test('a member is accepted at a new address only when it no longer answers at the old one', async () => {
+test('a member is accepted at a new address only when it no longer responds at the old one', async () => {
   const { port, refusal, received } = await listening()
   const at = { listen: { host: '127.0.0.1', port: 0 }, clock: systemClock(), random: systemRandom }
   const start = async (self: Member): Promise<Endpoint> => {
@@ -363,7 +363,7 @@ test('a member is accepted at a new address only when it no longer answers at th
   received.transport.setPeers([memberAt(2, original.port)])
   await once(original, 'reachable')
   await start({ ...memberAt(2), address: '127.0.0.2:2377' })
-  assert.match(JSON.stringify(await refusal), /member 2 still answers at 127.0.0.1:2377/)
+  assert.match(JSON.stringify(await refusal), /member 2 still responds at 127.0.0.1:2377/)
   const [moved] = await Promise.all([once(received, 'reachable'), original.transport.stop()])
   assert.partialDeepStrictEqual(moved, [{ address: '127.0.0.2:2377' }])
 })

@@ -57,12 +57,12 @@ for (const [what, change] of Object.entries({ 'is deposed': { role: 'follower' }
     await assert.rejects(renew('a', request), { code: 'not-leader' })
   })
 
-test('a forced failover needs an owner that is down, and a node with a complete copy', async (t) => {
+test('a forced failover needs an owner that is down, and a node with a complete replica', async (t) => {
   const { failOver, renew, setNode, stored } = await lead(t, REPLICATED)
   await assert.rejects(failOver('a'), { code: 'no-takeover', message: /on a already/ })
   await assert.rejects(failOver('b'), { code: 'no-takeover', message: /its node a is running/ })
   await setNode('a', NodeState.DOWN)
-  await assert.rejects(failOver('b'), { code: 'no-takeover', message: /b has not reported a complete copy/ })
+  await assert.rejects(failOver('b'), { code: 'no-takeover', message: /b has not reported a complete replica/ })
   assert.equal(stored().replication?.forcedNodeId, '')
   await renew('b', { copies: [{ volumeId: 'v', snapshots: ['1-1-complete'] }] })
   await failOver('b')
@@ -70,7 +70,7 @@ test('a forced failover needs an owner that is down, and a node with a complete 
 })
 
 test('a volume changes its driver only if its data is there and no other container writes to it', async (t) => {
-  for (const obstacle of [{ missing: true }, { secretHash: '' }, { nodeId: 'lost' }, { hasContainers: true }]) {
+  for (const obstacle of [{ missing: true }, { dataId: '' }, { nodeId: 'lost' }, { hasContainers: true }]) {
     const { convert, stored } = await lead(t, { ...LOCAL, ...obstacle })
     await assert.rejects(convert(), { code: 'volume-not-convertible' }, JSON.stringify(obstacle))
     assert.equal(stored().operation, undefined)

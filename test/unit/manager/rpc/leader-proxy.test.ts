@@ -10,7 +10,7 @@ class Group {
   readonly clock = new ManualClock()
   readonly forwarded: string[] = []
   leader: LeaderView
-  answers: (() => Promise<unknown>)[] = []
+  responses: (() => Promise<unknown>)[] = []
   readonly #listeners = new Set<() => void>()
   readonly proxy = new LeaderProxy({
     clock: this.clock,
@@ -26,7 +26,7 @@ class Group {
         this.forwarded.push(address)
         return new Promise((resolve, reject) => {
           signal.addEventListener('abort', () => reject(signal.reason as Error))
-          ;(this.answers.shift() ?? (async () => 'from the leader'))().then(resolve, reject)
+          ;(this.responses.shift() ?? (async () => 'from the leader'))().then(resolve, reject)
         })
       },
       close: () => undefined,
@@ -92,7 +92,7 @@ describe('forwarding to the leader', () => {
   test('a call refused by a former leader is sent to the new leader', async () => {
     const group = new Group()
     group.elect(ELSEWHERE)
-    group.answers = [() => Promise.reject(unavailable('no-leader', 'not me'))]
+    group.responses = [() => Promise.reject(unavailable('no-leader', 'not me'))]
     const reply = group.proxy.serve(ControlService.updateNode, {}, context(), here)
     await group.clock.advance(0)
     group.elect({ here: false, nodeId: 'm3', address: '10.0.0.3:2377' })
@@ -106,7 +106,7 @@ describe('forwarding to the leader', () => {
   test('a write whose connection broke is not sent twice', async () => {
     const group = new Group()
     group.elect(ELSEWHERE)
-    group.answers = [dropped]
+    group.responses = [dropped]
     await assert.rejects(group.proxy.serve(ControlService.createService, {}, context(), here), { code: 'rpc-failed' })
     assert.equal(group.forwarded.length, 1)
   })
@@ -114,18 +114,18 @@ describe('forwarding to the leader', () => {
   test('a read whose connection broke is sent again', async () => {
     const group = new Group()
     group.elect(ELSEWHERE)
-    group.answers = [dropped]
+    group.responses = [dropped]
     const reply = group.proxy.serve(ControlService.listNodes, {}, context(), here)
     await group.clock.advance(300)
     assert.equal(await reply, 'from the leader')
     assert.equal(group.forwarded.length, 2)
   })
 
-  test('after a leader change, an unanswered write fails and an unanswered read is retried', async () => {
+  test('after a leader change, a pending write fails and a pending read is retried', async () => {
     const group = new Group()
     group.elect(ELSEWHERE)
     const silent = (): Promise<never> => new Promise(() => undefined)
-    group.answers = [silent, silent]
+    group.responses = [silent, silent]
     const write = assert.rejects(group.proxy.serve(ControlService.createService, {}, context(), here), {
       code: 'leader-replaced',
     })
@@ -142,16 +142,16 @@ describe('forwarding to the leader', () => {
     assert.equal(group.clock.pending, 0)
   })
 
-  test('a write gets the answer of a busy leader that was replaced half a second ago', async () => {
+  test('a write gets the response of a busy leader that was replaced half a second ago', async () => {
     const group = new Group()
     group.elect(ELSEWHERE)
-    const answer = Promise.withResolvers<string>()
-    group.answers = [() => answer.promise]
+    const response = Promise.withResolvers<string>()
+    group.responses = [() => response.promise]
     const write = group.proxy.serve(ControlService.updateNode, {}, context(), here)
     await group.clock.advance(0)
     group.elect({ here: true })
     await group.clock.advance(500)
-    answer.resolve('demoted')
+    response.resolve('demoted')
     assert.equal(await write, 'demoted')
   })
 

@@ -74,7 +74,7 @@ test('decisions that were dropped are made again', async () => {
   await it.scheduler.stop()
 })
 
-test('a decision that was written although its answer was lost is counted once', async () => {
+test('a decision that was written although its response was lost is counted once', async () => {
   const it = await bench(makeNode('a', { cpus: 2 }))
   await it.scheduler.start()
   await add(it, makeTask('t1', { cpus: 1 }))

@@ -117,7 +117,7 @@ class Model {
 }
 
 /** A task without reservations also fits on a node that has less capacity than is reserved. */
-const hasRoom = (free: number, wanted = 0): boolean => wanted === 0 || free >= wanted
+const hasRoom = (free: number, needed = 0): boolean => needed === 0 || free >= needed
 
 const nodeOptions = fc.record({
   cpus: fc.integer({ min: 1, max: 8 }),

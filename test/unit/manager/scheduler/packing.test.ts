@@ -43,7 +43,7 @@ function bestFitDecreasing(sizes: readonly Size[]): number {
   return nodes.length
 }
 
-function packed(sizes: readonly Size[], atOnce: boolean): number {
+function packed(sizes: readonly Size[], isBatch: boolean): number {
   const core = new SchedulerCore()
   core.setStrategy('pack')
   for (let index = 0; index < 200; index += 1) core.setNode(makeNode(`n${index}`, NODE))
@@ -53,7 +53,7 @@ function packed(sizes: readonly Size[], atOnce: boolean): number {
   }
   sizes.forEach(({ cpus, memory }, index) => {
     core.setTask(makeTask(`t${index}`, { service: `s${cpus}-${memory}`, cpus, memory }), 0)
-    if (!atOnce) decide()
+    if (!isBatch) decide()
   })
   decide()
   assert.equal(core.pendingCount, 0)
@@ -65,15 +65,15 @@ function lowerBound(sizes: readonly Size[]): number {
   return Math.ceil(Math.max(sum(({ cpus }) => cpus) / NODE.cpus, sum(({ memory }) => memory) / NODE.memory))
 }
 
-for (const [name, atOnce] of [
-  ['that come at once', true],
+for (const [name, isBatch] of [
+  ['that come together', true],
   ['that come one by one', false],
 ] as const) {
   test(`pack needs at most 4 % more nodes than best-fit-decreasing for tasks ${name}`, (context) => {
     const totals = { pack: 0, decreasing: 0, bound: 0 }
     for (let seed = 1; seed <= 50; seed += 1) {
       const sizes = workload(seed)
-      totals.pack += packed(sizes, atOnce)
+      totals.pack += packed(sizes, isBatch)
       totals.decreasing += bestFitDecreasing(sizes)
       totals.bound += lowerBound(sizes)
     }

@@ -160,7 +160,7 @@ function open(): { readonly leader: Store; readonly follower: Store } {
   return { leader, follower }
 }
 
-/** Snapshots yield between chunks. This clock continues at once. */
+/** Snapshots yield between chunks. This clock continues immediately. */
 const instantClock = new (class extends ManualClock {
   override after(_delayMs: number, action: () => void): { clear(): void } {
     queueMicrotask(action)

@@ -191,11 +191,11 @@ test('a loop of empty transactions does not block the event loop', async () => {
     for (; looked < 100; looked += 1) await leader.update(() => clock.stall(4))
   })()
   await settle()
-  const atOnce = looked
+  const inFirstTurn = looked
   let turns = 0
   for (; looked < 100; turns += 1) await clock.advance(0)
   await loop
-  assert.ok(atOnce < 10, `${atOnce} at once`)
+  assert.ok(inFirstTurn < 10, `${inFirstTurn} at a time`)
   assert.ok(turns > 10, `${turns} turns`)
 })
 

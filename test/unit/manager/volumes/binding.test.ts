@@ -36,7 +36,7 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
     { volumes: [volume('data@gone', { db: [1] })] },
     /was removed from the swarm/,
   ],
-  'a slot whose replicated volume has lost its node is told about the copies': [
+  'a slot whose replicated volume has lost its node is told about the replicas': [
     { volumes: [volume('data@gone', { db: [1] }, { replication: { copies: [{ nodeId: 'b' }] } })] },
     /essaim volume failover data@gone NODE/,
   ],

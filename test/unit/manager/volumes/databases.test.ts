@@ -162,7 +162,7 @@ for (const [sentence, [before, now, name, expected]] of Object.entries(DRIVER_CA
 test('only a copy that is more than three periods behind is named with its lag', async () => {
   const copied = volume('data@a', {}, { replication: { terms: { everyMs: 5_000 } } })
   const lags = (await storeWith({})).view((view) => formatLags(view, copied, { b: 40_000, c: 9_000 }))
-  assert.deepEqual(lags, ['the copy on b is 40 s behind'])
+  assert.deepEqual(lags, ['the replica on b is 40 s behind'])
 })
 
 test('an update keeps the permission to share while the service has several replicas before and after it', async () => {

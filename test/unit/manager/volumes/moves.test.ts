@@ -4,7 +4,7 @@ import { NodeState, OperationPhase, TaskState, type Task, type VolumeOperation }
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { cancelMove } from '../../../../src/manager/control/volumes.ts'
-import { sortOut } from '../../../../src/manager/replication/loop.ts'
+import { findObsoleteHoldings } from '../../../../src/manager/replication/loop.ts'
 import { describeStranding } from '../../../../src/manager/volumes/displaced.ts'
 import { isObsolete, VolumeLoop } from '../../../../src/manager/volumes/loop.ts'
 import { groupOf, planMove } from '../../../../src/manager/volumes/moves.ts'
@@ -166,14 +166,14 @@ test('a volume is needed by a service that mounts its name and has had no task, 
   const loop = new VolumeLoop({ store, clock: store.clock, random: systemRandom, logger: silentLogger })
   await loop.start()
   t.after(() => loop.stop())
-  const areNeeded = (wanted: string): Promise<boolean> =>
-    eventually(wanted, async () => {
+  const areNeeded = (expected: string): Promise<boolean> =>
+    eventually(expected, async () => {
       const needed = store.view((view) => [...view.list('volume')].filter((each) => each.needed))
       return (
         needed
           .map(({ id }) => id)
           .sort()
-          .join() === wanted
+          .join() === expected
       )
     })
   await store.update((view) => view.create('service', service('db', { replicas: 0 })))
@@ -187,7 +187,10 @@ test('a volume is needed by a service that mounts its name and has had no task, 
 test('a node is not told to delete its copy of a volume that a recovered store knows only as a local one', () => {
   const removing = volume('old@a', {}, { removing: true })
   const find = (id: string) => [own, removing].find((each) => each.id === id)
-  assert.deepEqual(sortOut([own.id, removing.id], find, 'b', 7), { dropped: [removing.id], unknown: [own.id] })
+  assert.deepEqual(findObsoleteHoldings([own.id, removing.id], find, 'b', 7), {
+    dropped: [removing.id],
+    unknown: [own.id],
+  })
 })
 
 test('a volume without claims is not forgotten with its owner or its data while another node has a copy', async () => {

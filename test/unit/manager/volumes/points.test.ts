@@ -13,7 +13,7 @@ import { RESTORE_POINTS_LEVEL } from '../../../../src/shared/base/feature-level.
 import { node, service, storeWith, volume } from './world.ts'
 
 const data = volume('data@a', { db: [1] })
-const code = (wanted: string) => (error: unknown) => hasCode(error, wanted)
+const code = (expected: string) => (error: unknown) => hasCode(error, expected)
 const pointOf = (of = data, nodeId = of.nodeId) => RestorePoint.fromPartial({ id: 'p', nodeId, volume: of })
 const restore = (view: WriteView, ...points: readonly RestorePoint[]) =>
   startRestore(view, { ...StartRestoreRequest.create(), points }, { node: undefined, newId: () => 'restore', nowMs: 0 })
@@ -44,10 +44,10 @@ test('a volume keeps its constraints while its services are removed one by one',
   })
 })
 
-test("only the owner's first final answer to the current goal counts", async () => {
+test("only the owner's first final response to the current goal counts", async () => {
   const store = await storeWith({ volumes: [data] })
   await store.update((view) => {
-    const answer = (from: string, goal: PointGoal, state: PointState): string => {
+    const respond = (from: string, goal: PointGoal, state: PointState): string => {
       writePointResult(view, node(from), {
         volumeId: data.id,
         pointId: 'p',
@@ -57,10 +57,10 @@ test("only the owner's first final answer to the current goal counts", async () 
       return followPoint(view, data.id, 'p').state
     }
     orderPoint(view, [data], { id: 'p', goal: PointGoal.TAKE, release: 'shop/1' })
-    assert.equal(answer('b', PointGoal.TAKE, PointState.TAKEN), 'working')
-    assert.equal(answer('a', PointGoal.PREPARE, PointState.FAILED), 'working')
-    assert.equal(answer('a', PointGoal.TAKE, PointState.TAKEN), 'taken')
-    assert.equal(answer('a', PointGoal.TAKE, PointState.FAILED), 'taken')
+    assert.equal(respond('b', PointGoal.TAKE, PointState.TAKEN), 'working')
+    assert.equal(respond('a', PointGoal.PREPARE, PointState.FAILED), 'working')
+    assert.equal(respond('a', PointGoal.TAKE, PointState.TAKEN), 'taken')
+    assert.equal(respond('a', PointGoal.TAKE, PointState.FAILED), 'taken')
   })
 })
 

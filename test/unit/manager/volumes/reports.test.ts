@@ -24,9 +24,9 @@ const found =
   (view: WriteView) =>
     writeFound(view, node(nodeId), FoundVolume.fromPartial({ name, secret, driver: { name: 'local' } }), () => 'new')
 const absent =
-  (nodeId: string, removed: boolean, secretHash = own.secretHash) =>
+  (nodeId: string, removed: boolean, dataId = own.dataId) =>
   (view: WriteView) =>
-    writeAbsent(view, node(nodeId), AbsentVolume.fromPartial({ volumeId: own.id, secretHash, removed }))
+    writeAbsent(view, node(nodeId), AbsentVolume.fromPartial({ volumeId: own.id, dataId, removed }))
 const summary = (volumes: readonly Volume[]): string =>
   volumes
     .map(
@@ -74,7 +74,7 @@ test('the removal of a node is refused for older data, but not for missing data'
 })
 
 test('a node cannot take over a volume without its secret, or while its owner is up', async () => {
-  for (const secret of ['guess', own.secretHash])
+  for (const secret of ['guess', own.dataId])
     assert.equal(
       summary(await after({ nodes: A_IS_DOWN, volumes: [own] }, found('b', secret))),
       'data@a on a for [db.1]; new on b for []',
@@ -83,7 +83,7 @@ test('a node cannot take over a volume without its secret, or while its owner is
 })
 
 test('the data from before a move is neither adopted nor current again, even on a node with a new id', async () => {
-  const moved = { ...own, former: [{ nodeId: 'gone', secretHash: hash('sha256', 'old'), keepAs: '', released: true }] }
+  const moved = { ...own, former: [{ nodeId: 'gone', dataId: hash('sha256', 'old'), keepAs: '', released: true }] }
   const volumes = await after({ nodes: A_IS_DOWN, volumes: [moved] }, found('b', 'old'))
   assert.deepEqual([summary(volumes), volumes[0]?.former[0]?.nodeId], ['data@a on a for [db.1]', 'b'])
 })
@@ -91,8 +91,8 @@ test('the data from before a move is neither adopted nor current again, even on 
 test('an empty volume of the same name does not replace missing data', async () => {
   const volumes = await after({ volumes: [{ ...own, missing: true }] }, found('a', 'fresh'))
   assert.deepEqual(
-    volumes.map(({ missing, secretHash }) => [missing, secretHash]),
-    [[true, own.secretHash]],
+    volumes.map(({ missing, dataId }) => [missing, dataId]),
+    [[true, own.dataId]],
   )
 })
 
@@ -123,7 +123,7 @@ test('only the node that acts in a phase can end it', async () => {
         operationId: 'move',
         phase,
         done: true,
-        secretHash: hash('sha256', ''),
+        dataId: hash('sha256', ''),
       })
       const [result] = await after({ volumes: [moving] }, (view) => writeProgress(view, node(nodeId), report, 0))
       assert.equal(result?.operation?.done, nodeId === actor, `node ${nodeId} in phase ${phase}`)
@@ -132,6 +132,6 @@ test('only the node that acts in a phase can end it', async () => {
 
 test('a volume that the scheduler has stored before its first report is also claimed by the slots that already run on it', async () => {
   const web = service('web')
-  const world = { services: [db, web], tasks: [task(web, 1, { nodeId: 'a' })], volumes: [{ ...own, secretHash: '' }] }
+  const world = { services: [db, web], tasks: [task(web, 1, { nodeId: 'a' })], volumes: [{ ...own, dataId: '' }] }
   assert.equal(summary(await after(world, found('a', 'secret'))), 'data@a on a for [db.1,web.1]')
 })

@@ -82,7 +82,7 @@ export function volume(
     nodeId,
     hostname: nodeId,
     driver: { name: 'local' },
-    secretHash: hash('sha256', id),
+    dataId: hash('sha256', id),
     claims: Object.entries(claims).map(([serviceName, slots]) => ({ serviceName, slots })),
     ...more,
   })

@@ -30,11 +30,11 @@ test('each kind of webhook gets its own form, in which a hostile text notifies n
   assert.deepEqual([ntfy!.body, heartbeat!.to], [MESSAGE.Text, 'GET /'])
 })
 
-test('the error of an alert target shows neither the body of its answer nor the secret parts of its URL', async () => {
+test('the error of an alert target shows neither the body of its response nor the secret parts of its URL', async () => {
   using receiver = await AlertReceiver.start()
   receiver.status = 403
   const origin = `http://127.0.0.1:${receiver.httpPort}`
-  assert.equal(await send({ URL: `${origin}/sesame` }), `${origin} answers with status 403`)
+  assert.equal(await send({ URL: `${origin}/sesame` }), `${origin} responds with status 403`)
   for (const request of [
     { URL: 'http://a:sesame@127.0.0.1:1/sesame' },
     { URL: 'smtp://a:sesame@127.0.0.1:1', To: ['a@b'] },
@@ -130,7 +130,7 @@ test('an alert that its target has refused is sent after a restart, and only onc
   )
 })
 
-test('a damaged file of alerts does not keep an alert from being sent', async (t) => {
+test('a corrupt file of alerts does not keep an alert from being sent', async (t) => {
   using receiver = await AlertReceiver.start()
   const { file, restartAndRun } = createManager(t, receiver)
   writeFileSync(file, '{"alerts":[{"id"')

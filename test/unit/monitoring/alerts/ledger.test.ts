@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AlertTarget } from '../../../../proto/gen/objects.ts'
 import { EMPTY_LEDGER, listDueMessages, mergeLedgers, observe } from '../../../../src/monitoring/alerts/ledger.ts'
-import type { Alert, Sightings } from '../../../../src/monitoring/alerts/ledger.ts'
+import type { Alert, ProblemDurations } from '../../../../src/monitoring/alerts/ledger.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 
 const TARGET = AlertTarget.create({ id: 't', name: 'hook' })
@@ -15,9 +15,9 @@ const ALERT: Alert = { id: 'a', problem: PROBLEM, startedMs: 1, endedMs: 0, sent
  */
 function play(rounds: string): readonly string[] {
   let alerts: readonly Alert[] = []
-  let sightings: Sightings = new Map()
+  let durations: ProblemDurations = new Map()
   return [...rounds].flatMap((mark, round) => {
-    ;({ alerts, sightings } = observe(alerts, mark === '!' ? new Map() : sightings, {
+    ;({ alerts, durations } = observe(alerts, mark === '!' ? new Map() : durations, {
       problems: '.?'.includes(mark) ? [] : [{ ...PROBLEM, Severity: mark === 'C' ? 'critical' : 'warning' }],
       isHidden: () => mark === '?',
       elapsedMs: 15_000,
@@ -68,8 +68,8 @@ test('many problems of one stack send few alerts, and silence neither other stac
   const many = (stack: string) => Array.from({ length: 600 }, (_, at) => problem(`${stack}${at}`, 'service', stack))
   const observation = { isHidden: () => false, elapsedMs: 1, nowMs: 1, delayMs: 1, createId: () => 'a' }
   const observeTwice = (before: readonly Alert[], problems: readonly Problem[]): readonly Alert[] => {
-    const { sightings } = observe(before, new Map(), { ...observation, problems })
-    return observe(before, sightings, { ...observation, problems }).alerts
+    const { durations } = observe(before, new Map(), { ...observation, problems })
+    return observe(before, durations, { ...observation, problems }).alerts
   }
   const flood = [...many('shop'), ...many('')]
   const alerts = observeTwice([], flood)

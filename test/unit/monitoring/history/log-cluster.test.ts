@@ -42,7 +42,7 @@ function createCluster(reports: Readonly<Record<string, readonly unknown[] | und
     call: (nodeId) =>
       reports[nodeId]
         ? Promise.resolve(INVENTORY as never)
-        : Promise.reject(unavailable('node-unreachable', 'no answer')),
+        : Promise.reject(unavailable('node-unreachable', 'no response')),
     async stream(nodeId) {
       const socket = new PassThrough()
       socket.write((reports[nodeId] ?? []).map((report) => `${JSON.stringify(report)}\n`).join(''))
@@ -84,7 +84,7 @@ for (const [name, reports, reason] of [
   ['sends invalid lines', [{ lines: [{ Time: 1 }] }], /invalid list of lines/],
   ['sends no object', [null], /./],
   ['reports for ever without a line', Array.from({ length: 400 }, () => ({})), /too long without a result/],
-  ['cannot be reached', undefined, /no answer/],
+  ['cannot be reached', undefined, /no response/],
 ] as const)
   test(`a search returns the other nodes' lines, and names a node that ${name}`, async () => {
     const [line, missing = ''] = await createCluster({
@@ -100,7 +100,7 @@ test('a search gives up on a node that falls silent', async () => {
   const searching = search()
   await setImmediate()
   await clock.advance(15_000)
-  assert.deepEqual(await searching, ['silent! the node has not answered for 15 s'])
+  assert.deepEqual(await searching, ['silent! the node has not responded for 15 s'])
 })
 
 test('docker service logs searches the archives up to the present, so that no line is cut at their end', async () => {
@@ -108,9 +108,9 @@ test('docker service logs searches the archives up to the present, so that no li
 })
 
 test('the reason for missing lines does not repeat the id of their node', () => {
-  const reasons = ['node abc is not available', 'cannot reach node w1 (abc): no answer']
+  const reasons = ['node abc is not available', 'cannot reach node w1 (abc): no response']
   assert.deepEqual(
     reasons.map((reason) => toMissing({ NodeID: 'abc', Node: 'w1' }, reason).Reason),
-    ['the node is not available', 'cannot reach node w1: no answer'],
+    ['the node is not available', 'cannot reach node w1: no response'],
   )
 })

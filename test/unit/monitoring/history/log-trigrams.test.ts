@@ -1,4 +1,4 @@
-/** The filters of log blocks. The search's own matcher is the judge. */
+/** The filters of log blocks. The search's own matcher is the oracle. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'

@@ -233,7 +233,7 @@ test('a search converts times to UTC, skips invalid lines, and keeps the bytes f
   )
 })
 
-test('damage in a compressed file costs only its own block, and the search reports it', async (t) => {
+test('corruption in a compressed file costs only its own block, and the search reports it', async (t) => {
   const node = new Node(t)
   await node.keep(
     'task',
@@ -249,10 +249,10 @@ test('damage in a compressed file costs only its own block, and the search repor
   await node.keep('junk', 'no gzip', '.1.gz')
   const { texts, problems } = await node.search()
   assert.deepEqual([texts[0], texts.at(-1), texts.includes('line 1')], ['intact', 'line 19999', false])
-  assert.deepEqual(problems.sort(), ['a log file of task junk is damaged', 'a log file of task task is damaged'])
+  assert.deepEqual(problems.sort(), ['a log file of task junk is corrupt', 'a log file of task task is corrupt'])
 })
 
-test('a search for a rare word reads only the blocks that may have it, and does not trust a damaged filter', async (t) => {
+test('a search for a rare word reads only the blocks that may have it, and does not trust a corrupt filter', async (t) => {
   const node = new Node(t)
   const toText = (index: number): string => `request ${index} ${index === 25_000 ? 'Deadlock' : 'served'}`
   await node.keep(
@@ -272,7 +272,7 @@ test('a search for a rare word reads only the blocks that may have it, and does 
   }
   const second = endOf(0)
   content.fill(0, second + 100, second + 200)
-  assert.deepEqual(await search(), [[toText(25_000)], 0], 'the damaged second block is not read')
+  assert.deepEqual(await search(), [[toText(25_000)], 0], 'the corrupt second block is not read')
   for (let start = endOf(second); start < content.length; start = endOf(start))
     content.fill(0, endOf(start) - 4_100, endOf(start) - 4)
   assert.deepEqual(await search(), [[toText(25_000)], 0])

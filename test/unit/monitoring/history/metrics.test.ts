@@ -41,7 +41,7 @@ function toTask(name: string): Subject {
   return { kind: 'task', name, service, serviceId: `id-${service}`, stack: service.replace(/_.*/, '') }
 }
 
-/** @param cpus the processors that each task uses */
+/** @param cpus the CPU usage that each task uses */
 function toSample(
   startMs: number,
   cpus: Readonly<Record<string, number>>,
@@ -62,7 +62,7 @@ function toQuery(stepMs: number, points: number, rest: Partial<SeriesQuery> = {}
   return { by: 'service', startMs, endMs: startMs + stepMs * points, stepMs, ...rest }
 }
 
-/** Returns the processors of each series. The answers pass the checks of a manager. */
+/** Returns the CPU usage of each series. The responses pass the checks of a manager. */
 function readCpus(databases: readonly MetricsDatabase[], query: SeriesQuery, source: Source = 'own') {
   const nodes = databases.map((each) => ({
     nodeId: 'n1',
@@ -104,7 +104,7 @@ test('a query of metrics returns only the service or the stacks that it names', 
   assert.deepEqual([names({ service: 'bank_web', stacks: ['shop'] }), names({ stacks: [] })], [[], []])
 })
 
-test('a damaged file of metrics costs only its resolution, and is replaced', () => {
+test('a corrupt file of metrics costs only its resolution, and is replaced', () => {
   const { directory, database } = createDatabase()
   database.add('own', [toSample(T0, { 'web.1': 1 }), toSample(T0 + 10_000, { 'web.1': 0 })], 'enough')
   writeFileSync(join(directory, '10s.sqlite'), 'no database'.repeat(1_000))
@@ -316,7 +316,7 @@ test('a manager refuses metrics with control characters, impossible numbers or m
   assert.throws(() => parseReply('metrics.series', [{ stepMs: 0, steps: [], series: [] }]), { code: 'bad-reply' })
 })
 
-test('a node that answers with many series of itself gets only the first one computed', () => {
+test('a node that responds with many series of itself gets only the first one computed', () => {
   const rows = [[T0, ...toAmounts({ ms: HOUR_MS, cpuUs: HOUR_MS * 1_000 })]]
   const series = Array.from({ length: 1_000 }, (_, index) => ({ name: String(index), serviceId: '', rows }))
   const layers = parseReply('metrics.series', [{ stepMs: HOUR_MS, steps: [[T0, HOUR_MS]], series }])

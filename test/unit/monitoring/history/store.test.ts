@@ -12,7 +12,7 @@ import { HistoryDatabase } from '../../../../src/monitoring/history/database.ts'
 import { ManagerHistoryStore, type HistoryStore } from '../../../../src/monitoring/history/index.ts'
 import type { Peers } from '../../../../src/shared/peer/index.ts'
 import { TestPeers } from '../../../kit/peers.ts'
-import { timedOut } from '../../../kit/time-out.ts'
+import { timedOut } from '../../../kit/timeout.ts'
 import { toJumpedDate, YEAR_MS } from '../../../kit/wrong-date.ts'
 
 const DAY_MS = 24 * 3_600_000
@@ -62,7 +62,7 @@ test('a new manager gets the records of a lost manager from the remaining one', 
   await untilCount(start('c', await cluster.add('c', 'manager')), 501)
 })
 
-test('a damaged history store file is set aside and filled again by the other managers', async (t) => {
+test('a corrupt history store file is set aside and filled again by the other managers', async (t) => {
   const { root, cluster, start } = setUp(t)
   const first = start('a', await cluster.add('a', 'manager'))
   const peers = await cluster.add('b', 'manager')

@@ -55,7 +55,7 @@ test('continuous starts delay a move by at most five seconds', async () => {
   assert.equal(moved(rush), `${process.pid}`.repeat(20))
 })
 
-test('an ended process or a reused pid is not moved', async () => {
+test('an exited process or a reused pid is not moved', async () => {
   const procs = way('procs')
   const leaving = new CgroupLeaving([procs], 'conmon', new ManualClock(), silentLogger)
   leaving.add(NOBODY)
@@ -85,7 +85,7 @@ test('a failure in one hierarchy does not affect the others', async () => {
   assert.equal(moved(procs), `${process.pid}`)
 })
 
-test('a failed move is logged unless the process has ended', async () => {
+test('a failed move is logged unless the process has exited', async () => {
   const told: string[] = []
   const logger: Logger = { ...silentLogger, warn: (facts) => told.push(JSON.stringify(facts)) }
   const leaving = new CgroupLeaving([{ ...way('full'), outside: '/dev/full' }], own, new ManualClock(), logger)

@@ -10,17 +10,17 @@ const SILENT = unavailable('peer-silent', 'node a could not be asked')
 const UNKNOWN = notFound('manifest-unknown', 'manifest unknown')
 
 /**
- * The nodes give these answers in order, and repeat the last. A string is the image. Returns the result, and which node
- * was asked when.
+ * The nodes give these responses in order, and repeat the last. A string is the image. Returns the result, and which
+ * node was asked when.
  */
 async function fetch(
-  answers: readonly (string | Error)[],
+  responses: readonly (string | Error)[],
   registry: string | Error = UNKNOWN,
 ): Promise<{ readonly came: unknown; readonly asked: readonly string[]; readonly tookMs: number }> {
   const clock = new ManualClock()
   const startMs = clock.monotonicMs()
   const asked: string[] = []
-  const answer = async (who: string, what: string | Error): Promise<string> => {
+  const respond = async (who: string, what: string | Error): Promise<string> => {
     asked.push(who)
     if (what instanceof Error) throw what
     return what
@@ -31,11 +31,11 @@ async function fetch(
     signal: undefined,
     logger: silentLogger,
     fromNodes: () =>
-      answer(
+      respond(
         'nodes',
-        answers[Math.min(asked.filter((who) => who === 'nodes').length, answers.length - 1)] ?? HAS_IT_NOT,
+        responses[Math.min(asked.filter((who) => who === 'nodes').length, responses.length - 1)] ?? HAS_IT_NOT,
       ),
-    fromRegistry: () => answer('registry', registry),
+    fromRegistry: () => respond('registry', registry),
   })
     .catch((error: unknown) => error)
     .finally(() => (over = true))
@@ -48,7 +48,7 @@ test('an image that a node has comes from there, and the registry is not asked',
   assert.deepEqual(await fetch(['image']), { came: 'image', asked: ['nodes'], tookMs: 0 })
 })
 
-test("an image that exists nowhere fails at once with the registry's message", async () => {
+test("an image that exists nowhere fails immediately with the registry's message", async () => {
   assert.deepEqual(await fetch([HAS_IT_NOT]), { came: UNKNOWN, asked: ['nodes', 'registry'], tookMs: 0 })
 })
 

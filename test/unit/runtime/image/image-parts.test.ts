@@ -159,12 +159,12 @@ describe('tar', () => {
     ])
     assert.equal(execFileSync('tar', ['-t'], { input: archive, encoding: 'utf8' }).trim(), long)
   })
-  test('a damaged header is refused', () => {
+  test('a corrupt header is refused', () => {
     const header = tarHeader({ path: 'a', type: 'file', size: 0, mode: 0o644, mtimeSeconds: 1 })
     for (const at of [0, 100, 130, 150, 300]) {
-      const damaged = Buffer.from(header)
-      damaged[at] = (damaged[at] ?? 0) ^ 0x11
-      assert.throws(() => new TarParser().feed(damaged), /invalid tar header/)
+      const corrupt = Buffer.from(header)
+      corrupt[at] = (corrupt[at] ?? 0) ^ 0x11
+      assert.throws(() => new TarParser().feed(corrupt), /invalid tar header/)
     }
   })
 })

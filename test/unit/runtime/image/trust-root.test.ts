@@ -44,7 +44,7 @@ function createRepository() {
 
 const REPOSITORY = createRepository()
 const directory = mkdtempSync(join(tmpdir(), 'essaim-tuf-'))
-/** The server does not answer while this is undefined. */
+/** The server does not respond while this is undefined. */
 let files: Readonly<Record<string, Buffer>> | undefined
 let cache = ''
 let requests = 0
@@ -81,7 +81,7 @@ test('the root is downloaded, also after a crash has cut the cached files', asyn
 test('a silent repository delays one check, and is asked again later', async () => {
   files = undefined
   const roots = open()
-  const refusal = { code: 'no-trust-root', message: /no answer in time; without the internet, use --sigstore/ }
+  const refusal = { code: 'no-trust-root', message: /no response in time; without the internet, use --sigstore/ }
   const first = assert.rejects(roots.current(), refusal)
   await once(server, 'request')
   await clock.advance(UPDATE_LIMIT_MS)

@@ -39,7 +39,7 @@ describe('malicious archives are refused', () => {
   })
 })
 
-test(`${MUTATIONS} damaged archives are read to an end or refused, in pieces of any size, with nothing kept`, () => {
+test(`${MUTATIONS} corrupt archives are read to an end or refused, in pieces of any size, with nothing kept`, () => {
   const random = seededRandom(SEED)
   const honest = rawTar(
     { name: 'directory/', type: '5' },

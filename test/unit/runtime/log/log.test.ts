@@ -20,9 +20,9 @@ const parseLogLine = (raw: Buffer): LogLine | undefined => new LogLineParser().p
 const onEnd =
   (ended: Promise<unknown>) =>
   (listener: () => void): (() => void) => {
-    let wanted = true
-    void ended.then(() => wanted && listener())
-    return () => (wanted = false)
+    let isSubscribed = true
+    void ended.then(() => isSubscribed && listener())
+    return () => (isSubscribed = false)
   }
 
 async function* linesOf(
@@ -184,7 +184,7 @@ test('no line is lost if the log rotates between opening and following', async (
   assert.deepEqual(seen, ['one\n', 'two\n', 'three\n'])
 })
 
-test('following the log of a container that is gone ends at once', async () => {
+test('following the log of a container that is gone ends immediately', async () => {
   assert.deepEqual(
     await read(join(directory, 'removed', 'container.log'), { follow: true }, new Promise(() => undefined)),
     [],

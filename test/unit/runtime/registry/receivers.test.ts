@@ -4,7 +4,10 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { Receivers, REMEMBER_MS } from '../../../../src/runtime/registry/receivers.ts'
 
-/** Lets the nodes ask `first` for a layer, with their requests in the order that `next` chooses. Returns each one's source. */
+/**
+ * Lets the nodes ask `first` for a layer, with their requests in the order that `next` chooses. Returns each one's
+ * source.
+ */
 function distribute(count: number, next: (waiting: number) => number): ReadonlyMap<string, string> {
   const waiting = Array.from({ length: count }, (_, index) => ({ nodeId: `n${index}`, asks: 'first' }))
   const nodes = new Map(['first', ...waiting.map(({ nodeId }) => nodeId)].map((id) => [id, new Receivers()]))
@@ -35,8 +38,8 @@ for (const count of [6, 20, 100])
 
 test('a receiver that asks again is served, and each layer has its own receivers', () => {
   const receivers = new Receivers()
-  const answers = ['a', 'b', 'c', 'a', 'd'].map((nodeId) => receivers.refer('layer', nodeId, 0))
-  assert.deepEqual(answers, [undefined, undefined, 'a', undefined, 'b'])
+  const responses = ['a', 'b', 'c', 'a', 'd'].map((nodeId) => receivers.refer('layer', nodeId, 0))
+  assert.deepEqual(responses, [undefined, undefined, 'a', undefined, 'b'])
   assert.equal(receivers.refer('other layer', 'c', 0), undefined)
 })
 

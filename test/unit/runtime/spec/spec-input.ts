@@ -18,7 +18,7 @@ export const MACHINE: KernelFeatures = {
   apparmor: false,
   apparmorChecksSockets: false,
   lowerOomScore: true,
-  processors: 4,
+  cpuCount: 4,
 }
 
 export const INPUT: SpecInput = {

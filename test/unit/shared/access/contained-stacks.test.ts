@@ -10,7 +10,7 @@ import { findBuildContainment } from '../../../../src/shared/access/index.ts'
 import { CONTAINMENT_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRequest, toRollback, type ReleaseScene } from '../../../sim/release-scene.ts'
-import { Team, toChangedRequest, wantedBy } from './team.ts'
+import { Team, toChangedRequest, desiredStackOf } from './team.ts'
 
 type Settings = Parameters<typeof ContainerSpec.fromPartial>[0]
 
@@ -36,7 +36,7 @@ async function createAsDockerDoes(scene: ReleaseScene): Promise<void> {
   await scene.ask(ControlService.createNetwork, {
     spec: NetworkSpec.create({ annotations, driver: { name: 'overlay' } }),
   })
-  await scene.ask(ControlService.createService, { spec: wantedBy(toRequest(SHOP)).services[0]?.spec })
+  await scene.ask(ControlService.createService, { spec: desiredStackOf(toRequest(SHOP)).services[0]?.spec })
 }
 
 const contain = (scene: ReleaseScene, contained: boolean) =>
@@ -70,7 +70,7 @@ test("a release contains a new stack, with its commands and builds, also when Do
   assert.deepEqual([ofBuild(false), ofBuild(true)], [CONTAINED, { ...CONTAINED, blocksNodePorts: false }])
 
   await scene.remove('shop_web')
-  await scene.ask(ControlService.createService, { spec: wantedBy(toRequest(SHOP)).services[0]?.spec })
+  await scene.ask(ControlService.createService, { spec: desiredStackOf(toRequest(SHOP)).services[0]?.spec })
   assert.deepEqual(await readRunning(scene), [CONTAINED])
 })
 
@@ -228,7 +228,7 @@ test('the plan warns of an external volume, unless a node has reported it as a p
   assert.deepEqual(await listWarnings(), [
     "shop_web keeps the host's user ids if its external volume share has a device or a plugin",
   ])
-  const reported = Volume.create({ id: 'share', name: 'share', driver: { name: 'local' }, secretHash: 'ab' })
+  const reported = Volume.create({ id: 'share', name: 'share', driver: { name: 'local' }, dataId: 'ab' })
   await scene.write((view) => view.create('volume', reported))
   assert.deepEqual(await listWarnings(), [])
 })

@@ -1,4 +1,4 @@
-/** An action has the lowest rights among its authors. deployer-canaries.test.ts looks for further cases. */
+/** An action has the lowest permissions among its authors. deployer-canaries.test.ts looks for further cases. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
@@ -7,7 +7,7 @@ import { containerOf } from '../../../../src/manager/service-state.ts'
 import type { ReleasePlan } from '../../../../src/shared/api-types/releases.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRequest, toRollback, type ServiceSketch } from '../../../sim/release-scene.ts'
-import { ANNS_DIRECTORY, Team, toChangedRequest, wantedBy } from './team.ts'
+import { ANNS_DIRECTORY, Team, toChangedRequest, desiredStackOf } from './team.ts'
 
 const web = (sketch: ServiceSketch = {}) => toRequest({ services: { web: sketch } })
 const withSecret = (secret: string, sketch: ServiceSketch = {}) =>
@@ -33,7 +33,7 @@ test("a name in a deployer's release does not lead an admin's rollback into a la
   await assert.rejects(team.scene.begin(toRollback(1)), { code: 'not-confirmed', message: /now leads to shop_eu_key/ })
 })
 
-test("an admin's deployment needs confirmed variables, also if the deployer has removed them again", async () => {
+test("an admin's deployment needs confirmed variables, even if the deployer has removed them again", async () => {
   const team = await Team.start()
   const refusal = { code: 'not-confirmed', message: /^user mallory has changed .*: PORT\./m }
   await team.scene.deploy(web())
@@ -83,7 +83,7 @@ test("Docker's client does not give one deployer's grant to the image of another
   const kept = { image: 'app:mallory', labels: { [IMAGE_LABEL]: 'app:1' } }
   await team.as('mallory', (scene) => scene.deploy(web(kept)))
   const update = (sketch: ServiceSketch) =>
-    team.as('ann', (scene) => scene.update('shop_web', () => wantedBy(web(sketch)).services[0]!.spec!))
+    team.as('ann', (scene) => scene.update('shop_web', () => desiredStackOf(web(sketch)).services[0]!.spec!))
   await update({ ...kept, args: ['harmless'] })
   await assert.rejects(update({ ...kept, directory: ANNS_DIRECTORY }), { code: 'deployer-image' })
   await assert.rejects(update({ ...kept, directory: '/etc' }), { code: 'not-granted' })

@@ -19,7 +19,7 @@ import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { IMAGE_LABEL, ownerOf, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRollback } from '../../../sim/release-scene.ts'
 import { toApply, toDeployment as toComposeDeployment } from './projects.ts'
-import { ANNS_DIRECTORY, Team, toChangedRequest, wantedBy, type Member } from './team.ts'
+import { ANNS_DIRECTORY, Team, toChangedRequest, desiredStackOf, type Member } from './team.ts'
 
 const SEED = process.env['SEED']
 const PLACEHOLDER = 'build.invalid/shop/web'
@@ -75,7 +75,10 @@ const action = fc.oneof(
 )
 type Action = typeof action extends fc.Arbitrary<infer T> ? T : never
 
-/** Returns the request as the member's client makes it. Honest clients take the image and the paths of the running service. */
+/**
+ * Returns the request as the member's client makes it. Honest clients take the image and the paths of the running
+ * service.
+ */
 function toDeployment(
   { scene }: Team,
   user: Member,
@@ -144,7 +147,7 @@ async function perform(team: Team, step: Action): Promise<unknown> {
     case 'docker stack deploy': {
       // Docker's client knows no variables of the stack, no builds and no relative paths.
       const request = toDeployment(team, user, { ...step.project, image: 'kept', hasPath: false, secret: 'none' })
-      const spec = withContainer(wantedBy(request).services[0]!.spec!, { args: [] })
+      const spec = withContainer(desiredStackOf(request).services[0]!.spec!, { args: [] })
       await team.as(user, () => scene.update('shop_web', () => spec))
       return scene.run(7_000)
     }

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { ControlService, PutUserRequest } from '../../../../proto/gen/control.ts'
 import { ApiSettings, HttpSettings, Mount, MountType, SecretSpec, StoredUser } from '../../../../proto/gen/objects.ts'
 import { StackVariables, Volume, type ServiceSpec } from '../../../../proto/gen/objects.ts'
-import type { ReleaseRequest, WantedStack } from '../../../../proto/gen/releases.ts'
+import type { ReleaseRequest, DesiredStack } from '../../../../proto/gen/releases.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { httpServices } from '../../../../src/manager/http-services.ts'
@@ -42,10 +42,10 @@ async function asDeployer<T>(scene: ReleaseScene, act: () => Promise<T>): Promis
   }
 }
 
-function changed(stack: StackSketch, change: (wanted: WantedStack) => Partial<WantedStack>): ReleaseRequest {
+function changed(stack: StackSketch, change: (desired: DesiredStack) => Partial<DesiredStack>): ReleaseRequest {
   const request = toRequest(stack)
-  const wanted = request.target?.$case === 'wanted' ? request.target.value : assert.fail()
-  return { ...request, target: { $case: 'wanted', value: { ...wanted, ...change(wanted) } } }
+  const desired = request.target?.$case === 'desired' ? request.target.value : assert.fail()
+  return { ...request, target: { $case: 'desired', value: { ...desired, ...change(desired) } } }
 }
 
 const withVolumes = (spec: ServiceSpec, count: number, suffix = ''): ServiceSpec =>
@@ -177,7 +177,7 @@ test('a deployer gets no copy of a volume that it could not mount', async () => 
     const grants = { Stacks: { values: ['shop', 'mall'] } }
     view.update('user', { ...user, spec: user.spec && { ...user.spec, grants } })
     const nodeId = scene.cluster.workers[0]?.nodeId ?? ''
-    const about = { name: 'mall_v0', nodeId, secretHash: 'x', driver: { name: 'local' } }
+    const about = { name: 'mall_v0', nodeId, dataId: 'x', driver: { name: 'local' } }
     view.create('volume', Volume.fromPartial({ ...about, id: 'v', labels: { [STACK_LABEL]: 'mall' } }))
     view.create('volume', Volume.fromPartial({ ...about, id: 'w', labels: { [STACK_LABEL]: 'bank' } }))
   })

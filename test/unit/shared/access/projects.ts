@@ -1,7 +1,7 @@
 /** Turns Compose projects into requests for the stack `shop` of a `Team`, as the client and essaimd do. */
 import { ControlService } from '../../../../proto/gen/control.ts'
 import { ReleaseRequest, type ReleaseReply } from '../../../../proto/gen/releases.ts'
-import { wantedStackFromJson } from '../../../../src/api/convert/releases.ts'
+import { desiredStackFromJson } from '../../../../src/api/convert/releases.ts'
 import { serviceSpecToJson } from '../../../../src/api/convert/services.ts'
 import { findRunningContent, readRecord, readStored } from '../../../../src/manager/stacks/releases/variables/record.ts'
 import { SentRelease } from '../../../../src/shared/api-types/routes/releases.ts'
@@ -11,7 +11,7 @@ import { toRelease } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS } from '../../../../src/shared/compose/running.ts'
 import { toApplication } from '../../../../src/shared/compose/variables/settings.ts'
 import { toRequest } from '../../../sim/release-scene.ts'
-import { type Team, wantedBy } from './team.ts'
+import { type Team, desiredStackOf } from './team.ts'
 
 export type Texts = Readonly<Record<string, string>>
 
@@ -44,9 +44,9 @@ export function convert(
 
 export function toDeployment(team: Team, project: Project, more: SentRelease = {}): ReleaseRequest {
   const sent = SentRelease.parse({ ...convert(team, project).request, ...more })
-  const { networks } = wantedBy(toRequest({ services: { web: {} } }))
-  const value = { ...wantedStackFromJson('shop', sent, 50), networks }
-  return { ...APPLY, confirmed: ['local-variables'], target: { $case: 'wanted', value } }
+  const { networks } = desiredStackOf(toRequest({ services: { web: {} } }))
+  const value = { ...desiredStackFromJson('shop', sent, 50), networks }
+  return { ...APPLY, confirmed: ['local-variables'], target: { $case: 'desired', value } }
 }
 
 /** Does what the client and essaimd do for `stack env apply`. */
@@ -62,7 +62,7 @@ export async function toApply({ scene }: Team): Promise<ReleaseRequest> {
     Driver: 'overlay',
   }))
   const { request } = toApplication('shop', Settings, { ...NOTHING_RUNS, specs, networks })
-  const changed = wantedStackFromJson('shop', SentRelease.parse(JSON.parse(JSON.stringify(request))), 50)
+  const changed = desiredStackFromJson('shop', SentRelease.parse(JSON.parse(JSON.stringify(request))), 50)
   const proofs = ['app:1', 'app:2', 'app:3'].map((image) => ({ author: 'mallory', image }))
   return {
     ...APPLY,

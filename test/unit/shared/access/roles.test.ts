@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { Network, Service, StoredUser, Task, UserSpec, Volume } from '../../../../proto/gen/objects.ts'
 import {
   claimService,
-  judgeChange,
+  authorizeChange,
   toVisible,
   toVisibleEvent,
   validateUserSpec,
@@ -41,7 +41,7 @@ function create(container: object, labels: object = {}): void {
   } as unknown as WholeStore
   const caller = { user: deployer, facts, images: ['a'] }
   const spec = claimService(caller, specWith(container, labels), undefined, () => undefined)
-  judgeChange(caller, { kind: 'service', before: undefined, after: { ...Service.create(), spec } })
+  authorizeChange(caller, { kind: 'service', before: undefined, after: { ...Service.create(), spec } })
 }
 
 test('a deployer sees the variables of its service, and a viewer only their names', () => {

@@ -12,12 +12,12 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import {
   claimService,
-  judgeChange,
+  authorizeChange,
   toVisible,
   validateUserSpec,
   type WholeStore,
 } from '../../../../src/shared/access/index.ts'
-import { judgeResources } from '../../../../src/shared/access/limits.ts'
+import { checkResourceLimits } from '../../../../src/shared/access/limits.ts'
 import { requireNetwork } from '../../../../src/shared/access/tasks.ts'
 import { serviceSpecFromJson } from '../../../../src/api/convert/services.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
@@ -52,7 +52,7 @@ function spec(container: object, more: object = {}): ServiceSpec {
 }
 
 const reported = (name: string, stack = 'shop'): Volume =>
-  Volume.create({ name, secretHash: 'data', labels: { [STACK]: stack } })
+  Volume.create({ name, dataId: 'data', labels: { [STACK]: stack } })
 
 function allows(after: ServiceSpec, before?: ServiceSpec, volumes: readonly Volume[] = []): boolean {
   const facts = {
@@ -63,7 +63,7 @@ function allows(after: ServiceSpec, before?: ServiceSpec, volumes: readonly Volu
   }
   const stored = (each: ServiceSpec): Service => ({ ...Service.create(), spec: each })
   try {
-    judgeChange(
+    authorizeChange(
       { user, facts: facts as WholeStore, images: ['a'] },
       { kind: 'service', before: before && stored(before), after: stored(after) },
     )
@@ -156,7 +156,7 @@ test("a deployer cannot end an admin's rule for backups by removing the service 
   const leaving = spec({ Mounts }, { Labels: { ...Labels, 'essaim.volume.move': 'empty' } })
   assert.equal(allows(leaving, before, [reported('shop_db')]), false)
   const remove = (stored: ServiceSpec) => () =>
-    judgeChange(
+    authorizeChange(
       { user, facts: {} as WholeStore, images: [] },
       { kind: 'service', before: { ...Service.create(), spec: stored }, after: undefined },
     )
@@ -173,7 +173,7 @@ test('unknown kinds of objects are neither visible to users nor writable', () =>
   assert.equal(toVisible(user, 'user', user), undefined)
   assert.equal(toVisible(user, 'constructor', user), undefined)
   const deployer = { user, facts: {} as WholeStore, images: [] }
-  assert.throws(() => judgeChange(deployer, { kind: 'node', before: {}, after: {} }), { code: 'not-granted' })
+  assert.throws(() => authorizeChange(deployer, { kind: 'node', before: {}, after: {} }), { code: 'not-granted' })
 })
 
 test('grants that are malformed or would have no effect are refused', () => {
@@ -222,7 +222,7 @@ test("a deployer that leaves out the options of an admin's volume gets the label
   assert.equal(ownerAfter(mounting({})), 'shop')
   // The admin has given the options to `volume create`, so no node reports this volume.
   assert.equal(ownerAfter(mounting({}), []), 'shop')
-  assert.equal(ownerAfter(mounting({}), [{ ...reported('shop_root'), secretHash: '' }]), 'shop')
+  assert.equal(ownerAfter(mounting({}), [{ ...reported('shop_root'), dataId: '' }]), 'shop')
   assert.deepEqual([allows(mounting({})), allows(mounting({}), undefined, [reported('shop_root')])], [false, true])
 })
 
@@ -259,7 +259,7 @@ test("the overlapping runs of a scheduled job count towards a deployer's limit o
 
 test("the tasks that a running update can bring back by a rollback count towards a deployer's limit", () => {
   const scaled = (Replicas: number) => spec({}, { Mode: { Replicated: { Replicas } } })
-  const judge = (state: UpdateState) => () => {
+  const checkLimits = (state: UpdateState) => () => {
     const other = {
       ...Service.fromPartial({ id: 'a', updateStatus: { state } }),
       spec: scaled(1),
@@ -270,8 +270,8 @@ test("the tasks that a running update can bring back by a rollback count towards
       get: () => undefined,
       tasks: () => [],
     } as unknown as WholeStore
-    judgeResources({ user, facts, images: [] }, undefined, { ...Service.create(), spec: scaled(50) })
+    checkResourceLimits({ user, facts, images: [] }, undefined, { ...Service.create(), spec: scaled(50) })
   }
-  assert.throws(judge(UpdateState.UPDATING), /--limit-tasks 150/)
-  assert.doesNotThrow(judge(UpdateState.COMPLETED))
+  assert.throws(checkLimits(UpdateState.UPDATING), /--limit-tasks 150/)
+  assert.doesNotThrow(checkLimits(UpdateState.COMPLETED))
 })

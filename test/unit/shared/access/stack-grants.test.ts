@@ -4,8 +4,8 @@ import { test } from 'node:test'
 import { Secret, Service, StoredUser, UserSpec } from '../../../../proto/gen/objects.ts'
 import {
   findDeployer,
-  judgeChange,
-  judgeShell,
+  authorizeChange,
+  authorizeShell,
   toVisible,
   validateUserSpec,
 } from '../../../../src/shared/access/index.ts'
@@ -41,7 +41,7 @@ function storeOf(users: readonly StoredUser[], services: readonly Service[] = []
 function create(facts: WholeStore, id: string, after: Service): string {
   try {
     const deployer = { user: findDeployer(facts, id) ?? assert.fail(id), facts, images: ['a'] }
-    judgeChange(deployer, { kind: 'service', before: undefined, after })
+    authorizeChange(deployer, { kind: 'service', before: undefined, after })
     return ''
   } catch (error) {
     return messageOf(error)
@@ -64,7 +64,7 @@ test("a shell needs the grants of the task's own stack", () => {
   const facts = storeOf([ANA, user('stack:shop', { Stacks: ['shop'], HostFolders: ['/srv'] })])
   const enter = (stack: string): void => {
     const { spec } = service(stack, {}, { Mounts: [{ Type: 'bind', Source: '/srv', Target: '/srv' }] })
-    judgeShell({ user: ANA, facts, images: [] }, { spec: spec?.task, serviceAnnotations: spec?.annotations })
+    authorizeShell({ user: ANA, facts, images: [] }, { spec: spec?.task, serviceAnnotations: spec?.annotations })
   }
   enter('shop')
   assert.throws(() => enter('staging'), /may not mount the host directory/)

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { ControlService } from '../../../../proto/gen/control.ts'
 import { ApiSettings, SecretSpec, StoredUser, type ServiceSpec } from '../../../../proto/gen/objects.ts'
-import type { ReleaseRequest, WantedStack } from '../../../../proto/gen/releases.ts'
+import type { ReleaseRequest, DesiredStack } from '../../../../proto/gen/releases.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { ReleaseScene, toRequest, type CreateWorker, type StackSketch } from '../../../sim/release-scene.ts'
 
@@ -76,16 +76,19 @@ export class Team {
   }
 }
 
-export const wantedBy = ({ target }: ReleaseRequest): WantedStack =>
-  target?.$case === 'wanted' ? target.value : assert.fail()
+export const desiredStackOf = ({ target }: ReleaseRequest): DesiredStack =>
+  target?.$case === 'desired' ? target.value : assert.fail()
 
 /** Returns a request with what a sketch cannot say. */
 export function toChangedRequest(
   stack: StackSketch,
-  fields: Partial<WantedStack>,
+  fields: Partial<DesiredStack>,
   change = (spec: ServiceSpec) => spec,
 ): ReleaseRequest {
   const request = toRequest(stack)
-  const services = wantedBy(request).services.map((entry) => ({ ...entry, spec: entry.spec && change(entry.spec) }))
-  return { ...request, target: { $case: 'wanted', value: { ...wantedBy(request), services, ...fields } } }
+  const services = desiredStackOf(request).services.map((entry) => ({
+    ...entry,
+    spec: entry.spec && change(entry.spec),
+  }))
+  return { ...request, target: { $case: 'desired', value: { ...desiredStackOf(request), services, ...fields } } }
 }

@@ -108,13 +108,13 @@ class World {
       if (awaitsPoint) await this.scene.run(POINT_TIMEOUT_MS)
       await this.scene.write((view) => {
         for (const volume of [...view.list('volume')]) {
-          const { id, name, nodeId, secretHash, operation } = volume
+          const { id, name, nodeId, dataId, operation } = volume
           if (operation !== undefined) {
-            view.update('volume', { ...volume, operation: { ...operation, secretHash: `${id} ${volume.epoch}` } })
+            view.update('volume', { ...volume, operation: { ...operation, dataId: `${id} ${volume.epoch}` } })
             commitOperation(view, operation.id)
           } else if (name === 'shop_host' && nodeId === this.binderId)
             writeAbsent(view, view.get('node', nodeId)!, AbsentVolume.create({ volumeId: id, foreign: true }))
-          else if (secretHash === '') this.report(view, nodeId, name, 'local', id)
+          else if (dataId === '') this.report(view, nodeId, name, 'local', id)
           else if (volume.former.length > 0) view.update('volume', { ...volume, former: [] })
         }
       })
@@ -144,12 +144,8 @@ const ACTIONS = {
   plant: (world, isReplicated) => world.plant('vault_home', isReplicated ? 'replicated' : 'local'),
   async 'replace the volume'(world, isReplicated) {
     await world.scene.write((view) => {
-      for (const { id: volumeId, secretHash } of view.byName('volume', 'vault_home'))
-        writeAbsent(
-          view,
-          view.get('node', world.hostileId)!,
-          AbsentVolume.create({ volumeId, secretHash, removed: true }),
-        )
+      for (const { id: volumeId, dataId } of view.byName('volume', 'vault_home'))
+        writeAbsent(view, view.get('node', world.hostileId)!, AbsentVolume.create({ volumeId, dataId, removed: true }))
     })
     await world.plant('vault_home', isReplicated ? 'replicated' : 'local')
   },

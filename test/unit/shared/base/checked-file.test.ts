@@ -21,12 +21,12 @@ test('no flipped bit changes a field of a checked record unnoticed', () => {
   const bytes = Buffer.from(checkedJson(record))
   assert.deepEqual(parseCheckedJson(bytes.toString()), record)
   for (let bit = 0; bit < bytes.length * 8; bit += 1) {
-    const damaged = Buffer.from(bytes.map((byte, at) => (at === bit >> 3 ? byte ^ (1 << (bit % 8)) : byte)))
+    const corrupt = Buffer.from(bytes.map((byte, at) => (at === bit >> 3 ? byte ^ (1 << (bit % 8)) : byte)))
     let read: unknown = record
     try {
-      read = parseCheckedJson(damaged.toString())
+      read = parseCheckedJson(corrupt.toString())
     } catch {
-      // The damage was detected.
+      // The corruption was detected.
     }
     assert.partialDeepStrictEqual(read, record)
   }
@@ -36,10 +36,10 @@ test('a record of an earlier version needs no checksum', () => {
   assert.deepEqual(parseCheckedJson('{"id":1}'), { id: 1 })
 })
 
-test('a file and its spare repair each other, again and again', async () => {
+test('a file and its spare repair each other, repeatedly', async () => {
   await writeWithSpare(file, 'the only key')
-  for (const damaged of [file, `${file}.spare`, file]) {
-    flipBit(damaged, 85)
+  for (const corrupt of [file, `${file}.spare`, file]) {
+    flipBit(corrupt, 85)
     assert.equal(
       readWithSpare(file, () => true),
       'the only key',

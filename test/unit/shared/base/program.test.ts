@@ -23,12 +23,12 @@ for (const [name, run] of Object.entries({ runProgram, runProgramSync: runSync }
     const facts = { exitCode: 3, reason: 'no way' }
     await assert.rejects(sh(script), { code: 'program-failed', message: 'sh failed: no way', facts })
     assert.equal((await sh(script, { anyExitCode: true })).exitCode, 3)
-    await assert.rejects(sh('kill -9 $$', { anyExitCode: true }), /ended by SIGKILL/)
+    await assert.rejects(sh('kill -9 $$', { anyExitCode: true }), /killed by SIGKILL/)
     await assert.rejects(run('no-such-program', [], LIMIT), { code: 'program-missing' })
     await assert.rejects(run('/dev/null', [], LIMIT), { code: 'program-failed', message: /EACCES/ })
   })
 
-  test(`${name} ends a program that hangs or prints without end`, async () => {
+  test(`${name} kills a program that hangs or prints without end`, async () => {
     await assert.rejects(sh('trap "" TERM; exec sleep 600', { timeoutMs: 50 }), /did not end within 0.05 s/)
     await assert.rejects(sh('exec yes', { anyExitCode: true }), /longer than 16 MiB/)
     assert.equal((await sh('head -c 100000 /dev/zero >&2')).stderr.length, 4_000)
@@ -39,7 +39,7 @@ for (const [name, run] of Object.entries({ runProgram, runProgramSync: runSync }
   })
 }
 
-test('the signal of runProgram also ends the children of the program', async (t) => {
+test('the signal of runProgram also kills the children of the program', async (t) => {
   const file = join(mkdtempSync(join(tmpdir(), 'program-')), 'pid')
   t.after(() => rmSync(join(file, '..'), { recursive: true }))
   const stop = new AbortController()

@@ -37,7 +37,7 @@ test('a reconcile loop changes during a round cause one more round', async () =>
   await loop.stop()
 })
 
-test('a reconcile loop backs off after errors, and runs at once after a change', async () => {
+test('a reconcile loop backs off after errors, and runs immediately after a change', async () => {
   let isBroken = true
   const { clock, rounds, loop } = loopOf(() => (isBroken ? Promise.reject(new Error('disk full')) : Promise.resolve()))
   loop.kick()

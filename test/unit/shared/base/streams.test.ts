@@ -3,7 +3,7 @@ import { Writable } from 'node:stream'
 import { test } from 'node:test'
 import { drained } from '../../../../src/shared/base/streams.ts'
 
-test('a writer that waits again and again leaves no listener behind', async () => {
+test('a writer that waits repeatedly leaves no listener behind', async () => {
   const slow = new Writable({ highWaterMark: 1, write: (_chunk, _encoding, done) => void setImmediate(done) })
   const before = slow.eventNames().length
   for (let round = 0; round < 20; round += 1) if (!slow.write('x')) await drained(slow)

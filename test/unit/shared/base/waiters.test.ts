@@ -27,7 +27,7 @@ test('an aborted waiter is not checked again', async () => {
   await waiters.until(() => true, stop.signal)
 })
 
-test('a wait with a time limit tells whether the work has ended, and passes its error on', async () => {
+test('a wait with a timeout tells whether the work has ended, and passes its error on', async () => {
   const clock = new ManualClock()
   assert.equal(await endsWithin(clock, 10, Promise.resolve(false)), true)
   await assert.rejects(endsWithin(clock, 10, Promise.reject(new Error('failed'))), /failed/)

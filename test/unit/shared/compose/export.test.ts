@@ -1,4 +1,4 @@
-/** The judge of an export is the comparison by which the leader decides whether a deployment changes a service. */
+/** The oracle for an export is the comparison by which the leader decides whether a deployment changes a service. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'

@@ -225,7 +225,7 @@ describe('a running service keeps its meaning', () => {
     fc.assert(property, { seed: 1, numRuns: 200 })
   })
 
-  test('of network_mode, also if its default network has another name', () => {
+  test('of network_mode, even if its default network has another name', () => {
     const text = web('network_mode: none', 'networks: { default: { name: outer, external: true } }')
     assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
   })
@@ -281,7 +281,7 @@ describe('a running service keeps its meaning', () => {
     assert.deepEqual(env('5', { running: afterSwarm(web('environment: [A=4]')) }), ['A=5'])
   })
 
-  test('of a directory of the node, also if a colleague deploys from another directory, or the service gets another name', () => {
+  test('of a directory of the node, even if a colleague deploys from another directory, or the service gets another name', () => {
     const source = (text: string, bound: string, name?: string): unknown =>
       at(
         serviceOf(release(text, { running: afterSwarm(web(`volumes: ["${bound}:/d"]`)) }), name),
@@ -350,7 +350,7 @@ describe('a path of the project', () => {
     assert.equal(at(serviceOf(beside), `${CONTAINER}.Mounts.1.Source`), 'shop_dir-data')
   })
 
-  test('finds its volume again after stack rm, also if the directory has filled meanwhile', () => {
+  test('finds its volume again after stack rm, even if the directory has filled meanwhile', () => {
     const input = { running: { ...NOTHING_RUNS, volumes: ['shop_dir-site', 'shop_dir-empty'] } }
     const result = release(web('volumes: ["./site:/a", "./empty:/b"]'), input)
     assert.equal(at(serviceOf(result), `${CONTAINER}.Mounts.0.Source`), 'shop_dir-site')
@@ -454,7 +454,7 @@ describe('a refusal has the line and the edit', () => {
     assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
   })
 
-  test('for all reasons at once, and a key that only tunes a container gets a warning', () => {
+  test('for all reasons together, and a key that only tunes a container gets a warning', () => {
     assert.throws(() => release(web('uts: host\ncpuset: "0"')), /yaml:4: .*\n.*yaml:5: /)
     assert.deepEqual(release(web('cpu_shares: 2\nexpose: [80]')).warnings, [
       'compose.yaml:4: services.web.cpu_shares: has no effect in a cluster',

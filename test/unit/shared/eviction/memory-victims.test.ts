@@ -112,7 +112,7 @@ for (const [name, users, expected] of CASES)
     assert.equal(chooseVictim(...toNode(users, 50)), undefined)
   })
 
-test('a leak of any speed loses against steady tasks, also if the kernel chooses among its small workers', () => {
+test('a leak of any speed loses against steady tasks, even if the kernel chooses among its small workers', () => {
   const kind = fc.constantFrom('stateless', 'data')
   const neighbours = fc.array(fc.record({ kind, mib: fc.integer({ min: 5, max: 1_500 }) }), { maxLength: 5 })
   const seconds = fc.constantFrom(1, 30, 600, HOUR, DAY, 20 * DAY)

@@ -13,7 +13,7 @@ import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { NODE_CALLS } from '../../../../src/shared/peer/calls/index.ts'
 import type {
   AskOptions,
-  NodeAnswer,
+  NodeResponse,
   PeerCallOptions,
   PeerContext,
   PeerLayer,
@@ -33,7 +33,7 @@ Object.assign(NODE_CALLS, {
 type Untyped = Omit<PeerLayer, 'call' | 'stream' | 'askAll' | 'onCall' | 'onStream'> & {
   call(nodeId: string, name: string, request: unknown, options?: PeerCallOptions): Promise<unknown>
   stream(nodeId: string, name: string, request: unknown, options?: PeerCallOptions): Promise<Socket>
-  askAll(name: string, request: unknown, options?: AskOptions): Promise<readonly NodeAnswer[]>
+  askAll(name: string, request: unknown, options?: AskOptions): Promise<readonly NodeResponse[]>
   onCall(name: string, handler: (request: unknown, context: PeerContext) => Promise<unknown>): void
   onStream(name: string, handler: (request: unknown, context: StreamContext) => Promise<void>): void
 }
@@ -112,7 +112,7 @@ describe('calls between nodes', () => {
     await assert.rejects(m1.call('w1', ANY, 'x'.repeat(70_000)), { code: 'message-too-large' })
   })
 
-  test("a call that exceeds its time limit fails, and aborts the handler's signal", async (t) => {
+  test("a call that exceeds its timeout fails, and aborts the handler's signal", async (t) => {
     const { m1, w1 } = await start(t)
     const aborted = Promise.withResolvers<unknown>()
     const started = Promise.withResolvers<undefined>()
@@ -160,7 +160,7 @@ describe('calls between nodes', () => {
     for (const socket of [ofManager, ofWorker, stillAllowed]) socket.destroy()
   })
 
-  test('workers that know each other keep working while no manager answers', async (t) => {
+  test('workers that know each other keep working while no manager responds', async (t) => {
     const { cluster, m1, m2, w1, w2 } = await start(t)
     w1.onCall(ANY, async () => 'granted')
     await w2.call('w1', ANY, {})
@@ -175,13 +175,13 @@ describe('calls between nodes', () => {
     m2.onCall(ANY, async () => 2)
     w1.onCall(ANY, (_request, { signal }) => once(signal, 'abort'))
     await cluster.change('w2', { isDown: true })
-    const answers = await m1.askAll(ANY, {}, { timeoutMs: 3_000 })
+    const responses = await m1.askAll(ANY, {}, { timeoutMs: 3_000 })
     assert.deepEqual(
-      answers.map(({ hostname, reply, error }) => [hostname, error?.message ?? reply]),
+      responses.map(({ hostname, reply, error }) => [hostname, error?.message ?? reply]),
       [
         ['host-m1', 1],
         ['host-m2', 2],
-        ['host-w1', 'the node has not answered in time'],
+        ['host-w1', 'the node has not responded in time'],
         ['host-w2', 'the node is down'],
       ],
     )
@@ -197,11 +197,11 @@ describe('calls between nodes', () => {
   test('a node whose port is taken uses another one, and logs that', async (t) => {
     const { cluster, w1 } = await start(t)
     const warnings: object[] = []
-    const wanted = Number(w1.address.split(':')[1])
+    const requested = Number(w1.address.split(':')[1])
     const logger = { ...silentLogger, warn: (facts: object) => void warnings.push(facts) }
-    const port = Number((await cluster.add('w3', 'worker', { port: wanted, logger })).address.split(':')[1])
-    assert.notEqual(port, wanted)
-    assert.deepEqual(warnings, [{ wanted, port }])
+    const port = Number((await cluster.add('w3', 'worker', { port: requested, logger })).address.split(':')[1])
+    assert.notEqual(port, requested)
+    assert.deepEqual(warnings, [{ requested, port }])
   })
 })
 
@@ -209,7 +209,7 @@ const WAYS = [
   { way: 'a direct connection', from: 'w2', at: undefined },
   { way: "a manager's own relay", from: 'm1', at: 'closed' },
   { way: 'a relay between two workers', from: 'w2', at: 'closed' },
-  { way: 'a relay, because the address does not answer', from: 'w2', at: 'silent' },
+  { way: 'a relay, because the address does not respond', from: 'w2', at: 'silent' },
 ] as const
 
 for (const { way, from, at } of WAYS) {
@@ -234,8 +234,8 @@ for (const { way, from, at } of WAYS) {
         socket.write(data.toString('hex'))
       })
       const transfer = async (index: number): Promise<void> => {
-        const answer = await text((await client.stream('w1', ANY, index)).end(data))
-        assert.ok(answer === `${from} ${index} ${hash(data)} ${data.toString('hex')}`, answer.slice(0, 80))
+        const response = await text((await client.stream('w1', ANY, index)).end(data))
+        assert.ok(response === `${from} ${index} ${hash(data)} ${data.toString('hex')}`, response.slice(0, 80))
       }
       await Promise.all([1, 2, 3, 4].map(transfer))
     })

@@ -168,7 +168,7 @@ const HEALTHY: Readonly<Record<string, Scene>> = {
     nodes: { w1: { ...DOWN, spec: { availability: NodeAvailability.DRAIN } } },
     tasks: [lost, { ...running, nodeId: 'm1' }],
   },
-  'a current copy on a drained node': {
+  'a current replica on a drained node': {
     nodes: { m2: { spec: { availability: NodeAvailability.DRAIN } } },
     volumes: [{ needed: true, replication: { copies: [{ nodeId: 'm2' }], notice: 'no automatic failover, because…' } }],
   },
@@ -197,17 +197,17 @@ for (const [name, scene] of Object.entries(HEALTHY))
   test(`status reports no problem for ${name}`, async () => assert.deepEqual(await findProblems(scene), []))
 
 const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
-  'an upgrade that has gone back': [
+  'an upgrade that has rolled back': [
     { maintenance: { state: 'stopped', upgrade: {}, error: 'on m2, the new essaimd did not start' } },
     /^The upgrade has failed: on m2, the new essaimd did not start\.$/,
   ],
   'a reboot that waits for long': [
-    { maintenance: { state: 'running', waiting: 'm2 does not answer' }, laterMs: 700_000 },
-    /^The reboot of the nodes makes no progress: m2 does not answer\.$/,
+    { maintenance: { state: 'running', waiting: 'm2 does not respond' }, laterMs: 700_000 },
+    /^The reboot of the nodes makes no progress: m2 does not respond\.$/,
   ],
   'a crash loop, also while its task runs': [
     { tasks: [failed, failed, failed, running] },
-    /^Service web crashes again and again: it exits with code 3 \(on w1\)\.$/,
+    /^Service web crashes repeatedly: it exits with code 3 \(on w1\)\.$/,
   ],
   'an overlay that overlaps with the network of two nodes': [
     { nodes: { m2: inCloud, w1: inCloud }, networks: [{ spec: { annotations: { name: 'back' } } }] },
@@ -226,11 +226,11 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
   ],
   'a crash loop that includes a kill for lack of memory': [
     { tasks: [failed, failed, failed, running], request: reporting(KILLED) },
-    /crashes again and again/,
+    /crashes repeatedly/,
   ],
   'a plain container in a crash loop': [
     { request: reporting({ name: 'app', looping: true, exitCode: 3 }) },
-    /^On node w1, 1 container outside services crashes again and again: app exits with code 3\.$/,
+    /^On node w1, 1 container outside services crashes repeatedly: app exits with code 3\.$/,
   ],
   'a task that is not restarted': [{ tasks: [failed] }, /runs 0 of 1 task: it exits with code 3/],
   'a replica that cannot be placed': [
@@ -287,9 +287,9 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
     },
     /^The disk of node w1 is nearly full/,
   ],
-  'several nodes that do not answer': [
+  'several nodes that do not respond': [
     { request: { reports: ['m1', 'w1'].map((nodeId) => ({ nodeId, error: 'too late' })) } },
-    /^The nodes m1, w1 send heartbeats, but no answers to calls: too late/,
+    /^The nodes m1, w1 send heartbeats, but no responses to calls: too late/,
   ],
   'a data root without inodes': [
     {
@@ -313,7 +313,7 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
     },
     /m1 is filling up: 50000 of 1000000 inodes are free: .* volume mail \(4MB in 900000 files\)/,
   ],
-  'a removed volume that has yielded to live data': [
+  'a removed volume that has been evicted to live data': [
     { request: { reports: [{ nodeId: 'm1', lostPoints: ['the removed volume mail'] }] } },
     /m1 has deleted data .* the removed volume mail/,
   ],
@@ -325,13 +325,13 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
     { tasks: [unplaced], volumes: [{ claims, needed: true, missing: true }] },
     /^The data of volume data is missing/,
   ],
-  'a copy that lags': [
-    { volumes: [{ needed: true, replication: { notice: '1 of 2 copies (m1: copying)' } }] },
-    /^Volume data is not protected as it should be: 1 of 2 copies/,
+  'a replica that lags': [
+    { volumes: [{ needed: true, replication: { notice: '1 of 2 replicas (m1: copying)' } }] },
+    /^Volume data is not protected as it should be: 1 of 2 replicas/,
   ],
   'errors of a route, added up over the nodes': [
     { request: { reports: [0, 4].map((errors, index) => ({ nodeId: `m${index + 1}`, routes: [route(errors)] })) } },
-    /^Route web\/site has answered 20% of/,
+    /^Route web\/site has responded to 20% of/,
   ],
   'an error with control characters': [
     { tasks: [{ ...failed, error: 'no suitable node \x1b[2J\nb' }] },

@@ -1,4 +1,6 @@
-/** Deploying the same file twice never asks, and changes nothing. The files mix the keys that Swarm reads differently. */
+/**
+ * Deploying the same file twice never asks, and changes nothing. The files mix the keys that Swarm reads differently.
+ */
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

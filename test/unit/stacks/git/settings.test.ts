@@ -67,7 +67,7 @@ test("an admin gives nothing to a deployer's repository without naming it", asyn
   assert.equal(source().adminRights, true)
 })
 
-test("a deployer's consent does not count after the releases get an admin's rights", async (t) => {
+test("a deployer's consent does not count after the releases get an admin's permissions", async (t) => {
   const { change, source, handlers } = await startScene(t)
   await change('', { URL })
   const result = { $case: 'listing', value: { branch: 'main', heads: { main: 'a'.repeat(40) } } } as const
@@ -99,7 +99,7 @@ test('the leader refuses a malformed change, and does not quote it', async (t) =
     await assert.rejects(handlers.updateStackGit({ stack: 'shop', json }, call), { code: 'bad-field', message })
 })
 
-test("--git-admin gives no rights to a deployer's branch, files or variables", async (t) => {
+test("--git-admin gives no permissions to a deployer's branch, files or variables", async (t) => {
   const { change } = await startScene(t)
   await change('', { URL })
   await change('mallory', { URL: URL.replace('main', 'evil'), Files: ['evil.yaml'] })
@@ -109,28 +109,28 @@ test("--git-admin gives no rights to a deployer's branch, files or variables", a
   await change('', { AdminRights: true })
 })
 
-test('each release checks the present rights of the deployer who has connected the repository, or set up its previews', async (t) => {
+test('each release checks the present permissions of the deployer who has connected the repository, or set up its previews', async (t) => {
   const { change, store, source, handlers } = await startScene(t)
   const plain = store.view((view) => view.get('user', 'mallory')!.spec!)
-  const setRights = (rights: Partial<UserSpec>) =>
-    store.update((view) => view.update('user', { ...view.get('user', 'mallory')!, spec: { ...plain, ...rights } }))
-  const judge = (stack: string) => () => {
+  const setPermissions = (permissions: Partial<UserSpec>) =>
+    store.update((view) => view.update('user', { ...view.get('user', 'mallory')!, spec: { ...plain, ...permissions } }))
+  const authorize = (stack: string) => () => {
     const { revision, branches } = source()
     const branch = { ...branches.find((each) => each.stack === stack)!, commit: 'next' }
     store.draft((view) => recordRelease(view, { stack: 'shop', revision, branch }, Release.create(), []))
   }
-  await setRights({ grants: { ...plain.grants, Domains: { values: ['*.test.org'] } } })
+  await setPermissions({ grants: { ...plain.grants, Domains: { values: ['*.test.org'] } } })
   await change('mallory', { URL, Previews: { Pattern: '*', Domain: '*.test.org' } })
   const result = { $case: 'listing', value: { branch: 'main', heads: { main: 'next', a: 'next' } } } as const
   await handlers.recordGitResult({ stack: 'shop', revision: source().revision, result, hostKey: '' }, call)
-  assert.doesNotThrow(judge('shop-preview-a'))
-  await setRights({})
-  assert.doesNotThrow(judge('shop'))
-  assert.throws(judge('shop-preview-a'), /may not use the domain/)
+  assert.doesNotThrow(authorize('shop-preview-a'))
+  await setPermissions({})
+  assert.doesNotThrow(authorize('shop'))
+  assert.throws(authorize('shop-preview-a'), /may not use the domain/)
   for (const limit of [{ workersOnly: true }, { memoryBytes: 1 << 20 }, { tasks: 1 }]) {
-    await setRights(limit)
-    assert.throws(judge('shop'), /limits are higher than its own/)
+    await setPermissions(limit)
+    assert.throws(authorize('shop'), /limits are higher than its own/)
   }
   await change('', { URL, Previews: { Domain: '*.test.org' } })
-  assert.doesNotThrow(judge('shop-preview-a'))
+  assert.doesNotThrow(authorize('shop-preview-a'))
 })

@@ -1,8 +1,8 @@
-/** Turns what runs into the request of a release with the stack's current variables. */
+/** Builds the request for a release that applies the stack's current variables to its running services. */
 import { isDeepStrictEqual } from 'node:util'
 import { Placement, ReleaseOrigin, ReleaseService, ReleaseState } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseContent, ServiceSpec } from '../../../../../proto/gen/objects.ts'
-import { WantedStack, type VariablesTarget } from '../../../../../proto/gen/releases.ts'
+import { DesiredStack, type VariablesTarget } from '../../../../../proto/gen/releases.ts'
 import { ADMIN, imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { describeUnused, formatNames } from '../../../../shared/api-types/stack-variables.ts'
 import { conflict, failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
@@ -26,24 +26,28 @@ type Entry = ReleaseService & { readonly spec: ServiceSpec }
 /** A running service. */
 interface Subject {
   readonly current: ServiceSpec
-  /** With its new settings, and its earlier environment. */
+  /** The service with its new settings, but still with its old environment. */
   readonly entry: Entry
   readonly hasNewSettings: boolean
-  /** It is a job whose code a rollback has left behind, or whose run a restore has undone. It may be the cause of both. */
+  /**
+   * True for a job whose release was rolled back, or whose run was undone by a restore. The job may have been the
+   * reason for that rollback or restore.
+   */
   readonly isUndone: boolean
 }
 
 /**
- * @throws failed-precondition `needs-deployment`; conflict `variables-changed`;
- * invalid-argument `compose-file`, `bad-release`
+ * Returns the request that gives the running services the current values of the stack's variables.
+ * @throws failed-precondition `needs-deployment`; conflict `variables-changed`; invalid-argument `compose-file`,
+ * `bad-release`
  */
-export function planApplication(draft: Draft, target: VariablesTarget): WantedStack {
+export function planApplication(draft: Draft, target: VariablesTarget): DesiredStack {
   const { view, stack, deployerId } = draft.writer
   const content = findRunningContent(view, stack)
   const record = readRecord(content)
   if (record === undefined || listServices(view, stack).length === 0)
     throw needsDeployment(draft, `no running release of ${stack} has a record of where its variables are used`)
-  const { changed: sent = WantedStack.create() } = target
+  const { changed: sent = DesiredStack.create() } = target
   const settings = planSettings(draft, record, target)
   if (deployerId === ADMIN) askAboutVariableAuthors(draft)
   const subjects = listSubjects(draft, content, record, sent)
@@ -76,15 +80,15 @@ export function planApplication(draft: Draft, target: VariablesTarget): WantedSt
 /** Returns the request without its services. */
 function describeStack(
   { writer: { view, stack } }: Draft,
-  sent: WantedStack,
-  files: Partial<WantedStack>,
-): WantedStack {
+  sent: DesiredStack,
+  files: Partial<DesiredStack>,
+): DesiredStack {
   const { networks, externalNetworks, keptSecrets, keptConfigs } = sent
   const ofProject = listReleases(view, stack).find(
     ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
   )
   return {
-    ...WantedStack.create({ networks, externalNetworks, keptSecrets, keptConfigs }),
+    ...DesiredStack.create({ networks, externalNetworks, keptSecrets, keptConfigs }),
     ...(ofProject && describeProject(ofProject, contentOf(view, ofProject))),
     ...files,
     externalSecrets: [...(files.externalSecrets ?? []), ...sent.externalSecrets],
@@ -92,7 +96,7 @@ function describeStack(
   }
 }
 
-/** Checks that the client has converted the settings with what the store has now. */
+/** Returns the change to the settings, after checking that the client built its specs from the current state. */
 function planSettings(draft: Draft, record: VariableRecord, target: VariablesTarget): SettingsChange | undefined {
   const { view, stack } = draft.writer
   const change = findSettingsChange(view, stack, record)
@@ -120,7 +124,7 @@ function listSubjects(
   draft: Draft,
   content: ReleaseContent,
   { newerJobs = [] }: VariableRecord,
-  sent: WantedStack,
+  sent: DesiredStack,
 ): readonly Subject[] {
   const { view, stack } = draft.writer
   const running = new Map(listServices(view, stack).flatMap(({ spec }) => (spec ? [[nameOf({ spec }), spec]] : [])))
@@ -132,7 +136,8 @@ function listSubjects(
     const known = content.services.find((each) => each.name === name) ?? ReleaseService.create({ hasOrder: true })
     const changed = sent.services.find((each) => each.name === name)
     const spec = changed?.spec ? withKeptFiles(draft, sent, changed.spec) : current
-    // What the client has copied from the running spec does not tell whether the file has written a default.
+    // If the client copied a config from the running spec, it cannot tell which values the file set explicitly. The
+    // stored entry has that information.
     const chooseEntry = (config: 'update' | 'rollback'): ReleaseService =>
       changed === undefined || isDeepStrictEqual(spec[config], current[config]) ? known : changed
     const { hasOrder, hasFailureAction } = chooseEntry('update')
@@ -143,7 +148,10 @@ function listSubjects(
   })
 }
 
-/** Returns `next`, unless the service stays as it is. A job that gets another spec also runs. */
+/**
+ * Returns `next`, or the current spec if the service must stay untouched. Changing a job's spec runs the job, so undone
+ * jobs get a question or keep their spec.
+ */
 function chooseSpec(draft: Draft, subject: Subject, next: ServiceSpec): ServiceSpec {
   const { current, entry, hasNewSettings, isUndone } = subject
   const undone = `a rollback or a restore has undone the release of the job ${entry.name}`
@@ -162,8 +170,11 @@ function chooseSpec(draft: Draft, subject: Subject, next: ServiceSpec): ServiceS
   return current
 }
 
-/** Gives the steps of `pre_start` what they inherit from their services. The client does not know all of that. */
-function listSteps(sent: WantedStack, services: readonly Entry[]): readonly Entry[] {
+/**
+ * Returns the `pre_start` jobs with the environment, mounts, files and constraints of their services. The client does
+ * not know all of these values.
+ */
+function listSteps(sent: DesiredStack, services: readonly Entry[]): readonly Entry[] {
   return sent.services.flatMap(({ spec, ...step }) => {
     const service = services.find(({ name }) => name === step.preStartOf)?.spec
     const inherited = containerOf(service)
@@ -183,7 +194,10 @@ function needsDeployment({ writer: { view, stack } }: Draft, why: string): Error
   return failedPrecondition('needs-deployment', `${why}; run "essaim ${command} ${stack}"`)
 }
 
-/** A leaked key must be replaceable although another variable waits for a deployment. */
+/**
+ * Asks about changed variables that only a deployment can apply, or throws if nothing else would change. They must not
+ * block the other changes, because a leaked key must always be replaceable.
+ */
 function askAboutFixedUses(draft: Draft, { Fixed }: VariableRecord, hasOtherChanges: boolean): void {
   const stored = Object.entries(toGeneralVariables(readStored(draft.writer.view, draft.writer.stack)))
   const hashes = new Map(stored.map(([name, value]) => [name, hashValue(value)]))

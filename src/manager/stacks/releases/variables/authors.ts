@@ -7,9 +7,10 @@ import { readVariableAuthors, withVariableAuthor } from '../../../control/variab
 import type { Draft } from '../draft.ts'
 
 /**
- * Adds the question. The release makes its user the author of these variables, so nobody is asked twice.
- *
- * @param isTrusted says whether a deployer's values need no consent
+ * Asks about variables that untrusted deployers have set. The release makes its user their author, so nobody is asked
+ * twice.
+ * @param isTrusted returns true if a deployer's values need no consent
+ * @throws conflict `variables-changed` later, when the release is stored, if the variables have changed by then
  */
 export function askAboutVariableAuthors(draft: Draft, isTrusted: (author: string) => boolean = () => false): void {
   const { view, stack, deployerId } = draft.writer

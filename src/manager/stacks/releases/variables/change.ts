@@ -1,4 +1,4 @@
-/** Gives the specs of a release other values of its variables. A deployer may have written the templates. */
+/** Expands a release's templates with new variable values. A deployer may have written them, so they are untrusted. */
 import { isDeepStrictEqual } from 'node:util'
 import { StackVariables, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
@@ -20,12 +20,15 @@ import { runsOnce, withContainer } from '../specs.ts'
 import { askAboutEmptyValues } from './plan.ts'
 import { readStored, type VariableRecord } from './record.ts'
 
-/** A few lines that refer to each other can expand to any length. This is several times what a release may have. */
+/**
+ * Limits the expanded text, because a few lines that refer to each other can expand to any length. The limit is several
+ * times the maximum size of a release.
+ */
 const MAX_CHARACTERS = 8 << 20
-/** What a line costs besides its length. */
+/** The fixed cost of each line, in addition to its length. */
 const LINE_CHARACTERS = 50
 
-/** Returns an allowance for the expansions of one plan. They throw invalid-argument `release-too-large` beyond it. */
+/** Creates the size budget for one plan's expansions. Exceeding it throws invalid-argument `release-too-large`. */
 export function createExpansion(): Expansion {
   const allowance = new Allowance(MAX_CHARACTERS, () =>
     invalidArgument('release-too-large', 'the values of the variables make the services too large'),
@@ -33,17 +36,17 @@ export function createExpansion(): Expansion {
   return { spend: (length) => allowance.spend(LINE_CHARACTERS + length) }
 }
 
-/** Its methods throw invalid-argument `compose-file` and `release-too-large`. */
+/** Applies new variable values to the specs of one release. */
 export class VariableChange {
   readonly #draft: Draft
   readonly #record: VariableRecord
   readonly #sources: VariableSources
   readonly #before: Expander
   readonly after: Expander
-  /** The entries of environments, and the commands, that have changed so far. */
+  /** The environment variables and commands that have changed so far. */
   readonly changed = new Set<string>()
 
-  /** @param sources the new values besides those of the stack */
+  /** @param sources the new values from all sources except the stack's variables, which are read from the store */
   constructor(draft: Draft, record: VariableRecord, sources: VariableSources) {
     const stored = readStored(draft.writer.view, draft.writer.stack)
     const unused = new Set(listUnused(sources.Usage, Object.keys(stored)))
@@ -63,8 +66,9 @@ export class VariableChange {
   }
 
   /**
-   * Changes the environment and the commands, but only where a value is new. So other changes by hand stay. A job gets all
-   * values, because a rollback gives new ones to the record and not to the job.
+   * Updates the environment entries and commands whose values have changed, so that other manual changes survive. A job
+   * gets all values, because a rollback updates the record but leaves the job's spec unchanged.
+   * @throws invalid-argument `compose-file`, `release-too-large`
    */
   withEnvironment(spec: ServiceSpec): ServiceSpec {
     const templates = this.#findTemplates(spec)
@@ -102,7 +106,7 @@ export class VariableChange {
     return withContainer(spec, { healthCheck: healthCheck && { ...healthCheck, test: words } })
   }
 
-  /** Notes for `checkAuthors` who has had a part in this change of a service. Returns `after`. */
+  /** Records the authors of a changed service for `checkAuthors`. Returns `after`. */
   attribute(before: ServiceSpec, after: ServiceSpec): ServiceSpec {
     if (isDeepStrictEqual(before, after)) return after
     this.#draft.variableAuthors.set(nameOf({ spec: after }), this.listAuthors())
@@ -121,9 +125,9 @@ export class VariableChange {
   }
 
   /**
-   * Returns the record with the new values, and asks about those that are gone.
-   *
-   * @param emptied further names that have lost their values
+   * Returns the record with the new values, and asks about required variables that have lost their value.
+   * @param emptied additional variables that have lost their value
+   * @throws invalid-argument `compose-file`, `release-too-large`
    */
   finish(emptied: readonly string[] = []): VariableRecord {
     const { Services, Payloads, Filled, Sources } = this.#record

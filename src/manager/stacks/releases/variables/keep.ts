@@ -1,4 +1,6 @@
-/** Keeps the current values of the variables in a rollback, so that it brings back no leaked key and no old password. */
+/**
+ * Keeps the current values of the variables in a rollback, so that it brings back no leaked key and no old password.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import type { Release, ReleaseService, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
@@ -26,7 +28,10 @@ interface Kept {
   readonly secrets: NewPayloads
 }
 
-/** Returns the services of an earlier release with the current values in their environments and commands. */
+/**
+ * Returns the services of an earlier release with the current values in their environments and commands.
+ * @throws invalid-argument `compose-file`, `release-too-large`
+ */
 export function keepVariables(draft: Draft, target: Release, entries: readonly Entry[]): Kept {
   const { view, stack } = draft.writer
   const record = readRecord(contentOf(view, target))
@@ -52,7 +57,10 @@ export function keepVariables(draft: Draft, target: Release, entries: readonly E
   return { entries: kept, secrets }
 }
 
-/** Returns the services as they were. The stack's variables do not change. */
+/**
+ * Returns the services with their old values, for `--old-variables`. The stack's stored variables do not change.
+ * @throws invalid-argument `compose-file`, `release-too-large`
+ */
 export function restoreVariables(draft: Draft, target: Release, entries: readonly Entry[]): Kept {
   const { view, stack } = draft.writer
   const stored = readStored(view, stack)
@@ -68,7 +76,10 @@ export function restoreVariables(draft: Draft, target: Release, entries: readonl
   return { entries, secrets: NO_PAYLOADS }
 }
 
-/** Notes what the next application of variables must not bring back unasked: a bad image, or its migration. */
+/**
+ * Adds the values and jobs that the rollback undoes to the record. The next `stack env apply` then cannot bring back a
+ * bad image or its migration without asking.
+ */
 function withRollback({ writer, warnings }: Draft, target: Release, record: VariableRecord): VariableRecord {
   const { view, stack } = writer
   const { names = [], after } = findSettingsChange(view, stack, record) ?? {}
@@ -88,7 +99,10 @@ function withRollback({ writer, warnings }: Draft, target: Release, record: Vari
   }
 }
 
-/** A secret in use keeps its content anyway. One that was renamed since would bring its old value back. */
+/**
+ * Returns current content for the secrets that the rollback brings back into use. A secret that is still in use is
+ * already current, but a secret that has since been renamed would return with its old value.
+ */
 function planSecrets(
   { writer, warnings }: Draft,
   record: VariableRecord,
@@ -124,8 +138,10 @@ const toFilesByName = ({ EnvFiles }: VariableSources) => new Map(EnvFiles.map((f
 const isTracked = ({ State }: VariableFile): boolean => State === 'tracked'
 
 /**
- * Takes the values of the shell and of local files from the running release. Files in git are part of the code, and
- * return with it. So does a variable that the running release does not know, and one of the shell that names an image.
+ * Merges the running release's shell and local-file values into the sources of the earlier release.
+ *
+ * Three kinds of values roll back with the code instead: files tracked in git, variables that the running release does
+ * not use, and shell variables that name an image.
  */
 function withRunningValues({ Sources: earlier, InImages }: VariableRecord, running: VariableSources): VariableSources {
   const known = new Set(running.Usage.Mentioned)
@@ -145,7 +161,7 @@ function withRunningValues({ Sources: earlier, InImages }: VariableRecord, runni
   const returning = Object.entries(earlier.Shell).filter(([name]) => !known.has(name) || ofImages.has(name))
   return {
     ...earlier,
-    // What the running release gives to one service must not flow into the env file of another.
+    // A value that the running release gives to one service must not leak into another service's env file.
     Usage: {
       Reserved: running.Usage.Reserved ?? [],
       Mentioned: [...new Set([...earlier.Usage.Mentioned, ...known])],
@@ -157,7 +173,10 @@ function withRunningValues({ Sources: earlier, InImages }: VariableRecord, runni
   }
 }
 
-/** The earlier code may need a line that was dropped since. A local file that is gone may have another name by now. */
+/**
+ * Updates the earlier env files with the running release's local values. Lines that were dropped since are kept,
+ * because the earlier code may need them. If exactly one local file is gone and one is new, this counts as a rename.
+ */
 function mergeFiles(earlier: VariableSources, running: VariableSources): readonly VariableFile[] {
   const earlierFiles = toFilesByName(earlier)
   const runningFiles = toFilesByName(running)
@@ -173,7 +192,7 @@ function mergeFiles(earlier: VariableSources, running: VariableSources): readonl
   })
 }
 
-/** Otherwise the list would grow with each rollback. */
+/** Drops the lines that a preceding file overrides. Otherwise the list would grow with each rollback. */
 function withoutHiddenLines(files: readonly VariableFile[]): readonly VariableFile[] {
   const seen = new Set<string>()
   return files.flatMap((file) => {

@@ -1,6 +1,6 @@
-/** Gives secrets and configs the content that their templates have with other values. */
+/** Regenerates the content of secrets and configs from their templates, with new variable values. */
 import { SecretSpec, type FileReference, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
-import type { WantedStack } from '../../../../../proto/gen/releases.ts'
+import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import type { Draft } from '../draft.ts'
 import { baseNameOf, FILE_KINDS, findCurrentVersion, referencesOf, type PayloadKind } from '../plan-files.ts'
@@ -14,7 +14,10 @@ export type NewPayloads = ReadonlyMap<string, { readonly kind: PayloadKind; read
 
 export const NO_PAYLOADS: NewPayloads = new Map()
 
-/** Returns the stack's own files in these specs whose content would change. */
+/**
+ * Returns the new content of the stack's own secrets and configs in these specs. Omits unchanged files.
+ * @throws invalid-argument `compose-file`, `release-too-large`
+ */
 export function planPayloads(
   { writer: { view, stack } }: Pick<Draft, 'writer'>,
   { Payloads }: VariableRecord,
@@ -37,8 +40,15 @@ export function planPayloads(
   return new Map(entries)
 }
 
-/** Finds the stack's own files that a sent spec only names, so that they get new content too. */
-export function withKeptFiles(draft: Draft, { keptSecrets, keptConfigs }: WantedStack, spec: ServiceSpec): ServiceSpec {
+/**
+ * Resolves the stack's files that a sent spec refers to only by name, so that they can get new content too.
+ * @throws the errors of `actorOf`
+ */
+export function withKeptFiles(
+  draft: Draft,
+  { keptSecrets, keptConfigs }: DesiredStack,
+  spec: ServiceSpec,
+): ServiceSpec {
   const resolve = (kind: PayloadKind, kept: readonly string[]): readonly FileReference[] =>
     referencesOf(kind, spec).map((reference) => {
       const isKept = reference.objectId === '' && kept.includes(reference.objectName)
@@ -48,7 +58,7 @@ export function withKeptFiles(draft: Draft, { keptSecrets, keptConfigs }: Wanted
   return withContainer(spec, { secrets: resolve('secret', keptSecrets), configs: resolve('config', keptConfigs) })
 }
 
-/** Names the changed files as a deployment does. The planner chooses their versions. */
+/** Refers to the changed files by their base names, as a deployment does. The planner then chooses their versions. */
 export function withPayloads(spec: ServiceSpec, payloads: NewPayloads): ServiceSpec {
   const rename = (reference: FileReference): FileReference => {
     const payload = payloads.get(reference.objectId)
@@ -61,7 +71,7 @@ export function withPayloads(spec: ServiceSpec, payloads: NewPayloads): ServiceS
 }
 
 /** Returns the secrets and configs for the request of a release. */
-export function listFiles(specs: readonly ServiceSpec[], payloads: NewPayloads): Partial<WantedStack> {
+export function listFiles(specs: readonly ServiceSpec[], payloads: NewPayloads): Partial<DesiredStack> {
   const listChanged = (kind: PayloadKind) =>
     [...payloads.values()].filter((each) => each.kind === kind).map(({ spec }) => spec)
   const listKept = (kind: PayloadKind) =>

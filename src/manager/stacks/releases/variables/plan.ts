@@ -1,5 +1,5 @@
 /** Records the variables of a deployment, and asks about them. */
-import type { WantedStack } from '../../../../../proto/gen/releases.ts'
+import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { ADMIN } from '../../../../shared/access/index.ts'
 import {
   formatFileKeys,
@@ -9,15 +9,15 @@ import {
   toFileKey,
 } from '../../../../shared/api-types/stack-variables.ts'
 import type { ReleaseVariables } from '../../../../shared/api-types/stack-variables.ts'
-import { LOCAL_VARIABLES } from '../../../../shared/base/consent.ts'
+import { LOCAL_VARIABLES } from '../../../../shared/releases/consent.ts'
 import type { Draft } from '../draft.ts'
 import { MAX_CONTENT_BYTES } from '../records.ts'
 import { listServices } from '../../../stack-index.ts'
 import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
 
-/** The leader compares each env file with all names. A larger record is not kept. */
+/** The leader compares each env file with all variable names. A record that needs more comparisons is not stored. */
 const MAX_COMPARISONS = 500_000
-/** As many as a stack may have. */
+/** The maximum number of variables that a stack can store. */
 const STORED_NAMES = 1_000
 
 export const TOO_LARGE =
@@ -34,8 +34,8 @@ function isTooComplex({ Sources: { Usage, Stack, EnvFiles } }: ReleaseVariables)
   return Math.max(lists.length, EnvFiles.length) * names > MAX_COMPARISONS
 }
 
-/** Gives the draft the record of a deployment, and asks about the values that depend on who deploys. */
-export function planVariables(draft: Draft, { variablesJson }: WantedStack): void {
+/** Adds a deployment's variable record to the draft, and asks about values that depend on the user's machine. */
+export function planVariables(draft: Draft, { variablesJson }: DesiredStack): void {
   if (variablesJson === undefined) return
   const { view, stack, deployerId } = draft.writer
   const sent = JSON.parse(variablesJson) as ReleaseVariables
@@ -65,14 +65,14 @@ function askAboutLocalValues(draft: Draft, record: VariableRecord, running: Vari
   if (changed.length === 0) return
   const what = `${running ? 'new, changed or dropped values' : 'values'} come from files that are not in git: ${formatFileKeys(changed)}`
   const Text = `these ${what}. "essaim stack env set ${stack} NAME=value" replaces one, and --store-variables keeps them all in the cluster`
-  // Without a record, nobody knows which of them the services have already.
+  // Without a record, the leader cannot tell which of these values the running services already have.
   const isComparable = running !== undefined || listServices(view, stack).length === 0
   if (isComparable && Object.keys(readStored(view, stack)).length > 0)
     draft.questions.push({ ID: LOCAL_VARIABLES, Text, facts: changed.toSorted() })
   else draft.warnings.push(Text)
 }
 
-/** Returns the keys of the lines that a colleague's env file had, and this user's lacks. */
+/** Returns the keys that a local env file had in the running release, but that this user's version of it lacks. */
 function listDroppedLines({ Sources }: VariableRecord, running: VariableRecord | undefined): readonly string[] {
   const earlierFiles = new Map(running?.Sources.EnvFiles.map((file) => [file.Name, file]))
   const names = new Map(Object.entries(Sources.Usage.EnvFiles))
@@ -85,7 +85,7 @@ function listDroppedLines({ Sources }: VariableRecord, running: VariableRecord |
   })
 }
 
-/** Includes the values from a colleague's env file that this user lacks. */
+/** Returns the variables that would lose their value, including those from an env file that this user lacks. */
 function listEmptied({ Empty, Sources }: VariableRecord, running: VariableRecord): readonly string[] {
   const earlier = Map.groupBy(Object.keys(running.Local).map(parseKey), ({ file }) => file)
   const lost = Sources.EnvFiles.filter(({ State }) => State === 'missing').flatMap(({ Name }) => {

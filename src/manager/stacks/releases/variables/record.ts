@@ -1,17 +1,17 @@
-/** What a release keeps about its variables. See docs/design/variables.md. */
+/** The record that a release stores about its variables. See docs/design/variables.md. */
 import { hash } from 'node:crypto'
 import { ReleaseState, type ReleaseContent } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseVariables } from '../../../../shared/api-types/stack-variables.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { contentOf, listReleases } from '../records.ts'
 
-/** `Local` and `Fixed` have hashes instead of values. */
+/** The stored form of `ReleaseVariables`. `Local` and `Fixed` contain hashes instead of values. */
 export interface VariableRecord extends ReleaseVariables {
-  /** The deployers who have chosen its templates, or values in it that are not the stack's. */
+  /** The deployers who chose the record's templates, or any of its values that are not stack variables. */
   readonly authors: readonly string[]
-  /** The jobs that a rollback has left as a later release had them. */
+  /** The jobs that still have a later release's spec, because a rollback does not change jobs. */
   readonly newerJobs?: readonly string[]
-  /** The hashes of the stack's values that a rollback has taken out of the settings, by name. */
+  /** Hashes of the stack's values that a rollback replaced with earlier values in the settings, by variable name. */
   readonly undone?: Readonly<Record<string, string>>
 }
 

@@ -1,4 +1,4 @@
-/** Finds the variables whose values differ from those in the settings of the running services, such as images and ports. */
+/** Finds the changed variables that affect settings of the running services, such as images and ports. */
 import { hash } from 'node:crypto'
 import { StackVariables } from '../../../../../proto/gen/objects.ts'
 import { parseKey, type PendingSettings, type RecordedSettings } from '../../../../shared/api-types/stack-variables.ts'
@@ -14,15 +14,18 @@ export interface SettingsChange {
   readonly names: readonly string[]
   readonly before: ReadonlyMap<string, string>
   readonly after: ReadonlyMap<string, string>
-  /** For the record of a release with the new values. */
+  /** The settings to record in the release that applies the new values. */
   readonly settings: RecordedSettings
 }
 
-/** Returns undefined if no value differs. @throws invalid-argument `compose-file`, `release-too-large` */
+/**
+ * Compares the values in the recorded settings with the stack's current variables. Returns undefined if none differs.
+ * @throws invalid-argument `compose-file`, `release-too-large`
+ */
 export function findSettingsChange(view: ReadView, stack: string, record: VariableRecord): SettingsChange | undefined {
   if (record.Settings === undefined) return undefined
   const { Names, Sources } = record.Settings
-  // Such a variable may choose a file that the record lacks.
+  // Fixed variables keep their recorded values, because a new value could select a file that the record lacks.
   const fixed = new Set(record.Fixed.map(({ Name }) => Name))
   const mentioned = new Set(Sources.Usage.Mentioned)
   const kept = Object.entries(Sources.Stack).filter(([key]) => fixed.has(parseKey(key).name))
@@ -47,7 +50,10 @@ function readValues({ Names, Sources }: RecordedSettings): ReadonlyMap<string, s
   return values
 }
 
-/** Hashes all that a client reads to make the new specs. So it cannot write back what another user has replaced since. */
+/**
+ * Hashes the state from which a client builds the new specs. Checking the hash prevents the client from overwriting
+ * another user's later change.
+ */
 export function digestSettings(view: ReadView, stack: string): string {
   const services = listServices(view, stack).map(({ id, specVersion }) => `${id} ${specVersion}`)
   const versions = [findRunningContent(view, stack), view.get('stackVariables', stack)].map(
@@ -56,7 +62,10 @@ export function digestSettings(view: ReadView, stack: string): string {
   return hash('sha256', JSON.stringify([versions, services.sort()]))
 }
 
-/** Returns what a client needs to make the new specs. @throws see `findSettingsChange` */
+/**
+ * Returns the project and values from which a client builds the new specs, or undefined if no setting changes.
+ * @throws invalid-argument `compose-file`, `release-too-large`
+ */
 export function describePendingSettings(view: ReadView, stack: string): PendingSettings | undefined {
   const record = readRecord(findRunningContent(view, stack))
   const change = record && findSettingsChange(view, stack, record)
@@ -70,7 +79,7 @@ export function describePendingSettings(view: ReadView, stack: string): PendingS
   }
 }
 
-/** Returns the deployers who may have chosen what new values make of the settings. */
+/** Returns the deployers who can influence the new settings: the authors of the record and of the stack's values. */
 export function listSettingsAuthors(view: ReadView, stack: string): readonly string[] {
   const ofRecord = readRecord(findRunningContent(view, stack))?.authors ?? []
   const ofValues = readVariableAuthors(view.get('stackVariables', stack) ?? StackVariables.create()).values()

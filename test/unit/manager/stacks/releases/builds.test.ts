@@ -1,4 +1,7 @@
-/** Which earlier image a release takes. The test stands in for the leader's essaimd, and reports the result of each build. */
+/**
+ * Which earlier image a release takes. The test stands in for the leader's essaimd, and reports the result of each
+ * build.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ImageWork } from '../../../../../proto/gen/builds.ts'
@@ -15,7 +18,7 @@ const DEPLOYER = { kind: 'user', userId: 'u1', images: [] } as const
 
 function project(web: ServiceSketch = {}): ReleaseRequest {
   const { target, ...request } = toRequest({ services: { web: { image: NAME, ...web } } })
-  assert.equal(target?.$case, 'wanted')
+  assert.equal(target?.$case, 'desired')
   const builds = [BuildSpec.fromPartial({ name: NAME, service: 'shop_web', dockerfile: 'FROM node' })]
   return { ...request, target: { ...target, value: { ...target.value, builds } } }
 }
@@ -139,7 +142,7 @@ test("an admin's dashboard does not build the Dockerfile that a deployer's relea
   const scene = await withDeployer()
   const edited = (inputsFrom: number, web: ServiceSketch): ReleaseRequest => {
     const { target, ...request } = project(web)
-    assert.equal(target?.$case, 'wanted')
+    assert.equal(target?.$case, 'desired')
     return { ...request, target: { ...target, value: { ...target.value, inputsFrom } } }
   }
   await deploy(scene, DEPLOYER, project())

@@ -63,7 +63,7 @@ test("a token ends when a deployer changes a variable's value, and not when it s
   await assert.rejects(team.scene.begin(accepted), REFUSAL)
 })
 
-test('the id of a risk is an error, also if nothing is at risk', async () => {
+test('the id of a risk is an error, even if nothing is at risk', async () => {
   const scene = await ReleaseScene.start()
   await scene.deploy(toSite(['a', 'b']))
   const confirmed = ['lost-domain:b.shop']

@@ -1,4 +1,6 @@
-/** Restore points in releases, and rollbacks with data. The nodes run their real loop for volumes on simulated disks. */
+/**
+ * Restore points in releases, and rollbacks with data. The nodes run their real loop for volumes on simulated disks.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
@@ -39,18 +41,18 @@ function version(number: number, changes: Changes = {}): StackSketch {
 const volumeOf = (scene: ReleaseScene, name: string): Volume =>
   scene.view.byName('volume', name)[0] ?? assert.fail(name)
 
-/** Deploys version 1. @param refusal what the nodes answer to each order of a point */
+/** Deploys version 1. @param refusal the nodes' response to each order of a point */
 async function startShop(changes: Changes = {}, refusal?: Refusal, seed = 1): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start(seed, volumeWorkers())
-  answerOrders(scene, refusal)
+  respondToOrders(scene, refusal)
   assert.equal((await scene.deploy(version(1, changes))).State, 'complete')
   return scene
 }
 
-/** The simulated disks keep no points, so this answers for the nodes. */
-function answerOrders(scene: ReleaseScene, refusal: Refusal | undefined): void {
-  scene.cluster.clock.after(1_000, () => answerOrders(scene, refusal))
-  const answering = scene.cluster.leader()?.manager?.store.update((view) => {
+/** The simulated disks keep no points, so this responds for the nodes. */
+function respondToOrders(scene: ReleaseScene, refusal: Refusal | undefined): void {
+  scene.cluster.clock.after(1_000, () => respondToOrders(scene, refusal))
+  const responding = scene.cluster.leader()?.manager?.store.update((view) => {
     for (const { id, nodeId, pointOrder: order } of view.list('volume')) {
       if (order === undefined) continue
       const result =
@@ -59,7 +61,7 @@ function answerOrders(scene: ReleaseScene, refusal: Refusal | undefined): void {
       writePointResult(view, view.get('node', nodeId)!, { volumeId: id, pointId: order.id, goal: order.goal, result })
     }
   })
-  answering?.catch(() => undefined)
+  responding?.catch(() => undefined)
 }
 
 test('the plan names the volumes that get a restore point, and says why the others get none', async () => {
@@ -125,7 +127,7 @@ test('a plain rollback names the migrations that stay, and the data can still fo
 const listRestoredReleases = ({ view }: ReleaseScene, number: number) =>
   view.get('release', `shop/${number}`)?.restored.map(({ beforeRelease }) => beforeRelease)
 
-test('the data does not go back behind an earlier rollback, after which the stack has kept writing', async () => {
+test('the data does not roll back behind an earlier rollback, after which the stack has kept writing', async () => {
   const scene = await startShop()
   await scene.deploy(version(2))
   await scene.deploy(toRollback(1))
@@ -136,7 +138,7 @@ test('the data does not go back behind an earlier rollback, after which the stac
 })
 
 for (const exits of [0, 1])
-  test(`the data does not go back behind an earlier failed migration, if the last one exits with ${exits}`, async () => {
+  test(`the data does not roll back behind an earlier failed migration, if the last one exits with ${exits}`, async () => {
     const scene = await startShop()
     await scene.deploy(version(2, { migrate: { exits: 1 } }))
     const last = await scene.deploy(version(3, { migrate: { exits } }))
@@ -181,7 +183,7 @@ const withoutMigration = (number: number): StackSketch => ({
 
 async function startWithoutMigration(refusal?: Refusal): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start(1, volumeWorkers())
-  answerOrders(scene, refusal)
+  respondToOrders(scene, refusal)
   await scene.deploy(withoutMigration(1))
   return scene
 }
@@ -237,7 +239,7 @@ test('a deployed volume gets periodic points unless its label is off', async () 
   assert.equal(volumeOf(scene, 'shop_db').origin?.periodicCopies, false)
 })
 
-test('a node that never answers for the point of new code blocks no release', async () => {
+test('a node that never responds for the point of new code blocks no release', async () => {
   const scene = await startWithoutMigration(() => PointResult.create())
   const { State, Notes } = await scene.deploy(withoutMigration(2))
   assert.equal(State, 'complete')
@@ -288,7 +290,7 @@ test('after a restore behind a migration, the same file runs that migration once
   assert.deepEqual((await scene.plan(version(2))).Changes, [])
 })
 
-test('a migration that was the only change runs again after its data has gone back', async () => {
+test('a migration that was the only change runs again after its data has rolled back', async () => {
   const scene = await startShop()
   const changed = version(1, { migrate: { image: 'app:2' } })
   await scene.deploy(changed)
@@ -297,7 +299,7 @@ test('a migration that was the only change runs again after its data has gone ba
   assert.equal(startsOf(scene, 'app:2').length, 2)
 })
 
-test('data does not go back if another stack uses it, its database has peers, or the user does not own it', async () => {
+test('data does not roll back if another stack uses it, its database has peers, or the user does not own it', async () => {
   const scene = await startShop()
   await scene.deploy(version(2))
   await scene.deploy({ name: 'blog', services: { reader: { volume: 'shop_files' } } })

@@ -1,4 +1,7 @@
-/** Generated versions of a site are released under generated traffic. `ESSAIM_TEST_RUNS` searches with more and new cases. */
+/**
+ * Generated versions of a site are released under generated traffic. `ESSAIM_TEST_RUNS` searches with more and new
+ * cases.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
@@ -89,17 +92,17 @@ function check(
   )
 }
 
-test('a version that hangs, at once or after some seconds, goes back', () =>
+test('a version that hangs, immediately or after some seconds, rolls back', () =>
   check(sites, { min: 0, max: 5_000 }, /no-answers/, (site, afterMs) =>
     release(site, FAST, ({ taskAgeMs }) => (taskAgeMs < afterMs ? 30 : Infinity)),
   ))
 
-test('a version in which some pages hang goes back', () =>
+test('a version in which some pages hang rolls back', () =>
   check(busySites, { min: 20, max: 90 }, /no-answers/, (site, percent) =>
     release(site, FAST, ({ page }) => (page * 100 < percent ? Infinity : 30)),
   ))
 
-test('a version that needs seconds for each page goes back', () =>
+test('a version that needs seconds for each page rolls back', () =>
   check(
     fc.oneof(busySites, fc.record({ ...SITE, pollers: fc.constant(0) })),
     { min: 2_100, max: 30_000 },
@@ -107,12 +110,12 @@ test('a version that needs seconds for each page goes back', () =>
     (site, workMs) => release(site, FAST, () => workMs),
   ))
 
-test('a version that starts slowly behind its open port goes back', () =>
+test('a version that starts slowly behind its open port rolls back', () =>
   check(busySites, { min: 12_000, max: 60_000 }, /slow-answers|no-answers/, (site, startMs) =>
     release(site, FAST, ({ taskAgeMs }) => Math.max(30, startMs - taskAgeMs)),
   ))
 
-test('a version that crashes at any time of the watch goes back', () =>
+test('a version that crashes at any time of the watch rolls back', () =>
   check(sites, { min: 100, max: 9_900 }, /task-failed|server-errors/, (site, runsMs) =>
     release(site, FAST, FAST, { exits: 1, runsMs }),
   ))
@@ -179,11 +182,11 @@ test('without any request, health decides', async () => {
   assert.equal(await release({ ...STEADY, pagesPerSecond: 0 }, FAST, () => Infinity), 'complete')
 })
 
-test('a single visitor who never gets an answer fails the release', async () => {
+test('a single visitor who never gets a response fails the release', async () => {
   assert.equal(await release({ ...STEADY, pagesPerSecond: 0, loops: 1 }, FAST, () => Infinity), 'no-answers')
 })
 
-test('requests are judged for the whole of a long monitor period', async () => {
+test('requests are evaluated for the whole of a long monitor period', async () => {
   const hangsLate: Program = ({ taskAgeMs }) => (taskAgeMs < 170_000 ? 30 : Infinity)
   assert.equal(await release(STEADY, FAST, hangsLate, { update: { monitorNs: 180e9 } }), 'no-answers')
 })
@@ -219,7 +222,10 @@ test('a proxy may fail for a moment while it reconnects', async () => {
 test('the errors of a failed release behind a proxy do not excuse those of the next one', async () => {
   const { scene, begun, next } = await begin(PROXIED, FAST, failing(100))
   for (const { Error, Notes } of [await scene.end(begun), await scene.deploy(next)]) {
-    assert.match(Error!, /after the change of shop_app, shop_web answered .* before the release, it did so for 0 of/)
+    assert.match(
+      Error!,
+      /after the change of shop_app, shop_web responded to .* before the release, it did so for 0 of/,
+    )
     assert.deepEqual(Notes, [])
   }
 })
@@ -232,7 +238,7 @@ for (const site of [STEADY, PROXIED])
       return 'error'
     }
     const { scene, begun } = await begin(site, () => (isDataBroken ? 'error' : 30), breaksData)
-    assert.match((await scene.end(begun)).Notes.join(), /not recovered: shop_web still answers .*rollback --data/)
+    assert.match((await scene.end(begun)).Notes.join(), /not recovered: shop_web still responds .*rollback --data/)
   })
 
 test('errors behind a proxy are no failure if the database has lost its node', async () => {
@@ -257,7 +263,7 @@ test('a release that only runs a job fails if the job breaks the site, and the j
   }).start()
   await scene.run(40_000)
   const { Error, Notes } = await deploy('app:2')
-  assert.match(Error!, /after the change of shop_migrate, shop_web answered/)
+  assert.match(Error!, /after the change of shop_migrate, shop_web responded/)
   assert.match(Notes.join(), /has not recovered/)
   assert.equal((await deploy('app:3')).State, 'complete')
 })

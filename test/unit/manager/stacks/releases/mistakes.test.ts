@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
 import { Task, TaskState } from '../../../../../proto/gen/objects.ts'
-import { toPlaceholder } from '../../../../../src/shared/base/built-images.ts'
+import { toPlaceholder } from '../../../../../src/shared/releases/built-images.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
 import { containerOf } from '../../../../../src/manager/service-state.ts'
 import { ReleaseScene, toRequest, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
@@ -104,14 +104,14 @@ test('a release that waits for an earlier version that cannot start can be ended
   await scene.run(30_000)
   const begun = await scene.begin({ services: { web: { exits: 1 } } })
   await scene.run(30_000)
-  await assert.rejects(scene.begin({ services: { web: {} } }), /is going back/)
+  await assert.rejects(scene.begin({ services: { web: {} } }), /is rolling back/)
   await scene.cancel(begun)
   await scene.run(1_000)
   assert.equal((await scene.get(begun)).State, 'failed')
   assert.equal((await scene.deploy({ services: { web: {} } })).State, 'complete')
 })
 
-test('removing a new stack ends its release at once, also while a container is attached to some network', async () => {
+test('removing a new stack ends its release immediately, also while a container is attached to some network', async () => {
   const scene = await ReleaseScene.start()
   const attachment = { id: 'attached', nodeId: 'm1', desiredState: TaskState.RUNNING }
   await scene.write((view) =>
@@ -124,7 +124,7 @@ test('removing a new stack ends its release at once, also while a container is a
   assert.equal((await scene.get(begun)).State, 'cancelled')
 })
 
-test('a pruned service that takes long to stop does not make a good release go back', async () => {
+test('a pruned service that takes long to stop does not make a good release roll back', async () => {
   const scene = await ReleaseScene.start()
   await scene.deploy({ services: { web: {}, batch: {} } })
   for (const worker of scene.cluster.workers) worker.stopMs = 3_600_000
@@ -172,7 +172,7 @@ test("the plan and the history do not show a value that contains one of the stac
   assert.deepEqual(Changes[0]?.Fields, [{ Field: 'command', Before: '(old value)', After: '(new value)' }])
 })
 
-test('the image of a release that has gone back is not tried again by automatic updates', async () => {
+test('the image of a release that has rolled back is not tried again by automatic updates', async () => {
   const web = { labels: { 'essaim.update': 'webhook' } }
   const scene = await withShop({ web })
   await scene.deploy(shop('app:2', { web, worker: { exits: 1, runsMs: 3_000 } }))
@@ -219,7 +219,7 @@ test('a cluster that keeps no history of tasks still sees crashes, and that a ne
   assert.equal([...scene.view.tasks({ serviceId: scene.service('shop_db')?.id ?? '' })].length, 1)
 })
 
-test('a rollback after a release that has gone back by itself asks before it goes further', async () => {
+test('a rollback after a release that has rolled back by itself asks before it goes further', async () => {
   const scene = await ReleaseScene.start()
   for (const web of [{}, { image: 'app:2' }, { image: 'app:3', exits: 1 }]) await scene.deploy({ services: { web } })
   await assert.rejects(scene.begin(toRollback(0)), /already runs release 2 again.* to release 1/)

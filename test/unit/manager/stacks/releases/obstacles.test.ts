@@ -1,4 +1,4 @@
-/** Releases whose dependencies fail, and one that cannot go back. */
+/** Releases whose dependencies fail, and one that cannot roll back. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
@@ -18,19 +18,19 @@ test('no migration runs while a database that the release does not change has no
 test('a job that fails does not fail the release if no service requires it', async () => {
   const scene = await withShop()
   const request = toRequest(shop('app:2', { migrate: { exits: 1 } }))
-  assert.equal(request.target?.$case, 'wanted')
-  const wanted = request.target.value
-  const services = wanted.services.map((service) => ({
+  assert.equal(request.target?.$case, 'desired')
+  const desired = request.target.value
+  const services = desired.services.map((service) => ({
     ...service,
     dependsOn: service.dependsOn.map((need) => ({ ...need, optional: true })),
   }))
-  const release = await scene.deploy({ ...request, target: { $case: 'wanted', value: { ...wanted, services } } })
+  const release = await scene.deploy({ ...request, target: { $case: 'desired', value: { ...desired, services } } })
   assert.equal(release.State, 'complete', release.Error)
   assert.ok(stepsOf(release).includes('job shop_migrate failed'), stepsOf(release).join())
   assert.equal(scene.imageOf('shop_web'), 'app:2')
 })
 
-test('a release that cannot go back because its old port is taken says so, and does not block the next', async () => {
+test('a release that cannot roll back because its old port is taken says so, and does not block the next', async () => {
   const scene = await ReleaseScene.start()
   await scene.deploy({ services: { web: { port: 80 } } })
   const begun = await scene.begin({ services: { web: { image: 'app:2', port: 81, update: { monitorNs: 200e9 } } } })

@@ -117,7 +117,7 @@ test('a release does what its plan says, and is refused without a change if its 
         assert.equal(release.State, 'complete', JSON.stringify(release))
         compare(scene, plan, before)
         for (const { Action, Effect } of plan.Changes) seen.add(Effect ?? Action)
-        if (each.target?.$case !== 'wanted') continue
+        if (each.target?.$case !== 'desired') continue
         const again = (await scene.plan(each)).Changes.filter(
           ({ Action, Kind }) => Action !== 'run' && Kind !== 'secret' && Kind !== 'config',
         )

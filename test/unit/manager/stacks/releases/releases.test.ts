@@ -1,4 +1,4 @@
-/** Releases on a simulated cluster: their order, their failures, and what goes back. */
+/** Releases on a simulated cluster: their order, their failures, and what rolls back. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FailureAction, NodeAvailability, UpdateOrder } from '../../../../../proto/gen/objects.ts'
@@ -130,7 +130,7 @@ test('a dependency that cannot start makes the release fail, and does not make i
   assert.match(release.Error ?? '', /^shop_db cannot start: no suitable node/)
 })
 
-test('a release goes back at its time limit, and stops the migration', async () => {
+test('a release rolls back at its timeout, and stops the migration', async () => {
   const scene = await withShop()
   const release = await scene.deploy({ ...toRequest(shop('app:2', { migrate: { runsMs: 1e9 } })), timeoutMs: 20_000 })
   assert.equal(release.Error, 'the release did not end within 20s (shop_migrate: 0 of 1 tasks have completed)')
@@ -193,7 +193,7 @@ for (const [action, state, images] of [
     assert.equal((await scene.history()).length, 2)
   })
 
-test('a database with a new image stays when the rest goes back', async () => {
+test('a database with a new image stays when the rest rolls back', async () => {
   const scene = await withShop()
   const release = await scene.deploy(shop('app:2', { db: { image: 'postgres:17' }, worker: { exits: 1 } }))
   assert.match(release.Notes[0] ?? '', /^the database shop_db stays on postgres:17/)
@@ -255,7 +255,7 @@ test('a change of a service during a release stays, and scaling does not disturb
   assert.deepEqual([newest?.Origin, newest?.User], ['services', 'ben'])
 })
 
-test('a change of a single service is a release that fails if its tasks crash, and does not go back', async () => {
+test('a change of a single service is a release that fails if its tasks crash, and does not roll back', async () => {
   const scene = await withShop()
   await scene.update('shop_worker', (spec) => withContainer(spec, { env: ['EXITS=1', 'RUNS_MS=4000'] }))
   await scene.run(30_000)

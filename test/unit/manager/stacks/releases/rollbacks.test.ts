@@ -1,4 +1,4 @@
-/** Rollbacks, the releases that are kept, routes of other stacks, and the rights of deployers. */
+/** Rollbacks, the releases that are kept, routes of other stacks, and the permissions of deployers. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
@@ -58,7 +58,7 @@ test('a rollback creates a pruned service and its network again, and keeps manua
   assert.deepEqual(scene.listRunning(), ['shop_cache app:1', 'shop_web app:1', 'shop_web app:1'])
 })
 
-test('a rollback starts no older database, unless the user insists', async () => {
+test('a rollback starts no older database, unless the user forces it', async () => {
   const scene = await ReleaseScene.start()
   const db = (image: string) => ({ db: { image, directory: '/srv/db' } })
   await scene.deploy(version(1, db('postgres:16')))
@@ -185,7 +185,7 @@ test("a deployer's release is refused as a whole before its first change", async
   )
 })
 
-test('a rollback is judged by the rights of today, and so is each step of a running release', async () => {
+test('a rollback is checked against the current permissions, and so is each step of a running release', async () => {
   const scene = await withDeployer()
   await scene.deploy(version(1, { api: { port: 8080 } }))
   await scene.deploy(version(2, { api: {} }))
@@ -207,7 +207,7 @@ test('a rollback is judged by the rights of today, and so is each step of a runn
   assert.equal(scene.imageOf('shop_web'), 'app:2')
 })
 
-test('a deployer cannot exceed its limits by a release that goes back', async () => {
+test('a deployer cannot exceed its limits by a release that rolls back', async () => {
   const scene = await withDeployer()
   await scene.deploy({ services: { web: { replicas: 5 } } })
   const begun = await scene.begin({ services: { web: {}, slow: { update: { monitorNs: 600e9 } } } })
@@ -216,7 +216,7 @@ test('a deployer cannot exceed its limits by a release that goes back', async ()
   await scene.cancel(begun)
   assert.match(
     (await scene.end(begun)).Notes.join(),
-    /shop_web has not gone back completely: .*exceed its limit of tasks/,
+    /shop_web has not rolled back completely: .*exceed its limit of tasks/,
   )
   assert.equal(scene.running().length, 5)
 })

@@ -96,7 +96,7 @@ test("a deployer's runs count against its limits, and are closed to its colleagu
   assert.doesNotMatch(JSON.stringify(await scene.ask(ControlService.getTask, { reference: id })), /private/)
 })
 
-test("a deployer runs nothing in another stack, with an admin's rights, or on a host's network", async () => {
+test("a deployer runs nothing in another stack, with an admin's permissions, or on a host's network", async () => {
   const scene = await startShop({ agent: { directory: '/etc' }, web: {} })
   const networks = [{ target: 'host', aliases: [], addresses: [], driverOptions: {} }]
   await scene.update('shop_web', (spec) => ({ ...spec, task: { ...spec.task!, networks } }))

@@ -7,7 +7,7 @@ import { containerOf } from '../../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
 import { findRunningContent, readRecord } from '../../../../../src/manager/stacks/releases/variables/record.ts'
 import { toRollback } from '../../../../sim/release-scene.ts'
-import { Team, wantedBy } from '../../../shared/access/team.ts'
+import { Team, desiredStackOf } from '../../../shared/access/team.ts'
 import { APPLY, convert, toApply, toDeployment, type Project, type Texts } from '../../../shared/access/projects.ts'
 
 const apply = async (team: Team, ...risks: readonly string[]) =>
@@ -194,7 +194,7 @@ test('a stack without a record gets no question, and a rollback to such a releas
   const request = toDeployment(team, files)
   await team.scene.deploy({
     ...request,
-    target: { $case: 'wanted', value: { ...wantedBy(request), variablesJson: undefined } },
+    target: { $case: 'desired', value: { ...desiredStackOf(request), variablesJson: undefined } },
   })
   await team.setVariables('admin', { KEY: 'new' })
   await assert.rejects(team.scene.plan(APPLY), { code: 'needs-deployment' })
@@ -300,7 +300,7 @@ test('a job runs with its new values before its service, but not by itself after
   assert.equal(envOf(team, 'migrate')?.at(-1), 'TOKEN=c')
 })
 
-test("a deployer's settings get neither more rights by themselves, nor those of the admin who applies them", async () => {
+test("a deployer's settings get neither more permissions by themselves, nor those of the admin who applies them", async () => {
   const traps = [
     { image: `app:1\${TRAP:+@sha256:${'b'.repeat(64)}}` },
     { image: 'app:1${TRAP:+-private}' },
@@ -323,7 +323,7 @@ test("a deployer's settings get neither more rights by themselves, nor those of 
   }
 })
 
-test("a deployer's templates and values get no rights of an admin who applies variables or goes back", async () => {
+test("a deployer's templates and values get no permissions of an admin who applies variables or rolls back", async () => {
   const team = await Team.start()
   const planted = toDeployment(team, { services: { web: { environment: ['KEY'] } } })
   await team.as('mallory', (scene) => scene.deploy(planted))

@@ -1,0 +1,71 @@
+/**
+ * Part of `npm run lint`: rejects words for which the field has a standard term, and comments that are wider than the
+ * code. It reads prose, identifiers and file names alike, so it lists only words that are never right.
+ */
+import { globSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+
+const ROOT = join(import.meta.dirname, '..')
+const CHECKED = ['*.md', '{src,dashboard,test,scripts,deploy,docs,proto}/**/*.{ts,tsx,js,proto,sh,md}']
+const EXCLUDED = ['proto/gen/**', 'test/fixtures/**', 'scripts/check-wording.ts', 'test/unit/source/wording.test.ts']
+
+/** Prettier's `printWidth`. Prettier does not wrap comments. */
+const MAX_COLUMNS = 120
+
+const REPLACEMENTS: readonly (readonly [RegExp, string])[] = [
+  [/\bfolders?\b/, 'directory'],
+  [/\bprocessors?\b/, 'CPU'],
+  [/\brights\b/, 'permissions, or privileges'],
+  [/\bcure[sd]?\b/, 'fix, or workaround'],
+  [/\bdamaged\b/, 'corrupt'],
+  [/\bjudg(e[sd]?|ing)\b/, 'verify, or authorise'],
+  [/\b(time-out|set-up|clean-up|look-up|back-off)s?\b/, 'the word without its hyphen'],
+  [/\bagain and again\b/, 'repeatedly'],
+  [/\bfor good\b/, 'permanently'],
+  [/\bat once\b/, 'immediately, or concurrently'],
+]
+
+/** Names that disks, clients, other nodes or other programs depend on. */
+const FIXED_NAMES: readonly RegExp[] = [
+  // Stored values and error codes
+  /(['"`])[a-z-]*(folders?|damaged)[a-z-]*\1/g,
+  /[.'!]damaged|former-folders\.jsonl|writableFolders/g,
+  // Fields and flags
+  /\b(Folder|[hH]ostFolders)\b|--host-folders?|\.folders\b|\b(folders?|damaged):/g,
+  /[aA]dminRights|admin_rights|'admin rights'|ESSAIM_JUDGE_CACHE/g,
+  // Linux and Docker
+  /SCM_?RIGHTS/gi,
+  /files\/folders|multiple containers at once|all at once\)/g,
+]
+
+/** Returns the line in lower case, with identifiers split into words, and without the fixed names. */
+function toWords(line: string): string {
+  return FIXED_NAMES.reduce((rest, name) => rest.replaceAll(name, ' '), line)
+    .replaceAll(/(?<=[a-z\d])(?=[A-Z])|_/g, ' ')
+    .toLowerCase()
+}
+
+/** Links, indented examples and directives cannot be wrapped. */
+function isWideComment(line: string): boolean {
+  return line.length > MAX_COLUMNS && /^\s*(\/\/|\/\*\*|\*) (?! {4}|eslint-)/.test(line) && !line.includes('://')
+}
+
+/** Returns one message for each problem, as `path:line: text`. Line 0 is the file's name. */
+export function checkWording(path: string, text: string): readonly string[] {
+  return [path, ...text.split('\n')].flatMap((line, number) => {
+    const words = toWords(line)
+    const problems = REPLACEMENTS.flatMap(([pattern, replacement]) => {
+      const found = pattern.exec(words)
+      return found ? [`instead of "${found[0]}", write: ${replacement}`] : []
+    })
+    if (!path.endsWith('.md') && isWideComment(line)) problems.push(`wrap this comment at ${MAX_COLUMNS} columns`)
+    return problems.map((problem) => `${path}:${number}: ${problem}`)
+  })
+}
+
+if (import.meta.main) {
+  const paths = globSync(CHECKED, { cwd: ROOT, exclude: EXCLUDED })
+  const problems = paths.flatMap((path) => checkWording(path, readFileSync(join(ROOT, path), 'utf8')))
+  for (const problem of problems) console.error(problem)
+  if (problems.length > 0) process.exitCode = 1
+}

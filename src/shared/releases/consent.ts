@@ -1,0 +1,29 @@
+/**
+ * The token with which a user accepts the risks that a command has shown. It is no secret, and grants no permission.
+ */
+import { hash } from 'node:crypto'
+import { UPGRADE_DATABASE } from './database-upgrades.ts'
+
+/** The only risk that its id accepts. A CI job may write an env file with new values for each deployment. */
+export const LOCAL_VARIABLES = 'local-variables'
+
+/** 96 bits. A deployer chooses parts of the risks, and must not find two lists of them with the same token. */
+const TOKEN_LENGTH = 24
+const TOKEN = RegExp(`^[0-9a-f]{${TOKEN_LENGTH}}$`)
+
+/**
+ * @param subject what would be changed, in its present state
+ * @param risks in any order; without times, sizes or secrets
+ */
+export function toConsentToken(subject: string, risks: readonly string[]): string {
+  return hash('sha256', JSON.stringify([subject, [...new Set(risks)].sort()])).slice(0, TOKEN_LENGTH)
+}
+
+export const isConsentToken = (text: string): boolean => TOKEN.test(text)
+
+/** Returns undefined if all values are valid. Version 0.2 took the ids of risks. */
+export function describeInvalidConsent(values: readonly string[]): string | undefined {
+  const invalid = values.find((each) => !isConsentToken(each) && each !== LOCAL_VARIABLES && each !== UPGRADE_DATABASE)
+  if (invalid === undefined) return undefined
+  return `--confirm ${invalid} is not valid: the option takes the token that a refusal prints`
+}
