@@ -18,7 +18,7 @@ export interface HeartbeatTarget {
   readonly address: string
   readonly sessionId: string
   readonly periodMs: number
-  /** Time limit for the first response. It includes opening the connection, which takes longer on a busy machine. */
+  /** Timeout for the first response. It includes opening the connection, which takes longer on a busy machine. */
   readonly timeoutMs: number
   readonly credentials: AgentCredentials | undefined
 }

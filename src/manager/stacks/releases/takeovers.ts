@@ -44,7 +44,7 @@ function takeFromServices(draft: Draft, desired: readonly ReleaseService[]): voi
         (each.mode !== PublishMode.HOST || mode !== PublishMode.HOST),
     )
   const holders = new Set([
-    ...wanted.flatMap(({ name }) => view.byName('service', name)),
+    ...desired.flatMap(({ name }) => view.byName('service', name)),
     ...ports.flatMap((port) => listPublishers(view, port)),
   ])
   for (const { id, spec } of holders) {
