@@ -7,6 +7,7 @@ import { requestText, selectDevices } from '../../shared/base/device-requests.ts
 import { hasPlugin } from '../../shared/service-spec/plugin-names.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import { cidrTextsOverlap } from '../../shared/ipam/index.ts'
+import { imageArchitecture } from '../../shared/syntax/architecture.ts'
 import { matchesConstraint } from '../constraint/index.ts'
 import { availableOf, demandOn, devicesAmong, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
 import { toRequirement, type Requirement } from './requirement.ts'
@@ -170,12 +171,6 @@ const constraints: Filter = (requirement) =>
     passes: (entry) => matchesConstraint(constraint, entry.node),
     explain: (nodes) => `constraint ${constraint.text} not satisfied ${onNodes(nodes)}`,
   }))
-
-/** Maps architecture names reported by nodes to the names used by images. */
-const SAME_ARCHITECTURE: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
-
-export const imageArchitecture = (architecture: string): string =>
-  SAME_ARCHITECTURE[architecture.toLowerCase()] ?? architecture.toLowerCase()
 
 /** Refuses nodes that support none of the image's platforms. An empty field matches every node. */
 const platform: Filter = ({ platforms }) =>

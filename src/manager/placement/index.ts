@@ -9,7 +9,6 @@ export {
   checksFor,
   explainRefusals,
   firstRefusal,
-  imageArchitecture,
   type ClusterFacts,
   type NodeCheck,
   type NodeRoom,

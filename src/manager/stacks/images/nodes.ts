@@ -4,7 +4,8 @@ import type { Node, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { sortByPreference } from '../../../shared/base/preference.ts'
 import { findBlockingCondition } from '../../../shared/causes/conditions.ts'
 import { isLost } from '../../task-rules/task-life.ts'
-import { belongsOn, imageArchitecture, takesTasks } from '../../placement/index.ts'
+import { imageArchitecture } from '../../../shared/syntax/architecture.ts'
+import { belongsOn, takesTasks } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 
 /** The number of candidates for keeping an image. One node may have it already, and another may not respond. */
