@@ -103,7 +103,7 @@ export function messageOf(thrown: unknown): string {
   return (
     (thrown instanceof Error ? thrown.message : String(thrown))
       .replace(/(?:Error: )?\bE[A-Z]+: ([a-z /-]+), ([a-z]+)( '[^']*')?(?: -> '[^']*')?/, toFileText)
-      .replace(/(?:Error: )?\b(connect|getaddrinfo) (E[A-Z_]+) (\S+)(?: - Local \(\S*\))?/, toNetworkText)
+      .replace(/(?:Error: )?\b(connect|getaddrinfo) (E[A-Z_]+) (\S*[^\s.])(?: - Local \(\S*\))?/, toNetworkText)
       // For an unknown certificate, Node advises one of its own flags, which users of Essaim cannot set.
       .replace(/; if the root CA .*--use-system-ca/, '')
   )

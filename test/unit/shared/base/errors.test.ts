@@ -13,6 +13,11 @@ test("the system's errors are shown in words, without their codes", async () => 
   assert.equal(messageOf(new Error('getaddrinfo ENOTFOUND mail.test')), 'cannot look up mail.test: no such host')
 })
 
+test("the end of gRPC's sentence is not part of an address", () => {
+  const error = new Error('Last error: Error: connect ECONNREFUSED 10.0.0.1:2377. Resolution note:')
+  assert.equal(messageOf(error), 'Last error: cannot connect to 10.0.0.1:2377: connection refused. Resolution note:')
+})
+
 test('the error for a host with several addresses has a message', async () => {
   const addresses = ['127.0.0.1', '127.0.0.2'].map((address) => ({ address, family: 4 }))
   const failure = await failureOf({
