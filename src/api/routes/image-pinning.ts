@@ -1,8 +1,11 @@
 /** Replaces the image names in a service's spec with digests, so that all nodes run the same version. */
+import { isDeepStrictEqual } from 'node:util'
 import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { isPlaceholder } from '../../shared/releases/built-images.ts'
 import { permissionDenied } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL } from '../../shared/base/stack-labels.ts'
+import { imageArchitecture } from '../../shared/syntax/architecture.ts'
+import { isSameImage, withImpliedTag } from '../../shared/syntax/image-reference.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { RouteContext } from '../route.ts'
 
@@ -56,18 +59,21 @@ export async function pinImages(
   current?: ServiceSpec,
 ): Promise<PinnedSpec> {
   if (sent.task?.runtime?.$case !== 'container') return { spec: sent, warnings: [] }
-  const { image: named, registryAuth } = sent.task.runtime.value
-  const isPinned = named === '' || named.includes('@') || isPlaceholder(named)
-  const storedAuth = isPinned || registryAuth !== '' || current === undefined ? '' : await fetchLogin(ctx, deps, named)
-  const mayKnowMore = storedAuth !== '' || pinnedBefore(named, current) !== undefined || deps.hasPulled(named)
+  const { image, registryAuth } = sent.task.runtime.value
+  const isPinned = image === '' || image.includes('@') || isPlaceholder(image)
+  const storedAuth = isPinned || registryAuth !== '' || current === undefined ? '' : await fetchLogin(ctx, deps, image)
+  const mayKnowMore = storedAuth !== '' || pinnedBefore(image, current) !== undefined || deps.hasPulled(image)
   if (!isPinned && (await staysUnpinned(ctx, deps, sent, mayKnowMore))) return { spec: sent, warnings: [] }
   // Mounted images are resolved without credentials: those are only for the registry of the service's image.
-  const spec = await withPinnedMounts(sent, (image) => deps.resolveImage(image, '', ctx.signal))
+  const spec = await withPinnedMounts(sent, (source) => deps.resolveImage(source, '', ctx.signal))
   if (isPinned) return { spec, warnings: [] }
-  const image = withFollowedTag(named, spec)
   const lookup = await deps.resolveImage(image, registryAuth || storedAuth, ctx.signal)
   const { pinned, warnings } = chooseVersion(image, lookup, pinnedBefore(image, current))
-  if (pinned !== undefined) return { spec: withImage(spec, pinned), warnings }
+  if (pinned !== undefined) {
+    // With only a digest, lists would show no tag, and image updates would have none to follow.
+    const reference = withImpliedTag(pinned.reference)
+    return { spec: withImage(spec, { ...pinned, reference }, current), warnings }
+  }
   return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [], unknownImage: image }
 }
 
@@ -94,15 +100,36 @@ async function fetchLogin(ctx: PinRequest, { control }: PinningDeps, image: stri
   return (await control.getRegistryLogin({ reference: ctx.params['id'] ?? '', image }, ctx.signal)).registryAuth
 }
 
-export function withImage(spec: ServiceSpec, { reference, platforms }: PinnedImage): ServiceSpec {
+/**
+ * Sets the image of a spec, and its platforms unless the client has chosen some.
+ *
+ * @param current the current spec, for an update
+ */
+export function withImage(
+  spec: ServiceSpec,
+  { reference, platforms }: PinnedImage,
+  current?: ServiceSpec,
+): ServiceSpec {
   if (spec.task?.runtime?.$case !== 'container') return spec
   const placement = spec.task.placement ?? Placement.create()
+  // An SDK sends back the spec that it has read, with the platforms of the old image.
+  const isInherited = isDeepStrictEqual(placement.platforms, current?.task?.placement?.platforms)
+  const isOutdated = isInherited && !supportsAll(platforms, placement.platforms)
   const task = {
     ...spec.task,
-    placement: placement.platforms.length === 0 ? { ...placement, platforms } : placement,
+    placement: placement.platforms.length === 0 || isOutdated ? { ...placement, platforms } : placement,
     runtime: { $case: 'container', value: { ...spec.task.runtime.value, image: reference } } as const,
   }
   return { ...spec, task }
+}
+
+/** Compares architectures. An image whose platforms are unknown may support any, and an empty field matches any. */
+function supportsAll(supported: PinnedImage['platforms'], required: PinnedImage['platforms']): boolean {
+  const names = new Set(supported.map(({ architecture }) => imageArchitecture(architecture)))
+  return (
+    names.size === 0 ||
+    required.every(({ architecture }) => architecture === '' || names.has(imageArchitecture(architecture)))
+  )
 }
 
 /**
@@ -133,9 +160,10 @@ async function staysUnpinned(
  */
 function pinnedBefore(image: string, current: ServiceSpec | undefined): PinnedImage | undefined {
   const { runtime, placement } = current?.task ?? {}
-  if (runtime?.$case !== 'container' || !runtime.value.image.startsWith(`${image}@`))
-    return findRenamedImage(image, current)
-  return { reference: runtime.value.image, platforms: placement?.platforms ?? [] }
+  const reference = runtime?.$case === 'container' ? runtime.value.image : ''
+  const hasSameName = [image, withImpliedTag(image)].some((name) => reference.startsWith(`${name}@`))
+  if (!hasSameName) return findRenamedImage(image, current)
+  return { reference, platforms: placement?.platforms ?? [] }
 }
 
 /**
@@ -144,7 +172,7 @@ function pinnedBefore(image: string, current: ServiceSpec | undefined): PinnedIm
  */
 export function findRenamedImage(image: string, current: ServiceSpec | undefined): PinnedImage | undefined {
   const { runtime, placement } = current?.task ?? {}
-  if (runtime?.$case !== 'container' || current?.annotations?.labels[IMAGE_LABEL] !== image) return undefined
+  if (runtime?.$case !== 'container' || !isSameImage(current?.annotations?.labels[IMAGE_LABEL], image)) return undefined
   const reference = runtime.value.image
   return /^[^/]+\.invalid\/.*@/.test(reference) ? { reference, platforms: placement?.platforms ?? [] } : undefined
 }
@@ -163,11 +191,6 @@ async function withPinnedMounts(
     mounts.push({ ...mount, source: resolved?.reference ?? mount.source })
   }
   return { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } }
-}
-
-/** Adds `:latest` for a service with image updates. After pinning, `name@digest` would have no tag to follow. */
-function withFollowedTag(image: string, { annotations }: ServiceSpec): string {
-  return annotations?.labels['essaim.update'] === undefined || /:[^/]+$/.test(image) ? image : `${image}:latest`
 }
 
 function digestWarning(image: string): string {

@@ -12,6 +12,7 @@ import { isPlaceholder, usesContexts } from '../../shared/releases/built-images.
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, naming, withSubject, hasClass } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import { isSameImage } from '../../shared/syntax/image-reference.ts'
 import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { clusterNetworks } from '../convert/networks.ts'
 import { serviceSpecToJson } from '../convert/services.ts'
@@ -360,6 +361,7 @@ const imageOf = (spec: ServiceSpec | undefined): string => imagesIn(spec?.task)[
 /** Keeps the digest if the file still names the same image. */
 function withCurrentImage(spec: ServiceSpec, current: ServiceSpec | undefined): ServiceSpec {
   const [sent, running] = [spec, current].map(imageOf)
-  if (!running || isPlaceholder(sent ?? '') || sent !== current?.annotations?.labels[IMAGE_LABEL]) return spec
+  const written = current?.annotations?.labels[IMAGE_LABEL]
+  if (!running || isPlaceholder(sent ?? '') || !isSameImage(sent, written)) return spec
   return withImage(spec, { reference: running, platforms: current?.task?.placement?.platforms ?? [] })
 }

@@ -8,6 +8,9 @@ import { SERVICE_OPTIONS } from './options.ts'
 import { fieldAt, withField } from './own-fields.ts'
 import type { FileIdLookup } from './values.ts'
 
+const IMAGE = ['TaskTemplate', 'ContainerSpec', 'Image']
+const PLATFORMS = ['TaskTemplate', 'Placement', 'Platforms']
+
 const UPDATE_DEFAULTS = {
   Parallelism: 1,
   FailureAction: 'pause',
@@ -41,12 +44,15 @@ export function specOfFlags(
 }
 
 /** Returns a changed copy of a service's spec. */
-export function changedSpec(
+export async function changedSpec(
   spec: ServiceSpecObject,
   values: OptionValues,
   context: Pick<Input, 'env' | 'lookup' | 'network'>,
 ): Promise<Json> {
-  return applyOptions(spec, { command: 'update', flags: new Flags(values), ...context })
+  const changed = await applyOptions(spec, { command: 'update', flags: new Flags(values), ...context })
+  const hasNewImage = fieldAt(changed, IMAGE) !== fieldAt(spec, IMAGE)
+  // The platforms belong to the old image. The manager adds the new image's platforms when it pins it.
+  return hasNewImage && fieldAt(spec, PLATFORMS) !== undefined ? withField(changed, PLATFORMS, []) : changed
 }
 
 async function applyOptions(original: Json, input: Input): Promise<Json> {

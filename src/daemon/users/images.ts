@@ -105,7 +105,7 @@ export class UserImages {
     const task = { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } as const
     const pinned = await pin(container.image, container.registryAuth)
     return {
-      spec: pinned.reference === container.image ? { ...spec, task } : withImage({ ...spec, task }, pinned),
+      spec: pinned.reference === container.image ? { ...spec, task } : withImage({ ...spec, task }, pinned, current),
       warnings,
     }
   }

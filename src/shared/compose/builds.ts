@@ -2,7 +2,7 @@
 import { IgnoreRules } from '../api-types/dockerignore.ts'
 import type { ReleaseBuild } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
-import { taggedImage } from '../syntax/image-reference.ts'
+import { isSameImage, taggedImage } from '../syntax/image-reference.ts'
 import { listBuilders, toBuild, type Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
 import { isRemote } from './files.ts'
@@ -55,9 +55,6 @@ export function findImage(conversion: Conversion, name: string, service: Tree): 
   else warn(place, `the image ${image} is used: ${problem}`)
   return { image: image ?? builtName }
 }
-
-export const isSameImage = (left: string | undefined, right: string | undefined): boolean =>
-  left !== undefined && right !== undefined && left !== '' && taggedImage(left) === taggedImage(right)
 
 const toImageName = (service: string): string =>
   service

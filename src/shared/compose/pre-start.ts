@@ -1,6 +1,6 @@
 /** Converts the steps of `pre_start` to jobs. Follows compose-spec, 05-services.md. */
 import { fitKey } from '../releases/fit-name.ts'
-import { isSameImage } from './builds.ts'
+import { isSameImage } from '../syntax/image-reference.ts'
 import { splitCommand } from './commands.ts'
 import { listed, parsePairs } from './merge.ts'
 import { networksOf } from './networks.ts'

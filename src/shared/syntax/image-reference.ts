@@ -78,5 +78,14 @@ function familiar(reference: string): string {
  */
 export function taggedImage(image: string): string {
   const short = familiar(image)
-  return short.includes('@') || short.lastIndexOf(':') > short.lastIndexOf('/') ? short : `${short}:latest`
+  return short.includes('@') ? short : withImpliedTag(short)
 }
+
+/** Adds `:latest` to a reference without a tag. A digest stays at the end. */
+export function withImpliedTag(reference: string): string {
+  return reference.replace(/^[^@]*/, (name) => (/:[^/]*$/.test(name) ? name : `${name}:latest`))
+}
+
+/** Returns whether two references are spellings of one name, such as `web` and `docker.io/library/web:latest`. */
+export const isSameImage = (left: string | undefined, right: string | undefined): boolean =>
+  left !== undefined && right !== undefined && left !== '' && taggedImage(left) === taggedImage(right)
