@@ -288,7 +288,7 @@ test('a lost cluster is restored from its backup on another machine', async () =
     async () =>
       (
         await spare.docker('service', 'ps', '--no-trunc', '--filter', 'node=spare', '--format', '{{.Error}}', 'web')
-      ).includes('No such image'),
+      ).includes('cannot fetch image'),
     60_000,
   )
   assert.match(await spare.docker('load', '--input', fileOf('image')), /Loaded image: recovery:1/)

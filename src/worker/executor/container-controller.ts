@@ -234,9 +234,9 @@ class ContainerController {
       await images.ensure(image, { policy: 'missing', peers: () => this.#components.peers(image), signal, auth })
     } catch (error) {
       signal.throwIfAborted()
-      // The message starts with Docker's text, followed by the reason.
+      // "No such image" would mislead if a login is missing or the registry is down.
       const reason = explainError(error)
-      const message = hasCode(error, 'no-such-image') ? reason : `No such image: ${image} (${reason})`
+      const message = hasCode(error, 'no-such-image') ? reason : `cannot fetch image ${image}: ${reason}`
       throw notFound('no-such-image', message, { cause: error })
     }
   }

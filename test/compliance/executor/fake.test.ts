@@ -6,7 +6,7 @@ executorCompliance('the fake one', () =>
     executor: new FakeExecutor({
       prepare(task) {
         const image = task.spec?.runtime?.$case === 'container' ? task.spec.runtime.value.image : ''
-        if (image !== 'busybox') throw new Error(`No such image: ${image}`)
+        if (image !== 'busybox') throw new Error(`cannot fetch image ${image}`)
       },
     }),
     image: 'busybox',

@@ -176,7 +176,7 @@ export function executorCompliance(name: string, make: () => Promise<ExecutorUnd
       const task = taskOf('exit 0', MISSING_IMAGE)
       const controller = subject.executor.controller(() => task)
       await assert.rejects(controller.prepare(never()), (error: Error) =>
-        error.message.startsWith(`No such image: ${MISSING_IMAGE}`),
+        error.message.startsWith(`cannot fetch image ${MISSING_IMAGE}`),
       )
       assert.ok(!(await subject.executor.leftovers()).includes(task.id))
     })
