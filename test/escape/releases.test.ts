@@ -91,6 +91,11 @@ test("a deployer cannot pass its image off as the one in an admin's file", async
 })
 
 test("a deployer's variables choose no domain, port or image in an admin's release", async () => {
+  // The previous test's changes are recorded as a release, and its completion changes the token.
+  await eventually('the end of the recorded release', async () => {
+    const releases = (await boss.ok('GET /stacks/shop/releases')).json as readonly Release[]
+    return !releases.some(isInProgress)
+  })
   users.write('ports.yml', 'services: { web: { image: "${IMAGE:-demo:1}", ports: ["${PORT:-9000}:80"] } }')
   const diff = async (): Promise<string> =>
     Object.values(await users.try('local', 'essaim stack diff -c ports.yml shop')).join()
