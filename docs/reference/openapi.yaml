@@ -3860,7 +3860,6 @@ components:
           items:
             type: string
         ProxyProtocolFrom:
-          description: Absent in earlier versions.
           type: array
           items:
             type: string
@@ -3928,6 +3927,7 @@ components:
         - HttpPort
         - HttpsPort
         - TrustedProxies
+        - ProxyProtocolFrom
         - RedirectToHttps
         - Email
         - AcmeDirectory
@@ -4522,7 +4522,7 @@ components:
           items:
             type: string
         StackGrants:
-          description: The accounts of the stacks that the user deploys. Earlier versions do not send them.
+          description: The accounts of the stacks that the user deploys.
           type: array
           items:
             $ref: "#/components/schemas/UserJson"
@@ -6309,9 +6309,9 @@ components:
           type: string
           format: date-time
         LastDate:
-          description: The user can renew it until then. Earlier versions do not send it.
           type: string
           format: date-time
+          description: The user can renew it until then.
         Address:
           type: string
           description: "`host:port` at which the client reaches the API."
@@ -6319,6 +6319,7 @@ components:
         - Certificate
         - CA
         - Expires
+        - LastDate
         - Address
     UserCertificateRequest:
       type: object

@@ -31,7 +31,7 @@ export const protobufPackage = "essaim.v1";
 
 export interface RootCaCertificate {
   readonly rootCaPem: string;
-  /** The manager's wall clock; 0 from older versions. A node does not join if its own clock differs too much. */
+  /** The manager's wall clock. A node does not join if its own clock differs too much. */
   readonly timeMs: number;
 }
 
@@ -60,7 +60,7 @@ export interface CertificateStatus {
     | undefined;
   /** When this manager's Raft group was last recovered. See Hello in raft.proto. */
   readonly recoveredAtMs: number;
-  /** The node's id in the Raft group; 0 if it is not a member, whatever its role. Earlier versions do not send it. */
+  /** The node's id in the Raft group; 0 if it is not a member, whatever its role. */
   readonly raftId?: number | undefined;
 }
 

@@ -292,8 +292,6 @@ export interface TagQuery {
 
 export interface TagAnswer {
   readonly id: number;
-  /** Managers of earlier builds compare it with the query. */
-  readonly tag: string;
   /** Empty after an error. */
   readonly digest: string;
   readonly error: string;
@@ -2545,16 +2543,13 @@ export const TagQuery = {
 };
 
 function createBaseTagAnswer(): TagAnswer {
-  return { id: 0, tag: "", digest: "", error: "" };
+  return { id: 0, digest: "", error: "" };
 }
 
 export const TagAnswer = {
   encode(message: TagAnswer, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.id !== 0) {
       writer.uint32(8).int64(message.id);
-    }
-    if (message.tag !== "") {
-      writer.uint32(18).string(message.tag);
     }
     if (message.digest !== "") {
       writer.uint32(26).string(message.digest);
@@ -2578,13 +2573,6 @@ export const TagAnswer = {
           }
 
           message.id = safeInteger(reader.int64() as unknown as number);
-          continue;
-        case 2:
-          if (tag !== 18) {
-            break;
-          }
-
-          message.tag = reader.string();
           continue;
         case 3:
           if (tag !== 26) {
@@ -2615,7 +2603,6 @@ export const TagAnswer = {
   fromPartial(object: DeepPartial<TagAnswer>): TagAnswer {
     const message = createBaseTagAnswer() as any;
     message.id = object.id ?? 0;
-    message.tag = object.tag ?? "";
     message.digest = object.digest ?? "";
     message.error = object.error ?? "";
     return message;

@@ -201,10 +201,7 @@ export interface HttpListeners {
   readonly dashboardDomain?:
     | string
     | undefined;
-  /**
-   * The part of `trusted_proxies` that only the imported configuration names. Nodes below feature level 7 need it
-   * there.
-   */
+  /** The part of `trusted_proxies` that only the imported configuration names. */
   readonly onlyImported?:
     | HttpListeners_Subnets
     | undefined;
@@ -249,7 +246,7 @@ export interface HttpService {
   readonly needs?:
     | HttpService_Needs
     | undefined;
-  /** Name of its stack, or "". Unset if the leader is below feature level 6. */
+  /** Name of its stack, or "". */
   readonly stack?:
     | string
     | undefined;

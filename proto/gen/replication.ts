@@ -31,7 +31,7 @@ export interface RenewRequest {
   readonly restarting: boolean;
   /** The ids of all volumes that the node knows, also of those without a report. */
   readonly held: readonly string[];
-  /** Those of the last response that the node has checked. Absent from nodes of earlier versions. */
+  /** Those of the last response that the node has checked. */
   readonly needs?: TaskNeeds | undefined;
 }
 

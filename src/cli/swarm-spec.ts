@@ -84,7 +84,7 @@ export async function initSwarm(
     Spec: specWithFlags(spec, options),
   }
   const nodeId = await client.call('POST /swarm/init', { body })
-  // Docker and earlier versions ignore the field.
+  // Docker ignores the field.
   if (encrypt && (await client.call('GET /swarm')).Spec.EncryptionConfig.EncryptOverlays !== true)
     throw failedPrecondition(
       'not-encrypted',

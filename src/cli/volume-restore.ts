@@ -58,7 +58,6 @@ export async function restoreVolumes(
   }
   const { signal } = cli
   const { OnlyBackups, ...ofBackups } = body
-  // Scripts also work with managers of the previous release, which have only the first route.
   const restoring: Promise<readonly RestoredVolume[]> =
     OnlyBackups === true && !asks
       ? cli.client().call('POST /backups/restore', { body: ofBackups, signal })

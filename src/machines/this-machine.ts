@@ -41,7 +41,6 @@ export interface MachineComponents {
   proxyProblem(): Promise<string>
   /** Rejects with the reason if this node cannot start a container. */
   probe(): Promise<void>
-  runsContainers(): boolean
 }
 
 export class ThisMachine {
@@ -180,9 +179,7 @@ export class ThisMachine {
   }
 
   #couldStartContainers(directory: string): boolean {
-    const file = join(directory, 'probe')
-    // Earlier versions have no probe.
-    return pathExists(file) ? readFileSync(file, 'utf8') === 'passed' : this.#components.runsContainers()
+    return readFileSync(join(directory, 'probe'), 'utf8') === 'passed'
   }
 
   async #probeWithRetries(): Promise<void> {

@@ -5,7 +5,6 @@
 import { ServiceVersions } from '../../proto/gen/objects.ts'
 import type { Service, ServiceSpec, ServiceVersions_Version as Version } from '../../proto/gen/objects.ts'
 import { toDate, updatedDateOf } from '../shared/base/dates.ts'
-import { keepsCauses } from './causes.ts'
 import { recordLeftDirectories } from './left-directories.ts'
 import { isSameService } from './task-rules/same-spec.ts'
 import { containerOf } from './service-state.ts'
@@ -45,7 +44,7 @@ export function writeService(
     user: user ?? '',
     cause,
     spec: withoutLogin(spec),
-    ...(keepsCauses(view) && { isRollback }),
+    isRollback,
   }
   const versions = keepNewest([...earlier, added])
   view[stored ? 'update' : 'create']('serviceVersions', { id: service.id, meta: stored?.meta, versions })

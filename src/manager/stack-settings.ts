@@ -1,5 +1,4 @@
 /** Records which stacks are contained. `src/shared/access/containment.ts` says what follows from that. */
-import { CONTAINMENT_LEVEL } from '../shared/base/feature-level.ts'
 import { listOwned } from './stack-index.ts'
 import type { ReadView, WriteView } from './store/contract.ts'
 
@@ -8,7 +7,6 @@ import type { ReadView, WriteView } from './store/contract.ts'
  * An admin's Docker client does neither, so its stacks stay as in Docker.
  */
 export function containIfNew(view: WriteView, stack: string): void {
-  if ((view.cluster()?.featureLevel ?? 0) < CONTAINMENT_LEVEL) return
   if (isNewStack(view, stack)) setContained(view, stack, true)
 }
 

@@ -160,7 +160,6 @@ export class ManagerApi implements AsyncDisposable {
       ...networkRoutes(networks),
       ...releaseRoutes({
         findExposedPorts: async () => undefined,
-        featureLevel: async (signal) => (await control.getCluster({ reference: '' }, signal)).featureLevel,
         ...services,
         networks,
         findVariableAuthors: async () => new Map(),

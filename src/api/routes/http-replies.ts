@@ -15,9 +15,8 @@ const ROUTE = z.object({
   Schemes: texts,
   Domains: texts,
   Service: text,
-  // Nodes below feature level 7 do not send these two.
-  Stack: z._default(text, ''),
-  Loss: z._default(text, ''),
+  Stack: text,
+  Loss: text,
   Problem: text,
   Tasks: number,
   HealthyTasks: number,

@@ -15,7 +15,6 @@ import {
   explainError,
   conflict,
   failedPrecondition,
-  hasCode,
   invalidArgument,
   messageOf,
   notFound,
@@ -121,8 +120,6 @@ async function enlist(ctx: Caller, { peers }: MaintenanceRouteDeps, nodes: reado
   )
   const refusals = nodes.flatMap((node) => {
     const { reply, error } = responses.get(node.id) ?? {}
-    if (hasCode(error, 'call-unknown'))
-      return `${nameOf(node)} runs a version that cannot do this: upgrade it with apt-get first`
     if (reply === undefined)
       return `${nameOf(node)} does not respond (${toPlainText(messageOf(error))}): start or remove it`
     if (!reply.hasSystemd) return `${nameOf(node)} does not run systemd`

@@ -32,7 +32,7 @@ async function upload(
   const { name: stack, tree } = ctx.params
   if (ctx.user && !isDeployer(ctx, stack)) throw refusal(ctx.user, '', `deploy the stack ${stack}`, ['Stacks', stack])
   const author = ctx.user === undefined || hasRole(ctx.user, 'admin') ? ADMIN : ctx.user.id
-  return { Missing: await deps.upload({ stack, author, tree, signal: ctx.signal }, ctx.body) }
+  return { Missing: await deps.upload({ stack, author, tree }, ctx.body) }
 }
 
 async function readLog(

@@ -8,7 +8,7 @@ import {
   type VariablesTarget,
 } from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../shared/access/index.ts'
-import { isPlaceholder, usesContexts } from '../../shared/releases/built-images.ts'
+import { isPlaceholder } from '../../shared/releases/built-images.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, naming, withSubject, hasClass } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
@@ -19,7 +19,6 @@ import { serviceSpecToJson } from '../convert/services.ts'
 import { badRelease, desiredStackFromJson } from '../convert/releases.ts'
 import { Query, type ApiRoute, type RouteContext } from '../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
-import { BUILD_CONTEXTS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { runDataChecks, type DataCheckDeps } from './data-checks.ts'
 import { findEmptyData } from './empty-data.ts'
 import { withImage, type PinnedSpec } from './image-pinning.ts'
@@ -34,8 +33,6 @@ export interface ReleaseRouteDeps extends Pick<ServiceRouteDeps, 'control' | 'pi
   readonly peers: DataCheckDeps['peers']
   /** Returns undefined if the image cannot be read. It checks no permission, so pin the image first. */
   findExposedPorts(image: string, registryAuth: string, signal: AbortSignal): Promise<readonly string[] | undefined>
-  /** Returns the cluster's level. A deployer's `control` may not read the cluster. */
-  featureLevel(signal: AbortSignal): Promise<number>
   /** Returns a way to pin images with the permissions of each other author of the stack's variables, by author. */
   findVariableAuthors(stack: string, signal: AbortSignal): Promise<ReadonlyMap<string, ServiceRouteDeps['pinImages']>>
 }
@@ -80,17 +77,16 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
 }
 
 export async function readSpecs(
-  { control, featureLevel }: ReleaseRouteDeps,
+  { control }: ReleaseRouteDeps,
   selector: ReleaseSelector,
   signal: AbortSignal,
 ): Promise<StackSpecs> {
   const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${selector.stack}`] } } }
-  const [{ services }, { volumes }, networks, releases, level] = await Promise.all([
+  const [{ services }, { volumes }, networks, releases] = await Promise.all([
     control.listServices(ofStack, signal),
     control.listVolumes(ofStack, signal),
     clusterNetworks(control).list(signal),
     control.listReleases(selector, signal),
-    featureLevel(signal),
   ])
   const kept = JSON.parse(releases.json) as readonly Release[]
   const contents = await Promise.all(
@@ -103,7 +99,7 @@ export async function readSpecs(
   return {
     Specs: services.flatMap(({ spec }) => (spec ? { ...serviceSpecToJson(spec) } : [])),
     EarlierSpecs: contents.flatMap(({ Specs }) => Specs),
-    ...(level >= BUILD_CONTEXTS_LEVEL && { WholeContexts: listWholeContexts(contents) }),
+    WholeContexts: listWholeContexts(contents),
     ...(VariableUsage && { VariableUsage }),
     ...(Commit !== undefined && { Commit }),
     Volumes: [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))],
@@ -221,7 +217,6 @@ async function readDesiredStack(ctx: ReleaseCaller, deps: ReleaseRouteDeps, stac
     naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
   if (sumLengths(desired) > MAX_REQUEST_BYTES || DesiredStack.encode(desired).finish().length > MAX_REQUEST_BYTES)
     throw badRelease('Secrets and Configs', 'may have 3.5 MiB together with the specs; put large files into an image')
-  await requireContextsLevel(deps, desired, ctx.signal)
   const networks = await readNetworks(ctx, deps, sent)
   const { services, warnings } = await pinAll(ctx, deps, stack, { ...desired, resolve: sent.ResolveImage ?? 'always' })
   const dataWarnings = await runDataChecks(ctx, deps, sent.DataChecks)
@@ -238,20 +233,6 @@ function listWholeContexts(contents: readonly ReleaseContent[]): readonly string
     contents.toReversed().flatMap(({ NeedsWholeContext = {} }) => Object.entries(NeedsWholeContext)),
   )
   return [...needs].filter(([, isNeeded]) => isNeeded).map(([service]) => service)
-}
-
-/** An earlier leader would drop these fields, and build something else. */
-async function requireContextsLevel(
-  { featureLevel }: ReleaseRouteDeps,
-  { builds }: DesiredStack,
-  signal: AbortSignal,
-): Promise<void> {
-  if (!builds.some(usesContexts)) return
-  requireLevel(
-    await featureLevel(signal),
-    BUILD_CONTEXTS_LEVEL,
-    'a build may use additional_contexts and the images of other services',
-  )
 }
 
 /**

@@ -5,7 +5,6 @@ import type { SwarmVolume, VolumeReplication } from '../../shared/api-types/volu
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { createdDateOf } from '../../shared/base/dates.ts'
 import { deadlineExceeded, hasCode } from '../../shared/base/errors.ts'
-import { describesUsableBackup } from '../../shared/causes/foreign-texts.ts'
 import type { ControlClient } from '../control-client.ts'
 import { timeToJson } from '../convert/json.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
@@ -162,7 +161,7 @@ function toJson({ volume = Volume.create(), ...details }: VolumeDetails): SwarmV
     InUse: details.inUse,
     Status: details.status,
     Backup: details.backup,
-    HasBackup: details.hasBackup ?? describesUsableBackup(details.backup),
+    HasBackup: details.hasBackup === true,
     MustMove: details.mustMove,
     Unmovable: volume.unmovable,
     Operation: operation ? { ID: operation.id, NodeID: operation.nodeId } : null,

@@ -66,9 +66,6 @@ const enable: CommandSpec = {
     for (let check = 1; ; check += 1) {
       await sleep(systemClock(), START_PAUSE_MS, cli.signal)
       const state = await readStatus(cli)
-      // An earlier version ignores the field.
-      if (body.ProxyProtocolFrom?.length && !state.ProxyProtocolFrom?.length)
-        throw invalidArgument('bad-option', 'the cluster does not know --proxy-protocol-from: upgrade it first')
       if (check < START_CHECKS && state.Nodes.some(({ Problem }) => Problem === PROXY_NOT_STARTED)) continue
       cli.stdout.write(renderStatus(state))
       return 0
@@ -97,7 +94,7 @@ const status: CommandSpec = {
 
 function renderStatus(state: HttpStatus): string {
   if (!state.Enabled) return 'HTTP ingress: disabled\nStart it with "essaim http enable --email you@example.org".\n'
-  const { Warnings: warnings, ProxyProtocolFrom: balancers = [] } = state
+  const { Warnings: warnings, ProxyProtocolFrom: balancers } = state
   return [
     'HTTP ingress: enabled',
     `Ports: ${state.HttpPort} (HTTP), ${state.HttpsPort} (HTTPS)`,

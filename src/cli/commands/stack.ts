@@ -38,7 +38,7 @@ async function readStdin(cli: Cli, files: readonly string[]): Promise<string> {
   return files.includes('-') ? await readText(cli.stdin) : ''
 }
 
-/** Returns the newest releases that are in progress or have failed. Docker and older clusters have none. */
+/** Returns the newest releases that are in progress or have failed. Docker has none. */
 async function listUnfinished(cli: Cli): Promise<readonly NewestRelease[]> {
   const all = await cli
     .client()

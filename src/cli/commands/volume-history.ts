@@ -139,7 +139,7 @@ export async function purgeAfter(cli: Cli, volume: string, remove: () => Promise
   throw failedPrecondition('point-ambiguous', `the data of an earlier volume ${volume} is still kept; ${fix}`)
 }
 
-/** Returns the removed volumes that still take space. The previous release keeps none, and lacks the route. */
+/** Returns the removed volumes that still take space. Docker keeps none, and lacks the route. */
 export async function listRemoved(cli: Cli): Promise<readonly VolumeHistoryEntry[]> {
   const removed = await fromSwarm(() => cli.client().call('GET /volume-history', { query: { volume: '' } }))
   return removed?.Entries ?? []

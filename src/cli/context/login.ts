@@ -35,7 +35,7 @@ export const toContextMeta = (Name: string, user: string, address: string): Cont
   Endpoints: { docker: { Host: `tcp://${address}`, SkipTLSVerify: false } },
 })
 
-export function describeLife({ Expires, LastDate = Expires }: UserCertificateReply): string {
+export function describeLife({ Expires, LastDate }: UserCertificateReply): string {
   const renewal = LastDate > Expires ? `, and "essaim key renew" extends it up to ${LastDate.slice(0, 10)}` : ''
   return `It works until ${Expires.slice(0, 10)}${renewal}.`
 }

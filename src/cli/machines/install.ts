@@ -4,7 +4,6 @@ import { failedPrecondition } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { DOWNLOAD, INSTALL, INSTALL_DEPENDENCIES, UNPACK } from '../../machines/scripts.ts'
 import type { Finding } from '../../machines/preflight/index.ts'
-import { translateFinding } from '../../shared/causes/foreign-texts.ts'
 import type { Cli } from '../command.ts'
 import type { Repository } from './packages.ts'
 import type { SshMachine } from './ssh.ts'
@@ -88,9 +87,7 @@ async function check(
   // The status is 1 for an unfit machine, and also for a package that cannot run here.
   const script =
     'found=$("$1/bin/essaim" system check --format json) || [ -n "$found" ]; printf "\\nfindings %s\\n" "$found"'
-  const reported = JSON.parse((await machine.run(script, home)).split('\nfindings ')[1] ?? '[]') as readonly Finding[]
-  // The package may be of an earlier version.
-  const findings = reported.map((finding) => ({ ...translateFinding(finding), ...finding }))
+  const findings = JSON.parse((await machine.run(script, home)).split('\nfindings ')[1] ?? '[]') as readonly Finding[]
   const faults = findings
     .filter(({ name, verdict }) => verdict === 'unfit' || (needsWireGuard && name === 'WireGuard' && verdict !== 'fit'))
     .filter((finding) => !willInstall || !finding.lacksPackage)

@@ -1,5 +1,4 @@
 /** The one question before a release. A script answers it with the plan's token. */
-import { restoresData } from '../../shared/api-types/release-texts.ts'
 import { asksAboutVariables, type ReleaseOptions, type ReleasePlan } from '../../shared/api-types/releases.ts'
 import { formatUnconfirmed } from '../../shared/api-types/stack-variables.ts'
 import { describeInvalidConsent, isConsentToken, LOCAL_VARIABLES } from '../../shared/releases/consent.ts'
@@ -25,7 +24,7 @@ export async function askForConsent(
   const given = readConsents(options)
   const { Token: token = '', Questions } = plan
   const replacesData = options['data'] === true
-  if (replacesData) requireDataSupport(plan, options)
+  if (replacesData) requireKeepSupport(plan, options)
   if (token !== '') cli.stderr.write(toLines(Questions.map(({ Text }) => Text)))
 
   const tokens = token === '' ? given.filter(isConsentToken) : [token]
@@ -51,11 +50,11 @@ async function askAtTerminal(cli: Cli, stack: string, plan: ReleasePlan, asksAbo
   return await confirmed(cli, asksAboutData ? `${formatChanges(plan.Changes)}${loss} Continue?` : 'Continue?')
 }
 
-/** An earlier version ignores the fields `Data` and `Keep`. */
-function requireDataSupport(plan: ReleasePlan, options: OptionValues): void {
+/** Version 0.2.0 ignores the field `Keep`. */
+function requireKeepSupport(plan: ReleasePlan, options: OptionValues): void {
   const kept = (options['keep'] as string[] | undefined) ?? []
-  if (!restoresData(plan) || plan.Changes.some(({ Kind, Name }) => Kind === 'volume' && kept.includes(Name)))
-    throw failedPrecondition('feature-level', '--data needs a newer version of Essaim on the managers')
+  if (plan.Changes.some(({ Kind, Name }) => Kind === 'volume' && kept.includes(Name)))
+    throw failedPrecondition('feature-level', '--keep needs a newer version of Essaim on the managers')
 }
 
 /** Returns the user's command with other values for `--confirm`. */

@@ -238,7 +238,7 @@ export async function disconnect(cli: Cli, stack: string): Promise<'stack' | 'pr
     cli.stdout.write(toLines([Stack === stack ? `Disconnecting the repository of ${stack}` : preview]))
     return Stack === stack ? 'stack' : 'preview'
   } catch (error) {
-    // Docker's engine does not know the route, and neither does a leader of an earlier version.
+    // Docker's engine does not know the route.
     if (error instanceof EssaimError && ['not-found', 'not-implemented', 'invalid-argument'].includes(error.class))
       return undefined
     throw error

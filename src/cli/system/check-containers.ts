@@ -26,9 +26,8 @@ export async function checkContainers(cli: Cli): Promise<readonly Finding[]> {
   return [{ ...ABOUT, verdict: 'fit', detail: 'has run', remedy: '' }, ...assessNamespaces(reply.UserNamespaceProblem)]
 }
 
-/** @param problem what the daemon has found at its start; undefined from an earlier version */
-function assessNamespaces(problem: string | undefined): readonly Finding[] {
-  if (problem === undefined) return []
+/** @param problem what the daemon has found at its start */
+function assessNamespaces(problem = ''): readonly Finding[] {
   const about = { name: 'user namespaces', purpose: 'contained stacks, whose root has no privileges on the host' }
   if (problem === '') return [{ ...about, verdict: 'fit', detail: 'work', remedy: '' }]
   const remedy =

@@ -65,11 +65,7 @@ export const toRemovalQuery = (options: OptionValues) => ({
  */
 export async function warnOfMadeKeys(cli: Cli, user: string): Promise<string> {
   const { ID } = await cli.client().call('GET /users/{id}', { params: { id: user } })
-  // An earlier version has no such list.
-  const keys = await cli
-    .client()
-    .call('GET /keys')
-    .catch(() => [])
+  const keys = await cli.client().call('GET /keys')
   const made = keys.filter(({ Kind, User, MadeWith }) => Kind !== 'link' && User !== user && MadeWith.includes(ID))
   const list = made.map((each) => `${each.ID} of ${each.User}`).join(', ')
   return (

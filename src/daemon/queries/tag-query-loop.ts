@@ -30,7 +30,7 @@ async function respond(
 ): Promise<void> {
   const { id, tag, registryAuth } = query
   const timeout = AbortSignal.timeout(REGISTRY_TIMEOUT_MS)
-  const result = { id, tag, digest: '', error: '' }
+  const result = { id, digest: '', error: '' }
   try {
     result.digest = await images.tagDigest(tag, {
       auth: parseRegistryAuth(registryAuth),

@@ -174,7 +174,6 @@ export function createAdminDeps(
         ? { spec, warnings: [] }
         : pinImages(ctx, { control, resolveImage: resolver.resolve, hasPulled: resolver.hasPulled }, spec, current),
     findExposedPorts: createPortFinder(parts.images, otherNodes(parts)),
-    featureLevel: async (signal) => (await control.getCluster({ reference: '' }, signal)).featureLevel,
     findVariableAuthors: (stack, signal) => parts.findVariableAuthors({ stack, callerId: '', signal }),
     localNetworkName: (reference) => localNetwork(plane, reference),
     generateName: () => generateName(systemRandom, 0),

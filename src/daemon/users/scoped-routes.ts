@@ -124,8 +124,6 @@ export function createUserDeps(
     clusterLogs,
     pinImages: (ctx, spec, current) => userImages.pin({ user, control, ctx, proven: images }, spec, current),
     findExposedPorts: createPortFinder(parts.images, otherNodes(parts)),
-    featureLevel: async (signal) =>
-      (await createControlClient(connection).getCluster({ reference: '' }, signal)).featureLevel,
     async findVariableAuthors(stack, signal) {
       if (!mayDeploy(user, stack)) throw refusal(user, '', `change the stack ${stack}`, ['Stacks', stack])
       return await parts.findVariableAuthors({ stack, callerId: user.id, signal })

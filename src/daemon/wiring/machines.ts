@@ -41,7 +41,6 @@ export function createMachinesPart(
     hasPackage: PRODUCT_ROOT === '/usr/lib/essaim',
     signal: stopping.signal,
     probe: probeStart,
-    runsContainers: () => engine.counts().running > 0,
     proxyProblem: async () => (await proxy.report()).Problem,
   }
   const machine = new Lazy<ThisMachine>(() => code().then(({ ThisMachine }) => new ThisMachine(own))).load

@@ -22,8 +22,6 @@ export type BackupNodeComponents = CaptureComponents &
 
 /** The timeout for requests to a manager. It is longer than a leader election takes. */
 const MANAGER_TIMEOUT_MS = 30_000
-/** The default idle timeout of a dump, because a coordinator of the previous version does not send a timeout. */
-const DAY_MS = 24 * 3_600_000
 
 export function openRestic(
   { peers, workspace }: BackupNodeComponents,
@@ -43,7 +41,7 @@ export function openRestic(
  */
 export async function saveVolumes(
   components: BackupNodeComponents,
-  { volumes, maxPauseMs, maxSilenceMs = DAY_MS }: SaveRequest,
+  { volumes, maxPauseMs, maxSilenceMs }: SaveRequest,
   context: PeerContext,
 ): Promise<SaveReply> {
   const { clock, disk } = components

@@ -40,8 +40,7 @@ export async function restoreVolumes(
   if (!request.dryRun) await awaitRestore(components, started, signal)
   return started.volumes.map(({ name, hostname, timeMs, keptAs, stack, warning, undoPoint }) => ({
     Name: name,
-    // A leader of the previous version returns a single hostname for all volumes.
-    Node: hostname || started.hostname,
+    Node: hostname,
     Time: new Date(timeMs).toISOString(),
     KeptAs: keptAs,
     Stack: stack,

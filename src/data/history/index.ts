@@ -14,8 +14,8 @@ import type {
   VolumeHistoryEntry,
 } from '../../shared/api-types/volume-history.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { hasCode, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
-import { EARLIER_DATA_LEVEL, requireLevel, RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
+import { EARLIER_DATA_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Peers } from '../../shared/peer/index.ts'
@@ -69,17 +69,6 @@ export async function restoreFromHistory(
 ): Promise<readonly RestoredEntry[]> {
   const { As: asName = '', Node: node = '', Stack: stack = '', DryRun: dryRun = false } = request
   const items = await chooseItems(components, request, call)
-  const { featureLevel } = await components.control.getCluster({ reference: '' }, call.signal)
-  // Do not send a dry run to a leader of the previous version, which would ignore `dryRun` and `snapshotIds`.
-  if (dryRun && featureLevel < RESTORE_POINTS_LEVEL)
-    return items.map(({ entry }) => ({
-      Name: asName || entry.Name,
-      Node: '',
-      Time: entry.Time,
-      KeptAs: '',
-      Stack: '',
-      Source: entry,
-    }))
   const keep = request.Keep ?? []
   const start = { ...toRestoreRequest(items, call), asName, node, stack, dryRun, keep, checksCompanions: true }
   const restored = await restoreVolumes(components, start, call.signal)
@@ -268,7 +257,6 @@ export async function readCatalog(
     items: [...points, ...backups]
       .filter(({ volume }) => isVisible(volume))
       .sort((a, b) => Date.parse(b.entry.Time) - Date.parse(a.entry.Time)),
-    // A node of the previous version does not know the call. It has no restore points, so nothing is missing.
-    silent: responses.filter(({ error }) => error !== undefined && !hasCode(error, 'call-unknown')),
+    silent: responses.filter(({ error }) => error !== undefined),
   }
 }

@@ -5,7 +5,6 @@ import { newLocalId } from '../../shared/base/ids.ts'
 import { KeyedQueue, SerialQueue } from '../../shared/base/lifecycle.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
-import { translateReceipt } from '../../shared/causes/foreign-texts.ts'
 import { parseMessage } from '../../shared/peer/calls/index.ts'
 import type { LiveVolume } from '../../runtime/volume/index.ts'
 import { readSubvolume } from './btrfs.ts'
@@ -271,7 +270,7 @@ export class GroupSender {
       sender.data.pipe(socket)
       const receipt = readAtMost(socket, LONGEST_RECEIPT_BYTES).then(String)
       const response: unknown = JSON.parse(await Promise.race([receipt, sender.ended.then(() => receipt)]))
-      const { error, code = translateReceipt(error) } = parseMessage(RECEIPT, response, 'bad-reply', 'receipt')
+      const { error, code = '' } = parseMessage(RECEIPT, response, 'bad-reply', 'receipt')
       if (error !== '') throw internalError('copy-failed', toSafeText(error), { facts: { code } })
     } catch (error) {
       if (error instanceof EssaimError) throw error

@@ -37,10 +37,7 @@ interface Found {
   readonly identity: ProcessIdentity
 }
 
-/**
- * Builds before feature level 6 also ran processes without ports, with `.interim-pid`. They are replaced like others.
- */
-const PID_FILE = /^(.+)\.(?:interim-)?pid$/
+const PID_FILE = /^(.+)\.pid$/
 /** Replaced processes keep their open connections. Beyond this number, the oldest one is ended. */
 const REPLACED_LIMIT = 16
 /** A start with a thousand certificates takes some seconds. */

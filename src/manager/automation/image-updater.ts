@@ -4,7 +4,6 @@ import { TaskState, UpdateState, type ImageUpdateStatus, type Service, type Task
 import { readDate } from '../../shared/base/dates.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
-import { keepsCauses } from '../causes.ts'
 import type { Cleanup } from '../round-loop.ts'
 import { containerOf, isAutomationPaused, isBeingReleased, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -110,8 +109,7 @@ function decideImage(
   if (check === undefined && service.imageUpdate && service.imageUpdate.specVersion > service.specVersion)
     return withStatus(service, { message: rolledBack(service.imageUpdate.triedImage) })
   if (check?.result === undefined || check.specVersion !== service.specVersion) return service
-  if ('error' in check.result)
-    return withStatus(service, { message: check.result.error, ...(keepsCauses(view) && { hasFailed: true }) })
+  if ('error' in check.result) return withStatus(service, { message: check.result.error, hasFailed: true })
   const { image } = check.result
   const answeredRequests = check.requests
   if (image === containerOf(service.spec)?.image)

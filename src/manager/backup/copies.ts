@@ -28,7 +28,6 @@ import {
 } from '../volumes/mounts.ts'
 import { abortOperation, newVolume, startOperation, keptSuffix } from '../volumes/operations.ts'
 import { groupOf, isSettled } from '../volumes/moves.ts'
-import { STACK_VOLUMES_LEVEL } from '../../shared/base/feature-level.ts'
 import { findSupplier, recordsProvenance } from '../volumes/provenance.ts'
 import { groupVolumes, nameOf, NO_DATA, usersOf } from './coverage.ts'
 import { MAX_PAUSE_MS, obstacleOf } from './overview.ts'
@@ -223,7 +222,6 @@ function createTarget(view: WriteView, plan: VolumeCopyPlan, id: string): Volume
 }
 
 function withSourceStack(view: ReadView, target: Volume, source: Volume): Volume {
-  if ((view.cluster()?.featureLevel ?? 0) < STACK_VOLUMES_LEVEL) return target
   const copiedFrom = ownerOf(source.labels)
   // A node can give a volume the labels of any stack.
   const suppliedBy = recordsProvenance(view) ? findSupplier(view, source, copiedFrom) : undefined

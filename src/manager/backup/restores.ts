@@ -24,7 +24,6 @@ import {
   notFound,
   permissionDenied,
 } from '../../shared/base/errors.ts'
-import { requireLevel, RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
@@ -196,7 +195,6 @@ function findSeparation(
 }
 
 function toPointSource(view: ReadView, point: RestorePoint, named: Node | undefined): DataSource {
-  requireLevel(view.cluster()?.featureLevel ?? 0, RESTORE_POINTS_LEVEL, 'restore points can be used')
   const { id, timeMs, volume: original } = point
   const node = view.get('node', point.nodeId)
   if (original === undefined || node === undefined)

@@ -3,7 +3,6 @@ import type { BackupResult } from '../../../proto/gen/backup.ts'
 import { Volume, type Backup, type BackupFailure, type BackupRepository } from '../../../proto/gen/objects.ts'
 import type { DateRange } from '../../shared/base/clock.ts'
 import { CLOCK_SKEW_MS, correctDates, isInFuture } from '../../shared/base/dates.ts'
-import { WHOLE_RESTORES_LEVEL } from '../../shared/base/feature-level.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import {
@@ -27,8 +26,6 @@ const MOST_LOST = 500
 export function applyResult(view: WriteView, { repository: id, outcome }: BackupResult, date: DateRange): void {
   if (outcome === undefined) return
   const nowMs = date.latestMs
-  if (outcome.$case === 'saved' && (view.cluster()?.featureLevel ?? 0) < WHOLE_RESTORES_LEVEL)
-    outcome = { ...outcome, value: { ...outcome.value, badLink: undefined } }
   const volume = view.get('volume', id.slice(repositoryOf('').length))
   const stored = withCorrectDates(
     storedRepository(view, id),

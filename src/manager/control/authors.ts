@@ -1,7 +1,7 @@
 /** Records the authors of the objects that clients write one by one. Releases do that in stacks/releases/authors.ts. */
 import type { Annotations, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { ADMIN, formatAuthor, inheritAuthors, isDeployersSpec, isScaling } from '../../shared/access/index.ts'
-import { mayAuthorRun, recordsAuthors, withAuthors } from '../../shared/access/index.ts'
+import { mayAuthorRun, withAuthors } from '../../shared/access/index.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { CallContext } from '../rpc/contract.ts'
@@ -11,12 +11,8 @@ import type { ReadView } from '../store/contract.ts'
 export const authorOf = ({ caller }: CallContext): string => (caller.kind === 'user' ? caller.userId : ADMIN)
 
 /** Returns the field `author` for a new secret or config. Outside a stack, only an admin can have created one. */
-export function toAuthorField(
-  view: ReadView,
-  annotations: Annotations | undefined,
-  author: string,
-): { readonly author?: string } {
-  return recordsAuthors(view) && ownerOf(annotations?.labels) !== '' ? { author } : {}
+export function toAuthorField(annotations: Annotations | undefined, author: string): { readonly author?: string } {
+  return ownerOf(annotations?.labels) !== '' ? { author } : {}
 }
 
 /**
@@ -36,7 +32,7 @@ export function recordAuthors<S extends ServiceSpec>(
   // An admin who edits a deployer's service means that very service. One who deploys a file expects the file's image.
   const isEdited = writer === ADMIN && isDeployersSpec(spec)
   if (!isEdited) requireTrustedImage(view, writer, inherited.image, spec)
-  return withAuthors(view, spec, writer, inherited)
+  return withAuthors(spec, writer, inherited)
 }
 
 /** Docker's client keeps the running image with `--resolve-image changed`, and cannot answer a question. */

@@ -6,7 +6,6 @@ import { findDeployer, findHostUse, findTaskContainment } from '../../shared/acc
 import { isContained, maySee, nameOf } from '../../shared/access/index.ts'
 import type { StackContainment } from '../../shared/api-types/containment.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
-import { CONTAINMENT_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { hasOutdatedTasks, markOutdatedServices, updateOutdatedServices } from '../containment-change.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { setContained } from '../stack-settings.ts'
@@ -45,10 +44,9 @@ function isVisible(view: ReadView, stack: string, { caller }: CallContext): bool
 /**
  * Allows a change of a stack's containment. A release would take the replaced tasks for its own.
  *
- * @throws failed-precondition `feature-level`; conflict `release-in-progress`
+ * @throws conflict `release-in-progress`
  */
 export function requireChangeable(view: ReadView, stack: string): void {
-  requireLevel(view.cluster()?.featureLevel ?? 0, CONTAINMENT_LEVEL, 'stacks can be contained')
   const open = view
     .byName('release', stack)
     .filter(({ origin }) => origin !== ReleaseOrigin.SERVICES)

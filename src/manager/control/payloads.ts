@@ -71,14 +71,14 @@ export function addSecret(view: WriteView, id: string, spec: SecretSpec | undefi
   validateSecretSpec(spec)
   validateOwnCertificate(spec)
   checkName(view, 'secret', spec.annotations)
-  view.create('secret', { id, meta: undefined, spec, ...toAuthorField(view, spec.annotations, author) })
+  view.create('secret', { id, meta: undefined, spec, ...toAuthorField(spec.annotations, author) })
 }
 
 /** @throws invalid-argument `bad-spec` */
 export function addConfig(view: WriteView, id: string, spec: ConfigSpec | undefined, author: string): void {
   validateConfigSpec(spec)
   checkName(view, 'config', spec.annotations)
-  view.create('config', { id, meta: undefined, spec, ...toAuthorField(view, spec.annotations, author) })
+  view.create('config', { id, meta: undefined, spec, ...toAuthorField(spec.annotations, author) })
 }
 
 const FILTER_KEYS = ['id', 'name', 'names', 'label']

@@ -7,7 +7,6 @@
  */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
-import { PROXY_PROTOCOL_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import type { ReadView } from '../store/contract.ts'
 import { isNodeAddress } from './node-ranges.ts'
 import { badField } from './refusals.ts'
@@ -16,10 +15,8 @@ const FIELD = 'ProxyProtocolFrom'
 /** Each address costs a rule in the kernel. */
 const MAX_SENDERS = 64
 
-/** Returns the addresses in their usual form. @throws invalid-argument; failed-precondition `feature-level` */
+/** Returns the addresses in their usual form. @throws invalid-argument */
 export function parseProxySenders(view: ReadView, texts: readonly string[]): readonly string[] {
-  if (texts.length === 0) return []
-  requireLevel(view.cluster()?.featureLevel ?? 0, PROXY_PROTOCOL_LEVEL, 'the ingress accepts the PROXY protocol')
   if (texts.length > MAX_SENDERS) throw badField(FIELD, `${FIELD} must have at most ${MAX_SENDERS} addresses`)
   return [...new Set(texts.map((text) => parseSender(view, text)))]
 }

@@ -5,12 +5,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
 import { StackVariables } from '../../../proto/gen/objects.ts'
-import { ADMIN, recordsAuthors, UNKNOWN_AUTHOR } from '../../shared/access/index.ts'
-import { parseKey } from '../../shared/api-types/stack-variables.ts'
+import { ADMIN, UNKNOWN_AUTHOR } from '../../shared/access/index.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { PROJECTS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import type { CallContext } from '../rpc/contract.ts'
-import type { ReadView } from '../store/contract.ts'
 import { authorOf } from './authors.ts'
 import type { ControlParts } from './parts.ts'
 
@@ -38,10 +35,8 @@ export function variableHandlers({ store }: ControlParts) {
             'stack-name',
             `${request.stack} is a preview; use "stack env set --previews ${source.id}"`,
           )
-        if (Object.keys(request.set).some((key) => parseKey(key).file !== ''))
-          requireLevel(view.cluster()?.featureLevel ?? 0, PROJECTS_LEVEL, 'a variable can belong to one env file')
         const current = view.get('stackVariables', request.stack)
-        const next = apply(view, current ?? StackVariables.create({ id: request.stack }), request, authorOf(call))
+        const next = apply(current ?? StackVariables.create({ id: request.stack }), request, authorOf(call))
         // A new version would invalidate the token of a script that sets the same values again.
         if (isDeepStrictEqual(next, current)) return
         if (StackVariables.encode(next).finish().length > MAX_BYTES)
@@ -74,27 +69,17 @@ function validate({ stack, set, remove }: StackVariablesRequest): void {
 }
 
 /** A removal keeps its author too: another user's client may have read the value just before. */
-function apply(
-  view: ReadView,
-  current: StackVariables,
-  { stack, set, remove }: StackVariablesRequest,
-  author: string,
-): StackVariables {
+function apply(current: StackVariables, { stack, set, remove }: StackVariablesRequest, author: string): StackVariables {
   const values = new Map(Object.entries(current.values))
   const authors = readVariableAuthors(current)
   const missing = remove.find((name) => !values.has(name) && !authors.has(name))
   if (missing !== undefined) throw notFound('no-such-variable', `stack ${stack} has no variable ${missing}`)
   for (const name of remove) values.delete(name)
   const changed = { ...current, values: { ...Object.fromEntries(values), ...set } }
-  return withVariableAuthor(view, changed, [...remove, ...Object.keys(set)], author)
+  return withVariableAuthor(changed, [...remove, ...Object.keys(set)], author)
 }
 
-export function withVariableAuthor(
-  view: ReadView,
-  current: StackVariables,
-  names: readonly string[],
-  author: string,
-): StackVariables {
+export function withVariableAuthor(current: StackVariables, names: readonly string[], author: string): StackVariables {
   const authors = readVariableAuthors(current)
   for (const name of names) {
     if (author === ADMIN) authors.delete(name)
@@ -103,7 +88,7 @@ export function withVariableAuthor(
   return {
     ...current,
     changedByDeployers: [...authors.keys()],
-    authors: recordsAuthors(view) ? Object.fromEntries(authors) : {},
+    authors: Object.fromEntries(authors),
   }
 }
 

@@ -43,7 +43,7 @@ function bounded(view: ReadView, status: TaskStatus, task: Task): TaskStatus {
     timestampMs: Math.min(Math.max(status.timestampMs, 0), LATEST_MS),
     message: toSafeText(cut(status.message, MAX_TEXT_LENGTH)),
     error,
-    // This checks the node's cause, or translates the error of an older node.
+    // This validates the node's cause. A status from an old record on the node's disk has only the text.
     cause: toStoredCause(view, findTaskCause({ error, cause: status.cause })),
     container: container && {
       ...container,

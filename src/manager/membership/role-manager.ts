@@ -4,7 +4,7 @@
  */
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
+import { DATABASES_LEVEL, FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../raft/contract.ts'
@@ -12,7 +12,6 @@ import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, Store } from '../store/contract.ts'
 import { holdsLevel, planFeatureLevel, planHandover, planRoles, type RoleStep } from './role-plan.ts'
 import { writeRole } from './roles.ts'
-import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
 import { keepExistingSharing } from '../volumes/index.ts'
 
 /** Pause until a step is tried again after it failed or had to wait for a quorum. */

@@ -1,7 +1,7 @@
 /** The changes that the orchestrators decide on, and their execution in a store transaction. */
 import { TaskState, type Handover, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
-import { toStoredCause, withStorableCause } from '../causes.ts'
+import { toStoredCause } from '../causes.ts'
 import type { WriteView } from '../store/index.ts'
 import { isServing } from '../task-rules/task-life.ts'
 import { writeService } from '../service-versions.ts'
@@ -75,7 +75,7 @@ const EXECUTORS: Executors = {
     if (view.get('service', service.id) === undefined) return
     // A rollback is the only way in which the orchestrator changes a spec.
     const atMs = service.updateStatus?.startedAtMs ?? 0
-    writeService(view, withStorableCause(view, service), {
+    writeService(view, service, {
       cause: 'rolled back, because a new task failed',
       isRollback: true,
       atMs,

@@ -31,21 +31,20 @@ const keyOf = ({ image, hostPath }: TaskNeed): string => (image === '' ? `host p
 
 /** Remembers what the nodes have reported to this leader. */
 export class ReplicaNeeds {
-  /** By node id, and then by `keyOf`: why the node lacks it, or ''. Undefined for a node of an earlier version. */
-  readonly #reports = new Map<string, ReadonlyMap<string, string> | undefined>()
+  /** By node id, and then by `keyOf`: why the node lacks it, or ''. */
+  readonly #reports = new Map<string, ReadonlyMap<string, string>>()
   readonly #issueTicket: (nodeId: string, digest: string) => string
 
   constructor(issueTicket: (nodeId: string, digest: string) => string) {
     this.#issueTicket = issueTicket
   }
 
-  /** @param report undefined from a node of an earlier version, which is taken to have everything */
   hear(nodeId: string, report: TaskNeeds | undefined): void {
     const toEntry = (need: TaskNeed): readonly [string, string] => [
       keyOf(need),
       toSafeText(need.problem.slice(0, MAX_TEXT_LENGTH)),
     ]
-    this.#reports.set(nodeId, report && new Map(report.items.slice(0, MAX_NEEDS).map(toEntry)))
+    this.#reports.set(nodeId, new Map(report?.items.slice(0, MAX_NEEDS).map(toEntry)))
   }
 
   /** Returns what a node must have for its replicas. It gets credentials only for the images that it lacks. */
@@ -71,10 +70,9 @@ export class ReplicaNeeds {
     const refusal = refusalOfAll(view, bound, node)
     if (refusal && !CHECKED_ELSEWHERE.includes(refusal.kind))
       return `cannot take the tasks: ${refusal.explain(1).replace(/ on 1 node$/, '')}`
-    if (!this.#reports.has(nodeId))
-      return volume.replication?.copies.find((replica) => replica.nodeId === nodeId)?.lacks ?? ''
     const report = this.#reports.get(nodeId)
-    if (report === undefined) return ''
+    if (report === undefined)
+      return volume.replication?.copies.find((replica) => replica.nodeId === nodeId)?.lacks ?? ''
     const key = tasks.flatMap((task) => listNeeds(task).map(keyOf)).find((each) => report.get(each) !== '')
     return key === undefined
       ? ''

@@ -7,7 +7,6 @@
 import { OperationPhase, Volume, VolumeOperation, type Node, NodeState } from '../../../proto/gen/objects.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
 import { followRestore } from '../../shared/replication/index.ts'
-import { keepsCauses } from '../causes.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { withOwner } from './mounts.ts'
 import { toRestoredOrigin } from './origin.ts'
@@ -142,7 +141,7 @@ export function abortOperation(
     const nodeId = volume.operation?.nodeId ?? ''
     const others = volume.failures.filter((failure) => failure.nodeId !== nodeId)
     const nodes = [nodeId, volume.nodeId].map((id) => view.get('node', id))
-    const lost = keepsCauses(view) ? nodes.find((node) => node?.status?.state === NodeState.DOWN) : undefined
+    const lost = nodes.find((node) => node?.status?.state === NodeState.DOWN)
     const failure = {
       operationId,
       nodeId,

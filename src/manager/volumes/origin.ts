@@ -15,7 +15,7 @@ import {
   type Volume,
   type VolumeOperation,
 } from '../../../proto/gen/objects.ts'
-import { INCREMENTAL_POINTS_LEVEL, RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { INCREMENTAL_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { findServiceDatabase, needsPeers } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
@@ -36,7 +36,6 @@ const NODES_KEPT = 16
 
 /** Computes the volume's current origin. A volume that no service uses keeps the values from its last services. */
 export function computeOrigin(view: ReadView, volume: Volume): DataOrigin | undefined {
-  if ((view.cluster()?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL) return undefined
   if (volume.origin === undefined && volume.claims.length === 0) return undefined
   const before = volume.origin ?? DataOrigin.create()
   const nodeIds = [...before.nodeIds.filter((id) => id !== volume.nodeId), volume.nodeId].slice(-NODES_KEPT)

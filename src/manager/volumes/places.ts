@@ -14,7 +14,6 @@ import {
 } from '../../../proto/gen/objects.ts'
 import type { PlaceReport } from '../../../proto/gen/volumes.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
-import { DATA_PLACES_LEVEL } from '../../shared/base/feature-level.ts'
 import { DATABASES, needsPeers } from '../../shared/service-spec/databases.ts'
 import { listLeftDirectories } from '../left-directories.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
@@ -47,7 +46,6 @@ export function recordPlaces(view: WriteView, node: Node, report: PlaceReport): 
   const task = view.get('task', report.taskId)
   const service = view.get('service', task?.serviceId ?? '')
   if (task?.nodeId !== node.id || service === undefined || isBeingReplaced(task, service)) return
-  if ((view.cluster()?.featureLevel ?? 0) < DATA_PLACES_LEVEL) return
   const found = report.places.slice(0, MAX_PLACES).flatMap((place) => acceptPlace(view, task, node, place) ?? [])
   // A maintenance task runs no server, so it reports no database. Keep the record of the slot's database anyway.
   const outlasts = (place: DataPlace): boolean => place.isDeclared && !place.mayLeave && !found.some(isDatabasePlace)

@@ -17,7 +17,6 @@ import {
   type VolumeOperation,
 } from '../../../proto/gen/objects.ts'
 import type { PointReport } from '../../../proto/gen/volumes.ts'
-import { RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { MAX_COPIED_POINT_BYTES } from '../../shared/volumes/volume-limits.ts'
@@ -66,8 +65,6 @@ export function findPointObstacle(
   const node = view.get('node', volume.nodeId)
   if (node === undefined || node.status?.state === NodeState.DOWN)
     return unavailable(`its node ${volume.hostname} is down`)
-  if (Math.min(view.cluster()?.featureLevel ?? 0, node.description?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL)
-    return unavailable('the upgrade of Essaim is not finished')
   if (volume.dataId === '' || volume.missing) return unavailable('it has no data')
   const isReplaced = volume.operation !== undefined && !isMove(volume.operation)
   if (isReplaced || volume.removing) return unavailable('it is being replaced or removed')
@@ -83,7 +80,6 @@ export function findPointObstacle(
  * failed.
  */
 export function orderPoint(view: WriteView, volumes: readonly Pick<Volume, 'id'>[], order: NewPointOrder): void {
-  if ((view.cluster()?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL) return
   const {
     id,
     goal,

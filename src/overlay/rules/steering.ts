@@ -3,7 +3,7 @@
  * the host's own tables. The first packet of a connection records in the connection's mark which of its ends are in an
  * overlay. Each packet towards such an end then gets the mark that selects the overlays' table.
  */
-import { FORMER_PROXY_USER, PROXY_USER } from '../../shared/networks/overlay-source.ts'
+import { PROXY_USER } from '../../shared/networks/overlay-source.ts'
 import { CONNECTION, OVERLAY_MARK } from '../model/routing.ts'
 import type { RulesetBuilder } from '../model/ruleset.ts'
 import type { GuardedBridge } from './forgery.ts'
@@ -71,7 +71,7 @@ export function addSteering(builder: RulesetBuilder, input: SteeringInput, words
     [
       SKIP_UNTRACKED,
       // A direct call passes no route's guards. Calls to published ports are translated later, and do not match.
-      `${IS_FIRST} oifname @e_overlays meta skuid != 0 meta skuid != ${PROXY_USER} meta skuid != ${FORMER_PROXY_USER} drop`,
+      `${IS_FIRST} oifname @e_overlays meta skuid != 0 meta skuid != ${PROXY_USER} drop`,
       `${IS_FIRST} oifname @e_overlays ${record(CONNECTION.toOverlay)}`,
       'oifname @e_overlays accept',
       ...TOWARDS_OVERLAY,

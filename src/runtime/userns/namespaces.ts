@@ -2,7 +2,6 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { failedPrecondition, messageOf, throwIfTransient, unlessErrno } from '../../shared/base/errors.ts'
-import { detachMount } from '../container/index.ts'
 import { prepareMountDirectories, removeReachableRoot } from './mounts.ts'
 import { probeRemapping } from './probe.ts'
 import { Remapping, type RemappingSettings } from './remapping.ts'
@@ -80,8 +79,6 @@ export class UserNamespaces {
   async #openShared(ids: IdRanges): Promise<Remapping> {
     const { dataRoot } = this.#options
     const directory = join(dataRoot, 'userns', `${ids.uids.first}.${ids.gids.first}`)
-    // Builds before feature level 8 leave a mapped mount of the whole data root here.
-    detachMount(join(directory, 'files'))
     try {
       const remapping = await Remapping.open(this.#options, ids, join(directory, 'namespace'))
       await probeRemapping(remapping, this.#options)

@@ -8,7 +8,6 @@
  */
 import type { Service, ServiceSpec, StoredUser } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../base/errors.ts'
-import { AUTHORS_LEVEL } from '../base/feature-level.ts'
 import { CONFINED_LABEL, IMAGE_LABEL } from '../base/stack-labels.ts'
 import { authorizeChange, lacksConstraint } from './changes.ts'
 import { claimService } from './claims.ts'
@@ -21,9 +20,6 @@ import { hasRole, isStackAccount, mayDeploy, nameOf, stackOwning, type Deployer,
 export const ADMIN = ''
 /** The author of an object that was stored before authors were recorded. It may be any deployer of the stack. */
 export const UNKNOWN_AUTHOR = '?'
-
-export const recordsAuthors = (facts: Pick<WholeStore, 'cluster'>): boolean =>
-  (facts.cluster()?.featureLevel ?? 0) >= AUTHORS_LEVEL
 
 /**
  * Returns whether a non-admin can deploy the stack. Anyone who can push to the stack's repository counts as a deployer,

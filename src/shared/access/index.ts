@@ -19,7 +19,6 @@ export {
   mayAuthorReach,
   mayAuthorRun,
   mayAuthorWrite,
-  recordsAuthors,
   UNKNOWN_AUTHOR,
 } from './authors.ts'
 export {

@@ -7,7 +7,7 @@
 import { MountType, type ServiceSpec, type SpecAuthors } from '../../../proto/gen/objects.ts'
 import { CONFINED_LABEL, DIRECTORY_VOLUME_WORD, IMAGE_LABEL } from '../base/stack-labels.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
-import { ADMIN, hasDeployers, mayAuthorReach, recordsAuthors, UNKNOWN_AUTHOR } from './authors.ts'
+import { ADMIN, hasDeployers, mayAuthorReach, UNKNOWN_AUTHOR } from './authors.ts'
 import { containerIn } from './tasks.ts'
 import { stackOwning, type WholeStore } from './users.ts'
 
@@ -81,13 +81,8 @@ export function listKeptPaths(before: ServiceSpec | undefined, after: ServiceSpe
 }
 
 /** Records the authors in a spec: the `earlier` authors, and the writer if it is a deployer. */
-export function withAuthors<S extends ServiceSpec>(
-  facts: WholeStore,
-  spec: S,
-  writer: string,
-  earlier: SpecAuthors,
-): S {
-  if (!recordsAuthors(facts) || stackOwning({ spec }) === '') return spec
+export function withAuthors<S extends ServiceSpec>(spec: S, writer: string, earlier: SpecAuthors): S {
+  if (stackOwning({ spec }) === '') return spec
   const withWriter = (authors: readonly string[]): readonly string[] =>
     [...new Set([...authors, writer])].filter((author) => author !== ADMIN)
   return { ...spec, authors: { image: withWriter(earlier.image), paths: withWriter(earlier.paths) } }

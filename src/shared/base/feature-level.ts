@@ -10,20 +10,16 @@ import { failedPrecondition } from './errors.ts'
  */
 export const FEATURE_LEVEL = 9
 
-/** The level of the oldest build that can be in a cluster with this one. What it supports needs no check. */
-export const OLDEST_LEVEL = 7
-
 /**
- * Needed for the causes of tasks, updates and releases, and `ReleaseStep.lost_dependency`, which an earlier build
- * drops.
+ * The level of the oldest build that can be in a cluster with this one. Its features need no check. A store from an old
+ * disk or backup may have a lower level, but gets these features too, so all new log entries have at least this level.
  */
-export const CAUSES_LEVEL = 8
+export const OLDEST_LEVEL = 8
 
 /** Needed for `NodeStatus.conditions`, and for all that the managers do about them. */
 export const CONDITIONS_LEVEL = 9
 /** Needed for estimates, for moves and evictions under memory pressure, and for the setting that turns those off. */
 export const ESTIMATES_LEVEL = 9
-/** Needed for `HttpService.stage`. An earlier leader would take the counts of a stage for those of a task. */
 /**
  * Needed for `HttpService.stage`, which an earlier leader misreads, and for `TaskLinks` and `Handover`, which it drops.
  */
@@ -34,55 +30,8 @@ export const CONSENT_LEVEL = 9
 /** Needed for the dates in `Meta`, which an earlier build drops. */
 export const OBJECT_DATES_LEVEL = 9
 
-/** Needed for `HttpSettings.proxy_protocol_from`, which an earlier build drops. */
-export const PROXY_PROTOCOL_LEVEL = 8
-
-/** Needed for `PortConfig.host_address`. An earlier build drops this field, and publishes the port to everybody. */
-export const PORT_ADDRESS_LEVEL = 6
-
 /** Below this level, database servers could share their files. A restored backup of a cluster may have such a level. */
 export const DATABASES_LEVEL = 7
-
-/**
- * Needed for `DataOrigin`, `PointOrder` and restores from points. A node keeps points only for volumes with an origin.
- */
-export const RESTORE_POINTS_LEVEL = 8
-
-/** Needed for `Release.lost_images` and `Backup.bad_link`, which an earlier build drops. */
-export const WHOLE_RESTORES_LEVEL = 8
-
-/** Needed for the authors of specs, files, variables, builds and repositories, and for each deployer's own uploads. */
-export const AUTHORS_LEVEL = 8
-
-/**
- * Needed for the variables of single env files, for what a release records about its project, and for the questions
- * about that.
- */
-export const PROJECTS_LEVEL = 8
-
-/** Needed for `DataPlace`, which an earlier build drops. Without places, no database is checked or upgraded. */
-export const DATA_PLACES_LEVEL = 8
-
-/** Needed for `Task.needs_confirmation`, which an earlier build neither keeps nor responds to. */
-export const LIFE_CHECKS_LEVEL = 8
-
-/** Needed for `Task.one_off`. An earlier build drops it, and would never end such a task. */
-export const RUNS_LEVEL = 8
-
-/**
- * Needed for `Service.joins_volumes`, `Volume.copied_from` and `ReleaseStep.replaced_data`, which an earlier build
- * drops.
- */
-export const STACK_VOLUMES_LEVEL = 8
-
-/**
- * Needed for `ImageBuild.lost` and `ReleaseImages.lacks_space`, and for packed layers, which an earlier build would all
- * unpack.
- */
-export const SPARE_IMAGES_LEVEL = 8
-
-/** Needed for builds with named contexts, or with only a part of their context. An earlier build would ignore both. */
-export const BUILD_CONTEXTS_LEVEL = 8
 
 /**
  * Needed to record which node has supplied a volume's data, and which replicas get no more data. An earlier build drops
@@ -98,9 +47,6 @@ export const ACCESS_QUERIES_LEVEL = 9
 
 /** Needed to store what containment has refused, and to contain tasks with the node's time zone or a tmpfs volume. */
 export const RESTRICTIONS_LEVEL = 9
-
-/** Needed for contained stacks, and for what nodes report for them. An earlier build drops all of that. */
-export const CONTAINMENT_LEVEL = 8
 
 /** Needed for `stack run --at`. An earlier build would run the command on the live data. */
 export const EARLIER_DATA_LEVEL = 9

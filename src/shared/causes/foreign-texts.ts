@@ -73,20 +73,6 @@ export const describesRollback = (causeOfVersion: string): boolean => causeOfVer
 
 export const describesFailedCheck = (imageUpdateMessage: string): boolean => imageUpdateMessage.startsWith('cannot ')
 
-export const describesUsableBackup = (summary: string): boolean =>
-  /^(?!damaged|test-failed|incomplete).*\d[mhd] ago$/.test(summary)
-
-/** Returns the code for the error in the receipt of a replicated volume's replica. */
-export const translateReceipt = (error: string): string => (error.includes('btrfs failed') ? 'program-failed' : '')
-
-/** Returns the facts of a finding of `system check`. */
-export function translateFinding({ detail, remedy }: { readonly detail: string; readonly remedy: string }) {
-  return {
-    lacksPackage: remedy.startsWith('apt-get install'),
-    isUnchecked: detail.startsWith('cannot be checked without'),
-  }
-}
-
 /** Docker's clients match these texts too, so the Engine API cannot change them. */
 const ENGINE_ERRORS = [
   ['not-a-manager', /not a swarm manager|not part of a swarm/i],

@@ -36,10 +36,8 @@ export function sourcesOfServices(services: readonly HttpService[]): readonly Ro
 }
 
 function toSource(service: HttpService, settings: TraefikSettings): RouteSource {
-  const { id, name, ports, userFiles, scalesToZero, grants } = service
+  const { id, name, stack = '', ports, userFiles, scalesToZero, grants } = service
   const { [CONFINED_LABEL]: shared, ...labels } = service.labels
-  // A leader below feature level 6 does not tell the stack.
-  const stack = service.stack ?? name.slice(0, Math.max(name.indexOf('_'), 0))
   const facts = {
     ...toServiceMember(name, stack),
     id,

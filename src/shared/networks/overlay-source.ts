@@ -9,5 +9,3 @@ export const OVERLAY_SOURCE = '127.0.0.12'
 
 /** The user and group of the HTTP proxy. Like root, this user may call containers in that way. */
 export const PROXY_USER = OWN_USERS.proxy
-/** So may `nobody`: the proxy of the previous release has this user, and serves its clients through an upgrade. */
-export const FORMER_PROXY_USER = 65_534

@@ -2,7 +2,6 @@
  * Finds tasks of contained stacks that have less protection than they should, or that containment keeps from a node.
  */
 import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
-import { CONTAINMENT_LEVEL } from '../base/feature-level.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, toNodeSubject, toServiceSubject, type ProblemFinding } from './finding.ts'
 
@@ -51,15 +50,9 @@ function findNodeProblems({ nodes, services }: StatusFacts): readonly ProblemFin
 
 function findProblem(node: Node, tasks: readonly Task[]): ProblemFinding | undefined {
   if (node.description === undefined) return undefined
-  const { featureLevel, userNamespaceProblem = '' } = node.description
+  const { userNamespaceProblem = '' } = node.description
   const subject = toNodeSubject(node)
   const id = `containment/${node.id}`
-  if (featureLevel < CONTAINMENT_LEVEL)
-    return createFinding('not-contained', id, {
-      subject,
-      message: `Node ${subject.name} does not contain stacks, because it runs an earlier version of Essaim`,
-      advice: 'Upgrade the node, and then drain it once, so that its tasks are replaced',
-    })
   if (userNamespaceProblem === '' || !tasks.some(({ containment }) => containment?.ownIds)) return undefined
   return createFinding('not-contained', id, {
     subject,

@@ -15,11 +15,10 @@ export function findShortage(
 }
 
 export function findSpaceProblems(node: Node, report: NodeReport | undefined): readonly ProblemFinding[] {
-  const { freeBytes = 0, totalBytes = 0, places = [] } = report ?? {}
-  // A node of an earlier version reports only its data root.
-  const all = places.length > 0 ? places : [StoragePlace.create({ kind: 'data-root', freeBytes, totalBytes })]
+  // A node that has not responded may still have the condition `disk-full`.
+  const places = report?.places.length ? report.places : [StoragePlace.create({ kind: 'data-root' })]
   return [
-    ...all.flatMap((place) => findSpaceProblem(node, place) ?? []),
+    ...places.flatMap((place) => findSpaceProblem(node, place) ?? []),
     ...findLostPoints(node, report?.lostPoints ?? []),
   ]
 }

@@ -44,15 +44,6 @@ export const toBuiltTag = (placeholder: string, digest: string): string => `${pl
 /** Returns '' for a reference without a digest. */
 export const digestIn = (reference: string): string => reference.split('@')[1] ?? ''
 
-/** Returns whether a build has named contexts, or only a part of its own. */
-export const usesContexts = ({
-  part,
-  contexts,
-}: {
-  readonly part?: object | undefined
-  readonly contexts: object
-}): boolean => part !== undefined || Object.keys(contexts).length > 0
-
 /** A tree of files that a user sends for the builds of a stack. */
 export interface TreeUpload {
   readonly stack: string
@@ -60,7 +51,6 @@ export interface TreeUpload {
   readonly author: string
   /** The digest of the top directory. */
   readonly tree: string
-  readonly signal: AbortSignal
 }
 
 /**

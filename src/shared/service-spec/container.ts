@@ -1,7 +1,6 @@
 /** The fields of a service's container spec. `index.ts` explains the rows. */
 import * as stored from '../../../proto/gen/objects.ts'
 import type { DeviceMapping, HealthConfig, Ulimit } from '../api-types/containers.ts'
-import { CONTAINMENT_LEVEL } from '../base/feature-level.ts'
 import {
   always,
   checked,
@@ -328,7 +327,6 @@ export const CONTAINER = table(stored.ContainerSpec.create(), [
   row('IpcMode', 'ipcMode', text, 'IPC namespace (Essaim)', { own: true, apply: host('IpcMode') }),
   row('UsernsMode', 'usernsMode', zeroAsOmitted(text), "host keeps the host's user ids (Essaim)", {
     own: true,
-    level: CONTAINMENT_LEVEL,
     example: 'host',
     validate: (mode) => !['', 'host'].includes(mode) && `UsernsMode must be empty or host, not '${mode}'`,
     apply: host('UsernsMode'),

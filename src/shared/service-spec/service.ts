@@ -20,7 +20,6 @@ import {
   type Codec,
 } from './codec.ts'
 import { NETWORK, TASK } from './task.ts'
-import { PORT_ADDRESS_LEVEL } from '../base/feature-level.ts'
 
 const REPLICATED = table({ replicas: 1 }, [
   safeRow('Replicas', 'replicas', always(integer), 'number of tasks; default 1', {
@@ -129,7 +128,6 @@ const PORT = table(stored.PortConfig.create(), [
     'IPv4 address or subnet of the nodes; default: all addresses (Essaim)',
     {
       own: true,
-      level: PORT_ADDRESS_LEVEL,
       example: '127.0.0.1',
       validate: (address) =>
         address !== '' &&

@@ -69,7 +69,7 @@ export async function deployBranch(
     if (project.digest === branch.digest) return { ...handled, outcome: 'unchanged' }
     handled.warnings = project.warnings.slice(0, MAX_WARNINGS).map((each) => toText(each, MAX_WARNING_LENGTH, secrets))
     const local = await readTrees(order)
-    const upload = { stack: branch.stack, author: releases.author, signal }
+    const upload = { stack: branch.stack, author: releases.author }
     for (const each of project.trees) await sendTree(local, (pack) => parts.upload({ ...upload, tree: each }, pack))
     const request = {
       ...withLogins(source, project.request),

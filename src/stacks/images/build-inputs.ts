@@ -51,7 +51,7 @@ export class OrderedInputs {
   /** @param key see `ContextFiles` @throws data-loss `object-damaged` */
   async openFiles(key: string, { tree, paths: uploaded }: OrderedFiles): Promise<ContextFiles> {
     const { order, checkouts } = this.#build
-    const files = this.#parts.store.of(order.uploadScope ?? order.stack)
+    const files = this.#parts.store.of(order.uploadScope)
     if (!(await files.has(tree))) throw dataLoss('object-damaged', "the node lacks some of the project's files")
     return {
       key,

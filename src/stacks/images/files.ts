@@ -2,7 +2,6 @@
 import type { Readable } from 'node:stream'
 import { toUploadScope, type TreeUpload } from '../../shared/releases/built-images.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
-import { AUTHORS_LEVEL } from '../../shared/base/feature-level.ts'
 import { sendTree, type FileStore } from '../file-trees/index.ts'
 import { MISSING_FILES } from '../../shared/peer/calls/builds.ts'
 import type { RequestOf, StreamContext } from '../../shared/peer/index.ts'
@@ -33,10 +32,9 @@ export class ProjectTrees {
    * @throws the errors of `StackFiles.receive`
    */
   async upload(upload: TreeUpload, pack: Readable): Promise<readonly string[]> {
-    const { peers, nodeId, logger, control } = this.#components
-    const { tree, author, signal } = upload
-    const { featureLevel } = await control.getCluster({ reference: '' }, signal)
-    const stack = featureLevel >= AUTHORS_LEVEL ? toUploadScope(upload.stack, author) : upload.stack
+    const { peers, nodeId, logger } = this.#components
+    const { tree, author } = upload
+    const stack = toUploadScope(upload.stack, author)
     const missing = await this.#store.of(stack).receive(tree, pack)
     const others = peers.managers().filter((id) => id !== nodeId())
     if (missing.length > 0 || others.length === 0) return missing

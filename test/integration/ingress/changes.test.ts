@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync, statSync, writeFileSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { Agent } from 'node:https'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
@@ -222,19 +222,6 @@ test('a protected path stays protected while its rule and its middleware change'
     for (let round = 1; round <= 12; round += 1) await serve(round)
   })
   assert.deepEqual([statuses, node.warnings], [[403], []])
-})
-
-test('a process without ports from the previous build is stopped by the first replacement', async () => {
-  await using node = new TestProxy()
-  await node.serve([routed('app')])
-  const pidFile = `${node.directory}/http/9-old.interim-pid`
-  writeFileSync(`${node.directory}/old.cfg`, 'global\nmaxconn 9\nfrontend old\nbind 127.0.0.1:8009\n')
-  execFileSync('haproxy', ['-D', '-f', `${node.directory}/old.cfg`, '-p', pidFile], { stdio: 'ignore' })
-  const pid = Number(readFileSync(pidFile, 'utf8'))
-  await node.restart()
-  await node.serve([routed('app')])
-  await eventually('its end', async () => identify(pid) === undefined)
-  assert.deepEqual([await statusOf('http://app.test/'), node.warnings], [200, []])
 })
 
 test('without HAProxy, the report says how to install it', () => {

@@ -170,7 +170,7 @@ test('a login service decides about each request, and tells the application who 
     authResponseHeaders: 'Remote-User, Remote-Groups',
     addAuthCookiesToResponse: 'absent,session',
   }
-  const login = routed('auth_login', {}, { addresses: ['127.0.0.7'] })
+  const login = routed('auth_login', {}, { stack: 'auth', addresses: ['127.0.0.7'] })
   await node.serve([withMiddleware('forwardauth', options), login])
 
   const refused = await visit('https://app.test/./b?c', { method: 'PUT' }, Buffer.from('data'))

@@ -214,7 +214,7 @@ describe('the control port', () => {
     t.after(() => impostor.forceShutdown())
     impostor.addService(CAService, {
       getRootCaCertificate: (_call: unknown, reply: sendUnaryData<unknown>) =>
-        reply(null, { rootCaPem: root.certificatePem + forged.certificatePem, timeMs: 0 }),
+        reply(null, { rootCaPem: root.certificatePem + forged.certificatePem, timeMs: Date.now() }),
       issueCertificate: ({ request }: { request: { token: string } }, reply: sendUnaryData<unknown>) => {
         stolen.push(request.token)
         reply(new Error('thank you'))

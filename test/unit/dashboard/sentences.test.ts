@@ -35,10 +35,8 @@ function createVolume(Backup: string, Current?: boolean): SwarmVolume {
 
 test('the page of a volume promises only the replicas and backups that exist', () => {
   assert.match(formatRisk(createVolume('off')), /this data is lost/)
-  assert.match(formatRisk(createVolume('failed')), /this data is lost/)
-  assert.match(formatRisk(createVolume('damaged, last 3h ago')), /this data is lost/)
   assert.match(formatRisk(createVolume('', false)), /replica on two is behind/)
-  assert.match(formatRisk(createVolume('overdue, last 3d ago')), /restore the last backup/)
+  assert.match(formatRisk({ ...createVolume('overdue, last 3d ago'), HasBackup: true }), /restore the last backup/)
   assert.match(formatRisk(createVolume('', true)), /current replica remains on two.*no backup/)
 })
 

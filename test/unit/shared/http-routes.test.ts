@@ -21,7 +21,8 @@ import { parsePattern } from '../../../src/shared/http-routes/pattern.ts'
 /** The keys of `labels` follow `traefik.`. */
 function source(name: string, labels: Labels) {
   const full = Object.fromEntries(Object.entries(labels).map(([key, value]) => [`traefik.${key}`, value]))
-  return sourcesOfServices([HttpService.create({ id: name, name, labels: full, ports: [8_080, 80] })])[0]!
+  const stack = /^([^_]+)_/.exec(name)?.[1] ?? ''
+  return sourcesOfServices([HttpService.create({ id: name, name, stack, labels: full, ports: [8_080, 80] })])[0]!
 }
 
 test('the normal form of a rule is true exactly when the rule is', () => {

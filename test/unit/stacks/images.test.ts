@@ -33,7 +33,6 @@ function toNode(words: string): Node {
     description: {
       hostname: id,
       peerAddress: `${id}:2378`,
-      featureLevel: has('old') ? 7 : 8,
       diskNearlyFull: has('full'),
       platform: { os: 'linux', architecture: has('arm') ? 'aarch64' : 'x86_64' },
       resources: { memoryBytes: has('large') ? 2 ** 34 : 2 ** 31 },
@@ -55,12 +54,7 @@ const CHOICES: readonly (readonly [string, string, Partial<BuildPlace>, string |
   ['a manager that is not the leader builds', 'm1, m2, w1 large', {}, 'm2'],
   ['the node with the cache builds', 'm1, m2 large', { cacheNodeIds: ['m1', 'm2'] }, 'm1'],
   ['without a cache, the node with the most memory builds', 'm1 large, m2', {}, 'm1'],
-  [
-    'a node that is down, full or too old does not build',
-    'm1, m2 down, m3 full, m4 old',
-    { cacheNodeIds: ['m2'] },
-    'm1',
-  ],
+  ['a node that is down or full does not build', 'm1, m2 down, m3 full', { cacheNodeIds: ['m2'] }, 'm1'],
   ['a node that has just failed does not build', 'm1, m2', { cacheNodeIds: ['m2'], failedNodeIds: ['m2'] }, 'm1'],
   ['a drained manager builds instead of a worker', 'm1 drained, w1, w2 builder.shop', on('node.hostname==w2'), 'm1'],
   ['workers of another architecture do not outvote the builders', 'm1, w1 arm large, w2 arm', {}, 'm1'],
@@ -102,7 +96,7 @@ const CHOICES: readonly (readonly [string, string, Partial<BuildPlace>, string |
 function choose(nodes: readonly string[], place: Partial<BuildPlace>): string {
   const all = nodes.map(toNode)
   const view = { list: () => all, byName: () => [] } as unknown as ReadView
-  const build = { stack: 'shop', spec: BuildSpec.create(), service: undefined, workersOnly: false, level: 8 }
+  const build = { stack: 'shop', spec: BuildSpec.create(), service: undefined, workersOnly: false }
   const history = { cacheNodeIds: [], architecture: '', failedNodeIds: [], leaderId: 'm1' }
   return chooseBuildNode(view, { ...build, ...history, ...place }).id
 }

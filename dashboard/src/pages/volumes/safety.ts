@@ -2,7 +2,6 @@
 import type { BackupOutcome } from '../../../../src/shared/api-types/backups.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { SwarmVolume, VolumeReplication } from '../../../../src/shared/api-types/volumes.ts'
-import { describesUsableBackup } from '../../../../src/shared/causes/foreign-texts.ts'
 import { toTone, type Description } from '../../ui/describe.ts'
 import { formatAgo, formatCount, formatList, formatSentence, formatSpan } from '../../ui/format.ts'
 
@@ -61,7 +60,7 @@ export function formatBackupResult(
 export function formatRisk(volume: SwarmVolume): string {
   const replicas = currentReplicasOf(volume)
   const loss = `If ${volume.Node} is lost,`
-  const hasBackup = volume.HasBackup ?? describesUsableBackup(volume.Backup)
+  const hasBackup = volume.HasBackup === true
   const backup = hasBackup ? 'There is a backup too.' : 'There is no backup.'
   const behind = volume.Replication?.Copies.find(({ NodeID }) => NodeID !== volume.NodeID)
   if (replicas.length > 0) return `${loss} a current replica remains on ${formatList(replicas)}. ${backup}`

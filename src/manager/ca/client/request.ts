@@ -136,7 +136,7 @@ async function fetchRoot(
 /** Checks the clock difference. With a wrong clock, valid certificates would appear expired or not yet valid. */
 function checkClock(managerMs: number, ownMs: number): void {
   const aheadMs = ownMs - managerMs
-  if (managerMs === 0 || Math.abs(aheadMs) <= MAX_CLOCK_DIFFERENCE_MS) return
+  if (Math.abs(aheadMs) <= MAX_CLOCK_DIFFERENCE_MS) return
   throw failedPrecondition(
     'clock-is-off',
     `the clock of this machine is ${Math.round(Math.abs(aheadMs) / 60_000)} minutes ` +

@@ -6,7 +6,6 @@ import type { GitCommit } from '../../../../proto/gen/releases.ts'
 import { listKnownStacks } from '../../../shared/access/index.ts'
 import { MAX_BRANCHES } from '../../../shared/api-types/git.ts'
 import { conflict } from '../../../shared/base/errors.ts'
-import { PROJECTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { fitName } from '../../../shared/releases/fit-name.ts'
 import { Glob } from '../../../shared/base/glob.ts'
 import { sortByPreference } from '../../../shared/base/preference.ts'
@@ -129,24 +128,17 @@ export function recordResult(view: WriteView, { stack, revision, result, hostKey
   if (stored?.revision !== revision || result === undefined) return
   // Trust on first use: pin the first host key that the server presents.
   const source = stored.hostKey === '' ? { ...stored, hostKey: parseHostKey(hostKey) ?? '' } : stored
-  writeSource(view, withResult(view, source, result, nowMs))
+  writeSource(view, withResult(source, result, nowMs))
 }
 
-function withResult(
-  view: ReadView,
-  source: GitSource,
-  result: NonNullable<GitResult['result']>,
-  nowMs: number,
-): GitSource {
+function withResult(source: GitSource, result: NonNullable<GitResult['result']>, nowMs: number): GitSource {
   switch (result.$case) {
     case 'error':
       return { ...source, error: result.value }
     case 'listing':
       return withListing(source, result.value)
-    case 'commit': {
-      const knowsRetries = (view.cluster()?.featureLevel ?? 0) >= PROJECTS_LEVEL
-      return withCommit(source, knowsRetries ? result.value : { ...result.value, isRetried: undefined }, nowMs)
-    }
+    case 'commit':
+      return withCommit(source, result.value, nowMs)
     case 'report': {
       const { branch, reported, error } = result.value
       return { ...withBranch(source, branch, { reported }), statusError: error }

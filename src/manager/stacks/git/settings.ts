@@ -2,7 +2,6 @@
 import { X509Certificate } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { GitSource, PreviewSettings, type StoredUser } from '../../../../proto/gen/objects.ts'
-import { recordsAuthors } from '../../../shared/access/index.ts'
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import { invalidArgument, unlessMalformed } from '../../../shared/base/errors.ts'
 import { Glob } from '../../../shared/base/glob.ts'
@@ -78,7 +77,7 @@ export function applySettings(context: SettingsContext, current: GitSource, upda
 
 /** Returns the deployer who chose the branch or the Compose files. An admin who names both clears the author. */
 function findProjectAuthor(
-  { view, user }: SettingsContext,
+  { user }: SettingsContext,
   current: GitSource,
   next: GitSource,
   update: StackGitUpdate,
@@ -88,7 +87,7 @@ function findProjectAuthor(
     return update.URL !== undefined && namesFiles ? undefined : current.projectAuthor
   }
   const isChanged = next.branch !== current.branch || !isDeepStrictEqual(next.files, current.files)
-  return isChanged && recordsAuthors(view) ? user.id : current.projectAuthor
+  return isChanged ? user.id : current.projectAuthor
 }
 
 /** Applies the update's token, host key and registry logins. An empty value removes a credential. */
@@ -168,7 +167,7 @@ function toPreviews(
   // An admin who names the domain takes the previews over from a deployer.
   if (user === undefined) return sent.Domain === undefined ? next : { ...next, author: undefined }
   authorizePreviews(view, user, id, { kept: previews, next })
-  return next.domain !== current.domain && recordsAuthors(view) ? { ...next, author: user.id } : next
+  return next.domain !== current.domain ? { ...next, author: user.id } : next
 }
 
 function validatePreviews(stack: string, previews: PreviewSettings): void {

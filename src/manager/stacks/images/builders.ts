@@ -32,8 +32,6 @@ export interface BuildPlace extends BuildPermissions {
   readonly architecture: string
   readonly failedNodeIds: readonly string[]
   readonly leaderId: string
-  /** The feature level that the node must support. */
-  readonly level: number
 }
 
 interface Builders {
@@ -79,9 +77,6 @@ export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
   return best
 }
 
-const isReady = (node: Node, { level }: BuildPlace): boolean =>
-  isUsable(node) && (node.description?.featureLevel ?? 0) >= level
-
 const toRefusalCode = (unready: readonly Node[]): string =>
   unready.some(({ description }) => description?.diskNearlyFull) ? 'no-space' : 'no-build-node'
 
@@ -90,7 +85,7 @@ const toRefusalCode = (unready: readonly Node[]): string =>
  * the project's code, and the image fits every architecture.
  */
 function requirePackers(view: ReadView, place: BuildPlace): readonly Node[] {
-  const managers = [...view.list('node')].filter((node) => isManager(node) && isReady(node, place))
+  const managers = [...view.list('node')].filter((node) => isManager(node) && isUsable(node))
   if (managers.length > 0) return managers
   throw failedPrecondition(
     toRefusalCode([...view.list('node')].filter(isManager)),
@@ -103,7 +98,7 @@ function requireBuilders(view: ReadView, place: BuildPlace): readonly Node[] {
   const architecture = chooseArchitecture(view, place, builders)
   const fits = (node: Node): boolean => architectureOf(node) === architecture
   for (const group of [builders.regular, builders.substitutes]) {
-    const ready = group.filter((node) => fits(node) && isReady(node, place))
+    const ready = group.filter((node) => fits(node) && isUsable(node))
     if (ready.length > 0) return ready
   }
   const refusal = `no node can build the image of ${place.spec.service}`
@@ -113,7 +108,7 @@ function requireBuilders(view: ReadView, place: BuildPlace): readonly Node[] {
   const fitting = [...builders.regular, ...builders.substitutes].filter(fits)
   const names = fitting.map((node) => node.description?.hostname ?? node.id)
   if (names.length > 0) {
-    const problem = `each of its builders (${names.join(', ')}) is down, has a full disk, or needs an upgrade`
+    const problem = `each of its builders (${names.join(', ')}) is down or has a full disk`
     throw failedPrecondition(toRefusalCode(fitting), `${refusal}: ${problem}; ${advice}`)
   }
   const kind = place.workersOnly ? 'worker may build, and --workers-only excludes the managers' : 'node may build'

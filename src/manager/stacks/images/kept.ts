@@ -10,7 +10,6 @@ import {
 import { ADMIN, imagesIn } from '../../../shared/access/index.ts'
 import { digestIn, toUploadScope } from '../../../shared/releases/built-images.ts'
 import type { ReadView } from '../../store/index.ts'
-import { SPARE_IMAGES_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { ReleaseContent } from '../../../shared/api-types/releases.ts'
 import { listKeepingManagers, listKeepingWorkers, listRunners } from './nodes.ts'
 import { toWorkKey } from './work.ts'
@@ -42,7 +41,6 @@ const listNewestFirst = (view: ReadView): readonly Release[] =>
 
 /** Returns the images and uploaded trees that nodes may evict when disk space is low. */
 export function listSpare(view: ReadView): Pick<KeptImages, 'spareImages' | 'spareTrees'> {
-  if ((view.cluster()?.featureLevel ?? 0) < SPARE_IMAGES_LEVEL) return { spareImages: [], spareTrees: [] }
   const releases = listNewestFirst(view)
   const stacks = [...Map.groupBy(releases, ({ stack }) => stack).values()]
   const needed = stacks.flatMap((ofStack) => listNeededReleases(view, ofStack))

@@ -2,7 +2,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { ReleaseState, type ImageBuild, type Release } from '../../../../proto/gen/objects.ts'
 import { imagesIn } from '../../../shared/access/index.ts'
-import { WHOLE_RESTORES_LEVEL } from '../../../shared/base/feature-level.ts'
 import { isJobMode } from '../../service-state.ts'
 import type { ReadView, Store } from '../../store/index.ts'
 import { digestIn } from '../../../shared/releases/built-images.ts'
@@ -10,7 +9,6 @@ import { listSpare } from './kept.ts'
 
 /** Updates `lostImages` in each release whose list has changed, with one transaction per release. */
 export async function recordLosses(store: Store, lost: ReadonlySet<string>, signal: AbortSignal): Promise<void> {
-  if (store.view((view) => view.cluster()?.featureLevel ?? 0) < WHOLE_RESTORES_LEVEL) return
   const outdated = store.view((view) =>
     [...view.list('release')].filter(
       (release) => !isDeepStrictEqual(release.lostImages, listLost(view, release, lost)),

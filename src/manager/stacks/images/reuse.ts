@@ -11,7 +11,6 @@ import {
   withConstraintOf,
   mayAuthorRun,
   mayDeploy,
-  recordsAuthors,
   UNKNOWN_AUTHOR,
 } from '../../../shared/access/index.ts'
 import { shouldRun, newestFirst, stateOf } from '../../task-rules/task-life.ts'
@@ -54,10 +53,7 @@ export function planBuilds(
   // A new build can read all files of its parent images, and exposes its secrets to their code. So the parents must
   // have the same author as the new build.
   const hasOwnParents = first.every(({ spec }) => spec === undefined || listParents(spec, first).every(isOwn))
-  const builds = hasOwnParents
-    ? first
-    : plan((build) => isOwn(build) || parents.every(({ name }) => name !== build.name))
-  return recordsAuthors(context.view) ? builds : builds.map((build) => ({ ...build, author: undefined }))
+  return hasOwnParents ? first : plan((build) => isOwn(build) || parents.every(({ name }) => name !== build.name))
 }
 
 function createBuild({ deployerId }: BuildContext, spec: BuildSpec): ImageBuild {

@@ -12,14 +12,8 @@ import type {
 } from '../../../../proto/gen/builds.ts'
 import type { BuildSpec, ImageBuild, ReleaseImages, StoredUser } from '../../../../proto/gen/objects.ts'
 import { ADMIN, findBuildContainment, findDeployer, inStack, mayDeploy } from '../../../shared/access/index.ts'
-import { toUploadScope, usesContexts } from '../../../shared/releases/built-images.ts'
+import { toUploadScope } from '../../../shared/releases/built-images.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
-import {
-  AUTHORS_LEVEL,
-  OLDEST_LEVEL,
-  SPARE_IMAGES_LEVEL,
-  BUILD_CONTEXTS_LEVEL,
-} from '../../../shared/base/feature-level.ts'
 import { listAddressesOf } from '../../node-addresses.ts'
 import { defineSelection, type ReadView, type WriteView } from '../../store/index.ts'
 import { chooseBuildNode, type BuildPlace } from './builders.ts'
@@ -74,7 +68,6 @@ function assignBuild(
     spec,
     service,
     workersOnly: deployer?.spec?.workersOnly === true,
-    level: computeLevel(spec, author),
   })
   if (node.id !== build.nodeId) updateBuild(view, images, key, { nodeId: node.id })
   const containment = findBuildContainment(view, { stack, spec, service, isOfAdmin: deployer === undefined })
@@ -94,13 +87,6 @@ function assignBuild(
     keeperIds: [...listKeepingManagers(view), ...listKeepingWorkers(view, service)],
     architecture: architectureOf(node),
   }
-}
-
-/** Returns the feature level that the build's node must support. */
-function computeLevel(spec: BuildSpec, author: string): number {
-  if (usesContexts(spec)) return BUILD_CONTEXTS_LEVEL
-  // An older node would look for a deployer's files among the admins' uploads.
-  return author === ADMIN ? OLDEST_LEVEL : AUTHORS_LEVEL
 }
 
 function readEarlierBuilds(
@@ -149,7 +135,7 @@ export function recordResult(view: WriteView, { result, ...work }: ImageResult):
       view.update('releaseImages', { ...images, ended: true })
       break
     case 'noSpace':
-      endImages(view, images.id, result.value, (view.cluster()?.featureLevel ?? 0) >= SPARE_IMAGES_LEVEL)
+      endImages(view, images.id, result.value, true)
       break
     case 'error':
       endImages(view, images.id, result.value)
@@ -161,10 +147,9 @@ export function recordResult(view: WriteView, { result, ...work }: ImageResult):
  * report deletes the build's spec, which contains secrets.
  */
 function recordBuild(view: WriteView, images: ReleaseImages, result: ImageBuild): void {
-  const { key, image, architecture, bases } = result
+  const { key, image, architecture, bases, hasTriggers } = result
   const spec = images.builds.find((build) => build.key === key)?.spec
   if (spec === undefined) return
-  const hasTriggers = (view.cluster()?.featureLevel ?? 0) >= BUILD_CONTEXTS_LEVEL ? result.hasTriggers : undefined
   const parents = listParents(spec, images.builds).map((parent) => parent.image)
   if (image === '') updateBuild(view, images, key, { bases, hasTriggers })
   else updateBuild(view, images, key, { image, architecture, bases, hasTriggers, parents, spec: undefined })

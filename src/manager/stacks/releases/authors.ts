@@ -167,7 +167,7 @@ function checkService(check: AuthorCheck, entry: Written): ServiceSpec {
     ...checkTemplates(draft, entry),
     ...FILE_KINDS.flatMap((kind) => checkFiles(check, kind, spec, basis)),
   ])
-  return withAuthors(view, spec, deployerId, {
+  return withAuthors(spec, deployerId, {
     image: authors.image.filter((author) => !ofImage.includes(author)),
     paths: authors.paths.filter((author) => !ofPaths.includes(author)),
   })
@@ -337,8 +337,7 @@ function assumeAuthor(
 function setFileAuthor(draft: Draft, kind: PayloadKind, file: Config, author: string): void {
   draft.prepare(`${kind} ${nameOf(file)}`, ({ view }) => {
     const current = view.get(kind, file.id)
-    if (current !== undefined)
-      view.update(kind, { ...current, ...toAuthorField(view, current.spec?.annotations, author) })
+    if (current !== undefined) view.update(kind, { ...current, ...toAuthorField(current.spec?.annotations, author) })
   })
 }
 

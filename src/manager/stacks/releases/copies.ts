@@ -25,7 +25,6 @@ import {
   startCopies,
   dropCopies,
 } from '../../backup/index.ts'
-import { requireLevel, STACK_VOLUMES_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
 import type { VolumeCopyPlan } from '../../backup/copies.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -56,19 +55,12 @@ function findCopies(writer: Writer, from: string, services: readonly ReleaseServ
   if (deployer)
     for (const volume of [...plans.map(({ source }) => source), ...replaced]) authorizeVolumeSource(deployer, volume)
   if (deployer) checkVolumeLimit(deployer, 'DataFrom', replaced.length)
-  if (replaced.length > 0)
-    requireLevel(
-      writer.view.cluster()?.featureLevel ?? 0,
-      STACK_VOLUMES_LEVEL,
-      '--data-from can replace existing volumes',
-    )
   return { request, plans, replaced }
 }
 
 /**
  * Adds the copy step to the release's steps. The copy finishes before any service is written.
- * @throws permission-denied `not-granted`; invalid-argument `bad-release`; the errors of `planCopies` and
- * `requireLevel`
+ * @throws permission-denied `not-granted`; invalid-argument `bad-release`; the errors of `planCopies`
  */
 export function planCopyStep(
   draft: Draft,

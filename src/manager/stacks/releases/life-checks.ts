@@ -3,7 +3,6 @@
  * proves nothing: a busy node can report a crash many seconds late, while its heartbeats arrive on time.
  */
 import { Task, TaskState } from '../../../../proto/gen/objects.ts'
-import { LIFE_CHECKS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { isLost, nsToMs, stateOf } from '../../task-rules/task-life.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import type { TaskCensus } from './observe.ts'
@@ -14,16 +13,13 @@ const MIN_WATCH_MS = 1_000
 const MAX_TASKS = 100
 const MAX_BYTES = 256 << 10
 
-/**
- * Returns the running tasks that their nodes have not confirmed yet. Skips nodes that are lost or too old to confirm.
- */
+/** Returns the running tasks that their nodes have not confirmed yet. Skips nodes that are lost. */
 export function listUnconfirmed(view: ReadView, { service, slots }: TaskCensus): readonly Task[] {
   const isWatched = nsToMs(service.spec?.update?.monitorNs ?? Infinity) >= MIN_WATCH_MS
-  if (!isWatched || (view.cluster()?.featureLevel ?? 0) < LIFE_CHECKS_LEVEL) return []
+  if (!isWatched) return []
   return slots.flat().filter((task) => {
     const node = view.get('node', task.nodeId)
-    const canConfirm = !isLost(node) && (node?.description?.featureLevel ?? 0) >= LIFE_CHECKS_LEVEL
-    return canConfirm && stateOf(task) === TaskState.RUNNING && task.status?.isConfirmed !== true
+    return !isLost(node) && stateOf(task) === TaskState.RUNNING && task.status?.isConfirmed !== true
   })
 }
 

@@ -9,22 +9,8 @@ import {
 } from '../../../shared/access/index.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { containerOf } from '../../service-state.ts'
-import { containIfNew, isNewStack } from '../../stack-settings.ts'
-import type { ReadView, WriteView } from '../../store/index.ts'
+import type { ReadView } from '../../store/index.ts'
 import { trackedMounts } from '../../volumes/index.ts'
-
-/**
- * Turns containment on for a new stack. Returns a warning if the cluster does not support it yet, because the stack
- * will not be contained automatically later.
- */
-export function planDefaultContainment(view: WriteView, stack: string): readonly string[] {
-  if (!isNewStack(view, stack)) return []
-  containIfNew(view, stack)
-  if (isContained(view, stack)) return []
-  return [
-    `${stack} is not contained, because an upgrade is not finished; afterwards, run "essaim stack contain ${stack}"`,
-  ]
-}
 
 /**
  * Drops a newly added `userns_mode` in a stack that is not contained, as Docker's client does. Its only effect there

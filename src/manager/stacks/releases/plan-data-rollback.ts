@@ -9,7 +9,6 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import type { Release, ReleaseStep, RestorePoint, Volume } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
-import { requireLevel, RESTORE_POINTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { formatRfc3339 } from '../../../shared/base/units.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
@@ -81,12 +80,10 @@ function findAfterPlainRollback(view: ReadView, undone: Release): Pick<Release, 
  * Chooses the restore points from just before the release that followed `target`, and adds them to the draft. Returns
  * the release whose code ran on that data.
  * @param keep the volumes and host directories that stay as they are
- * @throws failed-precondition `no-data-rollback`; invalid-argument `bad-release`; the errors of `startRestore` and
- * `requireLevel`
+ * @throws failed-precondition `no-data-rollback`; invalid-argument `bad-release`; the errors of `startRestore`
  */
 export function planDataRollback(draft: Draft, target: Release, keep: readonly string[]): Release {
   const { view } = draft.writer
-  requireLevel(view.cluster()?.featureLevel ?? 0, RESTORE_POINTS_LEVEL, 'data can roll back with a release')
   const code = findCodeAfter(view, target) ?? target
   const points = choosePoints(draft, { target, code, keep })
   const same = findSameRollback(view, target, points)

@@ -2,7 +2,6 @@
 import { MountType, PointFailure, ReleasePoint, StepKind } from '../../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep, Volume } from '../../../../proto/gen/objects.ts'
 import { failedPrecondition } from '../../../shared/base/errors.ts'
-import { RESTORE_POINTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { findPointObstacle, isAwaited, POINTS_LABEL, type PointObstacle } from '../../volumes/index.ts'
 import { isOtherServer } from './databases.ts'
@@ -55,7 +54,7 @@ export function planPoints(draft: Draft, changes: Changes): readonly ReleasePoin
       if (point !== undefined) points.set(volume.id, { ...point, id })
     }
   }
-  return (view.cluster()?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL ? [] : [...points.values()]
+  return [...points.values()]
 }
 
 /**

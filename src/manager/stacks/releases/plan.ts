@@ -9,10 +9,10 @@ import { DesiredStack, type ReleaseRequest } from '../../../../proto/gen/release
 import { checkSpecSize, nameOf } from '../../../shared/access/index.ts'
 import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../../shared/api-types/releases.ts'
 import { invalidArgument, naming } from '../../../shared/base/errors.ts'
-import { PROJECTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { routeWarnings } from '../../control/http.ts'
 import type { SamplesByNode } from '../../placement/index.ts'
+import { containIfNew } from '../../stack-settings.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeStranding } from '../../volumes/index.ts'
 import { restoresData } from '../../../shared/api-types/release-texts.ts'
@@ -24,7 +24,7 @@ import { Draft, type Preparation } from './draft.ts'
 import { askAboutMistakes } from './mistakes.ts'
 import { planCodePoints } from './plan-code-points.ts'
 import { listAliasWarnings } from './plan-aliases.ts'
-import { listContainmentWarnings, planDefaultContainment } from './plan-containment.ts'
+import { listContainmentWarnings } from './plan-containment.ts'
 import { toDataRollbackSteps } from './plan-data-rollback.ts'
 import { planData } from './plan-data.ts'
 import { planExcludedNodes } from './plan-excluded-nodes.ts'
@@ -65,14 +65,6 @@ export interface PlanContext extends Pick<Writer, 'view' | 'random' | 'nowMs' | 
   readonly samples: SamplesByNode
 }
 
-const knowsProjects = (view: ReadView): boolean => (view.cluster()?.featureLevel ?? 0) >= PROJECTS_LEVEL
-const NO_PROJECT = {
-  variablesJson: undefined,
-  projectJson: undefined,
-  commitSubject: undefined,
-  commitAuthor: undefined,
-}
-
 /**
  * Plans a deployment, a rollback, or a release that applies variables.
  * @param context its view must be a draft, because the planner writes to it
@@ -92,8 +84,8 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
     return planStack(draft, request, planApplication(draft, target.value), 0)
   }
   if (target.$case === 'desired') {
-    const desired = knowsProjects(view) ? target.value : { ...target.value, ...NO_PROJECT }
-    draft.warnings.push(...planDefaultContainment(view, stack))
+    const desired = target.value
+    containIfNew(view, stack)
     draft.questions.push(...desired.questions.map(({ id, text }) => ({ ID: id, Text: text })))
     planVariables(draft, desired)
     return planStack(draft, request, desired, 0)
@@ -124,7 +116,7 @@ function planStack(draft: Draft, request: ReleaseRequest, desired: DesiredStack,
   planExcludedNodes(draft, services)
   draft.warnings.push(...existing.flatMap((service) => listAliasWarnings(view, service)))
   draft.warnings.push(...listContainmentWarnings(view, existing, services))
-  if (rollbackTo === 0 && knowsProjects(view)) askAboutMistakes(draft, desired, existing, request.openPorts)
+  if (rollbackTo === 0) askAboutMistakes(draft, desired, existing, request.openPorts)
   const updated = steps.flatMap(({ kind, name }) =>
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
   )

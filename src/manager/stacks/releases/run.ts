@@ -9,7 +9,6 @@ import {
 import type { ReleaseStep, Service } from '../../../../proto/gen/objects.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { type ReleaseCause, formatReleaseCause, findBlamedTaskId } from '../../../shared/causes/releases.ts'
-import { keepsCauses } from '../../causes.ts'
 import { shorten } from '../../history/changes.ts'
 import type { WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
@@ -131,7 +130,7 @@ export class Run {
     this.change({
       error: shorten(formatReleaseCause(bounded), MAX_ERROR_LENGTH),
       failedTaskId: findBlamedTaskId(cause),
-      ...(keepsCauses(this.view) && { causeJson: JSON.stringify(bounded) }),
+      causeJson: JSON.stringify(bounded),
     })
   }
 

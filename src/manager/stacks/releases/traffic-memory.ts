@@ -20,8 +20,6 @@ export interface LastingSymptom extends Symptom {
 }
 
 export class TrafficMemory {
-  /** Stands in for `ReleaseStep.lostDependency` while the feature level does not allow that field. */
-  hasLostDependency = false
   /**
    * True once the service has been seen without symptoms. This is remembered, because two services with long polls may
    * never be free of symptoms at the same moment.

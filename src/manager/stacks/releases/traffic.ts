@@ -4,7 +4,6 @@ import type { ReleaseStep, Service, Task } from '../../../../proto/gen/objects.t
 import type { RequestWaits } from '../../../../proto/gen/usage.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { ReleaseCause, TrafficFailure } from '../../../shared/causes/releases.ts'
-import { keepsCauses } from '../../causes.ts'
 import { findPhase, listWatchedRemovals, listWatchedUpdates } from '../../release-stages.ts'
 import { listNeededServices } from '../../task-rules/route-needs.ts'
 import { isSameTask } from '../../task-rules/same-spec.ts'
@@ -246,11 +245,10 @@ function ranPreviousVersion(run: Run, { name }: ReleaseStep, taskId: string): bo
 }
 
 /** Returns true if a service that the step or the route needs has lost a node at any time during the release. */
-function hasLostDependency(run: Run, step: ReleaseStep, { name, memory }: Traffic): boolean {
-  if (step.lostDependency === true || memory.hasLostDependency) return true
+function hasLostDependency(run: Run, step: ReleaseStep, { name }: Traffic): boolean {
+  if (step.lostDependency === true) return true
   if ([step, { name }].every((client) => listLostDependencies(run, client).length === 0)) return false
-  if (keepsCauses(run.view)) run.changeStep(step, { lostDependency: true })
-  else memory.hasLostDependency = true
+  run.changeStep(step, { lostDependency: true })
   run.note(`the server errors of ${name} were not evaluated, because a service that it needs has lost its node`)
   return true
 }

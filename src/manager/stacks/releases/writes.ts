@@ -27,7 +27,6 @@ import { removeService, type SpecChange } from '../../service-versions.ts'
 import type { WriteView } from '../../store/index.ts'
 import { mayStartFirst } from '../../task-rules/start-first.ts'
 import { withPermissionToLeave } from '../../volumes/index.ts'
-import { STACK_VOLUMES_LEVEL } from '../../../shared/base/feature-level.ts'
 import { listServices } from '../../stack-index.ts'
 import { findService } from './records.ts'
 import { runsOnce } from './specs.ts'
@@ -102,7 +101,6 @@ export function deployService(
  * stack from Docker's client or an earlier build keeps Swarm's meaning: one directory per node.
  */
 function findStackTraits({ view, stack }: Writer): Pick<Service, 'joinsVolumes'> {
-  if ((view.cluster()?.featureLevel ?? 0) < STACK_VOLUMES_LEVEL) return {}
   const others = listServices(view, stack)
   return others.length === 0 || others.some(({ joinsVolumes }) => joinsVolumes) ? { joinsVolumes: true } : {}
 }

@@ -16,7 +16,6 @@ import {
 } from '../../../shared/access/index.ts'
 import { endsWithin } from '../../../shared/base/clock.ts'
 import { notFound } from '../../../shared/base/errors.ts'
-import { requireLevel, RUNS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { listSources } from '../../backup/restores.ts'
@@ -48,7 +47,7 @@ export function runHandlers(parts: RunParts) {
   return {
     /**
      * Creates a command's task, which waits for `startRun`.
-     * @throws permission-denied `not-granted`; failed-precondition `feature-level`; the errors of `prepareModels`,
+     * @throws permission-denied `not-granted`; the errors of `prepareModels`,
      * `toCommandTask` and `toEarlierTask`
      */
     createRun: (request: CreateRunRequest, call: CallContext): Promise<RunStatus> =>
@@ -101,7 +100,6 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Create
   const deployer = findCaller(view, call)
   // Authorise first, because the other errors reveal the names of the stack's services.
   if (deployer) requireEntryPermissions(deployer, stack)
-  requireLevel(view.cluster()?.featureLevel ?? 0, RUNS_LEVEL, '"stack run" works')
   const { model, dependencies } = prepareModels({ view, random, stack }, request.service)
   const newIdentity = () => ({ id: newClusterObjectId(random), userId: authorOf(call), nowMs: store.clock.wallMs() })
   const add = ({ spec }: TaskModel, requested: Task): void => {

@@ -101,8 +101,7 @@ export type DomainCertificate = Infer<typeof DomainCertificate>
 
 export const HttpStatus = z.object({
   ...z.required(HttpEnableRequest).shape,
-  /** Absent in earlier versions. */
-  ProxyProtocolFrom: z.optional(TEXTS),
+  ProxyProtocolFrom: TEXTS,
   Enabled: FLAG,
   Nodes: z.array(z.object({ ID: TEXT, Hostname: TEXT, Problem: TEXT })),
   Routes: z.array(HttpRoute),

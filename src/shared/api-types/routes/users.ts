@@ -39,7 +39,7 @@ export type UserJson = Infer<typeof UserJson>
 
 export const OwnUser = z.object({
   ...UserJson.shape,
-  /** The accounts of the stacks that the user deploys. Earlier versions do not send them. */
+  /** The accounts of the stacks that the user deploys. */
   StackGrants: z.optional(z.array(UserJson)),
   /** The stack of each preview that the user sees, by the preview's name. */
   Previews: z.optional(z.record(TEXT, TEXT)),
@@ -64,8 +64,8 @@ export const UserCertificateReply = z.object({
   Certificate: TEXT,
   CA: TEXT,
   Expires: TIME,
-  /** The user can renew it until then. Earlier versions do not send it. */
-  LastDate: z.optional(TIME),
+  /** The user can renew it until then. */
+  LastDate: TIME,
   /** `host:port` at which the client reaches the API. */
   Address: TEXT,
 })

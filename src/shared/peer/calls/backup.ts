@@ -11,7 +11,7 @@ const SIZE_BYTES = z.int().check(z.nonnegative())
 const SAVE_REQUEST = z.object({
   maxPauseMs: z.number(),
   /** For dump commands. */
-  maxSilenceMs: z.optional(z.number()),
+  maxSilenceMs: z.number(),
   volumes: listOf(
     z.object({
       name: z.string(),

@@ -30,8 +30,8 @@ export const BUILD_ORDER = z.object({
   paths: z.optional(TEXTS),
   /** The named contexts. An `image` is a key of `bases`. */
   contexts: z.optional(z.record(z.string(), z.union([CONTEXT_FILES, z.object({ image: z.string() })]))),
-  /** Whose uploads have the context. A leader before level 8 sends none, and means the stack's. */
-  uploadScope: z.optional(z.string()),
+  /** Whose uploads have the context. */
+  uploadScope: z.string(),
   dockerfile: z.string(),
   args: TEXT_MAP,
   target: z.string(),

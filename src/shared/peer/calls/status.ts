@@ -4,8 +4,6 @@ import { ID, listOf, MANAGERS, NOTHING, TEXTS, type CallTable } from './declarat
 
 /** A `NodeReport` of proto/status.proto. `parseNodeReport` (src/shared/problems) shortens and cleans its texts. */
 const REPORT = z.looseObject({
-  freeBytes: z.number(),
-  totalBytes: z.number(),
   warnings: TEXTS,
   proxyProblem: z.string(),
   routes: listOf(z.looseObject({ id: z.string(), problem: z.string() })),

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { Field } from '../../../../src/shared/api-types/field.ts'
-import { containerSettings, requireFieldLevels, validateFields } from '../../../../src/shared/service-spec/index.ts'
+import { containerSettings, validateFields } from '../../../../src/shared/service-spec/index.ts'
 import { SERVICE_FIELDS } from '../../../../src/shared/service-spec/service.ts'
 import { serviceSpecFromJson, serviceSpecToJson } from '../../../../src/api/convert/services.ts'
 
@@ -127,13 +127,6 @@ for (const [path, value] of INVALID) {
     assert.throws(() => validateFields(convert(requestWith(path, value))), { code: 'bad-spec', facts: { field: path } })
   })
 }
-
-test('a field that older managers would drop needs its feature level', () => {
-  const withAddress = (address: string) => convert(requestWith('EndpointSpec.Ports[].HostIP', address))
-  assert.throws(() => requireFieldLevels(withAddress('127.0.0.1'), 5), { code: 'feature-level' })
-  requireFieldLevels(withAddress('127.0.0.1'), 6)
-  requireFieldLevels(withAddress(''), 5)
-})
 
 test('a specification that is inspected and sent again is the same', () => {
   const request: Record<string, unknown> = {}

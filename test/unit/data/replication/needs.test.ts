@@ -54,9 +54,9 @@ test('the node of a replica gets the login only while it lacks the image', async
   assert.equal(findLogin(), '')
 })
 
-test('a new leader believes the stored lack until the node renews, even if that node has an earlier version', async () => {
+test('a new leader believes the stored lack until the node renews', async () => {
   const { needs, findLack } = await scene({ lacks: 'cannot take the tasks: insufficient memory' })
   assert.match(findLack(), /insufficient memory/)
-  needs.hear('b', undefined)
-  assert.equal(findLack(), '')
+  needs.hear('b', { items: [] })
+  assert.match(findLack(), /not checked yet/)
 })

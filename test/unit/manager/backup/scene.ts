@@ -12,6 +12,7 @@ import {
   type DeepPartial,
   type Mount,
 } from '../../../../proto/gen/objects.ts'
+import { OLDEST_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { backupHandlers } from '../../../../src/manager/backup/index.ts'
 import { createStore } from '../../../../src/manager/store/index.ts'
@@ -43,7 +44,7 @@ export async function scene(services: readonly Service[], volumes: readonly Volu
   const store = createStore({ clock, proposer })
   proposer.attach(store)
   await store.update((view) => {
-    view.create('cluster', Cluster.fromPartial({ id: 'c', featureLevel: 7 }))
+    view.create('cluster', Cluster.fromPartial({ id: 'c', featureLevel: OLDEST_LEVEL }))
     for (const [id, state] of Object.entries({ a: NodeState.READY, b: NodeState.READY, lost: NodeState.DOWN }))
       view.create(
         'node',

@@ -35,7 +35,6 @@ for (const [what, place, world] of [
   ["another node's task", DATABASE, { by: 'b' }],
   ['a volume that the task does not mount', { ...DATABASE, source: 'bank' }, {}],
   ['a path with an escape sequence', { ...DATABASE, path: '/\u001b[2J' }, {}],
-  ['anything before feature level 8', DATABASE, { level: 7 }],
 ] as const)
   test(`a report about ${what} is not stored`, async () => {
     assert.equal((await report(service('app'), place, world)).stored.data, undefined)

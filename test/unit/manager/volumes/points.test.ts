@@ -9,7 +9,6 @@ import { computeOrigin } from '../../../../src/manager/volumes/origin.ts'
 import { decidePhase } from '../../../../src/manager/volumes/phases.ts'
 import { followPoint, orderPoint, writePointResult } from '../../../../src/manager/volumes/points.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
-import { RESTORE_POINTS_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { node, service, storeWith, volume } from './world.ts'
 
 const data = volume('data@a', { db: [1] })
@@ -18,12 +17,7 @@ const pointOf = (of = data, nodeId = of.nodeId) => RestorePoint.fromPartial({ id
 const restore = (view: WriteView, ...points: readonly RestorePoint[]) =>
   startRestore(view, { ...StartRestoreRequest.create(), points }, { node: undefined, newId: () => 'restore', nowMs: 0 })
 
-test('a volume has no origin while an upgrade can be undone, nor if no service has used it', async () => {
-  const old = await storeWith({ level: RESTORE_POINTS_LEVEL - 1, services: [service('db')] })
-  assert.equal(
-    old.view((view) => computeOrigin(view, data)),
-    undefined,
-  )
+test('a volume has no origin if no service has used it', async () => {
   const current = await storeWith({})
   assert.equal(
     current.view((view) => computeOrigin(view, volume('plain@a'))),

@@ -7,7 +7,6 @@ import { UpdateConfig, type ServiceSpec } from '../../../../proto/gen/objects.ts
 import { CreateRunRequest, type RunStatus } from '../../../../proto/gen/runs.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
 import { findBuildContainment } from '../../../../src/shared/access/index.ts'
-import { CONTAINMENT_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRequest, toRollback, type ReleaseScene } from '../../../sim/release-scene.ts'
 import { Team, toChangedRequest, desiredStackOf } from './team.ts'
@@ -72,15 +71,6 @@ test("a release contains a new stack, with its commands and builds, also when Do
   await scene.remove('shop_web')
   await scene.ask(ControlService.createService, { spec: desiredStackOf(toRequest(SHOP)).services[0]?.spec })
   assert.deepEqual(await readRunning(scene), [CONTAINED])
-})
-
-test('during an upgrade, the first release of a stack says that it is not contained', async () => {
-  const { scene } = await Team.start()
-  await scene.write((view) => {
-    const cluster = view.cluster() ?? assert.fail()
-    view.update('cluster', { ...cluster, featureLevel: CONTAINMENT_LEVEL - 1 })
-  })
-  assert.match((await scene.plan(SHOP)).Warnings.join(), /shop is not contained.*"essaim stack contain shop"/)
 })
 
 test("a deployer's first service contains its stack", async () => {

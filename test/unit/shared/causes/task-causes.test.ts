@@ -1,9 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { StoredTaskCause, Maintenance, FailureAction } from '../../../../proto/gen/objects.ts'
+import { StoredTaskCause, FailureAction } from '../../../../proto/gen/objects.ts'
 import { conflict, invalidArgument } from '../../../../src/shared/base/errors.ts'
-import { CAUSES_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { NODE_WENT_DOWN, NODE_OUT_OF_MEMORY } from '../../../../src/shared/causes/node-down.ts'
 import { findTaskError, toPublicError } from '../../../../src/shared/causes/task-sentences.ts'
 import { findTaskCause, findFailedTaskId } from '../../../../src/shared/causes/tasks.ts'
@@ -58,20 +57,14 @@ test('the error of an unknown cause is hidden from viewers', () => {
   }
 })
 
-for (const featureLevel of [CAUSES_LEVEL - 1, CAUSES_LEVEL])
-  test(`a failed release has the same sentence at feature level ${featureLevel}, which decides whether causes are stored`, async () => {
-    const scene = await ReleaseScene.start()
-    // An open upgrade keeps the leader from raising the level.
-    const maintenance = Maintenance.create({ state: 'trial', upgrade: {} })
-    await scene.write((view) =>
-      view.update('cluster', { ...(view.cluster() ?? assert.fail()), featureLevel, maintenance }),
-    )
-    await scene.deploy({ services: { web: {} } })
-    const web = { image: 'app:2', exits: 3, update: { failureAction: FailureAction.PAUSE } }
-    const { Error, Cause, FailedTask = '' } = await scene.deploy({ services: { web } })
-    assert.equal(Error, 'a task of shop_web has failed: it exited with status 3')
-    const update = scene.service('shop_web')?.updateStatus
-    assert.equal(findFailedTaskId(update), FailedTask)
-    const stored = [Cause?.Code, scene.view.get('task', FailedTask)?.status?.cause?.code, update?.failedTaskId]
-    assert.deepEqual(stored.filter(Boolean), featureLevel < CAUSES_LEVEL ? [] : ['task-failed', 'exited', FailedTask])
-  })
+test('a failed release stores its cause, the cause of its task, and which task has failed', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: {} } })
+  const web = { image: 'app:2', exits: 3, update: { failureAction: FailureAction.PAUSE } }
+  const { Error, Cause, FailedTask = '' } = await scene.deploy({ services: { web } })
+  assert.equal(Error, 'a task of shop_web has failed: it exited with status 3')
+  const update = scene.service('shop_web')?.updateStatus
+  assert.equal(findFailedTaskId(update), FailedTask)
+  const stored = [Cause?.Code, scene.view.get('task', FailedTask)?.status?.cause?.code, update?.failedTaskId]
+  assert.deepEqual(stored, ['task-failed', 'exited', FailedTask])
+})

@@ -185,7 +185,9 @@ const HEALTHY: Readonly<Record<string, Scene>> = {
     tasks: [{ ...failed, error: 'task: non-zero exit (255): its node went down' }, running],
   },
   'a few errors on a busy route': { request: { reports: [{ nodeId: 'm1', routes: [route(0.2)] }] } },
-  'a large disk with 5% free': { request: { reports: [{ nodeId: 'm1', freeBytes: 50e9, totalBytes: 1e12 }] } },
+  'a large disk with 5% free': {
+    request: { reports: [{ nodeId: 'm1', places: [{ kind: 'data-root', freeBytes: 50e9, totalBytes: 1e12 }] }] },
+  },
   'a command that is repeated with a long restart delay': {
     services: [service('web', { spec: { task: { restart: { delayNs: 60e9 } } } })],
     tasks: [completed, completed, completed, starting],
@@ -318,7 +320,7 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
     /m1 has deleted data .* the removed volume mail/,
   ],
   'a disk that fills': [
-    { request: { reports: [{ nodeId: 'm1', freeBytes: 1e9, totalBytes: 20e9 }] } },
+    { request: { reports: [{ nodeId: 'm1', places: [{ kind: 'data-root', freeBytes: 1e9, totalBytes: 20e9 }] }] } },
     /m1 is filling up: 1GB of 20GB are free/,
   ],
   'missing data and the task that waits for it': [
@@ -466,10 +468,9 @@ test('a node that cannot contain stacks is a problem only while it has a task th
     const problems = await findProblems({ nodes: { w1: { description } }, tasks: [{ ...running, containment }] })
     return problems.map(({ kind }) => kind)
   }
-  const unable = { featureLevel: 8, userNamespaceProblem: 'the kernel is too old' }
+  const unable = { userNamespaceProblem: 'the kernel is too old' }
   assert.deepEqual(await listKinds(unable), [])
   assert.deepEqual(await listKinds(unable, { ownIds: false }), [])
-  assert.deepEqual(await listKinds({ featureLevel: 8 }, { ownIds: true }), [])
+  assert.deepEqual(await listKinds({}, { ownIds: true }), [])
   assert.deepEqual(await listKinds(unable, { ownIds: true }), ['not-contained'])
-  assert.deepEqual(await listKinds({ featureLevel: 7 }, { ownIds: false }), ['not-contained'])
 })

@@ -36,6 +36,6 @@ export function askAboutVariableAuthors(draft: Draft, isTrusted: (author: string
     const current = actor.view.get('stackVariables', stack)
     if (current?.meta?.version !== version)
       throw conflict('variables-changed', `the variables of ${stack} have changed during this deployment; deploy again`)
-    actor.view.update('stackVariables', withVariableAuthor(actor.view, current, names, deployerId))
+    actor.view.update('stackVariables', withVariableAuthor(current, names, deployerId))
   })
 }
