@@ -1,5 +1,6 @@
 /** The `essaimd` program. */
 import { writeSync, rmSync, writeFileSync } from 'node:fs'
+import { inspect } from 'node:util'
 import { bestEffortSync, logBestEffortTo } from '../shared/base/best-effort.ts'
 import { explainError, messageOf, failedPrecondition } from '../shared/base/errors.ts'
 import { systemClock } from '../shared/base/clock.ts'
@@ -15,6 +16,7 @@ import { LAST_CHANGES_LIMIT_MS } from '../data/replication/index.ts'
 import { DEPARTURE_LIMIT_MS } from '../ingress/index.ts'
 import { PRODUCT_ROOT } from './paths.ts'
 import { isMachineShuttingDown, notifySystemd } from './process/systemd.ts'
+import { skipDestructorsAtExit } from './process/exit.ts'
 
 /**
  * Timeout for stopping. SIGTERM must stop the daemon within 5 seconds. If the machine shuts down,
@@ -40,11 +42,13 @@ async function main(): Promise<void> {
   libc.prctl(PR_SET_DUMPABLE, 0, 0, 0, 0)
   const logger = createLogger({ level: configuration.logLevel })
   logBestEffortTo(logger)
+  skipDestructorsAtExit()
+  process.on('uncaughtException', (error) => exitWithMessage(inspect(error)))
   for (const warning of configuration.warnings) logger.warn({}, warning)
   applyProxies(configuration.proxies, logger)
   const pidFile = claimPidFile(configuration.pidFile)
   // Remove the pid file at every exit. It stays after SIGKILL, and the next start recognises it as stale.
-  process.on('exit', () => bestEffortSync('remove the pid file', () => pidFile.release()))
+  process.prependListener('exit', () => bestEffortSync('remove the pid file', () => pidFile.release()))
   const daemon = createEssaimd({ configuration, logger })
   let stopping = false
   const stop = async (signal: string): Promise<void> => {
@@ -106,7 +110,12 @@ function applyProxies({ http, https, exceptions }: Configuration['proxies'], log
 }
 
 function fail(error: unknown): never {
-  writeSync(2, `essaimd: ${explainError(error)}\n`)
+  exitWithMessage(`essaimd: ${explainError(error)}`)
+}
+
+function exitWithMessage(message: string): never {
+  // The log may be on the disk that has caused the failure.
+  bestEffortSync('log the reason for an exit', () => writeSync(2, `${message}\n`))
   process.exit(1)
 }
 

@@ -17,11 +17,11 @@ import { logBestEffortTo } from '../../shared/base/best-effort.ts'
 import { systemClock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
-import { libc } from '../../shared/base/libc.ts'
 import { createLogger, type Logger } from '../../shared/base/logger.ts'
 import { identify } from '../../shared/base/process-identity.ts'
 import { createRaftNode } from '../../manager/raft/node.ts'
 import { mount, LocalServer, type MountedService } from '../../manager/rpc/index.ts'
+import { skipDestructorsAtExit } from '../process/exit.ts'
 import { CheckedClock } from '../checked-clock.ts'
 import { readManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
 import { ManagerHost } from './host.ts'
@@ -80,7 +80,14 @@ async function main(): Promise<void> {
   const configuration = await readManagerConfiguration(values.config)
   const logger = createLogger({ level: configuration.logLevel })
   logBestEffortTo(logger)
+  skipDestructorsAtExit()
+  process.on('uncaughtException', (error) => exitWithError(logger, error))
   await serve(configuration, logger, values['force-new-cluster'])
+}
+
+function exitWithError(logger: Logger, error: Error): never {
+  logger.error({ error }, 'manager exits')
+  process.exit(EXIT_FATAL)
 }
 
 async function serve(configuration: ManagerConfiguration, logger: Logger, forceNewCluster: boolean): Promise<void> {
@@ -93,11 +100,7 @@ async function serve(configuration: ManagerConfiguration, logger: Logger, forceN
   mkdirSync(path.dirname(configuration.socketPath), { recursive: true })
   writeFileSync(configuration.pidFile, JSON.stringify(identify(process.pid)))
   const localServer = new LocalServer({ logger }, { socketPath: configuration.socketPath })
-  const fatal = (error: Error): void => {
-    logger.error({ error }, 'manager exits')
-    // In `process.exit`, koffi syncs the log file, and hangs if that fails. Nothing would restart this manager.
-    libc.exit(EXIT_FATAL)
-  }
+  const fatal = (error: Error): void => exitWithError(logger, error)
   const host = new ManagerHost(
     {
       clock,
@@ -115,7 +118,7 @@ async function serve(configuration: ManagerConfiguration, logger: Logger, forceN
   const exit = (options: { readonly transferLeadership: boolean }): void => {
     if (ending) return
     ending = true
-    clock.after(STOP_TIMEOUT_MS, () => libc.exit(EXIT_FATAL))
+    clock.after(STOP_TIMEOUT_MS, () => process.exit(EXIT_FATAL))
     void checked.stop()
     void stopAll(host, localServer, configuration, options, logger)
   }
@@ -123,7 +126,6 @@ async function serve(configuration: ManagerConfiguration, logger: Logger, forceN
   process.on('SIGINT', () => exit({ transferLeadership: true }))
   // Closing the terminal that started essaimd must not end the manager.
   process.on('SIGHUP', () => undefined)
-  process.on('uncaughtException', (error) => fatal(error))
   process.on('unhandledRejection', (error) => fatal(error instanceof Error ? error : new Error(String(error))))
   localServer.add([localManagerService({ host, board, exit })])
   await localServer.start()
