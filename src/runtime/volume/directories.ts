@@ -83,7 +83,7 @@ const recordPathOf = (directory: string): string => join(directory, 'volume.json
 export class VolumeDirectories {
   /** By the name of the directory, which is the data id in a `VolumeArea`. */
   readonly quarantine: RecordQuarantine
-  readonly deletionRetries: RetryList
+  readonly retries: RetryList
   readonly #root: string
   readonly #clock: Clock
   readonly #logger: Logger
@@ -101,7 +101,7 @@ export class VolumeDirectories {
     readonly logger: Logger
   }) {
     this.quarantine = new RecordQuarantine({ clock, logger })
-    this.deletionRetries = new RetryList({ clock, logger })
+    this.retries = new RetryList({ clock, logger })
     this.#clock = clock
     this.#root = join(dataRoot, 'volumes')
     this.#logger = logger
@@ -191,12 +191,22 @@ export class VolumeDirectories {
     return writeDurably(recordPathOf(directory), JSON.stringify(stored))
   }
 
-  /** Moves a volume in one durable step. Fails if `target` has any content. */
+  /**
+   * Moves a volume in one step. Fails if `target` has any content. After an error the volume has not moved, so the
+   * caller's records stay right. A failed sync is therefore not thrown, but retried.
+   */
   async move({ directory }: PlacedRecord, target: string): Promise<void> {
     await unmountAllIn(directory, this.#clock)
     await mkdir(dirname(target), { recursive: true, mode: 0o700 })
     await rename(directory, target)
-    await Promise.all([syncDirectory(dirname(directory)), syncDirectory(dirname(target))])
+    await Promise.all([this.#sync(dirname(directory)), this.#sync(dirname(target))])
+  }
+
+  #sync(path: string): Promise<void> {
+    return this.retries.run(path, {
+      describe: (reason) => `cannot sync ${path}: ${reason}`,
+      work: () => syncDirectory(path),
+    })
   }
 
   /** Frees the name of a directory that is no volume, because its record is missing. Its data is kept. */
@@ -216,7 +226,7 @@ export class VolumeDirectories {
   }
 
   #deleteInBackground(path: string): void {
-    const deletion = this.deletionRetries.run(path, {
+    const deletion = this.retries.run(path, {
       describe: (reason) => `cannot delete ${path}: ${reason}`,
       work: () => deleteTree(path),
     })

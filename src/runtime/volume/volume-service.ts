@@ -4,14 +4,7 @@
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
-import {
-  conflict,
-  failedPrecondition,
-  ignoreErrno,
-  invalidArgument,
-  messageOf,
-  notFound,
-} from '../../shared/base/errors.ts'
+import { conflict, failedPrecondition, ignoreErrno, invalidArgument, isSystemError, messageOf, notFound } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { quarantined } from '../../shared/base/quarantine.ts'
@@ -101,12 +94,12 @@ export class Volumes implements VolumeService {
   }
 
   warnings(): readonly string[] {
-    return [...this.#directories.quarantine.warnings(), ...this.#directories.deletionRetries.warnings()]
+    return [...this.#directories.quarantine.warnings(), ...this.#directories.retries.warnings()]
   }
 
   stop(): Promise<void> {
     this.#directories.quarantine.stop()
-    this.#directories.deletionRetries.stop()
+    this.#directories.retries.stop()
     return this.#directories.settle()
   }
 
@@ -265,12 +258,13 @@ export class Volumes implements VolumeService {
     return this.#volumes.needed.some((needed) => needed.name === name && needed.dataId === dataIdOf(volume))
   }
 
-  /** @throws invalid-argument `bad-filter` for an unknown filter */
+  /** @throws invalid-argument `bad-filter` for an unknown filter; the system's error, after the other volumes */
   async prune(filters: VolumeFilters, options: { readonly anonymousOnly: boolean }): Promise<VolumesPruneReport> {
     for (const key of filters.keys())
       if (!PRUNE_FILTERS.includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
     const all = booleanFilter(filters, 'all') ?? !options.anonymousOnly
     const deleted: string[] = []
+    const failures: unknown[] = []
     let reclaimed = 0
     for (const volume of [...this.#volumes.values()]) {
       // Other nodes may use the volume of a plugin.
@@ -282,7 +276,8 @@ export class Volumes implements VolumeService {
       try {
         await this.remove(volume.name, { force: false })
       } catch (error) {
-        // A container has started to use the volume in the meantime.
+        // Other errors mean that the volume is locked, or that a container has started to use it.
+        if (isSystemError(error)) failures.push(error)
         this.#logger.debug({ volume: volume.name, error: messageOf(error) }, 'cannot prune a volume')
         continue
       }
@@ -290,6 +285,7 @@ export class Volumes implements VolumeService {
       reclaimed += size
     }
     this.#emit('prune', '', { reclaimed: String(reclaimed) })
+    if (failures.length > 0) throw failures[0]
     return { VolumesDeleted: deleted, SpaceReclaimed: reclaimed }
   }
 
