@@ -25,6 +25,8 @@ export class Container {
   /** The `oom_score_adj` that this process has last given to the container's processes. */
   oomScoreAdj: number | undefined
   removing = false
+  /** True if every start so far has failed. A late failure leaves a start time, but the task may still retry. */
+  hasOnlyFailedStarts = false
   /** Number of `docker cp` requests that use the stopped container's files. The files stay mounted while any does. */
   views = 0
   readonly copies = new OpenCopies()
@@ -147,7 +149,11 @@ export class Container {
 
   /** Whether the container belongs to a task and has run. False while a restart is in progress. */
   get taskIsOver(): boolean {
-    return this.facts.task !== undefined && this.progress.startedNs !== '' && this.#unreported === undefined
+    return this.facts.task !== undefined && this.hasStarted && this.#unreported === undefined
+  }
+
+  get hasStarted(): boolean {
+    return this.progress.startedNs !== '' && !this.hasOnlyFailedStarts
   }
 
   removed(result: WaitResult): void {

@@ -71,6 +71,11 @@ export class Lifecycle {
     if (container.removing || progress.status === 'removing')
       throw conflict('container-removing', 'container is marked for removal and cannot be started')
     if (progress.paused) throw conflict('container-paused', 'cannot start a paused container, try unpause instead')
+    // The previous attempt could not kill its process.
+    if (container.running && container.hasOnlyFailedStarts) {
+      await this.#killAll(container)
+      await this.#releaseFailedRun(container)
+    }
     if (container.running)
       throw new EssaimError({ class: 'not-modified', code: 'already-running', message: 'container already started' })
     if (container.taskIsOver)
@@ -89,10 +94,13 @@ export class Lifecycle {
     progress.error = ''
     delete progress.health
     delete progress.eviction
+    const isFirstStart = !container.hasStarted
     try {
       refuseSecondWriter(this.#context, container)
       await timed(this.#context, 'start', () => this.#launcher.launch(container))
+      container.hasOnlyFailedStarts = false
     } catch (error) {
+      container.hasOnlyFailedStarts = isFirstStart
       await this.#failedStart(container, error)
     }
   }
@@ -111,17 +119,23 @@ export class Lifecycle {
         )
         throw error
       })
-    progress.status = progress.startedNs === '' ? 'created' : 'exited'
     progress.exitCode = exitCodeOfFailure(error.message)
     progress.error = error.message
+    await this.#releaseFailedRun(container)
+    if (container.facts.hostConfig.AutoRemove) this.#eraser.autoRemove(container)
+    throw error
+  }
+
+  /** Its processes must be gone. */
+  async #releaseFailedRun(container: Container): Promise<void> {
+    const { progress } = container
+    progress.status = progress.startedNs === '' ? 'created' : 'exited'
     this.#memory.end(container)
     forgetProcesses(progress)
     await this.release(container)
     await this.#noteEnd(container)
     container.hub.finish()
     container.startFailed()
-    if (container.facts.hostConfig.AutoRemove) this.#eraser.autoRemove(container)
-    throw error
   }
 
   #killAll(container: Container): Promise<void> {

@@ -100,7 +100,8 @@ function readVersionOrSpare(path: string): FileVersion | undefined {
     return readVersion(path)
   } catch (error) {
     const spare = readSpare(path)
-    if (spare?.stamp === formatStamp(statSync(path, { bigint: true }))) return spare
+    if (spare === undefined) throw error
+    if (spare.stamp === formatStamp(statSync(path, { bigint: true }))) return spare
     throw error
   }
 }

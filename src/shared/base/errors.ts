@@ -98,6 +98,8 @@ const NETWORK_ERRORS: Readonly<Record<string, string>> = {
 export function messageOf(thrown: unknown): string {
   // Our own messages may quote the output of a user's program.
   if (thrown instanceof EssaimError) return thrown.message
+  // A cleanup of `using` has failed too. The first failure is the cause, and Node's message names neither.
+  if (thrown instanceof Error && 'suppressed' in thrown) return messageOf(thrown.suppressed)
   // If all addresses of a host fail, Node's error has no message.
   if (thrown instanceof AggregateError && thrown.message === '') return messageOf(thrown.errors[0])
   return (
@@ -196,14 +198,15 @@ export function systemErrorCode(thrown: unknown): string | undefined {
   return typeof thrown.code === 'string' ? thrown.code : undefined
 }
 
-const MACHINE_ERRORS: readonly string[] = ['EAGAIN', 'ENOMEM', 'EMFILE', 'ENFILE', 'EIO', 'EROFS', 'ENOSPC']
+const MACHINE_ERRORS: readonly string[] = ['EAGAIN', 'ENOMEM', 'ENOBUFS', 'EMFILE', 'ENFILE', 'EIO', 'EROFS', 'ENOSPC']
 
 /**
  * Returns true if the error, or one of its causes, is a system call of this process that lacked a resource or a disk.
  */
 export function isMachineError(thrown: unknown): boolean {
   if (!(thrown instanceof Error)) return false
-  return MACHINE_ERRORS.includes(systemErrorCode(thrown) ?? '') || isMachineError(thrown.cause)
+  const errno = thrown instanceof EssaimError ? thrown.facts['errno'] : systemErrorCode(thrown)
+  return MACHINE_ERRORS.includes(String(errno)) || isMachineError(thrown.cause)
 }
 
 /** Returns what `act` returns, or undefined if it throws a system error with one of these codes. */

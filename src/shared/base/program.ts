@@ -55,7 +55,7 @@ export interface ProgramResult {
  */
 export function guardSpawn<Child extends ChildProcess>(child: Child): Child {
   child.on('error', () => undefined)
-  if (!Array.isArray(child.stdio)) throw toFailure(child.spawnfile, 'it cannot be started: too many open files')
+  if (!Array.isArray(child.stdio)) throw toSpawnFailure('too many open files', 'EMFILE')
   return child
 }
 
@@ -163,7 +163,13 @@ function toFailure(program: string, reason: string, exitCode = -1): EssaimError 
 }
 
 function toStartError(program: string, cause: unknown): EssaimError {
-  return systemErrorCode(cause) === 'ENOENT'
+  const errno = systemErrorCode(cause) ?? ''
+  return errno === 'ENOENT'
     ? failedPrecondition('program-missing', `${program} is not installed`)
-    : toFailure(program, `it cannot be started: ${systemErrorCode(cause) ?? messageOf(cause)}`)
+    : toSpawnFailure(`${program}: ${errno || messageOf(cause)}`, errno)
+}
+
+function toSpawnFailure(detail: string, errno: string): EssaimError {
+  const reason = `cannot start a process: ${detail}`
+  return internalError('program-failed', reason, { facts: { exitCode: -1, reason, errno } })
 }

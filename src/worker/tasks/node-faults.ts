@@ -25,6 +25,8 @@ interface Components {
 }
 
 const POLL_MS = 1_000
+/** Gives a short fault time to end before the only retry. */
+const RETRY_DELAY_MS = 3_000
 /** Managers below feature level 9 store no condition, and move no task that waits. So it fails after this time. */
 const UNSTORED_TIMEOUT_MS = 30_000
 /** A service that has failed on a working node causes no further start probe for this long. */
@@ -51,10 +53,11 @@ export class FaultGuard {
     explain: (error: string) => void,
     signal: AbortSignal,
   ): Promise<void> {
-    const { faults } = this.#components
+    const { clock, faults } = this.#components
     // The step would wait for the disk without saying why.
     let fault = faults.isDiskHung ? await faults.checkDisks() : undefined
-    for (let isRetry = false; ; isRetry = true) {
+    let hasRetried = false
+    for (;;) {
       if (fault !== undefined) await this.#untilCleared(fault, explain, signal)
       try {
         await step()
@@ -62,8 +65,11 @@ export class FaultGuard {
       } catch (error) {
         if (signal.aborted || hasCode(error, 'task-exited')) throw error
         fault = await untilAborted(this.#findFault(task, error), signal)
-        // A short fault may have ended before the probe.
-        if (fault === undefined && (isRetry || !isMachineError(error))) throw error
+        if (fault !== undefined) continue
+        if (hasRetried || !isMachineError(error)) throw error
+        // The probes miss a fault that is short, or that affects only calls that they do not make.
+        hasRetried = true
+        await sleep(clock, RETRY_DELAY_MS, signal)
       }
     }
   }

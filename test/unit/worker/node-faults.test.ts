@@ -45,8 +45,10 @@ test('a task stops waiting if the managers do not store the condition', async ()
 })
 
 test('on a working node, a failed system call is retried once', async () => {
-  await createNode().run(IO_ERROR)
-  await assert.rejects(createNode().run(IO_ERROR, IO_ERROR), IO_ERROR)
+  const { clock, run } = createNode()
+  const netlinkError = internalError('kernel-refused', 'no buffer space', { facts: { errno: 'ENOBUFS' } })
+  for (const error of [IO_ERROR, netlinkError])
+    await Promise.all([run(error), assert.rejects(run(error, error), error), clock.advance(5_000)])
 })
 
 test('a bad command causes no start probe, and a service that keeps failing causes one', async () => {

@@ -32,3 +32,11 @@ test("an error keeps the words of a user's program, and its explanation has the 
   const error = unavailable('failed', 'it logged: connect ECONNREFUSED db:5432', { hint: 'start db' })
   assert.equal(explainError(error), 'it logged: connect ECONNREFUSED db:5432: start db')
 })
+
+test('a failed cleanup does not hide the message of the first error', () => {
+  const work = (): void => {
+    using _resource = { [Symbol.dispose]: () => assert.fail('cleanup') }
+    throw new Error('first')
+  }
+  assert.throws(work, (error) => messageOf(error) === 'first')
+})
