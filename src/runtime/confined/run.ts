@@ -111,8 +111,9 @@ async function awaitEnd(child: ChildProcess, { command, tolerated = [], signal }
     const code = await new Promise<number | null>((resolve, reject) => child.on('close', resolve).on('error', reject))
     signal.throwIfAborted()
     if (code === 0 || (code !== null && tolerated.includes(code))) return code
+    const ending = code === null ? `it was killed by ${String(child.signalCode)}` : `exit code ${code}`
     // The text may contain untrusted file names, whose escape sequences the user's terminal would interpret.
-    const reason = toSafeText(errorText.trim()) || `exit code ${String(code)}`
+    const reason = toSafeText(errorText.trim()) || ending
     throw internalError('program-failed', `${command[0] ?? ''} failed: ${reason}`, { facts: { exitCode: code ?? -1 } })
   } finally {
     signal.removeEventListener('abort', kill)

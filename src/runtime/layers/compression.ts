@@ -6,7 +6,7 @@ import { Readable, Transform, pipeline } from 'node:stream'
 import { promisify } from 'node:util'
 import { constants, crc32, createGunzip, createZstdDecompress, deflateRaw } from 'node:zlib'
 import pLimit from 'p-limit'
-import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { hasCode, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { asUser, runConfined } from '../confined/index.ts'
 
@@ -136,11 +136,16 @@ function throughTool(source: Readable, tool: 'bzip2' | 'xz', limit: ExpansionLim
   child.stdout.pipe(result, { end: false })
   child.ended.then(
     () => result.end(),
-    (error: unknown) =>
-      result.destroy(invalidArgument('bad-archive', `the ${tool} stream is corrupt: ${messageOf(error)}`)),
+    (error: unknown) => result.destroy(toToolError(tool, error as Error)),
   )
   result.once('close', () => closed.abort())
   return result
+}
+
+/** A tool that was killed or did not start says nothing about its input. */
+function toToolError(tool: string, error: Error): Error {
+  const hasRejected = hasCode(error, 'program-failed') && [1, 2].includes(Number(error.facts['exitCode']))
+  return hasRejected ? invalidArgument('bad-archive', `the ${tool} stream is corrupt: ${messageOf(error)}`) : error
 }
 
 /**

@@ -13,7 +13,10 @@ import { createInterface } from 'node:readline'
 import type { Readable, Writable } from 'node:stream'
 import {
   failedPrecondition,
+  hasCode,
+  internalError,
   invalidArgument,
+  isSystemError,
   messageOf,
   resourceExhausted,
   systemErrorCode,
@@ -84,8 +87,8 @@ const MAX_ERROR_LENGTH = 2_000
 /**
  * Extracts an archive. Nothing outside the directory is changed. When this function returns or throws, tar has ended.
  *
- * @throws invalid-argument `bad-archive`; resource-exhausted `no-space`; failed-precondition `tar-missing`; the
- * signal's reason; errors of `tap` and `onEntry`
+ * @throws invalid-argument `bad-archive`; resource-exhausted `no-space`; failed-precondition `tar-missing`; internal
+ * `tar-killed`; the signal's reason; errors of `tap` and `onEntry`
  */
 export async function extract(request: ExtractRequest): Promise<void> {
   // The archive may fail while the directory is prepared. `decompress` then finds the error in the stream.
@@ -125,7 +128,7 @@ async function runTar(request: ExtractRequest, rewriter: TarRewriter): Promise<v
     stream.destroy()
     // A full disk makes tar exit, which breaks the pipe. Report tar's own error instead of the broken pipe.
     await outcome.catch((tarError: unknown) => {
-      if (error instanceof Error && 'syscall' in error) throw tarError
+      if (isSystemError(error) && !hasCode(tarError, 'tar-killed')) throw tarError
     })
     throw error
   }
@@ -170,10 +173,12 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
   })
   const outcome = new Promise<void>((resolve, reject) => {
     tar.once('error', (cause) => reject(tarMissing(messageOf(cause))))
-    tar.once('close', (code) => {
+    tar.once('close', (code, signal) => {
       if (full !== undefined)
         reject(resourceExhausted('no-space', `${errorPrefix}${withoutName(full)}: no space left on device`))
       else if (code === 0) resolve()
+      else if (signal !== null && errorText === '')
+        reject(internalError('tar-killed', `${errorPrefix}tar was killed by ${signal}`))
       else if (NOT_STARTED.includes(code ?? 0) || /^(bwrap|nsenter|setpriv): /.test(errorText))
         reject(tarMissing(errorText.trim()))
       else {

@@ -1,6 +1,6 @@
 /** Functions that run in helper processes report a failed system call to their caller. */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -31,4 +31,9 @@ for (const call of ['open', 'read'])
 
 test('a sandbox that cannot be spawned does not end its caller', NEEDS_INJECTOR, async () => {
   assert.match(await probe('sandbox', { match: / socketpair/, error: 'EMFILE' }), /threw .*too many open files/)
+})
+
+test('ADD does not take an archive for a plain file because xz cannot be started', NEEDS_INJECTOR, async () => {
+  execFileSync('tar', ['-cJf', join(directory, 'files.tar.xz'), '-C', '/etc', 'passwd'])
+  assert.match(await probe('archive', { match: / execve /, error: 'EAGAIN' }), /threw/)
 })
