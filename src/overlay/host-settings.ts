@@ -21,10 +21,16 @@ export async function prepareHost(kernel: Kernel, state: PlaneState): Promise<vo
   // Leave out bridges. They may belong to a program such as Docker or libvirt, which needs forwarding for them.
   const names = links.filter((link) => link.kind !== 'bridge' && link.master === 0).map((link) => link.name)
   const stored = state.store.loadUnrouted()
+  // Without the record, assume that forwarding was off. The host must not become a router by accident.
+  const isUnknown = stored.state === 'corrupt'
   const unrouted = (family: 'ip' | 'ip6'): readonly string[] =>
-    stored?.[family] ?? (isOff(FORWARDING[family]) ? names : [])
+    stored.value?.[family] ?? (isUnknown || isOff(FORWARDING[family]) ? names : [])
   state.unrouted = { ip: unrouted('ip'), ip6: unrouted('ip6') }
-  if (stored === undefined) state.store.saveUnrouted(state.unrouted)
+  if (stored.state === 'absent') state.store.saveUnrouted(state.unrouted)
+  if (isUnknown) {
+    const message = `this host routes nothing between its own interfaces, because ${state.store.unroutedFile} is corrupt: reboot it`
+    state.notice({ topic: 'forwarding', subject: '' }, { code: 'record-quarantined', message })
+  }
   await kernel.run([
     { do: 'sysctl', ns: '', key: FORWARDING.ip, value: '1' },
     { do: 'neighbours.enlarge', entries: state.model().neighbourTableSize, tolerate: ['EROFS', 'EACCES', 'EPERM'] },

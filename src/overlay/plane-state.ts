@@ -28,7 +28,7 @@ export interface PlaneSettings {
 
 /** Identifies a notice. A newer notice with the same key replaces the older one. */
 export interface NoticeKey {
-  readonly topic: 'bridge' | 'firewall' | 'encryption' | 'mesh' | 'programming' | 'connections' | 'ports'
+  readonly topic: 'bridge' | 'firewall' | 'forwarding' | 'encryption' | 'mesh' | 'programming' | 'connections' | 'ports'
   /** A container's id, a port of the mesh such as `80/tcp`, or '' for the whole node. */
   readonly subject: string
 }
@@ -56,12 +56,15 @@ export class PlaneState {
   hostAddresses: readonly string[] = []
   /** Whether the kernel has WireGuard. Checked only when an encrypted network needs it. */
   encrypts = true
-  readonly tunnelKeys: TunnelKeys
+  #tunnelKeys: TunnelKeys | undefined
 
   constructor(store: PlaneStore, settings: PlaneSettings) {
     this.store = store
     this.#settings = settings
-    this.tunnelKeys = store.tunnelKeys()
+  }
+
+  get tunnelKeys(): TunnelKeys {
+    return (this.#tunnelKeys ??= this.store.tunnelKeys())
   }
 
   get cluster(): ClusterNetworkState | undefined {

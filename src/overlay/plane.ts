@@ -123,6 +123,7 @@ export class Plane implements NetworkPlane {
 
   async #recover(parts: Parts): Promise<void> {
     await this.#refuseOtherDaemon(parts.kernel)
+    await this.#state.store.untilReadable(this.#options.clock)
     const records = this.#state.store.loadSandboxes()
     await parts.networks.load(records.filter((record) => record.ready && isNamespace(record.netnsPath)))
     parts.cluster.resume()

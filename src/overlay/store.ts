@@ -12,12 +12,14 @@ import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { bestEffortSync } from '../shared/base/best-effort.ts'
 import { readWithSpare, writeWithSpareSync } from '../shared/base/checked-file.ts'
+import type { Clock } from '../shared/base/clock.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../shared/base/durable-file.ts'
 import { dataLoss } from '../shared/base/errors.ts'
-import { readRecord, readTextIfPresent, type ReadResult } from '../shared/base/read-state.ts'
+import type { ReadResult } from '../shared/base/read-state.ts'
 import type { ClusterNetworkState, NetworkDefinition } from './contract.ts'
 import type { FlowsToEnd } from './model/steps.ts'
 import type { SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
+import { RunFiles } from './run-files.ts'
 
 interface SandboxStore {
   /** The containers whose records `loadSandboxes` has left out, until these are saved or removed. */
@@ -28,11 +30,14 @@ interface SandboxStore {
 }
 
 export interface PlaneStore extends SandboxStore {
+  /** Call this before loading. See `RunFiles.untilReadable`. */
+  untilReadable(clock: Clock): Promise<void>
   loadNetworks(): readonly NetworkDefinition[]
   saveNetworks(networks: readonly NetworkDefinition[]): void
   loadCluster(): ClusterNetworkState | undefined
   saveCluster(state: ClusterNetworkState | undefined): void
-  loadUnrouted(): UnroutedLinks | undefined
+  readonly unroutedFile: string
+  loadUnrouted(): ReadResult<UnroutedLinks>
   saveUnrouted(links: UnroutedLinks): void
   loadFlowsToEnd(): FlowsToEnd | undefined
   /** Stores the flows that must end. Undefined means that all have ended. */
@@ -58,22 +63,23 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
   mkdirSync(options.stateDir, { recursive: true, mode: 0o700 })
   mkdirSync(sandboxDir, { recursive: true, mode: 0o700 })
   for (const directory of [options.stateDir, options.execRoot, sandboxDir]) removeUnfinishedSync(directory)
+  const files = new RunFiles(options.execRoot)
   return {
+    untilReadable: (clock) =>
+      files.untilReadable([clusterFile, keysFile, unroutedFile, flowsFile, ...listRecords(sandboxDir)], clock),
     ...openOwnAddress(join(options.stateDir, 'own-address')),
     loadNetworks: () => parseJson(networksFile, readWithSpare(networksFile) ?? '[]') as readonly NetworkDefinition[],
     saveNetworks: (networks) => writeWithSpareSync(networksFile, JSON.stringify(networks, undefined, 1)),
-    ...openSandboxes(sandboxDir),
-    loadCluster: () => readJson(clusterFile).value as ClusterNetworkState | undefined,
+    ...openSandboxes(sandboxDir, files),
+    loadCluster: () => files.read(clusterFile).value as ClusterNetworkState | undefined,
     saveCluster: (state) => saveOrRemove(clusterFile, state),
-    loadUnrouted: () => {
-      const text = readTextIfPresent(unroutedFile)
-      return text === undefined ? undefined : (parseJson(unroutedFile, text) as UnroutedLinks)
-    },
+    unroutedFile,
+    loadUnrouted: () => files.read(unroutedFile) as ReadResult<UnroutedLinks>,
     saveUnrouted: (links) => saveOrRemove(unroutedFile, links),
-    loadFlowsToEnd: () => readJson(flowsFile).value as FlowsToEnd | undefined,
+    loadFlowsToEnd: () => files.read(flowsFile).value as FlowsToEnd | undefined,
     saveFlowsToEnd: (flows) => saveOrRemove(flowsFile, flows),
     tunnelKeys() {
-      const known = readJson(keysFile).value as TunnelKeys | undefined
+      const known = files.read(keysFile).value as TunnelKeys | undefined
       if (known !== undefined) return known
       const keys = newTunnelKeys()
       writeDurablySync(keysFile, JSON.stringify(keys), { synced: false })
@@ -82,21 +88,17 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
   }
 }
 
-function openSandboxes(directory: string): SandboxStore {
+function openSandboxes(directory: string, files: RunFiles): SandboxStore {
   const pathOf = (containerId: string): string => join(directory, `${containerId}.json`)
   const corruptSandboxes = new Set<string>()
   const load = (containerId: string): readonly SandboxRecord[] => {
-    const { state, value } = readJson(pathOf(containerId))
+    const { state, value } = files.read(pathOf(containerId))
     if (state === 'corrupt') corruptSandboxes.add(containerId)
     return state === 'found' ? [value as SandboxRecord] : []
   }
   return {
     corruptSandboxes,
-    loadSandboxes: () =>
-      readdirSync(directory)
-        .filter((name) => name.endsWith('.json'))
-        .toSorted()
-        .flatMap((name) => load(basename(name, '.json'))),
+    loadSandboxes: () => listRecords(directory).flatMap((path) => load(basename(path, '.json'))),
     saveSandbox(record) {
       writeDurablySync(pathOf(record.containerId), JSON.stringify(record), { synced: false })
       corruptSandboxes.delete(record.containerId)
@@ -136,7 +138,11 @@ function saveOrRemove(path: string, value: object | undefined): void {
   else writeDurablySync(path, JSON.stringify(value), { synced: false })
 }
 
-const readJson = (path: string): ReadResult<unknown> => readRecord(path, (text): unknown => JSON.parse(text))
+const listRecords = (directory: string): readonly string[] =>
+  readdirSync(directory)
+    .filter((name) => name.endsWith('.json'))
+    .toSorted()
+    .map((name) => join(directory, name))
 
 function parseJson(path: string, text: string): unknown {
   try {

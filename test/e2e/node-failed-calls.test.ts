@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { injectAtStartup, injectFaults, NEEDS_INJECTOR, type FaultRule, type Injector } from '../kit/faults/index.ts'
-import { essaim, runningTask, tryEssaim } from '../kit/volumes.ts'
+import { essaim, runningTask, tryEssaim, volumesNamed } from '../kit/volumes.ts'
 
 const IMAGE = 'essaim/demo:1'
 let cluster: TestCluster
@@ -142,10 +142,15 @@ describe('failed system calls', NEEDS_INJECTOR, () => {
     const victim = await host.docker('run', '--detach', '--network=kept', IMAGE)
     const claim = join(host.dataRoot, 'network-plugins/claim')
     writeFileSync(claim, '{')
-    for (const name of [`sandboxes/${victim}`, 'cluster-network', 'flows-to-end', 'tunnel-keys'])
+    for (const name of [`sandboxes/${victim}`, 'cluster-network', 'flows-to-end', 'tunnel-keys', 'unrouted-links'])
       writeFileSync(`/proc/${host.host.pid}/root/run/essaimd/${name}.json`, '{')
-    await using faults = await restartWith(always(/ open .*(networks\.json|own-address|replication\.json)$/))
+    await using faults = await restartWith(
+      always(/ open .*(networks\.json|own-address|replication\.json|former-folders.jsonl)$/),
+    )
     await warns(/the state of replicated volumes is quarantined/)
+    await assertRefused(/is quarantined/, 'volume', 'create', '--driver=replicated', 'new')
+    await warns(/the list of former bind mounts is quarantined/)
+    await warns(/unrouted-links.json is corrupt/)
     await warns(/an allocation of a network plugin is quarantined/)
     await faults.stop()
     rmSync(claim)
@@ -169,6 +174,26 @@ describe('failed system calls', NEEDS_INJECTOR, () => {
     await faults.stop()
     await heals()
     await assertDbIsUntouched()
+  })
+
+  test('a task does not fail because the last step of its start has failed once', async () => {
+    await using faults = await inject({ match: / open .*\/exec\.fifo$/, error: 'EIO' })
+    const flags = ['--detach', '--no-resolve-image', '--restart-condition=none', '--stop-signal=KILL']
+    await host.docker('service', 'create', ...flags, '--name=late', IMAGE)
+    await runningTask(cluster, host, 'late', 1)
+    assert.equal((await faults.stop()).length, 1)
+    await host.docker('service', 'rm', 'late')
+  })
+
+  test('a volume whose directory has moved does not stay listed because the sync has failed', async () => {
+    await host.docker('volume', 'create', 'moved')
+    await using faults = await inject(always(/ fsync .*\/volumes$/))
+    await eventually('the cluster to know it', async () => (await volumesNamed(host, 'moved'))[0])
+    await host.docker('volume', 'rm', 'moved')
+    await warns(/cannot sync/)
+    await faults.stop()
+    await eventually('the sync', async () => !(await readWarnings()).includes('cannot sync'))
+    await assertRefused(/no such volume/, 'volume', 'inspect', 'moved')
   })
 
   test('a build fails if its .dockerignore cannot be read', async () => {
@@ -232,5 +257,13 @@ describe('failed system calls', NEEDS_INJECTOR, () => {
     assert.deepEqual(await Promise.race([exited, started]), [1, null])
     assert.equal((await faults.stop()).length, 1)
     await Promise.all([host.startDaemon(), started])
+  })
+
+  test('essaimd exits after a failed startup, although its log can be neither written nor synced', async () => {
+    await host.killDaemon('SIGKILL')
+    host.spawnDaemon()
+    const rules = [/ open .*\/uid_map$/, / (write|fsync) .*essaimd\.log$/].map(always)
+    await using _faults = await injectAtStartup(host.daemon, rules)
+    await eventually('the exit', async () => host.daemon?.exitCode === 1)
   })
 })

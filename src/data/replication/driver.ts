@@ -23,7 +23,7 @@ const MS_NOATIME = 1_024
  * @throws failed-precondition `no-swarm`, `bad-volume-name`; data-loss `volume-missing`; the errors of `parseOptions`
  *   and `Pool.open` (from the driver's methods)
  */
-export function createDriver(components: { pool: Pool; clock: Clock; isInCluster(): boolean }): VolumeDriver {
+export function createDriver(components: { pool: Pool; clock: Clock; requireCluster(): void }): VolumeDriver {
   const { pool, clock } = components
   const dataPath = (record: VolumeRecord): string => pool.path('data', dataIdOf(record))
   return {
@@ -33,8 +33,7 @@ export function createDriver(components: { pool: Pool; clock: Clock; isInCluster
       if ('directory' in record) return record
       checkName(record.name)
       const { sizeBytes } = parseOptions(record.options ?? {})
-      if (!components.isInCluster())
-        throw failedPrecondition('no-swarm', 'replicated volumes need a swarm: run "docker swarm init" first')
+      components.requireCluster()
       if (Object.hasOwn(record.labels, ANONYMOUS_LABEL))
         throw failedPrecondition('bad-volume-name', 'a replicated volume needs a name')
       await pool.provide(sizeBytes)

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { Volume } from '../../../proto/gen/objects.ts'
 import { endsWithin } from '../../shared/base/clock.ts'
-import { messageOf, unavailable } from '../../shared/base/errors.ts'
+import { failedPrecondition, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { VolumeDriver } from '../../runtime/volume/driver.ts'
 import { quarantined, RecordQuarantine } from '../../shared/base/quarantine.ts'
@@ -50,7 +50,7 @@ export class Replicator {
     this.#probe = new WriteProbe(components.clock, pool.probeFile)
     this.#snapshots = new SnapshotStore(pool)
     this.points = new PointSnapshots(pool)
-    this.driver = createDriver({ pool, clock: components.clock, isInCluster: () => this.#session !== undefined })
+    this.driver = createDriver({ pool, clock: components.clock, requireCluster: () => this.#requireCluster() })
     const operators = new Operators(components, pool, this.#snapshots, () => this.#need())
     this.extension = { operator: (volume) => operators.find(volume) }
   }
@@ -202,6 +202,12 @@ export class Replicator {
           'or its disk has failed, so another node may take over',
       ),
     ]
+  }
+
+  #requireCluster(): void {
+    if (this.#components.hasLeftCluster())
+      throw failedPrecondition('no-swarm', 'replicated volumes need a swarm: run "docker swarm init" first')
+    this.#need()
   }
 
   #need(): ReplicationSession {

@@ -1,15 +1,19 @@
 /**
  * Remembers the host directories that removed containers could write to. The links that they have left are still there.
  */
-import { open, readFile } from 'node:fs/promises'
+import { open } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import pLimit from 'p-limit'
 import { writeDurably } from '../../shared/base/durable-file.ts'
-import { messageOf, systemErrorCode, unlessMalformed } from '../../shared/base/errors.ts'
+import { messageOf, unlessMalformed } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { quarantined, toQuarantineRetry } from '../../shared/base/quarantine.ts'
+import { readRecordAsync } from '../../shared/base/read-state.ts'
+import type { RetryList } from '../../shared/base/retry-list.ts'
 
 /** Beyond this number, the paths that were used longest ago are forgotten. They take about 1 MB. */
 const MAX_PATHS = 10_000
+const RECORD_NAME = 'the list of former bind mounts'
 
 /** A line of the file. A later line for the same path and access replaces it. */
 type Entry = readonly [access: 'rw' | 'ro', path: string, removedMs: number]
@@ -29,6 +33,7 @@ export class FormerDirectories {
   readonly #writes = pLimit(1)
   /** Number of entries in the file. Infinite if it lacks some. */
   #written = 0
+  #isLoaded = false
 
   constructor(dataRoot: string, logger: Logger, limit = MAX_PATHS) {
     this.#file = join(dataRoot, 'former-folders.jsonl')
@@ -36,15 +41,19 @@ export class FormerDirectories {
     this.#limit = limit
   }
 
-  /** Reads the file. @throws the system's error */
-  async start(): Promise<void> {
-    const text = await readFile(this.#file, 'utf8').catch((error: unknown) => {
-      if (systemErrorCode(error) === 'ENOENT') return ''
-      throw error
-    })
-    const entries = text.split('\n').flatMap(parseLine)
-    for (const entry of entries) this.#put(entry)
-    this.#written = entries.length
+  /** Reads the file, or quarantines it until a retry succeeds. */
+  start(retries: RetryList): Promise<void> {
+    const subject = { name: RECORD_NAME, path: this.#file, fix: 'delete it' }
+    const load = (): Promise<void> => this.#writes(() => this.#load())
+    return retries.run(this.#file, toQuarantineRetry(subject, load))
+  }
+
+  async #load(): Promise<void> {
+    const { value: stored = [] } = await readRecordAsync(this.#file, (text) => text.split('\n').flatMap(parseLine))
+    const added = [...this.#entries.values()]
+    for (const entry of [...stored, ...added]) this.#put(entry)
+    this.#written = added.length > 0 ? Infinity : stored.length
+    this.#isLoaded = true
   }
 
   /**
@@ -67,8 +76,12 @@ export class FormerDirectories {
     )
   }
 
-  /** Returns the innermost directory around a link that a container could write to at `madeMs` or later. */
+  /**
+   * Returns the innermost directory around a link that a container could write to at `madeMs` or later.
+   * @throws failed-precondition `record-quarantined`
+   */
   around(link: string, madeMs: number): string | undefined {
+    if (!this.#isLoaded) throw quarantined(RECORD_NAME)
     if (link === '/') return undefined
     const directory = dirname(link)
     const removedMs = this.#entries.get(`rw${directory}`)?.[2]
@@ -91,7 +104,7 @@ export class FormerDirectories {
   }
 
   async #write(added: readonly Entry[]): Promise<void> {
-    if (this.#written + added.length > 2 * this.#limit) {
+    if (this.#isLoaded && this.#written + added.length > 2 * this.#limit) {
       const all = [...this.#entries.values()]
       await writeDurably(this.#file, formatLines(all))
       this.#written = all.length

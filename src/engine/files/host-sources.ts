@@ -1,5 +1,5 @@
 /** Finds the host directories of bind mounts, which other containers may have replaced with links. */
-import { resolve } from 'node:path'
+import { dirname, resolve } from 'node:path'
 import { checkLink, mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import type { Container } from '../container.ts'
@@ -31,6 +31,7 @@ export async function findHostSource(
   const isRemote = mayHang(source)
   const found = await runFileJob('findBindSource', { source, writable, readOnly }, { mayHang: isRemote, clock })
   for (const { path: link, madeMs } of temporary ? [] : found.links) {
+    if (SYSTEM_DIRECTORY.test(dirname(link))) continue
     // A server has its own clock, so its links may be older than they look.
     const directory = formerDirectories.around(link, isRemote ? 0 : madeMs)
     if (directory === undefined) continue

@@ -81,7 +81,7 @@ async function prepareMachine(context: EngineContext): Promise<void> {
   mkdirSync(join(execRoot, 'runtime'), { recursive: true, mode: 0o700 })
   mkdirSync(join(execRoot, 'exits'), { recursive: true, mode: 0o700 })
   context.records.start()
-  await context.formerDirectories.start()
+  await context.formerDirectories.start(context.retries)
   await Promise.all([context.userNamespaces.start(), ...context.runtimes.map((runtime) => runtime.prepare(logger))])
   const { problem } = context.userNamespaces
   if (problem !== '') logger.info({ reason: problem }, 'stacks get no user namespaces on this node')

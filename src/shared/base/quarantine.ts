@@ -20,18 +20,18 @@ export class RecordQuarantine extends RetryList {
     try {
       load()
     } catch (error) {
-      this.add(key, error, toRetry(subject, load))
+      this.add(key, error, toQuarantineRetry(subject, load))
     }
   }
 
   /** Does the same as `load`, for asynchronous work. */
   loadAsync(key: string, subject: RecordSubject, load: () => Promise<void>): Promise<void> {
-    return this.run(key, toRetry(subject, load))
+    return this.run(key, toQuarantineRetry(subject, load))
   }
 }
 
 /** The reason comes last, because a node's report cuts long texts. */
-function toRetry({ name, path, fix }: RecordSubject, work: Retry['work']): Retry {
+export function toQuarantineRetry({ name, path, fix }: RecordSubject, work: Retry['work']): Retry {
   return {
     work,
     describe: (reason) => `${name} is quarantined: restore ${path}, or ${fix} (${reason.replace(` ${path}`, '')})`,

@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict'
-import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { createLogger } from '../../../src/shared/base/logger.ts'
+import { createLogger, silentLogger } from '../../../src/shared/base/logger.ts'
+import { RetryList } from '../../../src/shared/base/retry-list.ts'
 import { FormerDirectories } from '../../../src/engine/files/former-directories.ts'
+import { ManualClock } from '../../kit/manual-clock.ts'
 
 const LIMIT = 3
 
@@ -14,9 +16,9 @@ function dataRoot(t: TestContext): string {
   return root
 }
 
-async function started(root: string): Promise<FormerDirectories> {
+async function started(root: string, clock = new ManualClock()): Promise<FormerDirectories> {
   const directories = new FormerDirectories(root, createLogger({ level: 'error' }), LIMIT)
-  await directories.start()
+  await directories.start(new RetryList({ clock, logger: silentLogger }))
   return directories
 }
 
@@ -68,4 +70,23 @@ test('lines of JSON that are no entries are ignored', async (t) => {
   appendFileSync(join(root, 'former-folders.jsonl'), `\n${lines.join('\n')}`)
   const directories = await started(root)
   assert.deepEqual([remembered(directories, ['/kept']), directories.readOnlyParts()], [['/kept'], []])
+})
+
+test('no link is trusted while the file cannot be read, and no directory is forgotten', async (t) => {
+  const root = dataRoot(t)
+  const file = join(root, 'former-folders.jsonl')
+  const clock = new ManualClock()
+  await add(await started(root), '/before')
+  renameSync(file, `${file}.away`)
+  mkdirSync(file)
+  const directories = await started(root, clock)
+  assert.throws(() => directories.around('/any/link', 0), { code: 'record-quarantined' })
+  await add(directories, '/unwritten')
+  rmSync(file, { recursive: true })
+  renameSync(`${file}.away`, file)
+  await add(directories, '/later')
+  await clock.advance(1_000)
+  await add(directories, '/later')
+  const paths = ['/before', '/unwritten', '/later']
+  for (const each of [directories, await started(root)]) assert.deepEqual(remembered(each, paths), paths)
 })
