@@ -1,6 +1,7 @@
 /** Starts containers again, as their restart policies say. */
 import { decideRestart } from '../../runtime/container/index.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 
@@ -59,12 +60,23 @@ export class RestartPolicies {
   }
 
   startLater(container: Container, delayMs: number, counts = true): void {
-    container.lastRestartDelayMs = delayMs
-    container.restartTimer = this.#context.options.clock.after(delayMs, () => {
+    const { clock, dataRoot } = this.#context.options
+    let isCancelled = false
+    const restart = (): void => {
+      if (isCancelled) return
       container.restartTimer = undefined
       if (container.removing || container.progress.status !== 'restarting') return
       if (counts) container.progress.restartCount += 1
       this.startNow(container, counts)
-    })
+    }
+    // Wait for a hung disk outside the container's queue, which `stop` and `kill` need.
+    const timer = clock.after(delayMs, () => void untilDiskResponds(dataRoot).then(restart))
+    container.lastRestartDelayMs = delayMs
+    container.restartTimer = {
+      clear() {
+        isCancelled = true
+        timer.clear()
+      },
+    }
   }
 }
