@@ -1,8 +1,10 @@
 /** Connects the node's volumes to the cluster. */
 import { VolumesService } from '../../../proto/gen/volumes.ts'
 import { readDate } from '../../shared/base/dates.ts'
+import { attemptEach } from '../../shared/base/each.ts'
 import { hasClass } from '../../shared/base/errors.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Evictions } from '../../shared/disk/contract.ts'
 import { planForMovedCopies } from '../../shared/disk/plan.ts'
 import { hasMovedCopyExpired } from '../../shared/disk/retention.ts'
@@ -80,12 +82,16 @@ async function evictMovedCopy({ cluster }: Volumes): Promise<string | false> {
 }
 
 export async function expireMovedCopies(
-  { volumes: { cluster }, collection }: Pick<MoveNeeds, 'volumes' | 'collection'>,
+  { volumes: { cluster, kept }, collection }: Pick<MoveNeeds, 'volumes' | 'collection'>,
   nowMs: number,
 ) {
+  // A full disk must not prevent the deletions.
+  await bestEffort('correct the dates of moved volumes', () => kept.correctRetiredDates())
   const copies = cluster.listRetired()
-  for (const { name, dataId } of copies.filter(({ retiredAtMs }) => hasMovedCopyExpired(retiredAtMs, nowMs)))
-    await collection.expire({ what: `the old copy of ${name}`, reason: 'age' }, () => cluster.deleteRetired(dataId))
+  const expired = copies.filter(({ retiredAtMs }) => hasMovedCopyExpired(retiredAtMs, nowMs))
+  await attemptEach(expired, ({ name, dataId }) =>
+    collection.expire({ what: `the old copy of ${name}`, reason: 'age' }, () => cluster.deleteRetired(dataId)),
+  )
   if (copies.length > 0) await collection.apply(planForMovedCopies())
 }
 

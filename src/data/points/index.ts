@@ -8,6 +8,7 @@
  */
 import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
 import { readDate } from '../../shared/base/dates.ts'
+import { attemptEach } from '../../shared/base/each.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { graceMsOf, listExpiredAt } from '../../shared/disk/retention.ts'
 import type { VolumeExtension } from '../../worker/volumes/contract.ts'
@@ -65,7 +66,7 @@ export class RestorePoints {
     })
     this.#deleting = new ReconcileLoop(components, {
       failed: 'cannot delete old restore points; retrying',
-      round: (signal) => this.#deleteExpired().finally(() => this.space.enforce(signal)),
+      round: (signal) => this.deleteUnneeded(signal),
     })
     this.extension = {
       operator: ({ operation }) =>
@@ -135,21 +136,26 @@ export class RestorePoints {
     for (const data of kept.list()) if (data.state === 'revived') await kept.delete(data)
   }
 
+  /** Deletes abandoned drafts, expired points, and points whose space is needed. @throws the first error, at the end */
+  deleteUnneeded(signal: AbortSignal): Promise<void> {
+    const steps = [() => this.store.deleteAbandoned(), () => this.#deleteExpired(), () => this.space.enforce(signal)]
+    return attemptEach(steps, (step) => step())
+  }
+
   async #deleteExpired(): Promise<void> {
     const { clock, kept } = this.#components
-    await this.store.deleteAbandoned()
     await kept.correctDates()
     const nowMs = clock.monotonicMs()
     const expired = listExpiredAt(readDate(clock), this.store.list(), (point) => this.#isLive(point))
     this.#expiredSinceMs = new Map(
       expired.map(({ data }) => [data.dataId, this.#expiredSinceMs.get(data.dataId) ?? nowMs]),
     )
-    for (const point of expired) {
+    await attemptEach(expired, async (point) => {
       const isDue = nowMs - (this.#expiredSinceMs.get(point.data.dataId) ?? nowMs) >= graceMsOf(point)
-      if (!isDue || this.store.isInUse(point)) continue
+      if (!isDue || this.store.isInUse(point)) return
       const reason = point.kind === PointKind.PERIODIC ? 'thinning' : 'age'
       await this.#components.evictions.expire({ what: describePoint(point), reason }, () => this.store.delete(point))
-    }
+    })
   }
 
   /**

@@ -3,6 +3,7 @@ import { dirname } from 'node:path'
 import { PointKind, RestorePoint, Volume } from '../../../proto/gen/objects.ts'
 import { measureFreed, type KeptData, type LiveVolume } from '../../runtime/volume/index.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
+import { attemptEach } from '../../shared/base/each.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
@@ -96,7 +97,8 @@ export class PointStore {
   async deleteAbandoned(): Promise<void> {
     const { kept } = this.#components
     const isAbandoned = ({ state, dataId }: KeptData): boolean => state === 'draft' && !this.#drafts.has(dataId)
-    for (const data of await this.#drafting.run(async () => kept.list().filter(isAbandoned))) await kept.delete(data)
+    const abandoned = await this.#drafting.run(async () => kept.list().filter(isAbandoned))
+    await attemptEach(abandoned, (data) => kept.delete(data))
   }
 
   find(volumeId: string, id: string): StoredPoint | undefined {

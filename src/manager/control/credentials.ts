@@ -6,6 +6,8 @@ import type { RemoveAccessRequest, UserCaller } from '../../../proto/gen/control
 import { Credential } from '../../../proto/gen/objects.ts'
 import { describeCredential, hasRole, isLasting, listCredentials, refusal } from '../../shared/access/index.ts'
 import { withoutCredentials, type HeldCredential } from '../../shared/access/index.ts'
+import type { DateRange } from '../../shared/base/clock.ts'
+import { toPossibleDates } from '../../shared/base/dates.ts'
 import { conflict, failedPrecondition, unauthenticated } from '../../shared/base/errors.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { badField } from './refusals.ts'
@@ -52,6 +54,13 @@ export function inherit(creator: HeldCredential | undefined, userId: string, now
 export function checkName(name: string): string {
   if (/^[\p{L}\p{N}][\p{L}\p{N} .,'()@_-]{0,63}$/u.test(name)) return name
   throw badField('Name', 'Name must be up to 64 letters, digits, spaces and .,()@_-')
+}
+
+/** A credential that was created while the clock was ahead would last too long. Its lifetime begins now instead. */
+export function correctLifetime(credential: Credential, date: DateRange): Credential {
+  if (credential.createdAtMs <= toPossibleDates(date).lastMs) return credential
+  const errorMs = credential.createdAtMs - date.latestMs
+  return { ...credential, createdAtMs: date.latestMs, lastDateMs: credential.lastDateMs - errorMs }
 }
 
 export const listAllCredentials = (view: ReadView): readonly HeldCredential[] =>

@@ -12,14 +12,15 @@ import {
   refusal,
 } from '../../shared/access/index.ts'
 import { isInForce, type HeldCredential } from '../../shared/access/index.ts'
-import { CLOCK_SKEW_MS, isInFuture } from '../../shared/base/dates.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { CLOCK_SKEW_MS, isInFuture, readDate } from '../../shared/base/dates.ts'
 import { failedPrecondition, unauthenticated } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { hostsOf, sourcesOfServices } from '../../shared/http-routes/index.ts'
 import { isDomain, isWildcard } from '../acme/index.ts'
 import { httpServices } from '../http-services.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
-import { findCaller, inherit, isAdmin, MAX_VALID_MS } from './credentials.ts'
+import { correctLifetime, findCaller, inherit, isAdmin, MAX_VALID_MS } from './credentials.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing } from './refusals.ts'
 import { changeSettings, createSettings, findUser, setDashboardDomain } from './users.ts'
@@ -64,7 +65,7 @@ export function dashboardHandlers(parts: ControlParts) {
       await store.update((view) => {
         const nowMs = systemClock.wallMs()
         requireEntrance(view, false)
-        const { user, session } = passkey ? usePasskey(view, passkey, id, nowMs) : findLink(view, codeHash, nowMs)
+        const { user, session } = passkey ? usePasskey(view, passkey, id, systemClock) : findLink(view, codeHash, nowMs)
         putSession(view, user, { ...session, started: true, secretHash: tokenHash, address, browser }, nowMs)
       })
       return {}
@@ -124,16 +125,21 @@ function findLink(view: ReadView, codeHash: string, nowMs: number) {
 }
 
 /** Returns the user with the passkey's new state, and the draft of a session. */
-function usePasskey(view: ReadView, { credential, counter, challengeMs }: Passkey, id: string, nowMs: number) {
+function usePasskey(view: ReadView, { credential, counter, challengeMs }: Passkey, id: string, clock: Clock) {
+  const nowMs = clock.wallMs()
   for (const user of view.list('user')) {
     const stored = user.passkeys.find((each) => each.credential?.id === credential?.id)
     const held = stored && listCredentials(user).find((each) => each.id === credential?.id)
     if (stored?.credential === undefined || held === undefined) continue
     // A login while the clock was ahead must not block all later ones.
     if (challengeMs <= stored.challengeMs && !isInFuture(stored.challengeMs, nowMs, CLOCK_SKEW_MS)) continue
-    const used = { ...stored, counter, challengeMs, credential: { ...stored.credential, usedAtMs: nowMs } }
+    const corrected = correctLifetime(stored.credential, readDate(clock))
+    const used = { ...stored, counter, challengeMs, credential: { ...corrected, usedAtMs: nowMs } }
     const passkeys = user.passkeys.map((each) => (each === stored ? used : each))
-    const session = UserSession.create({ id, credential: { ...inherit(held, user.id, nowMs), id } })
+    const session = UserSession.create({
+      id,
+      credential: { ...inherit({ ...held, ...corrected }, user.id, nowMs), id },
+    })
     return { user: { ...user, passkeys }, session }
   }
   throw unauthenticated('passkey-refused', 'the passkey was removed, or this login was already used; try again')

@@ -6,12 +6,20 @@ import type { Credential, StoredUser, StoredUser_Certificate as Certificate } fr
 import { credentialOfKey, describeCredential, isLasting, nameOf, refusal, toKeyId } from '../../shared/access/index.ts'
 import { withoutCredentials, type HeldCredential } from '../../shared/access/index.ts'
 import type { DateRange } from '../../shared/base/clock.ts'
-import { readDate, toPossibleDates } from '../../shared/base/dates.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { failedPrecondition, invalidArgument, unlessMalformed } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { signApiLeaf } from '../ca/authority.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
-import { checkName, endLinksOf, findCaller, inherit, isAdmin, listAllCredentials } from './credentials.ts'
+import {
+  checkName,
+  correctLifetime,
+  endLinksOf,
+  findCaller,
+  inherit,
+  isAdmin,
+  listAllCredentials,
+} from './credentials.ts'
 import { listDependents, MAX_VALID_MS, removeCredentials } from './credentials.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing } from './refusals.ts'
@@ -71,16 +79,12 @@ export function keyHandlers(parts: ControlParts) {
   }
 }
 
-/** A key that was made while the clock was ahead would last too long. Its lifetime begins now instead. */
 function withRealDates(key: Certificate, date: DateRange): Certificate {
-  const credential = credentialOfKey(key)
-  if (credential.createdAtMs <= toPossibleDates(date).lastMs) return key
-  const errorMs = credential.createdAtMs - date.latestMs
-  return {
-    ...key,
-    notAfterMs: Math.min(key.notAfterMs, date.latestMs + credential.keyLifeMs, credential.lastDateMs - errorMs),
-    credential: { ...credential, createdAtMs: date.latestMs, lastDateMs: credential.lastDateMs - errorMs },
-  }
+  const stored = credentialOfKey(key)
+  const credential = correctLifetime(stored, date)
+  if (credential === stored) return key
+  const notAfterMs = Math.min(key.notAfterMs, date.latestMs + credential.keyLifeMs, credential.lastDateMs)
+  return { ...key, notAfterMs, credential }
 }
 
 const tooMany = (user: StoredUser, kind: string): Error =>

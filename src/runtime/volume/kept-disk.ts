@@ -6,7 +6,7 @@
 import { statSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
-import { correctDates, readDate } from '../../shared/base/dates.ts'
+import { correctDates, isImpossibleDate, readDate } from '../../shared/base/dates.ts'
 import { notFound } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
@@ -141,6 +141,13 @@ export class KeptDisk {
         else await this.#update('@removed', dataId, { retiredAtMs: timeMs })
       }
     }
+  }
+
+  /** Corrects the dates that a wrong clock gave to the old copies of moved volumes. They would expire early or late. */
+  async correctRetiredDates(): Promise<void> {
+    const date = readDate(this.#clock)
+    for (const [dataId, { retiredAtMs = 0 }] of this.#directories.recordsIn('@retired'))
+      if (isImpossibleDate(retiredAtMs, date)) await this.#update('@retired', dataId, { retiredAtMs: date.latestMs })
   }
 
   /** Marks a removed volume to count as `revived` from the moment at which the staged volume is installed. */

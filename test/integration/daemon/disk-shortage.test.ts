@@ -19,6 +19,7 @@ import { STACK_LABEL } from '../../../src/shared/base/stack-labels.ts'
 import { planForShortage } from '../../../src/shared/disk/plan.ts'
 import type { FeatureContext } from '../../../src/worker/features/contract.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
+import { jumpClock, YEAR_MS } from '../../kit/wrong-date.ts'
 
 const MB = 1e6
 const HOUR_MS = 3_600_000
@@ -98,4 +99,16 @@ test('the old copy of a moved volume is deleted after a day, and replaced data i
   await expireMovedCopies({ volumes, collection }, clock.wallMs() + 25 * HOUR_MS)
   assert.deepEqual(volumes.cluster.listRetired(), [])
   assert.ok(volumes.exists('restored.before'))
+})
+
+test('the old copy of a volume that moved while the clock was ahead is deleted a day after the correction', async () => {
+  await volumes.cluster.create({ name: 'moved', driver: LOCAL, labels: {} })
+  {
+    using _ahead = jumpClock(clock, YEAR_MS)
+    await volumes.cluster.retire('moved', '')
+  }
+  await expireMovedCopies({ volumes, collection }, clock.wallMs())
+  assert.equal(volumes.cluster.listRetired().length, 1)
+  await expireMovedCopies({ volumes, collection }, clock.wallMs() + 25 * HOUR_MS)
+  assert.deepEqual(volumes.cluster.listRetired(), [])
 })

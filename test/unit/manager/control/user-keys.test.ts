@@ -202,3 +202,17 @@ test('a clock that is ahead deletes no key, and a key from that time lasts no lo
     ],
   )
 })
+
+test('the lifetime of a passkey that was added while the clock was ahead begins at its next use', async (t) => {
+  const clock = systemClock()
+  const scene = await startScene(t, clock)
+  await scene.addUser('ana', 'viewer')
+  {
+    using _ahead = jumpClock(clock, YEAR_MS)
+    const caller = scene.callerOf(await scene.makeSession('ana'))
+    await scene.control.addPasskey({ caller, passkey: Passkey.create({ credential: { name: 'phone' } }) }, call)
+  }
+  await scene.start({ codeHash: '', passkey: { ...scene.all()[0]!.user.passkeys[0]!, challengeMs: Date.now() } })
+  const years = scene.all().map(({ kind, lastDateMs }) => [kind, Math.round((lastDateMs - Date.now()) / YEAR_MS)])
+  assert.deepEqual(Object.fromEntries(years), { passkey: 2, session: 2 })
+})
