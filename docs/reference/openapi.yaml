@@ -6131,6 +6131,9 @@ components:
         HasBackup:
           description: There is a backup, and nothing is known to be wrong with it.
           type: boolean
+        HasCurrentBackup:
+          description: That backup is not overdue, and no later one has failed.
+          type: boolean
         MustMove:
           type: boolean
           description: A drain or a constraint requires it on another node.

@@ -152,6 +152,10 @@ export interface VolumeDetails {
   readonly hasBackup?:
     | boolean
     | undefined;
+  /** That backup is not overdue, and no later one has failed. */
+  readonly hasCurrentBackup?:
+    | boolean
+    | undefined;
   /** Of the nodes with replicas, by id. */
   readonly hostnames: { [key: string]: string };
   /** How far each replica is behind, by node id. Only the leader knows it, and only while the owner reports. */
@@ -1143,6 +1147,7 @@ function createBaseVolumeDetails(): VolumeDetails {
     mustMove: false,
     backup: "",
     hasBackup: undefined,
+    hasCurrentBackup: undefined,
     hostnames: {},
     lagsMs: {},
   };
@@ -1170,6 +1175,9 @@ export const VolumeDetails = {
     }
     if (message.hasBackup !== undefined) {
       writer.uint32(480).bool(message.hasBackup);
+    }
+    if (message.hasCurrentBackup !== undefined) {
+      writer.uint32(488).bool(message.hasCurrentBackup);
     }
     Object.entries(message.hostnames).forEach(([key, value]) => {
       VolumeDetails_HostnamesEntry.encode({ key: key as any, value }, writer.uint32(322).fork()).ldelim();
@@ -1236,6 +1244,13 @@ export const VolumeDetails = {
 
           message.hasBackup = reader.bool();
           continue;
+        case 61:
+          if (tag !== 488) {
+            break;
+          }
+
+          message.hasCurrentBackup = reader.bool();
+          continue;
         case 40:
           if (tag !== 322) {
             break;
@@ -1279,6 +1294,7 @@ export const VolumeDetails = {
     message.mustMove = object.mustMove ?? false;
     message.backup = object.backup ?? "";
     message.hasBackup = object.hasBackup ?? undefined;
+    message.hasCurrentBackup = object.hasCurrentBackup ?? undefined;
     message.hostnames = Object.entries(object.hostnames ?? {}).reduce<{ [key: string]: string }>(
       (acc, [key, value]) => {
         if (value !== undefined) {

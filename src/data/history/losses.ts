@@ -2,7 +2,6 @@
  * Computes for each volume how many seconds of changes would be lost now, after a mistake or with the loss of its node.
  */
 import type { VolumeDetails } from '../../../proto/gen/control.ts'
-import type { Volume } from '../../../proto/gen/objects.ts'
 import type { VolumeLoss } from '../../shared/api-types/volume-history.ts'
 import type { HistoryComponents } from './index.ts'
 
@@ -10,13 +9,6 @@ import type { HistoryComponents } from './index.ts'
 const TIMEOUT_MS = 2_000
 
 const toSeconds = (ms: number): number => (ms === Infinity ? -1 : Math.max(0, Math.ceil(ms / 1_000)))
-
-/**
- * Returns true for unused data that a restore or an upgrade has replaced. Such data is itself a safety copy, and needs
- * no protection.
- */
-const isUnusedOldData = ({ name, claims, hasContainers }: Volume): boolean =>
-  /\.before-[^.]+$/.test(name) && claims.length === 0 && !hasContainers
 
 export async function listLosses(
   { clock, control, peers }: HistoryComponents,
@@ -33,10 +25,16 @@ export async function listLosses(
   const replies = new Map(responses.map(({ nodeId, reply }) => [nodeId, reply]))
   return volumes.flatMap((details) => {
     const { volume, hasBackup } = details
-    if (volume === undefined || isUnusedOldData(volume)) return []
+    if (volume === undefined) return []
     const backupMs = hasBackup ? clock.wallMs() - (backedUpAtMs.get(volume.id) ?? -Infinity) : Infinity
     const reply = replies.get(volume.nodeId)
-    const { ageMs = Infinity, obstacle = '' } = reply?.find(({ volumeId }) => volumeId === volume.id) ?? {}
+    const {
+      ageMs = Infinity,
+      obstacle = '',
+      isReplaced = false,
+    } = reply?.find(({ volumeId }) => volumeId === volume.id) ?? {}
+    // Replaced data is itself a precaution, and needs none while nothing uses it.
+    if (isReplaced && volume.claims.length === 0 && !volume.hasContainers) return []
     return {
       VolumeID: volume.id,
       ByMistakeSeconds: toSeconds(Math.min(ageMs, backupMs)),

@@ -66,15 +66,17 @@ export class PeriodicPoints {
    */
   listCoverage() {
     const { clock } = this.#components
-    const points = this.#store.listRestorable().filter(({ data }) => data.state === 'point')
+    const all = this.#store.listRestorable()
+    const points = all.filter(({ data }) => data.state === 'point')
     return this.#listOwned().map((volume) => {
+      const isReplaced = all.some(({ data }) => data.state === 'replaced' && data.dataId === volume.dataId)
       const newest = points.findLast((point) => point.volume.id === volume.id)
       const { unchanged, obstacle } = this.#progress.get(volume.dataId) ?? {}
       const isKept = points.some((point) => point.volume.id === volume.id && point.id === unchanged?.pointId)
       const checkedMs = unchanged && isKept ? clock.monotonicMs() - unchanged.atMs : Infinity
       const ageMs = newest && Math.max(0, Math.min(checkedMs, readDate(clock).latestMs - newest.timeMs))
       const isRefused = volume.origin?.periodicCopies === true && isTooLarge(volume)
-      return { volumeId: volume.id, ageMs, obstacle: isRefused ? ('too-large' as const) : obstacle }
+      return { volumeId: volume.id, ageMs, isReplaced, obstacle: isRefused ? ('too-large' as const) : obstacle }
     })
   }
 

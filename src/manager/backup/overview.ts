@@ -289,6 +289,7 @@ interface BackupSummary {
   readonly backup: string
   /** There is a backup, and nothing is known to be wrong with it. */
   readonly hasBackup: boolean
+  readonly hasCurrentBackup: boolean
 }
 
 /** Returns a summary by the id of each volume. */
@@ -301,7 +302,7 @@ export function summarizeBackups(view: ReadView, nowMs: number): ReadonlyMap<str
       const isPlain = ['ok', 'waiting', 'unused'].includes(state)
       const backup = isPlain ? last : `${state}${last && `, last ${last}`}`
       const hasBackup = lastMs !== undefined && !['damaged', 'test-failed', 'incomplete'].includes(state)
-      return [repository?.volume?.id ?? '', { backup, hasBackup }]
+      return [repository?.volume?.id ?? '', { backup, hasBackup, hasCurrentBackup: hasBackup && isPlain }]
     }),
   )
 }

@@ -35,7 +35,14 @@ export function volumeHandlers({ store, wholeStore = store, clock, random, repli
       const { volume, status } = details
       const lagsMs = (volume && replication?.readLagsMs(volume)) ?? {}
       const texts = [status, ...(volume ? formatLags(view, volume, lagsMs) : [])].filter((text) => text !== '')
-      return { ...details, status: texts.join('; '), hasBackup: false, ...summaries.get(volume?.id ?? ''), lagsMs }
+      return {
+        ...details,
+        status: texts.join('; '),
+        hasBackup: false,
+        hasCurrentBackup: false,
+        ...summaries.get(volume?.id ?? ''),
+        lagsMs,
+      }
     }
   }
   return {

@@ -2,6 +2,7 @@
 import type { BackupOutcome } from '../../../../src/shared/api-types/backups.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { SwarmVolume, VolumeReplication } from '../../../../src/shared/api-types/volumes.ts'
+import { describesCurrentBackup } from '../../../../src/shared/causes/foreign-texts.ts'
 import { toTone, type Description } from '../../ui/describe.ts'
 import { formatAgo, formatCount, formatList, formatSentence, formatSpan } from '../../ui/format.ts'
 
@@ -9,8 +10,8 @@ export type Replica = VolumeReplication['Copies'][number]
 
 export const concernsVolume = ({ Subject }: Problem, { ID }: SwarmVolume): boolean => Subject.ID === ID
 
-/** The manager writes `5m ago` if backups are in order, and begins with their state otherwise. */
-export const hasCurrentBackup = ({ Backup }: SwarmVolume): boolean => /^\d/.test(Backup)
+export const hasCurrentBackup = (volume: SwarmVolume): boolean =>
+  volume.HasCurrentBackup ?? describesCurrentBackup(volume.Backup)
 
 const currentReplicasOf = ({ Replication, NodeID }: SwarmVolume): readonly string[] =>
   Replication?.Copies.filter((replica) => replica.Current && replica.NodeID !== NodeID).map(({ Node }) => Node) ?? []

@@ -24,6 +24,8 @@ const COVERAGE = z.object({
   volumeId: z.string(),
   /** The span of the changes that no point has. Absent without a point. */
   ageMs: z.optional(z.number().check(z.nonnegative(), z.lte(Number.MAX_SAFE_INTEGER))),
+  /** The volume has the data that a restore, an upgrade or a failover has replaced. */
+  isReplaced: z.optional(z.boolean()),
   obstacle: z.optional(z.enum(['too-large', 'too-busy', 'no-space', 'failed'])),
 })
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, statfsSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { afterEach, beforeEach, test } from 'node:test'
 import {
@@ -508,7 +508,9 @@ test('a volume that is too busy is paused less and less often, and says so until
   isTooBusy = () => true
   await passMinutes(24 * 60)
   assert.equal(pauses.length, 8)
-  assert.deepEqual(points.periodic.listCoverage(), [{ volumeId: 'db', ageMs: undefined, obstacle: 'too-busy' }])
+  assert.deepEqual(points.periodic.listCoverage(), [
+    { volumeId: 'db', ageMs: undefined, isReplaced: false, obstacle: 'too-busy' },
+  ])
   assert.deepEqual(volumes.kept.list(), [])
   isTooBusy = () => false
   for (let minute = 0; minute < 12 * 60 && listIds().length === 0; minute += 1) await passMinutes(1)
@@ -541,4 +543,26 @@ test('a copy on btrfs shares its blocks with the original', async () => {
   execFileSync('sync', ['-f', disk])
   assert.ok(await hasSameFiles(join(disk, 'a'), join(disk, 'b'), signal))
   assert.ok(before - freeBytes(disk) < 5 * MB)
+})
+
+test('replaced data is recognised by its record, not by its name', async () => {
+  for (const name of ['db', 'mine.before-launch']) await create(name, 'data')
+  await volumes.cluster.retire('db', 'db.old')
+  const replaced = points.periodic.listCoverage().filter(({ isReplaced }) => isReplaced)
+  assert.deepEqual(
+    replaced.map(({ volumeId }) => volumeId),
+    ['db'],
+  )
+})
+
+test('a draft that cannot be deleted does not keep the others', async () => {
+  await create('db', 'data')
+  const stuck = await volumes.kept.createDraft(volumes.cluster.find('db')!)
+  await volumes.kept.createDraft(volumes.cluster.find('db')!)
+  execFileSync('mount', ['--bind', '-o', 'ro', dirname(stuck.path), dirname(stuck.path)])
+  await assert.rejects(points.deleteUnneeded(signal))
+  assert.deepEqual(
+    volumes.kept.list().map(({ dataId }) => dataId),
+    [stuck.dataId],
+  )
 })
