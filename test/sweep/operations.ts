@@ -130,10 +130,12 @@ function prune({ shell }: Scene): Cycle {
 
 async function move(scene: Scene): Promise<Cycle> {
   const moveTo = async (hostname: string): Promise<void> => {
-    const { stdout, stderr } = await scene.shell.try(`essaim volume move database ${hostname}`)
-    const pids = scene.cluster.host(hostname).host.pids()
-    const hasArrived = scene.listWriters(scene.database).some((pid) => pids.includes(pid))
-    assert(hasArrived, `the database does not run on ${hostname}: ${stderr}${stdout}`)
+    const { host } = scene.cluster.host(hostname)
+    const hasArrived = async (): Promise<boolean> =>
+      scene.listWriters(scene.database).some((pid) => host.pids().includes(pid))
+    // A command that has lost its connection may still have moved the volume.
+    if (!(await hasArrived())) await scene.shell.run(`essaim volume move database ${hostname}`)
+    await eventually(`the database to run on ${hostname}`, hasArrived)
   }
   await joinSwarm(scene).perform()
   return { perform: () => whileWriting(scene, moveTo('w1')), reset: () => moveTo('m1') }
