@@ -8,7 +8,7 @@ import { eventually, TestCluster, type TestHost, ROOT } from '../kit/cluster.ts'
 import { statusSays } from '../kit/monitoring.ts'
 import { protectedVolume, replicated, volumeWhere } from '../kit/replicated.ts'
 import { createService, giveDisk, IMAGE, untilConditions, whileHung } from '../kit/unhealthy-nodes.ts'
-import { runningTask, tasksOf, type RunningTask, essaim } from '../kit/volumes.ts'
+import { essaim, runningTask, tasksOf, tryEssaim, type RunningTask } from '../kit/volumes.ts'
 
 /** A minute for the disk, and then the lease. */
 const FAILOVER_TIMEOUT_MS = 150_000
@@ -107,19 +107,25 @@ test('the only node keeps its tasks while its disk hangs, and its status and an 
   m1.host.spawn([process.execPath, join(ROOT, 'test/kit/alert-receiver.ts'), m1.address, '8025', '2525'], { logFile })
   await essaim(m1, 'alert', 'add', `http://${m1.address}:8025/hook`)
   await m1.docker('run', '--detach', '--name=job', IMAGE)
+  await m1.docker('run', '--detach', '--name=crasher', '--restart=always', IMAGE)
+  const readState = (field: string): Promise<string> => m1.docker('inspect', '-f', `{{.State.${field}}}`, 'crasher')
 
   await whileHung(disk, async () => {
     // Each of these would write on the main thread, before the probe has noticed the hang.
     const changes = ['network create net', 'volume create data', 'rename job other', `run ${IMAGE} true`]
     const refusals = Promise.all(changes.map((command) => m1.tryDocker(...command.split(' '))))
+    process.kill(Number(await readState('Pid')), 'SIGKILL')
     await m1.docker('kill', 'job')
     assert.equal(await m1.docker('wait', 'job'), '137')
     for (const { stderr } of await refusals) assert.match(stderr, /this node has a disk that does not respond/)
     await statusSays(m1, /^node-condition: Node m1 has a disk that does not respond/)
     await eventually('the alert', async () => readFileSync(logFile, 'utf8').includes('does not respond'), 100_000)
     await callSite()
+    assert.equal(await readState('Status'), 'restarting')
+    await m1.docker('stop', 'crasher')
   })
   await untilConditions(m1, m1, [])
+  assert.equal(await readState('Status'), 'exited')
   assert.deepEqual(
     (await tasksOf(m1, 'site')).map(({ ID, DesiredState }) => [ID, DesiredState]),
     [[id, 'running']],
@@ -127,5 +133,9 @@ test('the only node keeps its tasks while its disk hangs, and its status and an 
 
   await disk.fail()
   await statusSays(m1, /^node-condition: Node m1 cannot write to its disk/)
+  await m1.tryDocker('node', 'update', '--label-add=needs=a-write', 'm1')
+  await eventually('the cause', async () =>
+    (await tryEssaim(m1, 'volume', 'ls')).stderr.includes('its disk may have failed'),
+  )
   await callSite()
 })

@@ -35,7 +35,7 @@ const KINDS: ReadonlyMap<string, Kind> = new Map<string, Kind>([
 
 /** Returns whether an error only means that no object of this kind has the name. The next kind is tried then. */
 function isOtherKind(error: unknown): boolean {
-  return hasClass(error, 'not-found', 'not-implemented') || hasEngineCode(error, 'not-a-manager')
+  return hasClass(error, 'not-found', 'not-implemented') || hasEngineCode(error, 'not-a-manager', 'manager-not-ready')
 }
 
 async function find(client: EngineClient, reference: string, size: boolean): Promise<unknown> {

@@ -6,7 +6,7 @@ import { NEWEST_API_VERSION } from '../client.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { contextInUse } from '../context/store.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
-import { checkContainers } from '../system/check-containers.ts'
+import { checkContainers, findDataRoot } from '../system/check-containers.ts'
 import { checkImages } from '../system/check-images.ts'
 import { renderDetails, renderTotals } from '../system/disk-usage.ts'
 import { events } from '../system/events.ts'
@@ -168,7 +168,10 @@ const check: CommandSpec = {
       throw failedPrecondition('not-linux', 'a node needs Linux: run "essaim system check" on the server')
     const { stdout } = cli
     const { examine, thisMachine } = await import('../../machines/preflight/index.ts')
-    const findings = [...(await examine(thisMachine)), ...(await checkContainers(cli))]
+    const ofDaemon = await checkContainers(cli)
+    // Without such findings, the socket may be Docker's.
+    const dataRoot = ofDaemon.length > 0 ? await findDataRoot(cli) : undefined
+    const findings = [...(await examine({ ...thisMachine, dataRoot })), ...ofDaemon]
     const unfit = findings.filter(({ verdict }) => verdict === 'unfit')
     if (options['format'] === 'json') stdout.write(`${formatJson(findings)}\n`)
     else if (options['quiet'] !== true) stdout.write(renderFindings(findings))

@@ -4,6 +4,7 @@ import type { Cli } from '../command.ts'
 
 /** Longer than the daemon's own limit. systemd accepts the connection even for a daemon that never starts. */
 const TIMEOUT_MS = 90_000
+const INFO_TIMEOUT_MS = 5_000
 const READ_LOGS = 'see "journalctl -u essaimd" and "dmesg"'
 const ABOUT = { name: 'test container', purpose: 'unpacking an image, and running it with a network' }
 
@@ -33,4 +34,13 @@ function assessNamespaces(problem = ''): readonly Finding[] {
   const remedy =
     'use Linux 5.19 or newer, user.max_user_namespaces above 0, and a data root on ext4, xfs or btrfs; then restart essaimd'
   return [{ ...about, verdict: 'limited', detail: `tasks have the host's user ids: ${problem}`, remedy }]
+}
+
+/** Returns the data root of the essaimd on this machine, or undefined if none responds. */
+export async function findDataRoot(cli: Cli): Promise<string | undefined> {
+  const client = cli.client()
+  if (client.endpoint.kind !== 'unix') return undefined
+  const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(INFO_TIMEOUT_MS)])
+  const info = await client.call('GET /info', { signal }).catch(() => undefined)
+  return info?.DockerRootDir
 }

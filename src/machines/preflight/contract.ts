@@ -50,6 +50,8 @@ export interface Machine {
   holderOf(inode: string): string | undefined
   /** Returns the free bytes in a directory, or in its nearest parent that exists. */
   freeBytes(directory: string): number
+  /** The data root of the essaimd that runs on it, if any. */
+  readonly dataRoot?: string | undefined
 }
 
 export const fit = (detail: string): CheckResult => ({ verdict: 'fit', detail, remedy: '' })

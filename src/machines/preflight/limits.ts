@@ -86,11 +86,13 @@ export const LIMITS: readonly Check[] = [
   },
   {
     name: 'disk',
-    purpose: `images, volumes and the log of managers (${DATA_ROOT})`,
+    purpose: 'images, volumes and the log of managers',
     run(machine) {
-      const free = machine.freeBytes(DATA_ROOT)
-      if (free === 0) return unfit('full', 'make room')
-      return free >= DISK ? fit(`${shown(free)} free`) : limited(`${shown(free)} free`, `${shown(DISK)} or more`)
+      const { dataRoot = DATA_ROOT } = machine
+      const free = machine.freeBytes(dataRoot)
+      if (free === 0) return unfit(`${dataRoot} is full`, 'make room')
+      const detail = `${shown(free)} free in ${dataRoot}`
+      return free >= DISK ? fit(detail) : limited(detail, `${shown(DISK)} or more`)
     },
   },
 ]

@@ -1,6 +1,7 @@
 /** Finds problems of nodes, of their disks and network, and of the managers' majority. */
 import { NodeAvailability, NodeState, type Node } from '../../../proto/gen/objects.ts'
 import type { NodeReport } from '../../../proto/gen/status.ts'
+import { PROXY_NOT_STARTED } from '../api-types/errors.ts'
 import { CONDITIONS, findBlockingCondition } from '../causes/conditions.ts'
 import { type NetworkProblem, listNetworkProblems, HEARTBEAT_FAILURE } from '../causes/nodes.ts'
 import { findConditionProblems, listConditionCauses } from './conditions.ts'
@@ -121,10 +122,11 @@ function findFaults(node: Node, report: NodeReport | undefined): readonly Proble
     advice: `Read "journalctl -u essaimd" on ${name}`,
     causes: [...listConditionCauses(node), `disk/${node.id}`],
   })
+  const isStarting = proxyProblem === PROXY_NOT_STARTED
   const proxy = createFinding('proxy', `proxy/${node.id}`, {
-    critical: true,
+    critical: !isStarting,
     subject,
-    message: `The HTTP proxy on node ${name} does not work`,
+    message: `The HTTP proxy on node ${name} ${isStarting ? 'is not ready' : 'does not work'}`,
     detail: proxyProblem,
     advice: 'See "essaim http status"',
     causes: listConditionCauses(node),
