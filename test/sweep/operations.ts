@@ -195,7 +195,8 @@ function joinSwarm(scene: Scene): Cycle {
   const { cluster, manager, shell } = scene
   const worker = cluster.host('w1')
   const hasJoined = async (): Promise<boolean> =>
-    (await worker.docker('info', '--format', '{{.Swarm.LocalNodeState}}')) !== 'inactive'
+    // The client prints nothing if the request fails.
+    !['inactive', ''].includes(await worker.docker('info', '--format', '{{.Swarm.LocalNodeState}}'))
   return {
     async perform() {
       const token = await manager.docker('swarm', 'join-token', '--quiet', 'worker')

@@ -4,7 +4,15 @@
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
-import { conflict, failedPrecondition, ignoreErrno, invalidArgument, isSystemError, messageOf, notFound } from '../../shared/base/errors.ts'
+import {
+  conflict,
+  failedPrecondition,
+  ignoreErrno,
+  invalidArgument,
+  isSystemError,
+  messageOf,
+  notFound,
+} from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { quarantined } from '../../shared/base/quarantine.ts'
