@@ -14,12 +14,13 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { BackupTarget } from '../../../../proto/gen/objects.ts'
 import {
   failedPrecondition,
+  hasCode,
   ignoreErrno,
   ignoreFailedLookup,
+  isMachineError,
   messageOf,
   systemErrorCode,
   unavailable,
-  hasCode,
 } from '../../../shared/base/errors.ts'
 import { runProgram, type ProgramResult } from '../../../shared/base/program.ts'
 import {
@@ -215,6 +216,8 @@ function run(sandbox: Confinement, command: readonly string[], input = ''): Prom
 
 async function toOutput(program: string, running: Promise<ProgramResult>): Promise<string> {
   const { exitCode, stdout, stderr } = await running.catch((error: unknown) => {
+    if (isMachineError(error))
+      throw unavailable('backup-target', `the manager cannot run ${program}: ${messageOf(error)}`)
     throw hasCode(error, 'program-missing')
       ? failedPrecondition('program-missing', `this backup target needs ${program} on every manager`)
       : unavailable('backup-target', `${program} failed: it does not respond`)
