@@ -11,7 +11,8 @@ if [ ! -x $node ] || [ ! -e $stamp ] || ! cmp -s package-lock.json $stamp; then
   echo 'installing the npm packages; this takes about a minute'
   export npm_config_audit=false npm_config_fund=false npm_config_loglevel=error
   # Skip install scripts: they would compile native code for minutes, although the packages contain it.
-  npm ci --ignore-scripts --include=dev --include=optional
+  export npm_config_ignore_scripts=true
+  npm ci --include=dev --include=optional
   echo 'downloading Node.js'
   # Registries may lack a release of Node.js for macOS. Only the client and the build run there, and any recent release
   # of the same major version suits them.

@@ -17,6 +17,11 @@ const NODE_ARCH: Readonly<Record<Architecture, 'x64' | 'arm64'>> = { amd64: 'x64
 const NATIVE = ['koffi', 'level']
 /** Modules that are only needed for compiling. */
 const BUILD_ONLY = ['napi-macros']
+/** SHA-256 of bin/node. package-lock.json cannot pin it, because the package `node` downloads it with a script. */
+const NODE_CHECKSUMS: Readonly<Record<Architecture, string>> = {
+  amd64: '7fde7b8afa198da66257f42ee2001d874c7355631e6d1579a5fb5ef1f246df4c',
+  arm64: '0f8949d1028f6d61506b2d5bc57e7e6fe893d7b1997509b7847294fc9c616584',
+}
 
 export interface Manifest {
   readonly name: string
@@ -32,7 +37,7 @@ const manifestOf = (root: string, name: string): Manifest =>
 /**
  * Returns the files of the modules for Linux, with paths relative to node_modules. Downloads the binaries if this
  * machine has another system or architecture.
- * @throws if a download fails, or does not match package-lock.json
+ * @throws if a download fails, or has the wrong checksum
  */
 export function readModules(root: string, architecture: Architecture): readonly FileEntry[] {
   const libraries = [...closure(root, NATIVE)].flatMap((name) => {
@@ -44,7 +49,12 @@ export function readModules(root: string, architecture: Architecture): readonly 
   const koffi = withPackage(root, koffiName, koffiVersion, (directory) =>
     readFiles(directory, ['**'], (path) => !path.startsWith('musl_')),
   )
-  const node = withPackage(root, `node-linux-${NODE_ARCH[architecture]}`, manifestOf(root, 'node').version, readNode)
+  const node = withPackage(
+    root,
+    `node-linux-${NODE_ARCH[architecture]}`,
+    manifestOf(root, 'node').version,
+    (directory) => readNode(directory, architecture),
+  )
   return [...libraries, ...placeIn(koffiName, koffi), ...placeIn('node', node)]
 }
 
@@ -77,9 +87,13 @@ function isRuntimeFile(path: string, architecture: Architecture): boolean {
 }
 
 /** Reads Node's program and licence. npm, headers and documentation are not needed at run time. */
-function readNode(directory: string): readonly FileEntry[] {
+function readNode(directory: string, architecture: Architecture): readonly FileEntry[] {
   const read = (path: string): FileEntry => ({ path, content: readFileSync(join(directory, path)) })
-  return [toExecutable(read('bin/node')), read('LICENSE')]
+  const program = read('bin/node')
+  const checksum = hash('sha256', program.content)
+  if (checksum !== NODE_CHECKSUMS[architecture])
+    throw new Error(`Node.js for ${architecture} has the checksum ${checksum}, which differs from NODE_CHECKSUMS`)
+  return [toExecutable(program), read('LICENSE')]
 }
 
 /**
@@ -105,7 +119,7 @@ function withPackage<Result>(root: string, name: string, version: string, use: (
   }
 }
 
-/** `npm pack` ignores package-lock.json. That file has no entry for Node's binaries. */
+/** `npm pack` ignores package-lock.json. Node has no entry there, so `readNode` checks it. */
 function checkIntegrity(root: string, name: string, file: string): void {
   const { packages } = JSON.parse(readFileSync(join(root, 'package-lock.json'), 'utf8')) as {
     packages: Record<string, { integrity: string }>

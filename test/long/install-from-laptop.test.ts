@@ -41,6 +41,13 @@ test('swarm upgrade installs a new commit of the same version on all nodes', asy
     assert.equal(await machine.run('essaim version --format {{.Server.GitCommit}}'), id)
 })
 
+test('the client rebuilds itself once after git pull', async () => {
+  const id = await commit(2023)
+  await all.run(`cd '${checkout.root}'; git branch next; git update-ref HEAD ${id}~; git pull --quiet . next`)
+  assert.match(await laptop('essaim --version'), /built dist/)
+  assert.doesNotMatch(await laptop('essaim --version'), /built dist/)
+})
+
 test('systemd starts essaimd again after many failed starts', async () => {
   const worker = all.machines[1]!
   const show = (property: string) => worker.run(`systemctl show --value --property ${property} essaimd`)

@@ -14,6 +14,8 @@ export interface BuiltPackage {
   readonly file: string
   /** After `git pull`, this may be newer than the running client. */
   readonly version: string
+  /** Abbreviated, or `unknown` without git. */
+  readonly commit: string
   /** The time of the commit in ISO 8601, or '' without git. */
   readonly builtAt: string
 }
@@ -38,6 +40,6 @@ async function runBuild(cli: Cli, architecture: string): Promise<BuiltPackage> {
   await runProgram(SCRIPT, ['--arch', architecture], { timeoutMs: BUILD_TIMEOUT_MS, signal: cli.signal })
   const readJson = (path: string): unknown => JSON.parse(readFileSync(join(ROOT, path), 'utf8'))
   const { version } = readJson('package.json') as { version: string }
-  const { builtAt } = readJson('dist/build.json') as { builtAt: string }
-  return { file: join(ROOT, `out/essaim_${version}_${architecture}.deb`), version, builtAt }
+  const { commit, builtAt } = readJson('dist/build.json') as { commit: string; builtAt: string }
+  return { file: join(ROOT, `out/essaim_${version}_${architecture}.deb`), version, commit, builtAt }
 }

@@ -14,7 +14,7 @@ import { forEach } from '../each.ts'
 import { EMPTY_SPEC, initSwarm, joinSwarm, specWithFlags, unlockKeyHint } from '../swarm-spec.ts'
 import type { NodeObject, SwarmObject } from '../swarm-types.ts'
 import { addApiName, chooseContextName, createContext } from './admin-context.ts'
-import { buildPackage, runsFromCheckout } from './checkout.ts'
+import { buildPackage, runsFromCheckout, type BuiltPackage } from './checkout.ts'
 import { encryptsByDefault } from './encryption.ts'
 import { install, report, type Delivery } from './install.ts'
 import { findFile, isGiven, readOwnSource, readSource, type PackageSource } from './packages.ts'
@@ -67,14 +67,21 @@ async function toDelivery(cli: Cli, source: PackageSource, { facts }: SshMachine
 }
 
 async function buildDelivery(cli: Cli, architecture: string, clusterVersion: string): Promise<Delivery> {
-  const { file, version } = await buildPackage(cli, architecture)
-  if (clusterVersion !== '' && version !== clusterVersion)
-    throw invalidArgument(
-      'no-package',
-      `the cluster runs version ${clusterVersion}, but this checkout has ${version}: ` +
-        'check out that version, upgrade the cluster first, or give --package',
-    )
-  return { from: file, stream: createReadStream(file) }
+  const built = await buildPackage(cli, architecture)
+  if (clusterVersion !== '') await requireClusterCommit(cli, built, clusterVersion)
+  return { from: built.file, stream: createReadStream(built.file) }
+}
+
+async function requireClusterCommit(cli: Cli, built: BuiltPackage, clusterVersion: string): Promise<void> {
+  const { GitCommit } = await cli.client().call('GET /version')
+  // The length of an abbreviated id depends on the clone.
+  const isSameCommit = built.commit.startsWith(GitCommit) || GitCommit.startsWith(built.commit)
+  if (built.version === clusterVersion && isSameCommit) return
+  throw invalidArgument(
+    'no-package',
+    `the cluster runs ${clusterVersion} (commit ${GitCommit}), but this checkout has ${built.version} (${built.commit}): ` +
+      "check out the cluster's commit, upgrade the cluster first, or give --package",
+  )
 }
 
 /** @throws invalid-argument `flag` for `--force-new-cluster` */
