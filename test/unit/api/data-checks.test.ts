@@ -22,8 +22,8 @@ function run(
   Name: string,
   { user, isSilent }: { user?: StoredUser; isSilent?: boolean } = {},
 ) {
-  const askAll = async (_name: string, { folders }: { folders: readonly string[] }) => [
-    { hostname: 'w1', reply: { folders: folders.filter(hasFiles), volumes: ['nfs'] } },
+  const askAll = async (_name: string, request: { folders: readonly string[] }) => [
+    { hostname: 'w1', reply: { folders: request.folders.filter(hasFiles), volumes: ['nfs'] } },
     ...(isSilent ? [{ hostname: 'w2', error: new Error('no response') }] : []),
   ]
   const listVolumes = async () => ({ volumes: [{ volume: { name: 'moved' } }] })
