@@ -2966,7 +2966,7 @@ components:
           description: "`unknown` if the client has left before the response."
         Detail:
           type: string
-          description: "Such as the image, and the permissions that were granted or revoked: `+host-directory /etc, -port 80`."
+          description: "Such as the image, and the permissions that were granted or revoked: `+host-folder /etc, -port 80`."
       required:
         - Time
         - User

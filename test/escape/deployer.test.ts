@@ -728,7 +728,7 @@ test('the audit log names the permissions that a change gives or takes, and the 
   const key = await admin(`essaim user inspect -f '{{range .Certificates}}{{.Fingerprint}}{{end}}' boss`)
   const log = await admin('essaim audit --user boss')
   const expected = [
-    /user update +mallory +ok +\+host-directory \/etc, -network spare$/m,
+    /user update +mallory +ok +\+host-folder \/etc, -network spare$/m,
     /service create +tool +ok +demo:1; \+capability CAP_SYS_TIME, \+network shop_default$/m,
     /service update +tool +ok +demo:1; \+capability CAP_NET_ADMIN, \+mount \/etc$/m,
     /node update +\w+ +ok +\+availability pause, -availability active$/m,

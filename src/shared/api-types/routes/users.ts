@@ -93,7 +93,7 @@ export const AuditEntry = z.object({
   Object: TEXT,
   /** `unknown` if the client has left before the response. */
   Result: z.enum(['ok', 'refused', 'failed', 'unknown']),
-  /** Such as the image, and the permissions that were granted or revoked: `+host-directory /etc, -port 80`. */
+  /** Such as the image, and the permissions that were granted or revoked: `+host-folder /etc, -port 80`. */
   Detail: TEXT,
 })
 export type AuditEntry = Infer<typeof AuditEntry>
