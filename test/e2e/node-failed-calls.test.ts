@@ -196,6 +196,11 @@ describe('failed system calls', NEEDS_INJECTOR, () => {
     await assertRefused(/no such volume/, 'volume', 'inspect', 'moved')
   })
 
+  test('a container does not start with IPv6 because disabling it has failed', async () => {
+    await using _faults = await inject(always(/ open .*\/eth0\/disable_ipv6$/))
+    await assertRefused(/disable_ipv6/, 'run', '--rm', IMAGE, 'true')
+  })
+
   test('a build fails if its .dockerignore cannot be read', async () => {
     const context = join(host.dataRoot, '../context')
     mkdirSync(context)

@@ -131,6 +131,9 @@ function closeDescriptor(fd: number): undefined {
   return undefined
 }
 
+/** The kernel lacks the setting, its interface is gone, or essaimd runs in a container that may not change it. */
+const SYSCTL_UNAVAILABLE = ['ENOENT', 'ENODEV', 'EROFS', 'EACCES', 'EPERM']
+
 /**
  * Writes a sysctl unless it already has this value. Opens the file only once: /proc/sys/net shows the namespace of the
  * opening thread, and looking up a path there is slow when there are many namespaces.
@@ -146,8 +149,8 @@ function writeSysctl(step: StepOf<'sysctl'>): void {
       closeSync(fd)
     }
   } catch (thrown) {
-    if (step.optional === true) return
     const name = systemErrorCode(thrown) ?? ''
+    if (step.optional === true && SYSCTL_UNAVAILABLE.includes(name)) return
     throw new EssaimError({
       class: name === 'ENOENT' ? 'not-found' : 'internal',
       code: 'sysctl-refused',
