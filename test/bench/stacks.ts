@@ -35,10 +35,8 @@ const { values: options } = parseArgs({
 })
 const AGENTS = 10
 const CONCURRENT_DEPLOYS = 50
-/**
- * V8 has optimised the code of the larger cluster while it was filled. The smaller one catches up in these releases.
- */
-const WARM_UP_RELEASES = 200
+/** In each cluster, so that V8 has optimised the same code. */
+const WARM_UP = { rounds: 10, stacks: 10 }
 const POLL_MS = 250
 const CALL = { timeoutMs: 300_000 }
 
@@ -109,8 +107,8 @@ async function fill(leader: ManagerProcess, stacks: number): Promise<void> {
   const indexes = Array.from({ length: stacks }, (_, index) => index)
   const limit = pLimit(CONCURRENT_DEPLOYS)
   await limit.map(indexes, (index) => deploy(leader, createRequest(index)))
-  for (let releases = stacks; releases < WARM_UP_RELEASES; releases += stacks)
-    await limit.map(indexes, (index) => planAndDeploy(leader, index))
+  for (let round = 0; round < WARM_UP.rounds; round += 1)
+    await limit.map(indexes.slice(0, WARM_UP.stacks), (index) => planAndDeploy(leader, index))
 }
 
 async function measureCpuMs({ pid }: ManagerProcess, work: () => Promise<void>): Promise<number> {

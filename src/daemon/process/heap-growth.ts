@@ -26,9 +26,9 @@ import type { StateMachine } from '../../manager/raft/contract.ts'
 import type { Store } from '../../manager/store/index.ts'
 
 /** About 10 MB of tasks. Above this, the heap may grow freely. */
-const MANY_TASKS = 3_000
+const MANY_OBJECTS = 3_000
 /** About 200 MB of tasks. Above this, uncollected garbage could soon take another gigabyte. */
-const TOO_MANY_TASKS = 200_000
+const TOO_MANY_OBJECTS = 200_000
 /** The previous flags return at this fraction of a limit. This prevents rapid changes. */
 const RETURN_FRACTION = 0.5
 
@@ -102,15 +102,11 @@ export class HeapGrowth {
     }
   }
 
-  /** Sets the flags by the number of tasks, now and at each commit. Returns a function that ends this. */
+  /** Sets the flags by the size of the store, now and at each commit. Returns a function that ends this. */
   follow(store: Store): () => void {
     const check = (): void => {
-      this.#switchTo(
-        flagFor(
-          store.view((view) => view.count('task')),
-          this.#flag,
-        ),
-      )
+      const objects = store.view((view) => view.count('task') + view.count('service') + view.count('release'))
+      this.#switchTo(flagFor(objects, this.#flag))
     }
     check()
     return store.onCommit(check)
@@ -123,10 +119,10 @@ export class HeapGrowth {
   }
 }
 
-/** Returns the flags for a number of tasks. Between two limits, the current flags stay. */
-export function flagFor(tasks: number, current: string | undefined): string {
-  if (tasks >= TOO_MANY_TASKS) return BOUNDED
-  if (tasks >= TOO_MANY_TASKS * RETURN_FRACTION && current === BOUNDED) return BOUNDED
-  if (tasks >= MANY_TASKS) return FAST
-  return tasks < MANY_TASKS * RETURN_FRACTION ? SMALL : (current ?? SMALL)
+/** Returns the flags for a number of objects. Between two limits, the current flags stay. */
+export function flagFor(objects: number, current: string | undefined): string {
+  if (objects >= TOO_MANY_OBJECTS) return BOUNDED
+  if (objects >= TOO_MANY_OBJECTS * RETURN_FRACTION && current === BOUNDED) return BOUNDED
+  if (objects >= MANY_OBJECTS) return FAST
+  return objects < MANY_OBJECTS * RETURN_FRACTION ? SMALL : (current ?? SMALL)
 }
