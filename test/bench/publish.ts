@@ -36,15 +36,15 @@ const commit = run('git', 'rev-parse', '--short=8', 'HEAD')
 const kept = isTrial ? join(dirname(pageFile), 'results') : join(ROOT, 'out/bench', commit)
 
 const date = new Date().toLocaleDateString('en-GB', { dateStyle: 'long' })
-/** With `--only`, the tables of one page can come from different machines. */
-const machine = `Linux ${os.release()}, ${os.cpus()[0]?.model ?? ''}`
+/** With `--only`, the tables of one page can come from different machines. This names the CPU family. */
+const machine = os.cpus()[0]?.model.replaceAll('(R)', '').split(' ').slice(0, 2).join(' ') ?? ''
 
 function describeMachine(): string {
   const system = /PRETTY_NAME="(.*)"/.exec(readFileSync('/etc/os-release', 'utf8'))?.[1] ?? ''
   const programs = { dockerd: `${DOCKERD_26}/sbin/dockerd`, docker: DOCKER, crun: 'crun', conmon: 'conmon' }
   return [
-    `\nThe machine has ${os.availableParallelism()} cores (${os.cpus()[0]?.model ?? ''}) and ${Math.round(os.totalmem() / 2 ** 30)} GB of memory.`,
-    `It runs ${system}, Node ${process.versions.node},`,
+    `\nThe machine has ${os.availableParallelism()} cores and ${Math.round(os.totalmem() / 2 ** 30)} GB of memory.`,
+    `It runs ${system}, Linux ${os.release()}, Node ${process.versions.node},`,
     `${Object.entries(programs)
       .map(([name, file]) => `${name} ${findVersion(file)}`)
       .join(', ')}.\n`,
@@ -115,8 +115,8 @@ const measured = new Map(sections.map((section) => [section, measure(section) ??
 const failed = sections.filter((section) => measured.get(section)?.length === 0).map(({ args }) => args.join(' '))
 if (failed.length > 0) throw new Error(`the page is unchanged, because these failed: ${failed.join('; ')}`)
 if (description !== undefined) rewrite(pageFile, [['run', description]])
-for (const [section, rows] of measured) rewrite(pageFile, [[section.head, publish(section, rows)]])
-rewrite(pageFile, [['losses', results.formatLosses(readFileSync(pageFile, 'utf8'))]])
+for (const [section, rows] of measured)
+  rewrite(pageFile, [[section.head, publish(section, results.selectRows(rows, section))]])
 for (const [{ args, other = '' }, rows] of isTrial ? [] : measured)
   if (args[0] === 'start' && other.startsWith('dockerd'))
     rewrite(join(ROOT, 'README.md'), [['start-times', results.formatStartTimes(rows, other)]])

@@ -1,33 +1,32 @@
 /**
  * Writes results into a Markdown page. Pure. Each generated part lies between two comments:
  *
- *     <!-- bench: start --rounds 5; peer: dockerd 26.1 -->
+ *     <!-- bench: start --rounds 5; peer: dockerd 26.1; without: CPU -->
  *     <!-- end -->
  *
  * `bench` has the arguments of the benchmark. `peer` names the other column; `beside` does so for one that is no
- * competitor. The parts `run`, `losses` and `start-times` sum up.
+ * competitor. `without` is a regular expression for the rows that the page leaves out. The parts `run` and
+ * `start-times` are summaries.
  */
 import { plotGrowth, plotRatios } from './plots.ts'
 import type { Row } from './rows.ts'
 
 const PART = /^( *<!-- (.+?) -->\n)[^]*?^( *<!-- end -->)/gm
-const BENCH = /^bench: ([^;]+)(?:; (peer|beside): (.+))?$/
-const LOSS = /^\| (.+?) \|.* \*\*([\d.]+)\*\* \|$/gm
+const BENCH = /^bench: ([^;]+)(?:; (peer|beside): ([^;]+))?(?:; without: (.+))?$/
 
 export interface Section {
   /** The text of its first comment. */
   readonly head: string
-  /** The part as it is on the page. */
-  readonly text: string
   readonly args: readonly string[]
   readonly other: string | undefined
   readonly isPeer: boolean
+  readonly without: string | undefined
 }
 
 export function listSections(page: string): readonly Section[] {
-  return [...page.matchAll(PART)].flatMap(([text, , head = '']) => {
-    const [, command, kind, other] = BENCH.exec(head) ?? []
-    return command === undefined ? [] : { head, text, args: command.split(' '), other, isPeer: kind === 'peer' }
+  return [...page.matchAll(PART)].flatMap(([, , head = '']) => {
+    const [, command, kind, other, without] = BENCH.exec(head) ?? []
+    return command === undefined ? [] : { head, args: command.split(' '), other, isPeer: kind === 'peer', without }
   })
 }
 
@@ -48,6 +47,11 @@ function formatTable(head: readonly string[], lines: readonly (readonly string[]
   return ['', format(head), `|${'---|'.repeat(head.length)}`, ...lines.map(format), ''].join('\n')
 }
 
+/** Returns the rows that the page shows. */
+export function selectRows(rows: readonly Row[], { without }: Section): readonly Row[] {
+  return without === undefined ? rows : rows.filter(({ name }) => !new RegExp(without).test(name))
+}
+
 export function formatRows(rows: readonly Row[], { other, isPeer }: Section): string {
   const sizes = [...new Set(rows.flatMap(({ size }) => size?.label ?? []))]
   if (sizes.length > 0) {
@@ -66,14 +70,6 @@ export function formatRows(rows: readonly Row[], { other, isPeer }: Section): st
 export function plotRows(rows: readonly Row[], { other = '', isPeer }: Section): string | undefined {
   if (rows.some(({ size }) => size)) return plotGrowth(rows)
   return isPeer && rows.filter(({ ratio }) => ratio).length > 1 ? plotRatios(rows, other) : undefined
-}
-
-/** Lists the rows of the page's tables whose ratio `formatRows` has marked as a loss. */
-export function formatLosses(page: string): string {
-  const lines = listSections(page).flatMap(({ args, other = '', text }) =>
-    [...text.matchAll(LOSS)].map(([, name = '', ratio = '']) => [`\`${args[0] ?? ''}\``, name, other, ratio]),
-  )
-  return lines.length === 0 ? '\nNo peer wins.\n' : formatTable(['Benchmark', 'Row', 'Peer', 'Ratio'], lines)
 }
 
 /** Returns the README's sentences about the benchmark `start`. */
