@@ -2,7 +2,7 @@
  * What history costs, and how fast it responds.
  *
  * - `cost`: a manager runs idle tasks, first with the previous build and then with this one. Each daemon is started
- *   again before it is measured. The peer is the previous build, which has no history, so the difference is the cost.
+ *   again before it is measured. The peer is the previous build.
  * - `metrics`: a node gets the files of 30 days with busy tasks, and responds through its API.
  * - `logs`: see kit/log-search.ts.
  * - `crashes`: see kit/crash-loop.ts. It has a peer only with `--previous`.

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { FIXTURE_HOST } from '../fixtures/releases/contents.ts'
 import { ROOT, TestCluster, eventually } from '../kit/cluster.ts'
+import { essaim } from '../kit/volumes.ts'
 
 const FIXTURES = join(ROOT, 'test/fixtures/releases')
 
@@ -53,12 +54,10 @@ for (const release of releases) {
       assert.equal(await m1.docker(...command), expected, command.slice(0, 2).join(' '))
     await m1.docker('service', 'scale', '--detach', 'web=4')
     assert.match(await m1.docker('service', 'ls'), /0\/4/, 'it goes on from there')
-    // A duration above 104 days, which managers of 0.1.0 cannot read.
     await eventually(
-      'what this build alone can read',
-      () => m1.docker('swarm', 'update', '--cert-expiry', '8760h'),
+      'the feature level to allow a setting of this build',
+      () => essaim(m1, 'swarm', 'update', '--pressure-relief=false').then(() => true),
       120_000,
     )
-    assert.match(await m1.docker('info'), /Expiry Duration: 12 months/)
   })
 }

@@ -124,7 +124,6 @@ testRoutes('releases', async () => {
     essaim service history shop_web
     essaim stack ls`)
   await client.call('GET /stacks/{name}/releases/{number}/content', { params: { name: 'shop', number: 1 } })
-  // The previous release does not have these commands, and does not record where variables are used.
   await run(
     `essaim stack env set shop WORD=three
     essaim stack deploy --detach=false -c compose.yaml shop
@@ -132,7 +131,6 @@ testRoutes('releases', async () => {
     essaim stack env apply --dry-run shop
     essaim stack contain shop
     essaim stack contain --show shop`,
-    PRODUCT,
   )
   const body = { Service: 'web', Cmd: ['true'] }
   const { ID } = await client.call('POST /stacks/{name}/runs', { params: { name: 'shop' }, body })
@@ -164,7 +162,9 @@ testRoutes('the HTTP ingress', async () => {
     return (await run('essaim http logs --tail 5 shop_web')).includes('shop.test')
   })
   await client.call('GET /http/trace', { query: { url: 'http://shop.test/' } })
-  await run('essaim http errors shop\nessaim http ls\nessaim http disable')
+  // The previous release does not have this command.
+  await run('essaim http errors shop', PRODUCT)
+  await run('essaim http ls\nessaim http disable')
 })
 
 testRoutes('backups and volumes', async () => {
@@ -182,14 +182,12 @@ testRoutes('backups and volumes', async () => {
   await eventually('the removal of the copy', () =>
     client.call('DELETE /swarm/volumes/{id}', { params: { id: 'copy' } }).then(() => true),
   )
-  // The previous release does not have these commands.
-  await run(
-    `essaim volume history shop_data
+  await run(`essaim volume history shop_data
     essaim volume restore --as copy2 shop_data
-    essaim volume point rm $(essaim volume point create shop_data)
-    essaim volume rm --purge copy2`,
-    PRODUCT,
-  )
+    essaim volume rm --purge copy2`)
+  // The previous release does not have these commands.
+  await run('essaim volume point rm $(essaim volume point create shop_data)', PRODUCT)
+  await client.call('GET /volume-history/losses')
   await client.call('POST /backups/cancel')
   await client.call('POST /backups/remove', { query: { volume: ['shop_data'] } })
   await client.call('POST /backups/resume')

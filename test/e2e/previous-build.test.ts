@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import type { CurrentUsage } from '../../src/shared/api-types/routes/metrics.ts'
 import { backupsOf } from '../kit/backup-cluster.ts'
 import { PRODUCT, runCommand, TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
 import { GitScene, siteFiles } from '../kit/git.ts'
@@ -51,8 +52,9 @@ async function containers(): Promise<readonly string[]> {
   return Promise.all(cluster.hosts.map(list))
 }
 
+const SERVICES = ['web', 'db', 'files', 'shop_site', 'blog_web']
 const tasks = (manager: TestHost): Promise<string> =>
-  manager.docker('service', 'ps', '--format', '{{.ID}} {{.Node}} {{.DesiredState}}', 'web', 'db', 'files', 'shop_site')
+  manager.docker('service', 'ps', '--format', '{{.ID}} {{.Node}} {{.DesiredState}}', ...SERVICES)
 
 async function upgrade(host: TestHost): Promise<void> {
   await host.killDaemon('SIGTERM')
@@ -131,8 +133,16 @@ const readLog = async (service: string): Promise<string> => {
 }
 const untilLog = (service: string, text: string): Promise<boolean> =>
   eventually(`the volume of ${service} to have ${JSON.stringify(text)}`, async () => (await readLog(service)) === text)
+const createPoint = (volume: string): Promise<string> => essaim(m1, 'volume', 'point', 'create', volume)
 const askShop = ({ address }: TestHost): Promise<string> =>
   cluster.curl(`http://${address}/`, '--fail', '--header', 'Host: shop.example.org')
+
+async function readRestoredLog(name: string): Promise<string> {
+  const [volume] = await volumesNamed(m1, name)
+  const imageId = await m1.docker('image', 'inspect', '--format', '{{.Id}}', IMAGE)
+  const read = ['run', '--rm', '--volume', `${name}:/data`, imageId, '/busybox', 'cat', '/data/log']
+  return cluster.host(volume?.Node ?? '').docker(...read)
+}
 
 before(async () => {
   cluster = await TestCluster.start({
@@ -178,7 +188,9 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
     await protectedVolume(m1, 'files')
     // Here the coordinator and the workers have different builds.
     if (name === 'm1') await essaim(m1, 'backup', 'now', 'db', 'files')
+    if (name === 'm2') await assert.rejects(createPoint('db'), /once every manager of the swarm runs this version/)
   }
+  await eventually('the new feature level', () => createPoint('files'))
   const { responses, failures, losses } = await load.stop()
 
   assert.deepEqual(failures, {}, `the first failed requests: ${JSON.stringify(losses)}`)
@@ -196,10 +208,24 @@ test('a stack that follows git deploys its next commit without a question', asyn
 test('the upgraded cluster restores a backup of the previous build', async () => {
   const [oldest] = (await backupsOf(m1, 'db')).Backups
   await essaim(m1, 'backup', 'restore', '--at', oldest?.Time ?? '', '--as', 'db-copy', 'db')
-  const [copy] = await volumesNamed(m1, 'db-copy')
-  const imageId = await m1.docker('image', 'inspect', '--format', '{{.Id}}', IMAGE)
-  const read = ['run', '--rm', '--volume', 'db-copy:/data', imageId, '/busybox', 'cat', '/data/log']
-  assert.equal(await cluster.host(copy?.Node ?? '').docker(...read), 'started')
+  assert.equal(await readRestoredLog('db-copy'), 'started')
+})
+
+test('the upgraded cluster creates a restore point of an old volume, and restores it', async () => {
+  const point = await createPoint('db')
+  await essaim(m1, 'volume', 'restore', '--point', point, '--as', 'db-point', 'db')
+  assert.equal(await readRestoredLog('db-point'), 'started')
+})
+
+test('the upgraded cluster estimates the memory of tasks that the previous build has started', async () => {
+  await eventually(
+    'an estimate',
+    async () => {
+      const { Services } = (await m1.api('GET', '/metrics/current')).body as CurrentUsage
+      return Services.some(({ Name, Estimate }) => Name === 'web' && (Estimate?.Memory ?? 0) > 0)
+    },
+    120_000,
+  )
 })
 
 test('the upgraded cluster moves both volumes of the previous build with their tasks', async () => {

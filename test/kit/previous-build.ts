@@ -10,10 +10,10 @@ import { ROOT } from './cluster.ts'
 import { PREVIOUS_COMMIT } from './previous-commit.ts'
 
 /** Returns the directory with its bin/ and dist/. */
-export function buildPrevious(commit: string = PREVIOUS_COMMIT): string {
-  const directory = join(ROOT, 'out/builds', `essaim-${commit}`)
+export function buildPrevious(): string {
+  const directory = join(ROOT, 'out/builds', `essaim-${PREVIOUS_COMMIT}`)
   if (!existsSync(join(directory, 'dist/build.json')))
-    execFileSync(join(ROOT, 'test/kit/build-commit.sh'), [commit, directory], {
+    execFileSync(join(ROOT, 'test/kit/build-commit.sh'), [PREVIOUS_COMMIT, directory], {
       stdio: ['ignore', 'ignore', 'inherit'],
     })
   return directory

@@ -3,8 +3,8 @@
  * Node.js is nine tenths of a package, so they only link to the machines' /opt/node.
  */
 import { execFileSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { VERSION } from '../../src/cli/version.ts'
 import { ROOT } from './cluster.ts'
 import { buildNextRelease, NEXT_VERSION } from './next-release.ts'
 
@@ -37,7 +37,8 @@ export class TestRelease {
         `${process.execPath} ${product}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`,
       ),
     )
-    this.change(VERSION, 'ln -sf /opt/node/bin/node node_modules/node/bin/node')
+    const { version } = JSON.parse(readFileSync(join(product, 'package.json'), 'utf8')) as { readonly version: string }
+    this.change(version, 'ln -sf /opt/node/bin/node node_modules/node/bin/node')
   }
 
   /** Returns a package with this version, whose files a script has changed. */
@@ -47,10 +48,10 @@ export class TestRelease {
     return file
   }
 
-  /** Returns the package of the next release, whose feature level is higher by `addedLevels`. */
-  buildNext(addedLevels = 1): string {
+  /** Returns the package of the next release, whose feature level is one higher. */
+  buildNext(): string {
     const next = join(this.directory, 'next')
-    buildNextRelease(next, addedLevels)
+    buildNextRelease(next)
     return this.change(NEXT_VERSION, `rm -r dist ${next}/dist/compile-cache ${next}/dist/*.map; mv ${next}/dist .`)
   }
 

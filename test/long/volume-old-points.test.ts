@@ -9,10 +9,8 @@ import { CREATE_TABLES, DROP_EMAIL, queryShop, shopFiles } from '../kit/migratin
 import { buildPrevious } from '../kit/previous-build.ts'
 import { TestUsers } from '../kit/users.ts'
 
-const VERSION_0_2 = 'a7e4b579'
-
 test('a point of 0.2.0 undoes its migration after the upgrade, beside an incremental point', async () => {
-  const product = buildPrevious(VERSION_0_2)
+  const product = buildPrevious()
   await using cluster = await TestCluster.start({ name: 'oldpts', hosts: ['m1'], product })
   const m1 = cluster.host('m1')
   using users = new TestUsers(cluster, m1)
