@@ -227,7 +227,8 @@ export class ManagerSupervisor {
       this.#closeChannel()
     }
     // A process that does not respond still holds the lock on the state directory, so no new process could start.
-    const hung = processOfFile(ManagerSupervisor.pidFile(this.#options.execRoot))
+    // If Node.js hangs at its start, there is no pid file yet.
+    const hung = processOfFile(ManagerSupervisor.pidFile(this.#options.execRoot)) ?? this.#process
     if (hung) await this.#kill(hung)
     await this.#launch(file, forceNewCluster, signal)
   }
