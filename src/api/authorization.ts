@@ -64,8 +64,8 @@ function headersOf({ headers }: IncomingMessage): Record<string, string> {
 }
 
 /**
- * Returns the JSON without repeated fields, or '' for what is not JSON. Go's parser merges repeated fields and ignores
- * their case, so `{"Privileged":true,"privileged":false}` would look harmless to most plugins.
+ * Returns the JSON without repeated fields, or '' for text that is not JSON. Go's parser merges repeated fields and
+ * ignores their case, so `{"Privileged":true,"privileged":false}` would look harmless to most plugins.
  */
 function unambiguous(json: string): string {
   try {

@@ -33,7 +33,7 @@ export interface RouteContext {
   readonly version: ApiVersion
   /** Undefined on the sockets of `--host`, whose clients are admins. See `src/shared/access`. */
   readonly user: StoredUser | undefined
-  /** What the user has shown: see `UserCaller`. */
+  /** The credential that the user has presented: see `UserCaller`. */
   readonly proof?: string
   /** Aborts when the client closes the connection. */
   readonly signal: AbortSignal

@@ -78,7 +78,7 @@ export interface ApiRequest {
 
 export interface RequestOutcome {
   readonly status: number
-  /** What the route has thrown, if anything. */
+  /** The error that the route has thrown, if any. */
   readonly error: unknown
 }
 

@@ -29,7 +29,10 @@ export function describeJob({ Kind, Running, Since }: BackupActivity, nowMs: num
   return `${ACTIVITIES[Kind]} running for ${seconds < 60 ? '' : `${Math.floor(seconds / 60)}m `}${seconds % 60}s`
 }
 
-/** Prints the cluster's jobs until the work ends. They include those of others, for which the work may be waiting. */
+/**
+ * Prints the cluster's jobs until the work ends. They include jobs that this command did not start, for which the work
+ * may be waiting.
+ */
 export async function withProgress<T>(cli: Cli, work: Promise<T>): Promise<T> {
   const ended = new AbortController()
   // The work reports every error that matters.

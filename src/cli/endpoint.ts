@@ -57,7 +57,7 @@ export function defaultConfigDir(env: NodeJS.ProcessEnv): string {
 }
 
 /**
- * Returns the endpoint of the context in use. That of the default context is `-H`, DOCKER_HOST, or a default socket.
+ * Returns the endpoint of the context in use. The default context uses `-H`, DOCKER_HOST, or a default socket.
  *
  * @throws invalid-argument `host` for an invalid address; not-found `context`
  */
@@ -85,7 +85,7 @@ function defaultSocket(): string {
 export function parseHost(text: string, tls: TlsFiles | undefined): EngineEndpoint {
   const full = text.includes('://') ? text : `tcp://${text}`
   if (full.startsWith('unix://')) return { kind: 'unix', path: full.slice('unix://'.length), url: full }
-  // A named pipe of Windows, such as that of Docker Desktop.
+  // A Windows named pipe, as Docker Desktop uses.
   if (full.startsWith('npipe://')) return { kind: 'unix', path: full.slice(8).replaceAll('/', '\\'), url: full }
   if (full.startsWith('ssh://')) return { kind: 'ssh', destination: sshDestination(full), url: full }
   const scheme = /^(\w+):\/\//.exec(full)?.[1] ?? ''

@@ -1,4 +1,4 @@
-/** What `essaim volume …` and `essaim node drain` do with the volumes of the whole swarm. */
+/** Implements the cluster-wide volume operations of `essaim volume …` and `essaim node drain`. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { formatLoss, LOSS_OBSTACLES, type VolumeLoss } from '../shared/api-types/volume-history.ts'
 import type { SwarmVolume } from '../shared/api-types/volumes.ts'

@@ -1,5 +1,6 @@
 /**
- * What `essaim volume restore` and `essaim backup restore` have in common: the question, the restore, and its report.
+ * The steps that `essaim volume restore` and `essaim backup restore` share: the confirmation, the restore, and its
+ * report.
  */
 import type { RestoredVolume } from '../shared/api-types/backups.ts'
 import { describeEntry, type HistoryRestoreRequest } from '../shared/api-types/volume-history.ts'

@@ -11,7 +11,7 @@ export interface Terminal {
 const FIRST_LINE_MS = 5_000
 const REPEAT_MS = 30_000
 
-/** What the cluster does during the calls that often take long. */
+/** Progress messages for the calls that often take long. */
 const ACTIVITIES: readonly (readonly [path: RegExp, text: string])[] = [
   [/^\/stacks\/[^/]+\/(plan|releases)$/, 'Checking the release, and looking up its images'],
   [/^\/backups\/enable$/, 'Checking the backup target'],

@@ -17,7 +17,7 @@ const SAVE_PERIOD_MS = 10 * 60_000
 interface ClockRecord {
   /** The last accepted date, plus the time that the process has run since. */
   readonly expectedMs: number
-  /** For how long the clock has differed from that by the same amount. */
+  /** For how long the clock has differed from `expectedMs` by the same amount. */
   readonly probationMs: number
 }
 
@@ -32,7 +32,7 @@ export class CheckedClock {
   #record: ClockRecord
   /** Monotonic. */
   #readAtMs: number
-  /** The machine's date minus the expected one, at the last reading. */
+  /** The machine's date minus the expected date, at the last reading. */
   #jumpMs: number
   #saveTimer: Timer | undefined
 

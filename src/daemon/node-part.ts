@@ -1,4 +1,4 @@
-/** What a part of the node daemon can contribute, and how the list of parts is started and stopped. */
+/** Defines the interface of a part of the node daemon, and starts and stops the parts. */
 import type { ApiRoute } from '../api/route.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import type { Logger } from '../shared/base/logger.ts'
@@ -6,7 +6,7 @@ import type { CreateWorkerFeature } from '../worker/index.ts'
 import type { VolumeExtension } from '../worker/volumes/index.ts'
 import type { Configuration } from './config/configuration.ts'
 
-/** What every part may use. */
+/** The components that every part may use. */
 export interface Basics {
   /** The current configuration. SIGHUP replaces it. */
   configuration: Configuration
@@ -20,12 +20,14 @@ export interface DaemonStop {
 }
 
 export interface NodePart {
-  /** Continues with what an earlier process has left. A rejection stops the daemon. */
+  /** Resumes from the state that an earlier process has left. A rejection stops the daemon. */
   start?(): Promise<void> | void
   stop?(options: DaemonStop): Promise<void> | void
-  /** Routes that the part adds to the Engine API. One that is open to other roles than admin must check `ctx.user`. */
+  /**
+   * Routes that the part adds to the Engine API. A route that is open to roles other than admin must check `ctx.user`.
+   */
   readonly routes?: readonly ApiRoute[]
-  /** Returns what is wrong with this node, for `docker info` and `essaim status`. */
+  /** Returns the warnings about this node, for `docker info` and `essaim status`. */
   warnings?(): readonly string[] | Promise<readonly string[]>
   /** Follows the node's assignments and session while the node is in a swarm. */
   readonly workerFeature?: CreateWorkerFeature

@@ -38,7 +38,7 @@ import { createReplicator, FAILOVER_USER, replicationFeature, restartAnnouncemen
 import { createRestorePoints } from './wiring/restore-points.ts'
 import { createVolumeHistory } from './wiring/volume-history.ts'
 
-/** What the parts of a single machine need from later parts. */
+/** The dependencies of a single machine's parts on parts that are created later. */
 interface LaterParts {
   readonly node: cluster.NodeAccess
   /** Sends the node's description to the managers again. */
@@ -74,7 +74,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   return { stages: listStages(basics, all, api), bus: all.bus }
 }
 
-/** Creates what runs containers on this machine, also without a swarm. */
+/** Creates the parts that run containers on this machine, even without a swarm. */
 function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterParts) {
   const { node, describe } = later
   const { clock, configuration } = basics
@@ -130,7 +130,7 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
   return { machine, node, describe, ...events, ...containers, builder, buildkit, collection, disk, conditions, proxy }
 }
 
-/** Creates what makes the machine a member of a swarm. */
+/** Creates the parts that make the machine a member of a swarm. */
 function createMemberParts(basics: Basics, parts: LocalParts, features: () => readonly NodePart[]) {
   const { clock } = basics
   const { node, bus, plugins, conditions } = parts

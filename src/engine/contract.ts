@@ -136,7 +136,10 @@ export interface TaskExtras {
   readonly sharesDatabase?: boolean | undefined
   /** Set if the tasks of its stack share a limit of process ids. A preview also gets less CPU. */
   readonly confinement?: 'stack' | 'preview' | undefined
-  /** The container gets no anonymous volumes, such as those of its image, beyond this number of volumes in all. */
+  /**
+   * The container gets no anonymous volumes, such as the volumes that its image declares, beyond this number of volumes
+   * in all.
+   */
   readonly maxVolumes?: number | undefined
 }
 
@@ -194,7 +197,7 @@ export interface ContainerStrain {
   readonly durationMs?: number
 }
 
-/** What is needed to run containers that the engine does not manage, such as those of plugins. */
+/** The runtimes and settings needed to run containers that the engine does not manage, such as plugin containers. */
 export interface ContainerHost {
   readonly runtimes: readonly OciRuntime[]
   readonly defaultRuntime: OciRuntime
@@ -299,7 +302,7 @@ export interface ContainerQueries {
     readonly filters: Filters
   }): Promise<readonly ContainerSummary[]>
   inspectBriefly(reference: string): Promise<BriefInspect>
-  /** Returns what containment has recently refused a container that runs or has failed. */
+  /** Returns the operation that containment has recently denied to a container that runs or has failed. */
   findRestriction(reference: string): Promise<Restriction | undefined>
   /** Returns the ids of the running tasks that have recently tried to reach a closed port of a node. */
   blockedTasks(): Promise<readonly string[]>

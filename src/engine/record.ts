@@ -59,7 +59,7 @@ export interface MountRecord {
   readonly anonymous?: boolean
 }
 
-/** What a container was created with. Few of these fields change later. */
+/** The settings that a container was created with. Few of these fields change later. */
 export interface ContainerFacts {
   readonly id: string
   name: string

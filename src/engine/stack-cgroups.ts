@@ -7,7 +7,7 @@ import type { Container } from './container.ts'
 import { cgroupOf, parentCgroup, shortDigest, type EngineContext } from './context.ts'
 import type { ContainerStrain, TaskExtras } from './contract.ts'
 
-/** Shares of the process ids that all containers may use. One bug can be in several previews at the same time. */
+/** Shares of the process ids that all containers may use. The same bug can affect several previews at the same time. */
 const STACK_SHARE = 1 / 4
 const PREVIEWS_SHARE = 1 / 2
 /** A tenth of the default, by the version of cgroups. */

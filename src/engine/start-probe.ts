@@ -8,9 +8,9 @@ import { untilAborted } from '../shared/base/lifecycle.ts'
 import type { ContainerEngine } from './contract.ts'
 
 const IMAGE = 'essaim.invalid/probe:1'
-/** The container starts as those of contained stacks do. No real stack has this name. */
+/** The container starts like a task of a contained stack. No real stack has this name. */
 const STACK = '(probe)'
-/** A probe takes under a second. One that hangs counts as failed. */
+/** A probe takes under a second. A probe that hangs counts as failed. */
 const TIMEOUT_MS = 60_000
 
 export interface StartProbeComponents {

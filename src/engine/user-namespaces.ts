@@ -33,7 +33,10 @@ function isOutsideVolume({ options, kernel }: EngineContext, name: string): bool
   return isTmpfsVolume(Driver, Options ?? {}) ? !isKernelAtLeast(kernel, 6, 3) : leadsOutside(Driver, Options)
 }
 
-/** Returns the stack whose namespace a new container or a build gets on this node, if it asks for that of `stack`. */
+/**
+ * Returns the stack whose namespace a new container or a build gets on this node, if it asks for the namespace of
+ * `stack`.
+ */
 export function grantNamespace(
   context: EngineContext,
   stack: string | undefined,

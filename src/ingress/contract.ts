@@ -1,4 +1,4 @@
-/** What the agent tells the node's HTTP proxy. */
+/** The agent's interface to the node's HTTP proxy. */
 import type { HttpCertificate, HttpChallenge, HttpListeners, HttpService } from '../../proto/gen/dispatcher.ts'
 
 /** A task or container that may get requests. */

@@ -1,4 +1,4 @@
-/** Chooses the failed and slow requests that are logged by default, and removes what may be secret from them. */
+/** Chooses the failed and slow requests that are logged by default, and removes possible secrets from them. */
 import type { AccessLogEntry } from '../shared/api-types/http.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import { RateLimit } from '../shared/base/rate-limit.ts'
@@ -12,9 +12,9 @@ const PLAIN_WORD = /^([A-Z]?[a-z]{0,15}|[a-z]{1,6}\d{1,2}|\d{1,5})$/
 
 /** Up to three words, such as `getUser`. */
 const CAMEL_CASE = /^(?=.{4,15}$)[A-Z]?[a-z]{2,}([A-Z][a-z]+){1,2}$/
-/** Random letters soon have such a run, and words rarely do. */
+/** Random strings often have such a run of consonants, and words rarely do. */
 const CONSONANTS = /[b-df-hj-np-tv-xz]{6}/i
-/** A date has eight. More may be the number of a card or a phone. */
+/** A date has eight digits. More may be the number of a card or a phone. */
 const MAX_DIGITS = 8
 
 function isReadable(segment: string): boolean {

@@ -1,6 +1,6 @@
 /**
  * Finds the planned gaps of services: the time from the orderly stop of the last task until the next one is ready.
- * A route's requests are held during a gap of its own service, or of one that it needs.
+ * A route's requests are held during a gap of its own service, or of a service that it needs.
  */
 import type { HttpService } from '../../proto/gen/dispatcher.ts'
 import type { Route } from '../shared/http-routes/index.ts'
@@ -14,7 +14,9 @@ export class PlannedGaps {
   #served: ReadonlySet<string> = new Set()
   /** By service id. These are times of day, so that HAProxy keeps the limit also without essaimd. */
   #deadlinesMs: ReadonlyMap<string, number> = new Map()
-  /** The same for needed services: by the id of the service with the routes, and then by that of the needed one. */
+  /**
+   * The same for needed services: by the id of the service with the routes, and then by the id of the needed service.
+   */
   #neededDeadlinesMs: ReadonlyMap<string, ReadonlyMap<string, number>> = new Map()
 
   /** Call this with every assignment. A crash, a first start and scaling to zero begin no gap. */

@@ -84,7 +84,7 @@ export class HttpProxy implements AssignedProxy {
   readonly #errorLogFilter: ErrorLogFilter
   readonly #unsubscribe: () => void
   #assignment: HttpAssignment | undefined
-  /** Those of the last assignment that HAProxy has got. */
+  /** The services of the last assignment that was applied to HAProxy. */
   #servicesInForce: HttpAssignment['services'] = []
   #containers: ReadonlyMap<string, RoutedContainer> = new Map()
   /** Changes when a container gets or loses a route or an address. */

@@ -121,7 +121,7 @@ export class TaskMeter {
     if (task === undefined) return
     const isLong = toWaitedMs(request) > FAST_MS
 
-    // The errors of a task that is being stopped must not excuse those of its successor.
+    // The errors of a task that is being stopped must not excuse its successor's errors.
     if (task.leftAtMs === undefined) this.#count(task, request, nowMs)
     else if (isLong) this.#tallyOf(task, nowMs).held += weight
 

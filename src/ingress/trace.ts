@@ -8,7 +8,9 @@ import { hostsOf, mayRedirect, type Middleware, type Route } from '../shared/htt
 
 export interface TraceRequest extends Pick<Probe, 'method' | 'headers' | 'client'> {
   readonly url: URL
-  /** Returns whether the caller may see the routes of a stack, or with '' those of none. Default: all. */
+  /**
+   * Returns whether the caller may see the routes of a stack; '' stands for routes outside all stacks. Default: all.
+   */
   readonly shows?: (stack: string) => boolean
 }
 

@@ -82,8 +82,8 @@ with_apt install $again --allow-downgrades ./new.deb
 `
 
 /**
- * Installs what new.deb needs, so that the upgrade itself needs no network. Prints the new version, and `same` if it is
- * the installed one.
+ * Installs the dependencies of new.deb, so that the upgrade itself needs no network. Prints the new version, and `same`
+ * if it is the installed one.
  */
 export const PREPARE = `${START}${VERIFY}
 old=$(dpkg-query --show --showformat '\${Version}' essaim) new=$(field Version)
@@ -98,7 +98,7 @@ echo "$new" $([ "$new" != "$old" ] || echo same)
  * systemd starts it again after a failure or a power cut, and a second start rolls back unless the upgrade was kept.
  *
  * Then it watches essaimd, and rolls back if that has not run for 20 s in a row within the same limit. A daemon that
- * runs longer can take the order to roll back. One that is `inactive` was stopped on purpose.
+ * runs longer can take the order to roll back. A daemon that is `inactive` was stopped on purpose.
  */
 export const SWITCH = `${START}
 cd "$(dirname "$0")"

@@ -119,7 +119,7 @@ export class ThisMachine {
       })
       await syncDirectory(directory)
     }
-    // Also after a report, in case the daemon has died between the rename and this.
+    // Do this even for a `report` order: the daemon may have died after the rename, before it started the unit.
     if (['ordered', 'undoing'].includes(this.#stateOf(id))) await systemctl('start', '--no-block', UNIT)
   }
 
@@ -265,7 +265,9 @@ const uploadOf = (architecture: string): string => join(HOME, `${architecture}.d
 const systemctl = (...args: readonly string[]) => runProgram('systemctl', args, { timeoutMs: SYSTEMD_TIMEOUT_MS })
 const listUpgrades = (): readonly number[] => listIfPresent(HOME).map(Number).filter(Number.isInteger)
 
-/** Removes the upgrades up to this id. With `isLast`, also what they share, unless a later one has begun. */
+/**
+ * Removes the upgrades up to this id. With `isLast`, also removes their shared files, unless a later upgrade has begun.
+ */
 async function clean(id: number, isLast: boolean): Promise<void> {
   for (const other of listUpgrades()) if (other <= id) await rm(join(HOME, String(other)), { recursive: true })
   if (!isLast || listUpgrades().length > 0) return
@@ -273,7 +275,7 @@ async function clean(id: number, isLast: boolean): Promise<void> {
   for (const file of [UNIT_FILE, uploadOf('amd64'), uploadOf('arm64')]) await rm(file, { force: true })
 }
 
-/** Returns the SHA-256 of what it has written. */
+/** Returns the SHA-256 of the written data. */
 async function save(source: Readable, file: string): Promise<string> {
   const hash = createHash('sha256')
   let bytes = 0

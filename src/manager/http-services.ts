@@ -126,7 +126,7 @@ const cache = new WeakMap<Service, HttpService>()
 export const httpServices = (view: ReadView, planned: readonly Service[] = []): readonly HttpService[] =>
   view.cluster()?.http?.enabled === true ? declaredHttpServices(view, planned) : []
 
-/** Returns what the proxies would get if the HTTP ingress were enabled. */
+/** Returns the services that the proxies would get if the HTTP ingress were enabled. */
 export function declaredHttpServices(view: ReadView, planned: readonly Service[] = []): readonly HttpService[] {
   const logins = [...findLoginServices(view)].flatMap((id) => view.get('service', id) ?? [])
   const unrouted = logins.filter((service) => !wantsRoutes(labelsOf(service)))
@@ -182,7 +182,7 @@ function toHttpService(service: Service, view: ReadView): HttpService {
   return converted
 }
 
-/** Finds the secret with the file's name: among those of the service, then of its stack, then of the cluster. */
+/** Finds the secret with the file's name. Searches the service's secrets, then its stack's, then the cluster's. */
 function secretFor(path: string, service: Service, view: ReadView): Secret | undefined {
   const name = fileName(path)
   const runtime = service.spec?.task?.runtime

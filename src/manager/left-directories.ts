@@ -8,13 +8,14 @@ import type { ReadView, WriteView } from './store/contract.ts'
 
 /** A node forgets the oldest directories beyond this count. */
 const MAX_LEFT_DIRECTORIES = 64
-/** Several replicas spread anew, so only the first one counts. */
+/** Several replicas are spread over the nodes again, so only the first slot is recorded. */
 const FIRST_SLOT = 1
 
 const nameOf = ({ spec }: Service): string => spec?.annotations?.name ?? ''
 
 /**
- * Records the directories of a service that is being removed, in the place of those of an earlier one with its name.
+ * Records the directories of a service that is being removed. They replace the directories of an earlier service with
+ * the same name.
  */
 export function recordLeftDirectories(view: WriteView, service: Service): void {
   const serviceName = nameOf(service)

@@ -3,9 +3,9 @@ import type { Node } from '../../proto/gen/objects.ts'
 import { formatAddress, parseAddress } from '../shared/ipam/cidr.ts'
 import { formatAddress6, parseAddress6 } from '../shared/ipam/ipv6.ts'
 
-/** Limits what one node can put into the rules of all others. Its further addresses stay open. */
+/** Limits the addresses that one node can put into the rules of all others. Its further addresses stay open. */
 const MAX_ADDRESSES = 32
-/** That of the longest IPv6 address. */
+/** The length of the longest IPv6 address. */
 const MAX_ADDRESS_LENGTH = 45
 
 export function listAddressesOf({ description }: Node): readonly string[] {

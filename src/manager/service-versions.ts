@@ -69,7 +69,10 @@ export function listVersions(view: ReadView, { id, meta, spec }: Service): reado
   return view.get('serviceVersions', id)?.versions ?? [first()]
 }
 
-/** Returns `spec` with what belongs to no version, taken from `current`: the replicas and the count of restarts. */
+/**
+ * Returns `spec` with the fields that belong to no version, taken from `current`: the replicas and the count of
+ * restarts.
+ */
 export function withRunningState(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
   const { task, mode } = withoutLogin(spec)
   return {

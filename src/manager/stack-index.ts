@@ -1,4 +1,4 @@
-/** Finds the objects of one stack without reading those of other stacks. */
+/** Finds the objects of one stack without reading the objects of other stacks. */
 import type { Service } from '../../proto/gen/objects.ts'
 import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
 import type { ObjectKinds, ReadView, StoreIndex } from './store/contract.ts'

@@ -113,7 +113,7 @@ export class ContainerProgrammer {
     const plans = records.flatMap((record) => {
       const { steps, commit } = this.plan(model, record)
       if (steps.length > 0) return [{ record, commit, steps: steps.map(deduplicate) }]
-      // The next plan then starts from the same objects as that of the container's neighbours.
+      // The next plan then starts from the same objects as the plans of the container's neighbours.
       commit()
       return []
     })

@@ -145,7 +145,7 @@ export interface Passage {
 }
 
 export interface DnsOptions {
-  /** DNS servers that replace those of the host. */
+  /** DNS servers that replace the host's servers. */
   readonly nameservers: readonly string[]
   readonly search: readonly string[]
   readonly options: readonly string[]
@@ -182,7 +182,8 @@ export interface SandboxRequest {
   readonly withoutIpv6?: boolean
   readonly sysctls?: Readonly<Record<string, string>>
   /**
-   * Path of an empty network namespace for the sandbox. By default, the plane creates one that the host's root owns.
+   * Path of an empty network namespace for the sandbox. By default, the plane creates a namespace that the host's root
+   * owns.
    */
   readonly emptyNamespace?: string
   /**
@@ -385,7 +386,7 @@ export interface NetworkPlane {
   tunnelKey(): string
   /**
    * Returns the subnets in which this host has an address, and the IPv4 subnets that it has routes to, in CIDR
-   * notation. Those of the cluster's overlays are left out. The allocator avoids the returned subnets.
+   * notation. The subnets of the cluster's overlays are left out. The allocator avoids the returned subnets.
    */
   localSubnets(): Promise<readonly string[]>
   /** Returns the addresses at which other machines could call this host. */

@@ -1,8 +1,8 @@
 /**
  * Provides the node's data plane: namespaces of containers, bridges, VXLAN, nftables and DNS.
  *
- * The kernel forwards all packets, except those of `ipv6-relay.ts`. Callers pass the complete desired state
- * (`contract.ts`), and the plane changes the difference.
+ * The kernel forwards all packets, except the traffic that `ipv6-relay.ts` relays. Callers pass the complete desired
+ * state (`contract.ts`), and the plane changes the difference.
  *
  * Promises: a repeated call changes nothing. A sandbox is created completely or not at all. After a SIGKILL at any
  * moment, the next start adopts living namespaces, removes leftovers and repairs the rest.
@@ -10,7 +10,7 @@
  * Callers must call `start` first. Each daemon needs its own `execRoot`, `stateDir` and network namespace. Stop a
  * container's processes before its sandbox is destroyed. `stop` does not change the kernel's state.
  *
- * Structure: `plan/` and `rules/` compute what the kernel should have, and the steps to get there. `linux/` runs the
+ * Structure: `plan/` and `rules/` compute the desired kernel state, and the steps to get there. `linux/` runs the
  * steps on a separate thread (`thread.ts`), because a thread that has entered a namespace can do nothing else.
  * `model/` describes steps, links and rule sets as plain data, and is all that the two sides share.
  * `plane.ts` and its parts keep the model and run one change after the other. `dns/` responds to containers.

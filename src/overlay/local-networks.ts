@@ -178,8 +178,8 @@ export class LocalNetworks {
 }
 
 /**
- * Returns the host's subnets without those of the plane's overlays. Their bridges are recognised by name and not by the
- * cluster's state, because a bridge is deleted only some time after its network has left that state.
+ * Returns the host's subnets except the subnets of the plane's overlays. Their bridges are recognised by name and not
+ * by the cluster's state, because a bridge is deleted only some time after its network has left that state.
  */
 export function subnetsOutsideOverlays(observation: Observation, owner: string): readonly string[] {
   const isOverlay = ({ name, alias }: ObservedLink): boolean =>

@@ -23,7 +23,7 @@ import { Sandboxes } from './sandboxes.ts'
 
 export const DEFAULT_MTU = 1500
 
-/** What outlives the parts. */
+/** The state that outlives the parts. */
 interface PlaneCore {
   readonly options: NetworkPlaneOptions
   readonly state: PlaneState

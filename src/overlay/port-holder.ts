@@ -12,7 +12,7 @@ import { RecordSet } from './plan/record-set.ts'
 
 const WILDCARD = '0.0.0.0'
 const WILDCARD6 = '::'
-/** Maximum number of ports to try when the kernel chooses one that must be free for both IPv4 and IPv6. */
+/** Maximum number of ports to try when the kernel chooses a port that must be free for both IPv4 and IPv6. */
 const BOTH_TRIES = 10
 
 interface Held {
@@ -71,7 +71,7 @@ export class PortHolder {
     return done
   }
 
-  /** Returns the bindings, plus a copy with the address `::` for each one whose IPv6 clients the relay serves. */
+  /** Returns the bindings, plus a copy with the address `::` for each binding whose IPv6 clients the relay serves. */
   withRelayed(bindings: readonly HostPortBinding[]): readonly HostPortBinding[] {
     const relayed = bindings.filter(
       ({ hostAddress, protocol, hostPort }) => hostAddress === '' && this.#relayed.has({ protocol, port: hostPort }),

@@ -1,4 +1,4 @@
-/** Combines the DNS settings of a container with those of the daemon and the host. */
+/** Combines the DNS settings of a container, the daemon and the host. */
 import { readTextIfPresent } from '../shared/base/read-state.ts'
 import type { DnsOptions } from './contract.ts'
 import {

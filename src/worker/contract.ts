@@ -1,4 +1,4 @@
-/** What the worker needs from the daemon, and what it offers to it. */
+/** The interface between the worker and the daemon. */
 import type { ManagerAddress, NodePeer } from '../../proto/gen/dispatcher.ts'
 import type { Node, NodeDescription, NodeCondition } from '../../proto/gen/objects.ts'
 import type { Clock } from '../shared/base/clock.ts'
@@ -16,7 +16,7 @@ import type { AssignedItems } from './state/assignment-set.ts'
 import type { NodeFaults } from './tasks/node-faults.ts'
 import type { VolumeComponents } from './volumes/index.ts'
 
-/** What an executor needs from the worker. */
+/** The components that an executor needs from the worker. */
 export interface ExecutorContext {
   readonly clock: Clock
   readonly dependencies: DependencyStore

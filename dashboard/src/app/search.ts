@@ -1,4 +1,4 @@
-/** What Ctrl+K can find. */
+/** The entries that Ctrl+K can find. */
 import type { Node } from '../../../src/shared/api-types/cluster.ts'
 import type { Service, Task } from '../../../src/shared/api-types/swarm.ts'
 import type { UserRole } from '../../../src/shared/api-types/users.ts'
@@ -13,7 +13,7 @@ const MIN_ID_LENGTH = 6
 
 export interface Entry {
   readonly title: string
-  /** What it is, such as `Service`. It is searched too. */
+  /** The type of the entry, such as `Service`. It is searched too. */
   readonly kind: string
   readonly icon: IconName
   readonly url: string
@@ -97,7 +97,7 @@ function toEntries(page: keyof typeof ACTIONS, kind: string, title: string, name
   return [{ title, kind, icon: page, url: href(page, name), id }, ...actions]
 }
 
-/** A task has no page, so it leads to that of its service. */
+/** A task has no page, so its entry links to its service's page. */
 function listTasks({ services, tasks, nodes }: Searched): readonly Entry[] {
   const hostnames = new Map(nodes.map((node) => [node.ID, nodeNameOf(node)]))
   const byService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)

@@ -1,4 +1,4 @@
-/** Follows the cluster's events. Whether that works is what the page shows as its connection. */
+/** Follows the cluster's events. The page shows the state of this stream as its connection status. */
 import { api, ApiError } from '../api.ts'
 import { Store } from './store.ts'
 

@@ -1,8 +1,8 @@
 /**
- * Keeps what the page shows current.
+ * Keeps the page's data up to date.
  *
- * A resource is loaded when a component first needs it, again after each event of its types, and at intervals for what
- * events do not tell. Nothing is loaded for components that are gone, or while the tab is hidden.
+ * A resource is loaded when a component first needs it, again after each event of its types, and at intervals for
+ * changes that cause no event. Nothing is loaded for components that are gone, or while the tab is hidden.
  */
 import { useEffect } from 'preact/hooks'
 import type { Replies, RequestArgument } from '../../../src/shared/api-types/calls.ts'
@@ -14,7 +14,7 @@ const DEFAULT_EVERY_MS = 10_000
 const REQUEST_TIMEOUT_MS = 30_000
 /** Events come in bursts. One request serves all that arrive within this time. */
 const BURST_MS = 200
-/** What is loaded before the stream of events begins must be loaded again. So the first requests wait for it. */
+/** The first requests wait this long for the event stream, because data loaded before it opens must be loaded again. */
 const FIRST_STREAM_MS = 500
 /** Resources that nobody shows are kept for this time, so that going back is instant. Older data would mislead. */
 const KEEP_UNUSED_MS = 20_000

@@ -1,4 +1,4 @@
-/** Who has logged in. The page only hides what the user may not do: the cluster decides. */
+/** The logged-in user. The page only hides forbidden actions; the cluster enforces the permissions. */
 import { createContext } from 'preact'
 import { useContext } from 'preact/hooks'
 import { ROLES, type UserRole, type UserSpecJson } from '../../../src/shared/api-types/users.ts'
@@ -13,7 +13,7 @@ export const hasRole = (user: UserSpecJson | undefined, role: UserRole): boolean
 /** The stack that the page is about. A deployer may be only a viewer there. */
 export const PageStack = createContext<string | undefined>(undefined)
 
-/** Returns true if the user has this role or a higher one, in the given stack or else in that of the page. */
+/** Returns true if the user has this role or a higher one, in the given stack or else in the page's stack. */
 export function useMay(role: UserRole, stack?: string): boolean {
   const user = useUser()
   const ofPage = useContext(PageStack)

@@ -19,7 +19,7 @@ interface ActionButtonProps {
   readonly target?: string
   /** Users with a lower role do not see the button. */
   readonly role: UserRole
-  /** The stack in which the user needs the role. Default: that of the page. */
+  /** The stack in which the user needs the role. Default: the page's stack. */
   readonly stack?: string | undefined
   /** Further classes: `primary`, `quiet`, `small`. */
   readonly class?: string
@@ -73,7 +73,7 @@ interface ActionDialogProps extends DialogProps {
   readonly command?: string | readonly string[]
   /** The text of the button: a verb. */
   readonly confirm: string
-  /** What will be lost. It makes the button red. */
+  /** Describes the loss that the action causes. If set, the button is red. */
   readonly loses?: ComponentChildren
   readonly disabled?: boolean
   /** Does it. If the result is a string, it is shown as a confirmation. An error keeps the dialog open. */

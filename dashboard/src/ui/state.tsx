@@ -35,7 +35,7 @@ export function Notice({ tone, action, children }: StateProps & { readonly actio
 
 interface EmptyProps {
   readonly title: string
-  /** What to do next. */
+  /** The suggested next step. */
   readonly children?: ComponentChildren
   readonly command?: string | readonly string[]
   readonly action?: ComponentChildren

@@ -13,7 +13,7 @@ import { ApiProxy } from './api-proxy.ts'
 import { serveFile } from './files.ts'
 import { readBearer } from '../../shared/base/bearer-tokens.ts'
 
-/** What differs between `essaim dashboard` and a manager. */
+/** The behaviour that differs between `essaim dashboard` and a manager. */
 export interface DashboardBackend {
   /** The directory of the built page. */
   readonly directory: string
@@ -118,8 +118,8 @@ export function createDashboardServer(backend: DashboardBackend): Server {
 }
 
 /**
- * Refuses other pages, also those of sibling domains and other ports, which `SameSite` does not stop. A browser names
- * the origin in every request but a page's reads from its own server.
+ * Refuses requests from other origins, including sibling domains and other ports, which `SameSite` does not stop. A
+ * browser names the origin in every request but a page's reads from its own server.
  *
  * @param isCall false for the page's files, to which any page may link
  */

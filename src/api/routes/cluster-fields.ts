@@ -18,7 +18,7 @@ const MANAGER_TIMEOUT_MS = 3_000
 
 type Fields = Readonly<Record<string, unknown>>
 
-/** Returns the routes. The one that inspects a container also shows the task or service that the request names. */
+/** Returns the routes. The route that inspects a container also shows the task or service that the request names. */
 export function withClusterFields(routes: readonly ApiRoute[], control: ControlClient): readonly ApiRoute[] {
   return routes.map((route) =>
     route.method === 'GET' && route.path === '/containers/{id}/json'

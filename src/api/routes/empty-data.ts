@@ -14,7 +14,10 @@ import {
 } from '../../shared/service-spec/data-mounts.ts'
 import type { ControlClient } from '../control-client.ts'
 
-/** They must fit into one call to a node. Further ones count as not empty, as do those of a node that is late. */
+/**
+ * The sources must fit into one call to a node. Further sources count as not empty, as do the sources of a node that
+ * responds late.
+ */
 const MAX_SOURCES = 200
 const ASK_TIMEOUT_MS = 5_000
 

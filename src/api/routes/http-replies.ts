@@ -1,4 +1,4 @@
-/** Checks what other nodes say about their proxies, because a worker may be hostile. Loaded on demand. */
+/** Checks the reports of other nodes about their proxies, because a worker may be hostile. Loaded on demand. */
 import * as z from 'zod/mini'
 import { unavailable } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'

@@ -157,7 +157,7 @@ async function status(ctx: Caller, deps: HttpRouteDeps): Promise<HttpStatus> {
   }
 }
 
-/** Returns the problems of `essaim status` that concern HTTP, and then what else the proxies say about labels. */
+/** Returns the problems of `essaim status` that concern HTTP, and then the proxies' other warnings about labels. */
 async function listWarnings(
   ctx: Caller,
   { control }: HttpRouteDeps,

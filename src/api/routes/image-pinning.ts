@@ -9,7 +9,7 @@ import { isSameImage, withImpliedTag } from '../../shared/syntax/image-reference
 import type { ControlClient } from '../control-client.ts'
 import type { RouteContext } from '../route.ts'
 
-/** What pinning needs of a request. `params` has the `id` of the service, if that exists. */
+/** The parts of a request that pinning needs. `params` has the `id` of the service, if that exists. */
 export type PinRequest = Pick<RouteContext, 'signal' | 'version' | 'headers' | 'query' | 'params'>
 
 export interface PinnedImage {

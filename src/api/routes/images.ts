@@ -251,8 +251,8 @@ async function create(ctx: RouteContext, images: ImageRouteService): Promise<voi
 }
 
 /**
- * Returns what to pull. The parameter `tag` takes precedence over a tag in the name, and can also be a digest. Without
- * any tag or digest, all tags are pulled.
+ * Returns the reference to pull. The parameter `tag` takes precedence over a tag in the name, and can also be a digest.
+ * Without any tag or digest, all tags are pulled.
  */
 function pullTarget(
   fromImage: string,

@@ -206,7 +206,7 @@ async function upload(ctx: RouteCall<'POST /swarm/packages'>, deps: MaintenanceR
   return { Architecture: architecture, Digest: digest, NodeID: deps.nodeId() }
 }
 
-/** Takes the package only from a manager. That of a hostile worker would make it root on the new machine. */
+/** Takes the package only from a manager. A hostile worker could use its package to become root on the new machine. */
 async function download(
   ctx: RouteCall<'GET /swarm/packages/{architecture}'>,
   deps: MaintenanceRouteDeps,

@@ -3,7 +3,7 @@ import { LOSS_OBSTACLES } from '../../shared/api-types/volume-history.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { DataCheckDeps } from './data-checks.ts'
 
-/** A hotfix may be waiting. A late node causes no warning. */
+/** The timeout is short, because a hotfix may be waiting. A node that responds late causes no warning. */
 const ASK_TIMEOUT_MS = 1_000
 
 /** Never fails. A stack without such volumes calls no node. */

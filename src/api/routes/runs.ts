@@ -18,7 +18,8 @@ export interface RunRouteDeps {
   readonly control: ControlClient
   readonly clock: Clock
   /**
-   * Chooses the restore points or backups for a run with `At` or `Point`. A deployer must get only those of its stacks.
+   * Chooses the restore points or backups for a run with `At` or `Point`. A deployer must get only the data of its own
+   * stacks.
    */
   readonly chooseServiceData: (
     selector: {

@@ -92,7 +92,8 @@ export async function pump(
       streams.close()
       connection.end()
     }
-    // Closing the streams may close the container's input, so wait until it has got what was typed before the keys.
+    // Closing the streams may close the container's input, so wait until it has received the input that preceded the
+    // detach keys.
     filter.once('detach', () => finished(stdin, { readable: false }, detach))
     filter.on('error', () => undefined)
     stdin.on('error', () => undefined)

@@ -42,7 +42,7 @@ export function swarmVolumeRoutes(deps: SwarmVolumeRouteDeps): readonly ApiRoute
   ]
 }
 
-/** Returns Docker's routes `/volumes` for users, who have the volumes of their stacks instead of those of one node. */
+/** Returns Docker's routes `/volumes` for users, who see the volumes of their stacks instead of one node's volumes. */
 export function swarmVolumesAsLocal(deps: SwarmVolumeRouteDeps): readonly ApiRoute[] {
   const toLocal = (details: VolumeDetails): object => {
     const { Name, Driver, Options, Labels, CreatedAt, Node } = toJson(details)

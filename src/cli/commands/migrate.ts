@@ -59,7 +59,7 @@ const migrate: CommandSpec = {
     try {
       return await withSession(cli, options, (session) => (flags['undo'] === true ? undo : move)(session, names))
     } catch (error) {
-      // Also after an interrupt signal, the user must learn which side runs. The text may quote Docker's machines.
+      // Even after an interrupt signal, the user must learn which side runs. The text may quote Docker's machines.
       cli.stderr.write(`${toPlainLines(messageOf(error))}\n`)
       return cli.signal.aborted ? 130 : 1
     }

@@ -65,7 +65,7 @@ const ls: CommandSpec = {
     const fields: Fields<readonly [string, number]> = {
       Name: ['NAME', ([name]) => name],
       Services: ['SERVICES', ([, count]) => String(count)],
-      // Without such a stack, the output is that of Docker.
+      // Without such a stack, the output is the same as Docker's.
       ...((empty.length > 0 || String(options['format']).includes('.Status')) && {
         Status: ['STATUS', ([name]) => notes.get(name) ?? ''],
       }),

@@ -93,7 +93,7 @@ export const PURGE: OptionSpec = {
   help: "Delete a service's data and its restore points immediately, instead of after seven days (Essaim only)",
 }
 
-/** Deletes what is kept of a removed volume. Returns its size in bytes; undefined if nothing was kept. */
+/** Deletes the retained data of a removed volume. Returns its size in bytes; undefined if nothing was kept. */
 export async function purgeVolume(cli: Cli, volume: string, query = { local: false }): Promise<number | undefined> {
   const purged = await cli.client().call('DELETE /volume-history/{volume}', { params: { volume }, query })
   if (purged.length === 0) return undefined

@@ -148,7 +148,7 @@ async function followed(client: EngineClient, container: string, path: string): 
 
 const isDirectory = ({ mode }: PathStat): boolean => (mode & MODE_DIR) !== 0
 
-/** Returns what exists at a path on this machine. */
+/** Returns the type of the entry at a path on this machine. */
 function localKind(path: string): 'directory' | 'file' | 'nothing' {
   const stat = statSync(path, { throwIfNoEntry: false })
   return stat === undefined ? 'nothing' : stat.isDirectory() ? 'directory' : 'file'

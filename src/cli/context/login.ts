@@ -45,7 +45,7 @@ const userIn = (certificate: Buffer | string): string => new X509Certificate(cer
 export interface LoginOptions {
   /** Default: the context that the user has for this cluster, or a new one. */
   readonly context?: string | undefined
-  /** Of the key. Default: this machine's name. */
+  /** The name of the key. Default: this machine's name. */
   readonly name?: string | undefined
 }
 

@@ -17,7 +17,7 @@ export interface ContextMeta {
     readonly Description?: string
     /** Further endpoints of the same cluster, which use the same keys. */
     readonly Managers?: readonly string[]
-    /** What the client has learned through the endpoint `Host`. */
+    /** The cluster's id and managers, as learned through the endpoint `Host`. */
     readonly Cluster?: { readonly Host: string; readonly ID: string; readonly Managers: readonly string[] }
   } & Readonly<Record<string, unknown>>
   readonly Endpoints: { readonly docker?: { readonly Host?: string; readonly SkipTLSVerify: boolean } } & Readonly<
@@ -142,7 +142,7 @@ function readCurrentContext(configDir: string): string {
   }
 }
 
-/** Makes it the current context of `essaim`. That of `docker` stays. */
+/** Sets the current context of `essaim`. The current context of `docker` does not change. */
 export function useContext(configDir: string, name: string): void {
   const file = currentContextPath(configDir)
   mkdirSync(configDir, { recursive: true, mode: 0o700 })

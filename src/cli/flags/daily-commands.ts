@@ -2,7 +2,7 @@
 
 interface DailyCommand {
   readonly name: string
-  /** What the program's help says about it. */
+  /** The description in the program's help. */
   readonly help: string
   /** Maps a purpose to the words that follow the command's name. */
   readonly examples: Readonly<Record<string, string>>

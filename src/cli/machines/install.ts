@@ -26,7 +26,7 @@ export interface InstallOptions {
   checkMore?(node: string): Promise<void>
 }
 
-/** What a node may lack. */
+/** The features that a node may lack. */
 export interface NodeCapabilities {
   readonly hasWireGuard: boolean
 }

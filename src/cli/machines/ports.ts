@@ -11,9 +11,9 @@ import type { SshMachine } from './ssh.ts'
 const NODE_PORT = 2378
 
 /**
- * Runs on the machine. It listens on the free ones of the ports, dials the targets, and prints a line. When its input
- * ends, it prints the UDP ports that have received nothing. It sends no datagrams, because nodes drop those of
- * strangers.
+ * Runs on the machine. It listens on each port that is free, dials the targets, and prints a line. When its input
+ * ends, it prints the UDP ports that have received nothing. It sends no datagrams, because nodes drop datagrams from
+ * unknown hosts.
  */
 const PROBE = `
 const { ports, targets } = JSON.parse(process.argv[1]), net = require('net'), silent = new Set()

@@ -1,5 +1,5 @@
 /**
- * `swarm init --ssh` and `node add`. Each step first looks at what is there, so a second run completes an interrupted
+ * `swarm init --ssh` and `node add`. Each step first checks the current state, so a second run completes an interrupted
  * one.
  */
 import { createReadStream } from 'node:fs'

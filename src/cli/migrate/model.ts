@@ -1,4 +1,4 @@
-/** What a migration knows about Docker's side, and what it plans. See docs/design/migration.md. */
+/** The types for Docker's state and for the plan of a migration. See docs/design/migration.md. */
 import type { ContainerInspect, ContainerSummary, Mount, RestartPolicy } from '../../shared/api-types/containers.ts'
 import type { ContainerSpec, SecretSpec, ServiceSpec } from '../../shared/api-types/swarm.ts'
 import type { Volume } from '../../shared/api-types/volumes.ts'
@@ -33,7 +33,7 @@ export interface OldTask {
   readonly container: ContainerInspect | undefined
 }
 
-/** What it takes to stop a service in Docker, and to start it again as it was. */
+/** The information needed to stop a service in Docker, and to start it again as it was. */
 export type Original = { readonly name: string; readonly nodes: readonly string[]; readonly running: number } & (
   | { readonly kind: 'swarm'; readonly id: string; readonly spec: ServiceSpec }
   | {

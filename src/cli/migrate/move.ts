@@ -42,7 +42,7 @@ export async function move(session: MigrationSession, requested: readonly string
   return 0
 }
 
-/** Returns what still has to move. Without names, that is all that Docker has. */
+/** Returns the stacks that still have to move. Without names, it considers all stacks in Docker. */
 async function listUnmoved(
   { source, journal }: MigrationSession,
   requested: readonly string[],

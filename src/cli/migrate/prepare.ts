@@ -28,7 +28,7 @@ export interface PreparedMigration {
   readonly http: HttpEnableRequest | undefined
 }
 
-/** What became of the search for Traefik's settings. Without them, a route could lose its protection. */
+/** The result of the search for Traefik's settings. Without them, a route could lose its protection. */
 type TraefikReading =
   | { readonly kind: 'none' }
   | { readonly kind: 'read'; readonly traefik: OldTraefik }

@@ -66,7 +66,7 @@ async function planAgain(
 ): Promise<MigrationPlan> {
   const [survey, destination] = await Promise.all([takeSurvey(source), readDestination(target)])
   const fresh = planMigration({ ...input, names: plan.names, survey })
-  // The new cluster now has what this run has created, so only the problems of that plan count.
+  // The new cluster now has the objects that this run has created, so only the problems of that plan count.
   const { problems } = planMigration({ ...input, names: plan.names, survey, destination, owned: journal.entries.owned })
   const toComparable = ({ services, data }: MigrationPlan): string =>
     JSON.stringify([services.map(({ spec }) => spec), data])

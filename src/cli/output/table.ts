@@ -7,7 +7,7 @@ const PADDING = 3
 
 /** Formats rows as a table. Columns are at least `minWidth` wide. The last column is not padded. */
 export function renderTable(cells: readonly (readonly string[])[], minWidth = MIN_WIDTH): string {
-  // Cells quote what other users have written.
+  // Cells quote text that other users have written.
   const rows = cells.map((row) => row.map(toPlainLines))
   const widths: number[] = []
   for (const row of rows) {

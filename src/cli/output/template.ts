@@ -1,4 +1,4 @@
-/** The templates of `--format`: those of Go, with the functions that Docker's client adds. */
+/** The templates of `--format`: Go templates, with the functions that Docker's client adds. */
 import { formatText, type TemplateFunction } from '../../shared/syntax/template/functions.ts'
 import { createTemplate, type Template, type TemplateOptions } from '../../shared/syntax/template/index.ts'
 

@@ -68,7 +68,7 @@ export async function describeCheckout(file: ComposeFile, runningCommit = ''): P
   }
 }
 
-/** A commit that was amended or rebased keeps its author and that date. One that was squashed may keep its files. */
+/** A commit that was amended or rebased keeps its author and author date. A squashed commit may keep its files. */
 async function lacksCommit(directory: string, commit: string): Promise<boolean> {
   if ((await runGit(directory, 'merge-base', '--is-ancestor', commit, 'HEAD')) !== undefined) return false
   if ((await runGit(directory, 'rev-parse', '--is-shallow-repository')) !== 'false') return false

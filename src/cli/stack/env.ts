@@ -22,7 +22,7 @@ import { readStackVariables } from './variables.ts'
 
 type Variables = StackVariablesBody['Variables']
 
-/** @param id the stack, or that of its previews' variables */
+/** @param id the stack, or the id of its previews' variables */
 async function update(cli: Cli, id: string, body: StackVariablesUpdate, options: OptionValues): Promise<number> {
   await cli.client().call('POST /stacks/{name}/variables', { params: { name: id }, body })
   const keys = Object.keys(body.Set ?? {})
@@ -93,7 +93,7 @@ async function readEnvFiles(cli: Cli, options: OptionValues): Promise<Variables>
   const found: Record<string, string> = {}
   for (const path of paths) {
     const text = path === '-' ? (await buffer(cli.stdin)).toString() : readText(currentDirectory(), path)
-    // What is stored would silently lack a part of a password.
+    // Treat warnings as errors. Otherwise a password could be stored with a part missing.
     const refuse = (problem: string): never => {
       throw invalidArgument('bad-variable', problem)
     }
@@ -102,7 +102,7 @@ async function readEnvFiles(cli: Cli, options: OptionValues): Promise<Variables>
   return found
 }
 
-/** A name without a value takes that of the shell, which keeps it out of the shell's history. */
+/** A name without a value takes its value from the environment, which keeps the value out of the shell's history. */
 function parseAssignment(cli: Cli, text: string, index: number): readonly [string, string] {
   const [name = '', value = valueOf(cli.env, name)] = text.split(/=(.*)/s, 2)
   if (value !== undefined) return [name, value]

@@ -1,4 +1,4 @@
-/** What the commands of stacks share. */
+/** The options and functions that the stack commands share. */
 import { UPGRADE_DATABASE } from '../../shared/releases/database-upgrades.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OptionSpec, OptionValues } from '../command.ts'

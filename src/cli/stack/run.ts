@@ -21,7 +21,7 @@ const ESCAPE_KEYS = 'ctrl-],ctrl-],ctrl-]'
  * The cluster reports the end of a command this soon after its output has ended, even if it elects a leader meanwhile.
  */
 const END_LIMIT_MS = 30_000
-/** What a shell reports after SIGPIPE. */
+/** The exit status that a shell reports after SIGPIPE. */
 const BROKEN_PIPE_STATUS = 141
 /** So much of a server's last output is shown if it does not start. */
 const SERVER_OUTPUT_LENGTH = 1_000

@@ -1,4 +1,4 @@
-/** Refuses requests that would write to a hung disk. A single one could block the whole API. */
+/** Refuses requests that would write to a hung disk. A single such request could block the whole API. */
 import type { ApiRoute } from '../../api/route.ts'
 import { endsWithin, type Clock } from '../../shared/base/clock.ts'
 import { untilDiskResponds } from '../../shared/base/disk-gate.ts'

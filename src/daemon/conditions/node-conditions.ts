@@ -3,7 +3,7 @@ import type { Clock, Timer } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { CONDITIONS, parseConditions, type KnownCondition, type ConditionKind } from '../../shared/causes/conditions.ts'
 
-/** The managers take 30 s without a report for a hung disk. */
+/** The managers treat 30 s without a report as a hung disk. */
 const REPORT_PERIOD_MS = 5_000
 
 interface Components {

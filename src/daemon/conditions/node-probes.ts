@@ -13,7 +13,7 @@ import type { NodeConditions } from './node-conditions.ts'
 
 /** Each round costs one synced write for each disk. */
 const PERIOD_MS = 10_000
-/** A read-only disk refuses a write immediately. The report of a failed task must not wait for a slow one. */
+/** A read-only disk refuses a write immediately. The report of a failed task must not wait for a slow disk. */
 const REFUSAL_TIMEOUT_MS = 500
 /** A disk that needs longer for one write explains why a health check has timed out. */
 const STALL_MS = 5_000

@@ -348,7 +348,7 @@ function configurationError(message: string): Error {
   return invalidArgument('configuration', message)
 }
 
-/** The first words are those of dockerd, because scripts that validate `daemon.json` look for them. */
+/** The first words match dockerd's message, because scripts that validate `daemon.json` look for them. */
 function fileError(file: string, problem: string): Error {
   return configurationError(`unable to configure the Docker daemon with file ${file}: ${problem}`)
 }

@@ -23,7 +23,7 @@ export interface DiskCollectionParts {
   readonly measure: (place: Place) => Space
   /** Returns true if the local volumes are on the file system of the data root. */
   readonly isOneDisk: () => boolean
-  /** Resolves when the space of what was deleted counts as free. */
+  /** Resolves when the space of deleted data counts as free. */
   readonly settle: () => Promise<void>
   readonly clock: Clock
   readonly logger: Logger
@@ -102,7 +102,10 @@ export class DiskCollection implements Evictions {
     }
   }
 
-  /** Deleting only what the failed attempt has left is no gain, or a build would be repeated for ever. */
+  /**
+   * Deleting only the leftovers of the failed attempt does not count as a gain. Otherwise a build would be repeated for
+   * ever.
+   */
   async #gainRoom(before: Space, isPreview: boolean): Promise<boolean> {
     await this.#parts.settle()
     await this.apply(planForRetry(before, isPreview))

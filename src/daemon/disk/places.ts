@@ -11,7 +11,7 @@ import { isWithin, mayHang, runFileJob, type FileSystemSpace } from '../../runti
 import type { Volumes } from '../../runtime/volume/index.ts'
 import { findWritableLayer } from './writable-layers.ts'
 
-/** What is written within this time counts as growth. */
+/** Data written within this time counts as growth. */
 const GROWTH_WINDOW_MS = 24 * 3_600_000
 const LISTED_VOLUMES = 3
 /** A measurement that takes longer goes on, and a later report has its result. */
@@ -134,7 +134,9 @@ export class PlaceWatch {
     return { ...place, grown: largestFirst.slice(0, LISTED_VOLUMES) }
   }
 
-  /** Returns what fills the data root besides volumes. A container that has exited keeps its files too. */
+  /**
+   * Returns the directories that fill the data root besides volumes. A container that has exited keeps its files too.
+   */
   async #listRootParts(): Promise<readonly Directory[]> {
     const { engine, dataRoot } = this.#parts
     const parts = Object.entries(OWN_DIRECTORIES).map(([name, path]) => ({ name, path: join(dataRoot, path) }))

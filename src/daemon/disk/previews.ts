@@ -1,4 +1,4 @@
-/** Stops a preview that fills the disk, before production pays for it. Its data stays until the preview is removed. */
+/** Stops a preview that fills the disk, before production is affected. Its data stays until the preview is removed. */
 import type { Task } from '../../../proto/gen/objects.ts'
 import { placeOf } from '../../data/points/space.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
@@ -17,7 +17,7 @@ import type { FeatureContext } from '../../worker/features/contract.ts'
 import { loopPart, type Basics, type NodePart } from '../node-part.ts'
 import { findWritableLayer } from './writable-layers.ts'
 
-/** What a preview has written within this time counts against it. */
+/** Data that a preview has written within this time counts against it. */
 const WINDOW_MS = 24 * 3_600_000
 /** Measuring reads all files of the previews. So it is repeated only when the free space has changed by this share. */
 const REPEAT_SHARE = 0.05
@@ -130,7 +130,7 @@ class PreviewGuard {
     )
   }
 
-  /** Returns what the preview has written, if that makes it the cause of a shortage. */
+  /** Returns the amount that the preview has written, if that makes it the cause of a shortage. */
   async #findExcess(stack: string, tasks: readonly Task[], place: Place): Promise<Amount | undefined> {
     const { clock, engine, volumes, collection } = this.#components
     if (!this.isEnabled || findLack(collection.measure(place), DISK_LIMITS.short) === undefined) return undefined
@@ -149,7 +149,10 @@ class PreviewGuard {
     return causesShortage(written, collection.measure(place)) ? written : undefined
   }
 
-  /** A grace period would be enough to fill the disk. Returns false if the task does not run. */
+  /**
+   * Kills the task immediately, because a grace period would be enough to fill the disk. Returns false if the task does
+   * not run.
+   */
   async #kill(task: Task): Promise<boolean> {
     try {
       await this.#components.engine.kill(containerName(task), 'SIGKILL')

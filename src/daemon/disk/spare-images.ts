@@ -1,4 +1,6 @@
-/** What the engine and the image store can do without. Users' own containers and images are never among it. */
+/**
+ * The data that can be evicted from the engine and the image store. It never includes users' own containers and images.
+ */
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 import type { Clock } from '../../shared/base/clock.ts'

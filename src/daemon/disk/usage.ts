@@ -1,4 +1,4 @@
-/** Implements `system df`, so that its parts add up to what is in use on the disk. */
+/** Implements `system df`, so that its parts add up to the used space on the disk. */
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import type { RestorePoints } from '../../data/points/index.ts'

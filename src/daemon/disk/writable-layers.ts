@@ -1,4 +1,4 @@
-/** Finds the directories in which containers keep what they write outside their mounts. */
+/** Finds the directories in which containers keep the files that they write outside their mounts. */
 import type { ContainerEngine } from '../../engine/index.ts'
 import { hasClass } from '../../shared/base/errors.ts'
 

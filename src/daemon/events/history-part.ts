@@ -1,4 +1,7 @@
-/** Stores what this node's manager reports while it leads (`src/manager/history`), and serves `GET /history`. */
+/**
+ * Stores the records that this node's manager reports while it leads (`src/manager/history`), and serves
+ * `GET /history`.
+ */
 import { stripVTControlCharacters } from 'node:util'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import type { ControlClient } from '../../api/control-client.ts'

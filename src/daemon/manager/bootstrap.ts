@@ -65,7 +65,7 @@ export async function bootstrapCluster(
 }
 
 /**
- * Returns the root CA. It is a new one, the one in the spec, or that of an external CA, whose certificate must be
+ * Returns the root CA: a new CA, the CA in the spec, or an external CA, whose certificate must be
  * available.
  */
 async function authorityFor(

@@ -1,6 +1,6 @@
 /**
- * Defines what essaimd tells the manager process. It is stored in `<data-root>/swarm/manager.json`, and the process
- * reads it once at start.
+ * Defines the configuration that essaimd passes to the manager process. It is stored in
+ * `<data-root>/swarm/manager.json`, and the process reads it once at start.
  */
 import { readFile } from 'node:fs/promises'
 import path from 'node:path'
@@ -86,7 +86,7 @@ export function decodeSpec(specBase64: string): ClusterSpec {
 
 /** Swarm's gossip port, which Essaim does not need for gossip. Firewalls set up for Swarm already allow it. */
 
-/** What the manager process stores about its membership. */
+/** The record that the manager process stores about its membership. */
 export interface MemberRecord {
   readonly raftId: number
   /** See `RaftSettings`. 0: never recovered. */

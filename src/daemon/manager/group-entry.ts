@@ -44,7 +44,7 @@ const ADD_TIMEOUT_MS = 15_000
 const JOIN_RETRY_MS = 500
 const MAX_JOIN_RETRY_MS = 10_000
 
-/** What a manager needs to enter the group. */
+/** The data that a manager needs to join the Raft group. */
 export interface GroupAdmission {
   readonly self: Member
   readonly start: RaftStart

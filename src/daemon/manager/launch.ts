@@ -30,7 +30,7 @@ const MAX_LOG_BYTES = 16 * 1024 * 1024
  */
 export const MANAGER_NODE_FLAGS = ['--max-semi-space-size=16', '--v8-pool-size=1']
 
-/** Tests Node, the program, the directory of the socket and that of the state. */
+/** Tests access to Node, the program, the socket directory and the state directory. */
 const REACHES_FILES = '[ -x "$1" ] && [ -r "$2" ] && [ -w "$3" ] && [ -z "$(find "$4/" ! -uid 0 -print -quit 2>&1)" ]'
 const PROBE_TIMEOUT_MS = 30_000
 const FIRST_OPEN_PORT = 1_024

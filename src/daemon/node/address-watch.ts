@@ -83,14 +83,15 @@ export class AddressWatch {
    * rules below ensure that only one of the two machines finds the other.
    */
   #placesOfTwin({ nodeId, role, advertise, isAddressOwn, formerAddress, managers }: SwarmRecord): readonly string[] {
-    // Of two managers, the one whose address the Raft group lists stays.
+    // If two managers have the same node id, the manager whose address the Raft group lists stays.
     const hosts = managers
       .filter((manager) => manager.nodeId === nodeId)
       .map(({ address }) => hostOf(address).replace(/^\[|\]$/g, ''))
       .filter((host) => host !== advertise.host)
     const keepsAddress = this.#isOwn && this.now.advertise.host === advertise.host
     if (isAddressOwn === true && !keepsAddress) hosts.push(advertise.host)
-    // Of two workers, the one that has not moved stays. It may have been down when its copy started.
+    // If two workers have the same node id, the worker that has not moved stays. It may have been down when its copy
+    // started.
     if (this.#isContested && role === 'worker' && formerAddress !== undefined) hosts.push(formerAddress)
     return hosts
   }

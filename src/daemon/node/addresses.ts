@@ -63,8 +63,8 @@ export function askedOf({ listenAddr, advertiseAddr, dataPathAddr }: AskedAddres
 
 /**
  * Returns the addresses of a node that starts again. Keeps the old ones while the machine has them all. Otherwise
- * chooses again, but keeps what the user gave as an IP address and not as an interface name. If none can be chosen,
- * returns the old ones.
+ * chooses again, but keeps any address that the user gave as an IP address and not as an interface name. If none can be
+ * chosen, returns the old ones.
  */
 export function addressesNow(
   before: NodeAddresses,

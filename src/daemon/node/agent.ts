@@ -252,7 +252,7 @@ function identityForAgent(identity: SwarmIdentity): AgentIdentity {
   return { nodeId, role, dataPathAddress, advertiseAddress, tls: nodeTlsInfo(credentials) }
 }
 
-/** What an agent tells the managers about its node at the start of a session. */
+/** The facts about its node that an agent sends to the managers at the start of a session. */
 export interface AgentIdentity {
   readonly nodeId: string
   readonly role: 'worker' | 'manager'

@@ -107,7 +107,7 @@ export class MembershipLoop {
     await this.#loop.stop()
   }
 
-  /** Stores what a manager has sent about this node's role and root CA. */
+  /** Stores a manager's notice about this node's role and root CA. */
   onNotice(notice: ClusterNotice): void {
     this.#notice = { ...notice, renewNow: notice.renewNow || this.#notice?.renewNow === true }
     this.kick()

@@ -1,9 +1,9 @@
-/** Decides how a node's certificate, addresses and manager follow what the cluster says about the node. Pure. */
+/** Decides how a node's certificate, addresses and manager follow the cluster's record of the node. Pure. */
 import { ManagerPhase } from '../../../proto/gen/local.ts'
 import { decideRoot } from '../../manager/ca/index.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 
-/** What a manager has told this node's agent since the node received its certificate. */
+/** The notice that a manager has sent to this node's agent since the node received its certificate. */
 export interface ClusterNotice {
   readonly role: 'worker' | 'manager'
   readonly rootCaPem: string

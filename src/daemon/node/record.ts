@@ -1,5 +1,5 @@
 /**
- * Stores what essaimd knows about its swarm in `<data-root>/swarm/state.json`. The file is written only after a
+ * Stores essaimd's swarm state in `<data-root>/swarm/state.json`. The file is written only after a
  * successful init or join, so without it the node is in no swarm.
  */
 import { createWriteStream } from 'node:fs'

@@ -192,7 +192,7 @@ export class SwarmEntry {
     return record.nodeId
   }
 
-  /** Removes what a failed or killed init or join left. */
+  /** Removes the leftovers of a failed or killed init or join. */
   async discard(): Promise<void> {
     this.#membership.forget()
     await this.#supervisor.stop({ transferLeadership: false })

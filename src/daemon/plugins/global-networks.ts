@@ -58,7 +58,7 @@ async function round(
   for (const [id, network] of announced)
     if (!networks.some((each) => each.id === id)) await drivers.free(network).then(() => announced.delete(id), failed)
   const missing = networks.filter(({ id, spec, ipam }) => leads && spec?.globalPlugin && ipam && !announced.has(id))
-  // After a change of leader, the plugin must learn what is taken before it chooses for a new network.
+  // After a change of leader, the plugin must learn the existing allocations before it chooses for a new network.
   for (const network of missing.toSorted((left, right) => Number(!left.driverState) - Number(!right.driverState)))
     await announce(components, network, announced, signal).catch(failed)
   if (failures.length > 0) throw unavailable('global-networks', failures.join('; '))
@@ -89,7 +89,7 @@ async function announce(
   try {
     if (driverState === undefined) await control.reportNetworkDriver({ id, options, error: '' }, signal)
   } catch (error) {
-    // The next round starts again, from what the cluster has stored.
+    // The next round starts again, from the state that the cluster has stored.
     await drivers.free(network)
     throw error
   }

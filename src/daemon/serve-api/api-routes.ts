@@ -150,7 +150,7 @@ export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
   ]
 }
 
-/** Returns what the routes of services and releases need, for an admin. */
+/** Returns the dependencies that the routes of services and releases need, for an admin. */
 export function createAdminDeps(
   parts: RouteParts,
   control: ControlClient,

@@ -80,7 +80,7 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
   return {
     async distribution(reference, { auth, signal }) {
       const { found, error } = await ask(reference, auth, signal)
-      // Docker Hub also refuses names that it does not have, such as those of images that were built here.
+      // Docker Hub also refuses names that it does not have, such as the names of images that were built here.
       if (found === undefined || (found.Pulled && isRefusal(error))) throw error
       const { Pulled: _pulled, ExposedPorts: _ports, ...shown } = found
       return shown

@@ -21,7 +21,7 @@ interface ApiNeeds extends Omit<
   keyof MachineFacts | 'configuration' | 'clock' | 'remote' | 'recordAction' | 'warnings' | 'findVariableAuthors'
 > {
   readonly machine: MachineFacts
-  /** Their routes and warnings are added to those of the engine and the swarm. */
+  /** The parts that contribute routes and warnings, in addition to the engine and the swarm. */
   readonly features: readonly NodePart[]
   readonly control: ControlClient
   readonly probes: NodeProbes

@@ -34,7 +34,7 @@ const FINDERS: readonly (readonly [NodeDependent['Kind'], (search: Search) => Pr
   ['restore-points', describePoints],
 ]
 
-/** What cannot be checked is listed too. @throws not-found `node-not-found` */
+/** The list includes dependents that cannot be checked. @throws not-found `node-not-found` */
 export async function listDependents(
   ctx: RouteCall<'GET /nodes/{id}/dependents'>,
   deps: DependentsDeps,

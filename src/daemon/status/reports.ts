@@ -1,4 +1,6 @@
-/** Collects what only the nodes themselves know: their free space, faults, and the traffic of their routes. */
+/**
+ * Collects the facts that only the nodes themselves know: their free space, faults, and the traffic of their routes.
+ */
 import type { NodeReport, Strain, StrayReport } from '../../../proto/gen/status.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
@@ -15,7 +17,7 @@ export interface ReportSources {
     ContainerEngine,
     'list' | 'findStrayData' | 'blockedTasks' | 'inspect' | 'events' | 'noticeMemoryKills'
   >
-  /** Returns what is wrong with the parts of this node. */
+  /** Returns the faults of the parts of this node. */
   faults(): Promise<readonly string[]>
   /** See `NodeReport.lostPoints`. */
   lostPoints(): readonly string[]

@@ -94,7 +94,7 @@ export class AuditLog {
   /**
    * Runs `create`, and records it like a user's request for a release.
    *
-   * @throws what `create` throws
+   * @throws the error of `create`
    */
   async recordGitRelease({ stack, request, asAdmin }: GitRelease, create: () => Promise<void>): Promise<void> {
     if (!this.#needs.isEnabled()) return create()
@@ -252,7 +252,7 @@ function sentNames({ exchange }: ApiRequest, key: string): { readonly name: stri
     return typeof value === 'string' ? value : ''
   }
   const program = (field: string): string => /^[\w./-]{2,}$/.exec(text(field, '0'))?.[0] ?? ''
-  // Only what the route reads counts. Otherwise a client could choose what the log says.
+  // Log only the fields that the route reads. Otherwise a client could choose what the log says.
   const findDetail = (): string => {
     if (/^POST \/(dashboard|users)\/links$/.test(key)) return text('User')
     if (key.endsWith('/exec')) return program('Cmd')

@@ -100,7 +100,7 @@ export class TaskContainers {
 const isOwn = (user: StoredUser, task: Task): boolean =>
   mayDeploy(user, ownerOf(task.serviceAnnotations?.labels)) && (task.oneOff?.userId ?? user.id) === user.id
 
-/** Returns what `docker logs` needs to know. The real response has the environment and the command. */
+/** Returns only the fields that `docker logs` needs. The real response has the environment and the command. */
 function describe(task: Task): object {
   const { status, spec } = task
   const container = spec?.runtime?.$case === 'container' ? spec.runtime.value : undefined

@@ -4,7 +4,7 @@ import type { ApiServer } from '../../api/server.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { RouteParts } from '../serve-api/api-routes.ts'
 
-/** What the API for users needs of the node. */
+/** The node components that the API for users needs. */
 export interface UserNeeds {
   readonly parts: RouteParts
   /** Has the permissions of an admin. */

@@ -22,7 +22,10 @@ import type { Gate, GateNeeds } from './gate.ts'
 
 /** More than HAProxy passes on at a time. */
 const MAX_CONNECTIONS = 1_024
-/** Anybody can send a code. One that this manager does not know may be very new, so a few go to the leader. */
+/**
+ * Anybody can send a code. A code that this manager does not know may be very new, so a few unknown codes go to the
+ * leader.
+ */
 const UNKNOWN_CODES = { perSecond: 2, burst: 50, maxKeys: 10_000 }
 
 export class TeamDashboard implements DashboardBackend {

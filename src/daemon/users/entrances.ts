@@ -18,7 +18,10 @@ export class Entrances {
     this.#listener = new UserListener(needs, this.#gate)
   }
 
-  /** Opens and closes them. One that fails does not affect the other. Calls must not overlap. */
+  /**
+   * Opens and closes the dashboard and the API listener. A failure of either does not affect the other. Calls must not
+   * overlap.
+   */
   async apply(settings: ApiSettings | undefined): Promise<void> {
     this.#gate.endRevoked()
     try {

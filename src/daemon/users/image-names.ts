@@ -23,7 +23,7 @@ const MAX_PROOFS = 1_000
 export const adviseLogin = (deployer: StoredUser | undefined): string =>
   `check its name; for a private image, log in and add ${deployer && isStackAccount(deployer) ? '--git-registry DOMAIN' : '--with-registry-auth'}`
 
-/** Nodes find an image by its digest alone. So a digest in the name must be what the name leads to. */
+/** Nodes find an image by its digest alone. So the name must resolve to the digest that it contains. */
 function toPinned(
   name: string,
   digest: string | undefined,
@@ -41,7 +41,8 @@ function namesFor(deployer: StoredUser | undefined, repository: string): readonl
 export function createImageNames(images: ImageService, { peers, remoteEngine }: OtherManagers): ImageNames {
   // A build knows the base images of earlier releases itself.
   const resolver = createImageResolver(images, { peers, remoteEngine })
-  // What a registry has shown to a deployer. Its next builds then also work while that registry is down.
+  // Remembers the images that a registry has let a deployer read, so that its next builds work while that registry is
+  // down.
   const proofs = new Set<string>()
   const names: ImageNames = {
     async findOnManagers(deployer, name, signal) {

@@ -140,7 +140,7 @@ export class UserImages {
     return { reference: `${name}@${found.Descriptor.digest}`, platforms }
   }
 
-  /** Nodes find an image by its digest alone, whatever the name. So a digest must be what the allowed name leads to. */
+  /** Nodes find an image by its digest alone, whatever the name. So the allowed name must resolve to the digest. */
   async #find(user: StoredUser, image: string, login: string, signal: AbortSignal) {
     const reference = parseReference(image)
     const { domain, digest, tag = digest === undefined ? 'latest' : undefined } = reference

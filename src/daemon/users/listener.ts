@@ -19,7 +19,7 @@ import type { UserCredential } from './directory.ts'
 import type { Gate, GateNeeds } from './gate.ts'
 
 const MAX_CONNECTIONS = 1_024
-/** Of these, so many may be without a user. A stranger's unfinished requests would otherwise take them all. */
+/** Limit of unauthenticated connections. A stranger's unfinished requests could otherwise use up `MAX_CONNECTIONS`. */
 const MAX_UNKNOWN = 256
 const HANDSHAKE_TIMEOUT_MS = 10_000
 
@@ -31,7 +31,7 @@ export class UserListener {
   readonly #unknown = new PendingConnections<Socket>(MAX_UNKNOWN)
   readonly #fingerprints = new WeakMap<object, string>()
   #open: { readonly server: Server; readonly port: number } | undefined
-  /** What the server's certificate was issued for. */
+  /** The CA and the names for which the server's certificate was issued. */
   #certified = ''
 
   constructor(needs: GateNeeds, gate: Gate) {
@@ -55,8 +55,7 @@ export class UserListener {
 
   #serverNames({ names }: ApiSettings): readonly string[] {
     const advertised = this.#needs.parts.swarm.identity()?.advertiseAddress ?? ''
-    // Networks of containers come and go, and have private addresses. A rented machine's public one is what clients
-    // use.
+    // Networks of containers come and go, and have private addresses. Clients use a rented machine's public address.
     const addresses = Object.values(networkInterfaces()).flatMap((list = []) => list.map(({ address }) => address))
     const outer = addresses.filter((address) => ipaddr.parse(address).range() === 'unicast')
     return [...new Set([...names, advertised, ...outer, hostname(), 'localhost', '127.0.0.1'])].filter(Boolean).sort()

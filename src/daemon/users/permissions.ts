@@ -11,7 +11,7 @@ import { userToJson } from '../../api/routes/users.ts'
 import type { ApiRequest } from '../../api/server.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 
-/** What an object has before a request changes it. */
+/** The permissions that an object has before a request changes it. */
 export interface StoredPermissions {
   readonly permissions: readonly string[]
   /** By id, because clients send either. */
@@ -79,7 +79,7 @@ const ROTATIONS = {
   rotateManagerUnlockKey: 'new unlock key',
 }
 
-/** Returns what the object has if the request succeeds. */
+/** Returns the permissions that the object has if the request succeeds. */
 export function listSentPermissions(
   key: string,
   { received, query }: ApiRequest['exchange'],
@@ -168,7 +168,7 @@ function ofMember(spec: unknown, networkNames: ReadonlyMap<unknown, string>): re
   )
 }
 
-/** Returns what the stack has if a request for a release succeeds. */
+/** Returns the permissions that the stack has if a request for a release succeeds. */
 export function listReleasePermissions(
   request: unknown,
   { permissions, networkNames = new Map(), services }: StoredPermissions,

@@ -1,6 +1,6 @@
 /**
- * The routes as viewers and deployers get them. Most are those of admins, built on parts that know only what the user
- * may see: above all a `control` whose calls name the user. A route that is not built here is refused.
+ * The routes as viewers and deployers get them. Most are the admin routes, built on parts that know only the objects
+ * that the user may see: above all a `control` whose calls name the user. A route that is not built here is refused.
  */
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
@@ -40,7 +40,7 @@ import { TaskContainers } from './containers.ts'
 import type { UserNeeds } from './contract.ts'
 import { UserImages } from './images.ts'
 
-/** Their handlers check `ctx.user`, as those of a `NodePart` do. */
+/** The handlers of these paths check `ctx.user`, as the handlers of a `NodePart` do. */
 const SELF_CHECKING_PATHS = ['/http/trace', '/http/errors/{stack}']
 
 export class ScopedRoutes {
@@ -107,7 +107,7 @@ export class ScopedRoutes {
   }
 }
 
-/** Returns what the routes of services and releases need, for one request of a user. */
+/** Returns the dependencies that the routes of services and releases need, for one request of a user. */
 export function createUserDeps(
   parts: RouteParts,
   user: StoredUser,

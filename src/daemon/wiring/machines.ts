@@ -26,7 +26,7 @@ interface MachineNeeds {
 /** The leader looks for work at this interval, during a trial, and in case the call that should wake it is lost. */
 const IDLE_PERIOD_MS = 30_000
 
-/** A pipeline adds so many listeners to those of the peer layer that Node would warn of a leak. */
+/** A pipeline adds so many listeners on top of the peer layer's that Node would warn of a leak. */
 const accept = (context: StreamContext) => context.accept().setMaxListeners(20)
 
 export function createMachinesPart(

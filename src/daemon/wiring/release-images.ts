@@ -135,7 +135,7 @@ function createLoops({ clock, logger, control }: ImageComponents, swarm: SwarmNo
       await work?.coordinator.resign()
     }
   })
-  /** After the last release is gone, the nodes still have to remove what it has left. */
+  /** After the last release is gone, the nodes still have to remove its leftovers. */
   let hasSeenReleases = false
   const keeping = createLoop(KEEP_PERIOD_MS, async (signal) => {
     hasSeenReleases ||= (await control.listKeptImages({}, signal)).stacks.length > 0

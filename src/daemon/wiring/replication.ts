@@ -18,7 +18,7 @@ import type { SwarmNode } from '../node/swarm.ts'
 import type { NodeAccess } from './cluster.ts'
 import type { NodeImages } from './engine.ts'
 
-/** Snapshots take a few milliseconds on an idle disk, and some seconds on one that is saturated. */
+/** Snapshots take a few milliseconds on an idle disk, and some seconds on a saturated disk. */
 const SNAPSHOT_FREEZE_MS = 15_000
 
 interface Needs {

@@ -31,7 +31,7 @@ export interface CacheRequest {
   readonly scope?: string | undefined
   /** `context`: files that a client sent. Default: `mount`. */
   readonly holds?: 'mount' | 'context'
-  /** What happens if the directory is in use. `shared`: use it too. `private`: create another one. `locked`: wait. */
+  /** The behaviour if the directory is in use. `shared`: use it too. `private`: create another one. `locked`: wait. */
   readonly sharing: 'shared' | 'private' | 'locked'
   readonly mode: number
   readonly uid: number
@@ -184,8 +184,8 @@ export class CacheDirectories {
 
   /**
    * Makes sure that a taken context's directory is never filled again. Call it before a process gets to see the
-   * directory. The process can pass a descriptor of it to one that outlives the build, and that would then read later
-   * contexts.
+   * directory. The process can pass a descriptor of it to another process that outlives the build, and would then read
+   * later contexts.
    */
   retire(directory: string): void {
     const name = basename(dirname(directory))

@@ -129,7 +129,7 @@ export interface BuildCachePruneReport {
 }
 
 export interface Builder {
-  /** Removes what an interrupted process left behind. */
+  /** Removes the leftovers of an interrupted process. */
   start(): Promise<void>
   /** Aborts the running builds and waits until they have cleaned up. */
   stop(): Promise<void>
@@ -145,7 +145,7 @@ export interface Builder {
   usersOf(imageId: string): readonly ImageUser[]
   cache(): Promise<readonly BuildCacheRecord[]>
   prune(options: BuildCachePrune): Promise<BuildCachePruneReport>
-  /** Removes the cache mounts and contexts of confined builds, except those of these scopes. */
+  /** Removes the cache mounts and contexts of confined builds, except in these scopes. */
   keepScopes(scopes: readonly string[]): Promise<void>
   /** The cache mounts and contexts that no running build has used. */
   readonly spareCaches: {

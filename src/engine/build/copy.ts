@@ -12,13 +12,13 @@ import { TAR_ATTRIBUTE_OPTIONS } from '../../runtime/tree/index.ts'
 export interface CopyInstructionOptions {
   /** COPY or ADD, for error messages. */
   readonly instruction: string
-  /** That of `--chown`. New directories on the way to the destination get it too. */
+  /** The owner from `--chown`. New directories on the way to the destination get it too. */
   readonly owner: Owner | undefined
   /** Whether the files keep their owners. Otherwise they belong to `owner`, or to root. */
   readonly keepsOwners: boolean
-  /** That of `--chmod`; '' keeps the mode of each file. */
+  /** The mode from `--chmod`; '' keeps the mode of each file. */
   readonly chmod: string
-  /** Gives sources the shifted owners that the image's tree has. Undefined if it has those of the disk. */
+  /** Gives sources the shifted owners that the image's tree has. Undefined if the tree's owners are not shifted. */
   readonly mapping?: DirectoryMapping | undefined
   /** A directory that is removed after the build. */
   readonly scratch: string
@@ -75,8 +75,8 @@ export async function unpackInto(
 }
 
 /**
- * Unpacks what `extractInto` cannot: sparse files, and files whose parent is no directory in the image. tar would
- * follow the image's links, so it writes to an empty directory.
+ * Unpacks archives that `extractInto` cannot handle: sparse files, and files whose parent is no directory in the image.
+ * tar would follow the image's links, so it writes to an empty directory.
  */
 async function unpackWithTar(
   tree: string,

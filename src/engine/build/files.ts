@@ -53,7 +53,9 @@ export interface SourceOptions {
   readonly owners: boolean
   /** Whether the tree is an image's. Then pipes and extended attributes, such as capabilities, are copied too. */
   readonly isImage: boolean
-  /** Include what a mount shows and a copy leaves out: the directory's own attributes, pipes and devices. */
+  /**
+   * Include the details that a mount shows and a copy leaves out: the directory's own attributes, pipes and devices.
+   */
   readonly isMount?: boolean
   readonly signal: AbortSignal
 }
@@ -304,7 +306,7 @@ function* hardLinks(entries: readonly Entry[]): Generator<readonly [string, stri
   }
 }
 
-/** Returns what identifies an entry's content. Times are left out, because each new checkout changes them. */
+/** Returns a string that identifies an entry's content. Times are left out, because each new checkout changes them. */
 async function describe(path: Buffer, { name, stats, isOnlyParent }: Entry, options: SourceOptions): Promise<string> {
   const isLink = stats.isSymbolicLink()
   return JSON.stringify([

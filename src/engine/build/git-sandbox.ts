@@ -57,7 +57,7 @@ export const giveToGit = (path: string): void => chownSync(path, OWN_USERS.git, 
 
 /**
  * @throws failed-precondition `git-missing`; unavailable `git-failed`; permission-denied `link-local-address`,
- * `loopback-address`, `private-address`; what `work` throws
+ * `loopback-address`, `private-address`; the error of `work`
  */
 export async function withGit<T>(sandbox: GitSandbox, work: (git: Git) => Promise<T>): Promise<T> {
   const { directory, maxFileBytes, signal, timeoutMs } = sandbox

@@ -70,7 +70,7 @@ async function checkOut(
   sandbox: Pick<GitSandbox, 'directory' | 'signal' | 'loopback'>,
   { keepsGitDirectory = false, commit = '' }: CloneOptions,
 ): Promise<void> {
-  // `URL` normalises the host of an `http:` address (lower case, `127.1` to `127.0.0.1`), but not that of a `git:` one.
+  // `URL` normalises the host of an `http:` address (lower case, `127.1` to `127.0.0.1`), but not of a `git:` address.
   const host = URL.parse(url.replace(/^git:/, 'http:'))?.hostname ?? ''
   // Only network protocols are allowed, also for submodules.
   const env = { GIT_ALLOW_PROTOCOL: 'http:https:git' }

@@ -16,7 +16,10 @@ export interface NewMountPoint {
   readonly missing: readonly string[]
 }
 
-/** Returns what the runtime will create for these mounts. @throws invalid-argument `too-many-links`, `tree-too-deep` */
+/**
+ * Returns the mount points that the runtime will create for these mounts.
+ * @throws invalid-argument `too-many-links`, `tree-too-deep`
+ */
 export async function listMountPoints(
   images: BuildImages,
   imageId: string,

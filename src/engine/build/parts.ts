@@ -34,11 +34,11 @@ export interface BuildParts extends BuildServices {
 /** Each of them sees an image's files with other ids. */
 export type TreeReader = 'essaimd' | 'container' | 'sandbox'
 
-/** What a stage needs from its build. */
+/** The components that a stage needs from its build. */
 export interface StageParts extends BuildParts {
   readonly escape: Escape
   readonly arguments: BuildArguments
-  /** Returns the tree of what `--from` names. '' means the main context. The tree stays until the build ends. */
+  /** Returns the tree that `--from` names. '' means the main context. The tree stays until the build ends. */
   readonly treeOf: (from: string, reader?: TreeReader) => Promise<string>
   /** Returns whether that tree is of an image. Only its files have owners and extended attributes. */
   readonly isImage: (from: string) => boolean

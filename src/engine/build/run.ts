@@ -11,7 +11,7 @@ export interface RunRequest {
   readonly imageId: string
   readonly blocked: BlockedDestinations | undefined
   readonly command: readonly string[]
-  /** Variables that are added to those of the image. */
+  /** Variables that are added to the image's environment. */
   readonly env: readonly string[]
   readonly secretEnv: readonly string[]
   readonly hostname: string

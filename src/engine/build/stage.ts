@@ -34,7 +34,7 @@ const DEFAULT_PATH = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sb
 /** Memory for a build argument in one stage, besides its value. */
 const ARGUMENT_BYTES = 100
 
-/** What a stage starts from, and what it passes on. */
+/** The state that a stage starts from and passes on. */
 export interface StageState {
   /** '' if there is no image yet. */
   readonly imageId: string
@@ -50,7 +50,7 @@ const variablesOf = ({ Env }: ImageConfig): ReadonlyMap<string, string> =>
 
 export class StageRun {
   readonly #context: StageParts
-  /** The build arguments that have a value. Of an ARG and an ENV with the same name, the later one counts. */
+  /** The build arguments that have a value. If an ARG and an ENV have the same name, the later instruction wins. */
   readonly #declared: Map<string, string>
   readonly #platform: OciPlatform
   #imageId: string

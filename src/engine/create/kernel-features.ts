@@ -1,4 +1,4 @@
-/** Reads once what this machine and this daemon can provide to containers. */
+/** Reads once the features that this machine and this daemon can provide to containers. */
 import { readFileSync } from 'node:fs'
 import { cpus, release } from 'node:os'
 import { capabilitiesOfMask, type KernelFeatures } from '../../runtime/spec/index.ts'

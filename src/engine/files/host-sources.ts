@@ -13,7 +13,7 @@ import type { MountedDirectories } from './former-directories.ts'
  */
 const SYSTEM_DIRECTORY = /^\/(dev|etc|lib|proc|run|sys|usr|var|var\/run)?$/
 
-/** Cached results of `directoriesOf`. Each bind mount needs those of all containers. */
+/** Cached results of `directoriesOf`. Each bind mount needs the directories of all containers. */
 const knownDirectories = new WeakMap<Container, MountedDirectories>()
 
 /** @throws permission-denied `bind-source-link` */

@@ -1,7 +1,7 @@
 /**
- * Keeps a second database server off the files that another one uses. Every start of a container passes here, whoever
- * has created it. The servers' own lock files do not help: they contain a process id, which means nothing in another
- * container.
+ * Keeps a second database server off the files that another server uses. Every start of a container passes here,
+ * regardless of its creator. The servers' own lock files do not help: they contain a process id, which means nothing in
+ * another container.
  */
 import { join, relative, resolve } from 'node:path'
 import { conflict } from '../../shared/base/errors.ts'

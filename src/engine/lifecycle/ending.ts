@@ -58,7 +58,7 @@ export class Ending {
     this.#context.events.container(container, 'stop')
   }
 
-  /** Cancels a scheduled restart, or waits for one that has begun. @returns whether there was a restart */
+  /** Cancels a scheduled restart, or waits for a restart that has begun. @returns whether there was a restart */
   async #settleRestart(container: Container): Promise<boolean> {
     if (container.progress.status !== 'restarting') return false
     container.progress.stoppedByUser = true

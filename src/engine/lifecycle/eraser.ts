@@ -54,8 +54,8 @@ export class Eraser {
     container.progress.status = 'removing'
     if (container.facts.hostConfig.AutoRemove) await untilDiskResponds(services.dataRoot)
     else await records.note(container.record)
-    // After a power failure, the next start completes the removal, and does not run the container on what is left of
-    // it.
+    // After a power failure, the next start completes the removal, and does not run the container on its remaining
+    // files.
     await syncRecord(this.#context, container)
     await this.#forwarding.finish(container.id)
     await container.copies.end(services.clock)

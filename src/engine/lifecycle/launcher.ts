@@ -122,7 +122,7 @@ export class ContainerLauncher {
     events.container(container, 'start')
   }
 
-  /** Mounts the root file system, and returns what the runtime has to mount in it. */
+  /** Mounts the root file system, and returns the mounts that the runtime has to add. */
   async #mountFiles(
     container: Container,
     rootfs: Rootfs,

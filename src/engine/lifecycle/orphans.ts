@@ -1,4 +1,4 @@
-/** Removes what belongs to no container: the remains of an interrupted creation, or of a removed record. */
+/** Removes resources that belong to no container: the remains of an interrupted creation, or of a removed record. */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { listIfPresent } from '../../shared/base/read-state.ts'
@@ -49,7 +49,7 @@ export async function removeResources(context: EngineContext, id: string): Promi
 }
 
 async function killProcesses({ cgroups, runtimes, options }: EngineContext, id: string): Promise<void> {
-  // A stray file must not name another cgroup, such as that of conmon.
+  // A stray file must not name another cgroup, such as conmon's.
   if (/^[0-9a-f]{64}$/.test(id)) {
     const cgroup = join('/', options.cgroupParent ?? DEFAULT_CGROUP_PARENT, id)
     await cgroups.killAll(cgroup, options.clock)

@@ -1,7 +1,7 @@
 /**
  * Restores the state of all containers after a start of the daemon. Running containers continue, ended ones get their
- * exit code, incomplete ones are removed, and restart policies apply. What fails for one container is retried, and does
- * not delay the others.
+ * exit code, incomplete ones are removed, and restart policies apply. A step that fails for one container is retried,
+ * and does not delay the others.
  */
 import { ignoreErrno, messageOf } from '../../shared/base/errors.ts'
 import { shortId } from '../../shared/base/ids.ts'
@@ -158,8 +158,8 @@ async function removeTemporary({ context, lifecycle, eraser }: RecoveryParts, co
 }
 
 /**
- * Removes what an interrupted start left: a first process that still waits, and perhaps its conmon. The container never
- * ran.
+ * Removes the leftovers of an interrupted start: a first process that still waits, and perhaps its conmon. The
+ * container never ran.
  */
 async function removeInterruptedStart(
   context: EngineContext,

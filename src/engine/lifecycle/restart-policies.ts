@@ -25,8 +25,8 @@ export class RestartPolicies {
   }
 
   /**
-   * Starts a container for its restart policy. A failed start is repeated, because what the container needs may come
-   * later: a manager, an address of the host, or another container.
+   * Starts a container for its restart policy. A failed start is repeated, because a dependency of the container may
+   * appear later: a manager, an address of the host, or another container.
    *
    * @param counts whether further attempts count as restarts, of which the policy may allow only a few
    */

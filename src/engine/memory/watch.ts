@@ -128,7 +128,7 @@ export class MemoryWatch {
     if (watched === undefined) return
     const { progress } = container
     bestEffortSync('measure a container that has exited', () => this.#measureEnd(watched))
-    // It has completed just before the signal.
+    // The container has completed just before the signal.
     if (progress.exitCode === 0) delete progress.eviction
     if (progress.eviction) {
       progress.error = formatEviction(progress.eviction)
@@ -243,7 +243,7 @@ export class MemoryWatch {
     return !hasData(user) || container.oomScoreAdj === LIKELY_LEAK_SCORE
   }
 
-  /** Ranks a container by what it used before the kernel killed its process. */
+  /** Ranks a container by its memory use before the kernel killed its process. */
   #findRank(killed: WatchedContainer): Victim | undefined {
     killed.completePeak(this.#surveyedFreeBytes)
     const { id } = killed.container

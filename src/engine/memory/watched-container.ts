@@ -27,7 +27,7 @@ const KILL_EFFECT_MS = 5_000
  * kill.
  */
 const KEEP_LEAK_SCORE_MS = 60_000
-/** Readings can miss the peak of a shorter run. In a longer one, the kernel's peak includes too much page cache. */
+/** Readings can miss the peak of a shorter run. In a longer run, the kernel's peak includes too much page cache. */
 const SHORT_RUN_MS = 10_000
 
 function classify({ facts, progress, mounts, isBuild }: Container): MemoryUser['kind'] {
@@ -100,8 +100,8 @@ export class WatchedContainer {
   }
 
   /**
-   * Adds what the readings may have missed to the peak of a run that ends.
-   * @param freeBytes of the node at the newest reading. The container cannot have grown by more
+   * Corrects the peak of a run that ends, because the readings may have missed it.
+   * @param freeBytes the node's free memory at the newest reading. The container cannot have grown by more
    */
   completePeak(freeBytes: number): void {
     const isShort = this.history.ageMs < SHORT_RUN_MS
@@ -122,7 +122,7 @@ export class WatchedContainer {
   }
 
   /**
-   * Sets the `oom_score_adj` of its processes, unless the user has chosen one.
+   * Sets the `oom_score_adj` of its processes, unless the user has chosen a value.
    * @param totalBytes the memory for all containers
    */
   setScore(score: number, totalBytes: number): void {

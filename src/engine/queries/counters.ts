@@ -1,4 +1,4 @@
-/** Reads what containers use: the counters of all tasks for the metrics, and a sample for `docker stats`. */
+/** Reads the resource use of containers: the counters of all tasks for the metrics, and a sample for `docker stats`. */
 import { setImmediate } from 'node:timers/promises'
 import type { ContainerStats } from '../../shared/api-types/containers.ts'
 import type { ContainerUsage, ResourceCounters } from '../../shared/base/resource-counters.ts'

@@ -158,7 +158,7 @@ export function summarise(
 }
 
 /**
- * Returns `Up 5 minutes (healthy)` or `Exited (0) 3 seconds ago`. The format is that of Docker's go-units, because
+ * Returns `Up 5 minutes (healthy)` or `Exited (0) 3 seconds ago`. The format matches Docker's go-units, because
  * clients print this text unchanged.
  */
 function statusText(container: Container, now: bigint): string {

@@ -1,4 +1,4 @@
-/** Finds out what containment has refused a container, so that its failure can name that. */
+/** Finds the operation that containment has denied to a container, so that the container's error can name it. */
 import type { RefusedConnection } from '../../overlay/contract.ts'
 import { translateNamespaceError } from '../../shared/causes/foreign-texts.ts'
 import type { Restriction } from '../../shared/causes/restrictions.ts'

@@ -1,4 +1,4 @@
-/** What a TCP load balancer in front of the cluster needs: the PROXY protocol, and an address for its health check. */
+/** Supports a TCP load balancer in front of the cluster: the PROXY protocol, and an address for its health check. */
 import { addressAcl } from './syntax.ts'
 
 export const HEALTH_PATH = '/.well-known/essaim/health'

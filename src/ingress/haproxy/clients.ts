@@ -14,7 +14,10 @@ const HOPS = 'txn.hops'
 /** `excludedips` looks at this many addresses. If all are excluded, there is no client. */
 const HOP_LIMIT = 8
 
-/** Removes spaces and a port, and replaces what is no address. HAProxy would read `192.0.2.1x` as one. */
+/**
+ * Removes spaces and a port, and replaces any value that is not an address. HAProxy would read `192.0.2.1x` as an
+ * address.
+ */
 const TO_ADDRESS = [
   String.raw`regsub("^\s+|\s+$",,g)`,
   String.raw`regsub("^([\d.]+\.\d+):\d+$","\\1")`,

@@ -137,7 +137,7 @@ export class Haproxy {
     this.#current = undefined
   }
 
-  /** Stops all processes, including those of an earlier essaimd. Their ports are free afterwards. */
+  /** Stops all processes, including processes that an earlier essaimd started. Their ports are free afterwards. */
   async remove(): Promise<void> {
     this.disconnect()
     this.busyPorts.clear()

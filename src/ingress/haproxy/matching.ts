@@ -123,7 +123,7 @@ function toProxyCondition({ subject, name, test, value, negated }: Condition, re
   const isMatch = matches(sample, METHODS[test], test === 'regexp' ? bounded(value) : text)
   const doubts = [
     ...(subject === 'query' ? ['!{ var(txn.is_clear) -m found }'] : []),
-    // Of several values, applications take the first, the last or all.
+    // If there are several values, applications take the first, the last or all.
     ...(subject === 'header' ? [`{ req.fhdr_cnt(${name}) gt 1 } ${isMatch}`] : []),
     // With `|$` added, a pattern matches every text. So it can only fail if PCRE has given up.
     ...(test === 'regexp' ? [`{ ${sample} -m found } !${matches(sample, 'reg', bounded(`(?:${value})|$`))}`] : []),

@@ -248,7 +248,7 @@ function allowClients({ ranges, strategy }: Of<'allowClients'>, acl: string, pla
   }
 }
 
-/** The status is that of Traefik. */
+/** Traefik responds with the same status. */
 function allowHosts({ hosts }: Of<'allowHosts'>, acl: string, place: Place): Rules {
   const allowed = hosts.map((host) => `acl ${acl} req.fhdr(host) -i -m str -- ${word(host)}`)
   return { request: [...allowed, ...refuse(place, 500, 'deny deny_status 500', `!${acl}`)] }

@@ -78,7 +78,7 @@ const hasRegularGaps = ({ targets }: Route): boolean => targets.some(({ hasGaps 
 
 /**
  * Node.js and Apache close idle connections after five seconds. HAProxy closes its idle connections to tasks sooner, so
- * that it does not send a request on one that is being closed.
+ * that it does not send a request on a connection that is being closed.
  */
 const POOL = 'pool-max-conn -1 pool-purge-delay 1s'
 

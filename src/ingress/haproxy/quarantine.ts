@@ -27,7 +27,7 @@ export class Quarantine {
   /** By the id of the service or container. */
   readonly #refused = new Map<string, { readonly version: string; readonly message: string }>()
 
-  /** Returns the routes, with those of refused services closed. A service is released when its routes change. */
+  /** Returns the routes, after closing the routes of refused services. A service is released when its routes change. */
   filter(routes: readonly DesiredRoute[]): readonly DesiredRoute[] {
     if (this.#refused.size === 0) return routes
     const groups = Map.groupBy(routes, sourceId)

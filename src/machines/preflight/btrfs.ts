@@ -1,4 +1,4 @@
-/** Checks what the volume driver `replicated` needs. */
+/** Checks the requirements of the volume driver `replicated`. */
 import { fit, limited, type Check } from './contract.ts'
 
 /** The kernel loads its module at the first mount, and lists the file system even if that mount fails. */

@@ -7,7 +7,7 @@ export interface CheckResult {
   readonly verdict: Verdict
   /** What the check found. */
   readonly detail: string
-  /** What the user should do about it. '' when nothing needs to be done. */
+  /** The suggested fix. '' when nothing needs to be done. */
   readonly remedy: string
   /** The remedy is to install a package of the system. */
   readonly lacksPackage?: boolean

@@ -1,5 +1,5 @@
 /**
- * Decides when to register, order, renew and forget. Pure. The limits stay below those of Let's Encrypt
+ * Decides when to register, order, renew and forget. Pure. The limits stay below the rate limits of Let's Encrypt
  * (https://letsencrypt.org/docs/rate-limits/).
  */
 import type {

@@ -40,7 +40,9 @@ export function servedCertificates(view: ReadView): readonly HttpCertificate[] {
   })
 }
 
-/** Returns the name's own certificate or that of its wildcard, whichever is newer. The other is no longer renewed. */
+/**
+ * Returns the name's own certificate or its wildcard certificate, whichever is newer. The other is no longer renewed.
+ */
 function issuedFor(view: ReadView, domain: string): AcmeCertificate_Issued | undefined {
   const [exact, wildcard] = [domain, wildcardOf(domain)].map((name) => view.get('acmeCertificate', name)?.issued)
   return exact && exact.receivedAtMs >= (wildcard?.receivedAtMs ?? 0) ? exact : wildcard

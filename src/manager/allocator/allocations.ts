@@ -132,7 +132,7 @@ export class Allocations {
     return { result: 'outside', address }
   }
 
-  /** Frees an address that was assigned but never passed to `hold`. One from a plugin is kept for its owner. */
+  /** Frees an address that was assigned but never passed to `hold`. An address from a plugin is kept for its owner. */
   release({ networkId, address }: Holding): void {
     for (const space of this.#spaces.get(networkId) ?? []) {
       if (prefixLengthPart(address, space.subnet.prefixLength) === space.subnet.prefixLength)

@@ -66,7 +66,7 @@ export function predefinedNetworks(random: Random, isEncrypted = false): readonl
 /**
  * Returns the network with subnet, gateway and VNI, or with the reason why the allocation failed.
  * @param lingering subnets of removed networks on which tasks still have addresses
- * @param pools the IPv4 subnets from an IPAM plugin, which replace those of the spec
+ * @param pools the IPv4 subnets from an IPAM plugin, which replace the subnets in the spec
  */
 export function allocateNetwork(
   view: ReadView,
@@ -174,7 +174,7 @@ function chooseVni(network: Network, others: readonly Network[]): number | undef
   const used = new Set(others.map((other) => other.vni))
   const asked = Number(network.spec?.driver?.options[VNI_OPTION] ?? 0)
   if (Number.isInteger(asked) && asked > 0) return used.has(asked) || asked > LAST_VNI ? undefined : asked
-  // The search starts at a number derived from the network's id. The lowest free VNI could be that of a network that
+  // The search starts at a number derived from the network's id. The lowest free VNI could belong to a network that
   // was just removed, whose tasks may still run and send packets with it.
   const first = numberFrom(network.id, LAST_VNI - FIRST_VNI + 1)
   for (let tried = 0; tried <= LAST_VNI - FIRST_VNI; tried += 1) {

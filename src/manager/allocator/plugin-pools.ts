@@ -110,7 +110,7 @@ export class PluginPools {
   }
 
   /**
-   * Requests again what the plugin may not know. It may refuse what it knows already.
+   * Requests again the allocations that the plugin may not know. It may refuse allocations that it already has.
    *
    * @throws unavailable `ipam-unreachable` if the plugin cannot be reached
    */

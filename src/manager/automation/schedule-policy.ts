@@ -1,4 +1,4 @@
-/** Reads the labels `essaim.schedule*` and those of swarm-cronjob. docs/guides/schedules.md describes them. */
+/** Reads the labels `essaim.schedule*` and the labels of swarm-cronjob. docs/guides/schedules.md describes them. */
 import { Cron } from 'croner'
 import { RestartCondition, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { messageOf, unlessMalformed } from '../../shared/base/errors.ts'
@@ -18,7 +18,7 @@ export interface SchedulePolicy {
   readonly times: Times
   /** `restart` is a rolling restart of a service that runs all the time. */
   readonly action: 'run' | 'restart'
-  /** What happens when a run is due while an earlier one has not ended. */
+  /** The behaviour when a run is due while an earlier run has not ended. */
   readonly overlap: (typeof OVERLAPS)[number]
   /** Tasks per run, if the spec's mode is replicated. */
   readonly tasks: number

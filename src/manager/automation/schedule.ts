@@ -84,7 +84,7 @@ function maybeRun(service: Scheduled, { overlap }: SchedulePolicy, view: ReadVie
   }
 }
 
-/** Returns the iterations that have a task to finish, or one that the orchestrator has yet to create. */
+/** Returns the iterations that have a task to finish, or a task that the orchestrator has yet to create. */
 function unfinishedRuns(service: Scheduled, view: ReadView): ReadonlySet<number> {
   const tasks = [...view.tasks({ serviceId: service.id })]
   const runs = new Set(tasks.filter(isUnfinished).map((task) => task.jobIteration ?? 0))

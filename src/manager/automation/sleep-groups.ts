@@ -1,4 +1,4 @@
-/** Finds the services that sleep and wake together (`essaim.scale.with-stack`), as those of a preview do. Pure. */
+/** Finds the services that sleep and wake together (`essaim.scale.with-stack`), as a preview's services do. Pure. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { hasRoutes } from '../http-services.ts'
@@ -18,12 +18,15 @@ export interface SleepGroup {
 }
 
 /**
- * A task that never starts must not keep the site down, and one that never stops must not keep the others awake. The
+ * A task that never starts must not keep the site down, and a task that never stops must not keep the others awake. The
  * proxy holds a request for a minute.
  */
 const WAIT_LIMIT_MS = 40_000
 
-/** One that has failed is not waited for. The tasks from before the sleep are all being drained or removed. */
+/**
+ * A failed task counts as started, so nothing waits for it. The tasks from before the sleep are all being drained or
+ * removed.
+ */
 const hasStarted = ({ desiredState, draining, status }: Task): boolean =>
   !draining && desiredState !== TaskState.REMOVE && (status?.state ?? 0) >= TaskState.RUNNING
 

@@ -172,7 +172,8 @@ function planCopy({ from, to, specs }: StackCopy, source: Volume): VolumeCopyPla
 }
 
 /**
- * A slot gets the data of the same slot in the other stack. A service that only the new stack has gets that of slot 1.
+ * A slot gets the data of the same slot in the other stack. A service that only the new stack has gets the data of slot
+ * 1.
  */
 function findSlots({ mode }: ServiceSpec, claimed: readonly number[], { claims }: Volume): readonly number[] {
   const kind = mode?.mode

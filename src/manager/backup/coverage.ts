@@ -46,7 +46,9 @@ export function usersOf(view: ReadView, volume: Volume): readonly MountingServic
   })
 }
 
-/** Returns the users that want backups of the volume. One is enough, so no service can end the backups of another. */
+/**
+ * Returns the users that want backups of the volume. One user is enough, so no service can end the backups of another.
+ */
 export function listBackupUsers(users: readonly MountingService[]): readonly MountingService[] {
   return users.filter(({ mounts, policy }) => mounts.some((mount) => !policy.excluded.includes(mount)))
 }
@@ -67,8 +69,8 @@ export function parseSchedule(text: string): Times {
 }
 
 /**
- * Returns what the cluster and the users keep. A user that wants backups and has no rule counts as having the
- * cluster's. A rule also counts if its service has excluded the volume, because a deployer may do that.
+ * Returns the combined retention rule of the cluster and the users. A user that wants backups and has no rule counts as
+ * having the cluster's. A rule also counts if its service has excluded the volume, because a deployer may do that.
  */
 export function retentionOf(settings: BackupSettings, users: readonly MountingService[]): RetentionRule {
   const usual = parseRetention(settings.keep) ?? [{ period: 'last', count: Infinity }]

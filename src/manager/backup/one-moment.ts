@@ -17,7 +17,7 @@ interface Restore {
 /** Volumes that one operation has replaced share the id of their points, but not the millisecond. */
 const toMoment = ({ kind, timeMs }: Restore): string | number => (kind.$case === 'point' ? kind.value.id : timeMs)
 
-/** A removed volume was not captured with any other one. */
+/** A removed volume was not captured together with any other volume. */
 const isRemoval = ({ kind }: Restore): boolean => kind.$case === 'point' && kind.value.kind === PointKind.REMOVED
 
 /**

@@ -239,7 +239,7 @@ function plannedItem(
   if (!facts.isActive) return idleItem(repository, 'off')
   const { failure, backups, damage } = repository
   const lastMs = backups.at(-1)?.timeMs
-  // Extra backups do not put off those of the schedule.
+  // Extra backups do not postpone scheduled backups.
   const scheduledMs = backups.findLast(({ extra }) => extra !== true)?.timeMs
   const { dueMs: plannedMs, overdueMs } = planBackup(schedules, { lastMs: scheduledMs, firstMs, failure })
   // The next result also corrects the dates that a wrong clock has left.

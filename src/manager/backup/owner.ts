@@ -20,7 +20,7 @@ export function toCopyLabels(
     throw invalidArgument('bad-restore', `a volume of the stack ${stack} needs a name that begins with "${stack}_"`)
   const owner = stack || findStack(view, original, name)
   if (owner === undefined) return original.labels
-  // The node compares both labels with those of a mount.
+  // The node compares both labels with a mount's labels.
   return { ...original.labels, [STACK_LABEL]: owner, ...(OWNER_LABEL in original.labels && { [OWNER_LABEL]: owner }) }
 }
 

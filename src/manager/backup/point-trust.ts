@@ -1,6 +1,6 @@
 /**
- * Decides whether the node of a restore point is believed. It describes the point itself, and may have invented it.
- * Pure.
+ * Decides whether to trust the node that holds a restore point. The node describes the point itself, and may have
+ * invented it. Pure.
  */
 import { NodeRole, type BackupRepository, type Node, type Volume } from '../../../proto/gen/objects.ts'
 import { listAssignedNodes, listBackedUpNodes, refusal, type Deployer } from '../../shared/access/index.ts'
@@ -34,7 +34,7 @@ export function findPointSupplier(view: ReadView, { node, original }: RestoreSou
 }
 
 /**
- * Leaves it to an admin to prefer such a point to a backup, or to give it to services that exclude its node.
+ * Only an admin may prefer such a point to a backup, or give it to services that exclude its node.
  * @throws permission-denied `not-granted`
  */
 export function authorizePointNode(

@@ -6,7 +6,7 @@ import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import type { MountingService } from './coverage.ts'
 
-/** @param ids stand for those of a task in templates */
+/** @param ids replace a task's ids in templates */
 export function toReader(
   view: ReadView,
   { service, slots, policy }: MountingService,

@@ -315,8 +315,8 @@ function obstacleOn(view: ReadView, node: Node, choices: readonly Choice[]): str
 }
 
 /**
- * Prefers the node that has the volume or the other volumes of its task, then one that meets the constraints. If none
- * does, the data waits on a manager, which can read every backup anyway.
+ * Prefers the node that has the volume or the other volumes of its task, then a node that meets the constraints. If
+ * none does, the data waits on a manager, which can read every backup anyway.
  */
 function chooseNode(view: ReadView, choices: readonly Choice[]): Node {
   const volumes = choices.map(({ original, replaced }) => replaced ?? view.get('volume', original.id) ?? original)

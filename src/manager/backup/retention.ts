@@ -19,7 +19,10 @@ export type RetentionRule = readonly { readonly period: keyof typeof PERIODS; re
 
 /** Limits the size of a repository's object in the store. */
 const MOST_BACKUPS = 500
-/** Those of deployers are kept beside the rule, or a stolen key could push out all others. None outlives them. */
+/**
+ * Limit of extra backups. Backups by deployers are kept outside the rule, or a stolen key could push out all others.
+ * They expire once they are older than every backup that the rule keeps.
+ */
 const MOST_EXTRAS = 3
 
 export const RETENTION = `counts such as "last=3,daily=7", for ${Object.keys(PERIODS).join(', ')}; ${MOST_BACKUPS} in total at most`
@@ -33,8 +36,8 @@ export function parseRetention(text: string): RetentionRule | undefined {
 }
 
 /**
- * Adapts a rule for daily backups to hourly ones. It keeps those of one day in addition, and reaches back as far as
- * before: `last=7` meant a week.
+ * Adapts a rule for daily backups to hourly ones. It keeps one day of hourly backups in addition, and reaches back as
+ * far as before: `last=7` meant a week.
  */
 export function withHourly(rule: RetentionRule): RetentionRule {
   const days = rule.filter(({ period }) => period === 'last' || period === 'hourly')

@@ -23,7 +23,7 @@ const ROOT_LIFE_MS = 20 * 365 * 24 * 3_600_000
 const ROOT_BEGINNING = new Date('2000-01-01T00:00:00Z')
 /** Certificates are valid from one hour before they are issued, because the clock of a joining node may be slow. */
 const BACKDATE_MS = 3_600_000
-/** Limit for a certificate request. Those of Essaim have about 500 bytes. */
+/** Limit for a certificate request. Essaim's own requests have about 500 bytes. */
 const MAX_CSR_BYTES = 16 * 1024
 
 export interface RootMaterial {

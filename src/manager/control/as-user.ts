@@ -1,6 +1,6 @@
 /**
- * Runs the handlers on behalf of a viewer or deployer. They get a store that shows only what the user may see, and that
- * asks `src/shared/access` before each write. So a handler needs no checks of its own.
+ * Runs the handlers on behalf of a viewer or deployer. They get a store that shows only the objects that the user may
+ * see, and that asks `src/shared/access` before each write. So a handler needs no checks of its own.
  */
 import type { FindContainerRequest, StackVariablesRequest, WebhookRequest } from '../../../proto/gen/control.ts'
 import type { ConfigSpec, NetworkSpec, SecretSpec, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
@@ -62,7 +62,7 @@ export function withUsers(store: Store, clock: Clock, createService: (store: Sto
 export interface Actor {
   /** Undefined for an admin. */
   readonly user: StoredUser | undefined
-  /** Finds only what the user may see, and authorises each write. */
+  /** Finds only the objects that the user may see, and authorises each write. */
   readonly view: WriteView
   /** Return the spec with its owner. */
   claimService(spec: ServiceSpec, currentId: string | undefined): ServiceSpec
@@ -219,7 +219,7 @@ function authorizeWebhook(deployer: Deployer, view: ReadView, { reference }: Web
   authorizeShell(deployer, { spec: spec?.task, serviceAnnotations: spec?.annotations })
 }
 
-/** Of several tasks of a service or slot, chooses the lowest slot, and there the newest task. */
+/** If several tasks match, chooses the lowest slot, and its newest task. */
 function findContainer(deployer: Deployer, view: ReadView, { reference, enters }: FindContainerRequest): Task {
   const containerOf = (task: Task): string => task.status?.container?.containerId ?? ''
   const tasks = tasksOfContainer(visibleView(view, deployer.user), reference).filter((each) => containerOf(each) !== '')

@@ -29,7 +29,8 @@ export function recordAuthors<S extends ServiceSpec>(
 ): S {
   if (isScaling(before, spec)) return { ...spec, authors: before?.authors }
   const inherited = inheritAuthors(view, writer, before, spec)
-  // An admin who edits a deployer's service means that very service. One who deploys a file expects the file's image.
+  // An admin who edits a deployer's service means that very service. An admin who deploys a file expects the file's
+  // image.
   const isEdited = writer === ADMIN && isDeployersSpec(spec)
   if (!isEdited) requireTrustedImage(view, writer, inherited.image, spec)
   return withAuthors(spec, writer, inherited)

@@ -13,7 +13,7 @@ import type { ReadView, WriteView } from '../store/contract.ts'
 import { badField } from './refusals.ts'
 
 export const MAX_VALID_MS = 10 * 365 * 24 * 3_600_000
-/** A link and what it becomes count as one. */
+/** A link and the credential created from it count as one. */
 const MAX_CREATORS = 50
 
 /**
@@ -85,8 +85,8 @@ export function endLinksOf(view: WriteView, userId: string): void {
 }
 
 /**
- * Returns what goes with a credential or a user. Nobody shall lock out colleagues or itself by accident, so that needs
- * a choice.
+ * Returns the credentials that are removed together with a credential or a user. This needs an explicit choice, so that
+ * users do not lock out colleagues or themselves by accident.
  *
  * @throws conflict `made-with-it`
  */

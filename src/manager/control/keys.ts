@@ -183,7 +183,7 @@ function planIssue(
   const lastDateMs = nowMs + Math.max(validMs, renewableMs)
   const terms = { ...inherit(caller, user.id, nowMs), name: checkName(name), lastDateMs, keyLifeMs: validMs }
   const store: KeyPlan['store'] = (writable, issued, earliestMs) => {
-    // Whoever had an old key may have made the others with it.
+    // Passkeys and sessions are revoked with the old keys, because the holder of an old key may have created them.
     addKey(
       writable,
       keepOld ? user : { ...user, certificates: [], passkeys: [], sessions: [] },

@@ -1,5 +1,6 @@
 /**
- * Keeps what `essaim migrate` has added to a service to protect its data. The user's Compose file knows nothing of it.
+ * Keeps the settings that `essaim migrate` has added to a service to protect its data. The user's Compose file knows
+ * nothing of them.
  *
  * Labels of the service list the additions. A spec without such a label was written without knowing them, so it gets
  * them back. `service update` keeps labels, so a user who removes an addition that way gives it up. Pure.
@@ -49,7 +50,7 @@ const constraintsOf = (spec: ServiceSpec): readonly string[] => spec.task?.place
 const mountsOf = (spec: ServiceSpec): readonly Mount[] => containerOf(spec)?.mounts ?? []
 const hasSameTarget = (a: Mount, b: Mount): boolean => a.target.replace(/\/+$/, '') === b.target.replace(/\/+$/, '')
 
-/** Returns what the label lists, unless `next` has the label too. */
+/** Returns the entries of the label, unless `next` has the label too. */
 function listUnknown(label: string, current: ServiceSpec, next: ServiceSpec): readonly string[] {
   if (next.annotations?.labels[label] !== undefined) return []
   return current.annotations?.labels[label]?.split(',') ?? []

@@ -9,7 +9,9 @@ import type { SampleFeed } from '../usage.ts'
 /** The components that the handlers need. */
 export interface ControlParts {
   readonly store: Store
-  /** Has all objects, also when `store` shows only those of a user. A route may use a middleware of another stack. */
+  /**
+   * Has all objects, even when `store` shows only one user's objects. A route may use a middleware of another stack.
+   */
   readonly wholeStore?: Store
   readonly clock: Clock
   /** For the dates in certificates. Default: the store's clock. */

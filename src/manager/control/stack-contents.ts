@@ -1,6 +1,6 @@
 /**
- * Lists what the store has under a stack's name. Much of it outlasts `stack rm`, and passes to the next user of that
- * name. Pure.
+ * Lists the data that the store has under a stack's name. Much of it outlasts `stack rm`, and passes to the next user
+ * of that name. Pure.
  */
 import type { Volume } from '../../../proto/gen/objects.ts'
 import { grantsOf, isContained, nameOf, stackAccountId } from '../../shared/access/index.ts'

@@ -1,4 +1,4 @@
-/** Stores what an admin grants to a stack. See `src/shared/access/stack-grants.ts`. */
+/** Stores the permissions that an admin grants to a stack. See `src/shared/access/stack-grants.ts`. */
 import { StoredUser, type ApiSettings, type UserSpec } from '../../../proto/gen/objects.ts'
 import { stackAccountId } from '../../shared/access/index.ts'
 import type { WriteView } from '../store/contract.ts'

@@ -92,7 +92,7 @@ export function withVariableAuthor(current: StackVariables, names: readonly stri
   }
 }
 
-/** Returns the deployer who has last set or removed each variable, by name. Those of admins are left out. */
+/** Returns the deployer who has last set or removed each variable, by name. Changes by admins are left out. */
 export function readVariableAuthors({ changedByDeployers, authors }: StackVariables): Map<string, string> {
   const recorded = new Map(Object.entries(authors))
   return new Map(changedByDeployers.map((name) => [name, recorded.get(name) ?? UNKNOWN_AUTHOR]))

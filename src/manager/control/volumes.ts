@@ -185,7 +185,7 @@ function acceptData(view: WriteView, volume: Volume): void {
 }
 
 /**
- * Also ends a restore, a copy or a conversion. A service's restore command may never end.
+ * Cancels a move, a restore, a copy or a conversion. A service's restore command may never end.
  *
  * @throws failed-precondition `volume-not-moving`
  * @throws failed-precondition `move-needed` if the move would start again

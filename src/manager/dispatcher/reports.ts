@@ -1,6 +1,6 @@
 /**
- * Checks what agents report, before it enters the queues that all nodes share. Workers are not trusted, and a task's
- * error can contain text that its container or a registry has chosen. Pure.
+ * Checks the reports of agents, before they enter the queues that all nodes share. Workers are not trusted, and a
+ * task's error can contain text that its container or a registry has chosen. Pure.
  */
 import type { TaskStatusUpdate } from '../../../proto/gen/dispatcher.ts'
 import { NodeDescription, TaskState, type Task, type TaskLinks, type TaskStatus } from '../../../proto/gen/objects.ts'

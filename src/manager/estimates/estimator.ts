@@ -18,7 +18,7 @@ const MEMORY_STEP_BYTES = 4 * 2 ** 20
 const CPU_STEP_NANOS = 0.01e9
 /** CPU use is averaged over about five minutes. A burst only slows other tasks briefly, and needs no room. */
 const CPU_SMOOTHING = 1 / 30
-/** A bound for what a node claims, far above real machines. */
+/** An upper bound for the values that a node reports, far above real machines. */
 const MAX_TASK_NANO_CPUS = 4_096e9
 
 const NO_AMOUNTS: Amounts = { memoryBytes: 0, nanoCpus: 0 }

@@ -23,8 +23,8 @@ export class NodePeaks {
   }
 
   /**
-   * Returns the estimate, raised if the tasks have exceeded it. Of several nodes, two must confirm that, because an
-   * invented peak would make all other nodes of the service look full.
+   * Returns the estimate, raised if the tasks have exceeded it. If the service runs on several nodes, two nodes must
+   * confirm that, because an invented peak would make all other nodes of the service look full.
    *
    * @param estimate 0 if there is none yet; then the result is 0 until enough nodes have reported
    * @param nodeIds the nodes that run the service

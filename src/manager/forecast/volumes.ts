@@ -48,8 +48,8 @@ function move({ draft, nowMs, random }: Scenario, volume: Volume): string | unde
 }
 
 /**
- * Returns why the volume stays, or undefined if its failover has started. Of several replicas that may take over, the
- * cluster chooses the newest one, which only the moment of the failure decides.
+ * Returns why the volume stays, or undefined if its failover has started. If several replicas may take over, the
+ * cluster chooses the newest, which is not known before the failure.
  */
 function failOver({ draft, random }: Scenario, volume: Volume): string | undefined {
   if (volume.driver?.name !== REPLICATED) return 'this node has the only copy'

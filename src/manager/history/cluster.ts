@@ -72,7 +72,7 @@ function* describeNodeHealth(
   const known = new Set(before.networkProblems)
   for (const problem of after.networkProblems.filter((each) => !known.has(each)).slice(0, MAX_NETWORK_PROBLEMS))
     yield ['warning', `reports: ${problem}`]
-  // A node stops probing one that is down or was removed, without having reached it.
+  // A node stops probing a peer that is down or was removed, without having reached it.
   const isAboutReadyNode = ({ hostname: name }: NetworkProblem): boolean => {
     const isIt = ({ description, status }: Node): boolean =>
       description?.hostname === name && status?.state === NodeState.READY

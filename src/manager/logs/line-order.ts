@@ -39,7 +39,7 @@ type Time = Pick<LogLine, 'timestampS' | 'timestampNanos'>
 
 interface Held {
   readonly line: LogLine
-  /** The line's time, or that of the task's previous line if the node's clock was set back. */
+  /** The line's time, or the time of the task's previous line if the node's clock was set back. */
   readonly time: Time
   readonly arrivedMs: number
 }

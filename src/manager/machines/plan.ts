@@ -223,7 +223,7 @@ function mark(record: Maintenance, { nodeId }: Member, state: MemberState): Main
   return { ...record, members: record.members.map((each) => (each.nodeId === nodeId ? { ...each, state } : each)) }
 }
 
-/** Also ends the member's turn. */
+/** Sets the member's state, and ends its turn. */
 function leave(record: Maintenance, member: Member, state: MemberState): Maintenance {
   return mark({ ...record, turn: record.turn?.nodeId === member.nodeId ? undefined : record.turn }, member, state)
 }

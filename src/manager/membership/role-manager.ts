@@ -115,7 +115,7 @@ class RoleManager extends RoundLoop {
   #whenDue(handover: readonly RoleStep[]): readonly RoleStep[] {
     const nowMs = this.#components.clock.monotonicMs()
     const isDue = this.#handoverAtMs !== undefined && this.#handoverAtMs <= nowMs
-    // Writes fail during an attempt, so one that fails is not repeated immediately.
+    // Writes fail during an attempt, so a failed attempt is not repeated immediately.
     if (isDue || handover.length === 0) this.#handoverAtMs = undefined
     if (handover.length > 0) this.wakeWithin((this.#handoverAtMs ??= nowMs + HANDOVER_DELAY_MS) - nowMs)
     return isDue ? handover : []

@@ -88,7 +88,7 @@ export function createConstraintEnforcer(components: LoopComponents): LeaderLoop
 }
 
 /**
- * Returns the node's tasks without those of global services, because the global orchestrators remove such tasks
+ * Returns the node's tasks except tasks of global services, because the global orchestrators remove such tasks
  * themselves.
  */
 function placedOn(view: ReadView, nodeId: string): readonly PlacedTask[] {

@@ -47,7 +47,7 @@ function decideJobSlot(service: Service, input: SlotInput): KeyDecision {
   return { ...decision, steps: [...clearing, ...decision.steps], outdated: false, incomingId: undefined, active }
 }
 
-/** A task on a node that is down stays, like one whose data is there, until the node returns or is removed. */
+/** A task on a node that is down stays, like a task whose data is there, until the node returns or is removed. */
 function anchoredWhileDown(input: SlotInput): SlotInput['standingOf'] {
   return (task) => {
     const node = input.nodeOf(task)

@@ -1,7 +1,7 @@
 /**
  * Decides which task leaves a node that is short of memory, and where it goes. Pure.
  *
- * Pressure is read from what a node uses now, never from estimates: other nodes influence those, and could otherwise
+ * Pressure is read from a node's current use, never from estimates: other nodes influence those, and could otherwise
  * draw tasks away from a healthy node. The target must also have room for the peaks of all its tasks, so no task comes
  * back.
  */

@@ -12,7 +12,7 @@ import { matchesConstraint } from '../constraint/index.ts'
 import { availableOf, demandOn, devicesAmong, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
 import { toRequirement, type Requirement } from './requirement.ts'
 
-/** A node, and what its tasks leave free. */
+/** A node, and the resources that its tasks leave free. */
 export interface NodeRoom {
   readonly node: Node
   /** The node is up and accepts tasks. */

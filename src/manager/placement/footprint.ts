@@ -13,7 +13,10 @@ const MIB = 2 ** 20
 const UNKNOWN_TASK_BYTES = 128 * MIB
 /** An estimate is the peak times this factor. The difference is left for the page cache and for growth. */
 export const ESTIMATE_MARGIN = 1.15
-/** A bound for what a node claims, far above real machines. Sums over many tasks must remain safe integers. */
+/**
+ * An upper bound for the values that a node reports, far above real machines. Sums over many tasks must remain safe
+ * integers.
+ */
 export const MAX_TASK_BYTES = 2 ** 42
 
 /** Memory in bytes, CPU in nanocores. */

@@ -15,15 +15,15 @@ export interface MemoryBalance {
   readonly node: Node
   /** The memory for containers. */
   readonly capacity: number
-  /** What remains if all tasks reach their peaks. It can be negative. */
+  /** The memory that remains if all tasks reach their peaks. It can be negative. */
   readonly headroom: number
-  /** What remains now. */
+  /** The memory that is available now. */
   readonly available: number
   /** The tasks that run on the node, or are about to. */
   readonly tasks: ReadonlyMap<Task, Footprint>
 }
 
-/** Returns the footprint of a task. Without `measuredBytes`, that is what a new task of its service needs. */
+/** Returns the footprint of a task. Without `measuredBytes`, that is the footprint of a new task of its service. */
 export function findFootprint(
   view: ReadView,
   task: Pick<Task, 'spec' | 'serviceId'>,
@@ -60,8 +60,8 @@ const CROWDING_FACTOR = 4
 
 /**
  * Returns the number of tasks from which a node is crowded: it has over four times as many as the other nodes on
- * average. Nodes report their own size and use. This limits the share of the tasks, and of their secrets, that a lie
- * can win.
+ * average. Nodes report their own size and use. This limits the share of the tasks, and of their secrets, that a node
+ * can attract with false reports.
  */
 export function computeCrowdingLimit(tasks: number, nodes: number): number {
   return Math.ceil((CROWDING_FACTOR * tasks) / (nodes + CROWDING_FACTOR - 1)) + 1

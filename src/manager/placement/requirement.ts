@@ -1,4 +1,4 @@
-/** What the tasks of one service version require of a node. All of them share one object. */
+/** The node requirements of one service version. All its tasks share one object. */
 import { MountType, PublishMode, type GenericResource, type Task } from '../../../proto/gen/objects.ts'
 import { requestsAmong, type RequestedDevices } from '../../shared/base/device-requests.ts'
 import { unlessMalformed } from '../../shared/base/errors.ts'
@@ -81,7 +81,7 @@ export function toRequirement(task: Pick<Task, 'serviceId' | 'spec' | 'endpoint'
   return { serviceId: task.serviceId, shape: JSON.stringify(asked), ...asked }
 }
 
-/** Returns what a task takes from its node. This is far cheaper than the whole requirement. */
+/** Returns the resources that a task takes from its node. This is far cheaper than the whole requirement. */
 export function toHeld({
   spec,
   endpoint,

@@ -19,7 +19,7 @@ export function takesTasks(node: Node): boolean {
   return node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE && !node.eviction
 }
 
-/** What filters need to know about a network. */
+/** The facts about a network that filters need. */
 export interface NetworkFacts {
   readonly subnets: readonly string[]
   readonly plugin: string | undefined

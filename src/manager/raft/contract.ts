@@ -90,7 +90,10 @@ export interface RaftKeys {
 
 export type RaftCredentials = NodeCredentials
 
-/** What a peer's certificate must contain. It must also be a manager's, be signed by the CA, and belong to a member. */
+/**
+ * The identity that a peer's certificate must contain. The certificate must also be a manager's, be signed by the CA,
+ * and belong to a member.
+ */
 export type PeerPolicy = Pick<ExpectedIdentity, 'clusterId'>
 
 export interface RefusedNodes {

@@ -51,7 +51,7 @@ export function findGroups(view: ReadView, ownerId: string, findUsers: FindUsers
   return [...new Set(groups.values())].map((ids) => ids.sort())
 }
 
-/** Returns the tasks that use the volume. For a slot without a running task, that is the last one that it had. */
+/** Returns the tasks that use the volume. For a slot without a running task, that is its last task. */
 type FindUsers = (volume: Volume) => readonly Task[]
 
 /** Reads the tasks of each service only once, however many volumes it has. Do not use the result after a change. */
@@ -92,7 +92,7 @@ export function describeNodes(
   return new Map([...view.list('node')].map((node) => [node.id, describe(node)]))
 }
 
-/** What is the same for all groups. */
+/** The context that all groups share. */
 export interface ReviewContext {
   readonly nodes: protocol.Group['nodes']
   /** Ids of the managers that vote. */

@@ -37,7 +37,7 @@ export interface ReplicationLoopComponents {
   issueTicket(nodeId: string, digest: string): string
 }
 
-/** What a leader keeps for one term. */
+/** The state that a leader keeps for one term. */
 interface Reign {
   readonly term: number
   readonly arbiter: Arbiter
@@ -50,7 +50,7 @@ export class ReplicationLoop extends RoundLoop {
   #reign: Reign | undefined
   /** When this leader saw each node go down. */
   readonly #downSinceMs = new Map<string, number>()
-  /** The volumes that are replicated, or have the record of one that was. */
+  /** The volumes that are replicated, or still have a replication record. */
   readonly #volumeIds = new Set<string>()
 
   constructor(components: ReplicationLoopComponents) {
@@ -103,7 +103,7 @@ export class ReplicationLoop extends RoundLoop {
   }
 
   /**
-   * Handles `Leases.Renew`. The order of the steps is what `Arbiter` demands.
+   * Handles `Leases.Renew`. `Arbiter` requires this order of steps.
    *
    * @throws unavailable `not-leader`
    */
@@ -140,7 +140,7 @@ export class ReplicationLoop extends RoundLoop {
   }
 
   /**
-   * Returns the group of a replicated volume, with what this leader has heard about it.
+   * Returns the group of a replicated volume, with this leader's observations.
    *
    * @throws unavailable `not-leader`
    */

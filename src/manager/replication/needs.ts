@@ -10,7 +10,7 @@ import { refusalOfAll, type RefusalKind } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { groupOf } from '../volumes/moves.ts'
 
-/** Limits for what a node can make the leader keep. */
+/** Limits for the data that a node can make the leader keep. */
 const MAX_NEEDS = 1_000
 const MAX_TEXT_LENGTH = 300
 /** The protocol checks these itself. */

@@ -36,7 +36,9 @@ export const MAX_CONNECTIONS_PER_NODE = 64
  */
 export const MAX_SESSION_MEMORY_MB = 64
 export const MAX_MANAGER_SESSION_MEMORY_MB = 4_096
-/** A connection without traffic for this long is checked with a ping. Those of agents are kept busy by heartbeats. */
+/**
+ * A connection without traffic for this long is checked with a ping. Heartbeats keep the connections of agents busy.
+ */
 export const KEEPALIVE_TIME_MS = 30_000
 export const KEEPALIVE_TIMEOUT_MS = 10_000
 /**

@@ -56,7 +56,7 @@ export interface CandidateOptions {
 export interface ServiceSize {
   readonly id: string
   readonly replicas: number
-  /** What is known about one replacement, beyond the facts of its service. Only a scan considers this. */
+  /** Facts about one replacement, beyond the facts of its service. Only a scan considers this. */
   readonly own?: Pick<ServiceFacts, 'footprint' | 'maxTasks'>
 }
 

@@ -3,7 +3,7 @@
 /** Number of failures within the window after which a node is chosen last. */
 export const FAILURE_LIMIT = 5
 export const FAILURE_WINDOW_MS = 5 * 60_000
-/** Limit of service versions. The one whose last failure is oldest is forgotten first. */
+/** Limit of service versions. The version whose last failure is oldest is forgotten first. */
 const VERSIONS_LIMIT = 1_000
 
 export class FailureLog {

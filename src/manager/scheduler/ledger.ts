@@ -1,5 +1,5 @@
 /**
- * The scheduler's tasks, and what each counts for in the node table.
+ * The scheduler's tasks, and their footprints in the node table.
  *
  * A task's footprint changes with its service's estimate, with its node's samples, and when it gets a replacement.
  * Estimates and samples are only noted as they arrive, and applied before the next decision. So they cost an idle
@@ -90,7 +90,7 @@ export class TaskLedger {
     return { ...footprint, peakMemory: Math.min(UNKNOWN_TASK_ROOM_BYTES, requirement.memoryLimit || Infinity) }
   }
 
-  /** Returns the room that one task looks for. What its predecessor uses is a newer fact than the estimate. */
+  /** Returns the room that one task looks for. Its predecessor's measured use is more recent than the estimate. */
   findOwnDemand(placement: TaskPlacement): Footprint {
     return this.#withPredecessor(this.findDemand(placement.requirement), placement)
   }

@@ -26,10 +26,10 @@ export class NodeEntry implements NodeLoad, NodeRoom {
   ready = false
   totalCpu = 0
   totalMemory = 0
-  /** What no task has reserved. */
+  /** The resources that no task has reserved. */
   freeCpu = 0
   freeMemory = 0
-  /** What remains beside the footprints of its tasks, and beside `otherMemory`. */
+  /** The resources that remain after subtracting the footprints of its tasks and `otherMemory`. */
   cpuHeadroom = 0
   memoryHeadroom = 0
   availableMemory = 0
@@ -67,7 +67,7 @@ const AMPLE_DISK_BYTES = 50e9
 /** Number of changes kept. A candidate list that is further behind is rebuilt. */
 const JOURNAL_LIMIT = 200_000
 
-/** What a task takes on its node. */
+/** The resources that a task takes on its node. */
 interface Reservation {
   readonly taskId: string
   /** Undefined while the task waits. */

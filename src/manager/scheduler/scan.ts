@@ -1,5 +1,5 @@
 /**
- * Finds the best node for one task with a single pass over the nodes. The result is the same as that of the candidate
+ * Finds the best node for one task with a single pass over the nodes. The result is the same as with the candidate
  * list, which does not need to be built.
  */
 import { nodeAttribute } from '../constraint/index.ts'

@@ -5,10 +5,13 @@ import type { Footprint } from '../placement/index.ts'
 export interface NodeLoad {
   readonly totalCpu: number
   readonly totalMemory: number
-  /** What remains if every task uses its estimate or its reservation, whichever is larger. It can be negative. */
+  /**
+   * The amount that remains if every task uses its estimate or its reservation, whichever is larger. It can be
+   * negative.
+   */
   readonly cpuHeadroom: number
   readonly memoryHeadroom: number
-  /** What remains now. */
+  /** The memory that is available now. */
   readonly availableMemory: number
   /** Tasks of all services that are meant to run on the node. */
   readonly activeTasks: number
@@ -18,7 +21,7 @@ export interface NodeLoad {
 }
 
 export interface ServiceFacts {
-  /** What one task needs. */
+  /** The resources that one task needs. */
   readonly footprint: Footprint
   readonly hasReservation: boolean
   readonly hasVolumes: boolean

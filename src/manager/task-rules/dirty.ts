@@ -33,7 +33,7 @@ function isOutOfProxyReach(service: Service, { endpoint, status }: Task): boolea
 }
 
 /**
- * A task keeps the labels that its service had. So one that waits for a database must be replaced to get the
+ * A task keeps the labels that its service had. So a task that waits for a database must be replaced to get the
  * permission.
  */
 function waitsInVain({ spec }: Service, task: Task): boolean {

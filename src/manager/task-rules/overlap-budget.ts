@@ -23,8 +23,8 @@ export class OverlapBudget {
   }
 
   /**
-   * Takes the memory for the second tasks of a start-first update, by what the running tasks use now, or else by their
-   * estimate. Returns a sentence for the plan, and takes nothing, if there is not enough.
+   * Takes the memory for the second tasks of a start-first update, based on the current use of the running tasks, or
+   * else on their estimate. Returns a sentence for the plan, and takes nothing, if there is not enough.
    */
   claim(service: Service): string | undefined {
     if (!usesEstimates(this.#view)) return undefined

@@ -4,7 +4,7 @@ import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { MAX_TASK_BYTES } from '../placement/index.ts'
 import { createdAtMs, shouldRun, mayRun, newestFirst, wasEvicted } from './task-life.ts'
 
-/** How long the replacement of an evicted task waits for room, before it starts without. Each eviction doubles this. */
+/** How long the replacement of an evicted task waits for room, before it starts anyway. Each eviction doubles this. */
 const FIRST_BACKOFF_MS = 10_000
 const MAX_BACKOFF_MS = 5 * 60_000
 /** A task that has lasted this long starts a new count, so that a slow leak causes only short interruptions. */
@@ -19,7 +19,7 @@ export function findPredecessor(tasks: readonly Task[]): Predecessor | undefined
   return { taskId: replaced.id, nodeId: replaced.nodeId, evictions: 0, usedBytes: 0, isMove: false, overlaps: false }
 }
 
-/** Returns what the replacement of a failed task must know about evictions. */
+/** Returns the eviction count and the memory use to pass to the replacement of a failed task. */
 export function countEvictions(failed: Task): Pick<Predecessor, 'evictions' | 'usedBytes'> {
   if (!wasEvicted(failed)) return { evictions: 0, usedBytes: 0 }
   const cause = findTaskCause(failed.status)

@@ -1,6 +1,6 @@
 /**
- * Finds the services that a route *needs*: those of its stack that its own service depends on or connects to, also
- * indirectly. Connections are known from the tasks in the store, including those that have ended.
+ * Finds the services that a route *needs*: the services in its stack that its own service depends on or connects to,
+ * directly or indirectly. Connections are known from the tasks in the store, including those that have ended.
  */
 import { ReleaseOrigin, type ReleaseService, type Service, type TaskLinks } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
@@ -12,7 +12,10 @@ import { newestFirst } from './task-life.ts'
 
 const stackOf = ({ spec }: Service): string => spec?.annotations?.labels[STACK_LABEL] ?? ''
 
-/** Returns what the Compose files of the service's stack say. Empty if only Docker's client has deployed it. */
+/**
+ * Returns the services that the Compose files of the member's stack declare. Empty if only Docker's client has deployed
+ * it.
+ */
 function listDeclaredServices(view: ReadView, member: Service): readonly ReleaseService[] {
   const releases = view.byName('release', stackOf(member)).filter(({ origin }) => origin !== ReleaseOrigin.SERVICES)
   const [newest] = releases.toSorted((a, b) => b.number - a.number)
@@ -49,7 +52,8 @@ export function listNeededServices(view: ReadView, routed: Service): readonly Se
 }
 
 /**
- * Combines the links of a service's tasks. The newest one decides whether it listens. Undefined if nothing is known.
+ * Combines the links of a service's tasks. The newest task decides whether the service listens. Undefined if nothing is
+ * known.
  */
 export function findLinks(view: ReadView, { id, earlierLinks }: Service): TaskLinks | undefined {
   const tasks = [...view.tasks({ serviceId: id })].filter(({ status }) => status?.links !== undefined)

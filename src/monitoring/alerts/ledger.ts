@@ -161,7 +161,9 @@ export function selectRound(due: readonly DueMessage[]): readonly DueMessage[] {
   return firsts.filter((each) => each.state === state)
 }
 
-/** Also forgets what is too old or too much. The alerts are ordered by their start. */
+/**
+ * Merges two ledgers, and drops entries that are too old or exceed the limits. The alerts are ordered by their start.
+ */
 export function mergeLedgers(left: Ledger, right: Ledger, nowMs: number): Ledger {
   const merged = [...Map.groupBy([...left.alerts, ...right.alerts], ({ id }) => id).values()].map((copies) =>
     copies.reduce((a, b) => ({

@@ -7,7 +7,7 @@ const DISCORD_MAX_LENGTH = 2_000
 const LISTED_SERVICES = 10
 const LISTED_PROBLEMS = 10
 
-/** A fault of a machine is the likely cause of what fails at the same time. That of its plain containers is not. */
+/** A fault of a machine is the likely cause of other failures at the same time. A fault of a plain container is not. */
 const isOfMachine = ({ Subject, Kind }: Problem): boolean =>
   Subject.Type === 'node' && Kind !== 'crash-loop' && Kind !== 'out-of-memory'
 const rank = ({ alert: { problem } }: DueMessage): number =>

@@ -1,9 +1,9 @@
-/** What the parts of a manager see of the history store. */
+/** The interface of the history store for the parts of a manager. */
 
 export interface NewRecord {
   /** The type of `data`, such as `audit`. Readers must skip kinds that they do not know. */
   readonly kind: string
-  /** What the record is about, such as `service/shop_web`. */
+  /** The object that the record is about, such as `service/shop_web`. */
   readonly subject: string
   readonly stack?: string
   /** Who caused it. */
@@ -61,13 +61,15 @@ export interface HistoryStore {
   query(query: RecordQuery): Promise<RecordResponse>
 }
 
-/** Half of what fits into one call between nodes. */
+/** Half of the size limit of one call between nodes. */
 export const MAX_RECORD_BYTES = 30_000
 export { MAX_QUERY_RECORDS } from '../../shared/api-types/history.ts'
 /** A response is copied into the event loop. 10,000 usual records fit, but only some 200 of the largest. */
 export const MAX_QUERY_BYTES = 6_000_000
 
-/** What a file has received: the highest sequence number of each origin. Deleting a record does not lower it. */
+/**
+ * The replication progress of a file: the highest sequence number of each origin. Deleting a record does not lower it.
+ */
 export interface CopyProgress {
   readonly origin: string
   readonly sequences: Readonly<Record<string, number>>

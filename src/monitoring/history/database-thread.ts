@@ -29,7 +29,7 @@ export class DatabaseThread<Database extends Methods<Database>, Settings extends
   readonly settings: Settings
   readonly #name: string
   readonly #url: URL
-  /** In the order of the calls, which is also that of the replies. */
+  /** In the order of the calls. Replies arrive in the same order. */
   readonly #waiting: ((reply: DatabaseReply) => void)[] = []
   #worker: Worker | undefined
   #wasCalled = false

@@ -84,7 +84,8 @@ export class HistoryDatabase {
   }
 
   /**
-   * Stores what `missing` has returned on another node. Records that were chosen for an earlier file would leave a gap.
+   * Stores the records that `missing` has returned on another node. Records that were chosen for an earlier file would
+   * leave a gap.
    */
   receive(forOrigin: string, records: readonly HistoryRecord[]): CopyProgress {
     if (forOrigin === this.#origin) this.#insert(records)
@@ -178,7 +179,7 @@ export class HistoryDatabase {
   }
 
   /**
-   * Deletes the oldest records of the largest share, so that one user or service cannot push out those of the others.
+   * Deletes the oldest records of the largest share, so that one user or service cannot push out the records of others.
    * A node or a deployer gets a new share with each new name. So the subjects of one type first count together.
    */
   #shrink(): void {

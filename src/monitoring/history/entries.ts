@@ -97,7 +97,7 @@ export interface HistoryQuery {
   readonly level: HistoryLevel
   readonly tail: number
   readonly isAdmin: boolean
-  /** The stacks that the client may see. Undefined stands for all, and for what belongs to no stack. */
+  /** The stacks that the client may see. Undefined stands for all, and for entries that belong to no stack. */
   readonly visibleStacks: readonly string[] | undefined
 }
 

@@ -24,7 +24,10 @@ const MAX_UNWRITTEN = 2_000
 const MAX_EXEC_EVENTS = 256
 /** An event has all labels of its container, and a deployer or an image can make those a megabyte. */
 const MAX_ATTRIBUTES_LENGTH = 16_000
-/** What is kept of larger attributes. They say what has happened, and who may see it. */
+/**
+ * The attributes that are kept if an event's attributes are too large. They identify the event, and decide who may see
+ * it.
+ */
 const MAIN_ATTRIBUTE =
   /^(name|image|exitCode|signal|com\.docker\.(stack\.namespace|swarm\.(node|service|task)\.(id|name)))$/
 const MAX_MAIN_LENGTH = 1_000

@@ -1,4 +1,4 @@
-/** What the SQLite files of the history store and of the metrics have in common. */
+/** The SQLite code that the history store and the metrics share. */
 import type { DatabaseSync } from 'node:sqlite'
 
 const SQLITE_CORRUPT = 11

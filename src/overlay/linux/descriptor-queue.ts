@@ -42,7 +42,7 @@ export interface Parked {
   readonly fds: readonly number[]
 }
 
-/** What happens with a message. `take` keeps it in the queue and gives its descriptors to the caller. */
+/** The action for a message. `take` keeps it in the queue and gives its descriptors to the caller. */
 export type MessageAction = 'keep' | 'drop' | 'take'
 
 export class DescriptorQueue {

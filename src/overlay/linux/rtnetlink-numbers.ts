@@ -86,7 +86,7 @@ export const RT_TABLE_MAIN = 254
 export const RTPROT_KERNEL = 2
 export const RTPROT_STATIC = 4
 export const RTN_UNICAST = 1
-/** Other types of routes. Of blackhole (6), unreachable (7) and prohibit (8), the plane writes none. */
+/** Other types of routes. The plane writes no blackhole (6), unreachable (7) or prohibit (8) routes. */
 export const ROUTE_TYPES = { local: [2], broadcast: [3], refusal: [6, 7, 8] } as const
 export const RTNH_F_ONLINK = 4
 export const RT_SCOPE_UNIVERSE = 0

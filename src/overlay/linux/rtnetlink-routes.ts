@@ -8,7 +8,7 @@ import * as n from './rtnetlink-numbers.ts'
 /** The header has one byte for the table. An attribute has the whole number. */
 const shortTable = (table: number): number => (table < 256 ? table : 0)
 
-/** A deletion matches a route of any origin, also one that the kernel has added. */
+/** A deletion matches a route of any origin, even a route that the kernel has added. */
 export function routeMessage(change: 'add' | 'delete', route: RouteOptions, linkIndex: number): MessageWriter {
   const { destination, gateway, type, table = n.RT_TABLE_MAIN } = route
   const [address = '', length = '0'] = destination.split('/')
@@ -50,7 +50,7 @@ export function ruleMessage(change: 'add' | 'delete', rule: RuleOptions): Messag
   if (source.length > 0) message.attr(n.FRA_SRC, source)
   if (mark !== 0) message.attrU32(n.FRA_FWMARK, mark)
   if (mask !== undefined) message.attrU32(n.FRA_FWMASK, mask)
-  // systemd-networkd deletes the rules that it does not know, except those of the kernel.
+  // systemd-networkd deletes the rules that it does not know, except rules that are marked as the kernel's.
   if (change === 'add' && rule.priority !== undefined) message.attrU8(n.FRA_PROTOCOL, n.RTPROT_KERNEL)
   return message
 }

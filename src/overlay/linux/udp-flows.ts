@@ -19,7 +19,7 @@ export function redirectFlows(netfilter: NetlinkSocket, ports: readonly UdpPort[
 /**
  * Returns whether a UDP flow goes to a port of this host, but not on to one of its targets.
  *
- * @param isLocal tells the host's addresses from those of other machines, to which containers send
+ * @param isLocal distinguishes the host's addresses from the addresses of other machines, to which containers send
  */
 function isMisdirected({ original, reply }: Flow, port: UdpPort, isLocal: (address: string) => boolean): boolean {
   const { destination } = original

@@ -4,7 +4,7 @@ import { parseAddress6 } from '../../shared/ipam/ipv6.ts'
 
 /**
  * Prefix of the alias of every link that the plane creates. The daemon's `owner` id follows it (see `aliasOf`). By the
- * alias, the plane tells its own leftover links from those of other programs, which it must not delete.
+ * alias, the plane tells its own leftover links from the links of other programs, which it must not delete.
  */
 export const ALIAS_PREFIX = 'essaim'
 
@@ -70,7 +70,7 @@ export function aliasOf(owner: string, what: string): string {
   return `${ALIAS_PREFIX} ${owner} ${what}`
 }
 
-/** Returns true for a link that this plane or that of another daemon has created. */
+/** Returns true for a link that this plane or another daemon's plane has created. */
 export const isOfPlane = ({ alias }: { readonly alias: string }): boolean => alias.startsWith(`${ALIAS_PREFIX} `)
 
 export const WIREGUARD_LINK = 'essaim-wg'

@@ -1,6 +1,6 @@
 /**
  * Formats changes of tables as text for `nft -f`. The text is shown to people and in errors. Tests also use it to
- * compare the plane's messages with those of nft.
+ * compare the plane's messages with nft's.
  *
  * Each rule ends with a newline, because nft refuses a chain on one line. `delete table` fails if the table does not
  * exist, and nft 1.0.6 has no `destroy table`. So a table is declared before it is deleted.

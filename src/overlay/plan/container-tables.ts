@@ -33,7 +33,9 @@ interface Table {
 /** Everything that decides the tables of a container. A family that needs no table is undefined. */
 export type ContainerTables = Readonly<Record<Family, Table | undefined>>
 
-/** What a namespace has. `fresh`: it is new. `unknown`: tables may exist, and are replaced completely. */
+/**
+ * The tables in a namespace. `fresh`: the namespace is new. `unknown`: tables may exist, and are replaced completely.
+ */
 export type KnownTables = ContainerTables | 'fresh' | 'unknown'
 
 export const NO_TABLES: ContainerTables = { ip: undefined, ip6: undefined }

@@ -30,7 +30,7 @@ export function containmentRulesInput(model: Model, family: Family): Containment
   }
 }
 
-/** Interfaces that are on no bridge, such as those of macvlan, do not lead through the host. */
+/** Interfaces that are on no bridge, such as macvlan interfaces, do not lead through the host. */
 export function listContainedInterfaces(
   model: Model,
   { blocked, endpoints }: SandboxRecord,

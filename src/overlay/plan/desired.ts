@@ -25,7 +25,7 @@ export function selfPeer(cluster: ClusterNetworkState): ClusterNetworkState['pee
 }
 
 /**
- * Returns the overlays that this node needs: those of its containers, and the ingress network. The managers assign the
+ * Returns the overlays that this node needs: its containers' networks, and the ingress network. The managers assign the
  * ingress network only while there are published ports or HTTP routes.
  */
 export function overlaysInUse(model: Model): readonly NetworkDefinition[] {

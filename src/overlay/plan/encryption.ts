@@ -16,7 +16,7 @@ export interface WireguardPlan {
   readonly privateKey: string
   readonly port: number
   /**
-   * Address of the device, the same as that of the node's physical link. The kernel drops packets that arrive on a link
+   * Address of the device, the same as on the node's physical link. The kernel drops packets that arrive on a link
    * without an address, unless reverse path filtering is off.
    */
   readonly address: string

@@ -3,13 +3,13 @@ import { Prefix } from '../../shared/ipam/index.ts'
 import { ALIAS_PREFIX } from '../model/names.ts'
 import type { Observation } from '../model/steps.ts'
 
-/** Returns the host's addresses, without those of the plane's own links. */
+/** Returns the host's addresses, except on the plane's own links. */
 export function ownAddresses({ links, addresses }: Observation): readonly string[] {
   const ofPlane = new Set(links.filter(({ alias }) => alias.startsWith(`${ALIAS_PREFIX} `)).map(({ index }) => index))
   return addresses.filter(({ index }) => !ofPlane.has(index)).map(({ address }) => address)
 }
 
-/** Returns those of the host's addresses that another machine could call. */
+/** Returns the host's addresses that another machine could connect to. */
 export function routableAddresses(observation: Observation): readonly string[] {
   return ownAddresses(observation).filter((address) => !/^(127\.|169\.254\.|::1$|fe80:)/.test(address))
 }

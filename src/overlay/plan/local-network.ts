@@ -158,7 +158,7 @@ export function withConfiguration(request: NetworkRequest, existing: readonly Ne
   }
 }
 
-/** Decides whether the plane creates the network's bridge or parent interface, or uses one that exists. */
+/** Decides whether the plane creates the network's bridge or parent interface, or uses an existing link. */
 function withHostLink(request: NetworkRequest, context: LocalContext): NetworkRequest {
   switch (request.driver) {
     case 'bridge':
@@ -203,8 +203,8 @@ function withBridge(request: NetworkRequest, { existing, host }: LocalContext): 
 export function onExternalBridge(request: NetworkRequest, link: ObservedLink): NetworkRequest {
   if (link.kind !== 'bridge')
     throw invalidArgument('bridge-unusable', `existing interface ${link.name} is not a bridge`)
-  // The rules for `icc=false` need a fixed MAC address of the bridge. The plane does not set that of the user's bridge,
-  // so it can change when ports are added.
+  // The rules for `icc=false` need a fixed MAC address of the bridge. The plane does not set the address of the user's
+  // bridge, so it can change when ports are added.
   if (!isTrue(request.options[OPTION_INTER_CONTAINER], true))
     throw invalidArgument(
       'bridge-unusable',

@@ -31,7 +31,7 @@ export function keepUnchangedLists(
   listsOf.set(after, lists)
 }
 
-/** Returns the endpoints of `cluster`, without those of the networks whose list it shares with `other`. */
+/** Returns the endpoints of `cluster`, except in networks whose endpoint list it shares with `other`. */
 export function endpointsOfChangedNetworks(
   cluster: ClusterNetworkState | undefined,
   other: ClusterNetworkState | undefined,

@@ -19,7 +19,7 @@ export interface RulesBridge extends GuardedBridge {
   /** MAC address of the bridge. Only frames to this address are for the host. */
   readonly macAddress: string
   readonly mtu: number
-  /** Address for masquerading. By default that of the outgoing interface. */
+  /** Address for masquerading. By default the address of the outgoing interface. */
   readonly sourceAddress?: string | undefined
   /** Who may connect to the containers' own addresses from outside the network. By default, only the host. */
   readonly direct?: DirectAccess | undefined

@@ -2,7 +2,7 @@
  * Creates the rules that keep one container from filling two tables of the kernel. With either table full, the whole
  * machine cannot open connections.
  *
- * - The neighbour table has an entry for each next hop, also for one that does not exist. All namespaces share it.
+ * - The neighbour table has an entry for each next hop, even for a hop that does not exist. All namespaces share it.
  * - The host's connection tracking has an entry for each connection that passes through the host.
  */
 import type { RulesetBuilder } from '../model/ruleset.ts'

@@ -32,7 +32,7 @@ export interface PublishedPorts {
   readonly forwards: readonly RulesForward[]
   /** Ports of the mesh for which this node has a socket. */
   readonly mesh: readonly RulesMeshPort[]
-  /** Ports on which essaimd relays IPv6 clients to containers (ipv6-relay.ts), and those of the HTTP proxy. */
+  /** Ports on which essaimd relays IPv6 clients to containers (ipv6-relay.ts), and the ports of the HTTP proxy. */
   readonly relayed: readonly { readonly protocol: string; readonly port: number }[]
 }
 

@@ -27,7 +27,7 @@ interface Device {
   readonly kind: string
   readonly name: string
   readonly path: string
-  /** The edits of the file, then those of the device. */
+  /** The file's edits, followed by the device's edits. */
   readonly edits: readonly ContainerEdits[]
 }
 

@@ -15,7 +15,7 @@ import {
 } from '../../shared/base/json-shape.ts'
 import { HOOK_STAGES, type OciDevice, type OciHook, type OciHookStage } from '../oci/runtime-spec.ts'
 
-/** A device node in the container. Missing numbers are those of the host's node. */
+/** A device node in the container. Missing numbers are taken from the host's node. */
 export interface DeviceNode extends Partial<OciDevice> {
   readonly path: string
   /** Defaults to `path`. */

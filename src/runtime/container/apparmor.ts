@@ -15,7 +15,7 @@ const ABI = 'abi/3.0'
 /** Name of an empty child profile. By it, `isOwnAppArmorProfile` tells our profile from Docker's of the same name. */
 const MARK = 'essaim-1'
 
-/** Returns whether the loaded profile is known to refuse AF_ALG and AF_VSOCK. That of Docker may allow them. */
+/** Returns whether the loaded profile is known to refuse AF_ALG and AF_VSOCK. Docker's profile may allow them. */
 export function isOwnAppArmorProfile(): boolean {
   return readFileSync(LOADED, 'utf8').includes(`${DEFAULT_APPARMOR_PROFILE}//${MARK} (enforce)`)
 }

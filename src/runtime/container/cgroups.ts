@@ -193,7 +193,7 @@ export class Cgroups {
     unlessErrno(['ENOENT', 'ENODEV'], () => this.freeze(cgroup, false))
   }
 
-  /** Returns what another process must write to which files to thaw the cgroups. */
+  /** Returns the files, and the value that another process must write to them, to thaw the cgroups. */
   describeThaw(cgroups: readonly string[]): { readonly files: readonly string[]; readonly value: string } {
     const { controller, request, values } = freezerFiles(this.version)
     const directories = cgroups.flatMap((cgroup) => this.path(controller, cgroup) ?? [])

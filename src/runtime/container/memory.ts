@@ -22,8 +22,8 @@ export function readMemoryLimit(cgroups: Cgroups, cgroup: string): number {
  * Returns how much of a machine's memory containers may not use. Without a reserve, one greedy container makes the
  * kernel evict the code of essaimd and sshd, and the node stops responding long before a process is killed.
  *
- * The fixed part is for the kernel, the system's programs and an idle manager. The share is for what grows with the
- * number of containers.
+ * The fixed part is for the kernel, the system's programs and an idle manager. The share is for overhead that grows
+ * with the number of containers.
  */
 export function defaultMemoryReserve(totalBytes: number): number {
   const bytes = Math.min(320 * MIB + totalBytes * 0.05, totalBytes / 2, 2_048 * MIB)
@@ -64,7 +64,7 @@ export const countOomKills = (cgroups: Cgroups, cgroup: string): number =>
   counter(readEvents(cgroups, cgroup), 'oom_kill')
 
 /**
- * Returns whose memory ran out if the kernel has killed a process of the cgroup: its `own`, or that of the `node`.
+ * Returns whose memory ran out if the kernel has killed a process of the cgroup: its `own`, or the `node`'s.
  * Returns undefined if the cgroup is gone.
  */
 export function outOfMemoryCause(cgroups: Cgroups, cgroup: string): 'none' | 'own' | 'node' | undefined {

@@ -37,7 +37,7 @@ function familyOf(session: number | undefined, pids: readonly number[]): readonl
  * @param processes returns the pids of the container. No other process is ever killed
  */
 export async function killProbe(pid: number, processes: () => readonly number[], clock: Clock): Promise<void> {
-  // Each exec has a session of its own: with crun that of its conmon, with runc that of its first process.
+  // Each exec has its own session. The session leader is its conmon with crun, and its first process with runc.
   const session = readRelatives(pid)[0]?.session
   const killed = new Set<number>()
   for (let round = 1; round <= ROUNDS; round += 1) {

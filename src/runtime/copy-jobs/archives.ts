@@ -1,7 +1,7 @@
 /**
  * Implements `docker cp`: copies files to and from a container, which is not trusted.
  *
- * The kernel resolves all paths below the container's root (openat2), including those of an uploaded archive. So no
+ * The kernel resolves all paths below the container's root (openat2), including the paths in an uploaded archive. So no
  * symbolic link leads out of the container, even if it is created during the copy.
  */
 import { closeSync, constants, fstatSync, openSync, readlinkSync, type Stats } from 'node:fs'

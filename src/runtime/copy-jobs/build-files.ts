@@ -23,7 +23,7 @@ import type { JobParts } from './contract.ts'
 interface Instruction {
   /** Its name, for error messages. */
   readonly instruction: string
-  /** That of `--chown`. New directories on the way to the destination get it too. */
+  /** The owner from `--chown`. New directories on the way to the destination get it too. */
   readonly owner: Owner | undefined
 }
 

@@ -1,4 +1,4 @@
-/** What the helper gives each job, besides its request. */
+/** The context that the helper gives each job, besides its request. */
 import type { Readable } from 'node:stream'
 import type { NodeMaker } from '../tree/index.ts'
 

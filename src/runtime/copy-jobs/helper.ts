@@ -20,7 +20,7 @@ import { toReport, type Report } from './reports.ts'
 import type { CopyOrder } from './table.ts'
 
 const PROGRAM = join(import.meta.dirname, import.meta.filename.endsWith('.ts') ? 'process.ts' : 'copy-job.js')
-/** Enough for the names of the largest COPY. It includes what V8 only reserves. */
+/** Enough for the names of the largest COPY. It includes memory that V8 only reserves. */
 const MAX_MEMORY_BYTES = 4 * 2 ** 30
 /** An error can quote the names of an archive's entry. A helper that sends a longer report is killed. */
 const MAX_REPORT_LENGTH = 16 << 20

@@ -1,4 +1,4 @@
-/** What the process of a job tells the process that has started it. */
+/** The reports that a job's process sends to the process that has started it. */
 import { EssaimError, messageOf, systemErrorCode, type ErrorDetail } from '../../shared/base/errors.ts'
 import type { DeviceToCreate } from './devices.ts'
 

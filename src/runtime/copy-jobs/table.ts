@@ -34,6 +34,9 @@ export type DirectoryField = 'source' | 'target'
 export interface CopyOrder {
   readonly name: CopyJobName
   readonly request: object
-  /** The descriptors of these directories were sent before, after that of a socket for the upload or the archive. */
+  /**
+   * The descriptors of these directories were sent earlier, following the descriptor of a socket for the upload or the
+   * archive.
+   */
   readonly directories: readonly DirectoryField[]
 }

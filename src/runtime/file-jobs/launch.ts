@@ -20,7 +20,7 @@ export interface JobProcessOptions extends JobStreams {
   readonly clock: Clock
 }
 
-/** What the process receives. */
+/** The message that the process receives. */
 export interface FileJobMessage {
   readonly name: JobName
   readonly request: unknown

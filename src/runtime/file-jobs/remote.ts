@@ -25,7 +25,7 @@ export function mayHang(path: string): boolean {
   return points.length > 0 && touchesRemote(path, points, MAX_LINKS)
 }
 
-/** A remote file system asks for the caller's user id, so capabilities do not make up for that of root. */
+/** A remote file system checks the caller's user id, so capabilities do not replace running as root. */
 export function adaptOwners(owners: FileOwners, isRemote: boolean): FileOwners {
   return isRemote && owners.kind === 'unchanged' ? { kind: 'needs-root' } : owners
 }

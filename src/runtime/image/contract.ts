@@ -166,7 +166,7 @@ export interface ContentBlob {
 }
 
 export interface ImageService {
-  /** Reads the stored images and removes what an earlier process left incomplete. */
+  /** Reads the stored images and removes incomplete data from an earlier process. */
   start(): Promise<void>
   /** Describes quarantined records and failed cleanups. */
   warnings(): readonly string[]
@@ -340,7 +340,8 @@ export interface ImageService {
 }
 
 /**
- * The images that only old releases need. One that a user has built, pulled, loaded or tagged here is never among them.
+ * The images that only old releases need. An image that a user has built, pulled, loaded or tagged here is never among
+ * them.
  */
 export interface SpareImages {
   /** Names them until the next start, the oldest first. */

@@ -68,7 +68,7 @@ function globExpression(pattern: string): RegExp {
 
 /**
  * Parses the `until` filter: seconds since the epoch, a date, or a Go duration before now. Returns milliseconds since
- * the epoch; undefined when the filter is absent. Of several values, the earliest counts.
+ * the epoch; undefined when the filter is absent. If there are several values, the earliest counts.
  * @throws invalid-argument `bad-filter`
  */
 export function untilMs(filters: FilterValues, nowMs: number): number | undefined {

@@ -158,7 +158,7 @@ export class ImageStore {
   }
 
   /**
-   * Unpacks those of these layers that are only kept as blobs. The images of a corrupt blob are removed, so that the
+   * Unpacks the given layers if they are kept only as blobs. The images of a corrupt blob are removed, so that the
    * next attempt fetches them again.
    *
    * @throws resource-exhausted `no-space`; data-loss `layer-missing`

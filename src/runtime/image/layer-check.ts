@@ -1,6 +1,6 @@
 /**
  * Checks the unpacked files of layers. Each layer is unpacked again from its blob, which proves the digest, and the two
- * copies are compared. So the check needs no second opinion on what an archive means, and the repair is at hand.
+ * copies are compared. So the check needs no second archive parser, and the repair is at hand.
  */
 import { join } from 'node:path'
 import type { ImagesCheckReport, LayerFinding } from '../../shared/api-types/images.ts'

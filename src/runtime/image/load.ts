@@ -310,7 +310,7 @@ function namesOf(form: ImageForm): readonly ImageReference[] {
 }
 
 /**
- * Parses a name. A digest in it must be that of the image, because users rely on it to identify the content.
+ * Parses a name. A digest in it must match the image, because users rely on it to identify the content.
  *
  * @throws invalid-argument `bad-archive`, `bad-reference`
  */

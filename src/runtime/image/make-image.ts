@@ -132,7 +132,7 @@ export async function commitLayer(store: ImageStore, request: LayerRequest): Pro
     return id
   } finally {
     lease.release()
-    // An empty layer, or what a failed commit has stored, is not needed.
+    // An empty layer, or the data of a failed commit, is not needed.
     if (!keepsAll) await store.collect()
   }
 }

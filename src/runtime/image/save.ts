@@ -85,8 +85,8 @@ function blobsOf(image: StoredImage): readonly string[] {
 }
 
 /**
- * Returns what `index.json` points to. Only the image's index connects it with its attestations. As with containerd,
- * that index may list platforms that are not in the archive.
+ * Returns the descriptor that `index.json` points to. Only the image's index connects it with its attestations. As with
+ * containerd, that index may list platforms that are not in the archive.
  */
 const toEntry = (form: ImageForm): OciDescriptor => (wholeAttestations(form).length > 0 ? form.target : form.manifest)
 

@@ -18,7 +18,7 @@ function listPieces({ layers }: ImageStore, images: Iterable<StoredImage>): Piec
 const sum = (pieces: Iterable<readonly [string, number]>): number =>
   [...pieces].reduce((total, [, bytes]) => total + bytes, 0)
 
-/** Returns the bytes that these images take. What they share counts once. */
+/** Returns the bytes that these images take. Shared data counts once. */
 export const measureImages = (store: ImageStore, images: Iterable<StoredImage> = store.records.images()): number =>
   sum(listPieces(store, images))
 

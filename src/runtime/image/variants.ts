@@ -127,7 +127,7 @@ function imageSummary(
   return { ...common, Kind: 'image', ImageData: { Platform, Identity, Size: { Unpacked }, Containers } }
 }
 
-/** @param blobs what the manifest refers to; undefined if this node does not have it */
+/** @param blobs the blobs that the manifest refers to; undefined if this node does not have it */
 function commonFields(
   entry: OciDescriptor,
   blobs: readonly { readonly size: number }[] | undefined,

@@ -2,7 +2,7 @@
  * Packs trees as tar archives: root filesystems, parts of them, and writable layers.
  *
  * A container may change the tree meanwhile. Header and content of an entry come from one descriptor, so they belong to
- * the same file. A file that shrinks is filled with zeros, and one that grows is cut.
+ * the same file. A file that shrinks is filled with zeros, and a file that grows is cut.
  */
 import { closeSync, fstatSync, type Stats } from 'node:fs'
 import { Readable } from 'node:stream'
@@ -33,7 +33,7 @@ export interface PackOptions {
 }
 
 interface LayerOptions extends PackOptions {
-  /** Converts the whiteouts of overlayfs to those of the OCI image specification. */
+  /** Converts the whiteouts of overlayfs to the format of the OCI image specification. */
   readonly isLayer?: boolean
   readonly keepsAcls?: boolean
 }

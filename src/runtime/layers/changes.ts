@@ -38,7 +38,7 @@ export function isWhiteout(stats: Stats): boolean {
   return stats.isCharacterDevice() && stats.rdev === 0
 }
 
-/** Returns whether an open directory hides what lower layers have in it. */
+/** Returns whether an open directory hides its contents in lower layers. */
 export function isOpaque(directory: number): boolean {
   // Listing the names is cheaper, and most directories have no attributes.
   return attributeNames(directory).includes(OPAQUE) && getAttribute(directory, OPAQUE) === 'y'

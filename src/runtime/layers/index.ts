@@ -5,7 +5,7 @@
  * Containers share layers through overlayfs, and each has a writable directory. Unfinished work after a crash is in one
  * directory, which the next start unmounts and empties.
  *
- * Callers: call `start()` of the layer store before that of the snapshots. Keep the data root on a filesystem that
+ * Callers: start the layer store before the snapshots. Keep the data root on a filesystem that
  * overlayfs accepts. Remove a layer only when neither an image nor `usedChains()` refers to it.
  */
 export { entriesTar, directoryTar } from './archive.ts'

@@ -151,7 +151,7 @@ export class LayerStore {
     await Promise.all(this.#background)
   }
 
-  /** Waits until the space of what was deleted counts as free. btrfs frees it only with its next commit. */
+  /** Waits until the space of deleted layers counts as free. btrfs frees it only with its next commit. */
   async settle(): Promise<void> {
     await this.deletions()
     if (statfsSync(this.#root).type === BTRFS_MAGIC) await syncFilesystem(this.#root)

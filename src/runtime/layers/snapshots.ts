@@ -39,7 +39,7 @@ export interface SnapshotOptions {
    * @throws not-found `no-such-image`
    */
   readonly chainsOfImage: (imageId: string) => readonly string[]
-  /** Unpacks those of these layers that are packed. */
+  /** Unpacks the given layers if they are packed. */
   readonly unpack: (chainIds: readonly string[]) => Promise<void>
 }
 

@@ -1,6 +1,6 @@
 /**
- * Converts the deletions in a layer from the archive's form (`.wh.name`, `.wh..wh..opq`) to that of overlayfs (device
- * 0:0, opaque attribute).
+ * Converts the deletions in a layer from the archive's form (`.wh.name`, `.wh..wh..opq`) to the form of overlayfs
+ * (device 0:0, opaque attribute).
  *
  * Source: OCI image specification, "Whiteouts"; kernel documentation, overlayfs.
  */

@@ -93,7 +93,7 @@ function linkLocalRefusal(host: string, address: string): Error | undefined {
   return permissionDenied('link-local-address', `refused to connect to ${host}: its address is link-local`)
 }
 
-/** Refuses link-local addresses, except that of the registry itself. */
+/** Refuses link-local addresses, except the registry's own address. */
 export class RegistryPolicy extends DestinationPolicy {
   readonly #registry: string
 
@@ -119,7 +119,7 @@ export function pinned(host: string, addresses: readonly string[], others: Looku
 
 /**
  * Whether a download may reach the loopback interface. `if-named` is for addresses that the user has given or allowed.
- * `never` is for those of a Dockerfile. `only-public` also refuses private networks, for a deployer's Dockerfile.
+ * `never` is for addresses in a Dockerfile. `only-public` also refuses private networks, for a deployer's Dockerfile.
  */
 type LoopbackRule = 'if-named' | 'never' | 'only-public'
 

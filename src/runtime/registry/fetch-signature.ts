@@ -12,7 +12,7 @@ export interface FetchedSignature {
   /** Digest of the attestation manifest. */
   readonly attestation: string
   readonly manifest: Buffer
-  /** Undefined if the manifest has no bundle, or one that is too large. The check then reports this. */
+  /** Undefined if the manifest has no bundle, or the bundle is too large. The check then reports this. */
   readonly bundle: Buffer | undefined
 }
 

@@ -1,4 +1,4 @@
-/** Reads images from another node. Its content is verified like that of a registry. */
+/** Reads images from another node. Its content is verified like content from a registry. */
 import { Readable } from 'node:stream'
 import type { OciDescriptor } from '../../shared/api-types/images.ts'
 import type { Clock } from '../../shared/base/clock.ts'

@@ -96,7 +96,7 @@ const THROTTLES = [
 ] as const
 
 /**
- * Returns the writes that set the limits of single block devices, and remove those of all other devices.
+ * Returns the writes that set the limits of single block devices, and remove the limits of all other devices.
  *
  * @param read returns the content of one of the cgroup's files, or undefined if the kernel does not have it
  */

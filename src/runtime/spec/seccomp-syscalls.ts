@@ -1,5 +1,5 @@
 /**
- * Lists the system calls that a container may use by default, grouped by purpose. The list is that of Docker's default
+ * Lists the system calls that a container may use by default, grouped by purpose. The list comes from Docker's default
  * profile (github.com/moby/profiles, June 2026).
  *
  * System calls of other architectures are harmless: libseccomp skips names that it does not know.

@@ -45,8 +45,8 @@ const ADDRESS_FAMILIES = [
 const PERSONALITIES = [0x0, 0x8, 0x20000, 0x20008, 0xffffffff]
 
 /**
- * What the programs of the machine's other architectures (32-bit ones) may do. Each architecture adds some 3.5 ms to
- * every start. With `none`, the kernel kills such programs.
+ * The system calls that programs of the machine's other architectures (32-bit ones) may use. Each architecture adds
+ * some 3.5 ms to every start. With `none`, the kernel kills such programs.
  *
  * They can also create sockets with socketcall(2). Its arguments are in memory, where a filter cannot read the address
  * family. So `all` is only safe when AppArmor checks the family.

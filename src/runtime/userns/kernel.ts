@@ -10,8 +10,8 @@ export interface NamespaceRequest {
   readonly uids: readonly string[]
   readonly gids: readonly string[]
   /**
-   * The host's user whose quotas the namespace uses, such as that of inotify instances. Root by default. This user's
-   * processes on the host have all privileges in the namespace.
+   * The host's user whose quotas the namespace uses, such as the quota of inotify instances. Root by default. This
+   * user's processes on the host have all privileges in the namespace.
    */
   readonly owner?: number
 }

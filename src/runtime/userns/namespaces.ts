@@ -89,7 +89,7 @@ export class UserNamespaces {
   }
 
   /**
-   * Returns the host ids of a stack that has a container. Without a stack, returns those of `--userns-remap`.
+   * Returns the host ids of a stack that has a container. Without a stack, returns the ids of `--userns-remap`.
    *
    * @throws resource-exhausted `no-free-ids`
    */
@@ -98,8 +98,8 @@ export class UserNamespaces {
   }
 
   /**
-   * Opens the namespace of a stack, or else that of `--userns-remap`. The stack keeps its ids until the result is
-   * disposed of, and for as long as it has containers.
+   * Opens the namespace of a stack, or else the namespace of `--userns-remap`. The stack keeps its ids until the result
+   * is disposed of, and for as long as it has containers.
    *
    * @throws resource-exhausted `no-free-ids`; failed-precondition `cannot-remap`
    */
@@ -121,8 +121,8 @@ export class UserNamespaces {
   }
 
   /**
-   * Removes what `Remapping.exposeRoot` has left. runc needs that directory for each `exec`, so call this after the
-   * run.
+   * Removes the directory that `Remapping.exposeRoot` has left. runc needs that directory for each `exec`, so call this
+   * after the run.
    */
   release(containerId: string): void {
     removeReachableRoot(this.#options.execRoot, containerId)
@@ -151,7 +151,7 @@ export class UserNamespaces {
   }
 }
 
-/** Returns the ids that the machine's users may take, which include those of `--userns-remap`. */
+/** Returns the ids that the machine's users may take, which include the ids of `--userns-remap`. */
 function readDelegatedIds(): readonly IdRange[] {
   const read = (file: string): string => unlessErrno(['ENOENT'], () => readFileSync(file, 'utf8')) ?? ''
   return ['/etc/subuid', '/etc/subgid'].map(read).flatMap(parseRanges)

@@ -49,7 +49,8 @@ export class Remapping implements IdRanges {
   /**
    * Creates the namespace.
    *
-   * @param keptAt a file that keeps the namespace for later processes. One that is there already is used.
+   * @param keptAt a file that keeps the namespace for later processes. If the file already holds a namespace, it is
+   * reused.
    * @throws the system's error
    */
   static async open(settings: RemappingSettings, ids: IdRanges, keptAt?: string): Promise<Remapping> {

@@ -16,7 +16,7 @@ const overlap = (one: IdRange, other: IdRange): boolean =>
 
 /**
  * Returns a range that overlaps none of `taken`. The search begins at a hash of the name, so that a stack usually keeps
- * its ids, and a new stack rarely gets those of a removed one.
+ * its ids, and a new stack rarely gets the ids of a removed stack.
  *
  * @throws resource-exhausted `no-free-ids`
  */

@@ -107,7 +107,7 @@ export function ownerOnHost({ uid, gid }: Owner, { uids, gids }: IdRanges): Owne
   return { uid: hostId(uid, uids), gid: hostId(gid, gids) }
 }
 
-/** What to do about an id that a user namespace does not have. */
+/** The advice for an id that a user namespace does not have. */
 export const HIGH_ID_ADVICE = 'use a lower id, or let an admin set "userns_mode: host" or --userns=host'
 
 function hostId(id: number, { first, count }: IdRange): number {

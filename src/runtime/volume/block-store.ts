@@ -4,8 +4,8 @@
  *     blocks/<hash of the path>.<number>   a block; zeros have no file
  *     blocks.json                          the checksum of each block
  *
- * A block that has not changed is a hard link to that of an earlier point. So the file system counts the references,
- * and any point can be deleted at any time.
+ * A block that has not changed is a hard link to the same block in an earlier point. So the file system counts the
+ * references, and any point can be deleted at any time.
  */
 import { createCipheriv, createSecretKey, hash, randomBytes, type KeyObject } from 'node:crypto'
 import { close, constants, open } from 'node:fs'
@@ -27,9 +27,9 @@ const closeOnPool = promisify(close)
 
 export interface BlockFile {
   readonly size: number
-  /** That of the source. It also reveals a write while the clock was behind for a moment. */
+  /** The source file's ctime. It also reveals a write while the clock was behind for a moment. */
   readonly ctimeMs: number
-  /** Otherwise a restore writes its zeros, because a database may have reserved them for its log. */
+  /** If the file is not sparse, a restore writes its zeros, because a database may have reserved them for its log. */
   readonly isSparse: boolean
   readonly checksums: readonly string[]
 }

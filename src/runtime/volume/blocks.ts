@@ -1,4 +1,4 @@
-/** Reads large files block by block, so that a copy writes only what has changed. All I/O runs on libuv's pool. */
+/** Reads large files block by block, so that a copy writes only the changed blocks. All I/O runs on libuv's pool. */
 import { read, write, type Stats } from 'node:fs'
 import { promisify } from 'node:util'
 import { allOrNone } from '../../shared/base/lifecycle.ts'
@@ -24,7 +24,7 @@ export interface Chunk {
   readonly position: number
   /** Shorter than expected if the file has shrunk. */
   readonly bytes: Buffer
-  /** As long as `bytes`, for the visitor's own use. */
+  /** A buffer of the same length as `bytes`, for the visitor's own use. */
   readonly scratch: Buffer
 }
 

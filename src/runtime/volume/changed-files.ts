@@ -174,7 +174,10 @@ export async function usedSpace(directory: string, signal?: AbortSignal): Promis
 /** Files with several links are remembered up to this number. Further ones count as not freed. */
 const MAX_SHARED_FILES = 500_000
 
-/** Returns what deleting each directory would free, after those before it. A file counts where its last link is. */
+/**
+ * Returns the space that deleting each directory would free, after those before it. A file counts where its last link
+ * is.
+ */
 export async function measureFreed(directories: readonly string[]): Promise<readonly Amount[]> {
   const linksSeen = new Map<number, number>()
   const amounts: Amount[] = []

@@ -10,7 +10,7 @@ const SPACE_CHECK_MS = 50
 
 interface Claim {
   readonly bytes: number
-  /** What needs the space: "a copy of volume db". */
+  /** The purpose of the space, such as "a copy of volume db". */
   readonly purpose: string
   readonly limit?: SpaceLimit
 }

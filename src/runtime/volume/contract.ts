@@ -2,8 +2,8 @@
  * Manages the volumes of this node. A container *refers* to a volume from its creation to its removal, and *mounts* it
  * while it runs.
  *
- * References and mounts are kept in memory. After a start, the engine reports again what its containers use (`refer`,
- * `mount`). This is harmless when the volume is still mounted.
+ * References and mounts are kept in memory. After a start, the engine reports again the volumes that its containers use
+ * (`refer`, `mount`). This is harmless when the volume is still mounted.
  */
 import type { DirectorySurvey, PassMark } from './changed-files.ts'
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
@@ -85,7 +85,10 @@ export interface VolumeService {
    * `inspect`, `list` and `remove`. Returns a warning for each plugin that does not respond.
    */
   discover(name?: string): Promise<readonly string[]>
-  /** Makes plugins unmount what no container uses. This completes what a crash or an absent plugin has interrupted. */
+  /**
+   * Makes plugins unmount the volumes that no container uses. This completes unmounts that a crash or an absent plugin
+   * has interrupted.
+   */
   releaseUnused(): Promise<void>
   /** @throws not-found `no-such-volume` */
   inspect(name: string): Volume
@@ -193,7 +196,10 @@ export interface ClusterDisk {
   find(name: string): LiveVolume | undefined
   /** Does nothing if the node has a volume of this name that a container with such a mount would get. */
   create(volume: NewVolume): Promise<void>
-  /** Also removes a volume that stopped containers refer to. @throws conflict `volume-in-use` if one has it mounted */
+  /**
+   * Removes a volume, even if stopped containers refer to it.
+   * @throws conflict `volume-in-use` if a container has it mounted
+   */
   remove(name: string): Promise<void>
   /** This reads all directories of the volume. */
   measure(name: string, signal: AbortSignal): Promise<DirectorySurvey>
@@ -237,7 +243,7 @@ export interface ClusterDisk {
   onChange(listener: (name: string) => void): () => void
 }
 
-/** What the cluster knows about a volume, as JSON. The node stores it with the data, and reads only the name. */
+/** The cluster's description of a volume, as JSON. The node stores it with the data, and reads only the name. */
 export interface VolumeDescription {
   readonly name: string
 }

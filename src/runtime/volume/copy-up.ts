@@ -2,9 +2,8 @@
  * Fills an empty volume on its first use with the image's files from the mount path.
  *
  * A volume that has some of the files would never be filled again. So they are copied to a hidden directory in the
- * volume, which is renamed when it is complete, and then moved up. The next call repeats or completes what was
- * interrupted. These directories are part of the data, so this also works after a move or a failover, and on a file
- * server.
+ * volume, which is renamed when it is complete, and then moved up. The next call repeats or completes an interrupted
+ * copy. These directories are part of the data, so this also works after a move or a failover, and on a file server.
  */
 import { randomUUID } from 'node:crypto'
 import { closeSync, fstatSync, lstatSync, mkdirSync, renameSync, statSync } from 'node:fs'
@@ -59,7 +58,7 @@ export async function copyUp(options: {
   readonly isReadOnly?: boolean
   /** The copy also survives a power cut. */
   readonly isDurable?: boolean
-  /** Of `rootfs` and `target`. */
+  /** The owners of the files in `rootfs` and `target`. */
   readonly owners: FileOwners
 }): Promise<void> {
   if (options.subpath !== undefined && options.isReadOnly !== true) createIfMissing(options.target, options.subpath)

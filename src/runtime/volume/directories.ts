@@ -42,7 +42,9 @@ export interface VolumeRecord {
   readonly external?: ExternalVolume | undefined
   /** Only for a built-in driver other than `local`. */
   readonly driver?: string
-  /** Proves to the cluster that this node has the data. Volumes of earlier versions get one when they are reported. */
+  /**
+   * Proves to the cluster that this node has the data. Volumes of earlier versions get a secret when they are reported.
+   */
   readonly secret?: string
   /** See `LiveVolume`. */
   readonly generation?: number
@@ -87,7 +89,7 @@ export class VolumeDirectories {
   readonly #root: string
   readonly #clock: Clock
   readonly #logger: Logger
-  /** Each is read at its first use. */
+  /** Each area is read at its first use. */
   readonly #areas = new Map<VolumeArea, Map<string, PlacedRecord>>()
   readonly #background = new Set<Promise<void>>()
 
@@ -152,7 +154,7 @@ export class VolumeDirectories {
     return records
   }
 
-  /** Also deletes what a crash during `make` has left. */
+  /** Loads the records of an area, and deletes the leftovers of a crash during `make`. */
   #loadArea(area: VolumeArea): Map<string, PlacedRecord> {
     const records = new Map<string, PlacedRecord>()
     for (const name of listIfPresent(join(this.#root, area))) {

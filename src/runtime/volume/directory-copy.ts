@@ -36,7 +36,7 @@ type WriteContent = (copy: number, size: number, readSource: ReadChunks) => Prom
 /** Decides what happens to the copy of an entry that is no directory. */
 export type PlanFile = (entry: ScannedEntry) => 'keep' | 'remove' | 'remove-if-different' | WriteContent
 
-/** What the last successful pass has seen. */
+/** The state that the last successful pass has seen. */
 export interface CopyState {
   readonly mark: PassMark
   /** See `identifyDirectory`. */

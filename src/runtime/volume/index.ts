@@ -1,5 +1,5 @@
 /**
- * Manages the volumes of a node: those of the `local` driver, and those of plugins.
+ * Manages the volumes of a node, for the `local` driver and for plugins.
  *
  * Promises: a volume exists when its record exists. A crash during a removal leaves either the whole volume or none of
  * it. A volume that a container refers to is never removed.

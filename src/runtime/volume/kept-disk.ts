@@ -117,7 +117,7 @@ export class KeptDisk {
     await this.#update('@points', dataId, { description, point })
   }
 
-  /** Counts more space against an incremental point, because an earlier one that shared it was deleted. */
+  /** Counts more space against an incremental point, because an earlier point that shared the space was deleted. */
   async addBytes({ dataId }: KeptData, bytes: number): Promise<void> {
     const point = this.#directories.recordsIn('@points').get(dataId)?.point
     if (point?.increment === undefined) return

@@ -1,5 +1,5 @@
 /**
- * Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees.
+ * Keeps the volumes of this node: local volumes and plugin volumes. contract.ts describes what the service guarantees.
  */
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
@@ -63,7 +63,7 @@ export class Volumes implements VolumeService {
   readonly #volumes: VolumeTable
   /** The containers of quarantined volumes, by name. Such a volume must not look unused when it returns. */
   readonly #quarantinedUses = new Map<string, VolumeUses>()
-  /** The volumes whose last unmount has failed. `releaseUnused` retries those of plugins. */
+  /** The volumes whose last unmount has failed. `releaseUnused` retries plugin volumes. */
   readonly #unreleased = new Set<string>()
   readonly #listeners = new Set<(event: VolumeEvent) => void>()
 

@@ -1,3 +1,3 @@
-/** Backups of volumes and of the cluster: what clients may load. The schemas are in `routes/`. */
+/** Backups of volumes and of the cluster: the definitions that clients may import. The schemas are in `routes/`. */
 
 export type * from './routes/backups.ts'

@@ -1,4 +1,4 @@
-/** Contained stacks: what clients may load. The schemas are in `routes/`. */
+/** Contained stacks: the definitions that clients may import. The schemas are in `routes/`. */
 import type { ServiceContainment } from './routes/containment.ts'
 
 export type * from './routes/containment.ts'

@@ -1,4 +1,4 @@
-/** The dashboard and its logins: what clients may load. The schemas are in `routes/`. */
+/** The dashboard and its logins: the definitions that clients may import. The schemas are in `routes/`. */
 
 export type * from './routes/dashboard.ts'
 

@@ -1,4 +1,4 @@
-/** Stacks that follow a repository: what clients may load. The schemas are in `routes/`. */
+/** Stacks that follow a repository: the definitions that clients may import. The schemas are in `routes/`. */
 
 export type * from './routes/git.ts'
 

@@ -98,7 +98,7 @@ export interface SignatureTimestamp {
   readonly Timestamp: string
 }
 
-/** What the signer's certificate says. `Issuer` is the OpenID Connect provider that has identified the signer. */
+/** The identity in the signer's certificate. `Issuer` is the OpenID Connect provider that has identified the signer. */
 export interface SignerIdentity {
   readonly CertificateIssuer: string
   readonly SubjectAlternativeName: string

@@ -1,4 +1,4 @@
-/** The keys and passkeys of users: what clients may load. The schemas are in `routes/`. */
+/** The keys and passkeys of users: the definitions that clients may import. The schemas are in `routes/`. */
 
 export type * from './routes/keys.ts'
 

@@ -1,11 +1,11 @@
-/** Installations, upgrades and reboots: what clients may load. The schemas are in `routes/`. */
+/** Installations, upgrades and reboots: the definitions that clients may import. The schemas are in `routes/`. */
 import { invalidArgument } from '../base/errors.ts'
 
 export type * from './routes/maintenance.ts'
 
 export const isOpen = (state: string | undefined): boolean => ![undefined, 'done', 'stopped'].includes(state)
 
-/** What the leader tells a node. Each order may be repeated, and may arrive late. */
+/** The orders that the leader sends to a node. Each order may be repeated, and may arrive late. */
 export const ORDERS = ['report', 'prepare', 'install', 'keep', 'seal', 'undo', 'clean', 'reboot'] as const
 export type Order = (typeof ORDERS)[number]
 

@@ -1,4 +1,4 @@
-/** Metrics: what clients may load. The schemas are in `routes/`. */
+/** Metrics: the definitions that clients may import. The schemas are in `routes/`. */
 import type { LargestNodeLoss } from './routes/metrics.ts'
 
 export { METRIC_NAMES, type MetricName, SERIES_KINDS, type SeriesKind } from './allowed-values.ts'

@@ -36,7 +36,7 @@ export interface PluginConfig {
   readonly Mounts: readonly PluginMount[]
   readonly Network: { readonly Type: string }
   readonly PidHost: boolean
-  /** A directory in the plugin. What the plugin mounts below it is also visible on the host. */
+  /** A directory in the plugin. The plugin's mounts below it are also visible on the host. */
   readonly PropagatedMount: string
   readonly User: { readonly UID: number; readonly GID: number }
   readonly WorkDir: string

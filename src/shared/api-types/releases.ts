@@ -1,4 +1,4 @@
-/** Stacks and their releases: what clients may load. The schemas are in `routes/`. */
+/** Stacks and their releases: the definitions that clients may import. The schemas are in `routes/`. */
 import type { NewestRelease, Release, ReleasePlan } from './routes/releases.ts'
 
 export type * from './routes/releases.ts'

@@ -1,10 +1,10 @@
-/** The variables for a stack's Compose files: what clients may load. The schemas are in `routes/`. */
+/** The variables for a stack's Compose files: the definitions that clients may import. The schemas are in `routes/`. */
 import { invalidArgument } from '../base/errors.ts'
 import type { StackVariablesBody, VariableUsage } from './routes/stack-variables.ts'
 
 export type * from './routes/stack-variables.ts'
 
-/** The env file beside the Compose file. Its variables are also those of `${NAME}`. */
+/** The env file beside the Compose file. Its variables also supply the values for `${NAME}`. */
 export const DOT_ENV = '.env'
 
 /** Returns the key under which a stack keeps a variable for one env file. */
@@ -16,7 +16,10 @@ export function parseKey(key: string): { readonly file: string; readonly name: s
   return { file: key.slice(0, Math.max(0, colon)), name: key.slice(colon + 1) }
 }
 
-/** Returns the keys of the stack's variables that an env file gets. Of two with the same name, the later one counts. */
+/**
+ * Returns the keys of the stack's variables that an env file gets. If two variables have the same name, the later
+ * variable wins.
+ */
 export function selectKeys(
   { Mentioned, Reserved = [], EnvFiles }: VariableUsage,
   file: string,

@@ -1,4 +1,4 @@
-/** Problems and alerts: what clients may load. The schemas are in `routes/`. */
+/** Problems and alerts: the definitions that clients may import. The schemas are in `routes/`. */
 import type { Problem } from './routes/status.ts'
 
 export { ALERT_FORMATS, type AlertFormat } from './allowed-values.ts'
@@ -21,7 +21,10 @@ export interface AlertNotice {
   readonly Problem: Problem | null
 }
 
-/** What a webhook with the format `json` receives: the most important notice of a round, with a `Text` about all. */
+/**
+ * The body that a webhook with the format `json` receives: the most important notice of a round, with a `Text` about
+ * all.
+ */
 export interface AlertMessage extends AlertNotice {
   /** All notices of the round, the most important first. They have the same `State`. Empty in a test. */
   readonly Alerts: readonly AlertNotice[]

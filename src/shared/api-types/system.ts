@@ -160,11 +160,11 @@ export interface DiskUsage {
   readonly Disk?: NodeDiskUsage | undefined
 }
 
-/** The disk of a node's data root, and what Docker's types leave out. In bytes. */
+/** The disk of a node's data root, and the usage that Docker's types leave out. In bytes. */
 export interface NodeDiskUsage {
   readonly Size: number
   readonly Used: number
-  /** Of containers, requests and builds, with the archive. */
+  /** The logs of containers, requests and builds, including the archive. */
   readonly Logs: number
   /** The Raft log, the history, events and metrics. */
   readonly State: number

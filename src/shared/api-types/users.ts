@@ -1,4 +1,4 @@
-/** Users and the audit log: what clients may load. The schemas are in `routes/`. */
+/** Users and the audit log: the definitions that clients may import. The schemas are in `routes/`. */
 import { GRANT_NAMES } from './allowed-values.ts'
 
 export { ROLES, type UserRole, GRANTS, type GrantName, GRANT_NAMES } from './allowed-values.ts'
@@ -12,5 +12,5 @@ export const STACK_ACCOUNT = 'stack:'
 
 export const STACK_GRANT_NAMES = GRANT_NAMES.filter((name) => name !== 'Stacks' && name !== 'ViewedStacks')
 
-/** `Reach` holds for all tasks of a stack, whoever has deployed them. So no user has it. */
+/** `Reach` holds for all tasks of a stack, regardless of who deployed them. So no user has it. */
 export const USER_GRANT_NAMES = GRANT_NAMES.filter((name) => name !== 'Reach')

@@ -24,7 +24,7 @@ export interface Clock {
    * something happened, and not for deadlines. The exception is `Store.clock`, whose wall time never moves backwards.
    */
   wallMs(): number
-  /** Only clocks that notice jumps have this. Use `readDate` for what is stored, or deleted by age. */
+  /** Only clocks that notice jumps have this. Use `readDate` for stored dates, and for deletion by age. */
   dateRange?(): DateRange
   /** Milliseconds since an arbitrary start. The value never decreases. */
   monotonicMs(): number

@@ -1,4 +1,6 @@
-/** Shares the CPU time of this thread between users. One that has had more than its share waits; nobody is refused. */
+/**
+ * Shares the CPU time of this thread between users. A user that has had more than its share waits; nobody is refused.
+ */
 import { sleep, type Clock } from './clock.ts'
 
 /** Three busy users still leave a quarter of the time to admins and heartbeats. */

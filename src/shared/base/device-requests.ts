@@ -35,7 +35,7 @@ export function isDeviceName(text: string): boolean {
   return isDeviceKind(kind) && /^[a-z\d][\w.:-]*$/i.test(name)
 }
 
-/** Returns a request for those of the paths that are CDI names. `--device` accepts both paths and CDI names. */
+/** Returns a request for the paths that are CDI names. `--device` accepts both paths and CDI names. */
 export function requestsAmong(paths: readonly string[]): readonly RequestedDevices[] {
   const ids = paths.filter(isDeviceName)
   return ids.length === 0 ? [] : [{ driver: 'cdi', count: 0, ids, capabilities: [] }]

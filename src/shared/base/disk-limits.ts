@@ -21,31 +21,31 @@ export interface SpaceLimit {
 }
 
 export const DISK_LIMITS = {
-  /** No periodic copy is made. So those never start the cleanup of images and caches. */
+  /** No periodic copy is made. So periodic copies never start the cleanup of images and caches. */
   periodic: { share: 0.16, bytes: 13e9, inodes: 1.3e6 },
-  /** No restore point is made, spare ones are evicted, and a preview that causes this is stopped. */
+  /** No restore point is made, spare points are evicted, and a preview that causes this is stopped. */
   short: { share: 0.11, bytes: 11e9, inodes: 1.1e6 },
   /** `essaim status` warns. */
   fillingUp: { share: 0.1, bytes: 10e9, inodes: 1e6 },
-  /** Builds, uploads and archived logs leave this to Raft and to the tasks. */
+  /** Builds, uploads and archived logs leave this much free for Raft and the tasks. */
   builds: { share: 0.1, bytes: 2 ** 30, inodes: 100_000 },
-  /** A volume that moves here leaves this. */
+  /** A volume that moves here leaves this much free. */
   moves: { share: 0.1, bytes: 2 ** 29, inodes: 10_000 },
-  /** Restores, backups and other copies within the node leave this. */
+  /** Restores, backups and other copies within the node leave this much free. */
   copies: { share: 0.05, bytes: 2 ** 30, inodes: 10_000 },
   /** Protected restore points may be evicted, to keep live data writable. */
   critical: { share: 0.04, bytes: 512e6, inodes: 10_000 },
   /** New tasks start on other nodes. */
   nearlyFull: { share: 0.05, bytes: 2 ** 28, inodes: 10_000, inodeShare: 0.02 },
-  /** `essaim status` calls it critical. */
+  /** `essaim status` reports a critical problem. */
   full: { share: 0.02, bytes: 100e6, inodes: 10_000 },
 } as const satisfies Record<string, SpaceLimit>
 
 /** For the file that holds a node's replicated volumes. */
 export const POOL_LIMITS = {
-  /** It grows when less than this, or less than a quarter of the used space, is free. */
+  /** The pool grows when less than this, or less than a quarter of the used space, is free. */
   headroomBytes: 2 ** 30,
-  /** It leaves this much of the disk to the rest of the node. */
+  /** The pool leaves this much of the disk to the rest of the node. */
   diskReserveBytes: 2 ** 30,
   /** Below this, replicas are not received, so that the volumes of this node can still be written. */
   tightBytes: 2 ** 28,
@@ -64,7 +64,7 @@ export function computeThreshold({ totalBytes, totalInodes = 0 }: Space, limit: 
   }
 }
 
-/** Returns what the file system lacks; undefined if it has not reached the limit. */
+/** Returns the resource that the file system lacks; undefined if it has not reached the limit. */
 export function findLack(space: Space, limit: SpaceLimit): keyof Amount | undefined {
   const { bytes, files } = computeThreshold(space, limit)
   if (space.freeBytes < bytes) return 'bytes'
@@ -77,8 +77,8 @@ export function computeRoom(space: Space, limit: SpaceLimit): number {
 }
 
 /**
- * The build of a preview stops before it makes space short, which would evict restore points. If it is short, they are
- * gone.
+ * The build of a preview stops before it makes space short, which would evict restore points. If space is already
+ * short, those points are already evicted.
  */
 export const chooseBuildLimit = (space: Space, isPreview: boolean): SpaceLimit =>
   isPreview && findLack(space, DISK_LIMITS.short) === undefined ? DISK_LIMITS.short : DISK_LIMITS.builds

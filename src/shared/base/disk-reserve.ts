@@ -3,7 +3,7 @@ import { statfsSync, type StatsFs } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { computeRoom, DISK_LIMITS, type Space } from './disk-limits.ts'
 
-/** The part that is reserved for root is in neither figure, so their difference and their ratio are those of df(1). */
+/** The part that is reserved for root is in neither figure, so their difference and their ratio match df(1). */
 function toSpace({ blocks, bfree, bavail, bsize, files, ffree }: StatsFs): Space {
   return {
     freeBytes: bavail * bsize,

@@ -138,7 +138,7 @@ export function ignoreNotFound(thrown: unknown): undefined {
   return undefined
 }
 
-/** Returns what `find` returns, or undefined if it throws an error of the class `not-found`. */
+/** Returns the result of `find`, or undefined if it throws an error of the class `not-found`. */
 export function unlessNotFound<T>(find: () => T): T | undefined {
   try {
     return find()
@@ -182,7 +182,7 @@ export function throwIfTransient(thrown: unknown): void {
   }
 }
 
-/** Returns what a parser returns, or undefined if it rejects its input. @throws the error of a system call */
+/** Returns the result of a parser, or undefined if it rejects its input. @throws the error of a system call */
 export function unlessMalformed<T>(parse: () => T): T | undefined {
   try {
     return parse()
@@ -209,7 +209,7 @@ export function isMachineError(thrown: unknown): boolean {
   return MACHINE_ERRORS.includes(String(errno)) || isMachineError(thrown.cause)
 }
 
-/** Returns what `act` returns, or undefined if it throws a system error with one of these codes. */
+/** Returns the result of `act`, or undefined if it throws a system error with one of these codes. */
 export function unlessErrno<T>(codes: readonly string[], act: () => T): T | undefined {
   try {
     return act()

@@ -153,7 +153,7 @@ export const errno = (): number => koffi.errno()
 export const addressOf = (bytes: Bytes): bigint => koffi.address(bytes)
 
 /**
- * Returns an error like those of `node:fs`, with `code`, `errno` and `syscall`.
+ * Returns an error in the style of `node:fs`, with `code`, `errno` and `syscall`.
  * @param subject a path or the like, for the message
  */
 export function systemError(syscall: string, subject = '', number = errno()): NodeJS.ErrnoException {

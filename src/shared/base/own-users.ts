@@ -4,7 +4,7 @@
  */
 export const OWN_USERS = {
   proxy: 65_521,
-  /** Also reads the Compose files of a checkout. */
+  /** Runs git, and reads the Compose files of a checkout. */
   git: 65_522,
   backup: 65_523,
   /** Programs that only convert their input, such as xz. */

@@ -80,7 +80,7 @@ function readStat(pid: number): ProcessStat | undefined {
   }
   // The program's name in parentheses may itself contain spaces and parentheses.
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
-  // The state is that of the first thread, which may end while others continue.
+  // The state describes the first thread, which may end while others continue.
   const hasEnded = (fields[0] === 'Z' || fields[0] === 'X') && Number(fields[17]) <= 1
   return { hasEnded, isBusy: fields[0] === 'R' || fields[0] === 'D', startTicks: Number(fields[19]) }
 }

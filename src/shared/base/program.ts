@@ -13,7 +13,9 @@ import { toPlainText } from './safe-text.ts'
 const MAX_OUTPUT_BYTES = 16 << 20
 /** So much of the end of the error output is kept. */
 const ERROR_TEXT_LENGTH = 4_000
-/** Time to wait for a killed program. One that hangs in the kernel, such as on a lost NFS server, is left behind. */
+/**
+ * Time to wait for a killed program. A program that hangs in the kernel, such as on a lost NFS server, is left behind.
+ */
 const KILLED_WAIT_MS = 5_000
 
 interface CommonOptions {
@@ -21,7 +23,7 @@ interface CommonOptions {
   readonly timeoutMs: number
   /** Its standard input. Default: nothing. */
   readonly input?: string | Uint8Array | undefined
-  /** Its whole environment. Default: that of this process. */
+  /** Its whole environment. Default: this process's environment. */
   readonly env?: NodeJS.ProcessEnv | undefined
   /** Returns an exit code other than 0, instead of throwing. */
   readonly anyExitCode?: boolean

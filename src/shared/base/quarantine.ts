@@ -10,7 +10,7 @@ export interface RecordSubject {
   /** Such as `volume db`. */
   readonly name: string
   readonly path: string
-  /** What a user can do who has no copy of the file. It continues "restore the file, or". */
+  /** The fix for a user who has no copy of the file. It continues "restore the file, or". */
   readonly fix: string
 }
 

@@ -62,7 +62,8 @@ export function readKernelFile(path: string): string | undefined {
 }
 
 /**
- * Returns the names in a directory. A directory that does not exist has none, like that of a process that has exited.
+ * Returns the names in a directory. A directory that does not exist has none, like the /proc directory of a process
+ * that has exited.
  */
 export function listIfPresent(directory: string): string[] {
   return unlessErrno([...ABSENT, 'ESRCH'], () => readdirSync(directory)) ?? []

@@ -1,6 +1,6 @@
 /**
- * Returns a cgroup's memory without what the kernel can drop. `docker stats` leaves out only inactive files, so it
- * counts a file that was read twice. Shared memory and tmpfs are in neither list of files.
+ * Returns a cgroup's memory without the cache that the kernel can drop. `docker stats` leaves out only inactive files,
+ * so it counts a file that was read twice. Shared memory and tmpfs are in neither list of files.
  *
  * @param stat the cgroup's `memory.stat`, of either version
  */
@@ -9,7 +9,7 @@ export function withoutCache(usageBytes: number, stat: Readonly<Record<string, n
   return Math.max(0, usageBytes - bytes('active_file') - bytes('inactive_file') - bytes('slab_reclaimable'))
 }
 
-/** What a container or a machine has used since its start. */
+/** The resources that a container or a machine has used since its start. */
 export interface ResourceCounters {
   readonly cpuUs: number
   /** The current use, without the page cache that the kernel can drop. */

@@ -76,8 +76,8 @@ export class WriteProbe {
   }
 
   /**
-   * Work on another disk can occupy the whole pool, and must not make this one look hung. A thread costs megabytes, so
-   * the probe gets its own only when the pool is late.
+   * Work on another disk can occupy the whole pool, and must not make this disk look hung. A thread costs megabytes, so
+   * the probe gets its own thread only when the pool is late.
    */
   async #writeOnAnyThread(): Promise<void> {
     this.#poolWrite ??= writeFile(this.#file, CONTENT, OPTIONS).finally(() => (this.#poolWrite = undefined))

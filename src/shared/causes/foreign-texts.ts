@@ -1,6 +1,7 @@
 /**
- * Translates texts that come without a cause: those of Docker, and of Essaim before feature level 8. Such texts also
- * stay in stores and backups. The patterns describe what those programs wrote, so they do not follow our own wording.
+ * Translates texts that come without a cause: messages from Docker, and from Essaim before feature level 8. Such texts
+ * also stay in stores and backups. The patterns describe what those programs wrote, so they do not follow our own
+ * wording.
  */
 import type { TaskCause } from './task-codes.ts'
 
@@ -111,7 +112,8 @@ const NAMESPACE_ERRORS = [
 const ERROR_OF_ROOT = ['high-ids', /chown|chgrp|chmod/i, /operation not permitted|EPERM/i] as const
 
 /**
- * Returns what a user namespace has refused, by a program's output. The kernel keeps no record of that.
+ * Returns the operation that a user namespace has refused, judging by a program's output. The kernel keeps no record of
+ * that.
  * @param isRoot whether the program ran as root, with the default capabilities
  */
 export function translateNamespaceError(

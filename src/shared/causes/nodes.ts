@@ -1,4 +1,4 @@
-/** What is wrong with a node. */
+/** The causes of node problems. */
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
 import { translateNetworkProblem } from './foreign-texts.ts'
 
@@ -7,7 +7,7 @@ export const HEARTBEAT_FAILURE = 'heartbeat failure'
 
 export interface NetworkProblem {
   readonly text: string
-  /** Of the node that cannot be reached. */
+  /** The hostname of the node that cannot be reached. */
   readonly hostname: string | undefined
 }
 

@@ -46,7 +46,7 @@ export type ReleaseCause =
   | Cause<'change-refused', OfService & Quoting & { readonly errorCode: string }>
   | Cause<'images-failed' | 'disk-full' | 'copy-failed' | 'restore-failed' | 'internal-error', Quoting>
   | Cause<'no-restore-point', Quoting & { readonly volume: string }>
-  /** `service` and `progress` are those of the open step. Both may be ''. */
+  /** `service` and `progress` describe the open step. Both may be ''. */
   | Cause<'timed-out', OfService & { readonly limitMs: number; readonly progress: string }>
   /** `user` is '' for the local socket. */
   | Cause<'cancelled', { readonly user: string }>

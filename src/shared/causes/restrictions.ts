@@ -1,10 +1,13 @@
-/** What the containment of a stack refuses, each with its workaround. A program sees only an ordinary error. */
+/**
+ * The operations that the containment of a stack refuses, each with its workaround. A program sees only an ordinary
+ * error.
+ */
 
 const RESTRICTIONS = ['node-ports', 'metadata', 'device-files', 'high-ids'] as const
 
 export type Restriction = (typeof RESTRICTIONS)[number]
 
-/** The facts of a failure before which containment has refused something. */
+/** The facts of a failure that followed a refusal by containment. */
 export interface RestrictionFacts {
   readonly restriction?: Restriction
   readonly stack?: string

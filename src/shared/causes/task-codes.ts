@@ -46,7 +46,7 @@ export type TaskCause =
       readonly exitCode: number
       readonly lackedMemory: boolean
     } & Readonly<RestrictionFacts>)
-  /** `service` is that of the holder; '' if it has none, or an older node has not named it. */
+  /** `service` is the holder's service; '' if it has none, or an older node has not named it. */
   | { readonly code: 'database-in-use'; readonly holder: DatabaseHolder; readonly service: string }
 
 export type TaskEviction = Omit<Extract<TaskCause, { readonly code: 'evicted' }>, 'code'>

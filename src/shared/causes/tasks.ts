@@ -1,7 +1,7 @@
 /**
  * Why a task has failed or waits, as a code with facts.
  *
- * Whoever writes the error of a task also writes its cause. Decisions read only the cause. The error keeps Swarm's
+ * Code that writes the error of a task also writes its cause. Decisions read only the cause. The error keeps Swarm's
  * wording, which scripts expect in `service ps`.
  */
 import { translateTaskError, translateUpdateMessage } from './foreign-texts.ts'
@@ -69,7 +69,7 @@ export function findTaskCause(status: StatusWithError | undefined): TaskCause | 
   return status.cause === undefined ? translateTaskError(status.error) : parseTaskCause(status.cause)
 }
 
-/** Returns true if the kernel has killed a process of the task, for its own limit or for that of its node. */
+/** Returns true if the kernel has killed a process of the task, because the task or its node ran out of memory. */
 export function lackedMemory(cause: TaskCause | undefined): boolean {
   if (cause?.code === 'unhealthy') return cause.lackedMemory
   return cause?.code === 'out-of-memory' || cause?.code === 'node-out-of-memory'

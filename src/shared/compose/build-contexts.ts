@@ -25,7 +25,7 @@ export interface Upload {
   /** An absolute path. For a file, the tree has only this file, under its own name. */
   readonly path: string
   readonly kind: 'context' | 'directory' | 'file'
-  /** The text of the `.dockerignore` that applies. Empty for what is no build context. */
+  /** The text of the `.dockerignore` that applies. Empty for a tree that is not a build context. */
   readonly ignore: string
   /**
    * The files of the project's build secrets. They are left out of a context, which the build node keeps on its disk.
@@ -44,7 +44,7 @@ const IMAGE_PREFIX = 'docker-image://'
 /** `COPY . .` and `ADD --chown=app ./ /app`, but not from another stage. */
 const COPIES_ALL = /^[ \t]*(?:COPY|ADD)[ \t]+(?:--(?!from=|exclude=)\S+[ \t]+)*(?:\[ *")?(?:\.\/?|\*)["\s]/im
 
-/** A context as the Compose file has it: a directory, or already what the request needs. */
+/** A context as the Compose file has it: a directory, or already the form that the request needs. */
 type WrittenContext = { readonly directory: string } | AdditionalContext
 
 /**
@@ -69,7 +69,7 @@ class BuildGraph {
   readonly uploads: Upload[] = []
   readonly #conversion: Conversion
   readonly #service: string
-  /** Also those with a profile: a base image often has one, so that it does not run. */
+  /** Includes services with a profile. The service for a base image often has a profile, so that it does not run. */
   readonly #services: ReadonlyMap<string, Tree>
 
   constructor(conversion: Conversion, service: string) {

@@ -20,7 +20,7 @@ export interface BuildSection {
 }
 
 interface BuildPlace {
-  /** Of the context. */
+  /** The path of the build context. */
   readonly path: string
   /** For a caller without the project's files. */
   readonly earlierDockerfile: string

@@ -19,7 +19,7 @@ export interface ServiceImage {
 }
 
 /**
- * Returns where a service gets its image. It is built if the service, or another one that builds its `image`, has
+ * Returns where a service gets its image. It is built if the service, or another service that builds its `image`, has
  * `build`.
  */
 export function findImage(conversion: Conversion, name: string, service: Tree): ServiceImage {

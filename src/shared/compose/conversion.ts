@@ -1,4 +1,4 @@
-/** What the steps from a project to a release share. */
+/** The state shared by the steps that convert a project to a release. */
 import type { DataCheck } from '../api-types/releases.ts'
 import type { ComposeFile } from './load.ts'
 import type { RunningService } from './running.ts'
@@ -23,7 +23,7 @@ export interface Conversion {
   /** Records why the project cannot be deployed, and the edit that helps. The user gets all reasons together. */
   readonly refuse: (place: string, text: string) => void
   readonly warn: (place: string, text: string) => void
-  /** Records what only the nodes can tell. */
+  /** Records a check that only the nodes can perform. */
   readonly check: (place: string, kind: DataCheck['Kind'], name: string) => void
   /**
    * Returns whether the user has agreed that a key changes a running service. If not, it records the question. Earlier

@@ -30,9 +30,9 @@ export interface ComposeDocument {
   readonly unset: ReadonlyMap<string, string>
   readonly templates: readonly Template[]
   readonly tree: Tree
-  /** Paths with the tag `!reset`. Their values are removed, also those of earlier files. */
+  /** Paths with the tag `!reset`. Their values are removed, including values from earlier files. */
   readonly reset: readonly Path[]
-  /** Paths with the tag `!override`. Their values replace those of earlier files, instead of being merged. */
+  /** Paths with the tag `!override`. Their values replace the values from earlier files, instead of being merged. */
   readonly override: readonly Path[]
 }
 
@@ -55,8 +55,8 @@ type Targets = ReadonlyMap<unknown, Node | undefined>
 const MAX_ALIASES = 10_000
 
 /**
- * Reads integers as Docker's YAML library does: `0440` is octal, and `1_000` is 1000. One that is too large for a
- * number becomes a string, so that it keeps all its digits.
+ * Reads integers as Docker's YAML library does: `0440` is octal, and `1_000` is 1000. An integer that is too large for
+ * a number becomes a string, so that it keeps all its digits.
  */
 const INTEGER: ScalarTag = {
   tag: 'tag:yaml.org,2002:int',
@@ -109,7 +109,7 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
   return { file, path, text, where, unset, templates, tree, ...marks }
 }
 
-/** For Docker's YAML library, what overflows a number is text. `1234e567` is more likely the id of a commit. */
+/** For Docker's YAML library, a number that overflows is text. `1234e567` is more likely the id of a commit. */
 function keepHugeNumbers(document: Document): void {
   visit(document, {
     Scalar(_key, node) {
@@ -189,7 +189,7 @@ function tagged(document: Document, targets: Targets, tag: string): readonly Pat
 }
 
 /**
- * Returns the entries of a mapping, with aliases resolved and `<<` applied: its own keys win, then those of earlier
+ * Returns the entries of a mapping, with aliases resolved and `<<` applied: its own keys win, then the keys of earlier
  * sources. Source: https://yaml.org/type/merge.html
  */
 function entriesOf(targets: Targets, mapping: unknown): ReadonlyMap<string, unknown> {

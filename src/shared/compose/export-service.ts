@@ -91,7 +91,7 @@ function toProcess(container: Tree, serviceLabels: unknown): Tree | undefined {
   })
 }
 
-/** The keys whose value is that of a field of the container. */
+/** The keys whose value is copied from a field of the container. */
 const PLAIN_KEYS = {
   hostname: 'Hostname',
   working_dir: 'Dir',

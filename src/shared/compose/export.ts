@@ -1,6 +1,6 @@
 /**
  * Describes a running stack as a Compose file whose deployment changes nothing. Each service is converted back to check
- * that. What Compose's keys cannot say goes under `x-essaim`, which other programs ignore.
+ * that. Settings that Compose's keys cannot express go under `x-essaim`, which other programs ignore.
  */
 import { stringify } from 'yaml'
 import type { NetworkResource } from '../api-types/networks.ts'
@@ -96,7 +96,7 @@ function createDeclarations(
 /** The size of the subnets that a cluster hands out by default. Another cluster may have given them to others. */
 const CHOSEN_BY_CLUSTER = /^10\.\d+\.\d+\.0\/24$|:/
 
-/** Returns the request that creates such a network, without what its cluster has allocated for it. */
+/** Returns the request that creates such a network, without the values that its cluster has allocated for it. */
 export function toNetworkRequest(network: NetworkResource): Tree {
   const { Name, Driver, Internal, Attachable, EnableIPv6, Labels, Options, IPAM } = network
   const options = Object.entries(tree(Options)).filter(([key]) => !key.endsWith('.vxlanid_list'))
@@ -127,7 +127,7 @@ function toNetwork({ Driver, Options, Internal, Attachable, EnableIPv6, Labels, 
   }
 }
 
-/** Removes what the cluster fills in, and names the networks. */
+/** Removes the defaults that the cluster fills in, and names the networks. */
 function withoutDefaults(spec: Tree, networks: readonly NetworkResource[]): Tree {
   const task = tree(spec['TaskTemplate'])
   const container = tree(task['ContainerSpec'])

@@ -7,13 +7,13 @@ import { errorAt } from './errors.ts'
 export interface ComposeDirectory {
   /** Absolute path at which relative paths start. */
   readonly workingDir: string
-  /** What `~` stands for. */
+  /** The directory that `~` stands for. */
   readonly home: string
   /** Returns the content of the file at an absolute path; undefined if there is none. */
   read(path: string): Uint8Array | undefined
   /**
-   * Says what is at an absolute path; undefined if nothing is. Missing if the caller has no directories, like a
-   * browser.
+   * Describes the entry at an absolute path; undefined if there is none. Missing if the caller has no directories, like
+   * a browser.
    */
   readonly inspect?: (path: string) => DirectoryEntry | undefined
 }

@@ -26,13 +26,16 @@ export interface ComposeFile {
   /** By their keys. */
   readonly stackVariables: Variables
   readonly shell: Environment
-  /** The lines of the files that give values to `${NAME}`, by their absolute paths: `.env`, and those of `include`. */
+  /**
+   * The lines of the files that give values to `${NAME}`, by their absolute paths: `.env`, and the env files of
+   * `include`.
+   */
   readonly defaults: ReadonlyMap<string, readonly EnvLine[]>
   /** Returns `tree` again, with the variables at some paths as they were written. */
   readonly readTemplates: (at: (path: Path) => boolean) => Tree
   /** The files that were read. Later ones override earlier ones. */
   readonly origins: readonly Origin[]
-  /** What the user should know about the choice of files and variables. */
+  /** Warnings about the choice of files and variables. */
   readonly warnings: readonly string[]
 }
 
@@ -294,7 +297,9 @@ interface Move {
 const moved = ({ from, to }: Move, path: string): string =>
   isAbsolute(path) || path.startsWith('~') ? path : relative(to, resolvePath(from, path))
 
-/** The default context of an included service is the directory of its file. That of an extended service is not. */
+/**
+ * The default context of an included service is the directory of its file. This does not apply to an extended service.
+ */
 const withContext = (service: Tree): Tree =>
   isRecord(service['build']) ? { ...service, build: { context: '.', ...service['build'] } } : service
 

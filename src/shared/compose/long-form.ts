@@ -74,7 +74,7 @@ function withExternal(name: string, value: Tree): Tree {
   return { ...rest, external: true, name: value['name'] ?? tree(external)['name'] ?? name }
 }
 
-/** Merges all variables of a service into its `environment`, including those of `env_file`. */
+/** Merges all variables of a service into its `environment`, including the variables from `env_file`. */
 function withVariables(place: string, service: Tree, envFiles: EnvFiles): Tree {
   if (service['environment'] === undefined && service['env_file'] === undefined) return service
   return { ...service, environment: Object.fromEntries(envFiles.readEnvironment(place, service)) }

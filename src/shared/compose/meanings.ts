@@ -15,7 +15,7 @@ import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 export interface Rewrite {
   /** The key of the service that asks for it. */
   readonly key: string
-  /** What it does to a running service, to follow "it would". */
+  /** The effect on a running service, as a phrase that follows "it would". */
   readonly change: string
   /** The keys of the service to replace. */
   readonly keys: Tree
@@ -73,8 +73,8 @@ const job: Meaning = (service, name, { services }) => {
 }
 
 /**
- * A service with a schedule can only be a job. One that runs as a server is refused later, because its mode would
- * change.
+ * A service with a schedule can only be a job. If it already runs as a server, it is refused later, because its mode
+ * would change.
  */
 const scheduledJob: Meaning = (service) => {
   const { mode, labels } = tree(service['deploy'])
@@ -105,7 +105,8 @@ const words =
   }
 
 /**
- * A service has no empty entrypoint. But an entrypoint replaces that of the image, so the command can take its place.
+ * A service has no empty entrypoint. But an entrypoint replaces the image's entrypoint, so the command can take its
+ * place.
  */
 const emptyEntrypoint: Meaning = ({ entrypoint, command }) => {
   if (entrypoint !== '' && !isSame(entrypoint, [])) return undefined

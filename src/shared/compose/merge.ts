@@ -94,7 +94,7 @@ export function parseHosts(value: unknown): readonly string[] {
   return entries.map((entry) => entry.replace(/^([^:=]+)[:=]\[?(.*?)\]?$/, '$1:$2'))
 }
 
-/** Options of one log driver are not merged with those of another. */
+/** The options of different log drivers are not merged. */
 const driverOf = (logging: Tree): unknown => logging['driver'] ?? 'json-file'
 
 export const listed = (value: unknown): readonly unknown[] =>
@@ -106,7 +106,7 @@ function mergeLists(key: string, before: readonly unknown[], after: readonly unk
   return [...byKey.values()]
 }
 
-/** Of the entries of a service's list that have the same target, keeps the last. */
+/** Keeps only the last entry for each target in a service's lists. */
 export function withoutDuplicates(service: unknown): unknown {
   if (!isRecord(service)) return service
   const unique = ([key, value]: [string, unknown]): [string, unknown] => [

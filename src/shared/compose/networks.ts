@@ -51,8 +51,8 @@ const otherNames: Meaning = (service, name, { file, services, stack, running }) 
   const aliasesOn = (key: string): readonly string[] => {
     const network = nameOf('networks', key, tree(tree(file.tree['networks'])[key]), stack)
     if (NODE_NETWORKS.includes(network.name)) return []
-    // On a network of others, a new name may be taken. But they may rely on one that the service has, as after a
-    // migration.
+    // On an external network, a new alias may already be taken. But other services may rely on an existing alias, as
+    // after a migration.
     const current = running.get(name)?.aliases.get(network.name) ?? []
     return network.external ? aliases.filter((alias) => current.includes(alias)) : aliases
   }

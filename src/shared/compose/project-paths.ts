@@ -14,7 +14,7 @@ import { hostPath, toLongVolume } from './mounts.ts'
 import { nameOf } from './names.ts'
 import { parseBool, parseText, tree, type Tree } from './values.ts'
 
-/** What a service has instead of its `volumes`. */
+/** The values that replace a service's `volumes`. */
 export interface ServicePaths {
   readonly volumes: readonly unknown[]
   /** The keys of the volumes that stand for directories. */

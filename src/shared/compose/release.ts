@@ -1,6 +1,6 @@
 /**
- * Turns a project into the request for a release. A file means what it means to Docker Compose, or it is refused with
- * the line and the edit that helps (docs/reference/compose.md).
+ * Turns a project into the request for a release. A file has the same meaning as in Docker Compose, or it is refused
+ * with the line and a suggested fix (docs/reference/compose.md).
  *
  * Each step rewrites keys that only Compose understands to keys that Swarm has. `stack.ts` converts the result.
  */

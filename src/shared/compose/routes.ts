@@ -69,7 +69,7 @@ export function findPortLabel(
   return [[`traefik.http.services.${named.replaceAll('.', '-')}.loadbalancer.server.port`, String(lowest)]]
 }
 
-/** Tells a project that brings a Traefik how to do without. One that runs with it has made its choice. */
+/** Tells a project that includes Traefik how to do without it. There is no warning if that service already runs. */
 export function warnOfOwnProxy(
   { services, running, file, warn }: Conversion,
   images: readonly (ServiceImage & { readonly name: string })[],

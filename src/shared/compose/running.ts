@@ -1,10 +1,10 @@
-/** What a stack has in the cluster. A file keeps the meaning with which its services run. */
+/** The objects of a stack in the cluster. A file keeps the meaning with which its services run. */
 import type { StackSpecs } from '../api-types/releases.ts'
 import type { VariableUsage } from '../api-types/stack-variables.ts'
 import { listed } from './merge.ts'
 import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 
-/** The objects are those of the Engine API. */
+/** The objects have the format of the Engine API. */
 export interface RunningStack {
   /** The `Spec` of each service of the stack. */
   readonly specs: readonly object[]

@@ -1,4 +1,6 @@
-/** The key `x-essaim` of a service: fields of the Engine API's ServiceSpec that override what the other keys give. */
+/**
+ * The key `x-essaim` of a service: fields of the Engine API's ServiceSpec that override the values from the other keys.
+ */
 import { isRecord } from './schema.ts'
 import { tree, type Tree } from './values.ts'
 

@@ -1,6 +1,6 @@
 /**
  * Converts a compose file to the objects of a stack. Follows docker/cli, cli/compose/convert. `release.ts` first
- * rewrites what only Docker Compose understands.
+ * rewrites the keys that only Docker Compose understands.
  */
 import { readBytes } from './files.ts'
 import { valueOf, type Environment } from './interpolate.ts'
@@ -38,7 +38,7 @@ interface ConvertOptions {
   readonly namespace: string
   /** Whether a secret or config whose file is missing has no `data`, instead of being an error. */
   readonly keepsMissingFiles?: boolean
-  /** Those of the project before its services were rewritten. */
+  /** The env files of the project before its services were rewritten. */
   readonly envFiles?: EnvFiles
 }
 

@@ -1,6 +1,6 @@
 /**
- * The keys that a cluster cannot honour. One that affects data, isolation or what the application does is refused with
- * the edit that helps. One that only tunes a container gets a warning.
+ * The keys that a cluster cannot honour. A key that affects data, isolation or the application's behaviour is refused
+ * with a suggested fix. A key that only tunes a container gets a warning.
  */
 import type { Conversion } from './conversion.ts'
 import { listed } from './merge.ts'

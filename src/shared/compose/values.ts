@@ -1,4 +1,4 @@
-/** Converts values of compose files to those of the Engine API. */
+/** Converts values of compose files to Engine API values. */
 import { durationNs, sizeBytes } from '../base/units.ts'
 import { parsePairs, type Tree } from './merge.ts'
 import { errorAt } from './errors.ts'

@@ -1,6 +1,6 @@
 /**
- * Finds volumes that keep their data with Docker Compose, but would be empty in a cluster. What runs already stays as
- * it is.
+ * Finds volumes that keep their data with Docker Compose, but would be empty in a cluster. Running services are not
+ * affected.
  */
 import { resolvePath } from '../base/clean-path.ts'
 import { ADDED_VOLUMES_LABEL, formatAddedVolume } from '../api-types/migration-labels.ts'

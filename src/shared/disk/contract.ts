@@ -1,4 +1,4 @@
-/** How the parts of a node offer what they can do without, and ask for space. */
+/** The interface through which the parts of a node offer data for eviction, and request space. */
 import type { Space } from '../base/disk-limits.ts'
 import type { EvictionPlan, Place, SpareKind } from './plan.ts'
 
@@ -13,23 +13,23 @@ export interface SpareData {
    * more.
    */
   evictOne(shortage: Shortage): Promise<boolean | string>
-  /** Estimates how many bytes it could free in all. */
+  /** Estimates how many bytes eviction could free in total. */
   measure?(): Promise<number> | number
 }
 
 export interface Expiry {
-  /** "the removed volume shop_db" */
+  /** A description, such as "the removed volume shop_db". */
   readonly what: string
   /** Periodic points are thinned every minute, so the log shows that only when debugging. */
   readonly reason: 'age' | 'thinning' | 'budget'
 }
 
 export interface Evictions {
-  /** Within a kind, what is registered first is evicted first. @param place default: `root` */
+  /** Within a kind, the data that is registered first is evicted first. @param place default: `root` */
   register(kind: SpareKind, data: SpareData, place?: Place): void
   /** Evicts until the plan is met, as far as that is possible. A deletion that fails is logged and skipped. */
   apply(plan: EvictionPlan): Promise<void>
-  /** Deletes what retention.ts no longer keeps, and logs why. @throws as `remove` */
+  /** Deletes data that retention.ts no longer keeps, and logs why. @throws as `remove` */
   expire(expiry: Expiry, remove: () => Promise<void>): Promise<void>
   measure(place: Place): Space
   /** Estimates the bytes that caches and old releases could free. It reads all directories of the build caches. */

@@ -47,12 +47,13 @@ export interface EvictionPlan {
   computeLack(space: Space, kind: SpareKind): number
 }
 
-/** Nobody misses these, so they go even while a large disk has `PLENTY_BYTES` free. */
+/** These kinds are no longer needed, so they are evicted even while a large disk has `PLENTY_BYTES` free. */
 const LEFTOVERS: readonly SpareKind[] = ['ended-tasks', 'unused-images']
 /** Just above `DISK_LIMITS.short`. */
 const PLENTY_BYTES = 12e9
 /**
- * A cleanup frees this much beyond `--collect-at`, so that the next one has nothing to do. A retry gets as much more.
+ * A cleanup frees this much beyond `--collect-at`, so that the next cleanup has nothing to do. A retry gets the same
+ * amount of extra room.
  */
 const MARGIN_PERCENT = 5
 const MAX_RETRY_BYTES = 5e9
@@ -131,11 +132,11 @@ export const COPY_TERMS = {
   'periodic point': { limit: DISK_LIMITS.periodic, last: 'old-periodic-points' },
   'best-effort point': { limit: DISK_LIMITS.short, last: 'best-effort-points' },
   'manual point': { limit: DISK_LIMITS.short, last: 'restore-points' },
-  // A release stops without it, so points that nobody has asked for must not be in its way.
+  // A release stops without its restore point, so points that nobody has asked for must not block it.
   'restore point': { limit: DISK_LIMITS.short, last: 'last-best-effort-points' },
   // A user waits for a restore, so it may fill the disk further than a precaution may.
   'restore or backup': { limit: DISK_LIMITS.copies, last: 'restore-points' },
-  // For a preview or a staging stack. It stays, so it must not make space short either.
+  // For a preview or a staging stack. The copy is permanent, so it must not make space short either.
   'data copy': { limit: DISK_LIMITS.short, last: 'old-releases' },
   // For the test of a backup.
   'test copy': { limit: DISK_LIMITS.copies, last: 'old-periodic-points' },
@@ -154,7 +155,7 @@ export const computeCopyLack = ({ purpose, bytes }: CopyNeed, space: Space): num
 export function planForCopy(need: CopyNeed, space: Space, spareBytes: number, last: SpareKind): EvictionPlan {
   const { purpose, place, bytes, stack } = need
   const whenTooLarge = purpose === 'restore or backup' || purpose === 'move' ? upTo('moved-volumes') : []
-  // Periodic points come all day. They would leave no cache and no old release.
+  // Periodic points are created all day. Over time, they would evict every cache and old release.
   const allowed = deletableUpTo(last)
     .filter((kind) => upTo(COPY_TERMS[purpose].last).includes(kind))
     .filter((kind) => purpose !== 'periodic point' || kind === 'old-periodic-points')
@@ -175,7 +176,7 @@ export function planForShortage(place: Place, last: Exclude<SpareKind, 'protecte
   return { reason: 'space is short', place, kinds: upTo(last), ...untilFits(0, DISK_LIMITS.short) }
 }
 
-/** The old copies of moved volumes must not be what makes `essaim status` warn. */
+/** The old copies of moved volumes must not cause a warning in `essaim status`. */
 export function planForMovedCopies(): EvictionPlan {
   return {
     reason: 'the disk is filling up',
@@ -198,10 +199,10 @@ export function findGrowingStack(
   return largest?.[0]
 }
 
-/** The state of a place at one time. Two of them show who has used its space. */
+/** The state of a place at one time. Comparing two baselines shows who has used its space. */
 export interface Baseline {
   readonly freeBytes: number
-  /** The size of its volumes, except those of previews. */
+  /** The size of the volumes in this place, except the volumes of previews. */
   readonly liveBytes: number
 }
 
@@ -235,7 +236,7 @@ export function listSignificant<Piece extends Amount>(pieces: readonly Piece[], 
   return pieces.filter((piece) => significant.has(piece))
 }
 
-/** Returns true if a preview must not run. The less is free, the less it may have written. */
+/** Returns true if a preview must not run. The amount that it may write shrinks with the free space. */
 export function causesShortage(written: Amount, space: Space): boolean {
   const unit = findLack(space, DISK_LIMITS.short)
   if (unit === undefined || listSignificant([written], space).length === 0) return false

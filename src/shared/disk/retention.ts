@@ -48,7 +48,7 @@ function withLater<Point extends Retained>(points: readonly Point[]) {
 }
 
 /**
- * Counts for each point of a release how many releases have made a later one of its volume. Retries do not count
+ * Counts for each point of a release how many releases have made a later point of its volume. Retries do not count
  * against the first point after a complete release: the first attempt of a bad migration has done the damage.
  */
 function countLaterReleases<Point extends Retained>(points: readonly Point[]): ReadonlyMap<Point, number> {
@@ -110,7 +110,7 @@ export function listExpiredAt<Point extends Retained>(
 }
 
 /**
- * A point stands for the time until the next one. So that of a volume that was idle for a week survives the next
+ * A point covers the time until the next point. So the point of a volume that was idle for a week survives the next
  * change.
  */
 function coversStep(fromMs: number, untilMs: number, nowMs: number): boolean {
@@ -133,7 +133,7 @@ export function rankForDeletion<Point extends Retained>(
       .filter(({ isBestEffort }) => isBestEffort === expected.isBestEffort)
       .filter((point) => (laterReleases.get(point) === 0) === expected.isLast)
   const periodic = ofKind(PointKind.PERIODIC)
-  // After a mistake, the newest point is the useless one.
+  // After a mistake, the newest point is useless, because it already contains the mistake.
   const old = new Set(
     withLater(periodic).flatMap(({ point, later }) =>
       later[0] && later[0].timeMs <= nowMs - BUDGET_AGE_MS ? point : [],
@@ -156,7 +156,7 @@ export function rankForDeletion<Point extends Retained>(
   }
 }
 
-/** The changes that the periodic copies of one volume may keep. The share is that of the disk. */
+/** Limits the changed data that the periodic copies of one volume may keep. `share` is a fraction of the disk. */
 const COPY_BUDGET = { bytes: 500e6, factor: 4, share: 0.1 }
 /** The pool's file never shrinks. So periodic points may fill only this much of it, compared with its volumes. */
 const POOL_BUDGET = { bytes: 2e9, factor: 4 }
@@ -185,7 +185,7 @@ export function findOverBudget<Point extends Retained & Record<'sizeBytes' | 'ad
   const periodic = points.filter(({ kind }) => kind === PointKind.PERIODIC)
   const series = Map.groupBy(periodic, ({ volume, isSnapshot }) => [volume.id, isSnapshot].join())
   for (const [oldest, ...later] of series.values()) {
-    // A point stands for the time until the next one.
+    // A point covers the time until the next point.
     if (oldest === undefined || later[0] === undefined || later[0].timeMs > nowMs - BUDGET_AGE_MS) continue
     const sizeBytes = Math.max(oldest.sizeBytes, ...later.map((point) => point.sizeBytes))
     const budget = Math.min(COPY_BUDGET.bytes + COPY_BUDGET.factor * sizeBytes, COPY_BUDGET.share * diskBytes)

@@ -157,8 +157,8 @@ const quoted = (words: readonly string[]): string => `[${words.map((word) => JSO
 const setOf = (names: readonly string[]): StringSet => Object.fromEntries(names.map((name) => [name, {}]))
 
 /**
- * What each port of a range spends of the instruction's allowance (`instructionAllowance`). One instruction can still
- * expose all ports of all three protocols.
+ * The cost of each port of a range, charged to the instruction's allowance (`instructionAllowance`). One instruction
+ * can still expose all ports of all three protocols.
  */
 const PORT_WORK = 40
 

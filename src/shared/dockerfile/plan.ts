@@ -8,10 +8,10 @@ import { errorAtLine } from './lines.ts'
 import { readMountFields } from './mount.ts'
 import { findTarget, parseDockerfile, parseTriggers, stageNamed, type Dockerfile, type Stage } from './stages.ts'
 
-/** The name of the build's own context, beside those of the named contexts. */
+/** The name of the build's own context, as opposed to the named contexts. */
 export const MAIN_CONTEXT = ''
 
-/** What a name in `FROM` or `--from` means. */
+/** The source that a name in `FROM` or `--from` refers to. */
 export type FileOrigin =
   | { readonly kind: 'scratch' }
   | { readonly kind: 'stage'; readonly index: number }
@@ -24,7 +24,7 @@ export interface PlanOptions extends Omit<ArgumentValues, 'targetStage'> {
   readonly contexts: readonly string[]
 }
 
-/** What a build reads. The ONBUILD instructions of its base images may read more. */
+/** The inputs that a build reads. The ONBUILD instructions of its base images may read more. */
 export interface BuildInputs {
   /** Names as in the Dockerfile, with their variables expanded. */
   readonly images: readonly string[]
@@ -55,7 +55,7 @@ export class BuildPlan implements BuildInputs {
   /** The stages whose ONBUILD instructions run. */
   readonly #triggered = new Set<number>()
   readonly #images = new Set<string>()
-  /** For each context, the paths that are read. One that is not known counts as the root. */
+  /** For each context, the paths that are read. An unknown path counts as the root. */
   readonly #paths = new Map<string, Set<string>>()
   readonly #cleanPaths = new Map<string, readonly string[] | undefined>()
   #hasUnknownReads = false
@@ -105,7 +105,7 @@ export class BuildPlan implements BuildInputs {
     return expandWord(word, this.#dockerfile.escape, this.arguments.global, this.#work)
   }
 
-  /** Returns what a stage starts from. @throws invalid-argument `bad-dockerfile`, `bad-substitution` */
+  /** Returns the base of a stage. @throws invalid-argument `bad-dockerfile`, `bad-substitution` */
   baseOf(index: number): FileOrigin {
     const replacement = this.#replacementOf(index)
     if (replacement !== undefined) return replacement
@@ -178,13 +178,13 @@ export class BuildPlan implements BuildInputs {
 export interface InputOptions {
   readonly target: string
   readonly args: Readonly<Record<string, string>>
-  /** That of the node that builds, such as `linux/arm64`. */
+  /** The platform of the node that builds, such as `linux/arm64`. */
   readonly platform: string
   readonly contexts?: readonly string[]
 }
 
 /**
- * Returns what the build of a Dockerfile reads.
+ * Returns the inputs that the build of a Dockerfile reads.
  * @throws invalid-argument `bad-dockerfile`, `no-such-target`, `bad-substitution`
  */
 export function listBuildInputs(text: string, { target, args, platform, contexts = [] }: InputOptions): BuildInputs {

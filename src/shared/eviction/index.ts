@@ -1,5 +1,5 @@
 /**
- * Decides which container loses when a node's memory runs out. Pure. docs/design/eviction.md explains the rules.
+ * Decides which container is evicted when a node's memory runs out. Pure. docs/design/eviction.md explains the rules.
  *
  * Callers keep a `MemoryHistory` for each running container, add readings to it, and call `chooseVictim`. They evict
  * one container at a time, and measure again when it has exited.

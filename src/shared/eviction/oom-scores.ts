@@ -8,9 +8,12 @@ import { computeBaseline, computeRecentRise, SIGNIFICANT_BYTES, type MemoryHisto
 import { hasData, isOomImminent, rankVictims, type MemoryRoom, type MemoryUser } from './victims.ts'
 
 export const EXPENDABLE_SCORE = 1_000
-/** Even the smallest worker of such a container goes before a database that has most of the memory. */
+/** Even the smallest worker of such a container is killed before a database that has most of the memory. */
 export const LIKELY_LEAK_SCORE = 950
-/** All memory of a new container is growth. So each of its processes goes before those of a steady container. */
+/**
+ * All memory of a new container is growth. So each of its processes is killed before the processes of a steady
+ * container.
+ */
 const ARRIVING_SCORE = 750
 const STATELESS_SCORE = 700
 /** Added for a container that has risen in the last minute. */
@@ -44,7 +47,7 @@ const isProtected = (user: MemoryUser): boolean => hasData(user) || user.history
 
 /**
  * Returns the score of containers with data, or within their reservation. It is just above the size of the largest of
- * them. So a new worker goes before a steady database, but usually after the stateless tasks.
+ * them. So a new worker is killed before a steady database, but usually after the stateless tasks.
  */
 function computeDataScore(users: readonly MemoryUser[], { totalBytes }: MemoryRoom): number {
   const largestBytes = Math.max(0, ...users.filter(isProtected).map(({ history }) => history.usedBytes))

@@ -1,4 +1,4 @@
-/** Ranks the containers of a node by who should lose its memory first. */
+/** Ranks the containers of a node in the order of their eviction. */
 import type { EvictionReason } from '../causes/task-codes.ts'
 import { computeBaseline, computeRecentRise, SIGNIFICANT_BYTES, type MemoryHistory } from './history.ts'
 
@@ -53,11 +53,11 @@ interface Assessment {
   readonly user: MemoryUser
   readonly isArriving: boolean
   readonly unreservedBytes: number
-  /** Above both its baseline and its reservation. */
+  /** The memory use above both the container's baseline and its reservation. */
   readonly grownBytes: number
   /** The part of `grownBytes` that is less than a minute old. */
   readonly justGrownBytes: number
-  /** What it has newly taken and may keep: within its reservation, or by arriving with data. */
+  /** The memory that the container has newly taken and may keep: within its reservation, or by arriving with data. */
   readonly entitledBytes: number
 }
 
@@ -95,7 +95,8 @@ function compareBlame(a: Assessment, b: Assessment): number {
 }
 
 /**
- * Returns the containers that may lose their memory, in that order. A container may appear again with a later reason.
+ * Returns the containers that may be killed for memory, in that order. A container may appear again with a later
+ * reason.
  */
 export function rankVictims(users: readonly MemoryUser[]): readonly Victim[] {
   const all = users.map(assess).sort(compareBlame)

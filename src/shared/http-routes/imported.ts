@@ -29,7 +29,7 @@ const KINDS: readonly (readonly [kind: string, start: RegExp])[] = [
   ['setting', /^traefik\.providers\.(?:docker|swarm)\.(exposedbydefault|constraints)$/],
 ]
 
-/** What users can do about the sections that are not imported. The first match counts. */
+/** Advice for the sections that are not imported. The first match counts. */
 const ADVICE: readonly (readonly [section: RegExp, advice: string])[] = [
   [/^certificatesresolvers/, 'run "essaim http enable --email ADDRESS" to get certificates'],
   [/^tls\.\w+/, 'store your own certificates as secrets'],
@@ -49,7 +49,7 @@ export interface ItemReport {
   readonly name: string
   /** Why the routes that depend on the item refuse their requests, or ''. */
   readonly problem: string
-  /** What has no effect. */
+  /** Warnings about settings that have no effect. */
   readonly warnings: readonly string[]
 }
 

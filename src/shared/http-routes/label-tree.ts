@@ -20,7 +20,7 @@ export interface Invalid {
   readonly problem: string
 }
 
-/** Returns what `read` returns, or the problem if a label is invalid. The other labels then count as read. */
+/** Returns the result of `read`, or the problem if a label is invalid. The other labels then count as read. */
 export function attempt<T>(labels: LabelTree, read: (labels: LabelTree) => T): T | Invalid {
   try {
     return read(labels)
@@ -47,7 +47,7 @@ const firstName = (key: string): string => key.replace(/\..*/s, '')
  */
 export class LabelTree {
   readonly prefix: string
-  /** What messages call a key. */
+  /** The word for a key in messages. */
   readonly noun: 'label' | 'option'
   /** The keys here lack the prefix. */
   readonly #values: ReadonlyMap<string, string>

@@ -20,7 +20,10 @@ export interface Router {
   readonly schemes: readonly Scheme[]
   /** Whether the router or the entry point for HTTPS has `tls`. Undefined if only Traefik's files could tell. */
   readonly usesTls: boolean | undefined
-  /** For a router that names only HTTP: what the entry points add if it must guard HTTPS too (plain-routers.ts). */
+  /**
+   * For a router that names only HTTP: the steps that the entry points add if it must guard HTTPS too
+   * (plain-routers.ts).
+   */
   readonly overHttps?: EntrySteps | undefined
   /** Its priority was lowered, because it has no `tls` and would pass by a guard that has (plain-routers.ts). */
   readonly yieldsToGuard?: boolean
@@ -273,7 +276,7 @@ class LabelReader {
     }
   }
 
-  /** Adds what the entry points do. If they differ in that, the router becomes two: one for each scheme. */
+  /** Adds the steps of the entry points. If these differ, the router becomes two: one for each scheme. */
   #onEntryPoints(declared: DeclaredRouter): readonly Router[] {
     const { tlsOptions: _, ...own } = declared
     const router = own.schemes.join() === 'http' ? { ...own, overHttps: this.#entrySteps(declared, 'https') } : own

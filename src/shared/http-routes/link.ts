@@ -145,7 +145,7 @@ class Linker {
   readonly #claims: HostClaims
   readonly #balancers
   readonly #middlewares
-  /** What the source whose routes are being linked may still use. */
+  /** The remaining budget of the source whose routes are being linked. */
   #budget = new MiddlewareBudget('service')
 
   constructor(sources: readonly RouteSource[], claims: HostClaims) {
@@ -257,7 +257,8 @@ class Linker {
       cookie: undefined,
       healthCheck: undefined,
     }
-    // Labels cannot name a server outside. Whoever may deploy a service could reach the network of every node.
+    // Labels cannot name an external server. Otherwise any user who may deploy a service could reach the network of
+    // every node.
     if (from.kind === 'file' && isOutside(host, this.#sources)) {
       const outside = {
         ...balancer,

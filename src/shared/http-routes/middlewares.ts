@@ -97,7 +97,7 @@ export type Middleware =
       readonly rewrites: readonly (readonly [first: number, last: number, status: number])[]
     }
 
-/** A middleware, or the name of one that a chain includes. */
+/** A middleware, or the name of a middleware that a chain includes. */
 export type MiddlewareEntry = Middleware | string
 
 /** Upper bounds for limits. The proxy counts requests and milliseconds in 32 bits. */
@@ -253,7 +253,7 @@ function clientStrategy(parent: LabelTree): ClientStrategy | undefined {
 /**
  * Traefik uses a token bucket, and the proxy a sliding window. The window is as long as the bucket takes to fill, so
  * the burst and the long-term rate are the same. Without `burst`, Traefik delays requests that come together. The proxy
- * cannot, so it allows those of one period in a burst.
+ * cannot, so it allows the requests of one period in a burst.
  */
 function rateLimit(labels: LabelTree): readonly Middleware[] {
   const average = labels.integer('average', 0, MOST_REQUESTS) ?? 0

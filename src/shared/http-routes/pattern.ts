@@ -1,6 +1,7 @@
 /**
  * Checks the regular expressions in labels. Traefik has the syntax of RE2, and the proxy runs PCRE2 on bytes. This file
- * accepts what both read alike, and lookaheads. So the proxy never sees a pattern that it cannot compile.
+ * accepts the syntax that both interpret alike, and lookaheads. So the proxy never sees a pattern that it cannot
+ * compile.
  *
  * Sources: https://github.com/google/re2/wiki/Syntax, pcre2pattern(3), pcre2limits(3).
  */

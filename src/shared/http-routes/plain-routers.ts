@@ -34,7 +34,7 @@ export function guardHttps(routes: readonly Route[], copies: readonly Route[]): 
       !written.has(toKey(copy)) &&
       plain.overlaps(copy, (other) => other.router.priority <= copy.router.priority && !hasGuardsOf(other, copy)),
   )
-  // Of two routes with the same priority, the first one wins.
+  // If two routes have the same priority, the first wins.
   return [...needed, ...served]
 }
 
@@ -102,7 +102,8 @@ class RoutesByHost {
   }
 
   /**
-   * Returns the routes that may match a request of this one. Of too many, it returns the one with the lowest priority.
+   * Returns the routes that may match a request of this route. If there are too many, it returns the route with the
+   * lowest priority.
    */
   listOverlapping(route: Route): readonly Route[] {
     return this.#rivalsOf(route).flatMap(({ term, others }) => {

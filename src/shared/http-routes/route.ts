@@ -17,7 +17,7 @@ export interface RouteSource extends StackMember {
   /** Set for the service of a deployer: see `CONFINED_LABEL`. */
   readonly sharedMiddlewares?: readonly string[] | undefined
   /**
-   * Also only for the service of a deployer: the hosts that it has by name, and the stacks that may share its others.
+   * Set only for a deployer's service: the hosts granted to it by name, and the stacks that may share its other hosts.
    */
   readonly grants?: { readonly hosts: readonly string[]; readonly stacks: readonly string[] } | undefined
 }

@@ -12,7 +12,7 @@ export type Scheme = 'http' | 'https'
 
 const SCHEMES = ['http', 'https'] as const
 
-/** What an entry point does with the requests of all its routers. */
+/** The settings that an entry point applies to the requests of all its routers. */
 export interface EntryPoint {
   readonly middlewares: readonly string[]
   /** Name of the TLS options, or ''. */
@@ -141,7 +141,7 @@ function choose(declared: readonly Declared[], scheme: Scheme): readonly Declare
     return USUAL_NAMES[scheme].includes(name) && isOnAllAddresses && port !== 80 && port !== 443
   })
   const candidates = onPort.length > 0 ? onPort : named
-  // Of two addresses, either may be the private one.
+  // If there are several candidates, choose none: any of them may be private.
   return candidates.length === 1 ? candidates : []
 }
 

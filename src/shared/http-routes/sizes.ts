@@ -1,6 +1,6 @@
 /**
- * Limits what one service may put into the proxy, which all services share. Short labels can stand for much: a rule
- * grows in its normal form, and a middleware is repeated for each router and each chain that names it.
+ * Limits the configuration that one service may put into the proxy, which all services share. Short labels can expand
+ * greatly: a rule grows in its normal form, and a middleware is repeated for each router and each chain that names it.
  */
 import type { StackMember } from './hosts.ts'
 import { badLabel } from './label-tree.ts'
@@ -15,7 +15,7 @@ const MIDDLEWARES_LIMIT_BYTES = 1024 * 1024
 /** The imported configuration comes from an administrator, and may have the routes of many applications. */
 const IMPORT_FACTOR = 8
 
-/** What an entry of the table or a value of a middleware costs beside its text. */
+/** The cost of a table entry or a middleware value, in addition to its text. */
 const ENTRY_BYTES = 100
 /** A condition outside the table costs more, because the proxy passes over it for each request. */
 const CONDITION_BYTES = 500

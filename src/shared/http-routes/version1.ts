@@ -1,5 +1,5 @@
 /**
- * Translates the labels of Traefik 1 to those of Traefik 3. Source: https://doc.traefik.io/traefik/migration/v1-to-v2/
+ * Translates the labels of Traefik 1 to Traefik 3 labels. Source: https://doc.traefik.io/traefik/migration/v1-to-v2/
  */
 import type { Labels } from './label-tree.ts'
 

@@ -4,7 +4,7 @@ import { containsCidr, lastAddress, overlaps, prefixSize, type Cidr } from './ci
 /** A range of addresses that is divided into subnets of one size (`--default-address-pool base=…,size=…`). */
 export interface AddressPoolDefinition {
   readonly base: Cidr
-  /** Prefix length of each subnet. It is at least that of the base. */
+  /** Prefix length of each subnet. It is at least the base's prefix length. */
   readonly size: number
 }
 

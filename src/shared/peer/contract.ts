@@ -1,4 +1,4 @@
-/** What the parts of a node see of the peer layer. */
+/** The interface of the peer layer for the parts of a node. */
 import type { Socket } from 'node:net'
 import type { CallName, ReplyOf, RequestOf, StreamName } from './calls/index.ts'
 import type { NodeCredentials } from './credentials.ts'
@@ -21,7 +21,7 @@ export interface StreamContext extends PeerContext {
   accept(): Socket
 }
 
-/** The request comes from another machine: check that this caller may use what it names. */
+/** The request comes from another machine: check that this caller may use the objects that it names. */
 export type CallHandler<Name extends CallName> = (
   request: RequestOf<Name>,
   context: PeerContext,
@@ -60,7 +60,7 @@ export interface Peers {
   ): Promise<ReplyOf<Name>>
   /**
    * Opens a byte stream with a connection of its own. Each direction can end separately. The timeout is for opening
-   * it; the signal also destroys it later. A node that fails looks like one that ends the stream, so the protocol on
+   * it; the signal also destroys it later. A node that fails looks like a node that ends the stream, so the protocol on
    * the stream must confirm success.
    *
    * @throws as `call`
@@ -119,7 +119,7 @@ export interface NodeContact {
   readonly peerAddress: string
 }
 
-/** What this node knows about the others without asking another node's port. */
+/** The facts about other nodes that are available without calling another node's port. */
 export interface Membership {
   /** Returns a node that the agent's session reports: a manager, or a node that shares a network with this one. */
   assigned(nodeId: string): NodeContact | undefined

@@ -40,7 +40,7 @@ export function parseIdentity(certificate: PeerCertificate): NodeIdentity | unde
   return role && CN !== '' ? { nodeId: CN, role, clusterId: O } : undefined
 }
 
-/** What a certificate must contain. An absent field accepts any value. */
+/** The identity that a certificate must contain. An absent field accepts any value. */
 export type ExpectedIdentity = { readonly [Field in keyof NodeIdentity]?: NodeIdentity[Field] | undefined }
 
 /** Returns why a verified certificate is not the expected one, or undefined if it is. */
@@ -53,7 +53,7 @@ export function identityMismatch(certificate: PeerCertificate, expected: Expecte
   return found.nodeId === nodeId ? undefined : `the certificate does not belong to node ${nodeId}`
 }
 
-/** What a client has proved in its TLS handshake. */
+/** The identity that a client has proved in its TLS handshake. */
 export type Handshake =
   | { readonly kind: 'node'; readonly identity: NodeIdentity }
   | { readonly kind: 'anonymous' }
@@ -70,7 +70,7 @@ export function identifyClient(socket: TLSSocket, expected: ExpectedIdentity): H
   return identity && reason === undefined ? { kind: 'node', identity } : { kind: 'refused', reason: reason ?? '' }
 }
 
-/** What the cluster says about a node now. */
+/** A node's current status in the cluster. */
 export type Standing = NodeRoleName | 'removed'
 
 /**

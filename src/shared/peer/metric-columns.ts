@@ -25,5 +25,5 @@ export const AMOUNTS = [
   'latencySumMs',
 ] as const
 
-/** The order is that of the files and of the calls between nodes. */
+/** The files and the calls between nodes use this order. */
 export const COLUMNS = [...AMOUNTS, ...[...LATENCY_BOUNDS_MS, 'rest'].map((_, index) => `latency${index}`)]

@@ -89,7 +89,7 @@ export class NodePort {
     this.#listener.accept(socket)
   }
 
-  /** Also closes all connections that others have opened. */
+  /** Stops listening, and closes all connections that other nodes have opened. */
   stop(): Promise<void> {
     return this.#listener.stop()
   }

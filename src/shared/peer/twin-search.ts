@@ -1,9 +1,9 @@
 /**
  * Finds out whether another machine runs as this node, as happens after a disk is copied. That machine is the "twin".
  *
- * To itself, a copied machine looks like one that got a new address. The difference is that the original still responds
- * at the old address, with a certificate for the same node. The TLS handshake alone shows this. So the search needs no
- * private key, and also works on a locked manager.
+ * To itself, a copied machine looks like a machine that got a new address. The difference is that the original still
+ * responds at the old address, with a certificate for the same node. The TLS handshake alone shows this. So the search
+ * needs no private key, and also works on a locked manager.
  */
 import { randomUUID } from 'node:crypto'
 import { connectTls } from './tls.ts'

@@ -10,7 +10,7 @@ export function findConditionProblems(node: Node): readonly ProblemFinding[] {
   const subject = toNodeSubject(node)
   const conditions = listConditions(node)
   return conditions.flatMap(({ kind, detail, sinceMs = 0 }, at) => {
-    // space.ts reports it, with the sizes.
+    // space.ts reports a full disk, with the sizes.
     if (kind === 'disk-full') return []
     const { text, advice, blocksStarts } = CONDITIONS[kind]
     return createFinding('node-condition', toProblemId(node, kind), {

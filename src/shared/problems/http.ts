@@ -19,7 +19,7 @@ export const concernsHttp = ({ id, covers }: Problem): boolean =>
 
 /**
  * Returns the routes of a node that are broken or have requests, the worst first. A report is cut, so the stacks take
- * turns, and within a stack the services: many bad routes of one must not hide those of others.
+ * turns, and within a stack the services: many bad routes of one service must not hide the routes of others.
  */
 export function toRouteReports(routes: readonly NodeRoute[]): readonly RouteReport[] {
   const isBroken = ({ Problem, Loss }: NodeRoute): boolean => Problem !== '' || Loss !== ''
@@ -130,7 +130,7 @@ export function findCertificateProblems({
     const day = formatRfc3339(notAfterMs).slice(0, 10)
     const text = { expired: `has expired on ${day}`, valid: `is not renewed, and expires on ${day}` }[state]
     // An authority that cannot be reached gives the same reason for all names.
-    // A deployer's name must not stand for those of others, because its stack may have used up its alerts.
+    // A deployer's name must not stand for the names of other stacks, because its stack may have used up its alerts.
     const stackOf = (name: string): string => deployerDomains?.get(name) ?? ''
     const same = troubled.filter((other) => reason !== '' && other.reason === reason)
     const first = ['', stackOf(domain)].flatMap((stack) => same.find((each) => stackOf(each.domain) === stack) ?? [])[0]

@@ -1,4 +1,4 @@
-/** Describes an upgrade or a reboot, and finds one that has failed or makes no progress. */
+/** Describes an upgrade or a reboot, and reports if it has failed or makes no progress. */
 import type { Maintenance, Node } from '../../../proto/gen/objects.ts'
 import { isOpen } from '../api-types/maintenance.ts'
 import type { StatusFacts } from './facts.ts'

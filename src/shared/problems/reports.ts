@@ -11,7 +11,7 @@ const toNumber = (value: unknown): number => (Number.isFinite(value) ? Math.max(
 const toList = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value.slice(0, MAX_ITEMS) : [])
 const toFields = (value: unknown): Readonly<Record<string, unknown>> => Object(value) as Record<string, unknown>
 
-/** Accepts anything, and keeps what has the right type. */
+/** Accepts anything, and keeps the fields that have the right type. */
 export function parseNodeReport(reply: unknown): NodeReport {
   const { error, freeBytes, totalBytes, warnings, proxyProblem, routes, places, strays, containers } = toFields(reply)
   return NodeReport.create({

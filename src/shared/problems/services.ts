@@ -108,7 +108,7 @@ function findPausedUpdate(facts: StatusFacts, { service, slots }: CheckedService
       state === UpdateState.PAUSED ? ['update', `, or run "essaim service rollback ${name}"`] : ['rollback', '']
     const tasks = slots.flat()
     const task = tasks.find(({ id }) => id === findFailedTaskId(service.updateStatus)) ?? tasks.find(hasFailed)
-    // A task that could not start has no logs, and those of a task without enough memory do not show the cause.
+    // A task that could not start has no logs, and the logs of a task without enough memory do not show the cause.
     const showsCause = task && (toState(task) === TaskState.REJECTED || lackedMemory(findTaskCause(task.status)))
     const advice = `${showsCause ? 'Deploy' : `Read "essaim service logs ${name}"; then deploy`} a version that works${undo}`
     return { ...paused, text: `has paused its ${what}, because a task has failed`, task, advice }

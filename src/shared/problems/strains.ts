@@ -13,7 +13,7 @@ import type { CheckedService, StatusFacts } from './facts.ts'
 import { createFinding, toNodeSubject, toServiceSubject, type ProblemFinding } from './finding.ts'
 import { formatHostname } from './nodes.ts'
 
-/** It must outlast the delay of alerts. */
+/** The problem must outlast the delay of alerts. */
 const EVICTION_SHOWN_MS = 10 * 60_000
 
 export function findStrainProblems(facts: StatusFacts): readonly ProblemFinding[] {

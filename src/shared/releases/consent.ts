@@ -4,7 +4,10 @@
 import { hash } from 'node:crypto'
 import { UPGRADE_DATABASE } from './database-upgrades.ts'
 
-/** The only risk that its id accepts. A CI job may write an env file with new values for each deployment. */
+/**
+ * The only risk that can be accepted by its id instead of a token. A CI job may write an env file with new values for
+ * each deployment.
+ */
 export const LOCAL_VARIABLES = 'local-variables'
 
 /** 96 bits. A deployer chooses parts of the risks, and must not find two lists of them with the same token. */

@@ -1,6 +1,6 @@
 /** Shortens the names that Essaim puts together. Pure, and also for the browser. */
 
-/** Of a service, a network or a label of a domain (RFC 1035). */
+/** Applies to service names, network names and domain labels (RFC 1035). */
 export const MAX_DNS_LABEL_LENGTH = 63
 
 const HASH_LENGTH = 8

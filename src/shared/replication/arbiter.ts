@@ -9,7 +9,7 @@ import { toSafeText } from '../base/safe-text.ts'
 
 /** A replica that has not reported for so many renewal periods is not available. */
 const REPORT_PERIODS = 3
-/** Limits for what a node can make the leader keep. A replica has two or three snapshots. */
+/** Limits for the data that a node can make the leader keep. A replica has two or three snapshots. */
 const MOST_LISTED = 16
 const LONGEST_TEXT = 300
 
@@ -18,7 +18,7 @@ interface Heard<Report> {
   readonly atMs: number
 }
 
-/** What this leader has heard and granted for one volume. */
+/** The reports that this leader has received and the leases that it has granted for one volume. */
 interface Ledger {
   readonly grants: Grants
   /** The last report of the owner, or else the time when this leader began to wait for it. */
@@ -79,7 +79,7 @@ export class Arbiter {
     return requestedLeases
   }
 
-  /** Returns what must change in the store. Call it in the transaction that read the group. */
+  /** Returns the changes to write to the store. Call it in the transaction that read the group. */
   review(group: Group, nowMs: number): Review {
     const observations = this.listObservations(group, nowMs)
     const { records: decided, start } = decide(group, observations, this.#recoveredAtMs)
@@ -97,7 +97,7 @@ export class Arbiter {
     return { records, dueInMs: Math.max(0, Math.min(...waits)), ...(start && { start }) }
   }
 
-  /** Returns the group's volumes with what this leader has heard about them. */
+  /** Returns the group's volumes with this leader's observations. */
   listObservations(group: Group, nowMs: number): readonly VolumeObservation[] {
     const freshMs = REPORT_PERIODS * renewalPeriodMs(toLeaseMs(group.options.waitMs))
     return group.volumes.map((volume) => {

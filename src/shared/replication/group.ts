@@ -1,4 +1,4 @@
-/** What the leader's decisions about one group of volumes are based on, and what they result in. */
+/** The inputs and results of the leader's decisions about one group of volumes. */
 import type { Replication, Takeover } from '../../../proto/gen/objects.ts'
 import type { ReplicaReport, OwnerReport } from '../../../proto/gen/replication.ts'
 import type { ReplicationOptions } from './options.ts'
@@ -47,7 +47,7 @@ export interface NodeSummary {
   readonly load: number
 }
 
-/** One volume of a group, with what the leader has heard about it. */
+/** One volume of a group, with the leader's observations. */
 export interface VolumeObservation {
   readonly id: string
   /** The record for the current epoch. */

@@ -33,7 +33,7 @@ export function listStandbys(record: Replication): readonly string[] {
   return record.copies.filter(({ standbySince }) => standbySince > 0).map(({ nodeId }) => nodeId)
 }
 
-/** What one granter, the leader or a standby, has granted for one volume. */
+/** The leases that one granter, the leader or a standby, has granted for one volume. */
 export class Grants {
   #untilMs: number
   #longestMs: number

@@ -3,7 +3,7 @@ import type { Replication } from '../../../proto/gen/objects.ts'
 import type { ReplicaReport, OwnerReport } from '../../../proto/gen/replication.ts'
 import { Grants, listStandbys, desiredLeaseMs } from './lease.ts'
 
-/** What a member must remember across restarts. A change creates a new object. */
+/** The state that a member must remember across restarts. A change creates a new object. */
 export interface StoredMember {
   /** The newest record that the node has seen. */
   readonly record: Replication
@@ -38,7 +38,7 @@ export interface PromiseReply {
   readonly nowMs: number
 }
 
-/** What the owner knows about one replica. */
+/** The owner's view of one replica. */
 interface ReplicaState {
   promisedUntilMs: number
   /** The replica's clock is ahead of this node's by at least `aheadMs`. */
@@ -76,7 +76,7 @@ export class VolumeMember {
   /**
    * Returns the state of a node that remembers nothing about the volume.
    *
-   * @param hasSnapshots the node has lost its state, and with it what it may have promised
+   * @param hasSnapshots the node has lost its state, and with it any promises that it has made
    */
   static initial(record: Replication, hasSnapshots: boolean): StoredMember {
     const longestPromiseMs = hasSnapshots ? desiredLeaseMs(record.terms?.leaseMs ?? 0, true) : 0
@@ -161,7 +161,7 @@ export class VolumeMember {
       if (replica.has?.snapshot === snapshot) replica.has = { snapshot, equalAtMs: atMs }
   }
 
-  /** Records that a replica no longer has what it was sent. */
+  /** Records that a replica no longer has the data that it was sent. */
   markLost(nodeId: string): void {
     delete this.#replica(nodeId).has
   }

@@ -43,7 +43,7 @@ export function findNewest(names: readonly string[]): string | undefined {
  * Returns the name for a new snapshot, which is newer than all that exist.
  *
  * @param recoveredAtMs see `Replication`. A recovered cluster may use an epoch again, of which a replica still has
- * snapshots. Serials rise more slowly than milliseconds, so those of the lost cluster count as older.
+ * snapshots. Serials rise more slowly than milliseconds, so the snapshots of the lost cluster count as older.
  */
 export function nameNextSnapshot(
   existing: readonly string[],

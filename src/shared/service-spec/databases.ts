@@ -29,7 +29,10 @@ export interface Database {
   readonly directoryVariables: readonly string[]
   /** Where the common images keep their data. */
   readonly directories: readonly string[]
-  /** The server uses its working directory. The first of `directories` is only that of the common images. */
+  /**
+   * The server uses its working directory. The first of `directories` is only the working directory of the common
+   * images.
+   */
   readonly usesWorkingDirectory?: true
   /** A directory that has one of these files is a data directory. */
   readonly files: readonly string[]
@@ -128,7 +131,7 @@ export const DATABASES: readonly Database[] = [
   },
 ]
 
-/** What a container is told to run. */
+/** The image, command and environment of a container. */
 export interface ContainerCommand {
   readonly image: string
   /** Replace the image's entrypoint and its command. Empty if the image's own apply. */

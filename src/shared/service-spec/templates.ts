@@ -30,8 +30,8 @@ export interface PayloadFunctions {
 }
 
 /**
- * What the templates of one spec may use together, besides their own length. A variable can have only 128 KiB, and the
- * leader expands host names and the names of volumes for every task.
+ * The budget that the templates of one spec may use together, besides their own length. A variable can have only
+ * 128 KiB, and the leader expands host names and the names of volumes for every task.
  */
 const SPEC_BUDGET: TemplateBudget = { steps: 5_000, characters: 256 << 10 }
 /** The same for all secrets and configs of a task. They have up to 1 MB each, and can include each other. */
@@ -138,7 +138,7 @@ function toData({ service, node, task }: TemplateContext): object {
   }
 }
 
-/** Unlike that of Docker's client, Swarm's `join` takes the separator and then the strings. */
+/** Unlike `join` in Docker's client, Swarm's `join` takes the separator and then the strings. */
 const join: TemplateFunction = (separator, ...texts) => {
   if ([separator, ...texts].some((each) => typeof each !== 'string'))
     throw invalidArgument(

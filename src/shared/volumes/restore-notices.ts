@@ -1,4 +1,4 @@
-/** What the commands that restore a cluster say at their end, and `essaim status` repeats. */
+/** The notice that commands print after restoring a cluster. `essaim status` repeats it. */
 export const AUTOMATION_PAUSED = {
   message: 'Git, image updates and schedules wait, because this cluster was restored',
   advice: 'If a commit or an image has caused the loss, revert it first. Then run "essaim backup resume"',

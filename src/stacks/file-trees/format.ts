@@ -20,7 +20,7 @@ export const MAX_TREE_ENTRIES = 250_000
 export const MAX_PATH_BYTES = 2_048
 /** About 50,000 entries. */
 export const MAX_DIRECTORY_BYTES = 8 << 20
-/** For all directories of a tree. Those of the largest usual tree have about half of this. */
+/** Limit for all directory lists of a tree. The largest usual tree needs about half of this. */
 export const MAX_LIST_BYTES = 64 << 20
 const MAX_NAME_BYTES = 255
 

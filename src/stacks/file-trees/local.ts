@@ -41,7 +41,7 @@ interface Content {
 const LFS_POINTER_START = Buffer.from('version https://git-lfs.github.com/spec/v1')
 const MAX_LFS_POINTER_BYTES = 1_024
 
-/** Returns true for the small file that stands for a large one which Git LFS has not fetched. */
+/** Returns true for the small file that stands for a large file which Git LFS has not fetched. */
 export const isLfsPointer = (content: Uint8Array): boolean =>
   content.length < MAX_LFS_POINTER_BYTES && LFS_POINTER_START.equals(content.subarray(0, LFS_POINTER_START.length))
 
@@ -56,7 +56,7 @@ export class LocalTrees implements ObjectSource {
   readonly #objects: LocalObjects
   readonly #buffer = Buffer.allocUnsafe(READ_BYTES)
 
-  /** @param objects gets what is read, so that another process can send it */
+  /** @param objects receives the objects that are read, so that another process can send them */
   constructor(objects: LocalObjects = new Map()) {
     this.#objects = objects
   }

@@ -80,7 +80,7 @@ export class FileStore {
     return pathExists(this.#options.root)
   }
 
-  /** Removes old trees, and those of stacks that no longer exist. */
+  /** Removes old trees, and the trees of stacks that no longer exist. */
   async collect(stacks: readonly string[]): Promise<void> {
     const kept = new Set(stacks.map(toDirectoryName))
     const { clock } = this.#options
@@ -89,7 +89,9 @@ export class FileStore {
       await this.#named(name).collect(jumpMs + (kept.has(name) ? KEPT_MS : IN_USE_MS))
   }
 
-  /** Lets `evictOne` take these trees, because their releases have ended. One that was used since this time stays. */
+  /**
+   * Lets `evictOne` take these trees, because their releases have ended. A tree that was used since this time stays.
+   */
   async release(trees: readonly string[], sinceMs: number): Promise<void> {
     if (trees.length === 0) return
     const released = new Set(trees)
@@ -146,7 +148,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
       for await (const { digest, ...object } of readPack(pack)) await this.#add(digest, object)
       const missing = await this.#survey(tree)
       const bytes = missing.values().reduce((sum, size) => sum + toBlocks(size), 0)
-      // Refuse now, before the client sends what cannot be stored.
+      // Refuse now, before the client sends data that cannot be stored.
       if (bytes > 0 && !(await this.#hasRoom(bytes))) await this.collect(IN_USE_MS)
       if (bytes > 0) await this.#requireRoom(bytes)
       return missing.keys().take(MAX_PACK_OBJECTS).toArray()

@@ -138,7 +138,8 @@ function explain({ message, code, facts }: EssaimError, { stack, confirmed }: Gi
 }
 
 export function toText(text: string, length: number, secrets: readonly string[]): string {
-  // Finding secrets takes time. One that is cut in two here lies beyond the end of the result.
+  // Searching for secrets is slow, so the text is cut first. A secret that this cut splits lies beyond the end of the
+  // result.
   return toSafeText(text.slice(0, length * 10), secrets)
     .slice(0, length)
     .toWellFormed()

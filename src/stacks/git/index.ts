@@ -9,7 +9,7 @@
  * Promises:
  * - Nothing in a repository reaches a file outside its checkout, or holds up essaimd.
  * - Credentials go only to the repository's host, and are written to no disk.
- * - A release gets here no right that it would not get through the Engine API.
+ * - A release gets no permission here that it would not get through the Engine API.
  *
  * The caller passes each change of a source to `Followers.follow` while this node is the leader.
  */

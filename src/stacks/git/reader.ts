@@ -15,7 +15,7 @@ import type { ProjectOrder, ProjectResult, ReadProject } from './project/contrac
 /** Reading a project of the largest size takes about half a minute. */
 const PROJECT_TIMEOUT_MS = 120_000
 const PROJECT_HEAP_MB = 512
-/** Includes buffers, and what V8 only reserves. */
+/** Includes buffers, and memory that V8 only reserves. */
 const MAX_MEMORY_BYTES = 4 * 2 ** 30
 /** The reader itself refuses half of this, with a clear error. */
 const MAX_OBJECTS_BYTES = 128 << 20
@@ -61,14 +61,14 @@ function explainFailure(cause: unknown): unknown {
   const exitCode = cause instanceof EssaimError ? Number(cause.facts['exitCode']) : NaN
   if (OVER_LIMIT.includes(exitCode))
     return invalidArgument('compose-file', `reading the project took more than ${PROJECT_HEAP_MB} MB`, { cause })
-  // Other exit codes are those of a sandbox that has not started, which is no fault of the commit.
+  // Other exit codes come from a sandbox that has not started, which is no fault of the commit.
   if (!KILLED.includes(exitCode)) return cause
   const message = `reading the project took more than ${PROJECT_TIMEOUT_MS / 1_000} s, or its process was killed`
   return resourceExhausted('reader-killed', message, { cause })
 }
 
 /**
- * Returns the trees that `readProject` has found. The reader names their files, so only those of the checkout count.
+ * Returns the trees that `readProject` has found. The reader names their files, so only files in the checkout count.
  */
 export async function readTrees({
   directory,

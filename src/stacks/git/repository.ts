@@ -34,11 +34,14 @@ const FETCH_TIMEOUT_MS = 5 * 60_000
 const MAX_COMMIT_BYTES = 2 ** 30
 const MAX_COMMIT_FILES = 100_000
 const TOO_LARGE = `a commit may have ${MAX_COMMIT_FILES} files, with 1 GiB in all`
-/** What a small file or a directory takes on the disk. */
+/** The space that a small file or a directory takes on the disk. */
 const BLOCK_BYTES = 4_096
 /** The store keeps fewer. It prefers those that it knows. */
 const MAX_HEADS = 5_000
-/** Of characters, for one poll. They hold up essaimd, and a deployer may choose both the pattern and the names. */
+/**
+ * Limit of character comparisons in one poll. They block essaimd, and a deployer may choose both the pattern and the
+ * names.
+ */
 const MAX_COMPARISONS = 3_000_000
 
 const KNOWN_HOSTS = 'known_hosts'

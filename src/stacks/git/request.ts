@@ -22,7 +22,7 @@ export async function post(
 ): Promise<WebReply> {
   const policy = new DownloadPolicy(url.hostname, accessOf(source))
   policy.check(url.hostname)
-  // Another name is that of the machine's proxy.
+  // Any other host name belongs to the machine's proxy.
   const lookup: LookupFunction = (host, ...rest) => (host === url.hostname ? policy.lookup : lookupAny)(host, ...rest)
   const headers = { ...request.headers, [DOWNLOAD_HEADER]: '1' }
   return await webRequest(url, { ...request, method: 'POST', headers, caPem: source.caPem, lookup })

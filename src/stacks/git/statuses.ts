@@ -1,6 +1,6 @@
 /**
- * Gives commits their status on a forge. The formats are those of GitHub's "Create a commit status", which Gitea and
- * Forgejo share, and of GitLab's "Set the pipeline status of a commit".
+ * Gives commits their status on a forge. The formats follow GitHub's "Create a commit status", which Gitea and
+ * Forgejo share, and GitLab's "Set the pipeline status of a commit".
  */
 import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
 import type { CommitOutcome } from '../../shared/api-types/git.ts'

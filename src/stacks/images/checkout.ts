@@ -38,7 +38,7 @@ interface Writing {
   readonly signal: AbortSignal
 }
 
-/** @param before the digest of what the directory has now; undefined if that is unknown */
+/** @param before the digest of the directory's current content; undefined if that is unknown */
 async function writeDirectory(
   writing: Writing,
   path: string,

@@ -1,4 +1,4 @@
-/** What this directory needs of the node. */
+/** The node components that this directory needs. */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Clock } from '../../shared/base/clock.ts'
@@ -45,6 +45,6 @@ export interface ImageComponents {
   readonly disk: ImageDisk
   /** Returns the name of a network on which containers reach the outside, but no other container. */
   isolatedNetwork(): Promise<string>
-  /** Called when the nodes should hear again what to keep: before a build, and after the work for a release. */
+  /** Called when the nodes need a new keep order: before a build, and after the work for a release. */
   onNeedsChanged(): void
 }

@@ -14,7 +14,7 @@ import type { ImageParts } from './parts.ts'
 import { deliver } from './delivery.ts'
 import { buildOnNode } from './remote-build.ts'
 
-/** After this many failures of nodes in one step, the release fails. A build may be what crashes them. */
+/** After this many failures of nodes in one step, the release fails. A build may be the cause of the crashes. */
 const MAX_FAILURES = 8
 /** The pause before a node that has failed is tried again. It doubles with each failure. */
 const FIRST_PAUSE_MS = 250

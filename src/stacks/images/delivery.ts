@@ -100,7 +100,7 @@ export async function locateImage(
 }
 
 /**
- * Returns the nodes to fetch from. If none says that it has the image, one that was too busy to respond may have it.
+ * Returns the nodes to fetch from. If none says that it has the image, a node that was too busy to respond may have it.
  */
 export function chooseSources(asked: readonly string[], responses: ReadonlyMap<string, boolean>): readonly string[] {
   const holders = holdersIn(responses)

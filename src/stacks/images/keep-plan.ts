@@ -59,7 +59,7 @@ export function planKeepers(
 }
 
 /**
- * Returns those of a node's names for built images that nothing needs.
+ * Returns the names of a node's built images that nothing needs.
  *
  * @param needed the images of releases and services
  * @param building the placeholders of the builds that have not ended

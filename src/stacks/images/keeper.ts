@@ -1,6 +1,6 @@
 /**
- * Keeps each image of a kept release on two nodes, and has the nodes remove what no release needs. It runs on the
- * leader.
+ * Keeps each image of a kept release on two nodes, and has the nodes remove the data that no release needs. It runs on
+ * the leader.
  */
 import type { KeptImages } from '../../../proto/gen/builds.ts'
 import { messageOf } from '../../shared/base/errors.ts'

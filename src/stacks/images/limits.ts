@@ -1,4 +1,4 @@
-/** What a build may use of its node. docs/reference/build.md lists the limits. */
+/** The node resources that a build may use. docs/reference/build.md lists the limits. */
 import { statfsSync } from 'node:fs'
 import type { Node, StoredUser } from '../../../proto/gen/objects.ts'
 import { limitsOf } from '../../shared/access/index.ts'

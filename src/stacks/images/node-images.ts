@@ -1,4 +1,4 @@
-/** What every node does for the images of releases: it fetches them, reports them, and keeps them. */
+/** Fetches, reports and keeps the images of releases. Runs on every node. */
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { BUILT_PREFIX, digestIn } from '../../shared/releases/built-images.ts'

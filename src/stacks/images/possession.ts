@@ -1,8 +1,8 @@
 /**
  * Makes a worker prove that it has the image which it names as the result of a build.
  *
- * Nodes skip the download of what they already have. Without this proof, a worker could name another stack's image, or
- * a layer of it, and would then receive it as a node of the service.
+ * Nodes skip the download of content that they already have. Without this proof, a worker could name another stack's
+ * image, or a layer of it, and would then receive it as a node of the service.
  */
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
@@ -59,7 +59,7 @@ async function listBlobs(node: BlobSource, digest: string, signal: AbortSignal):
   return [config, ...layers]
 }
 
-/** Accepts no referral, because the node could refer to one that has the blob. */
+/** Accepts no referral, because the node could refer to another node that has the blob. */
 async function requireBlob(node: BlobSource, { digest, size }: OciDescriptor, signal: AbortSignal): Promise<void> {
   const { body } = await node.open(digest, { start: 0, signal })
   const sum = createHash('sha256')

@@ -80,7 +80,10 @@ async function record({ control }: ImageParts, build: RemoteBuild, known: Partia
   await control.recordImageResult({ releaseId, key: workKey, result }, signal)
 }
 
-/** The architecture decides on which nodes the image runs, and the digest what the worker may fetch later. */
+/**
+ * The architecture decides on which nodes the image runs, and the digest decides which content the worker may fetch
+ * later.
+ */
 async function checkWorkersResult({ proofs }: ImageParts, build: RemoteBuild, built: BuiltImage): Promise<void> {
   if (built.architecture !== build.architecture)
     throw failedPrecondition(

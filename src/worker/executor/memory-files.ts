@@ -21,7 +21,7 @@ const MAX_DEPTH = 8
  * work, even if the result is empty, and essaimd does nothing else meanwhile.
  */
 const MAX_TEMPLATE_BYTES = 16 << 20
-/** What including an empty file counts for. */
+/** The cost of including an empty file. */
 const BYTES_PER_INCLUDE = 1_024
 
 /** @param env the task's environment, with expanded templates */

@@ -16,7 +16,7 @@ const toPauseMs = (waitedMs: number): number => Math.min(Math.max(waitedMs / 10,
 
 export interface PortWait {
   readonly clock: Clock
-  /** One of them is enough, because files often publish a port for a debugger or for HTTPS that nothing opens. */
+  /** One open port is enough, because files often publish a port for a debugger or for HTTPS that nothing opens. */
   readonly ports: readonly number[]
   /** Returns undefined once the container has ended. */
   listeners(): Promise<readonly TcpListener[] | undefined>

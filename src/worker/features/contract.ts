@@ -10,7 +10,7 @@ export type FrameFromManager = NonNullable<DispatcherFrame['frame']>
 /** Sends on the session of a received frame. Waits while the manager is slow. Resolves to false if it has ended. */
 export type ReplyToManager = (frame: FrameToManager) => Promise<boolean>
 
-/** What the worker offers to its features. */
+/** The components that the worker offers to its features. */
 export interface FeatureContext {
   readonly nodeId: string
   readonly clock: Clock
@@ -27,7 +27,7 @@ export interface FeatureContext {
 export interface WorkerFeature {
   start?(): void
   stop?(): void
-  /** Removes what the feature keeps for the cluster. `stop` follows. */
+  /** Removes the state that the feature keeps for the cluster. `stop` follows. */
   leave?(): Promise<void>
   sessionStarted?(): void
   sessionEnded?(): void

@@ -1,5 +1,6 @@
 /**
- * Observes which tasks listen, and to which services they connect. The leader derives from this what a route needs.
+ * Observes which tasks listen, and to which services they connect. The leader derives from this which services a route
+ * needs.
  *
  * A connection is known by its DNS lookup, which costs nothing to observe, and which is seen however short the
  * connection is. Only the tasks of stacks with routes are examined and reported.
@@ -17,16 +18,16 @@ import type { CreateWorkerFeature, FeatureContext } from './contract.ts'
 
 /** Rounds run only while a task has something to report. */
 const ROUND_DELAY_MS = 500
-/** For each task. Further addresses are ignored. */
+/** Limit for each task. Further addresses are ignored. */
 const MAX_ADDRESSES = 256
 
 interface Observation {
   readonly resolved: Set<string>
-  /** Those of `resolved` that are not in the task's status yet. */
+  /** The entries of `resolved` that are not in the task's status yet. */
   readonly unreported: Set<string>
   /** When its ports were first read, and when they are read next. */
   probes?: { readonly firstMs: number; readonly nextMs: number }
-  /** It has had the time to open all its sockets. */
+  /** The task has had time to open all its sockets. */
   hasSettled?: boolean
 }
 
@@ -81,7 +82,7 @@ class LinkObserver {
     this.#timer = undefined
     const items = this.#context.assigned()
     if (items === undefined) return
-    // A service has a stage from the feature level on at which the managers store links.
+    // A service has a stage only if the feature level lets the managers store links.
     const routed = items.httpServices.values().filter(({ stage }) => stage !== undefined)
     const stacks = new Set(routed.map(({ stack }) => stack))
     const runners = [...this.#context.tasks.runners()].filter(

@@ -1,6 +1,6 @@
 /**
- * Stores what the agent needs after a restart: tasks with their last status, networks, configs, the highest store index
- * seen, and the managers. Never stores secrets or registry credentials.
+ * Stores the state that the agent needs after a restart: tasks with their last status, networks, configs, the highest
+ * store index seen, and the managers. Never stores secrets or registry credentials.
  *
  * A write is synced unless a power failure would make it obsolete. Writes that arrive during another write share the
  * next one. A failed write, as on a full disk, is repeated with the next write or by `retry`.

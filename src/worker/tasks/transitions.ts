@@ -38,7 +38,7 @@ export interface Exit {
   readonly outOfMemory?: { readonly limitBytes: number }
   /** Set if the executor has ended the task, or treats its end as a failure. */
   readonly cause?: TaskCause
-  /** What containment has refused the task before. */
+  /** The operation that containment refused before the task exited. */
   readonly refused?: RestrictionFacts
 }
 
@@ -114,8 +114,8 @@ function exitText(exit: Exit): string {
 }
 
 /**
- * Returns the outcome of a failed step. A task that had not started is REJECTED, and one that had started is FAILED. If
- * it was to be shut down anyway, it is SHUTDOWN.
+ * Returns the outcome of a failed step. A task that had not started is REJECTED, and a task that had started is FAILED.
+ * If it was to be shut down anyway, it is SHUTDOWN.
  */
 export function afterFailure(observed: TaskState, desired: TaskState, thrown: unknown): Outcome {
   const error = toTaskError(thrown)

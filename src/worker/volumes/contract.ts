@@ -1,4 +1,4 @@
-/** What the node's volume loop needs, and how other parts extend it. */
+/** The dependencies and extension points of the node's volume loop. */
 import type { Task, Volume, VolumeOperation } from '../../../proto/gen/objects.ts'
 import type { VolumeReport } from '../../../proto/gen/volumes.ts'
 import type { ClusterDisk, StagedVolume } from '../../runtime/volume/index.ts'
@@ -39,6 +39,8 @@ export interface VolumeComponents {
   extensions(): readonly VolumeExtension[]
   /** Sends a report to the leader. */
   report(report: VolumeReport, signal: AbortSignal): Promise<unknown>
-  /** Returns false for a container that a user has created; undefined for one that is being created or removed. */
+  /**
+   * Returns false for a container that a user has created; undefined for a container that is being created or removed.
+   */
   isTaskContainer(containerId: string): Promise<boolean | undefined>
 }

@@ -10,7 +10,7 @@ import type { Executor, TaskController } from '../executor/contract.ts'
 /** The other container may have no runner that would announce its end, so it is polled. */
 const RIVAL_POLL_MS = 100
 
-/** What the gate needs from the node's volume loop. */
+/** The gate's interface to the node's volume loop. */
 export interface VolumeAccess {
   /** Returns undefined unless the task can use all its volumes now. @throws why one of them cannot be created */
   usable(task: Task): readonly Volume[] | undefined

@@ -63,7 +63,7 @@ export class VolumeJobs {
     return this.#running.values().some((id) => id === operationId)
   }
 
-  /** Returns what the store does not show yet. */
+  /** Returns the reports that the store does not show yet. */
   reports(volumes: readonly Volume[]): readonly OperationReport[] {
     return volumes.flatMap(({ id, operation }) => {
       const report = operation && this.#jobs.get(`${id}/${operation.id}/${operation.phase}`)?.report

@@ -94,13 +94,13 @@ function stepForOwn(view: VolumeView, volume: Volume, live: LiveVolume): DiskSte
   return isDue ? { type: 'advance', name, fingerprint } : undefined
 }
 
-/** What only the node knows about its volumes. */
+/** The facts that only the node knows about its volumes. */
 export interface VolumeFacts {
   /** Returns -1 if the volume was not measured yet. */
   sizeOf(volume: LiveVolume): number
   /** Returns true if a container outside services refers to the volume. */
   hasContainers(volume: LiveVolume): boolean
-  /** Returns true if creating the volume found one whose data is not on this node. */
+  /** Returns true if creating the volume found an existing volume whose data is not on this node. */
   isForeign(volume: Volume): boolean
   /** Returns why the volume could not be locked for this operation, such as a full disk; '' if that did not fail. */
   lockFailure(volume: LiveVolume, operationId: string): string

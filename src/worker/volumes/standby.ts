@@ -13,7 +13,7 @@ import type { TaskImages } from '../executor/container-controller.ts'
 /** The pause after a failed fetch doubles from the first value to the second. Registries limit the number of pulls. */
 const FIRST_PAUSE_MS = 5_000
 const LONGEST_PAUSE_MS = 10 * 60_000
-/** A path on a file server costs a process, so one that exists is looked for only this often. */
+/** Checking a path on a file server needs a process, so an existing path is checked only this often. */
 const PATH_PERIOD_MS = 30_000
 
 export interface StandbyComponents {

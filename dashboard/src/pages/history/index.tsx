@@ -1,4 +1,4 @@
-/** What happened, and who did it? */
+/** The History page, which shows past events and who caused them. */
 import { HISTORY_LEVELS } from '../../../../src/shared/api-types/history.ts'
 import { api } from '../../api.ts'
 import { setParams, useParam } from '../../app/router.ts'

@@ -143,7 +143,7 @@ class LogFeed {
     return lines.slice(0, count)
   }
 
-  /** Ends what runs, so that only one request changes the page. */
+  /** Aborts the running request, so that only one request changes the page. */
   async #run(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
     this.stop()
     const { signal } = (this.#running = new AbortController())

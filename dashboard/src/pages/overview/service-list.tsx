@@ -48,7 +48,7 @@ function useColumns(): readonly Column<Service>[] {
   ]
 }
 
-/** Shows the table of all services, or of those of one stack. */
+/** Shows the table of all services, or of one stack's services. */
 export function ServiceList({ stack }: { readonly stack?: string }) {
   const columns = useColumns()
   const deploy = useMay('deployer') && (

@@ -1,4 +1,4 @@
-/** What users can do with a service: scale, change the image or the limits, restart, roll back, and open a shell. */
+/** The actions on a service: scale, change the image or the limits, restart, roll back, and open a shell. */
 import { useState } from 'preact/hooks'
 import type { ServiceVersion } from '../../../../src/shared/api-types/history.ts'
 import type { Service, ServiceSpec } from '../../../../src/shared/api-types/swarm.ts'

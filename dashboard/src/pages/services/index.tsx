@@ -1,4 +1,4 @@
-/** The list of services, and the page of one: what is it doing, and what has changed? */
+/** The list of services, and the page that shows one service's state and changes. */
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href, navigate, useParam } from '../../app/router.ts'

@@ -1,4 +1,4 @@
-/** The page Settings: what belongs to the cluster as a whole. Each role sees only the tabs that it may use. */
+/** The Settings page, for cluster-wide settings. Each role sees only the tabs that it may use. */
 import type { ComponentType } from 'preact'
 import type { UserRole } from '../../../../src/shared/api-types/users.ts'
 import { useParam } from '../../app/router.ts'

@@ -1,4 +1,4 @@
-/** The section of the settings for what admins grant to stacks. */
+/** The section of the settings for the permissions that admins grant to stacks. */
 import { useState } from 'preact/hooks'
 import { GRANTS, STACK_ACCOUNT, STACK_GRANT_NAMES, type UserJson } from '../../../../src/shared/api-types/users.ts'
 import { api } from '../../api.ts'

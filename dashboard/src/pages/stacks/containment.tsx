@@ -1,4 +1,4 @@
-/** What separates the services of a stack from their nodes. */
+/** Shows how the services of a stack are isolated from their nodes. */
 import {
   describeReach,
   describeUserIds,

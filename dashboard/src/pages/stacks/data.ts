@@ -31,7 +31,7 @@ interface BuildLog {
   readonly bytes: number
 }
 
-/** Loads only what is new in the log, as long as a build runs. */
+/** Loads only the new part of the log, as long as a build runs. */
 export function useBuildLog(release: Release): Live<BuildLog> {
   const builds = release.Steps.filter(({ Kind, State }) => Kind === 'build' && State !== 'pending')
   const isGrowing = builds.some(({ State }) => State === 'running')

@@ -18,7 +18,7 @@ export const FILE_NAME = 'compose.yaml'
 /** The browser does not tell where files come from, so they get a directory that no node has. */
 const DIRECTORY = '/(browser)'
 
-/** What the cluster knows about the stack. It stands in for the project's directory. */
+/** The stack's state in the cluster. It stands in for the project's directory. */
 export interface Basis {
   readonly running: RunningStack
   readonly variables: StackVariablesBody['Variables']

@@ -1,4 +1,4 @@
-/** Finds the parts of a stack, and what leads to what. */
+/** Finds the parts of a stack, and the connections between them. */
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'

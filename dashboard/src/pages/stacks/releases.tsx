@@ -1,4 +1,4 @@
-/** The releases of a stack: what is happening now, what each one has changed, and the way back. */
+/** The releases of a stack: current progress, the changes of each release, and rollback. */
 import { useState } from 'preact/hooks'
 import {
   describeStep,

@@ -100,7 +100,7 @@ const COLUMNS: readonly Column<Moment>[] = [
   },
 ]
 
-/** @param volumeId that of an existing or a removed volume */
+/** @param volumeId the id of an existing or a removed volume */
 export function History({ volumeId }: { readonly volumeId: string }) {
   const live = useLive('GET /volume-history', { query: { volume: volumeId }, everyMs: EVERY_MS })
   const { Entries: entries = [], SilentNodes: silent = [] } = live.data ?? {}

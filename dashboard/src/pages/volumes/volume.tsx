@@ -103,7 +103,7 @@ function Actions({ volume }: { readonly volume: SwarmVolume }) {
 
 /** A volume that no longer exists, and that its node or a backup still has. */
 export interface RemovedVolume extends Pick<VolumeHistoryEntry, 'VolumeID' | 'Name' | 'Node'> {
-  /** That of its newest data. */
+  /** The time of its newest data. */
   readonly Time: string
 }
 

@@ -1,5 +1,5 @@
 /**
- * What the migrations from one source have done. The new cluster keeps it in a config, so any client can continue or
+ * The journal of the migrations from one source. The new cluster keeps it in a config, so any client can continue or
  * undo them. Each step is stored before it is taken.
  */
 import { hash } from 'node:crypto'

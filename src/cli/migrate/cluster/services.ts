@@ -13,8 +13,8 @@ const CLOSED_LABEL = 'essaim.migration.closed'
 const ACTIVE_LABEL = /^(traefik|essaim)\.(?!migration\.)/i
 
 /**
- * Returns the service as no client can reach it. Returns undefined if that is not possible, because it uses the network
- * of its node, or only one that others use too.
+ * Returns a variant of the service that no client can reach. Returns undefined if that is not possible, because it uses
+ * the network of its node, or only a network that others use too.
  */
 export function toClosed(service: NewService, { networks }: Destination): NewService | undefined {
   const { spec } = service

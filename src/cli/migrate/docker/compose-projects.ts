@@ -59,7 +59,7 @@ export async function readComposeServices({ first, firstId }: DockerSource): Pro
 }
 
 async function readContainers(client: EngineClient): Promise<readonly ContainerInspect[]> {
-  // An image that Compose has built gives the project's label to every container, also to those of `docker run`.
+  // An image that Compose has built gives the project's label to every container, even to containers from `docker run`.
   const query = { all: true, filters: { label: [COMPOSE_PROJECT, 'com.docker.compose.oneoff=False'] } }
   const containers: ContainerInspect[] = []
   // One at a time, because each request at the same time needs a login over ssh.

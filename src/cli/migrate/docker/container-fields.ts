@@ -1,6 +1,7 @@
 /**
- * What a move does with each field of `docker inspect`. Pure. The types demand a row for each field of the Engine API,
- * and the plan asks about any other field that a newer Docker has set. `container-spec.ts` carries the fields over.
+ * Defines how a migration treats each field of `docker inspect`. Pure. The types demand a row for each field of the
+ * Engine API, and the plan asks about any other field that a newer Docker has set. `container-spec.ts` carries the
+ * fields over.
  */
 import type {
   ContainerConfig,

@@ -77,7 +77,7 @@ function toResources(host: HostConfig): Tree {
   }
 }
 
-/** Leaves out what the container has from its image, so that a newer image can change it. */
+/** Leaves out the settings that the container inherits from its image, so that a newer image can change them. */
 function toProcess({ Id, Config }: ContainerInspect, image: Tree, stack: Tree): Tree {
   const unlessInherited = (field: keyof ContainerConfig): unknown =>
     isSame(Config[field] ?? '', image[field] ?? '') ? undefined : Config[field]

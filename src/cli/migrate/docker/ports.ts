@@ -1,4 +1,4 @@
-/** Converts the published ports of a container to those of a service. Pure. */
+/** Converts the published ports of a container to service ports. Pure. */
 import type { ContainerInspect, PortBinding } from '../../../shared/api-types/containers.ts'
 import type { PortConfig } from '../../../shared/api-types/swarm.ts'
 import type { MoveDifference } from '../model.ts'
@@ -6,9 +6,9 @@ import type { MoveDifference } from '../model.ts'
 const ALL_ADDRESSES = ['', '0.0.0.0', '::']
 
 /**
- * For a running container, it counts what Docker has published, and not what the file asks for. Docker may have chosen
- * the port, taken the address from the settings of the daemon or the network, or published nothing, as on an internal
- * network.
+ * For a running container, uses the ports that Docker has published, and not the ports in the file. Docker may have
+ * chosen the port, taken the address from the settings of the daemon or the network, or published nothing, as on an
+ * internal network.
  */
 export function toPublishedPorts({ HostConfig, NetworkSettings, State }: ContainerInspect): readonly PortConfig[] {
   const bindings = State.Running && !State.Restarting ? NetworkSettings.Ports : HostConfig.PortBindings

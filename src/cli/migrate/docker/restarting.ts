@@ -25,7 +25,7 @@ export function awaitHealthCheck(client: EngineClient, id: string, waiting: Wait
   })
 }
 
-/** Starts containers that fail a few more times. Returns a sentence for each one that does not keep running. */
+/** Restarts failing containers a few times. Returns a sentence for each container that does not keep running. */
 export async function watchOldContainers(
   client: EngineClient,
   containers: readonly OldContainer[],

@@ -9,7 +9,7 @@ import type { NodeObject } from '../../swarm-types.ts'
 import { dialForReuse } from '../../transport.ts'
 import type { NamedMachine } from '../model.ts'
 
-/** Named explicitly: beside Essaim, the default socket would be that of essaimd. */
+/** Named explicitly: beside Essaim, the default socket would belong to essaimd. */
 const DOCKER_SOCKET = '/var/run/docker.sock'
 
 export function toMachine({ ID, Spec, Description, Status, ManagerStatus }: NodeObject): NamedMachine {

@@ -13,7 +13,7 @@ import { run } from '../transfer/shell.ts'
 import type { DockerSource } from './source.ts'
 
 export interface OldTraefik {
-  /** Of its service. */
+  /** The name of Traefik's service. */
   readonly name: string
   readonly values: Values
   readonly certificates: readonly OldCertificate[]

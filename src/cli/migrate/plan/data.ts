@@ -1,6 +1,6 @@
 /**
- * Decides which volumes and host directories are copied. Pure. One name can hold other data on each node, so the tasks
- * decide: a task's data is what its own node has.
+ * Decides which volumes and host directories are copied. Pure. One name can hold different data on each node, so the
+ * tasks decide: a task's data is the copy on its own node.
  */
 import type { Mount } from '../../../shared/api-types/containers.ts'
 import { formatAddedVolume, toAdditionLabels } from '../../../shared/api-types/migration-labels.ts'
@@ -14,7 +14,7 @@ const CHOOSE_NODE = 'add a node, or choose with --node OLD=NEW'
 
 interface ServiceData {
   readonly service: OldService
-  /** Those of the new service. */
+  /** The mounts of the new service. */
   readonly mounts: readonly Mount[]
   /** The volumes that have got a name, as the service's label lists them. */
   readonly addedVolumes: readonly string[]
@@ -27,7 +27,7 @@ interface NamedVolume {
   readonly mount: Mount
 }
 
-/** Returns what to copy, and the services with the mounts and constraints that lead them to it. */
+/** Returns the data to copy, and the services with the mounts and constraints that lead them to it. */
 export function planData(
   context: DataPlanning,
   moving: readonly OldService[],
@@ -85,7 +85,7 @@ function guessTasks({ survey, refuse }: DataPlanning, { name, spec }: OldService
   return [{ node: node.id, slot: 1, isRunning: false, container: undefined }]
 }
 
-/** Gives a name to each volume without one that is worth keeping. */
+/** Gives a name to each anonymous volume that is worth keeping. */
 function nameAnonymousVolumes({ measurements, note }: DataPlanning, service: OldService): readonly NamedVolume[] {
   const { name, spec, tasks, original } = service
   const [task] = tasks

@@ -1,9 +1,9 @@
-/** What a plan is made from. */
+/** The inputs of a migration plan. */
 import type { Service } from '../../../shared/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../shared/api-types/volumes.ts'
 import type { NamedMachine, DataMeasurement, OldService, DockerSurvey } from '../model.ts'
 
-/** What the new cluster has. */
+/** The state of the new cluster. */
 export interface Destination {
   readonly nodes: readonly NamedMachine[]
   readonly services: readonly Service[]
@@ -29,14 +29,16 @@ export interface MigrationInput {
   /** Empty for all that have not moved yet. */
   readonly names: readonly string[]
   readonly moved: readonly string[]
-  /** What earlier runs have created in the new cluster: the `targetKey` of copies, and the old ids of files. */
+  /**
+   * The objects that earlier runs have created in the new cluster: the `targetKey` of copies, and the old ids of files.
+   */
   readonly owned: readonly string[]
   /** By `sourceKey`. Without them, the plan lists all data that may have to be copied. */
   readonly measurements?: ReadonlyMap<string, DataMeasurement>
   /** As `OLD=NEW`. */
   readonly nodePairs: readonly string[]
   readonly copiesDirectories: boolean
-  /** Names and paths for which the user vouches: the new cluster has what is needed. */
+  /** Names and paths for which the user vouches: the new cluster has the required data. */
   readonly kept: readonly string[]
   /** The values of `--confirm`. */
   readonly confirmed: readonly string[]

@@ -96,7 +96,7 @@ function isPrivileged({ spec }: OldService): boolean {
   return Privileged === true || (CapabilityAdd ?? []).some((name) => /^(CAP_)?(SYS_ADMIN|ALL)$/.test(name))
 }
 
-/** Plans a volume of a plugin, or one that stands for a host directory, a device or a file server. */
+/** Plans a plugin's volume, or a volume that stands for a host directory, a device or a file server. */
 function planVolumeWithOptions(context: DataPlanning, written: Mount, item: DataItem, volume: Volume): MountPlan {
   const { destination, kept, note, refuse } = context
   const { Name, Driver, Options } = volume

@@ -3,7 +3,7 @@ import { invalidArgument } from '../../../shared/base/errors.ts'
 import { mountsOf, type MigrationPlan, type NamedMachine } from '../model.ts'
 import type { Planning } from './input.ts'
 
-/** What counts against a new node. Images may not run on another architecture at all. */
+/** The penalties for ranking new nodes. Images may not run on another architecture at all. */
 const COST = { otherArchitecture: 1_000, eachOldNode: 2, otherRole: 1 }
 
 /**

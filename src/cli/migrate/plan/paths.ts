@@ -1,8 +1,8 @@
-/** Tells host directories with data from those of the system, and finds who reaches them. Pure. */
+/** Distinguishes data directories from system directories on a host, and finds who can access them. Pure. */
 import type { ContainerSummary } from '../../../shared/api-types/containers.ts'
 import type { DataItem } from '../model.ts'
 
-/** What each machine has for itself, with all that is below. Monitoring agents mount these. */
+/** Directory trees that are specific to each machine. Monitoring agents mount these. */
 const SYSTEM_TREES = [
   ...['/proc', '/sys', '/dev', '/run', '/var/run', '/var/lib/docker', '/boot'],
   ...['/bin', '/sbin', '/lib', '/lib64', '/usr/bin', '/usr/sbin', '/usr/lib', '/usr/share/zoneinfo'],

@@ -106,7 +106,7 @@ interface Pass {
 async function copyItem(original: MountedItem, copy: MountedItem, { isLive, onBytes, waiting }: Pass): Promise<void> {
   waiting.signal.throwIfAborted()
   const { item, path } = original
-  // With the slash, rsync copies what is in the directory.
+  // With the slash, rsync copies the contents of the directory.
   const source = item.isFile ? path : `${path}/`
   const starts = [
     execute(original.shell, bash(SEND, path, posix.basename(path)), waiting),

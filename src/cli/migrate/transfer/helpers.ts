@@ -37,7 +37,7 @@ export class Helpers {
     this.#lock = new MigrationLock(target)
   }
 
-  /** Takes the lock, and removes what a killed run has left. @throws conflict `migrate-running` */
+  /** Takes the lock, and removes the leftovers of a killed run. @throws conflict `migrate-running` */
   async start(): Promise<void> {
     const target = this.#target
     await this.#lock.requireFree()

@@ -63,7 +63,7 @@ export async function measure(
   return measurements
 }
 
-/** Mounts the root of each new node that would get a host directory. The paths are those of the node. */
+/** Mounts the root of each new node that would get a host directory. The paths are the node's own paths. */
 async function mountNewHosts(helpers: Helpers, data: readonly DataItem[]): Promise<readonly MountedItem[]> {
   const directories = data.filter(({ kind }) => kind === 'folder')
   const mounted: MountedItem[] = []

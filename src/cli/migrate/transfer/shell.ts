@@ -31,7 +31,7 @@ export async function execute({ client, id }: Shell, command: readonly string[],
   const { Id } = await client.json<{ Id: string }>('POST', `/containers/${id}/exec`, { body })
   const { socket } = await client.hijack(`/exec/${Id}/start`, { body: { Detach: false, Tty: false } })
   socket.on('error', () => undefined)
-  // Also if nobody gets to read the output: an open connection would keep this process alive.
+  // Close the socket on abort even if the output is never read: an open connection would keep this process alive.
   const listener = addAbortListener(waiting.signal, () => socket.destroy())
   let errors = ''
   async function* read(): AsyncGenerator<Buffer> {

@@ -1,4 +1,4 @@
-/** Reads what a build needs from the client's session: Dockerfile, context, secrets, SSH agents and credentials. */
+/** Reads a build's inputs from the client's session: Dockerfile, context, secrets, SSH agents and credentials. */
 import { mkdir, mkdtemp } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { Readable } from 'node:stream'

@@ -29,7 +29,7 @@ import { FileWriter, sealTree } from '../../../runtime/tree/index.ts'
 import type { CallMetadata, Session, SessionCall } from './session.ts'
 
 export interface DirectoryRequest {
-  /** The client's name for the directory: `context`, `dockerfile`, or that of a named context. */
+  /** The client's name for the directory: `context`, `dockerfile`, or the name of a named context. */
   readonly directory: string
   /** Only these paths, and the targets of their links. If absent, all paths. */
   readonly paths?: readonly string[]

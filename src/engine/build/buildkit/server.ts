@@ -62,7 +62,7 @@ type ExporterResponse = Readonly<Record<string, string>>
 
 interface Job {
   readonly request: SolveRequest
-  /** That of the call `Solve`. */
+  /** The signal of the `Solve` call. */
   readonly signal: AbortSignal
   readonly trace: Trace
   /** Resolves when the client calls `Return`. False if there is nothing to build. */

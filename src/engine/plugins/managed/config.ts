@@ -48,7 +48,7 @@ export function capabilitiesOf(config: PluginConfig): readonly string[] {
   return config.Interface.Types.flatMap((type) => /^docker\.([^/]+)/.exec(type.toLowerCase())?.[1] ?? [])
 }
 
-/** Returns what a user must grant before the plugin is installed. Clients print these names. */
+/** Returns the privileges that a user must grant before the plugin is installed. Clients print these names. */
 export function privilegesOf({ Network, IpcHost, PidHost, Mounts, Linux }: PluginConfig): readonly PluginPrivilege[] {
   const privilege = (
     Name: string,
@@ -87,7 +87,7 @@ export function requireGranted(config: PluginConfig, privileges: unknown): void 
   }
 }
 
-/** What the user has set, by `NAME.FIELD`. */
+/** The values that the user has set, by `NAME.FIELD`. */
 export type Choices = Readonly<Record<string, string>>
 
 /** Returns each `NAME.FIELD` that can be set. */

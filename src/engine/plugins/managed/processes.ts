@@ -91,7 +91,7 @@ export class PluginProcesses {
     }
   }
 
-  /** Ends a plugin, and removes what any earlier run has left. Its volumes stay mounted. */
+  /** Stops a plugin, and removes the leftovers of earlier runs. Its volumes stay mounted. */
   async end(id: string, graceMs = STOP_MS): Promise<void> {
     if (!pathExists(this.#bundle(id))) return
     const process = this.#process(id)

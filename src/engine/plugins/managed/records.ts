@@ -45,7 +45,7 @@ export class PluginRecords {
   }
 
   /**
-   * Reads the records, and deletes what interrupted changes have left. `adopt` also gets those that leave the
+   * Reads the records, and deletes the leftovers of interrupted changes. `adopt` also gets records that leave the
    * quarantine.
    */
   async load(quarantine: RecordQuarantine, adopt: (record: PluginRecord) => void): Promise<void> {
@@ -104,7 +104,7 @@ export class PluginRecords {
     await this.#tidy(id)
   }
 
-  /** Deletes what no record refers to. */
+  /** Deletes the files that no record refers to. */
   async #tidy(id: string): Promise<void> {
     const current = this.#records.get(id)?.packageName
     const isOld = (name: string): boolean => name.startsWith(PACKAGE_PREFIX) && name !== current

@@ -1,6 +1,6 @@
 /**
- * Remembers what plugins have allocated for each network and endpoint. Each has a "claim": the list of the calls that
- * release these resources.
+ * Remembers the resources that plugins have allocated for each network and endpoint. Each has a "claim": the list of
+ * the calls that release these resources.
  *
  * The same list serves a normal removal, a creation that failed halfway, and the cleanup after a crash or a reboot. It
  * is on disk, one file per network or endpoint, until the plugins have received all its calls.

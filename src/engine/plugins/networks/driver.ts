@@ -97,7 +97,7 @@ export class DriverPlugin {
     const created = (await this.#call('CreateEndpoint', { ...ids, Interface, Options }, CREATED)).Interface
     this.#undoWith('Leave', ids)
     const joined = await this.#call('Join', { ...ids, SandboxKey: netnsPath, Options }, JOINED)
-    // A plugin may only fill in what it was not given.
+    // A plugin may only fill in the addresses that it was not given.
     const { address, prefixLength } = endpoint.address === '' ? (created.Address ?? endpoint) : endpoint
     const ipv6 = endpoint.ipv6 ?? created.AddressIPv6
     return {

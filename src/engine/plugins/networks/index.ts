@@ -173,7 +173,8 @@ class NetworkPlugins {
   }
 
   /**
-   * Releases what a container or network no longer uses. Stops at the first failure, and leaves the rest to the loop.
+   * Releases the resources that a container or network no longer uses. Stops at the first failure, and leaves the rest
+   * to the loop.
    */
   async releaseUnused(id: string): Promise<void> {
     const own = this.#claims.all().filter((claim) => [claim.containerId, claim.networkId].includes(id))

@@ -25,7 +25,7 @@ const MAX_CLOCK_DIFFERENCE_MS = 30 * 60_000
 
 export interface IssuedIdentity extends NodeIdentity {
   readonly credentials: NodeCredentials
-  /** `host:port` of the managers. The one that responded comes first. */
+  /** `host:port` of the managers. The manager that responded comes first. */
   readonly managers: readonly string[]
 }
 

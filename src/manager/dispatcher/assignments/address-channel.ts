@@ -22,7 +22,7 @@ export class AddressChannel {
     return this.#refresh(view, [...nodeIds, ...this.#known.keys()])
   }
 
-  /** Returns what the nodes must learn about a commit. */
+  /** Returns the changes to send to the nodes for a commit. */
   apply(view: ReadView, changes: readonly Change[]): readonly KeyedChange[] {
     if (changes.some(({ kind }) => kind === 'stackSettings')) return this.load(view)
     return this.#isNeeded ? this.#refresh(view, changes.flatMap(listAffectedNodes)) : []

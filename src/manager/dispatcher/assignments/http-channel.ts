@@ -27,7 +27,7 @@ const toServiceKey = (serviceId: string): string => `http-service:${serviceId}`
 
 export class HttpChannel {
   readonly #items = new Map<string, Item>()
-  /** What has changed since the last refresh. Undefined if all items must be read again. */
+  /** The services and stacks that have changed since the last refresh. Undefined if all items must be read again. */
   #changed: { readonly serviceIds: Set<string>; readonly stacks: Set<string> } | undefined
   /** The services whose items also depend on other services: login services, and routes that wait for a handover. */
   #dependentIds: readonly string[] = []

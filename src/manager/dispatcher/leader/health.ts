@@ -1,4 +1,4 @@
-/** Adds what only the leader can see to the conditions that a node reports: a missing check, and a deviating clock. */
+/** Adds the conditions that only the leader can detect to a node's report: a missing check, and a deviating clock. */
 import type { HealthReport } from '../../../../proto/gen/dispatcher.ts'
 import type { Node } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'

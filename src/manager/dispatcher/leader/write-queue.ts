@@ -1,6 +1,6 @@
 /**
- * Collects reports of sessions into few store transactions. One is in progress at a time, and further reports wait and
- * are merged.
+ * Collects reports of sessions into few store transactions. One transaction is in progress at a time, and further
+ * reports wait and are merged.
  *
  * A batch is acknowledged when all of it is committed. While the store cannot commit, the queue keeps its content and
  * retries. Senders limit their unacknowledged reports, so the size of the queue depends on their number.

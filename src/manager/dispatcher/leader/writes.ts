@@ -30,7 +30,7 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
     const { isConfirmed } = status
     const amended = { ...current, ...(isConfirmed && { isConfirmed }), ...(links && { links }) }
     if (isDeepStrictEqual(amended, current)) return 'no-news'
-    // The time of the status stays that of the task's start.
+    // The status keeps the time at which the task started.
     view.update('task', { ...task, status: amended })
     return 'written'
   }

@@ -49,7 +49,7 @@
  *    when a snapshot message was sent or failed, and `compact` when a snapshot of this member is on disk.
  *
  * A candidate asks for votes while its own vote is still being written. If it crashes then, it must not receive the
- * responds after its restart, because its log may have lost entries. So connections end with the process, and messages
+ * responses after its restart, because its log may have lost entries. So connections end with the process, and messages
  * queued for one connection are never sent over the next.
  *
  * Check each message of another member with `implausible`, and drop it if it is rejected. Pass a `snapshot` message to

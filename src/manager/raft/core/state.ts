@@ -1,4 +1,4 @@
-/** What a Raft member knows, and the messages that it has yet to send. The functions of the roles change it. */
+/** The state of a Raft member, and the messages that it has yet to send. The functions of the roles change it. */
 import { CatchUp } from './catch-up.ts'
 import { RaftLog } from './log.ts'
 import { findMember, votersOf } from './configuration.ts'
@@ -100,7 +100,7 @@ export class CoreState {
   }
 
   /**
-   * Replaces log and configuration with those of a received snapshot. The driver restores the state machine from its
+   * Resets the log and the configuration to a received snapshot. The driver restores the state machine from its
    * file.
    */
   restoreSnapshot(snapshot: SnapshotMeta): void {

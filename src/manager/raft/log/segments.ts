@@ -113,7 +113,7 @@ export class SegmentSupply {
     }
   }
 
-  /** After a restart on a full disk, the only free space is that of the unused segment, and a part of it is gone. */
+  /** After a restart on a full disk, the only free space comes from the unused segment, and a part of it is gone. */
   async #createLargest(): Promise<Segment> {
     for (let fraction = 1; ; fraction *= 2) {
       try {

@@ -155,7 +155,7 @@ export class LogStore {
     for (const idle of this.#idle.splice(0)) idle()
   }
 
-  /** A full disk stops the log only when its segment is nearly used up. Until then, users can remove what fills it. */
+  /** A full disk stops the log only when its segment is nearly used up. Until then, users can free disk space. */
   #noteRoom(): void {
     const { capacity, offset } = this.#active
     const isFull = this.#lacksNext && (this.#waitsForNext || capacity - offset < Math.min(LAST_BYTES, capacity / 2))

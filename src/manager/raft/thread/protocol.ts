@@ -51,7 +51,7 @@ export type FromThread =
   | { readonly kind: 'started'; readonly raftPort: number; readonly error: WireError | undefined }
   | { readonly kind: 'result'; readonly id: number; readonly value: unknown; readonly error: WireError | undefined }
   | { readonly kind: 'proposed'; readonly results: readonly ProposalResult[] }
-  /** `results` are those of the proposals among the entries. */
+  /** `results` has the results of the proposals among the entries. */
   | {
       readonly kind: 'apply'
       readonly delivery: number

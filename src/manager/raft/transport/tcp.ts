@@ -332,8 +332,9 @@ class TcpTransport implements Transport {
   }
 
   /**
-   * Refuses a member at a new address while it still responds at its old one. One of the two is a copied machine, and
-   * together they could vote twice in a term. A member that has moved is accepted when its old connection is silent.
+   * Refuses a member at a new address while it still responds at its old address. One of the two is a copied machine,
+   * and together they could vote twice in a term. A member that has moved is accepted when its old connection is
+   * silent.
    */
   #whyCopied({ self }: Hello): string | undefined {
     const present = self && this.#incoming.get(self.raftId)

@@ -1,4 +1,4 @@
-/** What the API, the manager, the nodes and their processes tell each other. Times are as `LogLineJson.Time`. */
+/** The messages between the API, the manager, the nodes and their processes. Times are as `LogLineJson.Time`. */
 import type { LogLineJson, LogSearchMessage, LogServices } from '../../../shared/api-types/logs.ts'
 import type { TaskLog } from '../../../engine/contract.ts'
 import type { DateRange } from '../../../shared/base/clock.ts'
@@ -29,7 +29,8 @@ export interface LogSearch extends LineFilter {
 export type VisibleStacks = readonly string[] | undefined
 
 /**
- * `Attributes` are those of `logs --details`. The archive has none, because they may have values of the environment.
+ * `Attributes` are the attributes that `logs --details` shows. The archive has none, because they may have values of
+ * the environment.
  */
 export type FoundLine = LogLineJson & { readonly Attributes?: TaskLog['attributes'] | undefined }
 

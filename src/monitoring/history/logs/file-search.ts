@@ -1,4 +1,4 @@
-/** Searches the log files of a node: those of its containers, and those in its archive. Runs in `process.ts`. */
+/** Searches the log files of a node, in its containers and in its archive. Runs in `process.ts`. */
 import { isAscii } from 'node:buffer'
 import { statSync } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'

@@ -1,5 +1,5 @@
 /**
- * The logs of services, also of removed tasks: each node keeps its own, and a manager searches those of all nodes.
+ * The logs of services, including removed tasks: each node keeps its own, and a manager searches all nodes.
  *
  * A log file that the engine would delete is moved to the node's archive instead (`archive.ts`). So a line is in
  * exactly one file, a running container costs nothing, and a crash loses nothing. Short-lived processes compress,

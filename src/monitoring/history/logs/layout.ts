@@ -3,7 +3,7 @@
  *
  *     <service id>+<service name>+<stack>/<time of the first line in ns>.<slot>.<task id>.log[.gz|.zst]
  *
- * A file's modification time is that of its last line.
+ * A file's modification time is the time of its last line.
  */
 import { readdir, type FileHandle } from 'node:fs/promises'
 import { constants, gunzipSync } from 'node:zlib'
@@ -13,7 +13,7 @@ import { computeRoom, DISK_LIMITS } from '../../../shared/base/disk-limits.ts'
 import { diskSpace } from '../../../shared/base/disk-reserve.ts'
 import type { StoredService } from './contract.ts'
 
-/** The kernel takes modification times from a clock that may be a tick behind that of the lines. */
+/** The kernel takes modification times from a clock that may be a tick behind the timestamps of the lines. */
 export const MTIME_LAG_MS = 20
 /** A longer label would not fit into a directory's name. It is left out, so that only admins see such logs. */
 const MAX_STACK_LENGTH = 128

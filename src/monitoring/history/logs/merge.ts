@@ -1,4 +1,4 @@
-/** Merges streams of lines that are sorted by time: those of a node's files, and those of a cluster's nodes. */
+/** Merges streams of lines that are sorted by time. The streams come from a node's files, or from a cluster's nodes. */
 import TinyQueue from 'tinyqueue'
 
 /** A merged batch ends at either limit. */

@@ -16,7 +16,7 @@ import { readJsonLines } from './jobs.ts'
 const LIST_TIMEOUT_MS = 5_000
 /** A search reports every second, except while a slow pattern runs into its own timeout. */
 const SILENCE_MS = 15_000
-/** The merge waits for each node, so one that reports for ever without a line would block it. */
+/** The merge waits for each node, so a node that reports for ever without a line would block the merge. */
 const MAX_EMPTY_REPORTS = 300
 const MAX_REASON_LENGTH = 300
 

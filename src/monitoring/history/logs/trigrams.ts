@@ -18,7 +18,7 @@ const REPETITION = /^[*+?]$|^\{./
 /** One character of ASCII that stands for itself. */
 const LITERAL = /^[^^$.()[\\\x80-\uffff]$|^\\[^\w\x80-\uffff]$/
 
-/** Takes the lowest three bytes. The factor is that of Fibonacci hashing. */
+/** Takes the lowest three bytes. The factor comes from Fibonacci hashing. */
 const hash = (trigram: number): number => Math.imul(trigram & 0xffffff, 0x9e3779b1) >>> (32 - HASH_BITS)
 
 export function createFilter(block: Buffer): Buffer {
@@ -47,7 +47,9 @@ export function createFilterTest(pattern: string): (filter: Uint8Array) => boole
   return (filter) => alternatives.some((bits) => bits.every((bit) => (filter[bit >> 3] ?? 0) & (1 << (bit & 7))))
 }
 
-/** Returns for each alternative of a pattern some texts that all of its matches contain. Ignores what is in groups. */
+/**
+ * Returns for each alternative of a pattern some texts that all of its matches contain. Ignores the contents of groups.
+ */
 export function listRequiredTexts(pattern: string): readonly (readonly string[])[] {
   if (LONG_ESCAPE.test(pattern)) return [[]]
   const alternatives: string[][] = [[]]

@@ -53,7 +53,7 @@ export class MetricsDatabase {
   }
 
   /**
-   * Adds the samples to each tier, and deletes what is too old. If a tier fails, the others still get them.
+   * Adds the samples to each tier, and deletes expired samples. If a tier fails, the others still get them.
    *
    * @throws the error of the first tier that failed
    */

@@ -63,7 +63,7 @@ export class Sampler {
     add(FIRST_BUCKET + LATENCY_BOUNDS_MS.filter((boundMs) => boundMs < latencyMs).length, weight)
   }
 
-  /** Returns what has happened since the previous reading. The first one returns nothing. */
+  /** Returns the measurements since the previous reading. The first call returns nothing. */
   measure(reading: NodeReading): readonly Measurement[] {
     const previous = this.#previous
     this.#previous = reading

@@ -1,5 +1,5 @@
 /**
- * What nodes measure, store and send.
+ * The samples that nodes measure, store and send.
  *
  * Every number is an amount, not a rate or a level: microseconds of CPU time, or KiB times seconds of memory. So
  * samples are combined over time, tasks and nodes by adding them. Rates and percentiles are computed last (`toUsage`).
@@ -18,7 +18,10 @@ export const FIRST_BUCKET = AMOUNTS.length
 /** One number for each of `COLUMNS`. Zeros at the end may be left out. */
 export type Amounts = readonly number[]
 
-/** What is measured. The successive tasks of a slot share a series, so a crash loop does not create thousands. */
+/**
+ * The subject of a measurement. The successive tasks of a slot share a series, so a crash loop does not create
+ * thousands.
+ */
 export interface Subject {
   readonly kind: 'node' | 'task' | 'route'
   /** `shop_web.2` or `shop_web/router`. '' for the node. */
@@ -41,7 +44,7 @@ export interface Measurement extends Subject {
   readonly task?: TaskResources
 }
 
-/** All measurements of one node for a period. The first is that of the node itself. */
+/** All measurements of one node for a period. The first describes the node itself. */
 export interface Sample {
   readonly nodeId: string
   readonly startMs: number
@@ -86,7 +89,7 @@ export function mergeMeasurements(measurements: readonly Measurement[]): readonl
 export const normalise = (amounts: Amounts, measuredMs: number): Amounts =>
   amounts.map((amount, index) => (index === AT.restarts ? amount : (amount * SAMPLE_MS) / Math.max(measuredMs, 1)))
 
-/** Converts amounts that cover `SAMPLE_MS`. Leaves out what was not measured. */
+/** Converts amounts that cover `SAMPLE_MS`. Leaves out metrics that were not measured. */
 export function toUsage(amounts: Amounts): Usage {
   const perSecond = (name: AmountName): number => (amounts[AT[name]] ?? 0) / (SAMPLE_MS / 1_000)
   const usage: Partial<Record<MetricName, number>> = { Restarts: amounts[AT.restarts] ?? 0 }

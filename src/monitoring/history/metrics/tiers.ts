@@ -1,4 +1,4 @@
-/** The resolutions in which metrics are kept, and what a query of them asks and returns. */
+/** The resolutions in which metrics are kept, and the types of queries and their results. */
 import { SAMPLE_MS, type Amounts } from './samples.ts'
 import type { SeriesKind } from '../../../shared/api-types/metrics.ts'
 
@@ -17,7 +17,7 @@ export interface Tier {
   readonly keepMs: number
 }
 
-/** `own` is what this node has measured, and `copy` what a manager has of all nodes. Finest first. */
+/** `own` holds this node's measurements, and `copy` a manager's copy for all nodes. Finest first. */
 export const TIERS = {
   own: [
     { file: '10s.sqlite', stepMs: SAMPLE_MS, keepMs: DAY_MS },
@@ -48,7 +48,7 @@ export interface SeriesQuery extends TimeRange {
 
 /** The part of a node's response that comes from one tier. The layers of a node do not overlap. */
 export interface SeriesLayer {
-  /** That of the query, or that of the tier if it is longer. */
+  /** The query's step, or the tier's step if that is longer. */
   readonly stepMs: number
   /** When the node was measuring, and for how long in each step. */
   readonly steps: readonly (readonly [startMs: number, measuredMs: number])[]

@@ -5,7 +5,7 @@
  * A rule is read from left to right: first conditions (`ip daddr @e_dead`), then statements. A condition loads its
  * parts into registers and compares them. Some parts need another condition, which is added automatically: a UDP port
  * needs the protocol UDP. An unknown word is a bug in this program. test/integration/overlay/nftables.test.ts compares
- * the result with that of nft.
+ * the result with nft's output.
  */
 import assert from 'node:assert/strict'
 import * as x from './expressions.ts'

@@ -119,7 +119,7 @@ export const loadReplyInterface = (slot: number): Expression => loadFib(FIB_SADD
 export const compare = (value: Buffer, unequal: boolean): Expression =>
   expression('cmp', (w) => writeValue(w.attrU32BE(1, registerAt(0)).attrU32BE(2, unequal ? 1 : 0), 3, value))
 
-/** Keeps only the bits of the mask, and then inverts those of `inverted`. */
+/** Keeps only the bits of the mask, and then inverts the bits of `inverted`. */
 export const mask = (bits: Buffer, inverted: Buffer = Buffer.alloc(bits.length)): Expression =>
   expression('bitwise', (w) => {
     w.attrU32BE(1, registerAt(0)).attrU32BE(2, registerAt(0)).attrU32BE(3, bits.length)

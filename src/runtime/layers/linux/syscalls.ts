@@ -1,6 +1,6 @@
 /**
  * Provides system calls that Node lacks and layers need. All are synchronous and short, except `mountLater` and
- * `syncFilesystem`, which run on libuv's pool. Errors have `code` and `syscall` like those of Node.
+ * `syncFilesystem`, which run on libuv's pool. Errors have `code` and `syscall` like Node's errors.
  */
 import { closeSync, openSync } from 'node:fs'
 import pLimit from 'p-limit'

@@ -1,5 +1,5 @@
 /**
- * Turns a hostile archive into one whose headers were all written here.
+ * Turns a hostile archive into an archive whose headers were all written here.
  *
  * Two readers of one archive can disagree about where a file ends, and then see different entries. So GNU tar gets
  * exactly the entries that our parser has read and checked, and no record that the parser does not know.
@@ -120,7 +120,9 @@ class SparseStart {
     return [tarHeader({ ...this.#member, size, sparseSize: this.#sparse.size }), text, padding, data]
   }
 
-  /** Reads one number a line, up to the end of a block. Returns what follows, or undefined if the map continues. */
+  /**
+   * Reads one number a line, up to the end of a block. Returns the remaining bytes, or undefined if the map continues.
+   */
   #readMap(chunk: Buffer): Buffer | undefined {
     for (let at = 0; ; at += 1, this.#readBytes += 1) {
       const isComplete = this.#numbers.length > 2 * (this.#numbers[0] ?? 0)

@@ -26,7 +26,7 @@ export interface EnvFile {
   readonly lines: readonly EnvLine[]
 }
 
-/** What the cluster knows about the stack. */
+/** The stack's state in the cluster. */
 interface Deployed {
   readonly usage?: VariableUsage | undefined
   /** By their names in the file. */

@@ -8,11 +8,11 @@ import { given, tree, type Tree } from '../values.ts'
 import { containerOf } from './templates.ts'
 
 interface Versions<T> {
-  /** What the files give with the earlier values. */
+  /** The result that the files give with the earlier values. */
   readonly before: T
-  /** What they give with the current values. */
+  /** The result that the files give with the current values. */
   readonly after: T
-  /** What runs. It also has what the cluster has added, and changes by hand. */
+  /** The running version. It includes the cluster's additions and manual changes. */
   readonly current: T
 }
 

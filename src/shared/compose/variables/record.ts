@@ -87,7 +87,10 @@ export function recordVariables(recording: Recording): RecordedVariables {
   return { record, localValues: listLocalValues(recording, sources, expander) }
 }
 
-/** Leaves out what only a disabled service uses. Its build may be the base of another, and another may extend it. */
+/**
+ * Leaves out references that only a disabled service uses. Its build may be the base of another, and another may extend
+ * it.
+ */
 function listUsedReferences({ file, envFiles, services }: Recording): readonly Reference[] {
   const used = new Set([...services.keys(), ...file.origins.flatMap(({ extended }) => extended?.name ?? [])])
   return envFiles.references.filter(
@@ -266,7 +269,7 @@ function listLocalValues(
     file === DOT_ENV && !inOtherFiles.has(name) ? name : toFileKey(file, name)
   const values = new Map<string, string>()
   for (const file of EnvFiles) {
-    // A line may refer to those of the files before it.
+    // A line may refer to variables from earlier files.
     const ofService =
       [...envFiles.byService.values()].find((files) => files.some(({ name }) => name === file.Name)) ?? []
     const merged = envFiles.merge(ofService.slice(0, ofService.findIndex(({ name }) => name === file.Name) + 1))

@@ -57,7 +57,7 @@ function findInText(path: Path, text: string): readonly Reference[] {
   return listNames(text).map((name) => ({ name, path, hasDefault: !required.has(name) }))
 }
 
-/** A name without a value takes that of the variable. */
+/** A name without a value takes the value of the variable with that name. */
 function findInPairs(path: Path, pairs: unknown): readonly Reference[] {
   return Object.entries(parsePairs(pairs)).flatMap(([name, value]) =>
     value === null ? { name, path, hasDefault: false } : [],
@@ -83,7 +83,7 @@ function findInService(file: ComposeFile, name: string, service: Tree): readonly
   ]
 }
 
-/** Those of a top-level `x-` key count where an alias uses it. */
+/** References under a top-level `x-` key count where an alias uses it. */
 export function findReferences(file: ComposeFile): readonly Reference[] {
   const documents = new Set(file.origins.map(({ document }) => document))
   const templates = [...documents]
@@ -103,7 +103,7 @@ export function findReferences(file: ComposeFile): readonly Reference[] {
 export function withIndirectNames(names: Iterable<string>, lines: readonly EnvLine[]): ReadonlySet<string> {
   const linesByName = Map.groupBy(lines, ({ Name }) => Name)
   const all = new Set(names)
-  // The loop also visits what it adds.
+  // The loop also visits the names that it adds.
   for (const name of all) for (const other of linesByName.get(name)?.flatMap(listReferences) ?? []) all.add(other)
   return all
 }

@@ -1,6 +1,6 @@
 /**
- * Finds the parts of a service that the cluster can give new values. A template counts only if it gives exactly what
- * the spec has. So no rule of the conversion has to be repeated here.
+ * Finds the parts of a service that the cluster can give new values. A template counts only if it gives exactly the
+ * value in the spec. So no rule of the conversion has to be repeated here.
  */
 import type { ServiceTemplates, VariableLine } from '../../api-types/stack-variables.ts'
 import { EssaimError } from '../../base/errors.ts'

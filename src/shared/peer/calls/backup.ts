@@ -51,7 +51,7 @@ const RESTORE_REPLY = z.object({
 })
 
 const TEST_REQUEST = z.object({
-  /** For a dump, the size is that of the volume if it is larger. */
+  /** For a dump, the size is the larger of the dump's size and the volume's size. */
   volumes: listOf(
     z.object({ name: z.string(), snapshotId: z.string(), dump: z.boolean(), sizeBytes: SIZE_BYTES, permit: PERMIT }),
   ),

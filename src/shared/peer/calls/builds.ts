@@ -56,7 +56,10 @@ export const BUILD_ORDER = z.object({
 })
 export type BuildOrder = MessageOf<typeof BUILD_ORDER>
 
-/** The frames with which the node responds. An empty one is a heartbeat. One with `built` or `failure` is the last. */
+/**
+ * The frames with which the node responds. An empty frame is a heartbeat. A frame with `built` or `failure` is the
+ * last.
+ */
 export const BUILD_EVENT = z.object({
   log: z.optional(z.string()),
   built: z.optional(
@@ -86,9 +89,9 @@ export const KEEP_ORDER = z.object({
   /** All stacks that have releases, and the keys of these releases' logs. */
   stacks: TEXTS,
   logs: listOf(KEY),
-  /** The uploads to keep besides those of the stacks' admins. */
+  /** The uploads to keep in addition to the uploads of the stacks' admins. */
   uploadScopes: z.optional(TEXTS),
-  /** What only old releases need, the oldest first. It is evicted when space is short. */
+  /** The images and trees that only old releases need, the oldest first. They are evicted when space is short. */
   spareImages: z.optional(listOf(DIGEST)),
   spareTrees: z.optional(listOf(DIGEST)),
 })

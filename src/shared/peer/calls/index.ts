@@ -48,7 +48,7 @@ export function parseReply<Name extends CallName>(name: Name, reply: unknown): R
 }
 
 /**
- * Checks what another node has sent, also inside a stream. The error names the first wrong field.
+ * Checks a message from another node, also inside a stream. The error names the first wrong field.
  * @throws invalid-argument
  */
 export function parseMessage<Schema extends z.ZodMiniType>(

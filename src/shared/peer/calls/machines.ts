@@ -12,7 +12,7 @@ const TEXT = z.string().check(z.maxLength(500))
 const ARCHITECTURE = z.enum(['amd64', 'arm64'])
 
 const ORDER = z.object({
-  /** Of the maintenance. */
+  /** The id of the maintenance. */
   id: ID,
   order: z.enum(ORDERS),
   timeoutMs: z.int().check(z.nonnegative()),
@@ -38,10 +38,10 @@ const REPORT = z.object({
   state: TEXT,
   /** Why the node has failed or rolled back. */
   error: TEXT,
-  /** Of the new package. */
+  /** The version of the new package. */
   version: VERSION,
   bootId: TEXT,
-  /** Of essaimd. */
+  /** The uptime of essaimd. */
   uptimeMs: z.number(),
   proxyProblem: TEXT,
   needsReboot: z.boolean(),

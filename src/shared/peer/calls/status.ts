@@ -31,7 +31,7 @@ export const MAX_OPEN_PORTS = 256
 const OPEN_PORTS = z.object({ serviceId: ID, ports: listOf(z.int().check(z.gte(1), z.lte(65_535)), MAX_OPEN_PORTS) })
 
 export const STATUS_CALLS = {
-  /** The reply has those of the services that run on the node. */
+  /** The reply covers only the requested services that run on the node. */
   'services.open-ports': {
     callers: MANAGERS,
     request: z.object({ serviceIds: listOf(ID) }),

@@ -30,7 +30,7 @@ const COVERAGE = z.object({
 })
 
 export const VOLUME_CALLS = {
-  /** The reply has those of the directories in which the node has files, and those of the volumes that it has. */
+  /** The reply lists the requested directories in which the node has files, and the requested volumes that it has. */
   'data.find': { callers: MANAGERS, request: DATA, reply: DATA },
   /**
    * The reply has the node's removed volumes, and its points of these names or ids: each a `RestorePoint` in base64.
@@ -46,7 +46,7 @@ export const VOLUME_CALLS = {
   'points.delete-manual': { callers: MANAGERS, request: MANUAL_POINT, reply: NOTHING },
   /** Deletes the restore points and the removed data of these volumes. */
   'points.delete': { callers: MANAGERS, request: z.object({ volumeIds: TEXTS }), reply: NOTHING },
-  /** The reply has those of the volumes and host directories in which the node is sure to have no files. */
+  /** The reply lists the requested volumes and host directories in which the node is sure to have no files. */
   'data.find-empty': { callers: MANAGERS, request: z.object({ sources: TEXTS }), reply: TEXTS },
   /** The reply is the volume's size in bytes. */
   'volume.measure': { callers: NODES, request: PASS, reply: z.number().check(z.nonnegative()) },

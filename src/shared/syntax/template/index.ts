@@ -22,7 +22,7 @@ export interface Template {
   execute(data: unknown): string
 }
 
-/** What templates may still use. Executions count it down, and fail when it is used up. */
+/** The remaining budget for templates. Executions count it down, and fail when it is used up. */
 export interface TemplateBudget {
   /** Operands, actions and rounds of loops. Long arguments count for several. */
   steps: number
@@ -31,14 +31,14 @@ export interface TemplateBudget {
 }
 
 export interface TemplateOptions {
-  /** Functions besides those of Go. */
+  /** Functions in addition to Go's built-in functions. */
   readonly functions?: Readonly<Record<string, TemplateFunction>>
   /**
-   * What happens when a field is missing. `keys` throws Go's error for a missing map key, as in `docker inspect`.
+   * The behaviour when a field is missing. `keys` throws Go's error for a missing map key, as in `docker inspect`.
    * `fields` throws Go's error for a missing struct field, as in lists. Otherwise `<no value>` is printed.
    */
   readonly strict?: 'keys' | 'fields'
-  /** Whether fields are found regardless of case, because the data has the names of JSON and not those of Go. */
+  /** Whether fields are found regardless of case, because the data has JSON names instead of Go names. */
   readonly ignoresCase?: boolean
   readonly budget?: TemplateBudget
 }

@@ -1,4 +1,4 @@
-/** What `process.ts` reads from its standard input, and what it prints. Both are JSON. */
+/** The standard input and output of `process.ts`. Both are JSON. */
 import type { ReleaseRequest, StackSpecs } from '../../../shared/api-types/releases.ts'
 
 /** The files of the commit are in this subdirectory. */
@@ -22,7 +22,7 @@ export interface ProjectOrder {
 export interface PreviewOrder {
   /** The first label of its host. */
   readonly label: string
-  /** Those of the stack's other previews. */
+  /** The labels of the stack's other previews. */
   readonly otherLabels?: readonly string[]
   /** With its `*.`. */
   readonly domain: string
@@ -38,7 +38,7 @@ export interface ReadProject {
   /** A hash of the files and variables that the request was made from. Other files of the commit do not count. */
   readonly digest: string
   readonly warnings: readonly string[]
-  /** Of the project's first route, or ''. */
+  /** The URL of the project's first route, or ''. */
   readonly url: string
 }
 

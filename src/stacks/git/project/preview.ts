@@ -46,7 +46,7 @@ export function withPreviewHost(variables: Variables, { label, domain }: Preview
   )
 }
 
-/** Of a secret or config. */
+/** Applies to the names of secrets and configs. */
 const MAX_PAYLOAD_NAME_LENGTH = 64
 
 /** A name that fits the stack may be too long for its preview. */
@@ -88,7 +88,7 @@ export function toPreviewFile(file: ComposeFile, stack: string, owner: string): 
 
 /** @throws invalid-argument `compose-file` */
 export function toPreviewRequest(whole: ReleaseRequest, preview: Preview): ReleaseRequest {
-  // Its templates are those of the file, and do not fit the rewritten services.
+  // The templates in `Variables` come from the original file, and do not fit the rewritten services.
   const { Variables: _variables, ...request } = whole
   const fit = (name: string): string =>
     name.startsWith(`${preview.stack}_`) ? toObjectName(preview.stack, name.slice(preview.stack.length + 1)) : name

@@ -1,6 +1,6 @@
 /**
- * Refuses a commit whose stack uses what a checkout lacks: submodules, and the files of Git LFS. A submodule could name
- * any repository that the credentials can read. Without these files, a site would be broken.
+ * Refuses a commit whose stack uses files that a checkout lacks: submodules, and the files of Git LFS. A submodule
+ * could name any repository that the credentials can read. Without these files, a site would be broken.
  */
 import { readlinkSync } from 'node:fs'
 import { join, relative } from 'node:path'
