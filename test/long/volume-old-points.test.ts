@@ -22,6 +22,8 @@ test('a point of 0.2.0 undoes its migration after the upgrade, beside an increme
   }
   assert.equal(await queryShop(m1, 'select * from customers'), 'Ada')
 
+  const listTasks = () => m1.docker('service', 'ps', '--format', '{{.ID}} {{.DesiredState}}', 'shop_db')
+  const tasks = await listTasks()
   await m1.killDaemon('SIGTERM')
   m1.product = PRODUCT
   await m1.startDaemon()
@@ -29,6 +31,7 @@ test('a point of 0.2.0 undoes its migration after the upgrade, beside an increme
     await users.run('local', 'essaim volume point create shop_db')
     return globSync(join(m1.dataRoot, 'volumes/@points/*/blocks.json')).length > 0
   })
+  assert.equal(await listTasks(), tasks, 'the database keeps its task')
   await users.run('local', 'essaim stack rollback --data shop')
   assert.equal(await queryShop(m1, 'select * from customers'), 'Ada|ada@example.org')
 })

@@ -137,7 +137,7 @@ export class VolumeWorker extends SimWorker {
   #admit(task: Task): Disposable {
     const toUse = (path: string | undefined): DatabaseUse => {
       const directories = path === undefined ? [] : [{ path, name: path }]
-      return { kind: 'postgres', command: '', directories, mounts: [], shared: false }
+      return { kind: 'postgres', command: '', folders: directories, mounts: [], shared: false }
     }
     const own = this.#databaseOf(task)
     const running = [...this.writers()].map(([id, { database }]) => [id, database] as const)

@@ -102,7 +102,7 @@ async function findUse(
   const files = (server ? [server.database] : DATABASES).flatMap((database) => database.files)
   const found = await Promise.all(candidates.map((mount) => findByFiles(context, container, mount, files)))
   const places = [...declared, ...found.flat()]
-  const toDirectory = async ({ mount, below }: Place): Promise<DatabaseUse['directories'][number]> => ({
+  const toDirectory = async ({ mount, below }: Place): Promise<DatabaseUse['folders'][number]> => ({
     path: join(await identify(context, mount), below),
     name: mount.name === undefined ? `directory ${mount.source}` : `volume ${mount.name}`,
   })
@@ -112,7 +112,7 @@ async function findUse(
     ...candidate,
     ...(server &&
       places.every(({ mount }) => mount.anonymous) && { unkept: listUnkept(container, server.directories) }),
-    directories: await Promise.all(places.map(toDirectory)),
+    folders: await Promise.all(places.map(toDirectory)),
     mounts: await Promise.all(candidates.map((mount) => identify(context, mount))),
     shared: [container.facts.config.Labels, ...labels].some((each) => !!each && each[SHARED_LABEL] === 'true'),
   }

@@ -282,8 +282,8 @@ export interface DatabaseUse {
   readonly isGuess?: boolean
   /** Equal for containers that do the same. */
   readonly command: string
-  /** The data directories, each with its path on the host and its name for messages. */
-  readonly directories: readonly { readonly path: string; readonly name: string }[]
+  /** The data directories, each with its path on the host and its name for messages. Records store this key. */
+  readonly folders: readonly { readonly path: string; readonly name: string }[]
   /** If the server's directory is not known: all paths on the host below which it may be. */
   readonly mounts: readonly string[]
   /** If no named volume or host directory is known to have the data: the server's directories in the container. */
@@ -295,7 +295,7 @@ export interface DatabaseUse {
 /**
  * Returns the kind of database that the container keeps. An application may start Redis as a cache, and keep nothing.
  */
-export function findKeptDatabase({ kind, isGuess, directories }: DatabaseUse): string | undefined {
+export function findKeptDatabase({ kind, isGuess, folders: directories }: DatabaseUse): string | undefined {
   const mayKeepNothing = isGuess === true || DATABASES.find((each) => each.kind === kind)?.mayHaveNoFiles
   return directories.length === 0 && mayKeepNothing ? undefined : kind
 }
@@ -308,9 +308,9 @@ export function findContested(own: DatabaseUse, running: DatabaseUse): string | 
   if (isOpaque && own.command !== running.command) return undefined
   const roots = isOpaque || running.kind === own.kind ? running.mounts : []
   const isUsed = (path: string): boolean =>
-    running.directories.some((directory) => directory.path === path) ||
+    running.folders.some((directory) => directory.path === path) ||
     roots.some((root) => `${path}/`.startsWith(`${root}/`))
-  return own.directories.find(({ path }) => isUsed(path))?.name
+  return own.folders.find(({ path }) => isUsed(path))?.name
 }
 
 const IN_USE = 'database in use by'

@@ -91,7 +91,7 @@ for (const line of MENTIONS)
 
 const use = (kind: string, paths: readonly string[], mounts: readonly string[] = []): DatabaseUse => ({
   ...{ kind, command: kind, mounts, shared: false },
-  directories: paths.map((path) => ({ path, name: path })),
+  folders: paths.map((path) => ({ path, name: path })),
 })
 
 test('an application that starts Redis as its cache may share /data, and does not count as a database', () => {
@@ -117,3 +117,8 @@ for (const [expected, container] of [
     const spec = TaskSpec.fromPartial({ runtime: { $case: 'container', value: container } })
     assert.equal(needsPeers('postgres', spec), expected)
   })
+
+test('a database in a container record of version 0.2.0 is still guarded', () => {
+  const stored = '{"kind":"PostgreSQL","command":"postgres","folders":[{"path":"/db","name":"/db"}],"mounts":[]}'
+  assert.equal(findContested(use('PostgreSQL', ['/db']), JSON.parse(stored) as DatabaseUse), '/db')
+})
