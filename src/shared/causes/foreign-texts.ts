@@ -112,8 +112,8 @@ const NAMESPACE_ERRORS = [
 const ERROR_OF_ROOT = ['high-ids', /chown|chgrp|chmod/i, /operation not permitted|EPERM/i] as const
 
 /**
- * Returns the operation that a user namespace has refused, judging by a program's output. The kernel keeps no record of
- * that.
+ * Returns the operation that a user namespace has refused, according to a program's output. The kernel keeps no record
+ * of that.
  * @param isRoot whether the program ran as root, with the default capabilities
  */
 export function translateNamespaceError(
