@@ -137,5 +137,7 @@ test('the only node keeps its tasks while its disk hangs, and its status and an 
   await eventually('the cause', async () =>
     (await tryEssaim(m1, 'volume', 'ls')).stderr.includes('its disk may have failed'),
   )
+  assert.match((await tryEssaim(m1, 'volume', 'rm', 'absent')).stderr, /its disk may have failed/)
+  assert.equal((await tryEssaim(m1, 'volume', 'rm', '--force', 'absent')).status, 0)
   await callSite()
 })

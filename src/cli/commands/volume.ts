@@ -12,6 +12,7 @@ import { labelFields } from '../output/labels.ts'
 import { printListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
 import { INSPECT_FORMAT, NO_PROMPT } from '../shared-options.ts'
+import { hasEngineCode } from '../client-errors.ts'
 import { awaitMove, formatReference, fromSwarm, listSwarmVolumes, printSwarmVolumes } from '../swarm-volumes.ts'
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
@@ -101,7 +102,12 @@ async function isHere(cli: Cli, { NodeID }: SwarmVolume): Promise<boolean> {
 
 /** This node removes its own volumes itself, unless services need them: it knows best whether a container uses one. */
 async function removeVolume(cli: Cli, reference: string, query: { readonly force: boolean }): Promise<void> {
-  const ofSwarm = await fromSwarm(() => cli.client().call('GET /swarm/volumes/{id}', { params: { id: reference } }))
+  const inspect = () => cli.client().call('GET /swarm/volumes/{id}', { params: { id: reference } })
+  const ofSwarm = await fromSwarm(inspect).catch((error: unknown) => {
+    // A full disk may keep the manager down until a volume is removed.
+    if (query.force && hasEngineCode(error, 'manager-not-ready')) return undefined
+    throw error
+  })
   const removeHere = (name: string) => cli.client().call('DELETE /volumes/{name}', { params: { name }, query })
   if (ofSwarm === undefined) return removeHere(reference)
   const isPlain = ofSwarm.Users.length === 0 && ofSwarm.Status === '' && !(query.force && ofSwarm.InUse)
