@@ -40,18 +40,21 @@ const ls: CommandSpec = {
       query: { filters: parseFilters(options['filter'] as string[] | undefined) },
     })
     const info = await client.call('GET /info')
+    const format = options['format'] as string | undefined
+    // For healthy nodes, the table and the JSON are exactly Docker's.
+    const showsConditions = nodes.some(({ Status }) => Status.Conditions) || format?.includes('.Conditions') === true
     const fields: Fields<NodeObject> = {
       ID: ['ID', (node) => node.ID],
       Self: ['', (node) => node.ID === info.Swarm.NodeID],
       Hostname: ['HOSTNAME', (node) => node.Description.Hostname],
       Status: ['STATUS', (node) => capitalised(node.Status.State)],
-      Conditions: ['CONDITIONS', (node) => node.Status.Conditions?.map(({ Kind }) => Kind).join(',') ?? ''],
+      ...(showsConditions && { Conditions: ['CONDITIONS', formatConditions] }),
       Availability: ['AVAILABILITY', (node) => capitalised(node.Spec.Availability)],
       ManagerStatus: ['MANAGER STATUS', formatManagerStatus],
       EngineVersion: ['ENGINE VERSION', (node) => node.Description.Engine?.EngineVersion ?? ''],
       TLSStatus: ['TLS STATUS', (node) => formatTlsStatus(node.Description.TLSInfo, info.Swarm.Cluster?.TLSInfo)],
     }
-    const conditionsColumn = nodes.some(({ Status }) => Status.Conditions) ? '\t{{.Conditions}}' : ''
+    const conditionsColumn = showsConditions ? '\t{{.Conditions}}' : ''
     nodes.sort((a, b) => a.Description.Hostname.localeCompare(b.Description.Hostname, 'en', { numeric: true }))
     cli.stdout.write(
       renderListing(nodes, {
@@ -59,12 +62,11 @@ const ls: CommandSpec = {
           ...fields,
           ID: [
             'ID',
-            (node) =>
-              options['format'] === undefined ? `${node.ID}${node.ID === info.Swarm.NodeID ? ' *' : ''}` : node.ID,
+            (node) => (format === undefined ? `${node.ID}${node.ID === info.Swarm.NodeID ? ' *' : ''}` : node.ID),
           ],
         },
         columns: `{{.ID}}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}${conditionsColumn}`,
-        format: options['format'] as string | undefined,
+        format,
         quiet: options['quiet'] === true ? (node) => node.ID : undefined,
       }),
     )
@@ -73,6 +75,8 @@ const ls: CommandSpec = {
     return 0
   },
 }
+
+const formatConditions = ({ Status }: NodeObject): string => Status.Conditions?.map(({ Kind }) => Kind).join(',') ?? ''
 
 type TlsInfo = NonNullable<NodeObject['Description']['TLSInfo']>
 
