@@ -1,9 +1,9 @@
 # PostgreSQL on three nodes. A commit is acknowledged when two of them have it, and Patroni replaces a lost primary.
 # Clients on the stack's default network connect to db:5432. docs/guides/patroni.md explains it.
 #
-#   docker build --tag patroni:15 - < patroni.Dockerfile
-#   openssl rand -hex 20 | docker secret create postgres_password -
-#   docker stack deploy -c patroni.yaml pg
+#   essaim build --tag patroni:15 - < patroni.Dockerfile
+#   openssl rand -hex 20 | essaim secret create postgres_password -
+#   essaim stack deploy -c patroni.yaml pg
 services:
   postgres:
     image: patroni:15

@@ -1,9 +1,9 @@
 # PostgreSQL that pgBackRest can restore to any minute of the last two weeks. docs/guides/pgbackrest.md explains it.
 #
-#   docker build --tag pgbackrest:15 - < pgbackrest.Dockerfile
-#   openssl rand -hex 20 | docker secret create postgres_password -
-#   docker secret create pgbackrest_repository repository.conf
-#   docker stack deploy -c pgbackrest.yaml pg
+#   essaim build --tag pgbackrest:15 - < pgbackrest.Dockerfile
+#   openssl rand -hex 20 | essaim secret create postgres_password -
+#   essaim secret create pgbackrest_repository repository.conf
+#   essaim stack deploy -c pgbackrest.yaml pg
 services:
   db:
     image: pgbackrest:15

@@ -125,12 +125,14 @@ test("limits: with cgroup version 2, a task's CPU time and memory are measured",
 
 test("limits: with cgroup version 2, a task without a limit cannot take the system's memory", async () => {
   const greedy = 'essaim/demo:1 busybox dd if=/dev/zero of=/dev/null count=1 bs=400M'
+  // Otherwise the node could evict the task before it reaches the kernel's limit.
+  await machines.run('manager1', 'essaim swarm update --pressure-relief=false')
   await machines.run(
     'manager1',
     `essaim service create --detach --name greedy --restart-condition none --constraint node.hostname==worker1 ${greedy}`,
   )
   await machines.until('manager1', 'essaim service ps --no-trunc greedy', /the node has no memory left for containers/)
-  await machines.run('manager1', 'essaim service rm greedy')
+  await machines.run('manager1', 'essaim service rm greedy && essaim swarm update --pressure-relief=true')
 })
 
 test('guide: a machine is lost, comes back, and is made again', async () => {

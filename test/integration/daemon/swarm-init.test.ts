@@ -153,12 +153,14 @@ test(
       'ip link add eth0 up type veth peer name router; ip link set router up; ip address add 192.0.2.1/24 dev router',
     )
     const page = commandsOf(join(import.meta.dirname, '../../../docs/guides/lan.md'))
-    for (const line of page.get('Put a service on the physical network') ?? [])
-      await docker(
+    for (const line of page.get('Put a service on the physical network') ?? []) {
+      const client = line.startsWith('essaim ') ? dockerOf(daemon, join(ROOT, 'bin/essaim')) : docker
+      await client(
         line
-          .replace('docker ', '')
+          .replace(/^\w+ /, '')
           .replace('IMAGE', '-d --stop-signal KILL --no-resolve-image box:1 nc -ll -p 53 -e echo dns'),
       )
+    }
     await eventually('the task', async () => machine.run('sh', '-c', 'busybox nc -w 1 192.0.2.32 53 2>&1') === 'dns')
     assert.equal(await docker('run --rm --network lan --ip 192.0.2.99 box:1 nc 192.0.2.32 53'), 'dns')
     await assert.rejects(docker('network rm lan-settings'), /is in use/)

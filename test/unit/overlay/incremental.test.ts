@@ -190,7 +190,9 @@ function askAll(names: NameTable, { sandboxes }: Model): unknown {
 
 function createState(): PlaneState {
   const directory = mkdtempSync(join(tmpdir(), 'essaim-incremental-'))
-  const store = { ...openPlaneStore({ stateDir: directory, execRoot: directory }), saveSandbox: () => undefined }
+  const stored = openPlaneStore({ stateDir: directory, execRoot: directory })
+  const keys = stored.tunnelKeys()
+  const store = { ...stored, tunnelKeys: () => keys, saveSandbox: () => undefined }
   const state = new PlaneState(store, { owner: 'me', defaultMtu: 1500, neighbourTableSize: 1024, directRouting: false })
   rmSync(directory, { recursive: true })
   state.heldMeshPorts.add({ protocol: 'tcp', publishedPort: 80 })
