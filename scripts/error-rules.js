@@ -53,7 +53,8 @@ function findExport({ parent }) {
 }
 
 /**
- * Requires `@throws` on an exported function whose own body throws a new error. Rethrows and callbacks do not count.
+ * Requires `@throws` on an exported function whose own body throws a new error. Rethrows, callbacks and errors that
+ * the function catches do not count.
  */
 export const documentedThrows = {
   create(context) {
@@ -61,7 +62,9 @@ export const documentedThrows = {
     const message = 'Document this error with @throws: its class, its code, and when it is thrown.'
     return {
       ':function ThrowStatement[argument.type=/^(Call|New|Conditional)Expression$/]'(node) {
-        const statement = findExport(sourceCode.getAncestors(node).findLast(({ params }) => params))
+        const ancestors = sourceCode.getAncestors(node)
+        if (ancestors.some(({ block, handler }) => handler && ancestors.includes(block))) return
+        const statement = findExport(ancestors.findLast(({ params }) => params))
         if (statement && !sourceCode.getCommentsBefore(statement).some(({ value }) => value.includes('@throws')))
           context.report({ node, message })
       },

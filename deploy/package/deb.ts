@@ -59,7 +59,10 @@ function compress(bytes: Buffer, level: number): Buffer {
 }
 
 function formatArMember(name: string, content: Buffer): readonly Buffer[] {
-  const [mtime, owner, group, mode] = ['0'.padEnd(12), '0'.padEnd(6), '0'.padEnd(6), '100644'.padEnd(8)]
+  const mtime = '0'.padEnd(12)
+  const owner = '0'.padEnd(6)
+  const group = owner
+  const mode = '100644'.padEnd(8)
   const header = [name.padEnd(16), mtime, owner, group, mode, String(content.length).padEnd(10), '`\n']
   return [Buffer.from(header.join('')), content, Buffer.alloc(content.length % 2, '\n')]
 }
