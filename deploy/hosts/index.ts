@@ -13,7 +13,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileS
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { deadlineExceeded, internalError } from '../../src/shared/base/errors.ts'
+import { deadlineExceeded, internalError, unlessErrno } from '../../src/shared/base/errors.ts'
 
 const run = promisify(execFile)
 
@@ -304,8 +304,10 @@ function joinCgroup(cgroup: string): string {
 }
 
 function directoriesBelow(directory: string): readonly string[] {
-  if (!existsSync(directory)) return []
-  const children = readdirSync(directory, { withFileTypes: true }).filter((entry) => entry.isDirectory())
+  // A container's cgroup can be removed at any moment.
+  const entries = unlessErrno(['ENOENT', 'ENOTDIR'], () => readdirSync(directory, { withFileTypes: true }))
+  if (entries === undefined) return []
+  const children = entries.filter((entry) => entry.isDirectory())
   return [...children.flatMap((entry) => directoriesBelow(join(directory, entry.name))), directory]
 }
 
