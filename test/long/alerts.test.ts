@@ -72,13 +72,24 @@ test('the drain of a node with a replica, and of one with the volume, is no prob
 })
 
 test('a copy that falls behind sends an alert with the cause, and a recovery', async () => {
+  const { owner } = await findHolders()
+  const subvolume = (action: string): Promise<string> =>
+    owner.host.run(['btrfs', 'subvolume', action, join(owner.dataRoot, 'volumes/data/_data/inner')])
+  await subvolume('create')
+  const alert = await waitForMessage('copy-lags', 'firing').finally(() => subvolume('delete'))
+  assert.match(alert.Text, /Volume data is not protected as it should be: .*contains a btrfs subvolume/)
+  assert.equal((await waitForMessage('copy-lags', 'resolved')).ID, alert.ID)
+})
+
+test("a replica's read-only pool sends an alert about its node, and a recovery", async () => {
   const { copy } = await findHolders()
   const setReadOnly = (mode: string): Promise<string> =>
     eventually('the pool', () => copy.host.run(['mount', '-o', `remount,bind,${mode}`, join(copy.dataRoot, 'pool')]))
   await setReadOnly('ro')
-  const alert = await waitForMessage('copy-lags', 'firing').finally(() => setReadOnly('rw'))
-  assert.match(alert.Text, /Volume data is not protected as it should be: 1 of 2 replicas \(w\d: .*read-only/i)
-  assert.equal((await waitForMessage('copy-lags', 'resolved')).ID, alert.ID)
+  const alert = await waitForMessage('node-condition', 'firing').finally(() => setReadOnly('rw'))
+  assert.match(alert.Text, new RegExp(`^Critical: Node ${copy.name} cannot write to its disk`))
+  assert.equal((await waitForMessage('node-condition', 'resolved')).ID, alert.ID)
+  await protectedVolume(m1, 'data')
 })
 
 test('a firewall between nodes sends one alert for all broken paths, and a recovery', async () => {
