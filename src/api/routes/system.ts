@@ -5,7 +5,7 @@ import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type { AuthConfig } from '../../shared/api-types/images.ts'
 import { badAuthField } from '../../shared/api-types/registry-auth.ts'
 import type { DiskUsage, SystemInfo, VersionReply } from '../../shared/api-types/system.ts'
-import { checkFilterKeys, type JsonStream, type ApiRoute, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 import { diskUsageFor, eventContentType, eventFor, hasEvent, infoFor } from '../versions/system.ts'
 import { eventMatches, EVENT_FILTERS } from './event-filters.ts'
 
@@ -21,8 +21,8 @@ export interface SystemDeps {
   login(auth: AuthConfig, signal: AbortSignal): Promise<{ readonly status: string; readonly identityToken: string }>
   /** Subscribes to the events of this node and, on managers, of the cluster. Returns a function that unsubscribes. */
   subscribe(listener: (event: EngineEvent) => void): () => void
-  /** Yields the changes of tasks that `subscribe` leaves out. Undefined unless this node is a manager. */
-  watchTasks(signal: AbortSignal): AsyncIterable<EngineEvent> | undefined
+  /** Yields the changes of tasks that `subscribe` leaves out. Calls `onOpen` when the watch has begun. */
+  watchTasks(signal: AbortSignal, onOpen: () => void): AsyncIterable<EngineEvent>
   /** Returns the events before this call, oldest first. Some may be older than `sinceMs`. */
   history(sinceMs: number): AsyncIterable<EngineEvent>
   /** Returns the headers of a ping that describe the swarm, such as `Swarm: active/manager`. */
@@ -113,9 +113,7 @@ async function events(ctx: RouteContext, deps: SystemDeps): Promise<void> {
     (since === undefined || event.timeNano >= since) &&
     (until === undefined || event.timeNano <= until)
   const past = since === undefined && until === undefined ? [] : deps.history((since ?? 0) / 1e6)
-  const stream = ctx.jsonStream(200, eventContentType(ctx.version, ctx.headers.accept))
-  await follow(ctx, deps, stream, past, isSelected, until)
-  stream.end()
+  await follow(ctx, deps, past, isSelected, until)
 }
 
 /**
@@ -125,7 +123,6 @@ async function events(ctx: RouteContext, deps: SystemDeps): Promise<void> {
 async function follow(
   ctx: RouteContext,
   deps: SystemDeps,
-  stream: JsonStream,
   past: AsyncIterable<EngineEvent> | readonly EngineEvent[],
   isSelected: (event: EngineEvent) => boolean,
   until: number | undefined,
@@ -133,8 +130,11 @@ async function follow(
   const queue: EngineEvent[] = []
   let wake: () => void = () => undefined
   const state = { ended: false }
+  const ready = Promise.withResolvers<undefined>()
+  const open = (): void => ready.resolve(undefined)
   const end = (): void => {
     state.ended = true
+    open()
     wake()
   }
   const receive = (event: EngineEvent): void => {
@@ -143,7 +143,7 @@ async function follow(
     else queue.push(event)
     wake()
   }
-  const unsubscribe = subscribe(ctx, deps, receive, end)
+  const unsubscribe = subscribe(ctx, deps, { open, receive, end })
   let timer: NodeJS.Timeout | undefined
   const endAt = (atMs: number): void => {
     const leftMs = Math.max(0, atMs - deps.now())
@@ -152,39 +152,42 @@ async function follow(
   if (until !== undefined) endAt(until / 1e6)
   ctx.signal.addEventListener('abort', end, { once: true })
   try {
+    // A client lists the objects when the headers arrive, and relies on getting all later changes.
+    await ready.promise
+    const stream = ctx.jsonStream(200, eventContentType(ctx.version, ctx.headers.accept))
     for await (const event of past) {
-      if (ctx.signal.aborted) return
+      if (ctx.signal.aborted) break
       if (isSelected(event)) await stream.write(eventFor(ctx.version, event))
     }
     for (;;) {
       const event = queue.shift()
       if (event !== undefined) await stream.write(eventFor(ctx.version, event))
-      else if (state.ended || ctx.signal.aborted) return
+      else if (state.ended || ctx.signal.aborted) break
       else await new Promise<void>((resolve) => (wake = resolve))
     }
+    stream.end()
   } finally {
     unsubscribe()
     clearTimeout(timer)
   }
 }
 
-/**
- * Tasks change often, so only a client that filters for `type=task` gets all their changes.
- *
- * @param end is called when changes would be missed, so that the client connects again
- */
-function subscribe(
-  ctx: RouteContext,
-  deps: SystemDeps,
-  receive: (event: EngineEvent) => void,
-  end: () => void,
-): () => void {
+interface Subscriber {
+  /** Called when the subscription has begun. */
+  readonly open: () => void
+  readonly receive: (event: EngineEvent) => void
+  /** Called when changes would be missed, so that the client connects again. */
+  readonly end: () => void
+}
+
+/** Tasks change often, so only a client that filters for `type=task` gets all their changes. */
+function subscribe(ctx: RouteContext, deps: SystemDeps, { open, receive, end }: Subscriber): () => void {
   const stopped = new AbortController()
-  const tasks = ctx.query.filters().get('type')?.includes('task') ? deps.watchTasks(stopped.signal) : undefined
-  const forward = async (events: AsyncIterable<EngineEvent>): Promise<void> => {
-    for await (const event of events) receive(event)
+  const forwardTasks = async (): Promise<void> => {
+    for await (const event of deps.watchTasks(stopped.signal, open)) receive(event)
   }
-  if (tasks !== undefined) forward(tasks).then(end, end)
+  if (ctx.query.filters().get('type')?.includes('task')) forwardTasks().then(end, end)
+  else open()
   const unsubscribe = deps.subscribe(receive)
   return () => {
     unsubscribe()

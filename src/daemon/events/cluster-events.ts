@@ -50,6 +50,28 @@ export class ClusterEvents {
     await untilAborted(this.#active.promise, signal)
   }
 
+  /**
+   * Yields every change of a task except its end, which goes to the bus. These events are not stored.
+   *
+   * The stream ends when this node's manager starts or stops, because the reader has then missed changes.
+   *
+   * @param onOpen is called when no later change can be missed without the end of the stream
+   */
+  async *watchTasks(signal: AbortSignal, onOpen: () => void): AsyncGenerator<EngineEvent> {
+    const { clock, control, isManager } = this.#components
+    if (!isManager()) {
+      onOpen()
+      await this.untilActive(signal)
+      return
+    }
+    for await (const change of control.watch({ kinds: ['task'], afterStoreIndex: 0 }, signal)) {
+      if (change.established) onOpen()
+      const event = toTaskChange(change)
+      if (event !== undefined)
+        yield createEvent(clock.wallMs(), event.type, event.action, event.id, event.attributes, 'swarm', event.stack)
+    }
+  }
+
   async stop(): Promise<void> {
     this.#stopped.abort(new Error('the daemon is stopping'))
     await this.#loop
@@ -70,28 +92,21 @@ export class ClusterEvents {
 
   async #watch(signal: AbortSignal): Promise<void> {
     const { bus, control } = this.#components
+    let wasActive = false
     try {
       for await (const event of control.watch({ kinds: EVENT_KINDS, afterStoreIndex: 0, onlyTaskEnds: true }, signal)) {
-        if (event.established) this.#active.resolve(undefined)
+        if (event.established) {
+          wasActive = true
+          this.#active.resolve(undefined)
+        }
         this.#components.onChange?.(event)
         const published = toClusterEvent(event)
         if (published !== undefined)
           bus.emit(published.type, published.action, published.id, published.attributes, 'swarm', published.stack)
       }
     } finally {
-      this.#active = Promise.withResolvers()
+      // Otherwise callers still wait for the old promise.
+      if (wasActive) this.#active = Promise.withResolvers()
     }
-  }
-}
-
-/** Yields every change of a task except its end, which `ClusterEvents` publishes. These events are not kept. */
-export async function* watchTasks(
-  { clock, control }: Pick<ClusterEventsComponents, 'clock' | 'control'>,
-  signal: AbortSignal,
-): AsyncGenerator<EngineEvent> {
-  for await (const change of control.watch({ kinds: ['task'], afterStoreIndex: 0 }, signal)) {
-    const event = toTaskChange(change)
-    if (event !== undefined)
-      yield createEvent(clock.wallMs(), event.type, event.action, event.id, event.attributes, 'swarm', event.stack)
   }
 }

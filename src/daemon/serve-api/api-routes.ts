@@ -44,7 +44,7 @@ import type { ClusterWorker } from '../node/agent.ts'
 import type { Configuration } from '../config/configuration.ts'
 import { diskSpace } from '../../shared/base/disk-reserve.ts'
 import type { DiskWatch } from '../disk/watch.ts'
-import { watchTasks } from '../events/cluster-events.ts'
+import type { ClusterEvents } from '../events/cluster-events.ts'
 import type { EventBus } from '../events/event-bus.ts'
 import { PRODUCT_ROOT } from '../paths.ts'
 import type { NodePlugins } from '../plugins/node-plugins.ts'
@@ -82,6 +82,7 @@ export interface RouteParts {
   readonly id: string
   readonly clock: Clock
   readonly bus: EventBus
+  readonly clusterEvents: Pick<ClusterEvents, 'watchTasks'>
   readonly images: ImageService
   readonly volumes: VolumeService
   readonly points: Pick<RestorePoints, 'space'>
@@ -264,11 +265,6 @@ function localNetwork(plane: NetworkPlane, reference: string): string | undefine
 
 export function systemDeps(parts: RouteParts): SystemDeps {
   const { configuration, hostInfo, version, runtimes, id, clock, bus, images, engine, plane, swarm, agent } = parts
-  const control = createControlClient({
-    channel: () => swarm.manager.controlChannel(),
-    errorOf: fromServiceError,
-    clock,
-  })
   const build = readBuildFacts(join(PRODUCT_ROOT, 'dist/build.json'))
   const tools = toolVersions({
     runtime: runtimes.get(configuration().defaultRuntime) ?? configuration().defaultRuntime,
@@ -301,7 +297,7 @@ export function systemDeps(parts: RouteParts): SystemDeps {
     diskUsage: (types) => measureDiskUsage({ ...parts, dataRoot: parts.configuration().dataRoot }, types),
     login: (auth, signal) => images.login(auth, signal),
     subscribe: (listener) => bus.subscribe(listener),
-    watchTasks: (signal) => (swarm.status().manager ? watchTasks({ clock, control }, signal) : undefined),
+    watchTasks: (signal, onOpen) => parts.clusterEvents.watchTasks(signal, onOpen),
     history: (sinceMs) => bus.history(sinceMs),
     swarmHeaders: () => ({ Swarm: swarmHeader(swarm), ...managerHeaders(swarm) }),
     now: () => clock.wallMs(),

@@ -171,10 +171,7 @@ function scopedSystem(all: SystemDeps, user: StoredUser): SystemDeps {
       authorizeRegistry(user, 'serveraddress', host === 'index.docker.io' ? 'docker.io' : host)
       return await all.login(auth, signal)
     },
-    watchTasks(signal) {
-      const events = all.watchTasks(signal)
-      return events && onlyVisible(user, events)
-    },
+    watchTasks: (signal, onOpen) => onlyVisible(user, all.watchTasks(signal, onOpen)),
     history: (sinceMs) => onlyVisible(user, all.history(sinceMs)),
     subscribe: (listener) =>
       all.subscribe((event) => {

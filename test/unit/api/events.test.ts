@@ -1,10 +1,14 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { PassThrough } from 'node:stream'
+import { test, type TestContext } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
+import { pino } from 'pino'
 import { Query, type RouteContext } from '../../../src/api/route.ts'
 import { eventMatches } from '../../../src/api/routes/event-filters.ts'
 import { systemRoutes, type SystemDeps } from '../../../src/api/routes/system.ts'
 import type { EngineEvent } from '../../../src/shared/api-types/events.ts'
+import { ClusterEvents } from '../../../src/daemon/events/cluster-events.ts'
+import { ManualClock } from '../../kit/manual-clock.ts'
 
 const startOf = (image: string): EngineEvent => ({
   Type: 'container',
@@ -46,4 +50,67 @@ test('events are followed until a time that is months away', async (t) => {
   t.mock.timers.tick(DAY_MS)
   await handled
   assert.equal(hasEnded, true)
+})
+
+/** Requests the events of tasks. The test decides when the manager runs, and what its watches send. */
+function followTasks(t: TestContext, manager: { isRunning: boolean }) {
+  const clock = new ManualClock()
+  const watches: PassThrough[] = []
+  const watch = (_: unknown, signal?: AbortSignal): PassThrough => {
+    const stream = new PassThrough({ objectMode: true, signal })
+    watches.push(stream)
+    return stream
+  }
+  const clusterEvents = new ClusterEvents({
+    clock,
+    logger: pino({ enabled: false }),
+    bus: { emit: () => undefined },
+    control: { watch },
+    isManager: () => manager.isRunning,
+  })
+  clusterEvents.start()
+  t.after(() => clusterEvents.stop())
+  const deps = {
+    now: () => 0,
+    subscribe: () => () => undefined,
+    watchTasks: clusterEvents.watchTasks.bind(clusterEvents),
+  } as unknown as SystemDeps
+  const sent: string[] = []
+  const ctx = {
+    query: new Query(new URLSearchParams({ filters: '{"type":["task"]}' })),
+    headers: {},
+    signal: t.signal,
+    jsonStream() {
+      sent.push('headers')
+      return { end: () => sent.push('end') }
+    },
+  } as unknown as RouteContext
+  void systemRoutes(deps)
+    .find(({ path }) => path === '/events')
+    ?.handle(ctx)
+  return { clock, watches, sent }
+}
+
+test('the headers of a stream of task events wait until the manager watches the tasks', async (t) => {
+  const { watches, sent } = followTasks(t, { isRunning: true })
+  await setImmediate()
+  assert.deepEqual(sent, [])
+  for (const watch of watches) watch.write({ established: true })
+  await setImmediate()
+  assert.deepEqual(sent, ['headers'])
+})
+
+test('a stream of task events ends when the manager starts, also if its first watch fails', async (t) => {
+  const manager = { isRunning: false }
+  const { clock, watches, sent } = followTasks(t, manager)
+  await setImmediate()
+  manager.isRunning = true
+  await clock.advance(1_000)
+  watches[0]!.destroy(new Error('the connection was refused'))
+  await setImmediate()
+  await clock.advance(1_000)
+  assert.deepEqual(sent, ['headers'])
+  watches[1]!.write({ established: true })
+  await setImmediate()
+  assert.deepEqual(sent, ['headers', 'end'])
 })
