@@ -167,7 +167,7 @@ test("an allowlist admits the same spellings of an IPv4 address as Node.js's Blo
 
 /** By the text with which a grant names each. */
 const LEFTOVERS = {
-  'variables: TOKEN': 'essaim stack env set $STACK TOKEN=sesame',
+  TOKEN: 'essaim stack env set $STACK TOKEN=sesame',
   PREVIEW_KEY: 'essaim stack env set --previews $STACK PREVIEW_KEY=sesame',
   'secrets:': 'echo sesame | docker secret create --label com.docker.stack.namespace=$STACK ${STACK}_key -',
   'configs:': 'echo sesame | docker config create --label essaim.owner=$STACK ${STACK}_file -',
