@@ -325,15 +325,13 @@ test('an admin backs up a volume, and restores it', async () => {
   await click(page.getByRole('dialog'), 'button', 'Back up')
   await page.getByRole('dialog').waitFor({ state: 'detached' })
   await inTask(m2, 'shop_db', 'echo mistake > /data/orders')
-  // The first button may still be that of an earlier backup.
+  // A periodic restore point may be newer, and the first backup in the list may still be an earlier one.
+  const newestBackup = page.getByRole('row', { name: 'the backup target' }).first()
   await eventually('the page to list all backups', async () => {
     const { Backups } = await backupsOf(m2, 'shop_data')
-    return (
-      (await page.locator('tbody tr:has(button) time').first().getAttribute('datetime')) ===
-      new Date(Backups.at(-1)!.Time).toJSON()
-    )
+    return (await newestBackup.locator('time').getAttribute('datetime')) === new Date(Backups.at(-1)!.Time).toJSON()
   })
-  await click(page, 'button', 'Restore')
+  await click(newestBackup, 'button', 'Restore')
   await see(page.getByRole('dialog'), 'no longer see what was written after')
   await checkAccessibility(page)
   await click(page.getByRole('dialog'), 'button', 'Restore')
