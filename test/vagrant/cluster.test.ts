@@ -47,7 +47,7 @@ async function section(heading: string, expected: readonly (RegExp | undefined)[
       assert.match(output, pattern, command)
       return output
     }
-    await (LOOKS.test(command) ? eventually(command, run, TIMEOUT_MS) : run())
+    await withLogs(() => (LOOKS.test(command) ? eventually(command, run, TIMEOUT_MS) : run()))
   }
 }
 
@@ -244,7 +244,7 @@ test('limits: without Docker, Essaim provides the docker command and socket', as
 })
 
 /** Shows what the machines have logged if the work fails, because they are gone afterwards. */
-async function withLogs(work: () => Promise<void>): Promise<void> {
+async function withLogs(work: () => Promise<unknown>): Promise<void> {
   await work().catch(async (error: unknown) => {
     const read = 'journalctl --no-pager --lines 150 --unit essaimd --unit essaim-upgrade | cut -c 8-330; essaim history'
     for (const machine of ALL) console.log(`${machine}:\n${(await machines.try(machine, read)).stdout}`)
