@@ -140,7 +140,7 @@ const create: CommandSpec = {
     checkReference(name)
     const entries = ['config.json', 'rootfs']
     const missing = entries.map((entry) => join(directory, entry)).find((file) => !existsSync(file))
-    if (missing !== undefined) throw invalidArgument('plugin-directory', `open ${missing}: no such file or directory`)
+    if (missing !== undefined) throw invalidArgument('plugin-folder', `open ${missing}: no such file or directory`)
     const mode = options['compress'] === true ? '-czf' : '-cf'
     const stream = runTar([mode, '-', '--numeric-owner', '--xattrs', '-C', directory, ...entries])
     await cli.client().json('POST', '/plugins/create', { query: { name }, stream, contentType: 'application/x-tar' })

@@ -90,7 +90,9 @@ export function toServicePaths(conversion: Conversion, name: string): ServicePat
       result.volumes.push(outcome.entry)
       if (outcome.newVolume !== undefined) result.newVolumes.push(outcome.newVolume)
     } else {
-      const upload: Upload = { id: `${outcome.ship} ${mount.path}`, path: mount.path, kind: outcome.ship, ignore: '' }
+      // The stored digest of a git branch covers this id. With another id, an unchanged project is released again.
+      const id = `${outcome.ship === 'file' ? 'file' : 'folder'} ${mount.path}`
+      const upload: Upload = { id, path: mount.path, kind: outcome.ship, ignore: '' }
       const Subpath = outcome.ship === 'file' ? basename(mount.path) : ''
       result.shipped.push([{ Context: upload.id, Subpath, Target: mount.target }, upload])
     }

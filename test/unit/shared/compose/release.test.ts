@@ -302,6 +302,17 @@ describe('a running service keeps its meaning', () => {
 })
 
 describe('a path of the project', () => {
+  test('has the id of version 0.2.0, which stored digests of git branches cover', () => {
+    const { uploads } = release(web('volumes: ["./nginx.conf:/etc/n.conf", "./site:/www/:ro"]'))
+    assert.deepEqual(
+      uploads.map(({ id }) => id.split(' ')),
+      [
+        ['file', '/shop/nginx.conf'],
+        ['folder', '/shop/site'],
+      ],
+    )
+  })
+
   test('travels with the release if it is a file or a read-only directory', () => {
     const result = release(web('volumes: ["./nginx.conf:/etc/n.conf", "./site:/www/:ro", "/srv:/srv"]'))
     assert.deepEqual(
