@@ -4,6 +4,8 @@
 set -eu
 root=$(CDPATH='' cd "$(dirname "$0")/.." && pwd)
 node=$root/node_modules/node/bin/node
+. "$root/scripts/build-lock.sh"
+lock_build "$root"
 "$root/scripts/install-modules.sh"
 "$node" "$root/scripts/build.ts"
-exec "$node" "$root/deploy/package/main.ts" "$@"
+"$node" "$root/deploy/package/main.ts" "$@"

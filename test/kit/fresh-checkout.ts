@@ -6,7 +6,7 @@ import { join } from 'node:path'
 const ROOT = join(import.meta.dirname, '../..')
 const DIRECTORIES = ['bin', 'dashboard', 'deploy', 'proto', 'scripts', 'src']
 const FILES = ['LICENSE', 'package.json', 'package-lock.json', 'tsconfig.json']
-const POSIX_COMMANDS = ['cmp', 'dirname', 'readlink']
+const POSIX_COMMANDS = ['cmp', 'dirname', 'ln', 'readlink', 'rm', 'sleep']
 
 export interface FreshCheckout {
   /** Contains a space. */

@@ -13,9 +13,14 @@ after(() => rmSync(directory, { recursive: true }))
 
 const shell = (script: string): string => execFileSync('sh', ['-ec', script], { cwd: directory, encoding: 'utf8' })
 
-test('a fresh checkout builds its client and a package, which has nothing of the host', () => {
+test('a fresh checkout builds its client once, and a package, which has nothing of the host', () => {
   const { root, commands } = createFreshCheckout(directory)
   const onLaptop = (line: string): string => shell(`PATH=${commands}; umask 077; ${line}`)
+  // A build that was killed has left its lock.
+  shell(`ln -s $$ '${root}/.build-lock'`)
+  const untilLocked = `until [ "$(readlink '${root}/.build-lock')" = $! ]; do kill -0 $!; sleep 0.1; done`
+  const concurrent = onLaptop(`essaim --version 2>&1 & ${untilLocked}; essaim --version 2>&1; wait $!`)
+  assert.equal(concurrent.match(/^built dist/gm)?.length, 1, concurrent)
   const version = onLaptop('essaim --version')
   assert.match(version, /^.*version.*\n$/)
 
