@@ -49,6 +49,8 @@ test('the pgBackRest example restores earlier and later times, and the latest da
     assert.equal(await eventually('the restore', async () => (await query(orders)) || false, TIMEOUT_MS), expected)
   }
   sh.write('pgbackrest.yaml', example)
+  // The bucket is on a node, whose ports are closed to a contained stack.
+  await sh.run('essaim stack grant pg --reach node-ports')
   // The image stands in for the guide's build.
   await sh.run(page('Deploy it', 1))
   await eventually('the database', () => query('create table orders (n int)').then(() => true), TIMEOUT_MS)
