@@ -228,8 +228,16 @@ export class MemoryWatch {
     // Read the room again: a container that has exited meanwhile no longer ranks first, but has freed its memory.
     if (this.#mayEvict && isOomImminent(room) && this.#nowMs() >= this.#waitUntilMs)
       this.#evict(chooseVictim(this.#listUsers(), this.#readRoom()), room)
-    for (const [id, score] of planOomScores(this.#listUsers(), room))
+    // Otherwise the next container in the ranking would be blamed for the memory of a victim that is still exiting.
+    const freeBytes = room.freeBytes + this.#sumExitingBytes()
+    for (const [id, score] of planOomScores(this.#listUsers(), { ...room, freeBytes }))
       this.#watched.get(id)?.setScore(score, room.totalBytes)
+  }
+
+  /** Returns the memory that evicted containers are about to release. */
+  #sumExitingBytes(): number {
+    if (this.#nowMs() >= this.#waitUntilMs) return 0
+    return this.#watched.values().reduce((sum, { container }) => sum + (container.progress.eviction?.usedBytes ?? 0), 0)
   }
 
   /**

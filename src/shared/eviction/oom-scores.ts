@@ -34,8 +34,9 @@ export function planOomScores(users: readonly MemoryUser[], room: MemoryRoom): R
   const dataScore = computeDataScore(users, room)
   const toScore = (user: MemoryUser): number => {
     if (user.kind === 'expendable') return EXPENDABLE_SCORE
-    if (user === likelyLeak) return LIKELY_LEAK_SCORE
+    // A database that fills its buffers looks like a leak. With a leak's score, a neighbour's burst would kill it.
     if (user.kind === 'database') return PROTECTED_SCORE
+    if (user === likelyLeak) return LIKELY_LEAK_SCORE
     const penalty = computeNewGrowth(user.history) < SIGNIFICANT_BYTES ? 0 : RISING_PENALTY
     if (isProtected(user)) return dataScore + penalty
     return user.history.arrival === undefined ? STATELESS_SCORE + penalty : ARRIVING_SCORE

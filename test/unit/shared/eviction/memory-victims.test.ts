@@ -134,9 +134,17 @@ test('a leak of any speed loses against steady tasks, even if the kernel chooses
   )
 })
 
-test('a database that grew an hour ago is not offered to the kernel', () => {
-  const scores = planOomScores(...toNode({ web, db: { ...db, history: rising(100, 500, HOUR) } }, 200))
-  assert.equal(scores.get('db'), 0)
+test('a database that has grown is not offered to the kernel, however recently and however full its node is', () => {
+  for (const seconds of [5, HOUR])
+    for (const freeMib of [1, 200]) {
+      const scores = planOomScores(...toNode({ web, db: { ...db, history: rising(100, 500, seconds) } }, freeMib))
+      assert.equal(scores.get('db'), 0)
+    }
+})
+
+test('a task with data that grew an hour ago goes to the kernel after a stateless one', () => {
+  const scores = planOomScores(...toNode({ web, files: { kind: 'data', history: rising(100, 500, HOUR) } }, 200))
+  assert.ok(scores.get('files')! < scores.get('web')!)
 })
 
 test('a leak counts as steady growth, unlike a warm-up, a daily cycle, or a leak with room for weeks', () => {
