@@ -153,17 +153,19 @@ class Calls {
     return others?.mayReplace === true && others.endpoints.length > 0
   }
 
-  contact(): Promise<Contact> {
-    return (this.#contact ??= this.#find().catch((error: unknown) => {
+  async contact(signal?: AbortSignal): Promise<Contact> {
+    // Other calls must not wait for a ping that this one may abort.
+    if (signal !== undefined) this.#contact ??= Promise.resolve(await this.#find(signal))
+    return await (this.#contact ??= this.#find().catch((error: unknown) => {
       this.#contact = undefined
       throw error
     }))
   }
 
-  async #find(): Promise<Contact> {
+  async #find(signal?: AbortSignal): Promise<Contact> {
     const { apiVersion, others } = this.#settings
     if (apiVersion !== undefined && !this.#mayFailOver) return { endpoint: this.#own, headers: {} }
-    const contact = await findEngine(this.#own, others)
+    const contact = await findEngine(this.#own, others, signal)
     others?.learn(contact)
     if (contact.endpoint !== this.#own) this.#warn(`${this.#own.url} is not available; using ${contact.endpoint.url}`)
     return contact
@@ -193,7 +195,7 @@ class Calls {
     waitForResponse: (request: ClientRequest) => Promise<T>,
     mayRepeat = this.#mayFailOver && options.stream === undefined,
   ): Promise<T> {
-    const contact = await this.contact()
+    const contact = await this.contact(options.signal)
     const { endpoint } = contact
     if (options.body !== undefined) this.#warn(warnOfOlderEngine(contact.headers))
     const request = await open(endpoint, {

@@ -45,12 +45,18 @@ async function ping(endpoint: EngineEndpoint, signal?: AbortSignal): Promise<Con
  * Returns the context's own engine if it is a manager that hears the leader. Otherwise returns such a manager of the
  * same cluster, or else whichever responds.
  *
+ * @param signal aborts the ping of a single engine. A search among several managers has its own timeout
  * @throws the error of the context's own engine
  */
-export async function findEngine(own: EngineEndpoint, others: KnownManagers | undefined): Promise<Contact> {
-  if (others === undefined || others.endpoints.length === 0) return ping(own)
+export async function findEngine(
+  own: EngineEndpoint,
+  others: KnownManagers | undefined,
+  signal?: AbortSignal,
+): Promise<Contact> {
+  if (others === undefined || others.endpoints.length === 0) return ping(own, signal)
   if (others.mayReplace) return race(own, others)
-  return ping(own).catch((cause: unknown) => {
+  return ping(own, signal).catch((cause: unknown) => {
+    if (signal?.aborted === true) throw cause
     const hosts = others.endpoints.map(({ url }) => url).join(', ')
     const why = `This command acts on one machine, so it uses none of the other managers (${hosts}).`
     throw unavailable('no-engine', `${toConnectionError(cause, own).message} ${why}`, { cause })
