@@ -155,6 +155,8 @@ const EPISODES: Readonly<Record<string, (scene: MistakesScene, choices: Choices)
   },
 
   'renamed volume with consent': async (scene, { volume }) => {
+    // A token expires when a release completes, and that of an earlier `service update` stays open for some seconds.
+    await scene.lastRelease()
     const token = findToken(await refusalOf(scene.deploy(toRenamed(volume))))
     const output = await scene.deploy(toRenamed(volume), `--confirm ${token}`)
     assert.notDeepEqual(await scene.listMissing(), [])
