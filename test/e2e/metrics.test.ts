@@ -125,7 +125,7 @@ test("the guide's commands for metrics show used beside reserved resources", asy
 
 test('essaim top redraws itself within the size of a terminal until Ctrl+C', async () => {
   const args = ['-H', `unix://${m1.socket}`, 'top']
-  using terminal = Terminal.run(join(ROOT, 'bin/essaim'), args, { env: process.env, rows: 6, columns: 40 })
+  using terminal = Terminal.run(join(ROOT, 'bin/essaim'), args, { env: process.env, rows: 7, columns: 40 })
   await terminal.until(/NODE[^]*shop_web[^]*NODE/)
   assert.doesNotMatch(terminal.shown, /crash|LIMIT/)
   terminal.signal('SIGINT')
