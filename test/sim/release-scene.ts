@@ -70,6 +70,7 @@ export interface StackSketch {
   readonly secrets?: Readonly<Record<string, string>>
   readonly configs?: Readonly<Record<string, string>>
   readonly prune?: boolean
+  readonly dataFrom?: string
   /** The release builds an image from `context` for the services that name the placeholder `name`. */
   readonly build?: { readonly name: string; readonly context: string }
 }
@@ -151,13 +152,14 @@ export function toRequest({
   secrets = {},
   configs = {},
   prune = false,
+  dataFrom = '',
   build,
 }: StackSketch): ReleaseRequest {
   const annotations = (key: string) => ({ name: `${stack}_${key}`, labels: { [STACK_LABEL]: stack } })
   const toFile = ([key, text]: [string, string]) => ({ annotations: annotations(key), data: Buffer.from(text) })
   const all = Object.values(services).flatMap((service) => [service, ...(service.preStart ?? [])])
   const value = {
-    ...DesiredStack.create({ prune }),
+    ...DesiredStack.create({ prune, dataFrom }),
     builds: build ? [BuildSpec.fromPartial({ ...build, service: `${stack}_web`, dockerfile: 'FROM scratch' })] : [],
     services: Object.entries(services).flatMap(([name, sketch]) => toEntries(stack, name, sketch)),
     networks: [...new Set(all.map(({ network = 'default' }) => network))].map((key) =>

@@ -87,7 +87,10 @@ export function planCopyStep(
   }
   const earlier = steps.filter(({ kind }) => kind === StepKind.BUILD || kind === StepKind.DISTRIBUTE)
   const { databases, others } = planRestarts(draft.writer.view, replaced, steps)
-  return [...earlier, newStep(StepKind.COPY, '', { dataFrom }), ...databases, ...steps.slice(earlier.length), ...others]
+  const ordered = [...earlier, newStep(StepKind.COPY, '', { dataFrom }), ...databases, ...steps.slice(earlier.length)]
+  // The watch verifies the routes only after all services have started, so a later start would block it.
+  const watchAt = ordered.findIndex(({ kind }) => kind === StepKind.WATCH)
+  return ordered.toSpliced(watchAt === -1 ? ordered.length : watchAt, 0, ...others)
 }
 
 function toChange({ name: Name, source, replaced }: VolumeCopyPlan): ReleaseChange {

@@ -18,6 +18,7 @@ import {
 } from '../../../../../proto/gen/objects.ts'
 import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
+import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
 import { volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { shop, startsOf } from './shop.ts'
@@ -368,4 +369,26 @@ test('whatever interrupts a rollback with data, code and all volumes end at the 
     assert.ok([...scene.view.list('volume')].every(({ operation }) => operation === undefined))
   })
   await fc.assert(property, { numRuns: 12, seed: 1, endOnFailure: true })
+})
+
+test('a stack with a route and a migration gets fresh data from another stack', async () => {
+  const scene = await ReleaseScene.start(1, volumeWorkers())
+  respondToOrders(scene, undefined)
+  await scene.enableHttp()
+  const toStack = (name: string): StackSketch => ({
+    name,
+    services: {
+      web: { host: `${name}.test`, uploads: [`${name}_media`], needs: { migrate: 'COMPLETED' } },
+      migrate: { replicas: 'job' },
+    },
+  })
+  for (const name of ['shop', 'staging']) {
+    await scene.deploy(toStack(name))
+    const labels = { [STACK_LABEL]: name }
+    await scene.write((view) => view.update('volume', { ...volumeOf(scene, `${name}_media`), labels }))
+  }
+  const request = { ...toStack('staging'), dataFrom: 'shop' }
+  const { State, Error, Steps } = await scene.deploy(await scene.accept(request, 'replace-data:staging'))
+  assert.equal(State, 'complete', Error)
+  assert.deepEqual(Steps.map(({ Name }) => Name).slice(-3, -1), ['staging_migrate', 'staging_web'])
 })
