@@ -92,12 +92,15 @@ class Churn {
     return all[this.#below(Math.max(1, all.length))]
   }
 
+  async program(): Promise<void> {
+    await this.host.call('program', [this.#cluster()])
+  }
+
   async operate(): Promise<void> {
     const { plane } = this.host
     switch (this.#below(7)) {
       case 0:
-        await this.host.call('program', [this.#cluster()])
-        return
+        return this.program()
       case 1:
         await plane.createNetwork(networkRequest(`net${(this.#serial += 1)}`))
         return
@@ -219,6 +222,7 @@ for (const seed of SEEDS) {
       const untouched = host.leftovers()
       const churn = new Churn(host, (bound) => random.below(bound))
       await host.start()
+      await churn.program()
       await churn.operate()
       let deaths = 0
       for (let death = 0; death < DEATHS; death += 1) {
