@@ -388,7 +388,8 @@ test('a port that is taken fails the init and is named', LIMIT, async () => {
   await using swarm = new TestSwarm()
   const one = await swarm.add()
   const { createServer } = await import('node:net')
-  const holder = createServer()
+  // A node may dial this address, and an open connection would keep the server from closing.
+  const holder = createServer((socket) => socket.destroy())
   await new Promise<void>((resolve) => holder.listen(2377, one.address, resolve))
   try {
     await assert.rejects(one.init(), {
