@@ -132,6 +132,8 @@ async function undoDelete(application: Deployed): Promise<void> {
     return true
   }
   await eventually('a periodic point', hasPoint, POINT_TIMEOUT_MS)
+  // The point may be new, and `--at 1s` only finds an older one.
+  await delay(2_000)
   await application.deleteRows(application.cluster)
   assert.equal(await hasData(), false)
   await run(`essaim volume restore --at 1s ${volume}`)
