@@ -1,6 +1,7 @@
 /** The command `exec`. Follows docker/cli, cli/command/container/exec.go. */
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { readEnvFile } from '../service/values.ts'
+import { unavailable } from '../../shared/base/errors.ts'
 import { envEntry } from '../../shared/syntax/entries.ts'
 import { given, Flags, type Json } from '../parse/given-flags.ts'
 import { checkTty, consoleSize, copyStreams, followWindowSize } from './terminal.ts'
@@ -75,6 +76,9 @@ export const execCommand: CommandSpec = {
     } finally {
       stopFollowing?.()
     }
-    return (await client.call('GET /exec/{id}/json', { params: { id: Id } })).ExitCode ?? 0
+    const { ExitCode } = await client.call('GET /exec/{id}/json', { params: { id: Id } })
+    if (ExitCode === null)
+      throw unavailable('exec-disconnected', 'the connection was lost, and the command may still be running')
+    return ExitCode
   },
 }

@@ -138,7 +138,6 @@ export class ExecTable {
     const exec = this.#get(id)
     if (exec.state === 'ended') throw conflict('exec-ended', `Error: Exec command ${id} has already run`)
     if (exec.state === 'running') throw conflict('exec-running', `Error: Exec command ${id} is already running`)
-    requireRunning(exec.container)
     const { request } = exec
     const tty = request.Tty ?? false
     const streamNames = options.detach
@@ -165,6 +164,8 @@ export class ExecTable {
     const specPath = join(directory, 'process.json')
     let release = (): void => undefined
     try {
+      // This failure needs an exit code too, because docker treats a missing one as 0.
+      requireRunning(container)
       const spec = this.#process(exec, options, await accountsOf(this.#context, container, options.deadline))
       const { remapped } = container.progress
       const hostUser = remapped && ownerOnHost(spec.user, remapped)

@@ -67,5 +67,5 @@ export function execError(thrown: unknown, command: string): EssaimError {
   })
 }
 
-export const exitCodeOfExecFailure = ({ message }: EssaimError): number =>
-  message.includes('permission denied') ? EXIT_NOT_EXECUTABLE : EXIT_NOT_FOUND
+export const exitCodeOfExecFailure = (error: EssaimError): number =>
+  error.class === 'conflict' || error.message.includes('permission denied') ? EXIT_NOT_EXECUTABLE : EXIT_NOT_FOUND

@@ -189,3 +189,14 @@ test('exec runs with the environment, the user, the directory, the privileges an
   assert.equal((await daemon.call('POST', `/containers/${id}/exec`, { Cmd: [] })).status, 400)
   assert.equal((await daemon.call('POST', `/containers/${id}/exec`, { Cmd: ['x'], DetachKeys: 'ctrl-?' })).status, 400)
 })
+
+for (const action of ['kill', 'pause'])
+  test(`an exec has a failing exit code after a ${action} between its creation and its start`, async () => {
+    const id = await sleeper()
+    const { Id } = (await made('POST', `/containers/${id}/exec`, { Cmd: ['true'] })).json<{ Id: string }>()
+    await made('POST', `/containers/${id}/${action}`)
+    await made('POST', `/exec/${Id}/start`, { Detach: false })
+    const { ExitCode } = (await made('GET', `/exec/${Id}/json`)).json<{ ExitCode: number | null }>()
+    await made('DELETE', `/containers/${id}?force=1`)
+    assert.equal(ExitCode, 126)
+  })
