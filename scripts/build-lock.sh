@@ -6,6 +6,11 @@
 lock_build() {
   lock=$1/.build-lock
   announced=
+  # The quick start and the tests run as root, also in a user's checkout.
+  if [ -e "$1/dist" ] && [ ! -w "$1/dist" ]; then
+    echo "cannot build, because another user owns $1/dist. Run: sudo chown -R \$USER '$1'" >&2
+    exit 1
+  fi
   while :; do
     if ! holder=$(readlink "$lock"); then
       if failure=$(ln -s $$ "$lock" 2>&1); then break; fi
