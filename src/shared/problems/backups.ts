@@ -46,7 +46,7 @@ function findMissingBackups({ settings, readOnly, items, uncovered }: BackupFact
   if (!settings.enabled) {
     const count = items.filter(({ source }) => source).length
     const message = `Backups are off for ${formatCount(count, 'volume')} of services`
-    return count === 0 ? [] : [ofCluster(message, 'Run "essaim backup enable"')]
+    return count === 0 ? [] : [ofCluster(message, 'Run "essaim backup enable --to URL"')]
   }
   const onNode = settings.target?.onNode ?? ''
   const nearTarget = ofCluster(

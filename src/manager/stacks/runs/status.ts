@@ -78,7 +78,9 @@ function findEviction(view: ReadView, task: Task): string | undefined {
   if (isLost(node)) return `node ${hostnameOf(view, task.nodeId)} is down`
   const condition = stateOf(task) < TaskState.RUNNING ? findBlockingCondition(node) : undefined
   if (condition !== undefined) return `node ${hostnameOf(view, task.nodeId)} ${CONDITIONS[condition.kind].text}`
-  return isDrained(node) ? `node ${hostnameOf(view, task.nodeId)} is being drained` : undefined
+  if (!isDrained(node)) return undefined
+  const hostname = hostnameOf(view, task.nodeId)
+  return `node ${hostname} is drained; "essaim node update --availability active ${hostname}" allows tasks there again`
 }
 
 function describeOperation(volumes: readonly Volume[]): string {
