@@ -18,7 +18,7 @@ import { hasEnded } from './records.ts'
 import { findStepWithoutTasks } from './route-reports.ts'
 import type { Run } from './run.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from './step-result.ts'
-import { noteFewRequests, awaitsEvidence, verifyTraffic } from './traffic.ts'
+import { noteFewRequests, noteUnseenResponses, awaitsEvidence, verifyTraffic } from './traffic.ts'
 import { awaitUpgrade, commitUpgrade } from './upgrades.ts'
 import { awaitNode, awaitPorts, deployService, dropService, stopJob } from './writes.ts'
 
@@ -173,6 +173,7 @@ export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
   askForConfirmation(run.view, unconfirmed)
   if (unconfirmed.length > 0) return CONTINUE
   for (const { step, census } of watched) noteFewRequests(run, step, census)
+  if (watched.some(({ step }) => !run.creates(step.name))) noteUnseenResponses(run)
   run.end(watch)
   return CONTINUE
 }

@@ -4,6 +4,7 @@ import type { ReleaseStep, Service, Task } from '../../../../proto/gen/objects.t
 import type { RequestWaits } from '../../../../proto/gen/usage.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { ReleaseCause, TrafficFailure } from '../../../shared/causes/releases.ts'
+import { hasRoutes } from '../../http-services.ts'
 import { findPhase, listWatchedRemovals, listWatchedUpdates } from '../../release-stages.ts'
 import { listNeededServices } from '../../task-rules/route-needs.ts'
 import { isSameTask } from '../../task-rules/same-spec.ts'
@@ -182,6 +183,14 @@ export function noteFewRequests(run: Run, step: ReleaseStep, census: Slots): voi
       ? `${step.name} got too few requests to evaluate its responses, so only its health was checked`
       : `the stack's routes got too few requests to evaluate ${step.name}, so only its health was checked`,
   )
+}
+
+/** Adds a note if visitors reach the stack only through published ports, where no proxy sees the responses. */
+export function noteUnseenResponses(run: Run): void {
+  const services = run.content.services.flatMap(({ name }) => run.serviceOf(name) ?? [])
+  const hasPorts = services.some(({ endpoint }) => (endpoint?.ports.length ?? 0) > 0)
+  if (hasPorts && !services.some((service) => hasRoutes(service, run.view)))
+    run.note('the stack has no HTTP route, so only its health was checked, not the responses on its ports')
 }
 
 function listNewTasks(step: ReleaseStep, { slots }: Slots): readonly Task[] {

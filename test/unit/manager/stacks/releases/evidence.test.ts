@@ -301,3 +301,10 @@ test('a quiet site whose every request fails is watched until the verdict', asyn
   for (const site of [STEADY, PROXIED])
     assert.equal(await release({ ...site, pagesPerSecond: 0.5 }, FAST, failing(100)), 'server-errors')
 })
+
+test('an update says that responses were not checked if its stack has only published ports', async () => {
+  const scene = await ReleaseScene.start()
+  const deploy = (image: string) => scene.deploy({ services: { proxy: { port: 80 }, app: { image } } })
+  assert.deepEqual((await deploy('app:1')).Notes, [])
+  assert.match((await deploy('app:2')).Notes.join(), /has no HTTP route, so only its health was checked/)
+})
