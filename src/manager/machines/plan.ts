@@ -119,8 +119,12 @@ function install(record: Maintenance, facts: MaintenanceFacts, member: Member, t
   const seen = record.waiting && ` (${record.waiting})`
   if (hasRolledBack(report)) return fail(record, facts, `on ${hostname}, ${error}${seen}`)
   if (state === 'none') return fail(record, facts, `${hostname} has lost its packages`)
-  if (elapsedMs(facts, turn.sinceMs) > record.timeoutMs + NODE_FIRST_MS)
+  if (elapsedMs(facts, turn.sinceMs) > record.timeoutMs + NODE_FIRST_MS) {
+    // The cause may be an earlier node that has rolled back, such as a manager that the majority needed.
+    const asked = [...having(record, 'done'), member]
+    if (asked.some((each) => !facts.reports.has(each.nodeId))) return { record, orders: orderAll(asked, 'report') }
     return fail(record, facts, `${hostname} has not become healthy in time${seen}`)
+  }
   if (state === 'prepared') {
     const obstacle = findObstacle(record, facts, member)
     return wait(record, obstacle, member, obstacle ? 'report' : 'install')

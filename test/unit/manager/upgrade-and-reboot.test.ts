@@ -287,7 +287,8 @@ test('if a daemon keeps failing after its check, all nodes roll back without the
     )
     assert.ok(sim.machines.every(({ version }) => version === 'old'))
   })
-  await fc.assert(property, { ...RUNS, numRuns: RUNS.numRuns / 5 })
+  // In the example, one manager fails just when the next one would restart.
+  await fc.assert(property, { ...RUNS, numRuns: RUNS.numRuns / 5, examples: [[[3, 1], 4, 3, false]] })
 })
 
 test('an upgrade takes the workers, then the managers, and the leader last', async () => {
