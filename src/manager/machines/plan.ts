@@ -63,7 +63,11 @@ export function planMaintenance(record: Maintenance, facts: MaintenanceFacts): M
   }
   if (state === 'trial') return { record, orders: orderAll(done, 'report') }
   if (current === undefined || turn === undefined) return beginNext(record, facts)
-  return (upgrade ? install : reboot)(record, facts, current, turn)
+  if (upgrade === undefined) return reboot(record, facts, current, turn)
+  const step = install(record, facts, current, turn)
+  // If an upgraded manager fails, the current node may fail for lack of a majority. The error should name the first.
+  const managers = done.filter(({ nodeId }) => facts.nodes.get(nodeId)?.manager !== undefined)
+  return { ...step, orders: { ...orderAll(managers, 'report'), ...step.orders } }
 }
 
 function prepare(record: Maintenance, facts: MaintenanceFacts): MaintenanceStep {
@@ -119,12 +123,8 @@ function install(record: Maintenance, facts: MaintenanceFacts, member: Member, t
   const seen = record.waiting && ` (${record.waiting})`
   if (hasRolledBack(report)) return fail(record, facts, `on ${hostname}, ${error}${seen}`)
   if (state === 'none') return fail(record, facts, `${hostname} has lost its packages`)
-  if (elapsedMs(facts, turn.sinceMs) > record.timeoutMs + NODE_FIRST_MS) {
-    // The cause may be an earlier node that has rolled back, such as a manager that the majority needed.
-    const asked = [...having(record, 'done'), member]
-    if (asked.some((each) => !facts.reports.has(each.nodeId))) return { record, orders: orderAll(asked, 'report') }
+  if (elapsedMs(facts, turn.sinceMs) > record.timeoutMs + NODE_FIRST_MS)
     return fail(record, facts, `${hostname} has not become healthy in time${seen}`)
-  }
   if (state === 'prepared') {
     const obstacle = findObstacle(record, facts, member)
     return wait(record, obstacle, member, obstacle ? 'report' : 'install')

@@ -287,8 +287,15 @@ test('if a daemon keeps failing after its check, all nodes roll back without the
     )
     assert.ok(sim.machines.every(({ version }) => version === 'old'))
   })
-  // In the example, one manager fails just when the next one would restart.
-  await fc.assert(property, { ...RUNS, numRuns: RUNS.numRuns / 5, examples: [[[3, 1], 4, 3, false]] })
+  // In the examples, one manager fails just before or after the next one restarts.
+  await fc.assert(property, {
+    ...RUNS,
+    numRuns: RUNS.numRuns / 5,
+    examples: [
+      [[3, 1], 4, 3, false],
+      [[2, 1], 9, 5, false],
+    ],
+  })
 })
 
 test('an upgrade takes the workers, then the managers, and the leader last', async () => {
