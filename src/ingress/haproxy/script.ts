@@ -55,7 +55,8 @@ core.register_action("read_parameter", { "http-req" }, function(txn, wanted)
     for part in pair:gmatch("[^;]+") do
       local name, value = part:match("^([^=]*)=?(.*)")
       if loose_name(decode(name)) == loosely_wanted then
-        if part ~= pair or decode(name) ~= wanted or value:gsub("%%%x%x", ""):find("%%") then return end
+        -- nginx does not decode names, and the names in rules need no escapes.
+        if part ~= pair or name ~= wanted or value:gsub("%%%x%x", ""):find("%%") then return end
         value = decode(value)
         if value:find("[\0\n]") or (found or value) ~= value then return end
         found = value

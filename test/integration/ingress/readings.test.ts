@@ -102,7 +102,7 @@ test('rules match the decoded query, and a parameter with two readings is refuse
   await node.serve([guarded('Host(`app.test`) && Query(`action`, `admin`)'), routed('other')])
   const unclear = ['action=x&action=admin', 'x=1;action=admin', 'action[]=admin', '+action=admin', 'Action=admin']
   await expectStatuses({
-    '/?%61ction=admin': 403,
+    '/?%61ction=admin': 400,
     '/?x=%&action=%61dmin&action=admin': 403,
     '/?action=view&tag=a&tag=b;c': 200,
     '/?x=action=admin': 200,
@@ -112,6 +112,7 @@ test('rules match the decoded query, and a parameter with two readings is refuse
   await expectStatuses({ '/?action=x&action=admin': 200 }, 'Host: other.test')
   await node.serve([guarded('Host(`app.test`)', 'Host(`app.test`) && Query(`public`)')])
   await expectStatuses({ '/?public': 200, '/?public=': 200, '/?x=?public=': 403, '/?x=;public=': 400, '/': 403 })
+  await expectStatuses({ '/?publi%63': 400 })
 })
 
 test('a header is refused if only one of its values chooses the router', async () => {
