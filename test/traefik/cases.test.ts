@@ -103,7 +103,7 @@ both(
     get('h.test/', 400, { target: 'http://h.test?a=1&x=@h.test/public', differs: 'could read in another way' }),
     get('h.test/public/../x', 400, { differs: 'could read in another way' }),
     get('open.test/?%61ction=admin', 400, { differs: 'could read in another way' }),
-    get('open.test/?action=%61dmin', 401),
+    get('open.test/?action=%61dmin', 400, { differs: 'could read in another way' }),
     get('open.test/?a=1&action=admin', 401),
     get('open.test/my%20files', 401),
     get('open.test/c%2B%2B', 401, { differs: 'an escaped `+` or `:`' }),

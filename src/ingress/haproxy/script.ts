@@ -42,6 +42,14 @@ core.register_converters("normalise", normalise)
 
 local function decode(text) return (text:gsub("%+", " "):gsub("%%(%x%x)", to_byte)) end
 
+-- "~" does not count, because browsers escape it in forms.
+local function has_needless_escape(text)
+  for hex in text:gmatch("%%(%x%x)") do
+    if to_byte(hex):find("[%w._-]") then return true end
+  end
+  return false
+end
+
 -- PHP and Express read "a[]" as "a", PHP reads " a.b" as "a_b", and ASP.NET ignores case.
 local function loose_name(name) return (name:match("^[ [%]]*([^[%]\0]*)"):gsub("[ .]", "_"):lower()) end
 
@@ -55,8 +63,9 @@ core.register_action("read_parameter", { "http-req" }, function(txn, wanted)
     for part in pair:gmatch("[^;]+") do
       local name, value = part:match("^([^=]*)=?(.*)")
       if loose_name(decode(name)) == loosely_wanted then
-        -- nginx does not decode names, and the names in rules need no escapes.
-        if part ~= pair or name ~= wanted or value:gsub("%%%x%x", ""):find("%%") then return end
+        -- nginx decodes neither names nor values. The names in rules need no escapes.
+        if name ~= wanted or has_needless_escape(value) then return end
+        if part ~= pair or value:gsub("%%%x%x", ""):find("%%") then return end
         value = decode(value)
         if value:find("[\0\n]") or (found or value) ~= value then return end
         found = value

@@ -42,7 +42,7 @@ const SETUPS: Readonly<Record<string, Setup>> = {
   public: { open: 'PathPrefix(`/public/`)', guarded: '', isProtected: ({ path }) => !path.startsWith('/public/') },
   exact: { open: 'Path(`/public`)', guarded: '', isProtected: ({ path }) => path !== '/public' },
   query: { open: '', guarded: 'Query(`action`, `admin`)', isProtected: ({ action }) => action === 'admin' },
-  view: { open: 'Query(`action`, `view`)', guarded: '', isProtected: ({ action }) => ['', 'admin'].includes(action) },
+  view: { open: 'Query(`action`, `view`)', guarded: '', isProtected: ({ action }) => action !== 'view' },
   'strip-pattern': {
     open: 'PathPrefix(`/public/`)',
     guarded: 'PathPrefix(`/public/admin`)',
@@ -96,7 +96,7 @@ const SEGMENT = fc.tuple(
 const PAIR = fc.tuple(
   mostly('action', '%61ction', 'Action', 'action[]', '+action', 'action%00x', 'x', 'x=?action'),
   mostly('=', '', '%3D', '=='),
-  fc.oneof(fc.constantFrom('admin', 'view'), pieces(2, 'admin', '%61dmin', 'view', '%', '%00', '+', '#')),
+  fc.oneof(fc.constantFrom('admin', 'view', '%76iew'), pieces(2, 'admin', '%61dmin', 'view', '%', '%00', '+', '#')),
   mostly('&', ';', '&&', '%26'),
 )
 const REQUEST = fc.record({

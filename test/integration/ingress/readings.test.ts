@@ -103,7 +103,8 @@ test('rules match the decoded query, and a parameter with two readings is refuse
   const unclear = ['action=x&action=admin', 'x=1;action=admin', 'action[]=admin', '+action=admin', 'Action=admin']
   await expectStatuses({
     '/?%61ction=admin': 400,
-    '/?x=%&action=%61dmin&action=admin': 403,
+    '/?action=%61dmin': 400,
+    '/?x=%&y=%61&action=admin&action=admin': 403,
     '/?action=view&tag=a&tag=b;c': 200,
     '/?x=action=admin': 200,
     '/': 200,
@@ -113,6 +114,8 @@ test('rules match the decoded query, and a parameter with two readings is refuse
   await node.serve([guarded('Host(`app.test`)', 'Host(`app.test`) && Query(`public`)')])
   await expectStatuses({ '/?public': 200, '/?public=': 200, '/?x=?public=': 403, '/?x=;public=': 400, '/': 403 })
   await expectStatuses({ '/?publi%63': 400 })
+  await node.serve([guarded('Host(`app.test`)', 'Host(`app.test`) && Query(`page`, `~a b-c`)')])
+  await expectStatuses({ '/?page=~a%20b-c': 200, '/?page=%7Ea+b-c': 200, '/?page=~a+b%2Dc': 400, '/?page=a': 403 })
 })
 
 test('a header is refused if only one of its values chooses the router', async () => {
