@@ -173,7 +173,8 @@ export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
   askForConfirmation(run.view, unconfirmed)
   if (unconfirmed.length > 0) return CONTINUE
   for (const { step, census } of watched) noteFewRequests(run, step, census)
-  if (watched.some(({ step }) => !run.creates(step.name))) noteUnseenResponses(run)
+  const updated = watched.map(({ step }) => step.name).filter((name) => !run.creates(name))
+  if (updated.length > 0) noteUnseenResponses(run, updated)
   run.end(watch)
   return CONTINUE
 }

@@ -185,12 +185,24 @@ export function noteFewRequests(run: Run, step: ReleaseStep, census: Slots): voi
   )
 }
 
-/** Adds a note if visitors reach the stack only through published ports, where no proxy sees the responses. */
-export function noteUnseenResponses(run: Run): void {
+/**
+ * Adds a note if visitors reach an updated service through published ports, where no proxy sees the responses.
+ *
+ * @param updated the names of the updated services
+ */
+export function noteUnseenResponses(run: Run, updated: readonly string[]): void {
   const services = run.content.services.flatMap(({ name }) => run.serviceOf(name) ?? [])
-  const hasPorts = services.some(({ endpoint }) => (endpoint?.ports.length ?? 0) > 0)
-  if (hasPorts && !services.some((service) => hasRoutes(service, run.view)))
+  const unrouted = services.filter((service) => !hasRoutes(service, run.view))
+  const published = unrouted.filter(({ endpoint }) => (endpoint?.ports.length ?? 0) > 0)
+  if (published.length > 0 && unrouted.length === services.length) {
     run.note('the stack has no HTTP route, so only its health was checked, not the responses on its ports')
+    return
+  }
+  for (const service of published) {
+    const reached = [service, ...listNeededServices(run.view, service)].map(nameOf)
+    if (reached.some((name) => updated.includes(name)))
+      run.note(`${nameOf(service)} has no HTTP route, so the responses on its ports were not checked`)
+  }
 }
 
 function listNewTasks(step: ReleaseStep, { slots }: Slots): readonly Task[] {

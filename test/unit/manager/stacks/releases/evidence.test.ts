@@ -308,3 +308,13 @@ test('an update says that responses were not checked if its stack has only publi
   assert.deepEqual((await deploy('app:1')).Notes, [])
   assert.match((await deploy('app:2')).Notes.join(), /has no HTTP route, so only its health was checked/)
 })
+
+test('an update says that responses were not checked if only another service has a route', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.enableHttp()
+  const deploy = (web: string, api: string) =>
+    scene.deploy({ services: { web: { host: 'shop.test', image: web }, api: { port: 8_080, image: api } } })
+  await deploy('app:1', 'app:1')
+  assert.doesNotMatch((await deploy('app:2', 'app:1')).Notes.join(), /no HTTP route/)
+  assert.match((await deploy('app:2', 'app:2')).Notes.join(), /shop_api has no HTTP route/)
+})
