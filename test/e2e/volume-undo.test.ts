@@ -181,6 +181,7 @@ test('a database comes back after its stack and its replicated volume were remov
   await m1.docker('stack', 'rm', 'shop')
   await eventually('the removal', () => w1.docker('volume', 'rm', 'shop_db'))
   await w1.killDaemon('SIGKILL')
+  await assert.rejects(shell.run('essaim volume history shop_db'), /the list is incomplete: .* on w1/)
   await w1.startDaemon()
   await untilGone('shop_db')
   await eventually('the restore', () => shell.run('essaim volume restore shop_db'))

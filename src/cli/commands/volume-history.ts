@@ -1,6 +1,6 @@
 /** The commands `essaim volume history`, `restore` and `point`, and the flag `--purge`, which docker does not have. */
 import { describeEntry, FIRST_POINT, type VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
-import { failedPrecondition, hasClass, invalidArgument } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasClass, invalidArgument, unavailable } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec } from '../command.ts'
 import { printListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
@@ -26,12 +26,14 @@ export const history: CommandSpec = {
       Size: ['SIZE', ({ Size }) => (Size < 0 ? 'N/A' : humanSize(Size, 3))],
     }
     const columns = `{{.ID}}\t{{.Time}}\t{{.Age}}\t${volume === '' ? '{{.Name}}' : '{{.Kind}}'}\t{{.Release}}\t{{.Node}}\t{{.Size}}`
-    for (const node of SilentNodes)
-      cli.stderr.write(`WARNING: node ${node} does not respond, so its restore points are not listed\n`)
     const isEmpty = volume !== '' && Entries.length + SilentNodes.length === 0
     if (isEmpty && options['format'] === undefined)
       cli.stderr.write(`Volume ${volume} has no restore point and no backup; ${FIRST_POINT}.\n`)
-    return printListing(cli, options, Entries, { fields, columns, quiet: ({ ID }) => ID })
+    const status = printListing(cli, options, Entries, { fields, columns, quiet: ({ ID }) => ID })
+    if (SilentNodes.length === 0) return status
+    // Otherwise, a script could take an older entry for the newest.
+    const reason = `the restore points on ${SilentNodes.join(', ')} could not be read`
+    throw unavailable('history-incomplete', `the list is incomplete: ${reason}; try again, or see "essaim status"`)
   },
 }
 
