@@ -127,7 +127,7 @@ export interface DispatcherFrame {
     | { readonly $case: "logSubscription"; readonly value: LogSubscription }
     | { readonly $case: "certificate"; readonly value: CertificateNotice }
     | { readonly $case: "measured"; readonly value: MeasuredServices }
-    | { readonly $case: "mayEvict"; readonly value: boolean }
+    | { readonly $case: "mayKill"; readonly value: boolean }
     | undefined;
 }
 
@@ -1172,7 +1172,7 @@ export const DispatcherFrame = {
       case "measured":
         MeasuredServices.encode(message.frame.value, writer.uint32(162).fork()).ldelim();
         break;
-      case "mayEvict":
+      case "mayKill":
         writer.uint32(168).bool(message.frame.value);
         break;
     }
@@ -1247,7 +1247,7 @@ export const DispatcherFrame = {
             break;
           }
 
-          message.frame = { $case: "mayEvict", value: reader.bool() };
+          message.frame = { $case: "mayKill", value: reader.bool() };
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -1289,8 +1289,8 @@ export const DispatcherFrame = {
     if (object.frame?.$case === "measured" && object.frame?.value !== undefined && object.frame?.value !== null) {
       message.frame = { $case: "measured", value: MeasuredServices.fromPartial(object.frame.value) };
     }
-    if (object.frame?.$case === "mayEvict" && object.frame?.value !== undefined && object.frame?.value !== null) {
-      message.frame = { $case: "mayEvict", value: object.frame.value };
+    if (object.frame?.$case === "mayKill" && object.frame?.value !== undefined && object.frame?.value !== null) {
+      message.frame = { $case: "mayKill", value: object.frame.value };
     }
     return message;
   },

@@ -1376,7 +1376,7 @@ export interface ImageBuild {
   readonly author?:
     | string
     | undefined;
-  /** The image has been evicted on all nodes, so no release can use it again. */
+  /** The image has been deleted on all nodes, so no release can use it again. */
   readonly lost?:
     | boolean
     | undefined;
@@ -1707,7 +1707,7 @@ export interface Task_Predecessor {
   readonly taskId: string;
   readonly nodeId: string;
   /** How many of the slot's tasks in a row were killed because their node had no room; 0 if the predecessor was not. */
-  readonly evictions: number;
+  readonly kills: number;
   /** After such a kill: the most memory that one of these tasks has used. */
   readonly usedBytes: number;
   /** The predecessor is healthy, and leaves a node that is short of memory, or has too many replicas. */
@@ -13427,7 +13427,7 @@ function createBaseTask_Predecessor(): Task_Predecessor {
   return {
     taskId: "",
     nodeId: "",
-    evictions: 0,
+    kills: 0,
     usedBytes: 0,
     isMove: false,
     isRebalance: undefined,
@@ -13444,8 +13444,8 @@ export const Task_Predecessor = {
     if (message.nodeId !== "") {
       writer.uint32(18).string(message.nodeId);
     }
-    if (message.evictions !== 0) {
-      writer.uint32(24).uint32(message.evictions);
+    if (message.kills !== 0) {
+      writer.uint32(24).uint32(message.kills);
     }
     if (message.usedBytes !== 0) {
       writer.uint32(32).int64(message.usedBytes);
@@ -13491,7 +13491,7 @@ export const Task_Predecessor = {
             break;
           }
 
-          message.evictions = reader.uint32();
+          message.kills = reader.uint32();
           continue;
         case 4:
           if (tag !== 32) {
@@ -13544,7 +13544,7 @@ export const Task_Predecessor = {
     const message = createBaseTask_Predecessor() as any;
     message.taskId = object.taskId ?? "";
     message.nodeId = object.nodeId ?? "";
-    message.evictions = object.evictions ?? 0;
+    message.kills = object.kills ?? 0;
     message.usedBytes = object.usedBytes ?? 0;
     message.isMove = object.isMove ?? false;
     message.isRebalance = object.isRebalance ?? undefined;

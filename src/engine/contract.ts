@@ -200,7 +200,7 @@ export interface CreateOptions {
 export type BriefInspect = Pick<ContainerInspect, 'Id' | 'State' | 'Config'> & {
   /** The kind of database server that the last start has recognised. */
   readonly database?: string | undefined
-  readonly eviction?: KillFacts | undefined
+  readonly memoryKill?: KillFacts | undefined
   /** A client has sent the last run its stop signal. */
   readonly wasStopped?: boolean | undefined
 }

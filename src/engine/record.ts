@@ -108,7 +108,7 @@ export interface ContainerProgress {
   exitCode: number
   error: string
   oomKilled: boolean
-  /** Set if the node has killed this run for lack of memory. */
+  /** Set if the node has killed this run for lack of memory. The stored name is older than the term "kill". */
   eviction?: KillFacts
   /** Nanoseconds since the epoch, as a decimal number. '' for never. */
   startedNs: string

@@ -183,7 +183,7 @@ class PackingRun {
     for (const task of cluster.view.list('task')) {
       if (!shouldRun(task) || stateOf(task) !== TaskState.PENDING || task.nodeId !== '') continue
       const waitedMs = cluster.store.clock.wallMs() - Math.max(task.meta!.createdAtMs, this.#electedAtMs)
-      const limitMs = task.predecessor?.evictions ? LONGEST_BACKOFF_MS : 0
+      const limitMs = task.predecessor?.kills ? LONGEST_BACKOFF_MS : 0
       if (waitedMs > limitMs + 1_000) this.violations.add(`${nameOf(task)} stays pending: ${task.status?.error}`)
     }
   }
@@ -229,7 +229,7 @@ function findProblemOfMove(cluster: PackingCluster, task: Task): string | undefi
       .get(nodeId)!
       .tasks.reduce((sum, { memoryBytes }) => sum + memoryBytes, 0)
   const hasKilled = [...view.list('task')].some(
-    (each) => shouldRun(each) && each.predecessor?.nodeId === source.id && each.predecessor.evictions > 0,
+    (each) => shouldRun(each) && each.predecessor?.nodeId === source.id && each.predecessor.kills > 0,
   )
   const isUnderWay = ({ id, predecessor }: Task): boolean => {
     const pair = [view.get('task', id), view.get('task', predecessor!.taskId)]

@@ -42,7 +42,7 @@ export function createPreviewGuard({ clock }: Pick<Basics, 'clock'>, needs: Need
       worker = context
       return {
         received(frame) {
-          if (frame.$case === 'mayEvict') guard.isEnabled = frame.value
+          if (frame.$case === 'mayKill') guard.isEnabled = frame.value
         },
       }
     },

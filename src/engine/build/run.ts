@@ -108,8 +108,8 @@ async function runToEnd({ engine, reporter, signal }: RunParts, id: string, comm
     const { exitCode } = await engine.wait(id, 'not-running', signal)
     signal.throwIfAborted()
     if (exitCode === 0) return
-    const { eviction, State } = await engine.inspectBriefly(id)
-    if (eviction) throw resourceExhausted('build-evicted', `the build was ${State.Error}`)
+    const { memoryKill, State } = await engine.inspectBriefly(id)
+    if (memoryKill) throw resourceExhausted('build-evicted', `the build was ${State.Error}`)
     throw commandFailed(command, exitCode, await engine.findRestriction(id))
   } finally {
     streams.close()

@@ -73,8 +73,8 @@ function mountPoints(container: Container): readonly MountPoint[] {
 export function briefInspect(container: Container): BriefInspect {
   const { id, facts, progress } = container
   const database = progress.database ? findKeptDatabase(progress.database) : undefined
-  const { eviction, stoppedByUser: wasStopped } = progress
-  return { Id: id, State: toState(container), Config: facts.config, database, eviction, wasStopped }
+  const { eviction: memoryKill, stoppedByUser: wasStopped } = progress
+  return { Id: id, State: toState(container), Config: facts.config, database, memoryKill, wasStopped }
 }
 
 export function inspectContainer(

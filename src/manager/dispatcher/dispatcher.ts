@@ -82,7 +82,7 @@ class ManagerDispatcher implements Dispatcher {
   readonly logs = new SessionLogHub()
   readonly programmed: ProgrammedTracker
   readonly usage: UsageTable
-  #mayEvict = false
+  #mayKill = false
   readonly #measured = new MeasuredSet()
   readonly #components: DispatcherComponents
   readonly #options: Resolved
@@ -215,9 +215,9 @@ class ManagerDispatcher implements Dispatcher {
 
   #refreshPressureRelief(): void {
     const value = this.#components.store.view(mayRelievePressure)
-    if (value === this.#mayEvict) return
-    this.#mayEvict = value
-    for (const session of this.#sessions.values()) session.send({ $case: 'mayEvict', value })
+    if (value === this.#mayKill) return
+    this.#mayKill = value
+    for (const session of this.#sessions.values()) session.send({ $case: 'mayKill', value })
   }
 
   #nodeCommitted(node: Node, previous: Node | undefined, gone: boolean): void {
@@ -356,7 +356,7 @@ class ManagerDispatcher implements Dispatcher {
     })
     const measured = this.#measured.message
     if (measured.serviceIds.length > 0) session.send({ $case: 'measured', value: measured })
-    session.send({ $case: 'mayEvict', value: this.#mayEvict })
+    session.send({ $case: 'mayKill', value: this.#mayKill })
     this.#outbox.opened(session)
     this.logs.opened(nodeId, session.channel.send)
     logger.debug({ nodeId, sessionId: session.id }, 'agent session opened')

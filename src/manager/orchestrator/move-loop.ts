@@ -233,7 +233,7 @@ export class MoveLoop extends RoundLoop {
     const predecessor = {
       taskId: task.id,
       nodeId: task.nodeId,
-      evictions: 0,
+      kills: 0,
       usedBytes: 0,
       isMove: true,
       isRebalance,

@@ -97,7 +97,7 @@ export class TaskLedger {
 
   #withPredecessor(footprint: Footprint, { predecessor }: TaskPlacement): Footprint {
     if (predecessor === undefined) return footprint
-    if (predecessor.evictions > 0) {
+    if (predecessor.kills > 0) {
       // The killed task may not have reached its full size.
       const bytes = Math.max(footprint.currentMemory, Math.ceil(predecessor.usedBytes * ESTIMATE_MARGIN))
       return { ...footprint, currentMemory: bytes, peakMemory: Math.max(footprint.peakMemory, bytes) }

@@ -21,7 +21,7 @@ export function findPredecessor(tasks: readonly Task[]): Predecessor | undefined
   const current = placed.filter(shouldRun)
   const replaced = current.find(mayRun) ?? current[0] ?? placed[0]
   if (replaced === undefined) return undefined
-  return { taskId: replaced.id, nodeId: replaced.nodeId, evictions: 0, usedBytes: 0, isMove: false, overlaps: false }
+  return { taskId: replaced.id, nodeId: replaced.nodeId, kills: 0, usedBytes: 0, isMove: false, overlaps: false }
 }
 
 /** Returns the id of the task whose container has the slot's files: the task itself, once it has been prepared. */
@@ -31,21 +31,21 @@ export function findFilesTask(task: Task): string | undefined {
 }
 
 /** Returns the count of kills and the memory use to pass to the replacement of a failed task. */
-export function countKills(failed: Task): Pick<Predecessor, 'evictions' | 'usedBytes'> {
+export function countKills(failed: Task): Pick<Predecessor, 'kills' | 'usedBytes'> {
   const cause = findTaskCause(failed.status)
   const lifeMs = measureLifeMs(failed)
   const waitMs = failed.predecessor?.usedBytes ? roomBackoffMs(failed.predecessor) : 0
   const hasFitted = !lackedRoom(failed) && lifeMs - waitMs >= FIT_MS
-  if (cause?.code !== 'evicted' || hasFitted) return { evictions: 0, usedBytes: 0 }
+  if (cause?.code !== 'evicted' || hasFitted) return { kills: 0, usedBytes: 0 }
   const earlier = lifeMs < BACKOFF_RESET_MS ? failed.predecessor : undefined
-  const evictions = (earlier?.evictions ?? 0) + 1
-  const neededBytes = lackedRoom(failed) || evictions > MAX_SHORT_RUNS ? Math.min(cause.usedBytes, MAX_TASK_BYTES) : 0
-  return { evictions, usedBytes: Math.max(earlier?.usedBytes ?? 0, neededBytes) }
+  const kills = (earlier?.kills ?? 0) + 1
+  const neededBytes = lackedRoom(failed) || kills > MAX_SHORT_RUNS ? Math.min(cause.usedBytes, MAX_TASK_BYTES) : 0
+  return { kills, usedBytes: Math.max(earlier?.usedBytes ?? 0, neededBytes) }
 }
 
 /** Returns true if the task replaces one that was killed because its node had no room for it. */
-export const needsRoom = (task: Pick<Task, 'predecessor'>): boolean => (task.predecessor?.evictions ?? 0) > 0
+export const needsRoom = (task: Pick<Task, 'predecessor'>): boolean => (task.predecessor?.kills ?? 0) > 0
 
-export function roomBackoffMs({ evictions }: Predecessor): number {
-  return Math.min(FIRST_BACKOFF_MS * 2 ** (evictions - 1), MAX_BACKOFF_MS)
+export function roomBackoffMs({ kills }: Predecessor): number {
+  return Math.min(FIRST_BACKOFF_MS * 2 ** (kills - 1), MAX_BACKOFF_MS)
 }

@@ -64,7 +64,7 @@ const EXCUSED_KILLS = 2
 /** Returns true if the scheduler may have chosen too small a node, and gets another attempt. */
 function isKillExcused(task: Task): boolean {
   if (!lackedRoom(task) || task.spec?.restart?.condition === RestartCondition.NONE) return false
-  return task.jobIteration === undefined && (task.predecessor?.evictions ?? 0) < EXCUSED_KILLS
+  return task.jobIteration === undefined && (task.predecessor?.kills ?? 0) < EXCUSED_KILLS
 }
 
 /** Returns true if the task is meant to run, now or later. Tasks of jobs have the desired state COMPLETE. */

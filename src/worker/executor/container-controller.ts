@@ -428,10 +428,10 @@ class ContainerController {
   }
 
   async #exitOf(id: string, end: { readonly exitCode: number; readonly error?: string }): Promise<Exit> {
-    const { State: state, eviction, wasStopped } = await this.#components.engine.inspectBriefly(id)
+    const { State: state, memoryKill, wasStopped } = await this.#components.engine.inspectBriefly(id)
     const refused = end.exitCode === 0 ? undefined : await this.#findRestriction(id)
     const exit = { exitCode: end.exitCode, error: end.error ?? state.Error, ...(refused && { refused }) }
-    if (eviction) return { ...exit, cause: { code: 'evicted', ...eviction } }
+    if (memoryKill) return { ...exit, cause: { code: 'evicted', ...memoryKill } }
     // A server also exits with 0 on its stop signal. If it completed, it could count as a setup service that is done.
     if (wasStopped === true && exit.exitCode === 0 && mayBeSetup(this.#task())) return STOPPED
     const limitBytes = this.#task().spec?.resources?.limits?.memoryBytes ?? 0

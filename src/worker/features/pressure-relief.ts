@@ -5,7 +5,7 @@ import type { CreateWorkerFeature } from './contract.ts'
 export function pressureRelief(engine: Pick<ContainerEngine, 'allowMemoryKills'>): CreateWorkerFeature {
   return () => ({
     received(frame) {
-      if (frame.$case === 'mayEvict') engine.allowMemoryKills(frame.value)
+      if (frame.$case === 'mayKill') engine.allowMemoryKills(frame.value)
     },
     leave: async () => engine.allowMemoryKills(false),
   })

@@ -3,7 +3,7 @@
  *
  * The services arrive within a quarter of an hour, and three of them get a new version each day. Their sum peaks at 80
  * % of the memory of four nodes. The peer is version 0.2: the node with the fewest tasks, and neither moves nor
- * evictions.
+ * kills.
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -90,7 +90,7 @@ async function createStacks(...stacks: readonly string[]) {
   return {
     running,
     time,
-    allow: (value: boolean) => feature.received!({ $case: 'mayEvict', value }, async () => true),
+    allow: (value: boolean) => feature.received!({ $case: 'mayKill', value }, async () => true),
     start: (stack: string) => guard.volumeExtension!.beforeStart!(assigned.tasks.get(stack)!, [], signal),
   }
 }

@@ -34,7 +34,7 @@ test('when its disk fills, the log archive takes no new file and deletes those t
     )
     return !existsSync(path)
   }
-  assert.equal(await isKept('evicted'), true)
+  assert.equal(await isKept('deleted'), true)
   await archive.shrink(1)
   assert.deepEqual(readdirSync(directory), [], 'other work has asked for room')
   assert.equal(await isKept('first'), true)

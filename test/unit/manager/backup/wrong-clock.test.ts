@@ -30,7 +30,7 @@ test('a failure from a clock that was ahead does not delay the retry', async () 
   assert.equal((await item(REPOSITORY)).dueMs, clock.wallMs())
 })
 
-test('a backup after a jump of the clock evicts no earlier day', async () => {
+test('a backup after a jump of the clock deletes no earlier day', async () => {
   const { clock, save, item } = await database({ keep: 'daily=2' })
   const dateRange = () => ({ earliestMs: clock.monotonicMs(), latestMs: clock.wallMs(), isSetBack: false })
   Object.assign(clock, { dateRange })
