@@ -9,7 +9,14 @@ import { startParts, stopParts } from '../../../src/daemon/node-part.ts'
 import type { SpareImages } from '../../../src/runtime/image/contract.ts'
 import { conflict, resourceExhausted } from '../../../src/shared/base/errors.ts'
 import { silentLogger as logger } from '../../../src/shared/base/logger.ts'
-import { computeLack, DATA_CLASSES, listSignificant, toNeed, type DataClass } from '../../../src/shared/disk/plan.ts'
+import {
+  computeLack,
+  DATA_CLASSES,
+  listSignificant,
+  PURPOSES,
+  toNeed,
+  type DataClass,
+} from '../../../src/shared/disk/plan.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
 /** Images are the caches whose size is not known. */
@@ -105,6 +112,18 @@ test('a copy fits if it can without caches and history, and otherwise costs no d
     },
   )
   await fc.assert(property)
+})
+
+test('no copy, build, pull or prune ever costs kept data or a preview, however large it is', async () => {
+  for (const purpose of Object.keys(PURPOSES) as (keyof typeof PURPOSES)[]) {
+    const { state, collection } = createDisk(100, [
+      ['kept', 40],
+      ['previews', 40],
+      ['history', 1],
+    ])
+    await collection.free(toNeed({ purpose, place: 'disk', bytes: 10 * PERCENT }))
+    assert.deepEqual(state.deleted, ['image of a task', 'prune'].includes(purpose) ? ['history'] : [], purpose)
+  }
 })
 
 test('at 84.5 %, unused images make room for a small periodic point', async () => {

@@ -48,6 +48,30 @@ const PLANS: Readonly<Record<string, readonly [World, RegExp]>> = {
     { volumes: [{ ...own, labels: { 'essaim.volume.move': 'never' } }] },
     /volume data has the label/,
   ],
+  'the volume of a service with the label never stays': [
+    { services: [service('db', { labels: { 'essaim.volume.move': 'never' } })] },
+    /service db has the label/,
+  ],
+  'a volume whose data is missing stays': [{ volumes: [{ ...own, missing: true }] }, /is missing/],
+  'a volume does not move off a node that is down': [{ nodes: [node('a', DOWN)] }, /node a is down/],
+  'a volume does not move to a drained node or a nearly full disk': [
+    { nodes: [node('b', { drained: true }), node('c', { description: { diskNearlyFull: true } })] },
+    /b: it is not available for new tasks; c: its disk is nearly full/,
+  ],
+  'a volume does not move to a node that its service excludes': [
+    { services: [service('db', { constraints: ['node.id!=b'] })] },
+    /^c$/,
+  ],
+  'a volume does not move to a node without its driver': [
+    { volumes: [volume('data@a', { db: [1] }, { driver: { name: 'nfs' } })] },
+    /b: it does not have the volume driver nfs/,
+  ],
+  'a volume does not move while it is being removed': [{ volumes: [{ ...own, removing: true }] }, /^undecided$/],
+  'a volume does not move before it was created': [{ volumes: [{ ...own, dataId: '' }] }, /^undecided$/],
+  'a volume does not move again before its last move is confirmed': [
+    { volumes: [volume('data@a', { db: [1] }, { former: [{ nodeId: 'b', released: true }, { nodeId: 'c' }] })] },
+    /^undecided$/,
+  ],
   'a volume that is named after its node stays': [
     { services: [service('db', { sources: ['data-{{.Node.ID}}'] })], volumes: [volume('data-a@a', { db: [1] })] },
     /depends on its node/,

@@ -156,6 +156,16 @@ const CASES: readonly (readonly [string, Tasks, string, seconds?: number])[] = [
     'the kernel',
   ],
   [
+    'a container with a negative OOM score, which counts as a reservation without limit, is never chosen',
+    { db: { ...rising(100, 900, 5), reservedBytes: Infinity }, web: steady(690) },
+    'the kernel',
+  ],
+  [
+    'a replica within its reservation is never chosen, although it has grown more than its sibling',
+    { 'web.1': { ...rising(100, 900, 5), reservedBytes: 900 * MIB }, 'web.2': rising(100, 690, 5) },
+    'web.2 grown',
+  ],
+  [
     'use above a reservation is growth',
     { db: { ...rising(100, 900, 5), reservedBytes: 600 * MIB }, web: steady(690) },
     'db grown',
