@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { sleep, type Clock } from '../shared/base/clock.ts'
 import { messageOf } from '../shared/base/errors.ts'
-import { readBytesIfPresent, readRecord, type ReadResult } from '../shared/base/read-state.ts'
+import { readBytesIfPresent, readRecord, type ReadResult, type RecordParser } from '../shared/base/read-state.ts'
 
 const RETRY_MS = 500
 /** Giving a record up can cost a container its networks. Waiting keeps the whole daemon from starting. */
@@ -37,9 +37,9 @@ export class RunFiles {
   }
 
   /** @throws the system's error */
-  read(path: string): ReadResult<unknown> {
+  read<T>(path: string, parse: RecordParser<T>): ReadResult<T> {
     const reason = this.#lost.get(path)
-    return reason === undefined ? readRecord(path, (text): unknown => JSON.parse(text)) : { state: 'corrupt', reason }
+    return reason === undefined ? readRecord(path, parse) : { state: 'corrupt', reason }
   }
 }
 

@@ -68,18 +68,18 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
     untilReadable: (clock) =>
       files.untilReadable([clusterFile, keysFile, unroutedFile, flowsFile, ...listRecords(sandboxDir)], clock),
     ...openOwnAddress(join(options.stateDir, 'own-address')),
-    loadNetworks: () => parseJson(networksFile, readWithSpare(networksFile) ?? '[]') as readonly NetworkDefinition[],
+    loadNetworks: () => parseNetworks(networksFile, readWithSpare(networksFile) ?? '[]'),
     saveNetworks: (networks) => writeWithSpareSync(networksFile, JSON.stringify(networks, undefined, 1)),
     ...openSandboxes(sandboxDir, files),
-    loadCluster: () => files.read(clusterFile).value as ClusterNetworkState | undefined,
+    loadCluster: () => files.read(clusterFile, (text) => JSON.parse(text) as ClusterNetworkState).value,
     saveCluster: (state) => saveOrRemove(clusterFile, state),
     unroutedFile,
-    loadUnrouted: () => files.read(unroutedFile) as ReadResult<UnroutedLinks>,
+    loadUnrouted: () => files.read(unroutedFile, (text) => JSON.parse(text) as UnroutedLinks),
     saveUnrouted: (links) => saveOrRemove(unroutedFile, links),
-    loadFlowsToEnd: () => files.read(flowsFile).value as FlowsToEnd | undefined,
+    loadFlowsToEnd: () => files.read(flowsFile, (text) => JSON.parse(text) as FlowsToEnd).value,
     saveFlowsToEnd: (flows) => saveOrRemove(flowsFile, flows),
     tunnelKeys() {
-      const known = files.read(keysFile).value as TunnelKeys | undefined
+      const known = files.read(keysFile, (text) => JSON.parse(text) as TunnelKeys).value
       if (known !== undefined) return known
       const keys = newTunnelKeys()
       writeDurablySync(keysFile, JSON.stringify(keys), { synced: false })
@@ -92,9 +92,9 @@ function openSandboxes(directory: string, files: RunFiles): SandboxStore {
   const pathOf = (containerId: string): string => join(directory, `${containerId}.json`)
   const corruptSandboxes = new Set<string>()
   const load = (containerId: string): readonly SandboxRecord[] => {
-    const { state, value } = files.read(pathOf(containerId))
+    const { state, value } = files.read(pathOf(containerId), (text) => JSON.parse(text) as SandboxRecord)
     if (state === 'corrupt') corruptSandboxes.add(containerId)
-    return state === 'found' ? [value as SandboxRecord] : []
+    return state === 'found' ? [value] : []
   }
   return {
     corruptSandboxes,
@@ -144,9 +144,9 @@ const listRecords = (directory: string): readonly string[] =>
     .toSorted()
     .map((name) => join(directory, name))
 
-function parseJson(path: string, text: string): unknown {
+function parseNetworks(path: string, text: string): readonly NetworkDefinition[] {
   try {
-    return JSON.parse(text)
+    return JSON.parse(text) as readonly NetworkDefinition[]
   } catch (cause) {
     throw dataLoss('network-state-damaged', `${path} is not valid JSON`, {
       cause,

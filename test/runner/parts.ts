@@ -29,6 +29,7 @@ const PARTS: Readonly<Record<string, () => readonly Item[]>> = {
   generated: () => [
     { kind: 'command', name: 'generated', command: 'scripts/generate.sh --check', needs: ['linux', 'protoc'] },
     { kind: 'command', name: 'openapi', command: 'node scripts/openapi.ts --check' },
+    { kind: 'command', name: 'records', command: 'node scripts/records/main.ts --check' },
   ],
   build: () => [BUILD],
   unit: () => findFiles('test/{unit,scenarios,compliance}'),

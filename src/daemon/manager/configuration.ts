@@ -84,8 +84,6 @@ export function decodeSpec(specBase64: string): ClusterSpec {
   return ClusterSpec.decode(Buffer.from(specBase64, 'base64'))
 }
 
-/** Swarm's gossip port, which Essaim does not need for gossip. Firewalls set up for Swarm already allow it. */
-
 /** The record that the manager process stores about its membership. */
 export interface MemberRecord {
   readonly raftId: number
@@ -98,11 +96,10 @@ export async function readMemberRecord(stateDir: string): Promise<MemberRecord |
   const file = path.join(stateDir, 'member.json')
   const text = readWithSpare(file)
   if (text === undefined) return undefined
-  const parsed: unknown = JSON.parse(text)
-  if (typeof parsed === 'object' && parsed !== null && 'raftId' in parsed && typeof parsed.raftId === 'number') {
+  const parsed = JSON.parse(text) as Partial<MemberRecord> | null
+  if (typeof parsed?.raftId === 'number') {
     // Records of earlier versions do not have `recoveredAtMs`.
-    const recoveredAtMs =
-      'recoveredAtMs' in parsed && typeof parsed.recoveredAtMs === 'number' ? parsed.recoveredAtMs : 0
+    const recoveredAtMs = typeof parsed.recoveredAtMs === 'number' ? parsed.recoveredAtMs : 0
     return { raftId: parsed.raftId, recoveredAtMs }
   }
   throw dataLoss('member-record', `${file} is corrupt`)

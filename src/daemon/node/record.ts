@@ -74,9 +74,8 @@ export class SwarmState {
     const text = readWithSpare(file)
     if (text === undefined) return undefined
     try {
-      const parsed: unknown = JSON.parse(text)
-      if (typeof parsed === 'object' && parsed !== null && 'nodeId' in parsed && 'clusterId' in parsed)
-        return parsed as SwarmRecord
+      const parsed = JSON.parse(text) as Partial<SwarmRecord> | null
+      if (parsed?.nodeId !== undefined && parsed.clusterId !== undefined) return parsed as SwarmRecord
     } catch (error) {
       if (!(error instanceof SyntaxError)) throw error
     }

@@ -122,7 +122,7 @@ const formatLines = (entries: readonly Entry[]): string => entries.map((entry) =
 
 /** Returns nothing for a corrupt line, such as an interrupted write leaves. */
 function parseLine(line: string): readonly Entry[] {
-  const [access, path, removedMs] = unlessMalformed(() => [...(JSON.parse(line) as readonly unknown[])]) ?? []
+  const [access, path, removedMs] = unlessMalformed(() => [...(JSON.parse(line) as Partial<Entry>)]) ?? []
   const isEntry = (access === 'rw' || access === 'ro') && typeof path === 'string' && typeof removedMs === 'number'
   return isEntry ? [[access, path, removedMs]] : []
 }

@@ -44,7 +44,7 @@ export class LedgerCopies {
   async load(): Promise<void> {
     const { file, logger } = this.#components
     try {
-      const content = parseCheckedJson(await readFile(file, 'utf8'))
+      const content = parseCheckedJson(await readFile(file, 'utf8')) as Partial<Ledger>
       this.add(toLedger(parseMessage(LEDGER, content, 'bad-ledger', 'list of alerts')))
     } catch (error) {
       if (systemErrorCode(error) !== 'ENOENT') logger.warn({ file, reason: messageOf(error) }, 'cannot read the alerts')

@@ -151,12 +151,14 @@ function shorten(event: EngineEvent): EngineEvent {
   return { ...event, Actor: { ...event.Actor, Attributes: Object.fromEntries(main) } }
 }
 
+type StoredEvent = EngineEvent & { readonly stack?: string }
+
 /** Returns no event for a corrupt line. */
 function parseEvent(line: string): readonly EngineEvent[] {
   if (line === '') return []
   return (
     unlessMalformed(() => {
-      const { stack, ...event } = JSON.parse(line) as EngineEvent & { readonly stack?: string }
+      const { stack, ...event } = JSON.parse(line) as StoredEvent
       const isWhole = event.timeNano > 0 && event.Action.length > 0 && typeof event.Actor.ID === 'string'
       if (!isWhole || typeof event.Actor.Attributes !== 'object') return []
       return [{ ...event, ...(stack !== undefined && { [EVENT_STACK]: stack }) }]

@@ -72,6 +72,13 @@ export interface ImageRecord {
   readonly stepKey?: string
 }
 
+interface NameRecord {
+  /** See `referenceKey`. */
+  readonly key: string
+  readonly imageId: string
+  readonly target: string
+}
+
 export interface StoredImage extends ImageRecord {
   readonly document: ImageDocument
   readonly chainIds: readonly string[]
@@ -217,7 +224,7 @@ export class ImageRecords {
     const key = referenceKey(reference)
     const before = this.#names.get(key)
     if (before?.imageId === imageId && before.target === target) return undefined
-    await writeDurably(this.#namePath(key), checkedJson({ key, imageId, target }))
+    await writeDurably(this.#namePath(key), checkedJson({ key, imageId, target } satisfies NameRecord))
     this.quarantinedNames.delete(this.#namePath(key))
     this.#reserved.delete(key)
     this.#forget(key)
@@ -304,7 +311,7 @@ function parseImageRecord(text: string, id: string): ImageRecord | undefined {
 }
 
 function parseStoredReference(text: string): StoredReference {
-  const { key, imageId, target } = parseCheckedJson(text) as Record<'key' | 'imageId' | 'target', string>
+  const { key, imageId, target } = parseCheckedJson(text) as NameRecord
   return { reference: parseReference(key), imageId, target }
 }
 

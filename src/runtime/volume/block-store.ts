@@ -43,6 +43,11 @@ interface Index {
   readonly hasHardLinks: boolean
 }
 
+interface IndexFile {
+  readonly index: Index
+  readonly sha256: string
+}
+
 /** @param path a byte string */
 export const toFileId = (path: string): string => hash('sha256', path, 'base64url').slice(0, 22)
 
@@ -72,7 +77,7 @@ export class BlockStore {
   /** Returns undefined if the index is missing or corrupt. @param usedAt the draft that continues it */
   static async load(dataPath: string, usedAt = dataPath): Promise<BlockStore | undefined> {
     const { value } = await readRecordAsync(join(dirname(dataPath), 'blocks.json'), (text) => {
-      const { index, sha256 } = JSON.parse(text) as { index: Index; sha256: string }
+      const { index, sha256 } = JSON.parse(text) as IndexFile
       // A file that the index does not list would be restored as zeros.
       return hash('sha256', JSON.stringify(index)) === sha256 ? index : undefined
     })
@@ -92,7 +97,7 @@ export class BlockStore {
     }
     await writeDurably(
       `${this.#directory}.json`,
-      JSON.stringify({ index, sha256: hash('sha256', JSON.stringify(index)) }),
+      JSON.stringify({ index, sha256: hash('sha256', JSON.stringify(index)) } satisfies IndexFile),
     )
   }
 

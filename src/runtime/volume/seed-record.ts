@@ -75,7 +75,7 @@ export async function readRecord(volume: number): Promise<SeedRecord> {
     if (size > MAX_RECORD_BYTES) return NO_RECORD
     const content = Buffer.alloc(size)
     await readAt(fd, content, 0)
-    const record: unknown = JSON.parse(content.toString())
+    const record = JSON.parse(content.toString()) as Partial<SeedRecord> | null
     return isRecord(record) ? record : NO_RECORD
   } catch (error) {
     const isAbsent = ['ENOENT', 'ENOTDIR', 'ELOOP'].includes(systemErrorCode(error) ?? '')

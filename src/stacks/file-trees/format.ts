@@ -34,7 +34,7 @@ export const badTree = (why: string): Error => invalidArgument('bad-tree', `inva
 export function parseDirectory(content: Buffer): readonly TreeMember[] {
   let entries: unknown
   try {
-    entries = JSON.parse(content.toString())
+    entries = JSON.parse(content.toString()) as Partial<TreeMember>[] | null
   } catch (error) {
     throw badTree(`a directory is not JSON: ${messageOf(error)}`)
   }

@@ -10,7 +10,7 @@ import {
 import { ADMIN, imagesIn } from '../../../shared/access/index.ts'
 import { digestIn, toUploadScope } from '../../../shared/releases/built-images.ts'
 import type { ReadView } from '../../store/index.ts'
-import type { ReleaseContent } from '../../../shared/api-types/releases.ts'
+import type { ReleaseInputs } from '../../../shared/api-types/releases.ts'
 import { listKeepingManagers, listKeepingWorkers, listRunners } from './nodes.ts'
 import { toWorkKey } from './work.ts'
 
@@ -80,7 +80,7 @@ function listNeededReleases(view: ReadView, releases: readonly Release[]): reado
 }
 
 function listUploads(view: ReadView, { id }: Release): readonly string[] {
-  const inputs = JSON.parse(view.get('releaseContent', id)?.inputsJson || '{}') as ReleaseContent['Inputs']
+  const inputs = JSON.parse(view.get('releaseContent', id)?.inputsJson || '{}') as ReleaseInputs
   const builds = Object.values(inputs).flatMap(({ Build }) => (Build ? [Build, ...(Build.Bases ?? [])] : []))
   const named = builds.flatMap(({ Contexts = {} }) => Object.values(Contexts))
   const shipped = Object.values(inputs).flatMap(({ Shipped = [] }) => Shipped)

@@ -111,7 +111,7 @@ export function toContentJson(content: ReleaseContent): Json.ReleaseContent {
     }))
     return [SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Record<string, unknown>]
   })
-  const Inputs = JSON.parse(inputsJson || '{}') as Json.ReleaseContent['Inputs']
+  const Inputs = JSON.parse(inputsJson || '{}') as Json.ReleaseInputs
   return {
     Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })),
     Specs,

@@ -411,6 +411,7 @@ export const ReleaseContent = z.object({
   VariableUsage: z.optional(VariableUsage),
 })
 export type ReleaseContent = Infer<typeof ReleaseContent>
+export type ReleaseInputs = ReleaseContent['Inputs']
 
 /** Has one of `Services` with the rest of the stack, `RollbackTo` and `ApplyVariables`. */
 export const SentRelease = z.partial(
