@@ -51,6 +51,14 @@ test('after any pattern of changes, thinning keeps few points, and the data of e
   fc.assert(property, { numRuns: 20 })
 })
 
+test('a point expires if the next one covers the same step of the thinning', () => {
+  const points = [30, 60, 70].map((minutes) => point(PERIODIC, minutes * MINUTE))
+  assert.deepEqual(
+    listExpired(points, 600 * MINUTE, () => true),
+    [points[0]],
+  )
+})
+
 test('three releases keep their copies, and after a week only the newest does', () => {
   const points = [1, 2, 3, 4, 4].map((release, at) => point(RELEASE, at, release))
   assert.deepEqual(

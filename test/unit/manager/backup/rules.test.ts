@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { parseSchedule } from '../../../../src/manager/backup/coverage.ts'
-import { parseRetention, selectKept } from '../../../../src/manager/backup/retention.ts'
+import { parseRetention, selectKept, withHourly } from '../../../../src/manager/backup/retention.ts'
 import { planBackup } from '../../../../src/manager/backup/timing.ts'
 
 const at = (time: string): number => Date.parse(`2027-${time}Z`)
@@ -46,7 +46,43 @@ test('retention after each backup keeps the same as retention once at the end, a
   )
 })
 
-for (const text of ['', '7', 'daily=0', 'daily=-1', 'dayly=7', 'constructor=1', 'last=400,daily=101'])
+test('retention keeps the newest backup of each hour and year', () => {
+  const times = [at('01-01T00:10') - 400 * 86_400_000, at('01-01T02:10'), at('01-01T03:10'), at('01-01T03:50')]
+  assert.deepEqual(kept('hourly=24', times), [times[0]!, times[1]!, times[3]!].map(show))
+  assert.deepEqual(kept('yearly=2', times), [times[0]!, times[3]!].map(show))
+})
+
+test("a deployer's backups push out no others, and only the three newest within the rule's time stay", () => {
+  const keep = (...extras: readonly boolean[]): readonly number[] =>
+    selectKept(
+      extras.map((extra, timeMs) => ({ timeMs, extra })),
+      parseRetention('last=2')!,
+    ).map(({ timeMs }) => timeMs)
+  assert.deepEqual(keep(false, false, true, true, true, true), [0, 1, 3, 4, 5])
+  assert.deepEqual(keep(false, true, false, true, false), [2, 3, 4])
+  assert.deepEqual(keep(true, true), [0, 1])
+})
+
+test('hourly backups reach back as many days as the rule did with daily ones', () => {
+  const added = withHourly(parseRetention('last=7,hourly=3,weekly=4')!).slice(3)
+  assert.deepEqual(
+    added.map(({ period, count }) => `${period}=${count}`),
+    ['hourly=24', 'daily=7', 'daily=3'],
+  )
+})
+
+for (const text of [
+  '',
+  '7',
+  'daily=0',
+  'daily=-1',
+  'dayly=7',
+  'daily=7x',
+  '1daily=7',
+  'last=1,7',
+  'constructor=1',
+  'last=400,daily=101',
+])
   test(`the retention "${text}" is refused`, () => assert.equal(parseRetention(text), undefined))
 
 const failed = (time: string, count: number) => ({ atMs: at(time), count, reason: '' })

@@ -2,17 +2,16 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import fc from 'fast-check'
-import { seededRandom } from '../../../../src/shared/base/random.ts'
 import {
   RaftCore,
   encodeChange,
   implausible,
   message,
-  type CoreMember,
   type Entry,
   type Message,
   type MessageType,
 } from '../../../../src/manager/raft/core/index.ts'
+import { coreOfThree, member, text } from './builders.ts'
 
 const TYPES: readonly MessageType[] = [
   'append',
@@ -29,40 +28,6 @@ const TYPES: readonly MessageType[] = [
   'timeout-now',
   'transfer-leader',
 ]
-const member = (raftId: number): CoreMember => ({
-  raftId,
-  nodeId: `node${raftId}`,
-  address: `10.0.0.${raftId}:2377`,
-  raftPort: 7946,
-  learner: false,
-})
-const text = (value: string): Uint8Array => new TextEncoder().encode(value)
-const COMMITTED = 5
-const LAST = 7
-
-/** Member 1 of three, with seven entries of which five are committed. */
-function coreOfThree(seed: number): RaftCore {
-  const random = seededRandom(seed)
-  const snapshot = { index: 3, term: 1, members: [1, 2, 3].map(member) }
-  const entries = Array.from({ length: LAST - 3 }, (_, at): Entry => ({
-    index: 4 + at,
-    term: 2,
-    type: 'normal',
-    data: text(`entry ${4 + at}`),
-  }))
-  return new RaftCore(
-    {
-      raftId: 1,
-      electionTicks: 10,
-      heartbeatTicks: 2,
-      maxMessageBytes: 1 << 16,
-      maxInflight: 16,
-      maxUncommittedBytes: 1 << 20,
-      random: (bound) => random.below(bound),
-    },
-    { hardState: { term: 2, vote: 0, commit: COMMITTED, catchingUp: false }, snapshot, entries },
-  )
-}
 
 /** Executes the core's requests with a disk that never fails. Messages are discarded. */
 function settle(core: RaftCore, seen: Entry[]): void {
