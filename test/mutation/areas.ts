@@ -1,0 +1,50 @@
+/** The code that is mutated, and the tests that should notice. List only tests that never wait for a real clock. */
+
+export interface Area {
+  /** Patterns below src. */
+  readonly sources: readonly string[]
+  /** Patterns below test, without `.test.ts`. */
+  readonly tests: readonly string[]
+}
+
+export const AREAS: Readonly<Record<string, Area>> = {
+  deletion: {
+    sources: [
+      'shared/disk/{plan,retention}.ts',
+      'shared/replication/snapshots.ts',
+      'manager/backup/retention.ts',
+      'worker/volumes/plan.ts',
+    ],
+    tests: [
+      'unit/daemon/disk-collection',
+      'unit/data/{points/*,replication/snapshots}',
+      'unit/manager/backup/{rules,wrong-clock}',
+      'unit/manager/volumes/moves',
+      'unit/worker/volume-plan',
+    ],
+  },
+  kills: {
+    sources: ['shared/memory/*.ts', 'manager/task-rules/predecessor.ts'],
+    tests: ['unit/shared/memory/*', 'unit/manager/{estimates/*,orchestrator/kills}'],
+  },
+  moves: {
+    sources: ['manager/orchestrator/{moves,constraint-enforcer}.ts', 'manager/volumes/{moves,leaving,standing}.ts'],
+    tests: [
+      'unit/manager/{estimates/*,forecast,orchestrator/{move*,loops,tasks}}',
+      'unit/manager/volumes/!(planted-bugs)',
+      'scenarios/orchestrator/*',
+    ],
+  },
+  placement: {
+    sources: ['manager/placement/*.ts', 'manager/scheduler/{ledger,strategies,volumes}.ts'],
+    tests: ['unit/manager/{estimates/*,forecast,placement/*,scheduler/*,volumes/{binding,places}}'],
+  },
+  raft: {
+    sources: ['manager/raft/core/*.ts'],
+    tests: ['unit/manager/raft/!(log|stall|transport)', 'scenarios/raft/*'],
+  },
+  access: {
+    sources: ['shared/access/*.ts'],
+    tests: ['unit/shared/access/*', 'unit/manager/{control/user-keys,stacks/releases/permissions}'],
+  },
+}
