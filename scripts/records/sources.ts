@@ -36,14 +36,16 @@ export function listUntypedReads(
     const symbol = ts.isTypeReferenceNode(node) ? checker.getSymbolAtLocation(node.typeName) : undefined
     return (symbol && records.includes(resolve(checker, symbol))) || (ts.forEachChild(node, namesRecord) ?? false)
   }
+  const isTyped = (parser: ts.Node): boolean => {
+    const call = parser.parent
+    const isCalled = ts.isCallExpression(call) && call.expression === parser
+    return isCalled && ts.isAsExpression(call.parent) && namesRecord(call.parent.type)
+  }
   const lines: number[] = []
   const visit = (node: ts.Node): void => {
     const isParser = ts.isExpression(node) && !ts.isImportSpecifier(node.parent) && PARSERS.includes(node.getText(file))
-    if (!isParser) return ts.forEachChild(node, visit)
-    const call = node.parent
-    const isCalled = ts.isCallExpression(call) && call.expression === node
-    const isTyped = isCalled && ts.isAsExpression(call.parent) && namesRecord(call.parent.type)
-    if (!isTyped) lines.push(file.getLineAndCharacterOfPosition(node.getStart(file)).line + 1)
+    if (isParser && !isTyped(node)) lines.push(file.getLineAndCharacterOfPosition(node.getStart(file)).line + 1)
+    ts.forEachChild(node, visit)
   }
   ts.forEachChild(file, visit)
   return lines
