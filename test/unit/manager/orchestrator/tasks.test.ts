@@ -281,6 +281,8 @@ test('eviction: tasks whose service no longer allows their node, and those beyon
   assert.equal(evict(node('n1'), [hungry('a', 3e9), hungry('b', 2e9), hungry('c', 1e9)]), 'declare b')
   assert.equal(evict(node('n1', { drained: true }), [task('a', RUNNING)], picky), '')
   assert.equal(evict(node('n1'), [task('a', FAILED)], picky), '')
+  const [rejection] = decideEviction(node('n1'), [{ task: task('a', RUNNING), service: picky }], NOW_MS)
+  assert.partialDeepStrictEqual(rejection, { cause: { code: 'node-unsuitable' } })
 })
 
 test('a node takes, keeps, excludes or has lost the task of a global service according to its state', () => {

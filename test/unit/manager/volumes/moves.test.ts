@@ -107,6 +107,15 @@ test('volumes move together if slots connect them, even through a removed servic
   )
 })
 
+test('a volume that a slot no longer mounts does not move with it, although another service uses it', async () => {
+  const volumes = [own, volume('up@a', { db: [1], web: [1] })]
+  const store = await storeWith({ services: [db, service('web', { sources: ['up'] })], volumes })
+  assert.deepEqual(
+    store.view((view) => groupOf(view, own).volumes.map(({ name }) => name)),
+    ['data'],
+  )
+})
+
 const running = task(db, 1, { nodeId: 'a', volumeIds: [own.id] })
 const onTarget = (state: TaskState): Task =>
   task(db, 1, { nodeId: 'b', volumeIds: [own.id], status: { state, error: 'no image', appliedAtMs: 1 } })
