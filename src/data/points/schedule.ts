@@ -27,7 +27,8 @@ export interface CopyOutcome {
  * @param sharers how many groups of volumes on the node are changing, including this one
  */
 export function computeIntervalMs({ isChanging, tookMs, costBytes, failures }: CopyOutcome, sharers: number): number {
-  if (failures > 0) return Math.max(REST_FACTOR * tookMs, Math.min(COPY_PERIOD_MS * 2 ** failures, MAX_BACKOFF_MS))
+  // The next attempt continues the failed one's copy, so it need not rest in proportion to that.
+  if (failures > 0) return tookMs + Math.min(COPY_PERIOD_MS * 2 ** failures, MAX_BACKOFF_MS)
   if (!isChanging) return Math.max(COPY_PERIOD_MS, Math.min(IDLE_REST_FACTOR * tookMs, MAX_BACKOFF_MS))
   const costMs = Math.min((costBytes * sharers) / NODE_BYTES_PER_MS, MAX_COST_WAIT_MS)
   return Math.max(COPY_PERIOD_MS, REST_FACTOR * tookMs, costMs)

@@ -11,8 +11,9 @@ for (const [volume, outcome, sharers, minutes] of [
   ['a database of 3 GB', { costBytes: 8e9, tookMs: 12 * MINUTE }, 2, 60],
   ['a database whose copy takes 40 minutes', { costBytes: 40e9, tookMs: 40 * MINUTE }, 1, 160],
   ['an idle volume with many files', { isChanging: false, costBytes: 0 }, 1, 10],
-  ['a volume after its first failure', { failures: 1 }, 1, 10],
-  ['a volume that always fails', { failures: 2_000 }, 1, 360],
+  ['a volume after its first failure', { failures: 1, tookMs: 0 }, 1, 10],
+  ['a database whose first copy has failed at its end', { failures: 1, tookMs: 20 * MINUTE }, 1, 30],
+  ['a volume that always fails', { failures: 2_000, tookMs: 0 }, 1, 360],
 ] as const)
   test(`${volume} gets its next periodic copy after ${minutes} minutes`, () => {
     assert.equal(computeIntervalMs({ ...CHANGED, ...outcome }, sharers), minutes * MINUTE)
