@@ -131,7 +131,7 @@ export class Deployment {
     const body = server === this.#project.servers[0].name ? marked : toRequest(server, marked)
     const url = `http://${this.#side.address}:${this.#project.port}/cgi-bin/run`
     const output = await this.#cluster.curl(url, '--max-time', '20', '--header', 'Expect:', '--data-binary', body)
-    assert.ok(output.endsWith('end'), output)
+    assert.ok(output.endsWith('end'), `with ${this.#side.name}: ${output}`)
     return output.slice(0, -'end'.length).trim()
   }
 }
