@@ -4,7 +4,7 @@
  */
 import type { RelayDown, RelayUp } from '../../../proto/gen/dispatcher.ts'
 import type { Timer } from '../../shared/base/clock.ts'
-import { DelayAllowance } from './allowance.ts'
+import { DelayAllowance } from '../../shared/base/delay-allowance.ts'
 import { channelPair, type Channel } from './channel.ts'
 import type { LeaderView } from '../rpc/leader-proxy.ts'
 import type { DispatcherComponents } from './contract.ts'

@@ -17,7 +17,6 @@ import {
   ANONYMOUS_BURST,
   ANONYMOUS_CALLS_PER_SECOND,
   KEEPALIVE_TIME_MS,
-  KEEPALIVE_TIMEOUT_MS,
   LOCAL_KEEPALIVE_TIMEOUT_MS,
   MAX_CONNECTIONS_PER_NODE,
   MAX_MANAGER_SESSION_MEMORY_MB,
@@ -31,6 +30,7 @@ import {
 } from './limits.ts'
 import { OpenChanges } from './open-changes.ts'
 import { WARNINGS_BURST, WARNINGS_PER_SECOND, MAX_RATED_ADDRESSES } from '../../shared/peer/limits.ts'
+import { MAX_ALLOWANCE_MS } from '../../shared/base/delay-allowance.ts'
 import { RateLimit } from '../../shared/base/rate-limit.ts'
 import { TlsListener } from '../../shared/peer/listener.ts'
 
@@ -39,7 +39,8 @@ const SERVER_OPTIONS: ServerOptions = {
   'grpc.max_send_message_length': MAX_REPLY_BYTES,
   'grpc.max_concurrent_streams': MAX_STREAMS_PER_CONNECTION,
   'grpc.keepalive_time_ms': KEEPALIVE_TIME_MS,
-  'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
+  // This only frees what a dead client has held. It must not end the session of an overloaded node.
+  'grpc.keepalive_timeout_ms': MAX_ALLOWANCE_MS,
   'grpc-node.max_session_memory': MAX_SESSION_MEMORY_MB,
   'grpc.enable_channelz': 0,
 }

@@ -7,7 +7,8 @@ export const MAX_CONNECTIONS = 24_000
  * that a flood from one client does not block the others.
  */
 export const MAX_HANDSHAKES = 256
-export const HANDSHAKE_TIMEOUT_MS = 5_000
+/** An overloaded node needs many seconds. Refusing it earlier would only make it begin again. */
+export const HANDSHAKE_TIMEOUT_MS = 30_000
 /**
  * Limit of connections without a certificate, from all addresses together. A client with thousands of addresses must
  * not use up the connections that nodes need.

@@ -19,6 +19,7 @@ import type {
 } from '../../../proto/gen/dispatcher.ts'
 import type { Node, NodeDescription, NodeCondition } from '../../../proto/gen/objects.ts'
 import { endsWithin, sleep, type Clock, type Timer } from '../../shared/base/clock.ts'
+import { DelayAllowance } from '../../shared/base/delay-allowance.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -80,11 +81,15 @@ const BRIEF_TROUBLE_MS = 5_000
 const PROBE_MS = 1_000
 /** A new connection needs this many round trips until its first response: for TCP, TLS, HTTP/2 and the call. */
 const CONNECT_ROUND_TRIPS = 4
+/** A new connection gets this part of the leader's allowance, which must also last for an attempt with another manager. */
+const CONNECT_ALLOWANCE_SHARE = 0.25
 
 export class Agent {
   readonly #components: AgentComponents
   readonly #worker: AgentWorker
   readonly #picker: ManagerPicker
+  /** As the leader has last reported it. */
+  readonly #allowance = new DelayAllowance()
   readonly #stopped = new AbortController()
   #session: ManagerSession | undefined
   #loop: Promise<void> | undefined
@@ -108,7 +113,8 @@ export class Agent {
     this.#components = components
     this.#worker = worker
     this.#picker = new ManagerPicker(components.random, managers)
-    components.heartbeats.onReport(({ sessionId, kind, reason, roundTripMs = this.#roundTripMs }) => {
+    components.heartbeats.onReport(({ sessionId, kind, reason, roundTripMs = this.#roundTripMs, allowanceMs = 0 }) => {
+      this.#allowance.raise(allowanceMs, components.clock.monotonicMs())
       const hasChanged = roundTripMs !== this.#roundTripMs
       this.#roundTripMs = roundTripMs
       if (hasChanged) {
@@ -219,6 +225,12 @@ export class Agent {
     }
   }
 
+  /** The time that a new connection needs because of distance and overload. It is 0 in a calm LAN. */
+  get #extraConnectMs(): number {
+    const allowanceMs = this.#allowance.get(this.#components.clock.monotonicMs())
+    return CONNECT_ROUND_TRIPS * this.#roundTripMs + CONNECT_ALLOWANCE_SHARE * allowanceMs
+  }
+
   /** Opens one session and returns when it has ended. */
   async #runSession(manager: ManagerAddress): Promise<void> {
     const { clock, connect, credentials, logger } = this.#components
@@ -232,7 +244,7 @@ export class Agent {
       featureLevel: FEATURE_LEVEL,
       isFirst: !this.#hasHadSession,
     }
-    const timeoutMs = this.#picker.timeoutMs + CONNECT_ROUND_TRIPS * this.#roundTripMs
+    const timeoutMs = this.#picker.timeoutMs + this.#extraConnectMs
     let welcomedMs = clock.monotonicMs()
     await new Promise<void>((resolve) => {
       const session: ManagerSession = new ManagerSession(
@@ -272,7 +284,7 @@ export class Agent {
       address: session.manager.address,
       sessionId: welcome.sessionId,
       periodMs: welcome.heartbeatPeriodMs,
-      timeoutMs: Math.min(LAST_TIMEOUT_MS, FIRST_TIMEOUT_MS * 2 ** this.#silentSessions),
+      timeoutMs: Math.min(LAST_TIMEOUT_MS, FIRST_TIMEOUT_MS * 2 ** this.#silentSessions) + this.#extraConnectMs,
       credentials: credentials.current(),
     })
     this.#silentSessions += 1
@@ -366,7 +378,7 @@ export class Agent {
     try {
       for (const other of this.#picker.others(session.manager.address)) {
         if (session.ended) return
-        const timeoutMs = PROBE_MS + CONNECT_ROUND_TRIPS * this.#roundTripMs
+        const timeoutMs = PROBE_MS + this.#extraConnectMs
         if (!(await knowsLeader(this.#components, other, this.#components.credentials.current(), timeoutMs))) continue
         session.end(`manager ${session.manager.address} has no leader; switching to ${other.address}`)
         return

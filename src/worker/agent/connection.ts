@@ -7,6 +7,7 @@ import {
   type HeartbeatReply,
   type HeartbeatRequest,
 } from '../../../proto/gen/dispatcher.ts'
+import { MAX_ALLOWANCE_MS } from '../../shared/base/delay-allowance.ts'
 import type { NodeCredentials } from '../../shared/peer/credentials.ts'
 import { MANAGER_NAME_OPTIONS, managerChannelCredentials } from '../../shared/peer/grpc.ts'
 
@@ -32,7 +33,8 @@ const OPTIONS: ChannelOptions = {
   'grpc.max_receive_message_length': MAX_MESSAGE_BYTES,
   'grpc.max_send_message_length': MAX_MESSAGE_BYTES,
   'grpc.keepalive_time_ms': 10_000,
-  'grpc.keepalive_timeout_ms': 5_000,
+  // Heartbeats find a dead manager. A shorter timeout here would end the sessions that their allowance protects.
+  'grpc.keepalive_timeout_ms': MAX_ALLOWANCE_MS,
   'grpc.enable_retries': 0,
   'grpc.initial_reconnect_backoff_ms': 100,
   'grpc.max_reconnect_backoff_ms': 1_000,

@@ -30,6 +30,8 @@ export interface HeartbeatReport {
   readonly reason: string
   /** See `RoundTrip`. Absent if the report does not come from a response. */
   readonly roundTripMs?: number
+  /** The leader's allowance for overload, rounded down. Absent if the report does not come from a response. */
+  readonly allowanceMs?: number
 }
 
 interface Session {
@@ -47,6 +49,8 @@ const SILENCE_MS = 1_000
 const SILENCE_ROUND_TRIPS = 5
 /** The agent uses this part of the leader's allowance for overload. The rest is left for finding another manager. */
 const ALLOWANCE_SHARE = 0.5
+/** The allowance changes with each response, so it is reported in steps of this size. */
+const ALLOWANCE_STEP_MS = 4_000
 /** Interval between checks for a response. It is short compared with SILENCE_MS. */
 const CHECK_MS = 250
 /** If a check is later than this, this thread itself was delayed. */
@@ -157,11 +161,17 @@ export class HeartbeatLoop {
    * Each report wakes the main thread, so good news is not repeated. Bad news is: the agent then looks for a leader
    * again.
    */
-  #reportResponse({ sessionId }: Session, { healthy, reason }: HeartbeatReply): void {
-    const roundTripMs = this.#roundTrip.ms
-    if (healthy && this.#reported?.kind === 'healthy' && this.#reported.roundTripMs === roundTripMs) return
-    this.#reported = { sessionId, kind: healthy ? 'healthy' : 'unhealthy', reason, roundTripMs }
-    this.#report(this.#reported)
+  #reportResponse({ sessionId }: Session, { healthy, reason, allowanceMs = 0 }: HeartbeatReply): void {
+    const report: HeartbeatReport = {
+      sessionId,
+      kind: healthy ? 'healthy' : 'unhealthy',
+      reason,
+      roundTripMs: this.#roundTrip.ms,
+      allowanceMs: allowanceMs - (allowanceMs % ALLOWANCE_STEP_MS),
+    }
+    if (healthy && isDeepStrictEqual(report, this.#reported)) return
+    this.#reported = report
+    this.#report(report)
   }
 
   #beat(session: Session): void {

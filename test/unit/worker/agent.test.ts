@@ -74,8 +74,8 @@ class World {
     return stream
   }
 
-  hear(kind: HeartbeatReport['kind'], reason = ''): void {
-    this.#report({ sessionId: this.targets.at(-1)?.sessionId ?? '', kind, reason })
+  hear(kind: HeartbeatReport['kind'], reason = '', allowanceMs = 0): void {
+    this.#report({ sessionId: this.targets.at(-1)?.sessionId ?? '', kind, reason, allowanceMs })
   }
 }
 
@@ -106,6 +106,26 @@ test('the wait for the first heartbeat grows after each failure', async () => {
   assert.deepEqual(
     world.targets.map(({ timeoutMs }) => timeoutMs / 1_000),
     [3, 6, 12, 24, 24, 24, 3],
+  )
+  await world.agent.stop()
+})
+
+test('a new connection gets more time under overload, and its normal time once that is long over', async () => {
+  const world = new World()
+  world.agent.start()
+  await world.clock.advance(100)
+  for (const [allowanceMs, calmMs] of [
+    [40_000, 0],
+    [40_000, 600_000],
+  ] as const) {
+    world.hear('healthy', '', allowanceMs)
+    await world.clock.advance(calmMs)
+    world.hear('lost')
+    await world.clock.advance(1_000)
+  }
+  assert.deepEqual(
+    world.targets.map(({ timeoutMs }) => Math.round(timeoutMs / 1_000)),
+    [3, 13, 3],
   )
   await world.agent.stop()
 })

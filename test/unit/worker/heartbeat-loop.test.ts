@@ -103,6 +103,17 @@ test("the agent waits longer for a response while the leader's allowance lasts",
   loop.stop()
 })
 
+test("the leader's allowance is reported in steps, so that few responses wake the agent", () => {
+  const { wire, loop, reports } = beating(500)
+  for (const allowanceMs of [0, 3_000, 9_000, 8_500, 7_900, 100])
+    wire.respond({ periodMs: 500, healthy: true, reason: '', allowanceMs })
+  assert.deepEqual(
+    reports.map(({ allowanceMs }) => allowanceMs),
+    [0, 8_000, 4_000, 0],
+  )
+  loop.stop()
+})
+
 test('a changed condition is sent immediately, and an unchanged one waits for the next heartbeat', () => {
   const { wire, loop } = beating(5_000)
   const full = [{ kind: 'disk-full', detail: '' }]

@@ -1,5 +1,5 @@
 /** Turns the delays that the leader observes into allowances. Pure: the time is passed in. */
-import { DelayAllowance } from '../allowance.ts'
+import { DelayAllowance } from '../../../shared/base/delay-allowance.ts'
 
 /** A late node raises only its own allowance. Two late nodes, or a late leader, raise that of all nodes. */
 export class Delays {

@@ -7,7 +7,7 @@
  */
 
 /** Beyond this delay, a node is useless even if it is alive. It also limits what lying nodes can achieve. */
-const MAX_ALLOWANCE_MS = 60_000
+export const MAX_ALLOWANCE_MS = 60_000
 const HALF_LIFE_MS = 60_000
 /** A smaller rest counts as none, so that a calm cluster has exactly its normal timeouts. */
 const NEGLIGIBLE_MS = 100
