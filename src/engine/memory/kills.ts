@@ -12,6 +12,8 @@ import { isDying, type WatchedContainer } from './watched-container.ts'
 const PAUSE_MS = 1_000
 /** If so many kills have not ended a shortage, a container has many small workers. The next kill takes all of it. */
 const MAX_KILLS = 3
+/** A process with less than this share of its service's growth is a small worker. */
+const SMALL_SHARE = 1 / 8
 /** A container that fails this soon after a kill has failed because of it. */
 const EFFECT_MS = 5_000
 /** The problem must outlast the delay of alerts. */
@@ -58,7 +60,8 @@ export class MemoryKills {
     const kill = { process: processName, grownBytes: Math.round(victim?.grownBytes ?? 0), reason: victim?.reason }
     this.#pausedUntilMs = atMs + PAUSE_MS
     watched.noteKill({ ...kill, atMs })
-    if (blame) blame.kills += count
+    // The blame can last for hours. The kill of a runaway process has ended its shortage, so the count starts again.
+    if (blame) blame.kills = (blame.process?.bytes ?? 0) < kill.grownBytes * SMALL_SHARE ? blame.kills + count : 0
     if (blame && blame.kills > MAX_KILLS) this.#killContainer(container)
     this.#context.options.logger.warn(
       { container: container.facts.name, ...kill },
