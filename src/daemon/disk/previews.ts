@@ -90,7 +90,8 @@ class PreviewGuard {
     for (const [stack, own] of Map.groupBy(ofPreviews, ({ labels }) => ownerOf(labels))) {
       if (own.some(({ isMounted }) => isMounted)) continue
       const paths = own.filter(({ driver }) => placeOf(driver.name) === place).map(({ path }) => path)
-      const amounts = await measureFreed(paths)
+      // A directory that cannot be measured may hold the whole disk.
+      const amounts = await measureFreed(paths, space.totalBytes)
       const sum = (unit: 'bytes' | 'files'): number => amounts.reduce((total, amount) => total + amount[unit], 0)
       previews.push({ stack, own, bytes: sum('bytes'), files: sum('files') })
     }

@@ -7,7 +7,7 @@ import { PointKind } from '../../../proto/gen/objects.ts'
 import { measureFreed } from '../../runtime/volume/index.ts'
 import type { PointUsage } from '../../shared/api-types/system.ts'
 import { readDate } from '../../shared/base/dates.ts'
-import type { Amount } from '../../shared/base/disk-limits.ts'
+import { DISK_LIMITS, findLack, type Amount } from '../../shared/base/disk-limits.ts'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import { formatSize } from '../../shared/base/units.ts'
@@ -206,7 +206,9 @@ export class PointSpace {
     const ordered = isUrgent ? classifyPoints(all)[dataClass] : listOldHistory(all, nowMs)
     const unused = ordered.filter((point) => !this.#store.isInUse(point))
     // A scan takes long while the disk fills. But no record has the number of files, and kept data deserves certainty.
-    const scans = dataClass === 'kept' || findScarceUnit(space) === 'files'
+    // Blocks of zeros make the estimate too low, so history is scanned too before kept data goes.
+    const isCritical = findLack(space, DISK_LIMITS.critical) !== undefined
+    const scans = dataClass === 'kept' || isCritical || findScarceUnit(space) === 'files'
     const groups = []
     for (const [id, own] of Map.groupBy(unused, ({ volume }) => volume.id)) {
       const series = all.filter(({ volume, data }) => volume.id === id && data.state === 'point')

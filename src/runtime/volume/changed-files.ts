@@ -17,6 +17,7 @@ import {
   OPEN_DIRECTORY,
   OPEN_PATH,
   openInRoot,
+  PATH_MAX,
   sealTree,
   type TreeEntry,
   RESOLVE_BENEATH,
@@ -177,8 +178,10 @@ const MAX_SHARED_FILES = 500_000
 /**
  * Returns the space that deleting each directory would free, after those before it. A file counts where its last link
  * is.
+ *
+ * @param unseen the bytes and the files that count for a directory that is too deep to enter
  */
-export async function measureFreed(directories: readonly string[]): Promise<readonly Amount[]> {
+export async function measureFreed(directories: readonly string[], unseen = 0): Promise<readonly Amount[]> {
   const linksSeen = new Map<number, number>()
   const amounts: Amount[] = []
   for (const directory of directories) {
@@ -186,7 +189,11 @@ export async function measureFreed(directories: readonly string[]): Promise<read
     amounts.push(freed)
     using tree = unlessErrno(['ENOENT'], () => sealTree(directory, 'read'))
     if (tree === undefined) continue
-    for await (const { stats } of entriesBelow(tree.fd)) {
+    for await (const { path, stats } of entriesBelow(tree.fd)) {
+      if (stats.isDirectory() && path.length > PATH_MAX) {
+        freed.bytes += unseen
+        freed.files += unseen
+      }
       const links = (linksSeen.get(stats.ino) ?? 0) + 1
       linksSeen.delete(stats.ino)
       if (stats.isDirectory() || links >= stats.nlink) {

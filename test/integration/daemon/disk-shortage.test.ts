@@ -120,6 +120,16 @@ test('previews stop only if the cluster allows it, and only the one that takes t
   await start('shop-small')
 })
 
+test('a preview loses its volume although its files are too deep to be measured', async () => {
+  const { allow } = await createStacks('shop', 'shop-deep')
+  allow(true)
+  const bury = 'for _ in $(seq 25); do mkdir $0; cd -P $0; done; cat /dev/zero >rows || true'
+  const cwd = join(dataRoot, 'volumes/shop-deep/_data')
+  execFileSync('bash', ['-ec', bury, 'd'.repeat(200)], { cwd, stdio: 'ignore' })
+  await collection.endShortage(['root'])
+  assert.deepEqual(alerts, ['the volumes of the preview shop-deep'])
+})
+
 test('a preview keeps a volume whose deletion would not help, but stays stopped while space is short', async () => {
   const { time, allow, start } = await createStacks('shop', 'shop-small')
   allow(true)
