@@ -1,9 +1,9 @@
 /** Finds the files in a container's writable layer that its users would miss. */
 import { entriesBelow, sealTree, toText } from '../tree/index.ts'
 
-/** Entrypoints generate their configuration in `/etc` at each start. */
-const DISPOSABLE_DIRECTORY = /^\/(run|etc|var\/(run|lock))$|\/\.?(te?mp|caches?|_cacache|__pycache__|logs?|_logs)$/
-const DISPOSABLE_FILE = /\.(tmp|pid|lock|py[co]|log(\.\d+)?)$/
+const DISPOSABLE_DIRECTORY = /^\/(run|var\/(run|lock))$|\/\.?(te?mp|caches?|_cacache|__pycache__|logs?|_logs)$/
+/** Entrypoints generate their configuration at each start. Other files in `/etc` may be data, such as certificates. */
+const DISPOSABLE_FILE = /\.(tmp|pid|lock|py[co]|log(\.\d+)?)$|^\/etc\/.*\.conf$/
 /** A container decides how many files it has. Beyond this number, the next one counts as kept. */
 const MAX_ENTRIES = 100_000
 

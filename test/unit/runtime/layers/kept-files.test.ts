@@ -16,7 +16,14 @@ const DISPOSABLE = [
   '/app/error.log.1',
 ]
 
-for (const kept of [undefined, '/app/uploads/photo.jpg', '/app/blog/post', '/app/etc/users.db', '/catalog'])
+for (const kept of [
+  undefined,
+  '/app/uploads/photo.jpg',
+  '/app/blog/post',
+  '/app/etc/my.conf',
+  '/etc/letsencrypt/key.pem',
+  '/catalog',
+])
   test(`among temporary files, caches, bytecode and logs, ${kept ?? 'nothing'} counts as kept`, async (t) => {
     const root = mkdtempSync(join(tmpdir(), 'essaim-kept-'))
     t.after(() => rmSync(root, { recursive: true }))
