@@ -2,7 +2,14 @@
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { ContainerTrouble } from '../../../proto/gen/status.ts'
 import type { StatusFacts } from './facts.ts'
-import { createFinding, formatCount, toNodeSubject, toServiceSubject, type ProblemFinding } from './finding.ts'
+import {
+  createFinding,
+  describeLimitChange,
+  formatCount,
+  toNodeSubject,
+  toServiceSubject,
+  type ProblemFinding,
+} from './finding.ts'
 import { describeNodeKill } from './strains.ts'
 
 export function findContainerProblems(facts: StatusFacts): readonly ProblemFinding[] {
@@ -61,7 +68,7 @@ function findTaskKills(facts: StatusFacts, node: Node, taskIds: ReadonlySet<stri
     return createFinding('out-of-memory', `memory/${service.id}`, {
       subject,
       message: `A process of service ${subject.name} was killed, because it ran out of memory (on ${toNodeSubject(node).name})`,
-      advice: `Give it more memory with "essaim service update --limit-memory SIZE ${subject.name}", or make it use less`,
+      advice: `Make it use less memory, or give it more with ${describeLimitChange(subject.name)}`,
       causes: [`service/${service.id}`],
     })
   })

@@ -86,3 +86,7 @@ export function toApiProblem(problem: Problem): ApiProblem {
     Since: problem.sinceMs === 0 ? null : formatRfc3339(problem.sinceMs),
   }
 }
+
+/** Returns how to set a service's memory limit. The next deployment would undo the command alone. */
+export const describeLimitChange = (service: string): string =>
+  `"essaim service update --limit-memory SIZE ${service}", and with mem_limit if it has a Compose file`

@@ -7,7 +7,7 @@ import { findTaskCause, findFailedTaskId, lackedMemory } from '../causes/tasks.t
 import { isHeldBack } from '../service-spec/databases.ts'
 import { listConditionCauses } from './conditions.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
-import { createFinding, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
+import { createFinding, describeLimitChange, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
 import { formatHostname, isDown } from './nodes.ts'
 import { adviseOnKill } from './strains.ts'
 
@@ -240,8 +240,7 @@ function explainFullNode({ services }: StatusFacts, nodeId: string) {
 
 function advise(name: string, task: Task | undefined): string {
   const cause = findTaskCause(task?.status)
-  if (lackedMemory(cause))
-    return `Give it more memory with "essaim service update --limit-memory SIZE ${name}", or make it use less`
+  if (lackedMemory(cause)) return `Make it use less memory, or give it more with ${describeLimitChange(name)}`
   if (isHeldBack(task?.status)) return 'Keep one server for this database'
   if (cause?.code === 'awaits-memory')
     return `Add a node, or make ${name} use less memory; "essaim top" shows the headroom`

@@ -11,7 +11,7 @@ import type { KillReason } from '../causes/task-codes.ts'
 import { formatProcessKill } from '../causes/task-sentences.ts'
 import { findTaskCause } from '../causes/tasks.ts'
 import type { CheckedService, StatusFacts } from './facts.ts'
-import { createFinding, toNodeSubject, toServiceSubject, type ProblemFinding } from './finding.ts'
+import { createFinding, describeLimitChange, toNodeSubject, toServiceSubject, type ProblemFinding } from './finding.ts'
 import { formatHostname } from './nodes.ts'
 
 /** The problem must outlast the delay of alerts. */
@@ -55,8 +55,7 @@ function toSaturation(node: Node, strain: Strain): ProblemFinding {
   })
 }
 
-const adviseLimit = (name: string): string =>
-  `Look for a leak, and limit it with "essaim service update --limit-memory SIZE ${name}"`
+const adviseLimit = (name: string): string => `Look for a leak, and limit it with ${describeLimitChange(name)}`
 
 function toGrowth(facts: StatusFacts, node: Node, strain: Strain): ProblemFinding | undefined {
   const subject = findService(facts, node, strain)
