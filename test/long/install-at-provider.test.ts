@@ -118,6 +118,8 @@ test('backups go to R2, and bring a deleted upload back', async () => {
   const report = await laptop(`${enable.replace(/s3:\S+/, TARGET)} --ca-cert edge.crt`)
   provider.all.write('recovery-key', /ESSAIM-1\S+/.exec(report)?.[0] ?? '')
   assert.match(await laptop(now), /shop_uploads on m1: backed up/)
+  // The emulated clock falls behind, and S3 refuses requests that are 15 minutes old.
+  if (HAS_GUEST) await provider.ssh(FIRST, `date --set @${Math.round(Date.now() / 1_000)}`)
   await laptop('essaim exec shop_web.1 busybox rm /www/uploads/photo; essaim backup restore shop_uploads')
   await assertPhoto()
 })

@@ -7,7 +7,7 @@ import { backupsOf, shell } from '../kit/backup-cluster.ts'
 import { eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { buildPrevious } from '../kit/previous-build.ts'
 import { Shell } from '../kit/shell.ts'
-import { runningTask, volumesNamed } from '../kit/volumes.ts'
+import { essaim, runningTask, volumesNamed } from '../kit/volumes.ts'
 
 const COMPOSE = `
 services:
@@ -116,7 +116,8 @@ test('the volumes are backed up and restored', async () => {
   await write('saved')
   await shell(m1, `essaim backup enable --to ${join(sh.directory, 'backups')} --schedule @yearly`)
   for (const name of VOLUMES) await backupsOf(m1, name)
-  await shell(m1, `essaim backup now ${VOLUMES.join(' ')}`)
+  // The first backup also stores the images, which can take longer than `shell` waits.
+  await essaim(m1, 'backup', 'now', ...VOLUMES)
   await write('mistake')
   await replacingAll(() => shell(m1, ...VOLUMES.map((name) => `essaim backup restore ${name}`)))
   await assertData('saved')

@@ -81,7 +81,7 @@ const BRIEF_TROUBLE_MS = 5_000
 const PROBE_MS = 1_000
 /** A new connection needs this many round trips until its first response: for TCP, TLS, HTTP/2 and the call. */
 const CONNECT_ROUND_TRIPS = 4
-/** A new connection gets this part of the leader's allowance, which must also last for an attempt with another manager. */
+/** A new connection gets this part of the leader's allowance, which must also last for a second attempt. */
 const CONNECT_ALLOWANCE_SHARE = 0.25
 
 export class Agent {
