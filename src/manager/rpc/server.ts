@@ -17,6 +17,7 @@ import {
   ANONYMOUS_BURST,
   ANONYMOUS_CALLS_PER_SECOND,
   KEEPALIVE_TIME_MS,
+  KEEPALIVE_TIMEOUT_MS,
   LOCAL_KEEPALIVE_TIMEOUT_MS,
   MAX_CONNECTIONS_PER_NODE,
   MAX_MANAGER_SESSION_MEMORY_MB,
@@ -54,6 +55,7 @@ const ANONYMOUS_OPTIONS: ServerOptions = {
   ...SERVER_OPTIONS,
   'grpc.max_receive_message_length': MAX_ANONYMOUS_MESSAGE_BYTES,
   'grpc.max_concurrent_streams': MAX_ANONYMOUS_STREAMS,
+  'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
 }
 
 /** Creates a server for connections that are decrypted already. */
