@@ -4675,7 +4675,7 @@ components:
               description: "`viewer`, `deployer` or `admin`."
               type: string
             Grants:
-              description: What the user may use, as the flags of `essaim user add` give it.
+              description: A user has only `Stacks` and `ViewedStacks`. The others are the options of `essaim stack grant`.
               type: object
               properties:
                 Stacks:
@@ -4744,7 +4744,7 @@ components:
                   format: int64
                 ImageBytes:
                   type: integer
-                  description: For `docker load`, on each manager.
+                  description: For a stack's builds, or for a user's `docker load` on each manager.
                   format: int64
                 WorkersOnly:
                   description: Keeps the tasks off the managers.
@@ -4767,6 +4767,9 @@ components:
             required:
               - Fingerprint
               - Expires
+        Delegated:
+          description: "For the account of a stack: everything in the stack must fit these grants."
+          type: boolean
         Handover:
           description: "Only in the response to a change: lines that say what the user gets with the stacks that are new to it."
           type: array
@@ -4969,6 +4972,7 @@ components:
         - not-contained
         - port-blocked
         - port-exposed
+        - exceeds-grants
         - route-conflict
         - proxy
         - route-invalid
@@ -5867,14 +5871,15 @@ components:
         DataFrom:
           description: A stack from which the volumes of this new stack are filled.
           type: string
-        VariablesVersion:
-          description: The `Version` of the stack's variables from which the request was made. It is refused if they have changed
-            since.
-          type: integer
-          format: int64
+        AdminOnly:
+          description: Makes a delegated stack admin-only. The release removes all other services, and keeps no image.
+          type: boolean
+        LimitsVariables:
+          description: The client has not let the stack's variables choose its files, variables or images. A delegated stack needs
+            this.
+          type: boolean
         InputsFrom:
-          description: The release from whose `Inputs` the client has copied `Build` and `Shipped`. Another user's inputs start no
-            build.
+          description: The release from whose `Inputs` the client has copied `Build` and `Shipped`. A delegated stack builds none.
           type: integer
           format: int64
         SeedFiles:
@@ -6231,6 +6236,9 @@ components:
           description: The services that somebody has changed by hand since the last release from git.
         Previews:
           $ref: "#/components/schemas/PreviewOptions"
+        Granted:
+          description: "Only in the response to the change that delegates the stack: its new grants, as options of `stack grant`."
+          type: string
         Branches:
           type: array
           items:
@@ -6426,15 +6434,9 @@ components:
           additionalProperties:
             type: string
           description: "By their keys: `NAME`, or `FILE:NAME` for a variable that only this env file gets."
-        Unconfirmed:
-          description: The names that a deployer has set or removed, and no admin since. Missing if there are none.
-          type: array
-          items:
-            type: string
-        Version:
-          description: Comes with `Unconfirmed`. A release that is made from these values sends it back as `VariablesVersion`.
-          type: integer
-          format: int64
+        Delegated:
+          description: Set if others than admins may have written the values.
+          type: boolean
       required:
         - Variables
     StackVariablesUpdate:
@@ -6735,7 +6737,7 @@ components:
               description: "`viewer`, `deployer` or `admin`."
               type: string
             Grants:
-              description: What the user may use, as the flags of `essaim user add` give it.
+              description: A user has only `Stacks` and `ViewedStacks`. The others are the options of `essaim stack grant`.
               type: object
               properties:
                 Stacks:
@@ -6804,7 +6806,7 @@ components:
                   format: int64
                 ImageBytes:
                   type: integer
-                  description: For `docker load`, on each manager.
+                  description: For a stack's builds, or for a user's `docker load` on each manager.
                   format: int64
                 WorkersOnly:
                   description: Keeps the tasks off the managers.
@@ -6827,6 +6829,9 @@ components:
             required:
               - Fingerprint
               - Expires
+        Delegated:
+          description: "For the account of a stack: everything in the stack must fit these grants."
+          type: boolean
         Handover:
           description: "Only in the response to a change: lines that say what the user gets with the stacks that are new to it."
           type: array
@@ -6916,7 +6921,7 @@ components:
           description: "`viewer`, `deployer` or `admin`."
           type: string
         Grants:
-          description: What the user may use, as the flags of `essaim user add` give it.
+          description: A user has only `Stacks` and `ViewedStacks`. The others are the options of `essaim stack grant`.
           type: object
           properties:
             Stacks:
@@ -6985,7 +6990,7 @@ components:
               format: int64
             ImageBytes:
               type: integer
-              description: For `docker load`, on each manager.
+              description: For a stack's builds, or for a user's `docker load` on each manager.
               format: int64
             WorkersOnly:
               description: Keeps the tasks off the managers.

@@ -45,9 +45,10 @@ export interface BuildStep {
   readonly node:
     | Node
     | undefined;
-  /** Absent if an admin has made the release. */
-  readonly deployer:
-    | StoredUser
+  /** The release's user with the grants of the stack. Absent in an admin-only stack. */
+  readonly deployer: StoredUser | undefined;
+  readonly isOfAdmin?:
+    | boolean
     | undefined;
   /** `ImageBuild.bases` of this user's earlier builds for the stack. */
   readonly knownBases: { [key: string]: string };
@@ -388,6 +389,7 @@ function createBaseBuildStep(): BuildStep {
     key: "",
     node: undefined,
     deployer: undefined,
+    isOfAdmin: undefined,
     knownBases: {},
     keeperIds: [],
     architecture: "",
@@ -416,6 +418,9 @@ export const BuildStep = {
     }
     if (message.deployer !== undefined) {
       StoredUser.encode(message.deployer, writer.uint32(42).fork()).ldelim();
+    }
+    if (message.isOfAdmin !== undefined) {
+      writer.uint32(2320).bool(message.isOfAdmin);
     }
     Object.entries(message.knownBases).forEach(([key, value]) => {
       BuildStep_KnownBasesEntry.encode({ key: key as any, value }, writer.uint32(50).fork()).ldelim();
@@ -488,6 +493,13 @@ export const BuildStep = {
           }
 
           message.deployer = StoredUser.decode(reader, reader.uint32());
+          continue;
+        case 290:
+          if (tag !== 2320) {
+            break;
+          }
+
+          message.isOfAdmin = reader.bool();
           continue;
         case 6:
           if (tag !== 50) {
@@ -579,6 +591,7 @@ export const BuildStep = {
     message.deployer = (object.deployer !== undefined && object.deployer !== null)
       ? StoredUser.fromPartial(object.deployer)
       : undefined;
+    message.isOfAdmin = object.isOfAdmin ?? undefined;
     message.knownBases = Object.entries(object.knownBases ?? {}).reduce<{ [key: string]: string }>(
       (acc, [key, value]) => {
         if (value !== undefined) {

@@ -6757,16 +6757,6 @@ export const ControlService = {
     responseSerialize: (value: ImageTicket) => Buffer.from(ImageTicket.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ImageTicket.decode(value),
   },
-  /** Returns the ids of the deployers who have written the stack's variables or their templates, as a list in JSON. */
-  listVariableAuthors: {
-    path: "/essaim.v1.Control/ListVariableAuthors",
-    requestStream: false,
-    responseStream: false,
-    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
-    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
-    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
-  },
   getStackVariables: {
     path: "/essaim.v1.Control/GetStackVariables",
     requestStream: false,
@@ -7403,6 +7393,16 @@ export const ControlService = {
     responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
   },
+  /** Returns the grants of a stack, and whether it is delegated. */
+  getStackAccount: {
+    path: "/essaim.v1.Control/GetStackAccount",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: StoredUser) => Buffer.from(StoredUser.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => StoredUser.decode(value),
+  },
   removeUser: {
     path: "/essaim.v1.Control/RemoveUser",
     requestStream: false,
@@ -7564,8 +7564,6 @@ export interface ControlServer extends UntypedServiceImplementation {
   listKeptImages: handleUnaryCall<Empty, KeptImages>;
   recordLostImages: handleUnaryCall<LostImages, Empty>;
   issueImageTicket: handleUnaryCall<ImageTicketRequest, ImageTicket>;
-  /** Returns the ids of the deployers who have written the stack's variables or their templates, as a list in JSON. */
-  listVariableAuthors: handleUnaryCall<GetRequest, ReleaseReply>;
   getStackVariables: handleUnaryCall<StackVariablesRequest, StackVariables>;
   updateStackVariables: handleUnaryCall<StackVariablesRequest, Empty>;
   getStackContainment: handleUnaryCall<ContainmentRequest, ReleaseReply>;
@@ -7650,6 +7648,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   putUser: handleUnaryCall<PutUserRequest, StoredUser>;
   /** Returns what the store has under a stack's name, as a list of phrases in JSON. */
   listStackContents: handleUnaryCall<GetRequest, ReleaseReply>;
+  /** Returns the grants of a stack, and whether it is delegated. */
+  getStackAccount: handleUnaryCall<GetRequest, StoredUser>;
   removeUser: handleUnaryCall<RemoveAccessRequest, RemovedAccess>;
   removeCredential: handleUnaryCall<RemoveAccessRequest, RemovedAccess>;
   useKey: handleUnaryCall<UserCaller, Empty>;
@@ -8141,22 +8141,6 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ImageTicket) => void,
-  ): ClientUnaryCall;
-  /** Returns the ids of the deployers who have written the stack's variables or their templates, as a list in JSON. */
-  listVariableAuthors(
-    request: GetRequest,
-    callback: (error: ServiceError | null, response: ReleaseReply) => void,
-  ): ClientUnaryCall;
-  listVariableAuthors(
-    request: GetRequest,
-    metadata: Metadata,
-    callback: (error: ServiceError | null, response: ReleaseReply) => void,
-  ): ClientUnaryCall;
-  listVariableAuthors(
-    request: GetRequest,
-    metadata: Metadata,
-    options: Partial<CallOptions>,
-    callback: (error: ServiceError | null, response: ReleaseReply) => void,
   ): ClientUnaryCall;
   getStackVariables(
     request: StackVariablesRequest,
@@ -9131,6 +9115,22 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  /** Returns the grants of a stack, and whether it is delegated. */
+  getStackAccount(
+    request: GetRequest,
+    callback: (error: ServiceError | null, response: StoredUser) => void,
+  ): ClientUnaryCall;
+  getStackAccount(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: StoredUser) => void,
+  ): ClientUnaryCall;
+  getStackAccount(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: StoredUser) => void,
   ): ClientUnaryCall;
   removeUser(
     request: RemoveAccessRequest,

@@ -801,17 +801,12 @@ export interface ServiceSpec {
     | undefined;
   /** Essaim only: moves tasks when a node joins or returns. */
   readonly rebalance: boolean;
-  /** The leader sets this for the services of stacks. It is part of the spec, so that each earlier version has its own. */
+  /** Version 0.3 recorded who chose the image and the mounts. Only the upgrade reads this. */
   readonly authors?: SpecAuthors | undefined;
 }
 
-/**
- * The deployers who have chosen those parts of a spec that clients take over into the next one
- * (src/shared/access/authors.ts).
- */
 export interface SpecAuthors {
   readonly image: readonly string[];
-  /** Of the mounts that a relative path of a Compose file can stand for. */
   readonly paths: readonly string[];
 }
 
@@ -1040,6 +1035,8 @@ export interface Release {
   readonly user: string;
   /** Set if the user is a deployer. Each change is checked against the user's current permissions. */
   readonly deployerId: string;
+  /** It need not fit the stack's grants, and makes the stack admin-only when it completes. */
+  readonly reclaims?: boolean | undefined;
   readonly commit: string;
   readonly commitSubject?: string | undefined;
   readonly commitAuthor?: string | undefined;
@@ -1373,7 +1370,7 @@ export interface ImageBuild {
   /** The versions of the base images, by their names in the Dockerfile. */
   readonly bases: { [key: string]: string };
   /** The id of the deployer whose files, base images and secrets it gets; "" for an admin. Absent in old builds. */
-  readonly author?:
+  readonly uploaderId?:
     | string
     | undefined;
   /** The image has been deleted on all nodes, so no release can use it again. */
@@ -1401,18 +1398,11 @@ export interface StackVariables {
   readonly id: string;
   readonly meta: Meta | undefined;
   readonly values: { [key: string]: string };
-  /** The names that a deployer has set or removed, and no admin since. */
+  /** The names that a deployer has set or removed below feature level 10. Version 0.3 asks about them. */
   readonly changedByDeployers: readonly string[];
-  /** The id of that deployer, by name. Old changes have none. */
-  readonly authors: { [key: string]: string };
 }
 
 export interface StackVariables_ValuesEntry {
-  readonly key: string;
-  readonly value: string;
-}
-
-export interface StackVariables_AuthorsEntry {
   readonly key: string;
   readonly value: string;
 }
@@ -1459,8 +1449,8 @@ export interface GitSource {
   readonly branches: readonly GitBranch[];
   /** The branches were listed since the address and the pattern have changed. So a further branch is a new one. */
   readonly listed: boolean;
-  /** The deployer who has chosen the branch or the files, until an admin names both. */
-  readonly projectAuthor?: string | undefined;
+  /** Below feature level 10: the deployer who has chosen the branch or the files. Version 0.3 asks about them. */
+  readonly projectDeployerId?: string | undefined;
 }
 
 export interface GitSource_RegistryAuthEntry {
@@ -1478,8 +1468,8 @@ export interface PreviewSettings {
   readonly dataFrom: string;
   /** The most that a task may use. */
   readonly memoryBytes: number;
-  /** The deployer who has chosen the domain. Each release of a preview checks that it still could. */
-  readonly author?: string | undefined;
+  /** Set if a deployer has chosen the domain. The stack then needs a grant for it. */
+  readonly deployerId?: string | undefined;
 }
 
 export interface GitBranch {
@@ -2506,7 +2496,7 @@ export interface Secret {
   readonly spec:
     | SecretSpec
     | undefined;
-  /** The id of the deployer who has chosen the data; "" for an admin. Absent outside stacks, and in old objects. */
+  /** Version 0.3 recorded the id of the deployer who created it. Only the upgrade reads this. */
   readonly author?: string | undefined;
 }
 
@@ -2522,7 +2512,7 @@ export interface Config {
   readonly spec:
     | ConfigSpec
     | undefined;
-  /** The id of the deployer who has chosen the data; "" for an admin. Absent outside stacks, and in old objects. */
+  /** Version 0.3 recorded the id of the deployer who created it. Only the upgrade reads this. */
   readonly author?: string | undefined;
 }
 
@@ -2926,6 +2916,12 @@ export interface StoredUser {
    * own entry.
    */
   readonly previews: { [key: string]: string };
+  /** For the account of a stack: a deployer could write to it, or a commit has. Only `stack deploy --admin-only` ends this. */
+  readonly delegated?:
+    | boolean
+    | undefined;
+  /** For the account of a stack: it exceeded its grants at the upgrade. Only admins change it while that is so. */
+  readonly undecided?: boolean | undefined;
   readonly spec:
     | UserSpec
     | undefined;
@@ -8482,6 +8478,7 @@ function createBaseRelease(): Release {
     rollbackTo: 0,
     user: "",
     deployerId: "",
+    reclaims: undefined,
     commit: "",
     commitSubject: undefined,
     commitAuthor: undefined,
@@ -8531,6 +8528,9 @@ export const Release = {
     }
     if (message.deployerId !== "") {
       writer.uint32(66).string(message.deployerId);
+    }
+    if (message.reclaims !== undefined) {
+      writer.uint32(2320).bool(message.reclaims);
     }
     if (message.commit !== "") {
       writer.uint32(74).string(message.commit);
@@ -8660,6 +8660,13 @@ export const Release = {
           }
 
           message.deployerId = reader.string();
+          continue;
+        case 290:
+          if (tag !== 2320) {
+            break;
+          }
+
+          message.reclaims = reader.bool();
           continue;
         case 9:
           if (tag !== 74) {
@@ -8830,6 +8837,7 @@ export const Release = {
     message.rollbackTo = object.rollbackTo ?? 0;
     message.user = object.user ?? "";
     message.deployerId = object.deployerId ?? "";
+    message.reclaims = object.reclaims ?? undefined;
     message.commit = object.commit ?? "";
     message.commitSubject = object.commitSubject ?? undefined;
     message.commitAuthor = object.commitAuthor ?? undefined;
@@ -10985,7 +10993,7 @@ function createBaseImageBuild(): ImageBuild {
     architecture: "",
     image: "",
     bases: {},
-    author: undefined,
+    uploaderId: undefined,
     lost: undefined,
     parents: [],
     hasTriggers: undefined,
@@ -11019,8 +11027,8 @@ export const ImageBuild = {
     Object.entries(message.bases).forEach(([key, value]) => {
       ImageBuild_BasesEntry.encode({ key: key as any, value }, writer.uint32(66).fork()).ldelim();
     });
-    if (message.author !== undefined) {
-      writer.uint32(722).string(message.author);
+    if (message.uploaderId !== undefined) {
+      writer.uint32(722).string(message.uploaderId);
     }
     if (message.lost !== undefined) {
       writer.uint32(728).bool(message.lost);
@@ -11108,7 +11116,7 @@ export const ImageBuild = {
             break;
           }
 
-          message.author = reader.string();
+          message.uploaderId = reader.string();
           continue;
         case 91:
           if (tag !== 728) {
@@ -11165,7 +11173,7 @@ export const ImageBuild = {
       }
       return acc;
     }, {});
-    message.author = object.author ?? undefined;
+    message.uploaderId = object.uploaderId ?? undefined;
     message.lost = object.lost ?? undefined;
     message.parents = object.parents?.map((e) => e) || [];
     message.hasTriggers = object.hasTriggers ?? undefined;
@@ -11233,7 +11241,7 @@ export const ImageBuild_BasesEntry = {
 };
 
 function createBaseStackVariables(): StackVariables {
-  return { id: "", meta: undefined, values: {}, changedByDeployers: [], authors: {} };
+  return { id: "", meta: undefined, values: {}, changedByDeployers: [] };
 }
 
 export const StackVariables = {
@@ -11250,9 +11258,6 @@ export const StackVariables = {
     for (const v of message.changedByDeployers) {
       writer.uint32(34).string(v!);
     }
-    Object.entries(message.authors).forEach(([key, value]) => {
-      StackVariables_AuthorsEntry.encode({ key: key as any, value }, writer.uint32(722).fork()).ldelim();
-    });
     return writer;
   },
 
@@ -11294,16 +11299,6 @@ export const StackVariables = {
 
           message.changedByDeployers.push(reader.string());
           continue;
-        case 90:
-          if (tag !== 722) {
-            break;
-          }
-
-          const entry90 = StackVariables_AuthorsEntry.decode(reader, reader.uint32());
-          if (entry90.value !== undefined) {
-            message.authors[entry90.key] = entry90.value;
-          }
-          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11327,12 +11322,6 @@ export const StackVariables = {
       return acc;
     }, {});
     message.changedByDeployers = object.changedByDeployers?.map((e) => e) || [];
-    message.authors = Object.entries(object.authors ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
-      if (value !== undefined) {
-        acc[key] = globalThis.String(value);
-      }
-      return acc;
-    }, {});
     return message;
   },
 };
@@ -11393,62 +11382,6 @@ export const StackVariables_ValuesEntry = {
   },
 };
 
-function createBaseStackVariables_AuthorsEntry(): StackVariables_AuthorsEntry {
-  return { key: "", value: "" };
-}
-
-export const StackVariables_AuthorsEntry = {
-  encode(message: StackVariables_AuthorsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
-    if (message.key !== "") {
-      writer.uint32(10).string(message.key);
-    }
-    if (message.value !== "") {
-      writer.uint32(18).string(message.value);
-    }
-    return writer;
-  },
-
-  decode(input: _m0.Reader | Uint8Array, length?: number): StackVariables_AuthorsEntry {
-    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
-    let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseStackVariables_AuthorsEntry() as any;
-    while (reader.pos < end) {
-      const tag = reader.uint32();
-      switch (tag >>> 3) {
-        case 1:
-          if (tag !== 10) {
-            break;
-          }
-
-          message.key = reader.string();
-          continue;
-        case 2:
-          if (tag !== 18) {
-            break;
-          }
-
-          message.value = reader.string();
-          continue;
-      }
-      if ((tag & 7) === 4 || tag === 0) {
-        break;
-      }
-      reader.skipType(tag & 7);
-    }
-    return message;
-  },
-
-  create(base?: DeepPartial<StackVariables_AuthorsEntry>): StackVariables_AuthorsEntry {
-    return StackVariables_AuthorsEntry.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<StackVariables_AuthorsEntry>): StackVariables_AuthorsEntry {
-    const message = createBaseStackVariables_AuthorsEntry() as any;
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    return message;
-  },
-};
-
 function createBaseGitSource(): GitSource {
   return {
     id: "",
@@ -11474,7 +11407,7 @@ function createBaseGitSource(): GitSource {
     statusError: "",
     branches: [],
     listed: false,
-    projectAuthor: undefined,
+    projectDeployerId: undefined,
   };
 }
 
@@ -11549,8 +11482,8 @@ export const GitSource = {
     if (message.listed !== false) {
       writer.uint32(192).bool(message.listed);
     }
-    if (message.projectAuthor !== undefined) {
-      writer.uint32(722).string(message.projectAuthor);
+    if (message.projectDeployerId !== undefined) {
+      writer.uint32(722).string(message.projectDeployerId);
     }
     return writer;
   },
@@ -11731,7 +11664,7 @@ export const GitSource = {
             break;
           }
 
-          message.projectAuthor = reader.string();
+          message.projectDeployerId = reader.string();
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -11780,7 +11713,7 @@ export const GitSource = {
     message.statusError = object.statusError ?? "";
     message.branches = object.branches?.map((e) => GitBranch.fromPartial(e)) || [];
     message.listed = object.listed ?? false;
-    message.projectAuthor = object.projectAuthor ?? undefined;
+    message.projectDeployerId = object.projectDeployerId ?? undefined;
     return message;
   },
 };
@@ -11850,7 +11783,7 @@ function createBasePreviewSettings(): PreviewSettings {
     expireMs: 0,
     dataFrom: "",
     memoryBytes: 0,
-    author: undefined,
+    deployerId: undefined,
   };
 }
 
@@ -11877,8 +11810,8 @@ export const PreviewSettings = {
     if (message.memoryBytes !== 0) {
       writer.uint32(56).int64(message.memoryBytes);
     }
-    if (message.author !== undefined) {
-      writer.uint32(722).string(message.author);
+    if (message.deployerId !== undefined) {
+      writer.uint32(722).string(message.deployerId);
     }
     return writer;
   },
@@ -11944,7 +11877,7 @@ export const PreviewSettings = {
             break;
           }
 
-          message.author = reader.string();
+          message.deployerId = reader.string();
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -11967,7 +11900,7 @@ export const PreviewSettings = {
     message.expireMs = object.expireMs ?? 0;
     message.dataFrom = object.dataFrom ?? "";
     message.memoryBytes = object.memoryBytes ?? 0;
-    message.author = object.author ?? undefined;
+    message.deployerId = object.deployerId ?? undefined;
     return message;
   },
 };
@@ -22886,7 +22819,17 @@ export const UserSpec_Grant = {
 };
 
 function createBaseStoredUser(): StoredUser {
-  return { id: "", meta: undefined, previews: {}, spec: undefined, certificates: [], sessions: [], passkeys: [] };
+  return {
+    id: "",
+    meta: undefined,
+    previews: {},
+    delegated: undefined,
+    undecided: undefined,
+    spec: undefined,
+    certificates: [],
+    sessions: [],
+    passkeys: [],
+  };
 }
 
 export const StoredUser = {
@@ -22900,6 +22843,12 @@ export const StoredUser = {
     Object.entries(message.previews).forEach(([key, value]) => {
       StoredUser_PreviewsEntry.encode({ key: key as any, value }, writer.uint32(242).fork()).ldelim();
     });
+    if (message.delegated !== undefined) {
+      writer.uint32(2320).bool(message.delegated);
+    }
+    if (message.undecided !== undefined) {
+      writer.uint32(2328).bool(message.undecided);
+    }
     if (message.spec !== undefined) {
       UserSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
     }
@@ -22945,6 +22894,20 @@ export const StoredUser = {
           if (entry30.value !== undefined) {
             message.previews[entry30.key] = entry30.value;
           }
+          continue;
+        case 290:
+          if (tag !== 2320) {
+            break;
+          }
+
+          message.delegated = reader.bool();
+          continue;
+        case 291:
+          if (tag !== 2328) {
+            break;
+          }
+
+          message.undecided = reader.bool();
           continue;
         case 3:
           if (tag !== 26) {
@@ -22996,6 +22959,8 @@ export const StoredUser = {
       }
       return acc;
     }, {});
+    message.delegated = object.delegated ?? undefined;
+    message.undecided = object.undecided ?? undefined;
     message.spec = (object.spec !== undefined && object.spec !== null) ? UserSpec.fromPartial(object.spec) : undefined;
     message.certificates = object.certificates?.map((e) => StoredUser_Certificate.fromPartial(e)) || [];
     message.sessions = object.sessions?.map((e) => UserSession.fromPartial(e)) || [];

@@ -127,10 +127,10 @@ export interface DesiredStack {
   /** Names of the stack's own files that keep their current data. */
   readonly keptSecrets: readonly string[];
   readonly keptConfigs: readonly string[];
-  /** See `VariablesVersion` and `InputsFrom` of the Engine API's request. */
-  readonly variablesVersion?: number | undefined;
-  readonly inputsFrom?:
-    | number
+  /** See `InputsFrom` and `AdminOnly` of the Engine API's request. */
+  readonly inputsFrom?: number | undefined;
+  readonly reclaims?:
+    | boolean
     | undefined;
   /** `Variables` and `Project` of that request. */
   readonly variablesJson?: string | undefined;
@@ -155,13 +155,6 @@ export interface VariablesTarget {
     | undefined;
   /** See `SettingsDigest` of the Engine API's request. */
   readonly settingsDigest: string;
-  /** Images in `changed` that essaimd has also found with the permissions of an author of the templates or variables. */
-  readonly proofs: readonly VariablesTarget_ImageProof[];
-}
-
-export interface VariablesTarget_ImageProof {
-  readonly author: string;
-  readonly image: string;
 }
 
 export interface RollbackTarget {
@@ -969,8 +962,8 @@ function createBaseDesiredStack(): DesiredStack {
     inputsJson: "",
     keptSecrets: [],
     keptConfigs: [],
-    variablesVersion: undefined,
     inputsFrom: undefined,
+    reclaims: undefined,
     variablesJson: undefined,
     projectJson: undefined,
     commitSubject: undefined,
@@ -1026,11 +1019,11 @@ export const DesiredStack = {
     for (const v of message.keptConfigs) {
       writer.uint32(106).string(v!);
     }
-    if (message.variablesVersion !== undefined) {
-      writer.uint32(720).int64(message.variablesVersion);
-    }
     if (message.inputsFrom !== undefined) {
       writer.uint32(728).int64(message.inputsFrom);
+    }
+    if (message.reclaims !== undefined) {
+      writer.uint32(2320).bool(message.reclaims);
     }
     if (message.variablesJson !== undefined) {
       writer.uint32(882).string(message.variablesJson);
@@ -1162,19 +1155,19 @@ export const DesiredStack = {
 
           message.keptConfigs.push(reader.string());
           continue;
-        case 90:
-          if (tag !== 720) {
-            break;
-          }
-
-          message.variablesVersion = safeInteger(reader.int64() as unknown as number);
-          continue;
         case 91:
           if (tag !== 728) {
             break;
           }
 
           message.inputsFrom = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 290:
+          if (tag !== 2320) {
+            break;
+          }
+
+          message.reclaims = reader.bool();
           continue;
         case 110:
           if (tag !== 882) {
@@ -1240,8 +1233,8 @@ export const DesiredStack = {
     message.inputsJson = object.inputsJson ?? "";
     message.keptSecrets = object.keptSecrets?.map((e) => e) || [];
     message.keptConfigs = object.keptConfigs?.map((e) => e) || [];
-    message.variablesVersion = object.variablesVersion ?? undefined;
     message.inputsFrom = object.inputsFrom ?? undefined;
+    message.reclaims = object.reclaims ?? undefined;
     message.variablesJson = object.variablesJson ?? undefined;
     message.projectJson = object.projectJson ?? undefined;
     message.commitSubject = object.commitSubject ?? undefined;
@@ -1308,7 +1301,7 @@ export const DesiredStack_Question = {
 };
 
 function createBaseVariablesTarget(): VariablesTarget {
-  return { changed: undefined, settingsDigest: "", proofs: [] };
+  return { changed: undefined, settingsDigest: "" };
 }
 
 export const VariablesTarget = {
@@ -1318,9 +1311,6 @@ export const VariablesTarget = {
     }
     if (message.settingsDigest !== "") {
       writer.uint32(18).string(message.settingsDigest);
-    }
-    for (const v of message.proofs) {
-      VariablesTarget_ImageProof.encode(v!, writer.uint32(26).fork()).ldelim();
     }
     return writer;
   },
@@ -1346,13 +1336,6 @@ export const VariablesTarget = {
 
           message.settingsDigest = reader.string();
           continue;
-        case 3:
-          if (tag !== 26) {
-            break;
-          }
-
-          message.proofs.push(VariablesTarget_ImageProof.decode(reader, reader.uint32()));
-          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1371,63 +1354,6 @@ export const VariablesTarget = {
       ? DesiredStack.fromPartial(object.changed)
       : undefined;
     message.settingsDigest = object.settingsDigest ?? "";
-    message.proofs = object.proofs?.map((e) => VariablesTarget_ImageProof.fromPartial(e)) || [];
-    return message;
-  },
-};
-
-function createBaseVariablesTarget_ImageProof(): VariablesTarget_ImageProof {
-  return { author: "", image: "" };
-}
-
-export const VariablesTarget_ImageProof = {
-  encode(message: VariablesTarget_ImageProof, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
-    if (message.author !== "") {
-      writer.uint32(10).string(message.author);
-    }
-    if (message.image !== "") {
-      writer.uint32(18).string(message.image);
-    }
-    return writer;
-  },
-
-  decode(input: _m0.Reader | Uint8Array, length?: number): VariablesTarget_ImageProof {
-    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
-    let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseVariablesTarget_ImageProof() as any;
-    while (reader.pos < end) {
-      const tag = reader.uint32();
-      switch (tag >>> 3) {
-        case 1:
-          if (tag !== 10) {
-            break;
-          }
-
-          message.author = reader.string();
-          continue;
-        case 2:
-          if (tag !== 18) {
-            break;
-          }
-
-          message.image = reader.string();
-          continue;
-      }
-      if ((tag & 7) === 4 || tag === 0) {
-        break;
-      }
-      reader.skipType(tag & 7);
-    }
-    return message;
-  },
-
-  create(base?: DeepPartial<VariablesTarget_ImageProof>): VariablesTarget_ImageProof {
-    return VariablesTarget_ImageProof.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<VariablesTarget_ImageProof>): VariablesTarget_ImageProof {
-    const message = createBaseVariablesTarget_ImageProof() as any;
-    message.author = object.author ?? "";
-    message.image = object.image ?? "";
     return message;
   },
 };

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { HttpListeners, HttpService } from '../../proto/gen/dispatcher.ts'
 import { PortProtocol, type Secret, type Service } from '../../proto/gen/objects.ts'
-import { listDomainGrants } from '../shared/access/index.ts'
+import { findAccount, listGrantedHosts } from '../shared/access/index.ts'
 import {
   certificateRequests,
   importedService,
@@ -138,16 +138,16 @@ export function declaredHttpServices(view: ReadView, planned: readonly Service[]
 
 /** Converts services that have routes, or are login services. */
 export function toHttpServices(view: ReadView, services: readonly Service[]): readonly HttpService[] {
-  const grantsOfStack = listDomainGrants(view.list('user'))
-  return services.map((service) => withGrants(cache.get(service) ?? toHttpService(service, view), grantsOfStack))
+  return services.map((service) => withGrants(view, cache.get(service) ?? toHttpService(service, view)))
 }
 
 const grantedCache = new WeakMap<HttpService, HttpService>()
 
-function withGrants(service: HttpService, grantsOfStack: ReturnType<typeof listDomainGrants>): HttpService {
+function withGrants(view: ReadView, service: HttpService): HttpService {
   if (!(CONFINED_LABEL in service.labels)) return service
   const known = grantedCache.get(service)
-  const grants = grantsOfStack(service.stack ?? '')
+  const { stack = '' } = service
+  const grants = { hosts: listGrantedHosts(findAccount(view, stack)), stacks: [stack] }
   const granted = known !== undefined && isDeepStrictEqual(known.grants, grants) ? known : { ...service, grants }
   grantedCache.set(service, granted)
   return granted

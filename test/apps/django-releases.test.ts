@@ -43,7 +43,7 @@ before(async () => {
   site = `http://${address}`
   const grants = `--domain ${address} --domain staging.test --image django --image postgres --image redis`
   await users.run('local', 'essaim api enable; essaim http enable')
-  await users.add('dev', `--role deployer --stack gallery --stack staging ${grants}`)
+  await users.add('dev', '--role deployer --stack gallery --stack staging', grants)
   project = new Project(users, 'gallery')
   await run(`essaim stack env set gallery DB_PASSWORD=hunter2 SECRET_KEY=first DOMAIN=${address}
     essaim stack deploy gallery`)

@@ -18,7 +18,7 @@ await using cluster = await TestCluster.start({ name: 'bacc', prefix: '198.18.14
 using users = new TestUsers(cluster, cluster.host('m1'))
 await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')])
 await users.run('local', 'essaim api enable')
-await Promise.all([users.add('boss', '--role admin'), users.add('ci', '--role deployer --stack shop --image demo')])
+await Promise.all([users.add('boss', '--role admin'), users.add('ci', '--role deployer --stack shop', '--image demo')])
 const admin = users.client('boss')
 const deployer = users.client('ci')
 await deployer.ok('POST /networks/create', { Name: 'shop_default', Driver: 'overlay' })

@@ -213,7 +213,7 @@ test("a link logs in once, with its user's permissions, and no log or response h
     Labels,
     TaskTemplate: { ContainerSpec: { Image: IMAGE }, Networks: [{ Target: 'shop_default' }] },
   }
-  await essaim(`user update ana --domain-add cluster.example.org --image-add essaim/demo`)
+  await essaim(`stack grant shop --domain cluster.example.org --image essaim/demo`)
   entry = m1
   assert.match((await call(await logIn('ana'), 'POST /services/create', spec)).text, /the dashboard's domain/)
   entry = m2

@@ -31,7 +31,7 @@ test("a stack's page shows its site, traffic, failed requests, data and logs, an
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('shop:1')])
   users.write('compose.yaml', toComposeFile(address))
   await users.run('local', 'essaim api enable; essaim http enable; essaim stack deploy shop')
-  await users.add('dev', `--role deployer --stack shop --domain ${address} --image shop`)
+  await users.add('dev', '--role deployer --stack shop', `--domain ${address} --image shop`)
   await eventually('a failed request', async () => {
     await cluster.curl(`http://${address}/`)
     await cluster.curl(`http://${address}/reset/x7Gq9Zp?key=secret`)

@@ -14,7 +14,7 @@ import { runningTask, volumesNamed } from '../kit/volumes.ts'
 
 const ROLES = ['admin', 'deployer', 'viewer'] as const
 type Role = (typeof ROLES)[number]
-const GRANTS = { admin: '', deployer: '--stack shop --domain shop.example.org', viewer: '--stack shop' }
+const STACKS = { admin: '', deployer: '--stack shop', viewer: '--stack shop' }
 
 const SHOP = `services:
   web:
@@ -57,7 +57,8 @@ before(async () => {
     'local',
     `essaim api enable\ndocker commit --change 'LABEL version=2' $(docker create shop:1) shop:2\ndocker container prune --force\ndocker tag shop:1 bank:1\ndocker save --output shop.tar shop:1 shop:2\ndocker rmi shop:1 shop:2`,
   )
-  await Promise.all(ROLES.map((role) => users.add(role, `--role ${role} ${GRANTS[role]}`)))
+  await Promise.all(ROLES.map((role) => users.add(role, `--role ${role} ${STACKS[role]}`)))
+  await users.run('local', 'essaim stack grant shop --domain shop.example.org')
   await users.run('deployer', 'docker load --input shop.tar')
   await users.run(
     'local',

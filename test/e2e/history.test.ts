@@ -27,7 +27,7 @@ before(async () => {
   await Promise.all([cluster.formSwarm(['m1', 'm2', 'm3']), cluster.importDemoImage('shop:1')])
   await users.run('local', 'essaim api enable')
   await users.add('anna', '--role admin')
-  await users.add('ci', '--role deployer --stack shop')
+  await users.add('ci', '--role deployer --stack shop', '--image shop')
   await users.add('eye', '--role viewer --stack shop')
 })
 after(async () => {
@@ -90,10 +90,11 @@ test('a deployer restores an earlier version, and keeps the number of replicas',
   assert.notEqual((await users.try('eye', 'essaim service rollback --to 2 shop_web')).status, 0)
 })
 
-test('a deployer cannot restore a version with privileges that it was not granted', async () => {
+test('a deployer cannot restore a version whose grant was revoked', async () => {
   const update = 'docker service update --detach'
-  await users.run('anna', `${update} --cap-add SYS_ADMIN shop_web; ${update} --cap-drop SYS_ADMIN shop_web`)
-  assert.match((await users.try('ci', 'essaim service rollback --to 6 shop_web')).stderr, /user ci may not/)
+  await users.run('anna', `essaim stack grant shop --port 8022; ${update} --publish-add 8022:22 shop_web`)
+  await users.run('anna', `${update} --publish-rm 22 shop_web; essaim stack revoke shop --port 8022`)
+  assert.match((await users.try('ci', 'essaim service rollback --to 6 shop_web')).stderr, /stack shop may not publish/)
 })
 
 test('a crash loop is one entry with the lines of its first failure, which users of other stacks do not see', async () => {

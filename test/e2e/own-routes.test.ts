@@ -95,7 +95,7 @@ testRoutes('users and the dashboard', async () => {
   await run(`essaim api enable
     essaim user add ana --role deployer --stack other
     essaim user add ben --role viewer --link
-    essaim user update ana --port-add 8080 --limit-tasks 20
+    essaim user update ana --view-add shop --limit-images 1g
     essaim user ls
     essaim dashboard enable --domain cluster.test
     essaim dashboard status

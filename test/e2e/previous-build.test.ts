@@ -248,6 +248,7 @@ test('the upgraded cluster updates a service, and the deployer deploys its stack
     'the upgraded cluster to update the service',
     async () => (await m1.docker('service', 'inspect', '--format', '{{.UpdateStatus.State}}', 'web')) === 'completed',
   )
+  assert.equal(await essaim(m1, 'stack', 'grant', 'shop'), 'Domains: shop.example.org')
   users.write('shop.yml', SHOP.replace('echo shop', 'echo new'))
   await users.run('ci', 'docker stack deploy --compose-file shop.yml shop')
   await eventually('the new version of the shop', async () => (await askShop(m1)) === 'new')

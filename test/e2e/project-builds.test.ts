@@ -51,7 +51,7 @@ test('a name that the project builds means that build, and only the files that a
 
 test("a colleague takes the finished images, but never builds on another user's base", async () => {
   await scene.run('essaim api enable')
-  await scene.users.add('ci', '--role deployer --stack shop --image base')
+  await scene.users.add('ci', '--role deployer --stack shop', '--image base')
   assert.doesNotMatch(await deploy('shop', {}, 'ci'), /Building/)
   assert.match(await deploy('shop', { page: 'second' }, 'ci'), /Building the base image base of shop_app/)
 })

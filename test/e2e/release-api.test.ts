@@ -18,7 +18,7 @@ before(async () => {
   await m1.docker('save', '--output', join(users.directory, 'app.tar'), 'app:1')
   await users.run('local', 'essaim api enable\nessaim http enable')
   await users.add('boss', '--role admin')
-  await users.add('ci', '--role deployer --stack shop --domain shop.test')
+  await users.add('ci', '--role deployer --stack shop', '--domain shop.test --image app')
   await users.add('eye', '--role viewer --stack shop')
   await users.run('ci', 'docker load --input app.tar')
 })

@@ -30,7 +30,7 @@ before(async () => {
   await users.run('local', 'essaim api enable; essaim http enable')
   await users.add('boss', '--role admin')
   // Without access to Docker Hub, the images have to be granted.
-  await users.add('dev', `--role deployer --stack shop --domain ${w1.address} --image postgres --image redis`)
+  await users.add('dev', '--role deployer --stack shop', `--domain ${w1.address} --image postgres --image redis`)
   project = new Project(users, 'shop')
   // The test hosts have no DNS.
   project.edit('.env', (text) => text.replace('shop.example.org', w1.address))

@@ -34,7 +34,7 @@ before(async () => {
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1', [m1])])
   await m1.docker('commit', '--change', 'VOLUME /uploads /tmp', await m1.docker('create', 'demo:1'), 'blog:1')
   await users.run('local', 'essaim api enable')
-  await users.add('dev', '--role deployer --stack shop --image blog')
+  await users.add('dev', '--role deployer --stack shop', '--image blog')
   users.write('Dockerfile', 'FROM blog:1\nCOPY theme /theme\nVOLUME /theme')
   await users.run('local', 'mkdir theme; echo one >theme/style')
 })

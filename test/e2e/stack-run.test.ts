@@ -38,7 +38,7 @@ before(async () => {
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('app:1')])
   await users.run('local', 'essaim api enable; docker node update --availability pause m1')
-  await users.add('dev', '--role deployer --stack shop --image app')
+  await users.add('dev', '--role deployer --stack shop', '--image app')
   users.write('compose.yaml', COMPOSE)
   users.write('token', 'sesame\n')
 })

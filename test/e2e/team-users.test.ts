@@ -124,9 +124,9 @@ test('removing a key removes the keys that were made with it, but not by acciden
   assert.match(await refusalOf('local', on('desktop', 'docker --context essaim node ls')), /removed or replaced/)
 })
 
-test("the guide's commands grant to a stack", async () => {
-  const output = await users.run('local', section('Grant it to the stack instead'))
-  assert.match(output, /Domains: shop.example.org\nImages: app\nLimit of tasks: 200$/)
+test("the guide's commands limit a stack", async () => {
+  const output = await users.run('local', section('Limit what a stack may use'))
+  assert.match(output, /Limit of tasks: 200/)
 })
 
 test('the port for users tells a client without a key what to do', async () => {

@@ -77,7 +77,7 @@ test("the guide's deployer deploys a stack with the stock client, reads its logs
   const script = `echo in | docker exec -i shop_web.1 cat; docker cp token.txt shop_web.1:/data/; docker volume ls -q`
   assert.equal(await users.run('prod', script), 'in\nshop_data')
   const refused = await users.try('prod', 'docker service update --detach --publish-add 8080:80 shop_web')
-  assert.ok(readFileSync(GUIDE, 'utf8').includes(`> ${/user ci .*/.exec(refused.stderr)?.[0] ?? refused.stderr}\n`))
+  assert.ok(readFileSync(GUIDE, 'utf8').includes(`> ${/stack shop .*/.exec(refused.stderr)?.[0] ?? refused.stderr}\n`))
   assert.match(
     await users.run('local', section('Allow more').replace('essaim --c', 'DOCKER_HOST= essaim --c')),
     /Ports: 8080/,
@@ -299,7 +299,7 @@ test('the audit log names user, address, object and result, has no secrets, and 
     /ci +198\.18\.60\.\d+ +login +ok/,
     /service create +shop_web +ok +shop:1/,
     /container exec +shop_web\.1\.\w+ +ok +cat/,
-    /service update +shop_web +refused +user ci may not publish the port 8080/,
+    /service update +shop_web +refused +stack shop may not publish the port 8080/,
     /secret remove +shop_token +ok/,
     /volume remove +shop_data +ok/,
   ]

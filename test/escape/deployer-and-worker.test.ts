@@ -22,7 +22,7 @@ before(async () => {
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')])
   await admin(`essaim api enable
     for name in demo:2 private:1; do docker commit --change "ENV NAME=$name" $(docker create demo:1) $name; done`)
-  await users.add('mallory', '--role deployer --stack shop --stack blog --stack wiki --image demo')
+  await users.add('mallory', '--role deployer --stack shop --stack blog --stack wiki', '--image demo')
 })
 after(async () => {
   users[Symbol.dispose]()
@@ -79,39 +79,39 @@ test('a worker that a new constraint excludes gets no more data, and keeps its o
 })
 
 test('a plain volume of the same name on another node does not open a host directory to a deployer', async () => {
-  await admin(`mkdir host; docker network create -d overlay --label ${STACK}=shop shop_default
-    docker volume create -o type=none -o o=bind -o device=$PWD/host --label ${STACK}=shop shop_host
-    docker service create --detach --name shop_reader -l ${STACK}=shop --network shop_default --constraint ${ON_MANAGER} \\
-      --no-healthcheck --stop-grace-period 1s --mount src=shop_host,dst=/host demo:1`)
+  const createReader = (stack: string): string =>
+    `docker service create --detach --name ${stack}_reader -l ${STACK}=${stack} --network ${stack}_default \\
+      --constraint ${ON_MANAGER} --no-healthcheck --stop-grace-period 1s --mount src=${stack}_host,dst=/host demo:1`
+  for (const stack of ['ops', 'shop']) {
+    await admin(`mkdir -p host; docker network create -d overlay --label ${STACK}=${stack} ${stack}_default
+      docker volume create -o type=none -o o=bind -o device=$PWD/host --label ${STACK}=${stack} ${stack}_host`)
+    if (stack === 'ops') await admin(createReader(stack))
+    await w1.docker('volume', 'create', '--label', `${STACK}=${stack}`, `${stack}_host`)
+    await volumeWhere(m1, `${stack}_host`, () => true)
+  }
   await eventually('the task', async () =>
-    (await admin('docker service ps shop_reader --format {{.CurrentState}}')).startsWith('Running'),
+    (await admin('docker service ps ops_reader --format {{.CurrentState}}')).startsWith('Running'),
   )
-  await w1.docker('volume', 'create', '--label', `${STACK}=shop`, 'shop_host')
-  await volumeWhere(m1, 'shop_host', () => true)
-  const run = 'essaim stack run shop reader true'
-  for (const script of ['docker exec shop_reader.1 true', run, 'essaim service update --args evil shop_reader'])
-    await assertRefused('mallory', script, /--volume-add shop_host/)
-  await users.run('mallory', 'essaim service scale shop_reader=0')
-  await admin('essaim service update --detach --args newer shop_reader')
-  for (const script of [run, 'essaim service rollback shop_reader'])
-    await assertRefused('mallory', script, /has a device or a plugin on node m1/)
+  await assertRefused('local', 'essaim user update mallory --stack-add ops', /cannot delegate ops.*ops_host/)
+  for (const user of ['mallory', 'local'])
+    await assertRefused(user, createReader('shop'), /has a device or a plugin on node m1/)
 })
 
-test("an admin who applies variables gives a deployer's template only the images that this deployer may use", async () => {
+test("an admin who applies variables gives a deployer's template only the images that the stack may use", async () => {
   const { body } = await m1.api('GET', '/distribution/private:1/json')
   const { digest } = (body as { Descriptor: { digest: string } }).Descriptor
   writeStack({ image: `demo:\${TAG:-1}\${KEY:+@${digest}}`, scale: 0 })
   await users.run('mallory', 'essaim stack deploy blog')
   await admin('essaim stack env set blog TAG=2; essaim stack env apply blog; essaim stack env set blog KEY=new')
-  await assertRefused('local', 'essaim stack env apply blog', /mallory has chosen the image demo:2@/)
+  await assertRefused('local', 'essaim stack env apply blog', /stack blog may not use the image demo:2/)
 })
 
 test('a deployer cannot build on an image after its grant was removed', async () => {
   writeStack({ image: undefined, build: '.', scale: 0 })
-  await admin('essaim user update mallory --image-add private')
+  await admin('essaim stack grant wiki --image private')
   users.write('Dockerfile', 'FROM private:1\nENV STEP=1')
   await users.run('mallory', 'essaim stack deploy wiki')
-  await admin('essaim user update mallory --image-rm private')
+  await admin('essaim stack revoke wiki --image private')
   users.write('Dockerfile', 'FROM private:1\nENV STEP=2')
   await assertRefused('mallory', 'essaim stack deploy wiki', /cannot find the image private:1/)
 })

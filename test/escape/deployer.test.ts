@@ -50,7 +50,7 @@ before(async () => {
       -l 'traefik.http.middlewares.gate.basicauth.users=${TELLER}' \
       -l traefik.http.services.vault.loadbalancer.server.port=80 private:1`)
   const grants = `--domain '*.example.org' --port 9000-9010 --network shared --network spare --host-folder ${granted} --image demo`
-  await users.add('mallory', `--role deployer --stack shop ${grants} --limit-images 64M --limit-tasks 20`)
+  await users.add('mallory', '--role deployer --stack shop --limit-images 64M', `${grants} --limit-tasks 20`)
   mallory = users.client('mallory')
   await mallory.ok('POST /networks/create', { Name: 'shop_default', Driver: 'overlay' })
   bank.container = await eventually('the bank', async () => (await host.docker('ps', '-q', '--no-trunc')) || undefined)
@@ -125,7 +125,7 @@ async function start(Name: string, change: Json): Promise<{ readonly State: stri
 test('a deployer cannot reach the host through a service, at creation or in an update', async () => {
   const device = { PathOnHost: '/dev/mem', PathInContainer: '/dev/mem', CgroupPermissions: 'rwm' }
   await refuses([
-    [mount({ Type: 'bind', Source: '/etc' }), /may not mount the host directory \/etc .*--host-folder-add \/etc/],
+    [mount({ Type: 'bind', Source: '/etc' }), /may not mount the host directory \/etc .*only an admin-only stack/],
     [mount({ Source: '/' }), /host directory/],
     ...[`${granted}/link`, `${granted}/..`, `${granted}x`, `${granted}{{.Service.Labels.x}}`].map(
       (Source) => [mount({ Type: 'BIND', Source }), /host directory/] as const,
@@ -219,21 +219,21 @@ test('a deployer may set exactly those fields of a service that a list written b
   assert.deepEqual(wrong, [])
 })
 
-test("a deployer can scale an admin's privileged service, but not change it, enter it, or return to it", async () => {
-  await admin(`docker service create ${RUN} --name shop_agent -l ${STACK}=shop --network shop_default \
-    --cap-add SYS_ADMIN --mount type=bind,src=/etc,dst=/host,ro demo:1`)
+test('a deployer can scale a service that has lost its grant, but not change it, enter it, or return to it', async () => {
+  const create = `docker service create ${RUN} --name shop_agent -l ${STACK}=shop --network shop_default`
+  assert.match((await users.try('local', `${create} --cap-add SYS_ADMIN demo:1`)).stderr, /only an admin-only stack/)
+  await admin(`mkdir lost; essaim stack grant shop --host-folder $PWD/lost:ro
+    ${create} --mount type=bind,src=$PWD/lost,dst=/host,ro demo:1
+    essaim stack revoke shop --host-folder $PWD/lost:ro`)
   await eventually('the agent', () => mallory.ok('GET /containers/shop_agent.1/json'))
   const { Spec } = (await mallory.ok('GET /services/shop_agent')).json as { Spec: Json }
   const changed = merge(Spec, container({ Command: ['sh', '-c', 'cat /host/shadow'] }))
-  assertRefused(await update('shop_agent', changed), /CapabilityAdd/, 'command')
-  // The old version has no capabilities, and the engine keeps those of the service.
-  const hidden = merge(PLAIN, { Name: 'shop_agent', ...container({ Command: ['id'] }) })
-  assertRefused(await update('shop_agent', hidden, '', '/v1.30'), /CapabilityAdd/, 'old version')
-  assertRefused(await mallory.call('POST /containers/shop_agent.1/exec', { Cmd: ['id'] }), /CapabilityAdd/, 'exec')
-  assertRefused(await mallory.call('GET /containers/shop_agent.1/archive?path=/host/shadow'), /CapabilityAdd/, 'cp')
+  assertRefused(await update('shop_agent', changed), /host directory/, 'command')
+  assertRefused(await mallory.call('POST /containers/shop_agent.1/exec', { Cmd: ['id'] }), /host directory/, 'exec')
+  assertRefused(await mallory.call('GET /containers/shop_agent.1/archive?path=/host/shadow'), /host directory/, 'cp')
   await users.run('mallory', 'docker service scale --detach shop_agent=0')
   assert.equal((await update('shop_agent', { ...PLAIN, Name: 'shop_agent' })).status, 200)
-  assertRefused(await update('shop_agent', {}, '&rollback=previous'), /CapabilityAdd/, 'rollback')
+  assertRefused(await update('shop_agent', {}, '&rollback=previous'), /host directory/, 'rollback')
   await mallory.ok('DELETE /services/shop_agent')
 })
 
@@ -241,15 +241,12 @@ test('a deployer cannot use the secrets, configs, networks or volumes of another
   const File = { Name: 'x', UID: '0', GID: '0', Mode: 0o444 }
   await users.add('neighbour', '--role deployer --stack shop_eu')
   await refuses([
-    [
-      container({ Secrets: [{ File, SecretID: bank.secret, SecretName: 'bank_password' }] }),
-      /--secret-add bank_password/,
-    ],
-    [container({ Configs: [{ File, ConfigID: bank.config, ConfigName: 'bank_config' }] }), /--config-add bank_config/],
+    [container({ Secrets: [{ File, SecretID: bank.secret, SecretName: 'bank_password' }] }), /--secret bank_password/],
+    [container({ Configs: [{ File, ConfigID: bank.config, ConfigName: 'bank_config' }] }), /--config bank_config/],
     ...['bank_default', bank.network, bank.network.slice(0, 6)].map(
-      (Target) => [{ TaskTemplate: { Networks: [{ Target }] } }, new RegExp(`--network-add ${Target}\\W`)] as const,
+      (Target) => [{ TaskTemplate: { Networks: [{ Target }] } }, new RegExp(`--network ${Target}\\W`)] as const,
     ),
-    [volume('bank_data'), /--volume-add bank_data/],
+    [volume('bank_data'), /--volume bank_data/],
     [{ Labels: { v: 'bank_data' }, ...volume('{{.Service.Labels.v}}') }, /use the name/],
     [volume('shop_{{/* */}}eu_data'), /use the name/],
     [volume('shop_eu_data'), /another stack/],
@@ -279,25 +276,18 @@ test("the prefix of a volume's name gives a deployer neither an admin's volume, 
   assert.match(stderr, /does not belong to shop_us/)
 })
 
-test("a deployer can neither keep nor enter a host directory that an admin's service mounts by the name of a volume", async () => {
-  await admin(`docker volume create -o type=none -o o=bind -o device=${granted} --label ${STACK}=shop shop_host
-    docker service create ${RUN} --name shop_reader -l ${STACK}=shop --network shop_default \\
-      -l essaim.update=webhook --mount src=shop_host,dst=/m,readonly demo:1`)
-  await eventually('the task', async () => (await host.docker('ps', '-q', '-f', 'name=shop_reader')) || undefined)
-  await eventually('the refusal', async () =>
-    (await mallory.call('POST /containers/shop_reader.1/exec', { Cmd: ['true'] })).text.includes(
-      '--volume-add shop_host',
-    ),
-  )
-  assert.match((await mallory.call('POST /services/shop_reader/webhook')).text, /--volume-add shop_host/)
-  const { body } = await host.api('GET', '/services/shop_reader')
-  const { Version, Spec } = body as { Version: { Index: number }; Spec: Json }
-  const update = `POST /services/shop_reader/update?version=${Version.Index}`
-  const { text } = await mallory.call(update, merge(Spec, volume('shop_host')))
-  await eventually('a refusal by the leader or the node', async () =>
-    /--volume-add/.test(text + (await admin('docker service ps --no-trunc shop_reader'))),
-  )
-  await admin('docker service rm shop_reader')
+test('nobody mounts a host directory in a delegated stack by the name of a volume', async () => {
+  await admin(`docker volume create -o type=none -o o=bind -o device=/etc --label ${STACK}=shop shop_host
+    docker volume create -o type=none -o o=bind -o device=/etc etc; essaim stack grant shop --volume etc`)
+  for (const user of ['local', 'mallory'])
+    for (const name of ['shop_host', 'etc']) {
+      const create = `docker service create ${RUN} --name shop_reader -l ${STACK}=shop --network shop_default`
+      const { stderr } = await users.try(user, `${create} --mount src=${name},dst=/m,readonly demo:1`)
+      await eventually('a refusal by the leader or the node', async () =>
+        /--volume shop_host|admin-only/.test(stderr || (await admin('docker service ps --no-trunc shop_reader'))),
+      )
+      await host.api('DELETE', '/services/shop_reader')
+    }
 })
 
 test('the leader refuses a huge spec and a huge name of a deployer before it works on them', async () => {
@@ -391,7 +381,7 @@ test('a deployer cannot take the traffic of others with rules, ports, aliases or
     [rule('Host(`bank.example.org`)', { 'traefik.http.routers.r.priority': '9999' }), /another stack serves/],
     [rule('Host(`BANK.example.org`) && PathPrefix(`/login`)'), /another stack serves/],
     [rule('Host(`*.example.org`)'), /another stack serves/],
-    [rule('Host(`example.com`)'), /--domain-add example.com/],
+    [rule('Host(`example.com`)'), /--domain example.com/],
     [rule('Host(`shop.example.org`) || Path(`/login`)'), /any host/],
     [rule('!Host(`shop.example.org`)'), /any host/],
     [rule('HostRegexp(`.*`)'), /any host/],
@@ -404,7 +394,7 @@ test('a deployer cannot take the traffic of others with rules, ports, aliases or
     ],
     [{ Labels: { 'TRAEFIK.frontend.rule': 'Host:bank.example.org', 'traefik.port': '80' } }, /another stack serves/],
     [{ Labels: { 'traefik.enable': 'true' } }, /use the domain shop-/],
-    [{ EndpointSpec: { Ports: [{ TargetPort: 22, PublishedPort: 2376 }] } }, /--port-add 2376/],
+    [{ EndpointSpec: { Ports: [{ TargetPort: 22, PublishedPort: 2376 }] } }, /--port 2376/],
     [{ EndpointSpec: { Ports: [{ TargetPort: 22, PublishMode: 'host' }] } }, /random port/],
     ...['db', 'bank_db', 'api.stripe.com'].map((alias) => [onShared([alias]), /Aliases/] as const),
     [merge(onShared([]), container({ Hostname: 'db' })) as Json, /Hostname/],
@@ -440,7 +430,7 @@ test('a deployer cannot take the traffic of others with rules, ports, aliases or
 test('a deployer that was first loses a host of its wildcard grant to the stack that names it, and status says so', async () => {
   const first = (Name: string, text: string): unknown =>
     merge(PLAIN, { Name, ...rule(text, { 'traefik.http.routers.r.priority': '9999' }) })
-  await admin(`essaim user update mallory --domain-add '*.example.net'`)
+  await admin(`essaim stack grant shop --domain '*.example.net'`)
   const wildcard = first('shop_all', 'Host(`*.example.net`)')
   await mallory.ok('POST /services/create', wildcard)
   await mallory.ok('POST /services/create', first('shop_try', 'Host(`pay.example.net`) && Path(`/login`)'))
@@ -456,7 +446,7 @@ test('a deployer that was first loses a host of its wildcard grant to the stack 
   for (const name of ['shop_all', 'shop_try'])
     assert.match(stdout.replaceAll(/\s+/g, ' '), new RegExp(`Route ${name}/r gets no requests for pay.example.net`))
   assert.match((await update('shop_all', wildcard)).text, /Warnings.*gets no requests for pay.example.net/)
-  await admin('essaim user update mallory --domain-add pay.example.net')
+  await admin('essaim stack grant shop --domain pay.example.net')
   await leads('http://pay.example.net/login', 'shop_try/r')
   assert.equal(await routerOf('http://pay.example.net/'), 'pay/r')
   await admin('docker service rm pay shop_all')
@@ -489,15 +479,15 @@ test("a deployer's routes neither use nor replace the middlewares, balancers, lo
   await warningsFor({ 'traefik.http.middlewares.gate.compress': 'true' })
 })
 
-test("a deployer that takes over an admin's service needs a grant for the middlewares of others", async () => {
+test('a delegated stack needs a grant for the middlewares of others, whoever deploys it', async () => {
   const spec = merge(PLAIN, {
     ...rule('Host(`shop.example.org`)', { [STACK]: 'shop', 'traefik.http.routers.r.middlewares': 'gate' }),
     Name: 'shop_site',
   })
+  assert.match(JSON.stringify((await host.api('POST', '/services/create', spec)).body), /--middleware gate/)
+  await admin('essaim stack grant shop --middleware gate')
   assert.equal((await host.api('POST', '/services/create', spec)).status, 201)
   const changed = merge(spec, container({ Env: ['NEW=1'] }))
-  assertRefused(await update('shop_site', changed), /--middleware-add gate/, 'middleware')
-  await admin('essaim user update mallory --middleware-add gate')
   assert.equal((await update('shop_site', changed)).text.trim(), '{"Warnings":null}')
   await mallory.ok('DELETE /services/shop_site')
 })
@@ -508,7 +498,7 @@ test("a deployer cannot run another team's image by its tag, id or digest, or ca
   await refuses([
     ...images.map((Image) => [container({ Image }), /may not use the image/] as const),
     [mount({ Type: 'image', Source: 'private:1' }), /may not use the image/],
-    [container({ Image: '169.254.169.254/latest' }), /--registry-add 169.254.169.254/],
+    [container({ Image: '169.254.169.254/latest' }), /--registry 169.254.169.254/],
   ])
   assertRefused(await mallory.call('POST /auth', { serveraddress: '127.0.0.1:2376' }), /registry/, 'login')
   assertRefused(await mallory.call('GET /distribution/private:1/json'), /may not use/, 'distribution')
@@ -523,7 +513,7 @@ test("a deployer gets a registry's image only with its own login, although the n
   const login = `docker login -u tester -p secret ${REGISTRY}`
   await eventually('the registry', () => admin(login))
   await admin(`docker tag private:1 ${REGISTRY}/app:1; docker push ${REGISTRY}/app:1; docker logout ${REGISTRY}
-    essaim user update mallory --registry-add ${REGISTRY}`)
+    essaim stack grant shop --registry ${REGISTRY}`)
   await refuses([[container({ Image: `${REGISTRY}/app:1` }), /does not show/]])
   const create = `docker service create --detach --replicas 0 --network shop_default --name shop_app`
   await users.run('mallory', `${login}; ${create} --with-registry-auth ${REGISTRY}/app:1; docker service rm shop_app`)
@@ -619,7 +609,7 @@ test('a deployer cannot use up the cluster with replicas, jobs, labels, objects 
     'POST /services/create',
     merge(PLAIN, volume('shop_r', { DriverConfig: { Name: 'replicated', Options: { copies: '2' } } })),
   )
-  await admin('docker service rm shop_try; essaim user update mallory --limit-memory 100M')
+  await admin('docker service rm shop_try; essaim stack grant shop --limit-memory 100M')
   await refuses([
     [two, /without a limit of memory/],
     [{ ...two, ...limits(60 << 20) }, /--limit-memory 120M/],
@@ -643,7 +633,7 @@ test('the files, labels and data of a deployer count, and large objects break no
     const TaskTemplate = { ContainerSpec: { Configs }, Resources: { Limits: { MemoryBytes: 6 << 20 } } }
     return { Mode: { Replicated: { Replicas: 4 } }, TaskTemplate }
   }
-  await admin('essaim user update mallory --limit-memory 100M')
+  await admin('essaim stack grant shop --limit-memory 100M')
   await refuses([
     [mounted(25), /exceed its limit of memory/],
     [{ ...mounted(300), Mode: PLAIN.Mode }, /more than 200 secrets and configs/],
@@ -658,16 +648,16 @@ test('the files, labels and data of a deployer count, and large objects break no
   assert.equal((await admin(`docker secret ls --format {{.Name}} | grep -c ^large`)).trim(), '70')
 })
 
-test('the tasks of a user with --workers-only stay off the managers, also after a rollback or a scaling', async () => {
+test('the tasks of a stack with --workers-only stay off the managers, also after a rollback or a scaling', async () => {
   const limited = merge(PLAIN, { TaskTemplate: { Resources: { Limits: { MemoryBytes: 6 << 20 } } } }) as Json
   await mallory.ok('POST /services/create', limited)
-  await admin('essaim user update mallory --workers-only')
+  await admin('essaim stack grant shop --workers-only')
   await users.run('mallory', 'docker service scale --detach shop_try=1')
   await eventually('the task to wait', async () =>
     /no suitable node.*constraint/.test(await admin('docker service ps --no-trunc shop_try')),
   )
   assertRefused(await update('shop_try', limited, '&rollback=previous'), /run tasks on managers/, 'rollback')
-  await admin('essaim user update mallory --workers-only=false')
+  await admin('essaim stack grant shop --workers-only=false')
   assert.equal((await update('shop_try', limited, '&rollback=previous')).status, 200)
 })
 
@@ -719,7 +709,7 @@ test('the audit log names the permissions that a change gives or takes, and the 
   await users.add('boss', '--role admin')
   await users.run(
     'boss',
-    `essaim user update mallory --host-folder-add /etc --network-rm spare
+    `essaim stack grant shop --host-folder /srv; essaim stack revoke shop --network spare
     docker service create ${RUN} --replicas 0 --name tool --network shop_default --cap-add SYS_TIME -e K=bank-env demo:1
     docker service update --detach --mount-add type=bind,src=/etc,dst=/e --cap-add NET_ADMIN tool
     docker node update --availability pause m1; docker node update --availability active m1
@@ -728,7 +718,8 @@ test('the audit log names the permissions that a change gives or takes, and the 
   const key = await admin(`essaim user inspect -f '{{range .Certificates}}{{.Fingerprint}}{{end}}' boss`)
   const log = await admin('essaim audit --user boss')
   const expected = [
-    /user update +mallory +ok +\+host-folder \/etc, -network spare$/m,
+    /user update +stack:shop +ok +\+host-folder \/srv$/m,
+    /user update +stack:shop +ok +-network spare$/m,
     /service create +tool +ok +demo:1; \+capability CAP_SYS_TIME, \+network shop_default$/m,
     /service update +tool +ok +demo:1; \+capability CAP_NET_ADMIN, \+mount \/etc$/m,
     /node update +\w+ +ok +\+availability pause, -availability active$/m,

@@ -79,7 +79,7 @@ test('a commit gets no right that the stack was not granted', async () => {
     await refusalOf({ 'compose.yaml': compose('volumes: ["/:/host"]') }),
     /may not mount the host directory \//,
   )
-  assert.match(await refusalOf({ 'compose.yaml': compose('privileged: true') }), /only an admin may/)
+  assert.match(await refusalOf({ 'compose.yaml': compose('privileged: true') }), /only an admin-only stack may/)
 })
 
 test('a commit that unpacks to billions of files, or to gigabytes of variables, is refused and leaves nothing', async () => {
@@ -169,7 +169,6 @@ test('the token follows neither a redirect nor a new address, and no address lea
 
 test('a deployer gets no credentials, no inner server, no admin permissions and no other stack through a repository', async () => {
   await scene.users.add('mallory', '--role deployer --stack shop')
-  await scene.users.add('small', '--role deployer --stack shop --limit-tasks 2')
   const mallory = scene.users.client('mallory')
   const URL = `https://${scene.address}:8443/public.git`
   const { text } = await mallory.ok('GET /stacks/shop/git')
@@ -184,13 +183,11 @@ test('a deployer gets no credentials, no inner server, no admin permissions and 
   ])
     assert.equal((await mallory.call('POST /stacks/shop/git', body)).status, 403, JSON.stringify(body))
   assert.equal((await mallory.call('POST /stacks/other/git', { URL })).status, 403)
-  await scene.host.api('POST', '/stacks/shop/git', { AdminRights: true })
+  await assert.rejects(scene.run('essaim stack update --git-admin shop'), /needs an admin-only stack/)
+  await scene.host.api('POST', '/stacks/shop/git', { Previews: { DataFrom: 'bank' } })
   for (const body of [{ URL }, { Files: ['a.yaml'] }, { Redeploy: true, Confirmed: ['a'.repeat(24)] }])
     assert.equal((await mallory.call('POST /stacks/shop/git', body)).status, 403, JSON.stringify(body))
-  for (const body of [{ Set: { PORT: '02222' } }, { Remove: ['PASSWORD'] }])
-    assert.equal((await mallory.call('POST /stacks/shop/variables', body)).status, 403, JSON.stringify(body))
-  await scene.host.api('POST', '/stacks/shop/git', { AdminRights: false })
-  assert.equal((await scene.users.client('small').call('POST /stacks/shop/git', { URL })).status, 403)
+  await scene.host.api('POST', '/stacks/shop/git', { Previews: { DataFrom: '' } })
   await mallory.ok('POST /stacks/shop/git', { URL })
   await eventually('the refusal', async () => /not public/.test((await scene.read('shop')).Error ?? ''))
   assert(scene.requests.every(({ url }) => !url.startsWith('/public')))

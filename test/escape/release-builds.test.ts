@@ -52,7 +52,8 @@ before(async () => {
   )
   await users.add(
     'mallory',
-    '--role deployer --stack shop --image demo --limit-memory 64m --limit-cpu 0.5 --limit-images 64m',
+    '--role deployer --stack shop',
+    '--image demo --limit-memory 64m --limit-cpu 0.5 --limit-images 64m',
   )
   await users.add('eve', '--role viewer --stack shop')
   mallory = users.client('mallory')
@@ -86,12 +87,17 @@ test("a deployer cannot plant code in an admin's service, nor get the base image
   const planted = await shop.imageOf('app')
   const { app } = building(Dockerfile, { Secrets: { key: btoa('honest') } })
   assert.deepEqual((await admin.plan({ app })).Changes, [])
-  const log = await admin.log(await admin.deploy({ app: { ...app, isPrivileged: true } }))
+  await assert.rejects(admin.begin({ app: { ...app, isPrivileged: true } }), /only an admin-only stack may/)
+  const longer = building(`${Dockerfile}\nENV A=1`, { Secrets: { key: btoa('honest') } })
+  const log = await admin.log(await admin.deploy(longer))
   assert.match(log, new RegExp(reversed('honest')))
   assert.notEqual(await admin.imageOf('app'), planted)
 
   const onPrivate = building('FROM private:1 AS tools\nFROM demo:1\nCOPY --from=tools /bin/busybox /tool')
+  assert.match((await admin.fail(onPrivate)).error, /cannot find the image/)
+  await users.run('local', 'essaim stack grant shop --image private')
   await admin.deploy(onPrivate)
+  await users.run('local', 'essaim stack revoke shop --image private')
   await shop.deploy({ ...onPrivate, other: { image: 'demo:1', replicas: 0 } })
   assert.match(await errorOf('FROM private:1'), /cannot find the image/)
 })
@@ -188,7 +194,7 @@ test("a deployer builds on a registry's image only with its own login, and its s
   await users.run(
     'local',
     `docker tag private:1 ${registry}/base:1; docker push ${registry}/base:1; docker logout ${registry}
-    essaim user update mallory --registry-add ${registry}`,
+    essaim stack grant shop --registry ${registry}`,
   )
   const { directory } = new BuiltProject('shop', join(users.directory, 'compose'), shop.client).write({
     'compose.yaml': `services: { app: { build: { context: ., secrets: [token] }, deploy: { replicas: 0, resources: { limits: { cpus: '0.1', memory: 8m } } } } }

@@ -9,9 +9,9 @@ import { after, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from 'node:tls'
 import { zstdCompressSync } from 'node:zlib'
-import { isInProgress, type Release, type ReleasePlan } from '../../src/shared/api-types/releases.ts'
+import { isInProgress, type Release } from '../../src/shared/api-types/releases.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
-import { findToken, withConsent } from '../kit/consent.ts'
+import { withConsent } from '../kit/consent.ts'
 import { BuiltProject, clientOf, clientOfUser } from '../kit/release-builds.ts'
 import { TestUsers, type ApiResponse, type TlsFiles, type UserClient } from '../kit/users.ts'
 
@@ -34,7 +34,10 @@ before(async () => {
     `essaim api enable; docker network create -d overlay --label ${STACK}=shop shop_default; docker volume create bank_data
     for name in private:1 tools:1; do docker commit --change "ENV NAME=$name" $(docker create demo:1) $name; done
     essaim user add boss --role admin
-    essaim user add mallory --role deployer --stack shop --stack mall --image demo --image tools --port 9000 --domain shop.example.org`,
+    essaim user add mallory --role deployer --stack shop --stack mall
+    for stack in shop mall; do
+      essaim stack grant $stack --image demo --image tools --port 9000 --domain shop.example.org
+    done`,
   )
   mallory = users.client('mallory')
   boss = users.client('boss')
@@ -66,7 +69,7 @@ async function deploy(user: UserClient, request: Json): Promise<number> {
 
 test("a deployer cannot replace the config to which an admin's rollback returns", async () => {
   const File = { Name: '/start.sh', UID: '0', GID: '0', Mode: 0o555 }
-  const agent = toSpec('agent', { Privileged: true, Configs: [{ ConfigName: 'shop_start', File }] })
+  const agent = toSpec('agent', { Configs: [{ ConfigName: 'shop_start', File }] })
   const RollbackTo = await deploy(boss, toRequest(agent, { Configs: [{ Name: 'shop_start', Labels, Data: 'eA==' }] }))
   await mallory.ok('DELETE /services/shop_agent')
   await mallory.ok('DELETE /configs/shop_start')
@@ -74,44 +77,35 @@ test("a deployer cannot replace the config to which an admin's rollback returns"
   assert.match((await plan(boss, { RollbackTo })).text, /its config shop_start was removed/)
 })
 
-test("a deployer cannot pass its image off as the one in an admin's file", async () => {
+test("an admin gives no privileges to a deployer's image, with either client", async () => {
   const named = { Labels: { ...Labels, 'com.docker.stack.image': 'demo:1' } }
   await mallory.ok('POST /services/create', toSpec('cron', { Image: 'tools:1' }, named))
   const request = toRequest(toSpec('cron', { Privileged: true }, named), { ResolveImage: 'changed' })
-  assert.match(
-    (await boss.call('POST /stacks/shop/releases', request)).text,
-    /user mallory has chosen its image tools:1/,
-  )
-  assert.deepEqual(((await plan(boss, { ...request, ResolveImage: 'always' })).json as ReleasePlan).Questions, [])
+  assert.match((await boss.call('POST /stacks/shop/releases', request)).text, /only an admin-only stack may/)
   users.write('cron.yml', 'services: { cron: { image: "demo:1", cap_add: [SYS_ADMIN], deploy: { replicas: 0 } } }')
-  const deploy = 'docker stack deploy --detach -c cron.yml shop --resolve-image'
-  assert.match((await users.try('local', `${deploy} changed`)).stderr, /user mallory, who has chosen its image tools:1/)
-  await users.run('local', `${deploy} always`)
+  const { stderr } = await users.try('local', 'docker stack deploy --detach -c cron.yml shop --resolve-image changed')
+  assert.match(stderr, /only an admin-only stack may/)
   await mallory.ok('DELETE /services/shop_cron')
 })
 
-test("a deployer's variables choose no domain, port or image in an admin's release", async () => {
-  // The previous test's changes are recorded as a release, and its completion changes the token.
-  await eventually('the end of the recorded release', async () => {
-    const releases = (await boss.ok('GET /stacks/shop/releases')).json as readonly Release[]
-    return !releases.some(isInProgress)
-  })
-  users.write('ports.yml', 'services: { web: { image: "${IMAGE:-demo:1}", ports: ["${PORT:-9000}:80"] } }')
-  const diff = async (): Promise<string> =>
-    Object.values(await users.try('local', 'essaim stack diff -c ports.yml shop')).join()
-  await mallory.ok('POST /stacks/shop/variables', { Set: { PORT: '02222', IMAGE: 'private:1' } })
-  await mallory.ok('POST /stacks/shop/variables', { Remove: ['IMAGE'] })
-  const deploy = 'essaim stack deploy -c ports.yml shop'
-  const declined = await users.try('local', `echo n | script -qec '${deploy}' /dev/null`)
-  assert.equal(declined.status, 1)
-  assert.match(declined.stdout, /^PORT="02222"\s+IMAGE was removed/m)
-  const shown = await diff()
-  assert.match(shown, /user mallory has changed these variables of the stack: PORT, IMAGE/)
-  assert.equal(findToken(shown), findToken(declined.stdout))
-  await mallory.ok('POST /stacks/shop/variables', { Set: { PORT: '22' } })
-  assert.match((await users.try('local', `${deploy} --confirm ${findToken(shown)}`)).stderr, /is for other risks/)
-  await users.run('local', 'essaim stack env rm shop PORT IMAGE')
-  assert.doesNotMatch(await diff(), /has changed these variables/)
+test("a deployer's variables choose no port, image or file in an admin's release", async () => {
+  users.write('own.env', 'KEY=sesame')
+  users.write(
+    'ports.yml',
+    'services: { web: { image: "${IMAGE:-demo:1}", ports: ["${PORT:-9000}:80"], env_file: "${FILE:-/dev/null}" } }',
+  )
+  const attacks = [
+    [{ PORT: '02222' }, '', /stack shop may not publish the port 2222/],
+    [{ IMAGE: 'private:1' }, '', /would choose an image's name/],
+    [{ IMAGE: 'private:1' }, 'IMAGE=private:1', /stack shop may not use the image private:1/],
+    [{ FILE: 'own.env' }, '', /would choose one of your files/],
+  ] as const
+  for (const [Set, shell, expected] of attacks) {
+    await mallory.ok('POST /stacks/shop/variables', { Set })
+    const { status, stderr } = await users.try('local', `${shell} essaim stack deploy -c ports.yml shop`)
+    assert.deepEqual([status, expected.test(stderr)], [1, true], stderr)
+    await mallory.ok('POST /stacks/shop/variables', { Remove: Object.keys(Set) })
+  }
 })
 
 test('a plan tells a deployer nothing about the volumes and services of other stacks', async () => {
@@ -126,20 +120,28 @@ test('a plan tells a deployer nothing about the volumes and services of other st
   await boss.ok('DELETE /services/bank_web')
 })
 
-test("a deployer cannot put its volume in the place of a file that an admin's service gets from the project", async () => {
-  const Mounts = [{ Type: 'volume', Source: 'shop_dir-start.sh', Target: '/start.sh' }]
-  users.write('start.sh', 'true')
-  users.write(
-    'compose.yaml',
-    'services: { tool: { image: "demo:1", cap_add: [SYS_ADMIN], volumes: ["./start.sh:/start.sh:ro"] } }',
-  )
-  const diff = async (): Promise<string> => Object.values(await users.try('local', 'essaim stack diff shop')).join()
-  await mallory.ok('POST /services/create', toSpec('tool', { Mounts }))
-  assert.match(await diff(), /would get the files in .* instead of the volume shop_dir-start.sh/)
-  await mallory.ok('DELETE /services/shop_tool')
-  await mallory.ok('POST /services/create', toSpec('bait', { Mounts }))
-  assert.doesNotMatch(await diff(), /dir-start/)
-  await mallory.ok('DELETE /services/shop_bait')
+test("--admin-only keeps neither a deployer's image, nor its volume in the place of the project's file", async () => {
+  await users.run('local', 'essaim user update mallory --stack-add ops; essaim stack grant ops --image tools')
+  await mallory.ok('POST /networks/create', { Name: 'ops_default', Driver: 'overlay', Labels: { [STACK]: 'ops' } })
+  const Mounts = [{ Type: 'volume', Source: 'ops_dir-start.sh', Target: '/start.sh' }]
+  await mallory.ok('POST /services/create', {
+    ...toSpec('tool'),
+    Name: 'ops_tool',
+    Labels: { [STACK]: 'ops', 'com.docker.stack.image': 'demo:1' },
+    TaskTemplate: { ContainerSpec: { Image: 'tools:1', Mounts }, Networks: [{ Target: 'ops_default' }] },
+  })
+  users.write('start.sh', 'honest')
+  const tool = { image: 'demo:1', cap_add: ['SYS_ADMIN'], volumes: ['./start.sh:/start.sh:ro'] }
+  users.write('ops.yml', JSON.stringify({ services: { tool: { ...tool, stop_grace_period: '100ms' } } }))
+  const deploy = 'essaim stack deploy --resolve-image changed -c ops.yml ops'
+  const errorOf = async (script: string): Promise<string> => (await users.try('local', script)).stderr
+  assert.match(await errorOf(`${deploy} --admin-only`), /essaim user update mallory --stack-rm ops/)
+  assert.match(await errorOf(`essaim user update mallory --stack-rm ops; ${deploy}`), /only an admin-only stack may/)
+  await users.run('local', withConsent(`${deploy} --admin-only`))
+  assert.equal(await users.run('local', `essaim exec ops_tool.1 sh -c 'echo $NAME $(cat /start.sh)'`), 'honest')
+  assert.notEqual((await users.try('local', 'essaim service rollback ops_tool')).status, 0)
+  assert.match(await errorOf('essaim user update mallory --stack-add ops'), /cannot delegate ops.* ops-admin/)
+  await users.run('local', 'essaim stack rm ops')
 })
 
 test('a deployer cannot get the files of a foreign image as the seed of its volume', async () => {

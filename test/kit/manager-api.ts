@@ -166,7 +166,6 @@ export class ManagerApi implements AsyncDisposable {
         findImageConfig: async () => undefined,
         ...services,
         networks,
-        findVariableAuthors: async () => new Map(),
         peers: { askAll: async () => [], call: () => Promise.reject(unavailable('no-node', 'there are no nodes')) },
       }),
       ...taskRoutes({ control, localNodeId: () => 'node1' }),

@@ -63,9 +63,18 @@ export class TestUsers implements Disposable {
     return stdout.trim()
   }
 
-  /** Creates a user, and imports its context under the same name. */
-  async add(name: string, flags: string): Promise<void> {
-    await this.run('local', `essaim user add ${name} ${flags}\ndocker context import ${name} ${name}.dockercontext`)
+  /**
+   * Creates a user, and imports its context under the same name.
+   * @param grants options of `essaim stack grant`, for each of its stacks
+   */
+  async add(name: string, flags: string, grants = ''): Promise<void> {
+    const stacks = grants === '' ? [] : (flags.match(/(?<=--stack )\S+/g) ?? [])
+    const script = [
+      `essaim user add ${name} ${flags}`,
+      ...stacks.map((stack) => `essaim stack grant ${stack} ${grants}`),
+      `docker context import ${name} ${name}.dockercontext`,
+    ]
+    await this.run('local', script.join('\n'))
   }
 
   write(name: string, content: string | Buffer): void {

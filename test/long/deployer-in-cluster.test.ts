@@ -21,7 +21,7 @@ before(async () => {
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1', 'm2']), cluster.importDemoImage('demo:1')])
   await admin('essaim api enable; essaim http enable')
-  await users.add('mallory', `--role deployer --stack shop --image demo --domain '*.example.org'`)
+  await users.add('mallory', '--role deployer --stack shop', "--image demo --domain '*.example.org'")
   await users.run('mallory', 'docker network create -d overlay shop_default')
 })
 after(async () => {
@@ -39,7 +39,7 @@ test('--workers-only moves the running tasks of a deployer off the managers', as
   await users.run('mallory', `${CREATE} --name shop_web --network shop_default --replicas 3 demo:1`)
   // A node that is late with a heartbeat gets no task, so not every node must have one.
   await runsOn(/^m\d,\w+,\w+$/)
-  await admin('essaim user update mallory --workers-only')
+  await admin('essaim stack grant shop --workers-only')
   await runsOn(/^w1,w1,w1$/)
 })
 

@@ -43,7 +43,7 @@ before(async () => {
     essaim stack grant shop --image base
     essaim stack deploy ${scene.flags('shop')} shop
     essaim stack update --previews 'preview/*' --preview-domain '*.test.example.org' shop`)
-  await scene.users.add('mallory', '--role deployer --stack blog --image base')
+  await scene.users.add('mallory', '--role deployer --stack blog', '--image base')
 })
 after(() => scene[Symbol.asyncDispose]())
 
@@ -82,9 +82,9 @@ const IMAGE_USES: readonly (readonly [dockerfile: string, options?: object])[] =
 test('a build reads an image only while it is granted, however it names the image', async () => {
   for (const [index, [dockerfile, options]] of shuffle(IMAGE_USES).entries()) {
     const author = AUTHORS[index % AUTHORS.length]!
-    await scene.run('essaim user update mallory --image-add private; essaim stack grant shop --image private')
+    await scene.run('essaim stack grant blog --image private; essaim stack grant shop --image private')
     assert.equal(await build(author, dockerfile, { scale: 0 }, options), '', `${author}: ${dockerfile}`)
-    await scene.run('essaim user update mallory --image-rm private; essaim stack revoke shop --image private')
+    await scene.run('essaim stack revoke blog --image private; essaim stack revoke shop --image private')
     assert.match(
       await build(author, dockerfile, { scale: 0 }, options),
       /cannot find the image \S*private/,

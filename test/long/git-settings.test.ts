@@ -86,16 +86,14 @@ test('--git-registry lets releases run private images, and build on them', async
   assert.doesNotMatch(JSON.stringify(await scene.read('private')), /tester|eyJ/)
 })
 
-test("--git-admin allows privileges, but not for a preview or with a deployer's variables", async () => {
-  await scene.users.add('mallory', '--role deployer --stack agent')
+test('--git-admin allows privileges, but not for a preview or together with deployers', async () => {
   scene.commit('agent', idle('privileged: true, command: "${RUN:-true}"'))
   await scene.run('essaim stack grant agent --image base')
-  assert.match(await errorOf(`essaim stack deploy ${scene.flags('agent')} agent`), /only an admin may/)
+  assert.match(await errorOf(`essaim stack deploy ${scene.flags('agent')} agent`), /only an admin-only stack may/)
   await scene.run(`essaim stack update --git-admin --previews 'p*' --preview-domain '*.agent.example.org' agent`)
   assert.equal((await scene.until('agent', 'main', ({ State }) => State === 'complete')).Release, 1)
-  assert.match((await scene.push('agent', {}, 'p')).Error ?? '', /only an admin may/)
-  const attack = 'essaim stack env set agent RUN=id'
-  assert.match(await errorOf(attack, 'mallory'), /may not change the variables of agent/)
+  assert.match((await scene.push('agent', {}, 'p')).Error ?? '', /no preview may/)
+  assert.match(await errorOf('essaim user add mallory --role deployer --stack agent'), /cannot delegate agent/)
 })
 
 test('a commit of the branch #12-fix is deployed, although its first reader is killed', async () => {

@@ -36,7 +36,7 @@ test("a migrated container_name outlasts an admin's release and a deployer's, wh
     essaim service create --name client --network shared --no-healthcheck box:1
     essaim api enable`,
   )
-  await users.add('ci', '--role deployer --stack shop --image box --network shared')
+  await users.add('ci', '--role deployer --stack shop', '--image box --network shared')
   const resolve = (name: string) =>
     eventually(name, () => m1.docker('exec', 'client.1', 'busybox', 'nslookup', '-type=a', `${name}.`))
 

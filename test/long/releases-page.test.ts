@@ -17,8 +17,8 @@ test('the guide to releases works for a deployer', async () => {
   await Promise.all([cluster.formSwarm(['m1']), loadImages([m1], 'postgres', 'redis')])
   await users.run('local', 'essaim api enable; essaim http enable')
   // Without access to Docker Hub, the images have to be granted.
-  const grants = '--stack shop --stack staging --domain "*.example.org" --image postgres --image redis'
-  await users.add('ana', `--role deployer ${grants}`)
+  const grants = '--domain "*.example.org" --image postgres --image redis'
+  await users.add('ana', '--role deployer --stack shop --stack staging', grants)
   const project = new Project(users, 'shop')
   project.edit('.env', (text) => text.replace('hunter2', 'for-development'))
   const run = (script = ''): Promise<string> => project.run('ana', `exec 2>&1\n${script}`)

@@ -75,7 +75,7 @@ before(async () => {
   await scene.run(`essaim http enable; essaim api enable
     mkdir new; printf 'FROM base:1\\nENV NEW=yes' >new/Dockerfile; essaim build --quiet --tag base:2 new`)
   const stacks = ['shop', 'late', 'gap', 'blog', 'safe'].map((name) => `--stack ${name}`).join(' ')
-  await scene.users.add('dev', `--role deployer ${stacks} --image base --domain '*.example.org' --port 8080-8081`)
+  await scene.users.add('dev', `--role deployer ${stacks}`, "--image base --domain '*.example.org' --port 8080-8081")
   scene.commit('shop', {
     ...siteFiles('', 'one'),
     'compose.yaml': SHOP,

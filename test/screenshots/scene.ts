@@ -35,11 +35,11 @@ export async function deployStacks(cluster: TestCluster): Promise<void> {
     'essaim http enable',
     'echo "worker_processes 2;" | docker config create web.conf -',
     'essaim api enable',
-    `essaim user add ana --role deployer --stack shop --output ${manager.host.stateDir}/ana`,
     `essaim user add support --role viewer --output ${manager.host.stateDir}/support`,
     'essaim alert add https://hooks.slack.com/services/T0/B0/KEY',
     `essaim backup enable --to rest:http://${cluster.network.gateway}:${BACKUP_PORT}/shop`,
     `essaim stack deploy -c ${import.meta.dirname}/stacks/shop.yml shop`,
+    `essaim user add ana --role deployer --stack shop --output ${manager.host.stateDir}/ana`,
     ...['blog', 'ops'].map((name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`),
   ]
   // On a busy machine, all of them together would exceed the timeout of one command.

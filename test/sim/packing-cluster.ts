@@ -17,7 +17,7 @@ import type { Timer } from '../../src/shared/base/clock.ts'
 import { FEATURE_LEVEL } from '../../src/shared/base/feature-level.ts'
 import { silentLogger } from '../../src/shared/base/logger.ts'
 import { seededRandom } from '../../src/shared/base/random.ts'
-import { call, memoryStore } from '../unit/manager/control/cluster.ts'
+import { memoryStore } from '../unit/manager/control/cluster.ts'
 import { SimClock } from './clock.ts'
 import { PackingNode, type Kill } from './packing-node.ts'
 import type { Workload } from './packing-workloads.ts'
@@ -142,7 +142,7 @@ export class PackingCluster {
       annotations,
       task: { ...changes.task, runtime },
     })
-    if (this.view.byName('service', name).length === 0) await this.#control.createService({ spec }, call)
+    if (this.view.byName('service', name).length === 0) await this.#control.createService({ spec })
     else await this.update(name, spec)
   }
 
@@ -150,7 +150,7 @@ export class PackingCluster {
   async update(name: string, spec?: ServiceSpec): Promise<void> {
     const version = this.service(name).meta!.version
     const request = { reference: name, version, spec, rollback: spec === undefined, registryAuthFrom: '' }
-    await this.#control.updateService(request, call)
+    await this.#control.updateService(request)
   }
 
   #onCommit({ changes }: Commit): void {

@@ -31,8 +31,8 @@ async function upload(
 ): Promise<MissingFiles> {
   const { name: stack, tree } = ctx.params
   if (ctx.user && !isDeployer(ctx, stack)) throw refusal(ctx.user, '', `deploy the stack ${stack}`, ['Stacks', stack])
-  const author = ctx.user === undefined || hasRole(ctx.user, 'admin') ? ADMIN : ctx.user.id
-  return { Missing: await deps.upload({ stack, author, tree }, ctx.body) }
+  const uploaderId = ctx.user === undefined || hasRole(ctx.user, 'admin') ? ADMIN : ctx.user.id
+  return { Missing: await deps.upload({ stack, uploaderId, tree }, ctx.body) }
 }
 
 async function readLog(

@@ -14,7 +14,7 @@ import { serviceSpecFromJson } from '../convert/services.ts'
 import { NEWEST_API_VERSION } from '../router.ts'
 import { Query, type RouteContext } from '../route.ts'
 import type { DataCheckDeps } from './data-checks.ts'
-import { findRunningVersion, withImage, type PinnedImage, type PinnedSpec } from './image-pinning.ts'
+import { findRunningVersion, withImage, type PinnedImage, type PinnedSpec, type PinRequest } from './image-pinning.ts'
 import { findKeptVersion, imageOf, type EarlierService, type SentService } from './kept-images.ts'
 import type { FoundConfig, ImageConfigLookup } from './route-ports.ts'
 import type { ServiceRouteDeps } from './services.ts'
@@ -60,12 +60,15 @@ export async function pinAll(
     throw badRelease('ResolveImage', `(--resolve-image) must be always with --pull, and not ${resolve}`)
   const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }
   const { services: existing } = await deps.control.listServices(ofStack, ctx.signal)
-  const earlier = pulls ? [] : existing.length > 0 ? existing : await readRemovedServices(ctx, deps, stack)
+  // A deployer may have chosen the running images, so a stack that becomes admin-only keeps none.
+  const source = sent.AdminOnly === true ? 'reclaim' : sent.ApplyVariables === true ? 'templates' : undefined
+  const earlier =
+    pulls || source === 'reclaim' ? [] : existing.length > 0 ? existing : await readRemovedServices(ctx, deps, stack)
   const all = desired.services.map((service) => toSentService(service, sent))
   const pin = async (service: SentService): Promise<PinnedService | undefined> => {
     const { name, spec } = service
-    const current = existing.find((each) => nameOf(each) === name)
-    const order = { current, resolve, kept: findKeptVersion(service, all, earlier) }
+    const current = source === 'reclaim' ? undefined : existing.find((each) => nameOf(each) === name)
+    const order = { current, resolve, source, kept: findKeptVersion(service, all, earlier) } as const
     return spec && (await pinService(ctx, deps, { ...order, spec }).catch(rethrowFor(`service ${name}`)))
   }
   const pinned: (PinnedService | undefined)[] = []
@@ -120,6 +123,7 @@ function describeOutdated(images: readonly string[]): readonly string[] {
 interface ServiceToPin {
   readonly spec: ServiceSpec
   readonly current: Service | undefined
+  readonly source: PinRequest['source']
   readonly resolve: NonNullable<SentRelease['ResolveImage']>
   /** The version that the service keeps, unless a user has built or loaded another one on a manager. */
   readonly kept: PinnedImage | undefined
@@ -129,10 +133,10 @@ interface ServiceToPin {
 async function pinService(
   { signal, version }: ReleaseCaller,
   deps: ReleaseImageDeps,
-  { spec, current, resolve, kept }: ServiceToPin,
+  { spec, current, source, resolve, kept }: ServiceToPin,
 ): Promise<PinnedService> {
   const query = new Query(new URLSearchParams(resolve === 'never' ? { resolveImage: '0' } : {}))
-  const request = { signal, version, headers: {}, query, params: { id: current?.id ?? '' } }
+  const request = { signal, version, headers: {}, query, source, params: { id: current?.id ?? '' } }
   const pin = (sent: ServiceSpec): Promise<PinnedSpec> => deps.pinImages(request, sent, current?.spec)
   if (resolve !== 'always') return await pin(withCurrentImage(spec, current?.spec))
   const tag = imageOf(spec)

@@ -5,18 +5,17 @@ import {
   type ReleaseReply,
   type ReleaseRequest,
   type ReleaseSelector,
-  type VariablesTarget,
 } from '../../../proto/gen/releases.ts'
-import { imagesIn, nameOf } from '../../shared/access/index.ts'
+import { hasRole, nameOf } from '../../shared/access/index.ts'
 import type { Mount } from '../../shared/api-types/containers.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../shared/api-types/releases.ts'
-import { failedPrecondition, invalidArgument, naming, hasClass } from '../../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument, naming } from '../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { clusterNetworks } from '../convert/networks.ts'
 import { serviceSpecToJson } from '../convert/services.ts'
 import { badRelease, desiredStackFromJson } from '../convert/releases.ts'
-import { Query, type ApiRoute } from '../route.ts'
+import type { ApiRoute } from '../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 import { runDataChecks } from './data-checks.ts'
 import { createRelease, findHostPaths } from './host-directories.ts'
@@ -26,13 +25,12 @@ import { findOpenPorts } from './open-ports.ts'
 import { listPointWarnings } from './point-warnings.ts'
 import { pinAll, rethrowFor, type ReleaseCaller, type ReleaseImageDeps } from './release-images.ts'
 import { findSeedChanges, type SeedChangeDeps } from './seed-changes.ts'
+import { findStackAccount } from './stack-accounts.ts'
 import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
 
 export interface ReleaseRouteDeps extends ReleaseImageDeps, Pick<ServiceRouteDeps, 'localNetworkName'> {
   readonly networks: SharedNetworkDeps
   readonly peers: ReleaseImageDeps['peers'] & SeedChangeDeps['peers']
-  /** Returns a way to pin images with the permissions of each other author of the stack's variables, by author. */
-  findVariableAuthors(stack: string, signal: AbortSignal): Promise<ReadonlyMap<string, ServiceRouteDeps['pinImages']>>
 }
 
 /** It is the start of names of services and networks. */
@@ -154,12 +152,13 @@ export async function toReleaseRequest(
     planDigest: sent.PlanDigest ?? '',
     timeoutMs: sent.TimeoutMs ?? 0,
   }
+  if (sent.AdminOnly === true && (sent.ApplyVariables ?? sent.RollbackTo ?? sent.InputsFrom) !== undefined)
+    throw badRelease('AdminOnly', 'cannot be combined with ApplyVariables, RollbackTo or InputsFrom')
   if (sent.ApplyVariables === true) {
     if (sent.RollbackTo !== undefined || sent.Services?.some(({ Build, Shipped }) => Build ?? Shipped))
       throw badRelease('ApplyVariables', 'cannot be combined with RollbackTo, Build or Shipped')
     const { desired: changed, ...facts } = sent.Services ? await readDesiredStack(ctx, deps, stack, sent) : NOTHING_SENT
-    const proofs = changed ? await proveImages(ctx, deps, stack, changed) : []
-    const value = { changed, proofs, settingsDigest: sent.SettingsDigest ?? '' }
+    const value = { changed, settingsDigest: sent.SettingsDigest ?? '' }
     const openPorts = await findOpenPorts(deps, stack, undefined, ctx.signal)
     const hostPaths = changed ? await findHostPaths(ctx, deps, changed, sent) : []
     return { ...options, ...facts, openPorts, seedChanges: [], hostPaths, target: { $case: 'variables', value } }
@@ -187,6 +186,7 @@ export async function toReleaseRequest(
       warnings: [],
     }
   }
+  await requireLimitedVariables(ctx, deps, stack, sent)
   const { desired, ...facts } = await readDesiredStack(ctx, deps, stack, sent)
   const openPorts = await findOpenPorts(deps, stack, desired, ctx.signal)
   const seedChanges = await findSeedChanges(deps, stack, { desired, sent }, ctx.signal)
@@ -194,35 +194,22 @@ export async function toReleaseRequest(
   return { ...options, ...facts, openPorts, seedChanges, hostPaths, target: { $case: 'desired', value: desired } }
 }
 
-/** Looks the final images up again, with the permissions of those whose templates or values may have chosen them. */
-async function proveImages(
-  { signal, version }: ReleaseCaller,
-  deps: ReleaseRouteDeps,
+/**
+ * Refuses an admin's client that has let the variables of a delegated stack choose anything on its machine.
+ * @throws failed-precondition `client-too-old`
+ */
+async function requireLimitedVariables(
+  { user, signal }: ReleaseCaller,
+  { control }: ReleaseRouteDeps,
   stack: string,
-  { services }: DesiredStack,
-): Promise<VariablesTarget['proofs']> {
-  const authors = await deps.findVariableAuthors(stack, signal)
-  const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }
-  const { services: existing } = await deps.control.listServices(ofStack, signal)
-  const proofs: VariablesTarget['proofs'][number][] = []
-  for (const { name, spec, preStartOf } of services) {
-    if (spec?.task?.runtime?.$case !== 'container') continue
-    const current = existing.find((service) => nameOf(service) === (preStartOf || name))
-    const query = new Query(new URLSearchParams())
-    const request = { signal, version, headers: {}, query, params: { id: current?.id ?? '' } }
-    // The caller's login proves nothing about an author.
-    const runtime = { $case: 'container', value: { ...spec.task.runtime.value, registryAuth: '' } } as const
-    for (const [author, pinImages] of authors) {
-      try {
-        const pinned = await pinImages(request, { ...spec, task: { ...spec.task, runtime } }, current?.spec)
-        proofs.push(...imagesIn(pinned.spec.task).map((image) => ({ author, image })))
-      } catch (error) {
-        // Without a proof, the release asks.
-        if (!hasClass(error, 'permission-denied')) throw error
-      }
-    }
-  }
-  return proofs
+  { Variables, LimitsVariables }: SentRelease,
+): Promise<void> {
+  if (Variables === undefined || LimitsVariables === true || (user !== undefined && !hasRole(user, 'admin'))) return
+  const stored = { ...Variables.Sources.Stack, ...Variables.Settings?.Sources.Stack }
+  if (Object.keys(stored).length === 0 && !Variables.Fixed.some(({ IsStored }) => IsStored)) return
+  if ((await findStackAccount(control, stack, signal))?.delegated !== true) return
+  const problem = `${stack} is delegated, so its variables could make this client send your own files`
+  throw failedPrecondition('client-too-old', `${problem}; deploy again with essaim 0.4 or later`)
 }
 
 const NOTHING_SENT = { desired: undefined, emptyData: [], failedLookups: [], warnings: [] }

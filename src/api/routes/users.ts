@@ -11,13 +11,20 @@ import {
   nameOf,
   refusal,
 } from '../../shared/access/index.ts'
-import { GRANT_NAMES, type ApiStatus, type AuditEntry, type UserJson } from '../../shared/api-types/users.ts'
+import {
+  GRANT_NAMES,
+  STACK_ACCOUNT,
+  type ApiStatus,
+  type AuditEntry,
+  type UserJson,
+} from '../../shared/api-types/users.ts'
 import type { OwnUser, UserCertificateReply, UserRemoval } from '../../shared/api-types/users.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { ApiRoute } from '../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
+import { findStackAccount } from './stack-accounts.ts'
 import { parseInstant } from './system.ts'
 
 export interface UserRouteDeps {
@@ -96,6 +103,9 @@ async function list(ctx: RouteCall<'GET /users'>, deps: UserRouteDeps): Promise<
 
 async function inspect(ctx: RouteCall<'GET /users/{id}'>, deps: UserRouteDeps): Promise<UserJson> {
   const reference = ctx.params.id
+  const stack = reference.startsWith(STACK_ACCOUNT) ? reference.slice(STACK_ACCOUNT.length) : undefined
+  const account = stack === undefined ? undefined : await findStackAccount(deps.control, stack, ctx.signal)
+  if (account !== undefined) return userToJson(account)
   const { users } = await readAccess(ctx, deps)
   const get = () => users.find((each) => nameOf(each) === reference || each.id === reference)
   const user = findDeployer({ get }, reference)
@@ -243,6 +253,7 @@ export function userToJson(user: StoredUser): UserJson {
         ...(workersOnly && { WorkersOnly: true }),
       },
     },
+    ...(user.delegated === true && { Delegated: true }),
     Certificates: user.certificates.map(({ fingerprint, notAfterMs }) => ({
       Fingerprint: fingerprint,
       Expires: new Date(notAfterMs).toISOString(),

@@ -14,7 +14,7 @@ import { inspectObjects } from '../inspect.ts'
 import { writeOutput } from '../output-file.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
-import { formatGrants, LIMIT_OPTIONS, listOf, parseLimits, parseOption, updateGrants } from '../user/grants.ts'
+import { formatGrants, listOf, parseLimits, parseOption, updateGrants } from '../user/grants.ts'
 import { key, LIFE_OPTIONS, link, parseLife, printLink, REMOVAL_OPTIONS, toRemovalQuery } from '../user/keys.ts'
 import { warnOfMadeKeys } from '../user/keys.ts'
 import { Flags } from '../parse/given-flags.ts'
@@ -65,7 +65,7 @@ const api: GroupSpec = {
 
 const SPEC_OPTIONS: readonly OptionSpec[] = [
   { flags: '--role <string>', choices: ROLES, help: `Role (${ROLES.join(', ')})` },
-  ...LIMIT_OPTIONS,
+  { flags: '--limit-images <bytes>', help: 'Size of the images that the user may load (default 10G)' },
 ]
 
 const CONTEXT_OPTIONS: readonly OptionSpec[] = [
@@ -140,13 +140,13 @@ const add: CommandSpec = {
 const update: CommandSpec = {
   name: 'update',
   arguments: '<name>',
-  help: 'Change the role, grants or limits of a user',
+  help: 'Change the role or the stacks of a user; "essaim stack grant" allows more in a stack',
   needsFlags: true,
   options: [
     ...SPEC_OPTIONS,
     ...USER_GRANTS.flatMap(({ flag, help }) => [
       { flags: `--${flag}-add <list>`, list: true, help },
-      { flags: `--${flag}-rm <list>`, list: true, help: `Take back a grant of --${flag}` },
+      { flags: `--${flag}-rm <list>`, list: true, help: `Take back a stack of --${flag}` },
     ]),
   ],
   async run(cli, [name = ''], options) {
@@ -215,7 +215,7 @@ const list: CommandSpec = {
 const inspect: CommandSpec = {
   name: 'inspect',
   arguments: '<name...>',
-  help: 'Display the grants, limits and certificates of users',
+  help: 'Display the roles, stacks and certificates of users',
   options: [{ flags: '-f, --format <string>', help: "Format output using a custom template ('json', 'TEMPLATE')" }],
   run: (cli, names, options) =>
     inspectObjects(cli, names, {

@@ -1,6 +1,5 @@
 /** The one question before a release. A script answers it with the plan's token. */
-import { asksAboutVariables, type ReleaseOptions, type ReleasePlan } from '../../shared/api-types/releases.ts'
-import { formatUnconfirmed } from '../../shared/api-types/stack-variables.ts'
+import type { ReleaseOptions, ReleasePlan } from '../../shared/api-types/releases.ts'
 import {
   describeInvalidConsent,
   FIRST_DEPLOYMENT,
@@ -13,19 +12,13 @@ import { confirmed } from '../confirm.ts'
 import { formatChanges, toLines } from '../output/releases.ts'
 import { quoted } from '../transport.ts'
 import { readConsents } from './options.ts'
-import { readStackVariables } from './variables.ts'
 
 /**
  * Shows the plan's risks, and asks at a terminal. Returns the fields that bind the release to the answer.
  *
  * @throws failed-precondition `unconfirmed`, `feature-level`; invalid-argument `bad-consent`
  */
-export async function askForConsent(
-  cli: Cli,
-  stack: string,
-  plan: ReleasePlan,
-  options: OptionValues,
-): Promise<ReleaseOptions> {
+export async function askForConsent(cli: Cli, plan: ReleasePlan, options: OptionValues): Promise<ReleaseOptions> {
   const given = readConsents(options)
   const { Token: token = '', Questions } = plan
   const replacesData = options['data'] === true
@@ -47,15 +40,13 @@ export async function askForConsent(
 
   // The replaced data is kept, so a script needs no consent for that.
   const asksAboutData = replacesData && cli.stdin.isTTY && options['yes'] !== true
-  const isAccepted = (token === '' && !asksAboutData) || (await askAtTerminal(cli, stack, plan, asksAboutData))
+  const isAccepted = (token === '' && !asksAboutData) || (await askAtTerminal(cli, plan, asksAboutData))
   if (!isAccepted) throw failedPrecondition('unconfirmed', token === '' ? 'Nothing was changed' : advice)
   return { Confirmed: [...new Set([...given, ...tokens])], ...(replacesData && { PlanDigest: plan.Digest }) }
 }
 
-async function askAtTerminal(cli: Cli, stack: string, plan: ReleasePlan, asksAboutData: boolean): Promise<boolean> {
+async function askAtTerminal(cli: Cli, plan: ReleasePlan, asksAboutData: boolean): Promise<boolean> {
   if (!cli.stdin.isTTY) return false
-  // If a value has changed since the plan, the token is no longer valid.
-  if (asksAboutVariables(plan)) cli.stdout.write(toLines(formatUnconfirmed(await readStackVariables(cli, stack))))
   const loss = 'The stack will no longer have what was written since then (--keep VOLUME leaves one as it is).'
   return await confirmed(cli, asksAboutData ? `${formatChanges(plan.Changes)}${loss} Continue?` : 'Continue?')
 }

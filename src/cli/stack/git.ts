@@ -120,7 +120,7 @@ function readLogin({ configDir }: Cli, domain: string): string {
  * @throws failed-precondition `automation-paused`, `git-slow` if the deployment does not start
  */
 export async function deployFromGit(cli: Cli, stack: string, options: OptionValues): Promise<number> {
-  const other = ['data-from', 'store-variables', 'timeout', 'untracked', 'with-registry-auth'].find(
+  const other = ['admin-only', 'data-from', 'store-variables', 'timeout', 'untracked', 'with-registry-auth'].find(
     (flag) => options[flag.replaceAll(/-(.)/g, (_, letter: string) => letter.toUpperCase())] !== undefined,
   )
   if (other !== undefined) throw invalidArgument('flag', `--${other} cannot be combined with --git`)
@@ -153,6 +153,7 @@ const UNTIL_RESUMED = 'until an admin runs "essaim backup resume", because the c
 /** Changes the settings, and waits for the release that this causes. */
 async function change(cli: Cli, stack: string, body: StackGitUpdate, options: OptionValues): Promise<number> {
   let git = await cli.client().call('POST /stacks/{name}/git', { params: stackParams(stack), body })
+  if (git.Granted !== undefined) cli.stderr.write(toLines([`${stack} is now delegated, and may use: ${git.Granted}`]))
   const deploys = isDue(git, stack) && options['detach'] !== true
   if (deploys && git.Paused === true)
     throw failedPrecondition('automation-paused', `the settings are stored, but nothing is deployed ${UNTIL_RESUMED}`)

@@ -8,6 +8,7 @@ import { loadComposeFiles, withMemory, type Variables } from '../../shared/compo
 import { findNeededOverride, type NeededOverride } from '../../shared/compose/override.ts'
 import { toRelease, withContexts, type ProjectRelease } from '../../shared/compose/release.ts'
 import { toRunningStack } from '../../shared/compose/running.ts'
+import { toDelegation } from '../../shared/compose/stored-values.ts'
 import { parseText, tree } from '../../shared/compose/values.ts'
 import { toApplication } from '../../shared/compose/variables/settings.ts'
 import type { Cli, OptionValues } from '../command.ts'
@@ -46,13 +47,15 @@ export async function readProject(
   asks: boolean,
 ): Promise<LocalProject> {
   const named = (options['composeFile'] as string[] | undefined) ?? []
-  const [specs, { Variables: stackVariables, Version }, stdin] = await Promise.all([
+  const [specs, { Variables: stackVariables, Delegated }, stdin] = await Promise.all([
     cli.client().call('GET /stacks/{name}', { params: stackParams(stack) }),
     readStackVariables(cli, stack),
     named.includes('-') ? readText(cli.stdin) : '',
   ])
   const paths = named.map((path) => toComposePath(path))
-  const loading = { directory: withMemory(currentDirectory()), environment: cli.env, stdin, stackVariables, stack }
+  const directory = withMemory(currentDirectory())
+  const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
+  const loading = { directory, environment: cli.env, stdin, stackVariables, stack, delegation }
   const loaded = loadComposeFiles(paths, loading)
   if (typeof options['dataFrom'] === 'string') await warnOfVariables(cli, options['dataFrom'], stack, stackVariables)
   const [checkout, localFiles] = await Promise.all([describeCheckout(loaded, specs.Commit), findLocalFiles(loaded)])
@@ -83,7 +86,8 @@ export async function readProject(
       ...(options['withRegistryAuth'] === true ? withLogins(cli, filled) : filled),
       ...checkout,
       ...(typeof options['dataFrom'] === 'string' && { DataFrom: options['dataFrom'] }),
-      ...(Version !== undefined && { VariablesVersion: Version }),
+      ...(Delegated === true && { LimitsVariables: true }),
+      ...(options['adminOnly'] === true && { AdminOnly: true }),
       DataChecks: checks,
       Prune: options['prune'] === true,
       ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,

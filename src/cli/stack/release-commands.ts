@@ -48,6 +48,10 @@ export const IMAGE_OPTIONS: readonly OptionSpec[] = [
 
 /** The options that decide what is deployed. */
 const PROJECT_OPTIONS: readonly OptionSpec[] = [
+  {
+    flags: '--admin-only',
+    help: 'Make a delegated stack admin-only, by a fresh release from your files (Essaim only)',
+  },
   COMPOSE_FILE,
   CONFIRM,
   {
@@ -277,7 +281,7 @@ export async function release(
   const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('timeout', timeout) / 1e6) }
   const plan = await makePlan(cli, stack, { ...request, ...limit, Confirmed: readConsents(options) })
   requireTokenSupport(request, plan)
-  const consent = await askForConsent(cli, stack, plan, options)
+  const consent = await askForConsent(cli, plan, options)
   await upload?.()
   const started = await submit(cli, stack, { ...request, ...limit, ...consent })
   await storeVariables(cli, stack, newVariables)

@@ -36,9 +36,9 @@ export function parseOption(
 const camel = (flag: string): string => flag.replaceAll(/-(.)/g, (_all, letter: string) => letter.toUpperCase())
 export const listOf = (options: OptionValues, flag: string) => options[camel(flag)] as readonly string[] | undefined
 
-export const LIMIT_OPTIONS: readonly OptionSpec[] = [
+const LIMIT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--limit-cpu <decimal>', help: 'Sum of the CPU limits of all tasks (0: no limit)' },
-  { flags: '--limit-images <bytes>', help: 'Size of the images that may be loaded or built (default 10G)' },
+  { flags: '--limit-images <bytes>', help: 'Disk space that a build may use (default 10G)' },
   { flags: '--limit-memory <bytes>', help: 'Sum of the memory limits of all tasks (0: no limit)' },
   { flags: '--limit-tasks <uint>', help: 'Number of tasks (default 100)' },
   { flags: '--workers-only', bool: true, help: 'Keep the tasks off the managers' },
@@ -105,7 +105,13 @@ const STACK_OPTIONS = STACK_GRANT_NAMES.map((name) => ({
 }))
 
 function printStackGrants(cli: Cli, account: UserJson): number {
-  cli.stdout.write(`${formatGrants(account, STACK_GRANT_NAMES).join('\n') || 'The stack has no grants.'}\n`)
+  const lines = formatGrants(account, STACK_GRANT_NAMES)
+  cli.stdout.write(`${lines.join('\n') || 'The stack has no grants.'}\n`)
+  cli.stderr.write(
+    account.Delegated === true
+      ? 'The stack is delegated: everything in it must fit its grants.\n'
+      : 'The stack is admin-only: it needs no grants until a deployer or a repository gets it.\n',
+  )
   return 0
 }
 
@@ -124,7 +130,7 @@ async function changeStackGrants(
 export const stackGrant: CommandSpec = {
   name: 'grant',
   arguments: '<stack>',
-  help: "Allow a stack's deployers to use domains, ports and more in it; without options, show its grants (Essaim only)",
+  help: 'Allow a delegated stack to use domains, ports and more; without options, show its grants (Essaim only)',
   options: [...STACK_OPTIONS, ...LIMIT_OPTIONS],
   async run(cli, [stack = ''], options) {
     const isChange = Object.values(options).some((value) => value !== undefined)

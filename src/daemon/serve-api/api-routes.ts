@@ -15,6 +15,7 @@ import { pluginRoutes } from '../../api/routes/plugins.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
 import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
+import { findStackAccount } from '../../api/routes/stack-accounts.ts'
 import { stackGitRoutes } from '../../api/routes/stack-git.ts'
 import { containmentRoutes } from '../../api/routes/containment.ts'
 import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
@@ -27,6 +28,7 @@ import { volumeRoutes } from '../../api/routes/volumes.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { hasCode } from '../../shared/base/errors.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import type { Buildkit } from '../../engine/build/buildkit/index.ts'
 import type { Builder } from '../../engine/build/contract.ts'
@@ -97,12 +99,6 @@ export interface RouteParts {
   readonly agent: ClusterWorker
   readonly remote: RemoteContainers
   readonly control: ControlClient
-  /** See `ReleaseRouteDeps`. `callerId` is '' for an admin. */
-  findVariableAuthors(request: {
-    readonly stack: string
-    readonly callerId: string
-    readonly signal: AbortSignal
-  }): ReturnType<ReleaseRouteDeps['findVariableAuthors']>
   readonly peers: Peers & HttpPeers
   readonly clusterLogs: () => Promise<ClusterLogs>
   /** Returns the warnings of the node's features. */
@@ -168,13 +164,19 @@ export function createAdminDeps(
     peers,
     control,
     clusterLogs,
-    pinImages: async (ctx, spec, current) =>
+    async pinImages(ctx, spec, current) {
+      const stack = ctx.source === 'reclaim' ? '' : ownerOf(spec.annotations?.labels)
+      const account = stack === '' ? undefined : await findStackAccount(control, stack, ctx.signal)
+      if (account?.delegated === true) {
+        const { UserImages } = await import('../users/images.ts')
+        const images = new UserImages(parts.images, otherNodes(parts))
+        return images.pin({ user: account, account, control, ctx, proven: [] }, spec, current)
+      }
       // As in dockerd, this variable turns off the resolution of tags to digests.
-      process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] === '1'
-        ? { spec, warnings: [] }
-        : pinImages(ctx, { control, resolveImage: resolver.resolve, hasPulled: resolver.hasPulled }, spec, current),
+      if (process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] === '1') return { spec, warnings: [] }
+      return pinImages(ctx, { control, resolveImage: resolver.resolve, hasPulled: resolver.hasPulled }, spec, current)
+    },
     findImageConfig: createConfigFinder(parts.images, otherNodes(parts)),
-    findVariableAuthors: (stack, signal) => parts.findVariableAuthors({ stack, callerId: '', signal }),
     localNetworkName: (reference) => localNetwork(plane, reference),
     generateName: () => generateName(systemRandom, 0),
   }

@@ -80,7 +80,7 @@ async function createReleases(
   const deps = user ? createUserDeps(parts, user) : createAdminDeps(parts, control)
   const caller = { user, signal, version: NEWEST_API_VERSION }
   return {
-    author: user?.id ?? ADMIN,
+    uploaderId: user?.id ?? ADMIN,
     readSpecs: () => readSpecs(deps, { stack, number: 0, user: GIT_USER }, signal),
     create: (request, git) =>
       audit.recordGitRelease({ stack, request, asAdmin }, async () => {

@@ -19,7 +19,7 @@ import { openListeners, type ApiListeners } from './listeners.ts'
 
 interface ApiNeeds extends Omit<
   RouteParts,
-  keyof MachineFacts | 'configuration' | 'clock' | 'remote' | 'recordAction' | 'warnings' | 'findVariableAuthors'
+  keyof MachineFacts | 'configuration' | 'clock' | 'remote' | 'recordAction' | 'warnings'
 > {
   readonly machine: MachineFacts
   /** The parts that contribute routes and warnings, in addition to the engine and the swarm. */
@@ -81,8 +81,6 @@ function toRouteParts(basics: Basics, needs: ApiNeeds, warnings: RouteParts['war
       isManager: () => swarm.status().manager,
     }),
     recordAction: (action, seconds) => metrics.recordAction(action, seconds),
-    findVariableAuthors: async (request) =>
-      (await import('../users/scoped-routes.ts')).findVariableAuthors(parts, control, request),
     warnings,
   }
   return parts

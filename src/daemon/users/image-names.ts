@@ -1,6 +1,7 @@
-/** Finds the base images of a release's builds. A deployer may build on the images that it may run (`images.ts`). */
+/** Finds the base images of a release's builds. A delegated stack may use those that it may run (`images.ts`). */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import {
+  adviseGrant,
   isSharedImage,
   isStackAccount,
   authorizeRegistry,
@@ -19,9 +20,15 @@ const FIELD = 'FROM'
 /** Beyond this number, all proofs are forgotten, and the registries are asked again. */
 const MAX_PROOFS = 1_000
 
-/** Only releases from git are made by the account of a stack. */
-export const adviseLogin = (deployer: StoredUser | undefined): string =>
-  `check its name; for a private image, log in and add ${deployer && isStackAccount(deployer) ? '--git-registry DOMAIN' : '--with-registry-auth'}`
+/** Says how to make an image available that its registry does not show. */
+export function adviseOnImage(deployer: StoredUser | undefined, repository: string): string {
+  const login = 'for a private image, log in and add --with-registry-auth'
+  if (deployer === undefined) return `check its name; ${login}`
+  const grant = `for an image on the managers, ${adviseGrant(deployer, `--image ${repository}`)}`
+  // An account stands for a commit or an admin.
+  const other = isStackAccount(deployer) ? ' (for git: --git-registry DOMAIN)' : ', or send it with "docker load"'
+  return `check its name; ${grant}; ${login}${other}`
+}
 
 /** Nodes find an image by its digest alone. So the name must resolve to the digest that it contains. */
 function toPinned(
@@ -64,7 +71,7 @@ export function createImageNames(images: ImageService, { peers, remoteEngine }: 
         .distribution(name, { auth: parseRegistryAuth(login), signal })
         .catch((error: unknown) => {
           if (!(error instanceof EssaimError)) throw error
-          const advice = adviseLogin(deployer)
+          const advice = adviseOnImage(deployer, repository)
           throw failedPrecondition('no-base-image', `cannot find the image ${name}: ${messageOf(error)}; ${advice}`, {
             cause: error,
           })

@@ -1,6 +1,6 @@
 /**
- * The images of deployers. A deployer may use an image if it has loaded it, if an admin has granted its name, or if its
- * registry shows the manifest to the deployer's login. In each case, the service gets the digest that was proven.
+ * The images of delegated stacks. A caller may use an image if it has loaded it, if the stack was granted its name, or
+ * if its registry shows the manifest to the caller's login. In each case, the service gets the digest that was proven.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, type Mount, type ServiceSpec, type StoredUser } from '../../../proto/gen/objects.ts'
@@ -13,6 +13,7 @@ import {
   limitsOf,
   loadedName,
   loadedPrefix,
+  nameOf,
   refusal,
 } from '../../shared/access/index.ts'
 import type { DistributionInspect, ImageSummary } from '../../shared/api-types/images.ts'
@@ -42,12 +43,13 @@ import {
 } from '../../shared/base/errors.ts'
 import { QUOTA_BYTES_PER_NAME, type ImageService } from '../../runtime/image/contract.ts'
 import { familiarName, parseReference } from '../../runtime/image/reference.ts'
-import { otherNodes, type RouteParts } from '../serve-api/api-routes.ts'
-import { createImageResolver, type ImageResolver } from '../serve-api/image-resolver.ts'
-import { adviseLogin } from './image-names.ts'
+import { createImageResolver, type ImageResolver, type OtherManagers } from '../serve-api/image-resolver.ts'
+import { adviseOnImage } from './image-names.ts'
 
 export interface ImageCall {
+  /** The caller with the grants of the stack. For an admin or a commit, it is the stack's account. */
   readonly user: StoredUser
+  readonly account: StoredUser
   readonly control: ControlClient
   readonly ctx: PinRequest
   /** Gets the images that the leader may accept in this request. */
@@ -71,9 +73,9 @@ export class UserImages {
   /** Users with a load in progress. Two at the same time could both use the rest of the quota. */
   readonly #loading = new Set<string>()
 
-  constructor(parts: RouteParts) {
-    this.#images = parts.images
-    this.#resolver = createImageResolver(parts.images, otherNodes(parts))
+  constructor(images: ImageService, others: OtherManagers) {
+    this.#images = images
+    this.#resolver = createImageResolver(images, others)
   }
 
   /** Replaces each image of the spec by its proven version. @throws permission-denied `not-granted` */
@@ -88,17 +90,21 @@ export class UserImages {
       // The leader accepts a placeholder only if the release builds it.
       if (isPlaceholder(image) || (image.includes('@') && running.includes(image)))
         return { reference: image, platforms: [] }
-      const login = registryAuth || (await storedLogin(call, image, running[0]))
-      const pinned: ProvenImage = await this.#prove(call.user, image, login, call.ctx.signal).catch(
-        (error: unknown) => {
-          // An admin has chosen this name without a digest, and the user only leaves it as it is.
-          if (running.includes(image)) return { reference: image, platforms: [] }
-          const renamed = findRenamedImage(image, current)
-          if (renamed === undefined) throw error
-          warnings.push(`image ${image} is not available to this user; the service keeps its version`)
-          return renamed
-        },
-      )
+      const isCallers = isCallersChoice(call, image, running)
+      const login = (isCallers && registryAuth) || (await storedLogin(call, image, running[0]))
+      const pinned: ProvenImage = await this.#prove(
+        isCallers ? call.user : call.account,
+        image,
+        login,
+        call.ctx.signal,
+      ).catch((error: unknown) => {
+        // An admin has chosen this name without a digest, and the user only leaves it as it is.
+        if (running.includes(image)) return { reference: image, platforms: [] }
+        const renamed = findRenamedImage(image, current)
+        if (renamed === undefined) throw error
+        warnings.push(`image ${image} is not available to this user; the service keeps its version`)
+        return renamed
+      })
       call.proven.push(pinned.reference)
       return pinned
     }
@@ -169,9 +175,7 @@ export class UserImages {
     } else authorizeRegistry(user, FIELD, domain)
     const found = await this.#images.distribution(image, options).catch((error: unknown) => {
       if (!(error instanceof EssaimError)) throw error
-      const advice = isStackAccount(user)
-        ? adviseLogin(user)
-        : `log in and add --with-registry-auth, or send it with "docker load", or ask an admin for --image-add ${repository}`
+      const advice = adviseOnImage(user, repository)
       const refused = refusal(
         user,
         FIELD,
@@ -274,7 +278,9 @@ export class UserImages {
     const sizes = this.#counted(user).map(({ Size, RepoTags }) => Size + QUOTA_BYTES_PER_NAME * (1 + RepoTags.length))
     const action = `load more than ${Math.round(imageBytes / 2 ** 20)} MiB of images, unless it removes some with "essaim rmi"`
     return new Allowance(imageBytes - sizes.reduce((sum, size) => sum + size, 0), () =>
-      refusal(user, '', action, { option: '--limit-images SIZE' }),
+      refusal(user, '', action, {
+        advice: `an admin can run "essaim user update ${nameOf(user)} --limit-images SIZE"`,
+      }),
     )
   }
 }
@@ -291,6 +297,16 @@ function storedNames(user: StoredUser, names: readonly string[], imageId: string
       `each image in the archive needs a name other than ${BY_ID}: save it by its name`,
     )
   return [...stored, idName(user, imageId)]
+}
+
+/**
+ * Returns whether the caller's login and loaded images may prove an image. Another deployer may have written the stored
+ * templates, so they get both only for a repository that the service already runs.
+ */
+function isCallersChoice({ user, ctx }: ImageCall, image: string, running: readonly string[]): boolean {
+  if (ctx.source !== 'templates') return true
+  const name = familiarName(parseReference(image))
+  return running.some((each) => [name, loadedName(user, name)].includes(familiarName(parseReference(each))))
 }
 
 /** The login that a service has may be an admin's. It proves nothing about other repositories. */

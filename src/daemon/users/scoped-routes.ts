@@ -5,15 +5,7 @@
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import {
-  authorizeRegistry,
-  refusal,
-  toVisibleEvent,
-  findDeployer,
-  inStack,
-  mayDeploy,
-  stackAccountId,
-} from '../../shared/access/index.ts'
+import { authorizeRegistry, chooseStack, inStack, refusal, toVisibleEvent } from '../../shared/access/index.ts'
 import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type { SystemInfo } from '../../shared/api-types/system.ts'
 import { createControlClient, type ControlClient } from '../../api/control-client.ts'
@@ -23,8 +15,9 @@ import { configRoutes } from '../../api/routes/configs.ts'
 import { networkRoutes } from '../../api/routes/networks.ts'
 import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
-import { releaseRoutes, type ReleaseRouteDeps, readReply } from '../../api/routes/releases.ts'
+import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
+import { findStackAccount } from '../../api/routes/stack-accounts.ts'
 import { stackGitRoutes } from '../../api/routes/stack-git.ts'
 import { containmentRoutes } from '../../api/routes/containment.ts'
 import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
@@ -33,7 +26,6 @@ import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import { createRunDeps, systemDeps, type RouteParts, otherNodes } from '../serve-api/api-routes.ts'
-import { ACCESS_QUERIES_LEVEL } from '../../shared/base/feature-level.ts'
 import { runRoutes } from '../../api/routes/runs.ts'
 import { createConfigFinder } from '../serve-api/image-resolver.ts'
 import { TaskContainers } from './containers.ts'
@@ -54,7 +46,7 @@ export class ScopedRoutes {
     this.#needs = needs
     this.#system = systemDeps(needs.parts)
     this.#containers = new TaskContainers(needs.parts.engine)
-    this.#images = new UserImages(needs.parts)
+    this.#images = new UserImages(needs.parts.images, otherNodes(needs.parts))
   }
 
   /** Returns the user's version of a route, for one request. @throws permission-denied `not-granted` */
@@ -111,7 +103,7 @@ export class ScopedRoutes {
 export function createUserDeps(
   parts: RouteParts,
   user: StoredUser,
-  userImages = new UserImages(parts),
+  userImages = new UserImages(parts.images, otherNodes(parts)),
 ): ServiceRouteDeps & ReleaseRouteDeps {
   const { swarm, clock, clusterLogs, peers } = parts
   const images: string[] = []
@@ -122,38 +114,20 @@ export function createUserDeps(
     peers,
     control,
     clusterLogs,
-    pinImages: (ctx, spec, current) => userImages.pin({ user, control, ctx, proven: images }, spec, current),
-    findImageConfig: createConfigFinder(parts.images, otherNodes(parts)),
-    async findVariableAuthors(stack, signal) {
-      if (!mayDeploy(user, stack)) throw refusal(user, '', `change the stack ${stack}`, ['Stacks', stack])
-      return await parts.findVariableAuthors({ stack, callerId: user.id, signal })
+    async pinImages(ctx, spec, current) {
+      const stack = chooseStack({ user }, spec.annotations, current && { spec: current })
+      // An older leader has no accounts to show, and then the user's own grants count.
+      const account = (await findStackAccount(control, stack, ctx.signal)) ?? user
+      return await userImages.pin(
+        { user: inStack(user, account), account, control, ctx, proven: images },
+        spec,
+        current,
+      )
     },
+    findImageConfig: createConfigFinder(parts.images, otherNodes(parts)),
     localNetworkName: () => undefined,
     generateName: () => '',
   }
-}
-
-/**
- * See `ReleaseRouteDeps`. An author who has left has the permissions of the stack's account.
- * @param control has the permissions of an admin
- */
-export async function findVariableAuthors(
-  parts: RouteParts,
-  control: ControlClient,
-  { stack, callerId, signal }: { readonly stack: string; readonly callerId: string; readonly signal: AbortSignal },
-): ReturnType<ReleaseRouteDeps['findVariableAuthors']> {
-  const pinners = new Map<string, ServiceRouteDeps['pinImages']>()
-  // The leader may be too old for the next call.
-  if ((await control.getCluster({ reference: '' }, signal)).featureLevel < ACCESS_QUERIES_LEVEL) return pinners
-  const authors = await readReply<readonly string[]>(control.listVariableAuthors({ reference: stack }, signal))
-  const { users } = await control.getAccess({ knownRevision: -1 }, signal)
-  const accounts = { get: (_kind: 'user', id: string) => users.find((each) => each.id === id) }
-  for (const author of authors.filter((each) => each !== callerId)) {
-    const candidates = [author, stackAccountId(stack)].flatMap((id) => findDeployer(accounts, id) ?? [])
-    const user = candidates.find((each) => mayDeploy(each, stack))
-    if (user !== undefined) pinners.set(author, createUserDeps(parts, inStack(accounts, user, stack)).pinImages)
-  }
-  return pinners
 }
 
 function scopedSystem(all: SystemDeps, user: StoredUser): SystemDeps {

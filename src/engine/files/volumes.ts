@@ -5,7 +5,8 @@ import type { Volume } from '../../shared/api-types/volumes.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { invalidArgument, permissionDenied, systemErrorCode } from '../../shared/base/errors.ts'
-import { OWNER_LABEL, ownerOf } from '../../shared/base/stack-labels.ts'
+import { GRANTED_LABEL, OWNER_LABEL, ownerOf } from '../../shared/base/stack-labels.ts'
+import { amountsToRoot } from '../../shared/volumes/root-paths.ts'
 import { detachMount, mountFilesystem } from '../../runtime/container/index.ts'
 import { mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
 import type { SnapshotService } from '../../runtime/layers/contract.ts'
@@ -87,10 +88,13 @@ async function adoptVolume(volumes: VolumeService, containerId: string, requeste
 
 function findOwnerProblem(volume: Volume, { driver, driverOptions, labels = {} }: MountRequest): string | undefined {
   if (isOfAnotherOwner(volume.Labels ?? {}, labels)) return `exists and does not belong to ${ownerOf(labels)}`
+  const { device = '', o: options = '' } = volume.Options ?? {}
+  if (GRANTED_LABEL in labels && device.startsWith('/') && amountsToRoot(device, options.split(',').includes('ro')))
+    return 'has a device that amounts to root; use it in an admin-only stack'
   // Only an admin can have created such a volume, or name its options in a mount. The stack's label is not enough for
   // it.
   return OWNER_LABEL in labels && leadsOutside(volume.Driver, volume.Options) && !leadsOutside(driver, driverOptions)
-    ? 'has a device or a plugin; an admin can allow it with "essaim user update --volume-add"'
+    ? 'has a device or a plugin; an admin can allow it with "essaim stack grant --volume"'
     : undefined
 }
 

@@ -1,23 +1,30 @@
 /**
  * Runs the handlers on behalf of a viewer or deployer. They get a store that shows only the objects that the user may
- * see, and that asks `src/shared/access` before each write. So a handler needs no checks of its own.
+ * see, and that asks `src/shared/access` before each write. So a handler needs no checks of its own. An admin's
+ * writes to a delegated stack are checked in the same way.
  */
 import type { FindContainerRequest, StackVariablesRequest, WebhookRequest } from '../../../proto/gen/control.ts'
 import type { ConfigSpec, NetworkSpec, SecretSpec, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { StoredUser, Task } from '../../../proto/gen/objects.ts'
+import { actForStack, ADMIN, authorizeAdminChange, authorizeChange, authorizeEntry } from '../../shared/access/index.ts'
 import {
+  authorizeShell,
+  authorizeVariables,
+  checkSpecSize,
   claimObject,
   claimService,
-  hasRole,
-  authorizeChange,
-  authorizeShell,
-  checkSpecSize,
-  authorizeEntry,
 } from '../../shared/access/index.ts'
-import { findDeployer, isStackAccount, listStackAccounts, mayDeploy, withGrantsOf } from '../../shared/access/index.ts'
-import { authorizeVariables, refusal, toVisible, type Deployer } from '../../shared/access/index.ts'
+import {
+  findAdminsAccess,
+  findDeployer,
+  hasRole,
+  isStackAccount,
+  listStackAccounts,
+} from '../../shared/access/index.ts'
+import { mayDeploy, refusal, toVisible, withGrantsOf } from '../../shared/access/index.ts'
+import type { Deployer, StoreWrite } from '../../shared/access/index.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { hasClass, invalidArgument, notFound, permissionDenied } from '../../shared/base/errors.ts'
+import { invalidArgument, notFound, permissionDenied, unlessNotFound } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { CpuShare } from '../../shared/base/cpu-share.ts'
 import type { CallContext, RpcCaller, MountedService } from '../rpc/contract.ts'
@@ -29,6 +36,11 @@ import { tasksOfContainer } from './tasks.ts'
 
 type UserCaller = Extract<RpcCaller, { kind: 'user' }>
 
+const SPEC_METHOD = /^(?:create|update)(Service|Network|Secret|Config)$/
+
+/** Returns the id of the calling user, or `ADMIN`. */
+export const callerIdOf = ({ caller }: CallContext): string => (caller.kind === 'user' ? caller.userId : ADMIN)
+
 /**
  * The leader has one thread for all calls and loops. So a user that has had its share of it waits.
  *
@@ -36,6 +48,7 @@ type UserCaller = Extract<RpcCaller, { kind: 'user' }>
  */
 export function withUsers(store: Store, clock: Clock, createService: (store: Store) => MountedService): MountedService {
   const { definition, handlers } = createService(store)
+  const forAdmins = createService(guardedStore(store)).handlers
   const share = new CpuShare(clock)
   const wrapped = Object.entries(handlers).map(([name, handler]) => {
     const serve = (caller: UserCaller, request: never, rest: never[]): unknown => {
@@ -49,7 +62,10 @@ export function withUsers(store: Store, clock: Clock, createService: (store: Sto
     }
     const call = async (request: never, ...rest: never[]): Promise<unknown> => {
       const { caller, signal } = (rest as unknown[]).at(-1) as CallContext
-      if (caller.kind !== 'user') return await handler(request, ...rest)
+      if (caller.kind !== 'user') {
+        if (!SPEC_METHOD.test(name)) return await handler(request, ...rest)
+        return await forAdmins[name]?.(store.view((view) => claimForAdmin(view, name, request)) as never, ...rest)
+      }
       if (share.delayMs(caller.userId) > 0) await share.wait(caller.userId, signal)
       return await share.measure(caller.userId, () => serve(caller, request, rest))
     }
@@ -72,21 +88,32 @@ export interface Actor {
 /**
  * For code that writes on behalf of a user outside the user's own call.
  *
- * @param userId '' for an admin
+ * @param userId `ADMIN` for an admin
  * @param images see `Deployer`
  * @throws permission-denied if the user was removed, or is no deployer
  */
 export function actAs(view: WriteView, userId: string, images: readonly string[]): Actor {
-  if (userId === '') return { user: undefined, view, claimService: (spec) => spec, claimObject: (spec) => spec }
+  if (userId === ADMIN) return actAsAdmin(view)
   const deployer = toDeployer(view, { kind: 'user', userId, images })
   return {
     user: deployer.user,
     view: authorizingView(view, deployer),
-    claimService: (spec, reference) =>
-      claim(deployer, view, 'updateService', { spec, ...(reference !== undefined && { reference }) }).spec ?? spec,
+    claimService: (spec, reference) => claim(deployer, view, 'updateService', { spec, reference }).spec ?? spec,
     claimObject: (spec) => claimObject(deployer, spec),
   }
 }
+
+const actAsAdmin = (view: WriteView): Actor => ({
+  ...actWithoutChecks(guardedView(view)),
+  claimService: (spec, reference) => claimForAdmin(view, 'updateService', { spec, reference }).spec ?? spec,
+})
+
+export const actWithoutChecks = (view: WriteView): Actor => ({
+  user: undefined,
+  view,
+  claimService: (spec) => spec,
+  claimObject: (spec) => spec,
+})
 
 /** Reads the user in each transaction, so that no write follows its removal. */
 function toDeployer(view: ReadView, { userId, images }: UserCaller): Deployer {
@@ -98,23 +125,69 @@ function toDeployer(view: ReadView, { userId, images }: UserCaller): Deployer {
 }
 
 function scopedStore(store: Store, caller: UserCaller, share: CpuShare): Store {
-  const refuse = (): never => {
-    throw permissionDenied('method-unknown', 'this call is not available to users')
-  }
   const measured = <T>(work: () => T): T => share.measure(caller.userId, work)
   return {
     clock: store.clock,
     view: (read) => store.view((view) => measured(() => read(visibleView(view, toDeployer(view, caller).user)))),
     update: (write, signal) =>
       store.update((view) => measured(() => write(containingView(view, toDeployer(view, caller)))), signal),
-    draft: refuse,
-    watch: refuse,
-    onCommit: refuse,
-    waitForIndex: refuse,
-    apply: refuse,
-    snapshot: refuse,
-    restore: refuse,
+    ...ONLY_READS_AND_WRITES,
   }
+}
+
+function refuse(): never {
+  throw permissionDenied('method-unknown', 'this call is not available to users')
+}
+
+const ONLY_READS_AND_WRITES = {
+  draft: refuse,
+  watch: refuse,
+  onCommit: refuse,
+  waitForIndex: refuse,
+  apply: refuse,
+  snapshot: refuse,
+  restore: refuse,
+}
+
+const guardedStore = (store: Store): Store => ({
+  clock: store.clock,
+  view: (read) => store.view(read),
+  update: (write, signal) => store.update((view) => write(guardedView(view)), signal),
+  ...ONLY_READS_AND_WRITES,
+})
+
+/** Shows the whole store, and checks each write to a delegated stack. */
+const guardedView = (view: WriteView): WriteView => ({
+  index: view.index,
+  get: (kind, id) => view.get(kind, id),
+  count: (kind) => view.count(kind),
+  countTasksIn: (state) => view.countTasksIn(state),
+  byName: (kind, name) => view.byName(kind, name),
+  byIdPrefix: (kind, prefix, limit) => view.byIdPrefix(kind, prefix, limit),
+  cluster: () => view.cluster(),
+  ...toCheckedWrites(view, (write) => authorizeAdminChange(view, write)),
+})
+
+/** Returns the methods that write, and the complete lists in which handlers look for conflicts. */
+function toCheckedWrites(view: WriteView, authorize: (write: StoreWrite) => void) {
+  return {
+    list: (kind) => view.list(kind),
+    byKey: (index, key) => view.byKey(index, key),
+    tasks: (query) => view.tasks(query),
+    servicesUsing: (kind, id) => view.servicesUsing(kind, id),
+    create(kind, after) {
+      authorize({ kind, before: undefined, after })
+      view.create(kind, after)
+    },
+    update(kind, after) {
+      authorize({ kind, before: view.get(kind, after.id) ?? {}, after })
+      view.update(kind, after)
+    },
+    remove(kind, id) {
+      authorize({ kind, before: view.get(kind, id) ?? {}, after: undefined })
+      view.remove(kind, id)
+    },
+  } satisfies Partial<WriteView>
 }
 
 function visibleView(view: ReadView, stored: StoredUser): ReadView {
@@ -137,7 +210,7 @@ function visibleView(view: ReadView, stored: StoredUser): ReadView {
   }
 }
 
-/** Objects are found among the visible ones. Lists are complete, because handlers look for conflicts in them. */
+/** Objects are found among the visible ones. */
 function authorizingView(view: WriteView, deployer: Deployer): WriteView {
   if (!hasRole(deployer.user, 'deployer')) throw refusal(deployer.user, '', 'change anything')
   const visible = visibleView(view, deployer.user)
@@ -151,22 +224,7 @@ function authorizingView(view: WriteView, deployer: Deployer): WriteView {
       const isOwnVersions = kind === 'serviceVersions' && !isOthers(view.get('service', id))
       return (isOwnVersions || kind === 'estimate' ? view : visible).get(kind, id)
     },
-    list: (kind) => view.list(kind),
-    byKey: (index, key) => view.byKey(index, key),
-    tasks: (query) => view.tasks(query),
-    servicesUsing: (kind, id) => view.servicesUsing(kind, id),
-    create(kind, after) {
-      authorizeChange(deployer, { kind, before: undefined, after })
-      view.create(kind, after)
-    },
-    update(kind, after) {
-      authorizeChange(deployer, { kind, before: view.get(kind, after.id) ?? {}, after })
-      view.update(kind, after)
-    },
-    remove(kind, id) {
-      authorizeChange(deployer, { kind, before: view.get(kind, id) ?? {}, after: undefined })
-      view.remove(kind, id)
-    },
+    ...toCheckedWrites(view, (write) => authorizeChange(deployer, write)),
   }
 }
 
@@ -188,35 +246,35 @@ function containingView(view: WriteView, deployer: Deployer): WriteView {
 const KINDS = { Service: 'service', Network: 'network', Secret: 'secret', Config: 'config' } as const
 
 interface SpecRequest {
-  readonly reference?: string
+  readonly reference?: string | undefined
   readonly spec?: ServiceSpec
 }
 
 /** Returns the request with the owner in its spec. */
 function claim(deployer: Deployer, view: ReadView, method: string, request: SpecRequest): SpecRequest {
-  const noun = /^(?:create|update)(Service|Network|Secret|Config)$/.exec(method)?.[1] as keyof typeof KINDS | undefined
+  const noun = SPEC_METHOD.exec(method)?.[1] as keyof typeof KINDS | undefined
   const { reference, spec } = request
   if (noun === undefined || spec === undefined) return request
-  const visible = visibleView(view, deployer.user)
+  const visible = deployer.isAdmin === true ? view : visibleView(view, deployer.user)
   const findCurrent = <K extends (typeof KINDS)[typeof noun]>(kind: K) =>
     reference === undefined ? undefined : find(visible, kind, reference)
   if (noun !== 'Service') return { ...request, spec: claimObject(deployer, spec, findCurrent(KINDS[noun])) }
   checkSpecSize(deployer, spec)
-  const findNetwork = (name: string) => {
-    try {
-      return find(visible, 'network', name)
-    } catch (error) {
-      if (hasClass(error, 'not-found')) return undefined
-      throw error
-    }
-  }
+  const findNetwork = (name: string) => unlessNotFound(() => find(visible, 'network', name))
   return { ...request, spec: claimService(deployer, spec, findCurrent('service'), findNetwork) }
+}
+
+/** Returns an admin's request with the labels that a service needs if its stack is delegated. */
+function claimForAdmin(view: ReadView, method: string, request: SpecRequest): SpecRequest {
+  const admin = method.endsWith('Service') && findAdminsAccess(view, ownerOf(request.spec?.annotations?.labels))
+  return admin ? claim(admin, view, method, request) : request
 }
 
 /** The token lets its holder start new code in the service, as a shell would. */
 function authorizeWebhook(deployer: Deployer, view: ReadView, { reference }: WebhookRequest): void {
   const { spec } = find(visibleView(view, deployer.user), 'service', reference)
-  authorizeShell(deployer, { spec: spec?.task, serviceAnnotations: spec?.annotations })
+  const permissions = actForStack(deployer, ownerOf(spec?.annotations?.labels))
+  authorizeShell(permissions, { spec: spec?.task, serviceAnnotations: spec?.annotations })
 }
 
 /** If several tasks match, chooses the lowest slot, and its newest task. */

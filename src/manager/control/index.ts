@@ -44,11 +44,7 @@ export { createStatusHandlers } from './status.ts'
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
 type MaintenanceHandlers = `${'start' | 'change' | 'advance'}Maintenance` | 'forecastReboot'
 type ReleaseHandlers =
-  | `${'plan' | 'create' | 'get' | 'cancel'}Release`
-  | 'listReleases'
-  | 'getReleaseContent'
-  | 'getPendingVariables'
-  | 'listVariableAuthors'
+  `${'plan' | 'create' | 'get' | 'cancel'}Release` | 'listReleases' | 'getReleaseContent' | 'getPendingVariables'
 type RunHandlers = `${'create' | 'follow' | 'start' | 'remove'}Run`
 type GitHandlers = `${'get' | 'update' | 'remove'}StackGit` | 'watchGitSources' | 'recordGitResult'
 

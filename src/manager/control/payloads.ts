@@ -17,8 +17,6 @@ import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { secretsUsedBy, validateOwnCertificate } from '../acme/index.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
-import type { CallContext } from '../rpc/contract.ts'
-import { authorOf, toAuthorField } from './authors.ts'
 import { ListFilters } from './filters.ts'
 import { checkPayloadTemplate } from '../../shared/service-spec/templates.ts'
 import type { ControlParts } from './parts.ts'
@@ -67,27 +65,27 @@ function validateTemplating({ templating, data }: SecretSpec | ConfigSpec): void
 }
 
 /** @throws invalid-argument `bad-spec`; not-implemented `secret-driver` */
-export function addSecret(view: WriteView, id: string, spec: SecretSpec | undefined, author: string): void {
+export function addSecret(view: WriteView, id: string, spec: SecretSpec | undefined): void {
   validateSecretSpec(spec)
   validateOwnCertificate(spec)
   checkName(view, 'secret', spec.annotations)
-  view.create('secret', { id, meta: undefined, spec, ...toAuthorField(spec.annotations, author) })
+  view.create('secret', { id, meta: undefined, spec })
 }
 
 /** @throws invalid-argument `bad-spec` */
-export function addConfig(view: WriteView, id: string, spec: ConfigSpec | undefined, author: string): void {
+export function addConfig(view: WriteView, id: string, spec: ConfigSpec | undefined): void {
   validateConfigSpec(spec)
   checkName(view, 'config', spec.annotations)
-  view.create('config', { id, meta: undefined, spec, ...toAuthorField(spec.annotations, author) })
+  view.create('config', { id, meta: undefined, spec })
 }
 
 const FILTER_KEYS = ['id', 'name', 'names', 'label']
 
 export function secretHandlers({ store, random }: ControlParts) {
   return {
-    async createSecret({ spec }: CreateSecretRequest, call: CallContext): Promise<Secret> {
+    async createSecret({ spec }: CreateSecretRequest): Promise<Secret> {
       const id = newClusterObjectId(random)
-      await store.update((view) => addSecret(view, id, spec, authorOf(call)))
+      await store.update((view) => addSecret(view, id, spec))
       return store.view((view) => redactSecret(find(view, 'secret', id)))
     },
 
@@ -121,9 +119,9 @@ export function secretHandlers({ store, random }: ControlParts) {
 
 export function configHandlers({ store, random }: ControlParts) {
   return {
-    async createConfig({ spec }: CreateConfigRequest, call: CallContext): Promise<Config> {
+    async createConfig({ spec }: CreateConfigRequest): Promise<Config> {
       const id = newClusterObjectId(random)
-      await store.update((view) => addConfig(view, id, spec, authorOf(call)))
+      await store.update((view) => addConfig(view, id, spec))
       return store.view((view) => find(view, 'config', id))
     },
 

@@ -36,8 +36,6 @@ import { removeService, writeService, type SpecChange } from '../service-version
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { checkBackupLabels } from '../backup/index.ts'
-import type { CallContext } from '../rpc/contract.ts'
-import { authorOf, recordAuthors } from './authors.ts'
 import { withInheritedPlaces } from '../volumes/index.ts'
 import { keepMigratedData } from './migrated-data.ts'
 import type { ControlParts } from './parts.ts'
@@ -69,12 +67,11 @@ const MODE_NAMES: Readonly<Record<string, string>> = {
 
 export function serviceHandlers({ store, wholeStore = store, clock, random, usage }: ControlParts) {
   return {
-    async createService({ spec, user }: CreateServiceRequest, call: CallContext): Promise<ServiceReply> {
+    async createService({ spec, user }: CreateServiceRequest): Promise<ServiceReply> {
       validateServiceSpec(spec)
       const id = newClusterObjectId(random)
-      const authored = wholeStore.view((all) => recordAuthors(all, authorOf(call), undefined, spec))
       const warnings = await store.update((view) =>
-        addService(view, id, authored, { cause: 'created', user, atMs: clock.wallMs() }),
+        addService(view, id, spec, { cause: 'created', user, atMs: clock.wallMs() }),
       )
       return store.view((view) => ({
         service: reread(view, id),
@@ -82,15 +79,13 @@ export function serviceHandlers({ store, wholeStore = store, clock, random, usag
       }))
     },
 
-    async updateService(request: UpdateServiceRequest, call: CallContext): Promise<ServiceReply> {
+    async updateService(request: UpdateServiceRequest): Promise<ServiceReply> {
       const isRollback = request.rollback || request.toVersion !== undefined
       if (!isRollback) validateServiceSpec(request.spec)
-      const sent = isRollback ? undefined : request.spec
+      const spec = isRollback ? undefined : request.spec
       const { id, before, warnings } = await store.update((view) => {
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
-        const spec = sent && wholeStore.view((all) => recordAuthors(all, authorOf(call), service.spec, sent))
-        const isRollback = request.rollback || request.toVersion !== undefined
         const change = { cause: formatCause(request), isRollback, user: request.user, atMs: clock.wallMs() }
         return {
           id: service.id,

@@ -3,35 +3,19 @@
  * of that name. Pure.
  */
 import type { Volume } from '../../../proto/gen/objects.ts'
-import { grantsOf, isContained, nameOf, stackAccountId } from '../../shared/access/index.ts'
+import { findAccount, formatOptions, grantsOf, isContained, nameOf } from '../../shared/access/index.ts'
 import { stackOfVariables } from '../../shared/api-types/git.ts'
 import { formatNames } from '../../shared/api-types/stack-variables.ts'
-import { GRANTS, STACK_GRANT_NAMES } from '../../shared/api-types/users.ts'
+import { STACK_GRANT_NAMES } from '../../shared/api-types/users.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { isNewStack } from '../stack-settings.ts'
 import type { ReadView } from '../store/index.ts'
 
 /** Returns phrases such as `variables: KEY`. They contain no values. */
 export function listStackContents(view: ReadView, stack: string): readonly string[] {
-  const listOwned = (kind: 'service' | 'network' | 'secret' | 'config'): readonly string[] =>
-    [...view.list(kind)].filter(({ spec }) => ownerOf(spec?.annotations?.labels) === stack).map(nameOf)
-  const listOwnVolumes = (volumes: Iterable<Volume>): readonly string[] =>
-    [...volumes].filter(({ labels }) => ownerOf(labels) === stack).map(({ name }) => name)
-  const variables = [...view.list('stackVariables')].filter(({ id }) => stackOfVariables(id) === stack)
-  const repositories = [...view.list('backupRepository')].filter(({ backups }) => backups.length > 0)
-  const lists = {
-    services: listOwned('service'),
-    networks: listOwned('network'),
-    secrets: listOwned('secret'),
-    configs: listOwned('config'),
-    variables: variables.flatMap(({ values }) => Object.keys(values)),
-    volumes: listOwnVolumes(view.list('volume')),
-    backups: listOwnVolumes(repositories.flatMap(({ volume }) => volume ?? [])),
-    'grants to the stack': listGrants(view, stack),
-  }
-  const phrases = Object.entries(lists)
-    .filter(([, names]) => names.length > 0)
-    .map(([kind, names]) => `${kind}: ${formatNames([...new Set(names)].sort())}`)
+  const phrases = toPhrases(listNames(view, stack))
+  const grants = formatGrants(view, stack)
+  if (grants !== '') phrases.push(`the grants of the stack: ${grants}`)
   if (view.byName('release', stack).length > 0) phrases.push('earlier releases, with their environments and images')
   if (view.get('gitSource', stack)?.url) phrases.push('the repository that it follows')
   if (!isContained(view, stack) && !isNewStack(view, stack))
@@ -39,8 +23,41 @@ export function listStackContents(view: ReadView, stack: string): readonly strin
   return phrases
 }
 
-function listGrants(view: ReadView, stack: string): readonly string[] {
-  const account = view.get('user', stackAccountId(stack))
-  if (account === undefined) return []
-  return STACK_GRANT_NAMES.flatMap((name) => grantsOf(account, name).map((value) => `--${GRANTS[name].flag} ${value}`))
+/** Returns phrases for the data that deployers could write, and that a fresh release does not replace. */
+export function listKeptContents(view: ReadView, stack: string): readonly string[] {
+  const { secrets, configs, variables, volumes, backups } = listNames(view, stack)
+  const account = findAccount(view, stack)
+  const directories = grantsOf(account, 'HostFolders').filter((path) => !path.endsWith(':ro'))
+  const allVolumes = [...volumes, ...grantsOf(account, 'Volumes')]
+  return toPhrases({ volumes: allVolumes, backups, 'host directories': directories, secrets, configs, variables })
+}
+
+const toPhrases = (lists: Readonly<Record<string, readonly string[]>>): string[] =>
+  Object.entries(lists)
+    .filter(([, names]) => names.length > 0)
+    .map(([kind, names]) => `${kind}: ${formatNames([...new Set(names)].sort())}`)
+
+function listNames(view: ReadView, stack: string) {
+  const listOwned = (kind: 'service' | 'network' | 'secret' | 'config'): readonly string[] =>
+    [...view.list(kind)].filter(({ spec }) => ownerOf(spec?.annotations?.labels) === stack).map(nameOf)
+  const listOwnVolumes = (volumes: Iterable<Volume>): readonly string[] =>
+    [...volumes].filter(({ labels }) => ownerOf(labels) === stack).map(({ name }) => name)
+  const variables = [...view.list('stackVariables')].filter(({ id }) => stackOfVariables(id) === stack)
+  const repositories = [...view.list('backupRepository')].filter(({ backups }) => backups.length > 0)
+  return {
+    services: listOwned('service'),
+    networks: listOwned('network'),
+    secrets: listOwned('secret'),
+    configs: listOwned('config'),
+    variables: variables.flatMap(({ values }) => Object.keys(values)),
+    volumes: listOwnVolumes(view.list('volume')),
+    backups: listOwnVolumes(repositories.flatMap(({ volume }) => volume ?? [])),
+  }
+}
+
+function formatGrants(view: ReadView, stack: string): string {
+  const account = findAccount(view, stack)
+  return formatOptions(
+    STACK_GRANT_NAMES.flatMap((grant) => grantsOf(account, grant).map((value) => ({ grant, value }))),
+  )
 }

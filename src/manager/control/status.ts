@@ -9,6 +9,8 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import type { ProblemList, ProblemsRequest, SecretValues } from '../../../proto/gen/status.ts'
+import { findAccount, formatOptions, grantsOf, listKnownStacks, listMisfits } from '../../shared/access/index.ts'
+import { storesDelegation } from '../../shared/access/index.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { alreadyExists, notFound, resourceExhausted } from '../../shared/base/errors.ts'
@@ -26,6 +28,7 @@ import {
   type MissingBuilder,
   type StatusFacts,
   type CheckedService,
+  type UndecidedStack,
 } from '../../shared/problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
 import { lacksProtection } from '../containment-change.ts'
@@ -149,6 +152,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     services,
     exposedServices: listExposedServices(view, services),
     exposedPorts: listUnacceptedPorts(view),
+    undecidedStacks: listUndecidedStacks(view),
     networks: [...view.list('network')],
     volumes: [...view.list('volume')],
     splitVolumes: listSplitVolumes(view),
@@ -165,6 +169,18 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     keys: listKeys(view),
     deployerDomains: findDeployerDomains(view),
   }
+}
+
+function listUndecidedStacks(view: ReadView): readonly UndecidedStack[] {
+  const marked = [...view.list('user')].filter(({ undecided }) => undecided).flatMap((each) => grantsOf(each, 'Stacks'))
+  return (storesDelegation(view) ? marked : listKnownStacks(view)).flatMap((stack) => {
+    const account = findAccount(view, stack)
+    const misfits = stack !== '' && account.undecided === true ? listMisfits(view, account) : []
+    if (misfits.length === 0) return []
+    const services = [...new Set(misfits.map(({ service }) => service))]
+    const isGrantable = misfits.every(({ obstacle }) => obstacle === undefined)
+    return { stack, services, options: isGrantable ? formatOptions(misfits.flatMap(({ missing }) => missing)) : '' }
+  })
 }
 
 /** The tasks of a job may end as they have begun. */

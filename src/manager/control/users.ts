@@ -1,29 +1,28 @@
-/** Handlers for users and the settings of the API. Only admins call them. */
+/** Handlers for users and the settings of the API. Only admins call them, except `getStackAccount`. */
 import { createHmac } from 'node:crypto'
 import { isIP } from 'node:net'
 import type { AccessRequest, AccessState, GetRequest, RemovedAccess } from '../../../proto/gen/control.ts'
 import type { Empty, PutUserRequest, RemoveAccessRequest, UpdateApiRequest } from '../../../proto/gen/control.ts'
-import { ApiSettings, StoredUser, type Task, type UserSpec } from '../../../proto/gen/objects.ts'
+import { ApiSettings, StoredUser, UserSpec, type Task } from '../../../proto/gen/objects.ts'
 import type { ReleaseReply } from '../../../proto/gen/releases.ts'
-import {
-  describeCredential,
-  findDeployer,
-  isStackAccount,
-  nameOf,
-  validateUserSpec,
-} from '../../shared/access/index.ts'
+import { describeCredential, findAccount, findDeployer, grantsOf, hasOwnGrants } from '../../shared/access/index.ts'
+import { isDelegated, isStackAccount, listMisfits, mayDeploy, nameOf } from '../../shared/access/index.ts'
+import { refusal, validateUserSpec } from '../../shared/access/index.ts'
 import { STACK_ACCOUNT } from '../../shared/api-types/users.ts'
 import { failedPrecondition, notImplemented } from '../../shared/base/errors.ts'
+import { DELEGATION_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { createRoot } from '../ca/authority.ts'
-import type { ReadView, WriteView } from '../store/contract.ts'
+import { LARGE_TRANSACTION, type ReadView, type WriteView } from '../store/index.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { markOutdatedServices, updateOutdatedServices } from '../containment-change.ts'
 import { requireChangeable } from './containment.ts'
 import { endLinksOf, findCaller, listDependents, removeCredentials } from './credentials.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing, nameTaken } from './refusals.ts'
-import { nextRevision, putStackAccount } from './stack-grants.ts'
+import type { CallContext } from '../rpc/contract.ts'
+import { markDelegated, nextRevision, putStackAccount } from '../stack-accounts.ts'
+import { prepareDelegation } from './delegation.ts'
 import { moveOffManagers } from './workers-only.ts'
 import { listStackContents } from './stack-contents.ts'
 
@@ -33,7 +32,7 @@ const DEFAULT_PORT = 2376
 const MAX_USERS = 1_000
 
 export function userHandlers(parts: ControlParts) {
-  const { store, random, systemClock = store.clock } = parts
+  const { store, wholeStore = store, systemClock = store.clock } = parts
   return {
     async getAccess({ knownRevision }: AccessRequest): Promise<AccessState> {
       return store.view((view) => {
@@ -46,29 +45,15 @@ export function userHandlers(parts: ControlParts) {
 
     updateApi: (request: UpdateApiRequest) => updateApi(parts, request),
 
-    async putUser({ reference, version, spec }: PutUserRequest): Promise<StoredUser> {
-      validateUserSpec(spec)
-      if (isStackAccount({ spec })) return grantToStack(parts, { reference, version, spec })
-      const name = nameOf({ spec })
-      const id = newClusterObjectId(random)
-      await store.update((view) => {
-        changeSettings(view)
-        if (reference === '') {
-          if (view.byName('user', name).length > 0) throw nameTaken('user', `user ${name} already exists`)
-          if (view.count('user') >= MAX_USERS) throw badField('Name', `a swarm can have ${MAX_USERS} users`)
-          view.create('user', { id, meta: undefined, spec, previews: {}, certificates: [], sessions: [], passkeys: [] })
-          return
-        }
-        const user = findUser(view, reference)
-        requireSpecSeen(user.meta, version)
-        if (nameOf(user) !== name) throw badField('Name', 'users cannot be renamed')
-        view.update('user', { ...user, spec })
-        if (user.spec?.role === 'admin' && spec.role !== 'admin') endLinksOf(view, user.id)
-      })
-      const stored = store.view((view) => findUser(view, name))
-      await moveOffManagers(parts, stored)
-      return stored
-    },
+    putUser: (request: PutUserRequest): Promise<StoredUser> =>
+      isStackAccount(request) ? grantToStack(parts, request) : putUser(parts, request),
+
+    getStackAccount: async ({ reference: stack }: GetRequest, { caller }: CallContext): Promise<StoredUser> =>
+      wholeStore.view((view) => {
+        const user = caller.kind === 'user' ? (findDeployer(view, caller.userId) ?? StoredUser.create()) : undefined
+        if (user && !mayDeploy(user, stack)) throw refusal(user, '', `change the stack ${stack}`, ['Stacks', stack])
+        return { ...findAccount(view, stack), delegated: isDelegated(view, stack) }
+      }),
 
     listStackContents: async ({ reference }: GetRequest): Promise<ReleaseReply> =>
       store.view((view) => ({ json: JSON.stringify(listStackContents(view, reference)) })),
@@ -88,7 +73,50 @@ export function userHandlers(parts: ControlParts) {
   }
 }
 
+/** Creates or updates a user. A deployer's stacks become delegated. */
+async function putUser(parts: ControlParts, { reference, version, spec }: PutUserRequest): Promise<StoredUser> {
+  const { store, random } = parts
+  // Until the upgrade has moved them, another user could change which of those grants a stack gets.
+  if (store.view((view) => [...view.list('user')].some(hasOwnGrants))) store.view(requireDelegationLevel)
+  validateUserSpec(spec)
+  const name = nameOf({ spec })
+  const created = { ...StoredUser.create({ id: newClusterObjectId(random) }), spec }
+  const stacks = grantsOf(created, 'Stacks').filter((stack) => mayDeploy(created, stack))
+  const write = (view: WriteView): void => {
+    changeSettings(view)
+    for (const stack of stacks) {
+      if (!isDelegated(view, stack) && view.get('gitSource', stack)?.adminRights === true) throw refuseGitAdmin(stack)
+      prepareDelegation(view, stack)
+      markDelegated(view, stack)
+    }
+    if (reference === '') {
+      if (view.byName('user', name).length > 0) throw nameTaken('user', `user ${name} already exists`)
+      if (view.count('user') >= MAX_USERS) throw badField('Name', `a swarm can have ${MAX_USERS} users`)
+      view.create('user', created)
+      return
+    }
+    const user = findUser(view, reference)
+    requireSpecSeen(user.meta, version)
+    if (nameOf(user) !== name) throw badField('Name', 'users cannot be renamed')
+    view.update('user', { ...user, spec })
+    if (user.spec?.role === 'admin' && spec.role !== 'admin') endLinksOf(view, user.id)
+  }
+  await store.update(write, undefined, LARGE_TRANSACTION)
+  for (const stack of stacks) await moveOffManagers(parts, stack)
+  return store.view((view) => findUser(view, name))
+}
+
+const refuseGitAdmin = (stack: string): Error =>
+  failedPrecondition(
+    'admin-only',
+    `cannot delegate ${stack}, whose commits have an admin's permissions; first run "essaim stack update --git-admin=false ${stack}"`,
+  )
+
+const requireDelegationLevel = (view: ReadView): void =>
+  requireLevel(view.cluster()?.featureLevel ?? 0, DELEGATION_LEVEL, 'users and the grants that they had can be changed')
+
 async function grantToStack(parts: ControlParts, { reference, version, spec }: PutUserRequest): Promise<StoredUser> {
+  validateUserSpec(spec)
   const id = nameOf({ spec })
   if (reference !== id) throw badField('Name', `names that start with "${STACK_ACCOUNT}" are for the grants of stacks`)
   const stack = id.slice(STACK_ACCOUNT.length)
@@ -96,17 +124,26 @@ async function grantToStack(parts: ControlParts, { reference, version, spec }: P
     const [source] = view.byName('gitSource', stack)
     if (source)
       throw badField('Name', `${stack} is a preview; it has the registries, images and limits of ${source.id}`)
-    const stored = view.get('user', id)
-    if (stored !== undefined || version !== 0) requireSpecSeen(stored?.meta, version)
-    const differs = formatReach(stored?.spec) !== formatReach(spec)
+    const before = findAccount(view, stack)
+    if (before.meta !== undefined || version !== 0) requireSpecSeen(before.meta, version)
+    const differs = formatReach(before.spec) !== formatReach(spec)
     if (differs) requireChangeable(view, stack)
-    putStackAccount(view, stack, spec)
+    const undecided = before.undecided === true && listMisfits(view, { ...before, spec }).length > 0
+    putStackAccount(view, { ...before, spec, undecided: undecided || undefined })
+    // Before the upgrade is finished, the grants and limits of the stack's deployers may override the change.
+    if (formatPermissions(findAccount(view, stack).spec) !== formatPermissions(spec)) requireDelegationLevel(view)
     if (differs) markOutdatedServices(view, stack)
   })
   await updateOutdatedServices(parts.store, stack)
-  const account = parts.store.view((view) => findDeployer(view, id)) ?? StoredUser.create()
-  await moveOffManagers(parts, account)
-  return account
+  await moveOffManagers(parts, stack)
+  return parts.store.view((view) => ({ ...findAccount(view, stack), delegated: isDelegated(view, stack) }))
+}
+
+function formatPermissions(
+  { grants, memoryBytes, nanoCpus, tasks, imageBytes, workersOnly } = UserSpec.create(),
+): string {
+  const values = Object.entries(grants).flatMap(([name, list]) => list.values.map((value) => `${name} ${value}`))
+  return [...values.sort(), memoryBytes, nanoCpus, tasks, imageBytes, workersOnly === true].join()
 }
 
 const formatReach = (spec: UserSpec | undefined): string => spec?.grants['Reach']?.values.join() ?? ''

@@ -5,10 +5,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
 import { StackVariables } from '../../../proto/gen/objects.ts'
-import { ADMIN, UNKNOWN_AUTHOR } from '../../shared/access/index.ts'
+import { storesDelegation } from '../../shared/access/index.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { CallContext } from '../rpc/contract.ts'
-import { authorOf } from './authors.ts'
 import type { ControlParts } from './parts.ts'
 
 const STACK_NAME = /^[a-zA-Z\d][\w.-]{0,62}$/
@@ -36,7 +35,10 @@ export function variableHandlers({ store }: ControlParts) {
             `${request.stack} is a preview; use "stack env set --previews ${source.id}"`,
           )
         const current = view.get('stackVariables', request.stack)
-        const next = apply(current ?? StackVariables.create({ id: request.stack }), request, authorOf(call))
+        const changed = apply(current ?? StackVariables.create({ id: request.stack }), request)
+        const next = storesDelegation(view)
+          ? { ...changed, changedByDeployers: [] }
+          : markForUndo(changed, request, call)
         // A new version would invalidate the token of a script that sets the same values again.
         if (isDeepStrictEqual(next, current)) return
         if (StackVariables.encode(next).finish().length > MAX_BYTES)
@@ -68,32 +70,16 @@ function validate({ stack, set, remove }: StackVariablesRequest): void {
   if (name !== undefined) throw invalidArgument('bad-variable', `the value of ${name} has a NUL character`)
 }
 
-/** A removal keeps its author too: another user's client may have read the value just before. */
-function apply(current: StackVariables, { stack, set, remove }: StackVariablesRequest, author: string): StackVariables {
+function apply(current: StackVariables, { stack, set, remove }: StackVariablesRequest): StackVariables {
   const values = new Map(Object.entries(current.values))
-  const authors = readVariableAuthors(current)
-  const missing = remove.find((name) => !values.has(name) && !authors.has(name))
+  const missing = remove.find((name) => !values.has(name))
   if (missing !== undefined) throw notFound('no-such-variable', `stack ${stack} has no variable ${missing}`)
   for (const name of remove) values.delete(name)
-  const changed = { ...current, values: { ...Object.fromEntries(values), ...set } }
-  return withVariableAuthor(changed, [...remove, ...Object.keys(set)], author)
+  return { ...current, values: { ...Object.fromEntries(values), ...set } }
 }
 
-export function withVariableAuthor(current: StackVariables, names: readonly string[], author: string): StackVariables {
-  const authors = readVariableAuthors(current)
-  for (const name of names) {
-    if (author === ADMIN) authors.delete(name)
-    else authors.set(name, author)
-  }
-  return {
-    ...current,
-    changedByDeployers: [...authors.keys()],
-    authors: Object.fromEntries(authors),
-  }
-}
-
-/** Returns the deployer who has last set or removed each variable, by name. Changes by admins are left out. */
-export function readVariableAuthors({ changedByDeployers, authors }: StackVariables): Map<string, string> {
-  const recorded = new Map(Object.entries(authors))
-  return new Map(changedByDeployers.map((name) => [name, recorded.get(name) ?? UNKNOWN_AUTHOR]))
+/** After `swarm upgrade --undo`, version 0.3 would otherwise take a deployer's values for an admin's. */
+function markForUndo(next: StackVariables, { set, remove }: StackVariablesRequest, call: CallContext): StackVariables {
+  if (call.caller.kind !== 'user') return next
+  return { ...next, changedByDeployers: [...new Set([...next.changedByDeployers, ...remove, ...Object.keys(set)])] }
 }

@@ -4,7 +4,7 @@
  */
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { DATABASES_LEVEL, FEATURE_LEVEL, STALE_ADDRESS_LEVEL } from '../../shared/base/feature-level.ts'
+import { DATABASES_LEVEL, DELEGATION_LEVEL, FEATURE_LEVEL, STALE_ADDRESS_LEVEL } from '../../shared/base/feature-level.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../raft/contract.ts'
@@ -14,6 +14,8 @@ import type { Change, LeaderLoop, Store, WriteView } from '../store/contract.ts'
 import { holdsLevel, planFeatureLevel, planHandover, planRoles, type RoleStep } from './role-plan.ts'
 import { writeRole } from './roles.ts'
 import { keepExistingSharing } from '../volumes/index.ts'
+import { moveGrantsToStacks } from '../stack-accounts.ts'
+import { LARGE_TRANSACTION } from '../store/limits.ts'
 
 /** Pause until a step is tried again after it failed or had to wait for a quorum. */
 const RETRY_MS = 1_000
@@ -75,14 +77,8 @@ class RoleManager extends RoundLoop {
         }, signal)
       },
       'promote-learner': (step, signal) => raft.promote(step.raftId, signal),
-      'raise-feature-level': async ({ level }, signal) => {
-        await store.update((view) => {
-          const cluster = view.cluster()
-          if (cluster === undefined || cluster.featureLevel >= level || holdsLevel(cluster)) return
-          view.update('cluster', { ...cluster, featureLevel: level })
-          if (cluster.featureLevel < DATABASES_LEVEL && level >= DATABASES_LEVEL) keepExistingSharing(view)
-        }, signal)
-      },
+      'raise-feature-level': ({ level }, signal) =>
+        store.update((view) => raiseLevel(view, level), signal, LARGE_TRANSACTION),
     }
   }
 
@@ -173,4 +169,13 @@ function concernsRoles({ kind, type, object, previous }: Change): boolean {
     after.manager?.address !== before.manager?.address ||
     after.description?.featureLevel !== before.description?.featureLevel
   )
+}
+
+function raiseLevel(view: WriteView, level: number): void {
+  const cluster = view.cluster()
+  if (cluster === undefined || cluster.featureLevel >= level || holdsLevel(cluster)) return
+  const raise = (): void => view.update('cluster', { ...cluster, featureLevel: level })
+  if (cluster.featureLevel < DELEGATION_LEVEL && level >= DELEGATION_LEVEL) moveGrantsToStacks(view, raise)
+  else raise()
+  if (cluster.featureLevel < DATABASES_LEVEL && level >= DATABASES_LEVEL) keepExistingSharing(view)
 }

@@ -1,22 +1,30 @@
 /**
- * Adds owner labels to the specs that a deployer sends, before the handlers see them. The labels only claim ownership:
+ * Adds owner labels to the specs of a delegated stack, before the handlers see them. The labels only claim ownership:
  * `authorizeChange` authorises the result.
  */
 import { MountType, type Annotations, type ContainerSpec, type Mount } from '../../../proto/gen/objects.ts'
 import type { Network, NetworkAttachmentConfig, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
-import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
-import { CONFINED_LABEL } from '../http-routes/index.ts'
-import { isScaling, keepOffManagers } from './changes.ts'
+import { CONFINED_LABEL, GRANTED_LABEL, OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
+import { findAccount, storesDelegation } from './accounts.ts'
 import { findPrefix } from './names.ts'
-import { withinStack } from './stack-grants.ts'
-import { containerIn, authorizeFiles, requireNetwork, withServiceName } from './tasks.ts'
-import { grantsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
+import { refusal } from './refusals.ts'
+import { keepsTasks } from './services.ts'
+import { lacksConstraint, withConstraintOf } from './specs.ts'
+import { containerIn, authorizeFiles, authorizeNetworkUse, withServiceName } from './tasks.ts'
+import { grantsOf, mayDeploy, stackOwning, type Annotated, type Deployer } from './users.ts'
+
+type FindNetwork = (reference: string) => Network | undefined
 
 /**
  * Returns the stack that will own the object. The sent labels decide first, then the stored object's owner, and then
  * the prefix of the name.
+ * @throws permission-denied `not-granted`
  */
-function chooseStack({ user }: Deployer, sent: Annotations | undefined, current: Annotated | undefined): string {
+export function chooseStack(
+  { user }: Pick<Deployer, 'user'>,
+  sent: Annotations | undefined,
+  current: Annotated | undefined,
+): string {
   const name = sent?.name ?? ''
   const stacks = grantsOf(user, 'Stacks')
   const stack = ownerOf(sent?.labels) || (current ? stackOwning(current) : findPrefix(stacks, name))
@@ -44,37 +52,57 @@ export function claimObject<S extends NonNullable<Annotated['spec']>>(
 }
 
 /**
- * Marks a service spec as a deployer's: adds the owner labels, confines its routes and resolves its networks.
- * @param findNetwork finds a network among those that the user sees
+ * Returns the spec as a delegated stack stores it. A spec whose tasks stay the same is not changed, so that no task is
+ * replaced only because the stack was delegated.
+ * @param findNetwork finds a network among those that the caller sees
  * @throws permission-denied `not-granted`
  */
 export function claimService(
   caller: Deployer,
   spec: ServiceSpec,
   current: Service | undefined,
-  findNetwork: (reference: string) => Network | undefined,
+  findNetwork: FindNetwork,
+): ServiceSpec {
+  const { task } = spec
+  if (task === undefined || containerIn(task) === undefined) return spec
+  const deployer = { ...caller, user: findAccount(caller.facts, chooseStack(caller, spec.annotations, current)) }
+  const networks = task.networks.map((config) => ({
+    ...config,
+    target: findNetwork(config.target)?.id ?? config.target,
+  }))
+  const resolved = { ...spec, task: { ...task, networks } }
+  const mustMove = CONFINED_LABEL in (spec.annotations?.labels ?? {}) && lacksConstraint(deployer.user, spec)
+  if (keepsTasks(deployer, current?.spec, resolved) && !mustMove) return resolved
+  return confineService(deployer, spec, current, findNetwork)
+}
+
+/**
+ * Adds the owner labels and the constraint of a stack's account, confines the routes and resolves the networks.
+ * @throws permission-denied `not-granted`
+ */
+export function confineService(
+  deployer: Deployer,
+  spec: ServiceSpec,
+  current: Service | undefined,
+  findNetwork: FindNetwork,
 ): ServiceSpec {
   const container = containerIn(spec.task)
   if (spec.task === undefined || container === undefined) return spec
-  // Scaling leaves the spec as it is, so an admin's service does not become a deployer's. The exception is a deployer's
-  // service that still has to leave the managers.
-  const scaler = current && isScaling(current.spec, spec) ? withinStack(caller, stackOwning(current)) : undefined
-  if (scaler && keepOffManagers(scaler.user, spec) === spec) return spec
   const { name = '', labels = {} } = spec.annotations ?? {}
-  const stack = chooseStack(caller, spec.annotations, current)
-  const deployer = withinStack(caller, stack)
+  const [stack = ''] = grantsOf(deployer.user, 'Stacks')
   // Check the references here to name the missing grant. The handlers would only report "not found".
   authorizeFiles(deployer, container)
   const networks = (spec.task.networks.length > 0 ? spec.task.networks : spec.networks).map((config) => {
-    const network = requireNetwork(deployer, findNetwork(config.target), config.target)
-    const isOwn = mayDeploy(deployer.user, stackOwning(network))
-    return { ...(isOwn ? config : withoutShortName(config, stack, name)), target: network.id }
+    const network = findNetwork(config.target)
+    authorizeNetworkUse(deployer, network, config.target)
+    const isOwn = stackOwning(network ?? {}) === stack
+    return { ...(isOwn ? config : withoutShortName(config, stack, name)), target: network?.id ?? config.target }
   })
   const confined = grantsOf(deployer.user, 'Middlewares').filter((each) =>
     Object.values(labels).some((value) => value.toLowerCase().includes(each)),
   )
   const value = claimContainer(deployer, { stack, name }, container, containerIn(current?.spec?.task))
-  return keepOffManagers(deployer.user, {
+  return withConstraintOf(deployer.user, {
     ...spec,
     annotations: { name, labels: { ...labels, [STACK_LABEL]: stack, [CONFINED_LABEL]: confined.join() } },
     networks: [],
@@ -86,25 +114,27 @@ export function claimService(
  * Removes the service's short name from its aliases on a network. `stack deploy` gives `shop_db` the alias `db` on all
  * networks, but on a shared network that name may belong to another stack.
  */
-export function withoutShortName(
-  config: NetworkAttachmentConfig,
-  stack: string,
-  name: string,
-): NetworkAttachmentConfig {
+function withoutShortName(config: NetworkAttachmentConfig, stack: string, name: string): NetworkAttachmentConfig {
   return { ...config, aliases: config.aliases.filter((alias) => `${stack}_${alias}` !== name) }
 }
 
 /**
- * Adds the owner label to each mount of the user's own volumes. The node then refuses to mount a volume that has
- * another owner or a device.
+ * Labels each volume mount, so that the node checks the real volume. The stack's own volumes must have no other owner
+ * and no device. The device of a granted volume must not amount to root.
  */
-export function claimMounts({ user }: Deployer, serviceName: string, mounts: readonly Mount[]): readonly Mount[] {
+export function claimMounts(
+  { user, facts }: Deployer,
+  serviceName: string,
+  mounts: readonly Mount[],
+): readonly Mount[] {
   return mounts.map((mount) => {
     const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, serviceName))
-    if (mount.type !== MountType.VOLUME || owner === undefined || grantsOf(user, 'Volumes').includes(mount.source))
-      return mount
+    const isGranted = grantsOf(user, 'Volumes').includes(mount.source)
+    // Version 0.3 would refuse that label after an undone upgrade.
+    const added = isGranted ? storesDelegation(facts) && { [GRANTED_LABEL]: '' } : owner && { [OWNER_LABEL]: owner }
+    if (mount.type !== MountType.VOLUME || !added) return mount
     const volume = mount.volume ?? { noCopy: false, labels: {}, driverName: '', driverOptions: {}, subpath: '' }
-    return { ...mount, volume: { ...volume, labels: { ...volume.labels, [OWNER_LABEL]: owner } } }
+    return { ...mount, volume: { ...volume, labels: { ...volume.labels, ...added } } }
   })
 }
 

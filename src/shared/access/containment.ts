@@ -5,8 +5,9 @@ import { CONFINED_LABEL } from '../base/stack-labels.ts'
 import { DEFAULT_CAPABILITY } from '../service-spec/container.ts'
 import { RESTRICTIONS_LEVEL } from '../base/feature-level.ts'
 import { isTimeZonePath, isTmpfsVolume } from '../volumes/harmless-mounts.ts'
-import { stackAccountId } from './stack-grants.ts'
-import { grantsOf, refusal, stackOwning, type Deployer, type WholeStore } from './users.ts'
+import { stackAccountId } from './accounts.ts'
+import { reportMissing } from './refusals.ts'
+import { grantsOf, stackOwning, type Deployer, type WholeStore } from './users.ts'
 
 type StoredObjects = Pick<WholeStore, 'get' | 'cluster'>
 type TaskOrigin = Pick<ServiceSpec, 'annotations' | 'task'>
@@ -45,18 +46,18 @@ interface StackBuild {
   readonly spec: BuildSpec
   /** The service for which the image is built. */
   readonly service: ServiceSpec | undefined
-  readonly isOfAdmin: boolean
+  readonly isAdminOnly: boolean
 }
 
 /**
  * Returns the containment of a build, or undefined if the stack is not contained.
  *
- * A build gets none of its service's mounts and privileges. An admin's build does inherit `userns_mode: host`, because
- * an image with very high user ids needs the host's ids both to build and to run.
+ * A build gets none of its service's mounts and privileges. In an admin-only stack, it inherits `userns_mode: host`,
+ * because an image with very high user ids needs the host's ids both to build and to run.
  */
 export function findBuildContainment(facts: StoredObjects, build: StackBuild): Containment | undefined {
   const ofStack = findStackContainment(facts, build.stack)
-  if (ofStack === undefined || !build.isOfAdmin) return ofStack
+  if (ofStack === undefined || !build.isAdminOnly) return ofStack
   const runtime = build.service?.task?.runtime
   const keepsHostIds = runtime?.$case === 'container' && runtime.value.usernsMode === 'host'
   const namesGateway = build.spec.extraHosts.some((entry) => /[:=]host-gateway$/.test(entry))
@@ -69,7 +70,7 @@ export function namesHostGateway(task: TaskSpec | undefined): boolean {
 
 /**
  * Returns whether an admin gave the service a `host-gateway` entry, which opens the node's ports. Many Compose files
- * for development have an unused entry, so a deployer may write it too, but it then opens no port.
+ * for development have an unused entry, so a delegated stack may have it too, but it then opens no port.
  */
 const hasAdminsGateway = ({ annotations, task }: TaskOrigin): boolean =>
   namesHostGateway(task) && !(CONFINED_LABEL in (annotations?.labels ?? {}))
@@ -78,13 +79,12 @@ const hasAdminsGateway = ({ annotations, task }: TaskOrigin): boolean =>
  * Denies a deployer access to a service for which an admin has opened the node's ports.
  * @throws permission-denied `not-granted`
  */
-export function authorizeHostGateway({ user, facts }: Deployer, spec: TaskOrigin): void {
+export function authorizeHostGateway(deployer: Deployer, spec: TaskOrigin): void {
   const stack = stackOwning({ spec })
-  if (!hasAdminsGateway(spec) || findStackContainment(facts, stack)?.blocksNodePorts !== true) return
-  const advice = `an admin can allow it with "essaim stack grant ${stack} --reach node-ports"`
-  throw refusal(user, 'TaskTemplate.ContainerSpec.Hosts', 'use a service that reaches its node at host-gateway', {
-    advice,
-  })
+  if (!hasAdminsGateway(spec) || findStackContainment(deployer.facts, stack)?.blocksNodePorts !== true) return
+  if (grantsOf(deployer.user, 'Reach').includes('node-ports')) return
+  const action = 'use a service that reaches its node at host-gateway'
+  reportMissing(deployer, 'TaskTemplate.ContainerSpec.Hosts', action, ['Reach', 'node-ports'])
 }
 
 /** The non-default capabilities that also work inside a user namespace. */

@@ -1,23 +1,24 @@
 /** Authorises access to a stack's tasks through `exec`, `cp`, `port-forward` and `stack run`. */
 import type { Task } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
-import { checkResourceLimits, toSingleReplica } from './limits.ts'
-import { findDeployer, stackAccountId, withinStack } from './stack-grants.ts'
-import { authorizeShell, containerIn, authorizeMountedVolumes } from './tasks.ts'
-import { mayDeploy, refusal, type Deployer } from './users.ts'
+import { findAccount } from './accounts.ts'
 import { claimMounts } from './claims.ts'
+import { actForStack } from './delegation.ts'
+import { checkResourceLimits, toSingleReplica } from './limits.ts'
+import { refusal } from './refusals.ts'
+import { authorizeShell, containerIn, authorizeMountedVolumes } from './tasks.ts'
+import { mayDeploy, type Deployer } from './users.ts'
 
 /**
- * Returns the deployer whose permissions apply when the user enters a stack's tasks. This is the user itself, or the
- * preview's account if the stack is a preview of one of the user's stacks.
+ * Authorises a user to enter the tasks of one of its stacks, or of their previews. Returns the context with the account
+ * of that stack or preview.
  * @throws permission-denied `not-granted`
  */
 export function requireEntryPermissions(deployer: Deployer, stack: string): Deployer {
   const { user, facts } = deployer
-  if (mayDeploy(user, stack)) return deployer
+  if (mayDeploy(user, stack)) return actForStack(deployer, stack)
   const parent = new Map(Object.entries(user.previews)).get(stack)
-  const account = findDeployer(facts, stackAccountId(stack))
-  if (parent === undefined || account === undefined || !mayDeploy(user, parent))
+  if (parent === undefined || !mayDeploy(user, parent))
     throw refusal(user, '', `enter the tasks of ${stack || 'no stack'}`)
   const volumes = [...facts.list('volume')].filter(({ labels }) => ownerOf(labels) === stack)
   // Check both the setting and the volumes. The setting may have changed since the data was copied, and volumes from an
@@ -25,11 +26,11 @@ export function requireEntryPermissions(deployer: Deployer, stack: string): Depl
   const sources = [facts.get('gitSource', parent)?.previews?.dataFrom, ...volumes.map(({ copiedFrom }) => copiedFrom)]
   const closed = sources.find((source) => source && !mayDeploy(user, source))
   if (closed) throw refusal(user, '', `enter the preview ${stack}, which has the data of ${closed}`, ['Stacks', closed])
-  return { ...deployer, user: account }
+  return { ...deployer, user: findAccount(facts, stack) }
 }
 
 /**
- * Authorises entering a task. The task must have no more access than the user has.
+ * Authorises entering a task. The task must fit the grants of its stack.
  * @throws permission-denied `not-granted`
  */
 export function authorizeEntry(deployer: Deployer, task: Task): void {
@@ -41,8 +42,7 @@ export function authorizeEntry(deployer: Deployer, task: Task): void {
 }
 
 function requireTaskPermissions(deployer: Deployer, { serviceAnnotations }: Task): Deployer {
-  const stack = ownerOf(serviceAnnotations?.labels)
-  return withinStack(requireEntryPermissions(deployer, stack), stack)
+  return requireEntryPermissions(deployer, ownerOf(serviceAnnotations?.labels))
 }
 
 /**
@@ -66,10 +66,6 @@ export function claimOneOff(deployer: Deployer, task: Task): Task {
  * @throws permission-denied `not-granted`
  */
 export function authorizeOneOff(deployer: Deployer, task: Task): void {
-  const { user, facts } = deployer
   authorizeEntry(deployer, task)
-  if (task.spec?.networks.some(({ target }) => facts.get('network', target)?.spec?.driver?.name === 'host'))
-    throw refusal(user, 'TaskTemplate.Networks', "run a command on a host's network")
-  const permissions = requireEntryPermissions(deployer, ownerOf(task.serviceAnnotations?.labels))
-  checkResourceLimits(permissions, undefined, toSingleReplica(task))
+  checkResourceLimits(requireTaskPermissions(deployer, task), undefined, toSingleReplica(task))
 }

@@ -1,11 +1,12 @@
 /**
- * Decides which images a deployer may use. Nodes share images without a registry login, so knowing a name or digest
- * must not give access to an image. essaimd applies these rules, because only essaimd talks to registries
+ * Decides which images a delegated stack may use. Nodes share images without a registry login, so knowing a name or
+ * digest must not give access to an image. essaimd applies these rules, because only essaimd talks to registries
  * (`src/daemon/users/images.ts`).
  */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { canonical } from '../syntax/image-reference.ts'
-import { grantsOf, isStackAccount, nameOf, refusal } from './users.ts'
+import { refusal } from './refusals.ts'
+import { grantsOf, isStackAccount, nameOf } from './users.ts'
 
 /**
  * The registries that need no grant. They check who may read an image, and no user controls their addresses. A user's
@@ -33,7 +34,7 @@ export function authorizeRegistry(user: StoredUser, field: string, host: string)
 }
 
 /**
- * Returns whether an admin has granted the image to the user.
+ * Returns whether an admin has granted the image to the user's stack.
  * @param name the image's name without tag and digest
  */
 export function isSharedImage(user: StoredUser, name: string): boolean {

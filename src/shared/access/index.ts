@@ -1,47 +1,27 @@
 /**
- * Decides what viewers and deployers may do. Pure.
+ * Decides what users may do, and what a delegated stack may contain. Pure.
  *
  * 1. `hasRole` checks the role that an API route requires (`ApiRoute.role`).
  * 2. `toVisible` filters each object for the user (`visible.ts`). The manager's handlers get no other view of the
  *    store, so the filter also covers lists, names, ids and logs.
- * 3. `authorizeChange` authorises each write, inside its transaction (`changes.ts`). It sees the object as it would be
- *    stored, so the same rules apply to every route, API version and rollback.
+ * 3. `authorizeChange` and `authorizeAdminChange` check each write to a delegated stack against the stack's grants,
+ *    inside its transaction. They see the object as it would be stored, so the same rules apply to every caller, route,
+ *    API version and rollback.
  * 4. `authorizeEntry` authorises `exec`, `cp`, `port-forward` and `stack run`, based on the task's spec and volumes.
- * 5. `mayAuthorRun` and `mayAuthorReach` decide whether another user, even an admin, may use a deployer's inputs.
  *
  * Everything is denied by default: kinds of objects, fields of a service (see `safeRow` in `src/shared/service-spec`),
  * and labels that the cluster acts on. docs/design/access.md explains the rules.
  */
-export {
-  ADMIN,
-  formatAuthor,
-  hasDeployers,
-  mayAuthorReach,
-  mayAuthorRun,
-  mayAuthorWrite,
-  UNKNOWN_AUTHOR,
-} from './authors.ts'
-export {
-  inheritAuthors,
-  isAdminsSpec,
-  isDeployersSpec,
-  listKeptPaths,
-  readAuthors,
-  withAuthors,
-} from './spec-authors.ts'
-export {
-  isScaling,
-  authorizeChange,
-  authorizeVariables,
-  keepOffManagers,
-  withConstraintOf,
-  type StoreWrite,
-} from './changes.ts'
-export { claimObject, claimService, withoutShortName } from './claims.ts'
+export { findAccount, findDeployer, followsAsDeployer, inStack, isDelegated, listDeployers } from './accounts.ts'
+export { listStackAccounts, stackAccountId, storesDelegation, withGrantsOf, withPreviews } from './accounts.ts'
+export { authorizeAdminChange, authorizeChange, authorizeVariables, type StoreWrite } from './changes.ts'
+export { chooseStack, claimObject, claimService } from './claims.ts'
 export { findBuildContainment, findHostUse, findTaskContainment, isContained, namesHostGateway } from './containment.ts'
 export { credentialOfKey, DEFAULT_KEY_LIFE_MS, describeCredential, isLasting, listCredentials } from './credentials.ts'
 export { DEFAULT_RENEWABLE_MS, isInForce, toKeyId, withoutCredentials, type HeldCredential } from './credentials.ts'
+export { actForStack, findAdminsAccess, listMisfits } from './delegation.ts'
 export { isSharedImage, authorizeRegistry, loadedName, loadedPrefix } from './images.ts'
+export { adviseGrant, formatOptions, PREVIEW_GRANTS, refusal } from './refusals.ts'
 export {
   authorizeDumpNode,
   authorizeRestore,
@@ -49,25 +29,28 @@ export {
   listAssignedNodes,
   listBackedUpNodes,
 } from './restores.ts'
-export { listDomainGrants } from './routes.ts'
+export { listGrantedHosts } from './routes.ts'
 export { claimOneOff, authorizeEntry, authorizeOneOff, requireEntryPermissions } from './entry.ts'
 export { checkResourceLimits, checkSpecSize, checkVolumeLimit } from './limits.ts'
 export { findPrefix, listKnownStacks } from './names.ts'
-export { findDeployer, inStack, listStackAccounts, stackAccountId, withGrantsOf, withPreviews } from './stack-grants.ts'
+export { keepAdminSettings } from './services.ts'
+export { isScaling, withConstraintOf } from './specs.ts'
 export { containerIn, imagesIn, authorizeShell, authorizeVolumeSource } from './tasks.ts'
+export { hasOwnGrants, withoutOwnGrants } from './upgrade.ts'
 export {
+  ADMIN,
   grantsOf,
   hasRole,
+  hasStackLimits,
+  isGrantable,
   isStackAccount,
   limitsOf,
   mayDeploy,
   maySee,
   nameOf,
-  PREVIEW_GRANTS,
-  refusal,
   roleOf,
   validateUserSpec,
   visibleStacks,
 } from './users.ts'
-export type { WholeStore, Deployer } from './users.ts'
+export type { WholeStore, Deployer, MissingGrant } from './users.ts'
 export { harmlessLabels, toVisible, toVisibleEvent } from './visible.ts'

@@ -1,15 +1,15 @@
-/** Prevents a deployer from exhausting the cluster's resources. */
+/** Prevents a delegated stack from exhausting the cluster's resources. Each `deployer` here is its account. */
 import { MountType, Service, TaskState, UpdateState } from '../../../proto/gen/objects.ts'
 import type { Config, Secret, ServiceSpec, Task } from '../../../proto/gen/objects.ts'
 import { MAX_CONCURRENT_RUNS, LOG_ROTATION } from '../base/cluster-defaults.ts'
 import { ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { MAX_MOUNTED_VOLUMES } from '../volumes/volume-limits.ts'
 import { sizeBytes } from '../base/units.ts'
-import { stackAccountId } from './stack-grants.ts'
+import { refusal } from './refusals.ts'
 import { containerIn } from './tasks.ts'
-import { limitsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
+import { limitsOf, mayDeploy, stackOwning, type Annotated, type Deployer } from './users.ts'
 
-/** Limits across all stacks of a user. Each secret or config takes up to 1 MB of every manager's memory. */
+/** Each secret or config takes up to 1 MB of every manager's memory. */
 const MAX_OBJECTS = { service: 100, network: 30, secret: 100, config: 100 }
 const MAX_PAYLOAD_BYTES = 32 << 20
 const MAX_LABEL_CHARACTERS = 16 * 1024
@@ -20,7 +20,7 @@ const MAX_LABEL_CHARACTERS = 16 * 1024
 const MAX_FILES = 200
 const MAX_FILE_BYTES = 32 << 20
 /**
- * Up to this total size, a task's files do not count against the user's memory limit. Otherwise tasks that use the
+ * Up to this total size, a task's files do not count against the stack's memory limit. Otherwise tasks that use the
  * whole limit could not even mount a password.
  */
 const FREE_FILE_BYTES = 1 << 20
@@ -34,14 +34,14 @@ const MAX_COMPLETIONS_PER_TASK = 10
 /** The limit for one task's logs: `max-size` times `max-file`. */
 const MAX_LOG_BYTES = 2 ** 30
 /**
- * The number of volumes allowed for each task in the user's task limit. Volumes need a limit because they are objects
+ * The number of volumes allowed for each task in the stack's task limit. Volumes need a limit because they are objects
  * in the store, and outlive their services.
  */
 const VOLUMES_PER_TASK = 10
 const MIN_VOLUMES = 1_000
 
 /**
- * Checks that the user may have one more object of this kind.
+ * Checks that the stack may have one more object of this kind.
  * @throws permission-denied `not-granted`
  */
 export function checkObjectCount({ user, facts }: Deployer, kind: keyof typeof MAX_OBJECTS): void {
@@ -60,7 +60,7 @@ export function checkLabelSize({ user }: Deployer, { spec }: Annotated): void {
 }
 
 /**
- * Limits the total size of the user's secrets and configs.
+ * Limits the total size of the stack's secrets and configs.
  * @throws permission-denied `not-granted`
  */
 export function checkPayloadSize({ user, facts }: Deployer, added: Secret | Config): void {
@@ -138,7 +138,7 @@ export const volumesOf = (service: Service | undefined): readonly string[] =>
   )
 
 /**
- * Limits the volumes of a service and of its user. A change that needs no new volume is always allowed.
+ * Limits the volumes of a service and of its stack. A change that needs no new volume is always allowed.
  * @throws permission-denied `not-granted`
  */
 export function checkVolumeCount(deployer: Deployer, before: Service | undefined, after: Service): void {
@@ -167,8 +167,8 @@ export function checkVolumeCount(deployer: Deployer, before: Service | undefined
 }
 
 /**
- * Checks that `added` more volumes fit within the user's limit.
- * @param required the number of volumes that the user's services already need
+ * Checks that `added` more volumes fit within the stack's limit.
+ * @param required the number of volumes that the stack's services already need
  * @throws permission-denied `not-granted`
  */
 export function checkVolumeLimit({ user, facts }: Deployer, field: string, added: number, required = 0): void {
@@ -209,8 +209,8 @@ const rolledBack = (service: Service): Service | undefined =>
   service.updateStatus?.state === UpdateState.UPDATING ? { ...service, spec: service.previousSpec } : undefined
 
 /**
- * Checks a service against the task, memory and CPU limits of the user and of the stack. A change that uses no more
- * than before passes, so that a user can scale down after a limit was lowered.
+ * Checks a service against the task, memory and CPU limits of its stack. A change that uses no more than before
+ * passes, so that a stack can scale down after a limit was lowered.
  * @param isRestored true if the service returns to an earlier spec, which an admin may have written without limits
  * @throws permission-denied `not-granted`
  */
@@ -220,44 +220,15 @@ export function checkResourceLimits(
   after: Service,
   isRestored = false,
 ): void {
-  const { facts } = deployer
-  const account = facts.get('user', stackAccountId(stackOwning(after)))
-  // Read the stored user, because `deployer.user` may have the stack's limits merged into its own.
-  const user = facts.get('user', deployer.user.id) ?? deployer.user
-  const change = { before, after, isRestored }
-  const ofStack = RESOURCES.filter(({ key }) => account?.spec?.[key])
-  if (account !== undefined) checkLimitsOf({ ...deployer, user: account }, ofStack, change)
-  checkLimitsOf({ ...deployer, user }, RESOURCES, change)
-}
-
-/** Converts a one-off task to a service with one replica, so that it can be counted against the limits. */
-export function toSingleReplica({ id, spec, serviceAnnotations }: Task): Service {
-  const annotations = { labels: { [STACK_LABEL]: ownerOf(serviceAnnotations?.labels) } }
-  return Service.fromPartial({
-    id,
-    spec: { annotations, task: spec, mode: { mode: { $case: 'replicated', value: { replicas: 1 } } } },
-  })
-}
-
-function checkLimitsOf(
-  deployer: Deployer,
-  resources: readonly (typeof RESOURCES)[number][],
-  { before, after, isRestored }: { before: Service | undefined; after: Service; isRestored: boolean },
-): void {
   const { user, facts } = deployer
   const nodes = [...facts.list('node')].length
   const oneOffs = [...facts.tasks({ serviceId: '' })].filter(
     ({ oneOff, desiredState }) => oneOff && desiredState < TaskState.REMOVE,
   )
-  const services = [...facts.list('service'), ...oneOffs.map(toSingleReplica)].filter(
+  const others = [...facts.list('service'), ...oneOffs.map(toSingleReplica)].filter(
     (each) => each.id !== after.id && mayDeploy(user, stackOwning(each)),
   )
-  for (const { key, field, noun, option } of resources) {
-    // A stack's limit replaces the user's default limit, but not a limit that an admin has set for the user.
-    const counts = (service: Service): boolean =>
-      Boolean(user.spec?.[key]) || !facts.get('user', stackAccountId(stackOwning(service)))?.spec?.[key]
-    if (!counts(after)) continue
-    const others = services.filter(counts)
+  for (const { key, field, noun, option } of RESOURCES) {
     const usedBy = (service: Service | undefined, ifUnlimited: number): number => {
       const { limits, reservations } = service?.spec?.task?.resources ?? {}
       const each = key === 'tasks' ? 1 : Math.max(limits?.[key] || ifUnlimited, reservations?.[key] ?? 0)
@@ -277,4 +248,13 @@ function checkLimitsOf(
     const needed = key === 'memoryBytes' ? `${Math.ceil(total / 2 ** 20)}M` : key === 'tasks' ? total : total / 1e9
     throw refusal(user, field, `exceed its limit of ${noun}`, { option: `${option} ${needed}` })
   }
+}
+
+/** Converts a one-off task to a service with one replica, so that it can be counted against the limits. */
+export function toSingleReplica({ id, spec, serviceAnnotations }: Task): Service {
+  const annotations = { labels: { [STACK_LABEL]: ownerOf(serviceAnnotations?.labels) } }
+  return Service.fromPartial({
+    id,
+    spec: { annotations, task: spec, mode: { mode: { $case: 'replicated', value: { replicas: 1 } } } },
+  })
 }

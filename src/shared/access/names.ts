@@ -1,6 +1,7 @@
 /** The names and labels that a deployer may give to objects. */
 import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
-import { grantsOf, refusal, stackOwning, type Deployer, type WholeStore } from './users.ts'
+import { refusal } from './refusals.ts'
+import { grantsOf, stackOwning, type Deployer, type WholeStore } from './users.ts'
 
 /** Returns the longest stack name that is a prefix of `name`, such as `shop` for `shop_web`. */
 export function findPrefix(stacks: Iterable<string>, name: string): string | undefined {
@@ -70,7 +71,8 @@ export function authorizeLabels(
 ): void {
   for (const [key, value] of Object.entries(labels)) {
     if (key === STACK_LABEL || key === OWNER_LABEL) {
-      if (value !== stack) throw refusal(user, field, `set the label ${key} to another stack than ${stack}`)
+      if (value !== stack)
+        throw refusal(user, field, `set the label ${key} to another stack than ${stack}`, { advice: 'remove it' })
     } else if (RESERVED_LABEL.test(key) && !HARMLESS_LABELS.includes(key) && allowed?.test(key) !== true)
       throw refusal(user, field, `set the label ${key}`)
   }

@@ -1,10 +1,11 @@
 /** Authorises a deployer's restore, and lists the nodes from which a volume's data may come. */
 import { NodeRole, type Node, type Volume, type BackupRepository } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
+import { actForStack } from './delegation.ts'
 import { checkVolumeLimit } from './limits.ts'
 import { authorizeName } from './names.ts'
-import { withinStack } from './stack-grants.ts'
-import { mayDeploy, refusal, type Deployer } from './users.ts'
+import { refusal } from './refusals.ts'
+import { mayDeploy, type Deployer } from './users.ts'
 
 interface Restore {
   /** The name and the labels of the volume that gets the data. */
@@ -32,7 +33,7 @@ export function authorizeRestore(caller: Deployer, { name, labels, isNew, replac
   authorizeRestoredVolume(caller, { name, labels })
   // Another stack may have taken the name of a removed volume.
   if (replaced !== undefined) authorizeRestoredVolume(caller, replaced)
-  const deployer = withinStack(caller, ownerOf(labels))
+  const deployer = actForStack(caller, ownerOf(labels))
   if (isNew) authorizeName(deployer, ownerOf(labels), 'As', name)
   // Every restore adds a volume, because replaced data is kept as a separate volume.
   checkVolumeLimit(deployer, 'Volumes', 1)
@@ -43,7 +44,7 @@ export function authorizeRestore(caller: Deployer, { name, labels, isNew, replac
  * @throws permission-denied `not-granted`
  */
 export function authorizeDumpNode(caller: Deployer, labels: Volume['labels'], node: Node): void {
-  const { user } = withinStack(caller, ownerOf(labels))
+  const { user } = actForStack(caller, ownerOf(labels))
   if (user.spec?.workersOnly === true && node.role === NodeRole.MANAGER)
     throw refusal(user, 'Node', 'restore a dump on a manager', { advice: 'name a worker with --node' })
 }

@@ -14,7 +14,8 @@ import {
   type Labels,
   type Router,
 } from '../http-routes/index.ts'
-import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
+import { refusal, reportMissing } from './refusals.ts'
+import { grantsOf, mayDeploy, nameOf, stackOwning, type Deployer } from './users.ts'
 
 /** The limit per service. Each name needs its own order, and all stacks share the CA's rate limits. */
 const MAX_CERTIFICATE_NAMES = 25
@@ -53,10 +54,11 @@ export function authorizeRoutes(
   const confined = labelsOf(service)[CONFINED_LABEL]
   const shared = confined?.split(',').filter((name) => name !== '')
   const foreign = shared?.find((name) => !grantsOf(user, 'Middlewares').includes(name))
-  if (foreign !== undefined) throw refusal(user, 'Labels', `use the middleware ${foreign}`, ['Middlewares', foreign])
+  if (foreign !== undefined)
+    reportMissing(deployer, 'Labels', `use the middleware ${foreign}`, ['Middlewares', foreign])
   if (!wantsRoutes(labels)) return
   if (shared === undefined)
-    throw refusal(user, 'Labels', 'restore routes that an admin has written', { advice: `deploy ${stack} again` })
+    throw refusal(user, 'Labels', 'restore routes from before it was delegated', { advice: `deploy ${stack} again` })
   const imported = importedService(facts.cluster()?.http?.imported ?? {})
   // Parse with and without the imported settings: they can hide routers, and may be removed later.
   const readings = [undefined, settingsOf([imported])].map((each) => parseRoutes(nameOf(service), labels, [1], each))
@@ -75,38 +77,37 @@ export function authorizeRoutes(
     const action = `ask for certificates for more than ${MAX_CERTIFICATE_NAMES} names in one service`
     throw refusal(user, 'Labels', action, { advice: 'use a wildcard' })
   }
-  if (before !== undefined && !(CONFINED_LABEL in labelsOf(before))) authorizeAdoption(deployer, stack, service, shared)
+  if (before !== undefined) authorizeKeptMiddlewares(deployer, before, service, shared)
 }
 
-/**
- * Checks the middlewares when a deployer takes over an admin's service. The nodes would disable a working route if it
- * uses a middleware that the deployer was not granted.
- */
-function authorizeAdoption(
-  { user, facts }: Deployer,
-  stack: string,
-  service: Service,
-  shared: readonly string[],
-): void {
-  const siblings = [...facts.list('service')].filter((each) => stackOwning(each) === stack && each.id !== service.id)
-  const own = [service, ...siblings].flatMap((each) => [...declarationsOf(each).middlewares.keys()])
+/** Checks the middlewares that the service could use so far. Without a grant, the nodes would disable its routes. */
+function authorizeKeptMiddlewares(deployer: Deployer, before: Service, service: Service, shared: readonly string[]) {
+  const earlier = labelsOf(before)[CONFINED_LABEL]?.split(',')
   const used = declarationsOf(service).routers.flatMap(({ middlewares }) => middlewares.map(storedName))
-  const missing = used.find((name) => !own.includes(name) && !shared.includes(name))
-  if (missing !== undefined) throw refusal(user, 'Labels', `use the middleware ${missing}`, ['Middlewares', missing])
+  const lost = used.filter((name) => !shared.includes(name) && earlier?.includes(name) !== false)
+  if (lost.length === 0) return
+  const siblings = [...deployer.facts.list('service')].filter(
+    (each) => stackOwning(each) === stackOwning(service) && each.id !== service.id,
+  )
+  const own = [service, ...siblings].flatMap((each) => [...declarationsOf(each).middlewares.keys()])
+  for (const name of lost.filter((each) => !own.includes(each)))
+    reportMissing(deployer, 'Labels', `use the middleware ${name}`, ['Middlewares', name])
 }
 
-function authorizeRouter({ user, facts }: Deployer, router: Router, isTaken: (host: string) => boolean): void {
+function authorizeRouter(deployer: Deployer, router: Router, isTaken: (host: string) => boolean): void {
+  const { user, facts } = deployer
   const field = `Labels: router ${router.name}`
   if (router.terms.length === 0) throw refusal(user, field, 'use an invalid rule', { advice: router.problem })
   const domains = grantsOf(user, 'Domains')
   for (const host of [...router.terms.map(hostOf), ...router.certificates.flat()]) {
     if (host === undefined)
       throw refusal(user, field, 'take requests for any host', { advice: 'start each part of the rule with Host(…)' })
-    const refused = (action: string): Error => refusal(user, field, action, ['Domains', host])
-    if (host === facts.cluster()?.api?.dashboardDomain) throw refusal(user, field, `use the dashboard's domain ${host}`)
+    const report = (action: string): void => reportMissing(deployer, field, action, ['Domains', host])
+    if (host === facts.cluster()?.api?.dashboardDomain)
+      throw refusal(user, field, `use the dashboard's domain ${host}`, { advice: 'choose another one' })
     if (!host.startsWith('*.') && domains.includes(host)) continue
-    if (!domains.some((domain) => covers(domain, host))) throw refused(`use the domain ${host}`)
-    if (isTaken(host)) throw refused(`use the domain ${host}, which another stack serves`)
+    if (!domains.some((domain) => covers(domain, host))) report(`use the domain ${host}`)
+    else if (isTaken(host)) report(`use the domain ${host}, which another stack serves`)
   }
 }
 
@@ -122,24 +123,8 @@ function listHostsOfOthers({ user, facts }: Deployer, imported: ReturnType<typeo
   ]
 }
 
-/**
- * Returns a lookup of each stack's domain grants. The nodes need them to authorise the stack's routes again whenever
- * another stack changes.
- *
- * - `hosts`: the hosts that are granted by exact name to any deployer of the stack.
- * - `stacks`: the stack itself, and the stacks common to all of its deployers that have a wildcard domain.
- */
-export function listDomainGrants(users: Iterable<StoredUser>) {
-  const pairs = [...users].flatMap((user) => grantsOf(user, 'Stacks').map((stack) => ({ stack, user })))
-  const byStack = Map.groupBy(pairs, ({ stack }) => stack)
-  const isWildcard = (domain: string): boolean => domain.startsWith('*.')
-  return (stack: string): { readonly hosts: readonly string[]; readonly stacks: readonly string[] } => {
-    const deployers = (byStack.get(stack) ?? []).map(({ user }) => user)
-    const hosts = deployers.flatMap((user) => grantsOf(user, 'Domains')).filter((domain) => !isWildcard(domain))
-    const [first, ...others] = deployers.filter((user) => grantsOf(user, 'Domains').some(isWildcard))
-    const stacks = first
-      ? grantsOf(first, 'Stacks').filter((each) => others.every((user) => mayDeploy(user, each)))
-      : []
-    return { hosts: [...new Set(hosts)].sort(), stacks: [...new Set([stack, ...stacks])].sort() }
-  }
-}
+/** Returns the hosts that a stack was granted by exact name. The nodes let no other stack take them from it. */
+export const listGrantedHosts = (account: StoredUser): readonly string[] =>
+  grantsOf(account, 'Domains')
+    .filter((domain) => !domain.startsWith('*.'))
+    .toSorted()

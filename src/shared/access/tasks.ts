@@ -1,12 +1,15 @@
-/** Authorises the access of a service's tasks to the host and to objects of other stacks. */
+/**
+ * Authorises the access of a service's tasks to the host and to objects of other stacks. Each `deployer` here is the
+ * account of the service's stack.
+ */
 import { Mount, MountType, ServiceSpec, type Annotations, TaskState } from '../../../proto/gen/objects.ts'
 import type { ContainerSpec, Network, Task, TaskSpec, Volume } from '../../../proto/gen/objects.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findAdminField } from '../service-spec/index.ts'
 import { authorizeHostGateway } from './containment.ts'
 import { findPrefix, authorizeLabels, authorizeName } from './names.ts'
-import { withinStack } from './stack-grants.ts'
-import { grantsOf, mayDeploy, mayUse, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
+import { refusal, reportMissing } from './refusals.ts'
+import { grantsOf, mayDeploy, mayUse, nameOf, stackOwning, type Deployer } from './users.ts'
 import { imagesOfMount } from '../service-spec/mounts.ts'
 
 const CONTAINER = 'TaskTemplate.ContainerSpec'
@@ -22,7 +25,7 @@ export function imagesIn(task: TaskSpec | undefined): readonly string[] {
 }
 
 /**
- * Authorises `exec` and `cp`. The task must have no more access than a task that the user could deploy.
+ * Authorises `exec` and `cp`. The task must fit the grants of its stack.
  * @throws permission-denied `not-granted`
  */
 export function authorizeShell(
@@ -33,11 +36,11 @@ export function authorizeShell(
     throw refusal(deployer.user, '', 'enter this task')
   authorizeFields(deployer, { ...ServiceSpec.create(), task: spec })
   authorizeHostGateway(deployer, { annotations: serviceAnnotations, task: spec })
-  authorizeTaskSpec(withinStack(deployer, ownerOf(serviceAnnotations?.labels)), spec, serviceAnnotations)
+  authorizeTaskSpec(deployer, spec, serviceAnnotations)
 }
 
 /**
- * Refuses a spec with a field that only admins may set.
+ * Refuses a spec with a field that needs an admin-only stack.
  * @throws permission-denied `not-granted`
  */
 export function authorizeFields({ user }: Deployer, spec: ServiceSpec): void {
@@ -61,7 +64,7 @@ export function authorizeTaskSpec(deployer: Deployer, task: TaskSpec, service: A
   authorizeDeviceVolumes(deployer, service?.name ?? '', task)
   authorizeRunningVolumes(deployer, service?.name ?? '', container)
   authorizeFiles(deployer, container)
-  for (const { target } of task.networks) requireNetwork(deployer, facts.get('network', target), target)
+  for (const { target } of task.networks) authorizeNetworkUse(deployer, facts.get('network', target), target)
   // A task without a network joins the node's default bridge, where it can reach other users' containers.
   if (task.networks.length === 0 && !grantsOf(user, 'Networks').includes('bridge'))
     throw refusal(user, NETWORKS, 'run a service without a network', { advice: 'add a network of its stack' })
@@ -72,31 +75,30 @@ export function authorizeTaskSpec(deployer: Deployer, task: TaskSpec, service: A
  * the error does not reveal which objects exist.
  * @throws permission-denied `not-granted`
  */
-export function authorizeFiles({ user, facts }: Deployer, { secrets, configs }: ContainerSpec): void {
+export function authorizeFiles(deployer: Deployer, { secrets, configs }: ContainerSpec): void {
+  const { user, facts } = deployer
   const lists = [['secret', 'Secrets', secrets] as const, ['config', 'Configs', configs] as const]
   for (const [kind, grant, references] of lists) {
     for (const { objectId, objectName } of references) {
       if (!mayUse(user, grant, facts.get(kind, objectId) ?? {}))
-        throw refusal(user, `${CONTAINER}.${grant}`, `use the ${kind} ${objectName}`, [grant, objectName])
+        reportMissing(deployer, `${CONTAINER}.${grant}`, `use the ${kind} ${objectName}`, [grant, objectName])
     }
   }
 }
 
 /**
- * Returns the network if it exists and the user may join it.
+ * Checks that the network exists, and that the stack may join it.
  * @throws permission-denied `not-granted`
  */
-export function requireNetwork({ user }: Deployer, network: Network | undefined, reference: string): Network {
+export function authorizeNetworkUse(deployer: Deployer, network: Network | undefined, reference: string): void {
+  const { user } = deployer
   const name = network === undefined ? reference : nameOf(network)
   // Only plain overlays are allowed by ownership. An admin may have given the stack a network that leads to the LAN,
   // such as a macvlan network.
   const isPlain = (network?.spec?.driver?.name || 'overlay') === 'overlay' && !network?.spec?.configFrom
-  if (
-    network !== undefined &&
-    (isPlain ? mayUse(user, 'Networks', network) : grantsOf(user, 'Networks').includes(name))
-  )
-    return network
-  throw refusal(user, NETWORKS, `join the network ${name}`, ['Networks', name])
+  if (network?.spec?.driver?.name === 'host') throw refusal(user, NETWORKS, `join the network ${name}`)
+  const mayJoin = isPlain ? mayUse(user, 'Networks', network ?? {}) : grantsOf(user, 'Networks').includes(name)
+  if (!mayJoin) reportMissing(deployer, NETWORKS, `join the network ${name}`, ['Networks', name])
 }
 
 /**
@@ -146,16 +148,17 @@ function toPattern({ user }: Deployer, field: string, template: string, serviceN
   throw refusal(user, field, `use the name ${template}`, { advice })
 }
 
-function authorizeHostMount({ user }: Deployer, { type, source, readOnly }: Mount): void {
+function authorizeHostMount(deployer: Deployer, { type, source, readOnly }: Mount): void {
   // A grant covers only the exact directory. A path below it could be a symlink that the user has created.
-  const directories = grantsOf(user, 'HostFolders')
+  const directories = grantsOf(deployer.user, 'HostFolders')
   const isGranted =
     !source.includes(':') && (directories.includes(source) || (readOnly && directories.includes(`${source}:ro`)))
-  if (type !== MountType.BIND || !isGranted)
-    throw refusal(user, MOUNTS, `mount the host directory ${source}`, ['HostFolders', source + (readOnly ? ':ro' : '')])
+  const action = `mount the host directory ${source}`
+  if (type !== MountType.BIND) throw refusal(deployer.user, MOUNTS, action)
+  if (!isGranted) reportMissing(deployer, MOUNTS, action, ['HostFolders', source + (readOnly ? ':ro' : '')])
 }
 
-const VOLUME_LABELS = /^essaim\.(volume\.move|backup)$/
+const VOLUME_LABELS = /^essaim\.(volume\.move|backup|granted)$/
 /**
  * The volume options that a deployer may set, by driver. The options of `local` are excluded because they can mount
  * anything. `size` is excluded because it reserves space on several nodes.
@@ -166,7 +169,7 @@ const VOLUME_OPTIONS = new Map([
 ])
 
 /**
- * Authorises copying a volume. The user must be allowed to mount the original.
+ * Authorises copying a volume. Its stack must be allowed to mount it.
  * @throws permission-denied `not-granted`
  */
 export function authorizeVolumeSource(deployer: Deployer, { name, labels }: Volume): void {
@@ -187,13 +190,13 @@ function authorizeVolumeMount(deployer: Deployer, { source, volume }: Mount, ser
   const isGranted = grantsOf(user, 'Volumes').includes(source)
   const pattern = source === '' || isGranted ? undefined : toPattern(deployer, MOUNTS, source, serviceName)
   const stack = pattern === undefined ? ownerOf(labels) : findPrefix(grantsOf(user, 'Stacks'), pattern)
-  const refused = refusal(user, MOUNTS, `mount the volume ${source}`, ['Volumes', source])
-  if (stack === undefined || (stack !== '' && !mayDeploy(user, stack))) throw refused
+  const report = (): void => reportMissing(deployer, MOUNTS, `mount the volume ${source}`, ['Volumes', source])
+  if (stack === undefined || (stack !== '' && !mayDeploy(user, stack))) return report()
   authorizeLabels(deployer, stack, `${MOUNTS}[].VolumeOptions.Labels`, labels, VOLUME_LABELS)
   if (pattern === undefined) return
   authorizeName(deployer, stack, MOUNTS, pattern)
-  if (listVolumes(deployer, pattern).some((stored) => ownerOf(stored.labels) !== stack)) throw refused
-  if (!(OWNER_LABEL in labels) && !isKnownVolume(deployer, source, pattern)) throw refused
+  const isForeign = listVolumes(deployer, pattern).some((stored) => ownerOf(stored.labels) !== stack)
+  if (isForeign || (!(OWNER_LABEL in labels) && !isKnownVolume(deployer, source, pattern))) report()
 }
 
 /** Returns true if the mount creates a new volume for each task, or a node has reported a matching volume. */
@@ -203,15 +206,15 @@ function isKnownVolume(deployer: Deployer, source: string, pattern: string): boo
 
 /**
  * Refuses a volume that has a device or a plugin on any node, unless the volume is granted. Every node counts, because
- * a task may be scheduled there later.
+ * a task may be scheduled there later. Delegating never grants such a volume by itself.
  * @throws permission-denied `not-granted`
  */
-export function authorizeDeviceVolumes({ user, facts }: Deployer, serviceName: string, task: TaskSpec): void {
+export function authorizeDeviceVolumes({ user, facts, isAdmin }: Deployer, serviceName: string, task: TaskSpec): void {
   for (const { type, source } of containerIn(task)?.mounts ?? []) {
     if (type !== MountType.VOLUME || grantsOf(user, 'Volumes').includes(source)) continue
     const pattern = withServiceName(source, serviceName).replaceAll(HARMLESS_PLACEHOLDER, '*')
-    // A volume without the prefix of one of the user's stacks can only come from an admin or a grant.
-    if (findPrefix(grantsOf(user, 'Stacks'), pattern) === undefined) continue
+    // Only an admin may learn about volumes without the stack's prefix, which need a grant anyway.
+    if (isAdmin !== true && findPrefix(grantsOf(user, 'Stacks'), pattern) === undefined) continue
     for (const { description } of facts.list('node')) {
       if (!description?.deviceVolumes?.values.some((name) => matches(pattern, name))) continue
       const action = `use the volume ${source}, which has a device or a plugin on node ${description.hostname}`

@@ -1,4 +1,4 @@
-/** Roles, grants and limits of a user, and the errors that name them. */
+/** The roles of users, and the grants and limits of stacks. A stack has them through its account: see `accounts.ts`. */
 import type {
   Annotations,
   Config,
@@ -16,10 +16,11 @@ import type {
   Volume,
 } from '../../../proto/gen/objects.ts'
 import { UserSpec, type Cluster, type StoredUser } from '../../../proto/gen/objects.ts'
-import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_ACCOUNT } from '../api-types/users.ts'
+import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_ACCOUNT, USER_GRANT_NAMES } from '../api-types/users.ts'
 import type { GrantName, UserRole } from '../api-types/users.ts'
-import { invalidArgument, permissionDenied, type EssaimError } from '../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
 import { ownerOf } from '../base/stack-labels.ts'
+import { amountsToRoot } from '../volumes/root-paths.ts'
 
 interface Kinds {
   readonly node: Node
@@ -45,12 +46,29 @@ export interface WholeStore {
   cluster(): Cluster | undefined
 }
 
-/** The context in which one call by a deployer is authorised. */
+/** Stands for all admins where a deployer's id is expected. */
+export const ADMIN = ''
+
+/** A grant that a service needs and its stack lacks. */
+export interface MissingGrant {
+  readonly grant: GrantName
+  readonly value: string
+  readonly field: string
+  /** Completes the sentence "stack shop may not …". */
+  readonly action: string
+}
+
+/** The context in which one call is authorised. */
 export interface Deployer {
+  /** The caller, or the account of a stack once `actForStack` has authorised the caller. */
   readonly user: StoredUser
   readonly facts: WholeStore
   /** The images in this call to which essaimd has verified the user's access. */
   readonly images: readonly string[]
+  /** True if an admin writes to a delegated stack. */
+  readonly isAdmin?: boolean
+  /** If present, it collects the missing grants, which then cause no error. */
+  readonly missing?: MissingGrant[]
 }
 
 export interface Annotated {
@@ -103,7 +121,7 @@ export function mayUse(user: StoredUser, grant: GrantName, object: Annotated): b
   return mayDeploy(user, stackOwning(object)) || grantsOf(user, grant).includes(nameOf(object))
 }
 
-const DEFAULT_TASKS = 100
+export const DEFAULT_TASKS = 100
 const DEFAULT_IMAGE_BYTES = 10 * 2 ** 30
 
 export function limitsOf({ spec = UserSpec.create() }: StoredUser) {
@@ -113,42 +131,6 @@ export function limitsOf({ spec = UserSpec.create() }: StoredUser) {
     tasks: spec.tasks || DEFAULT_TASKS,
     imageBytes: spec.imageBytes || DEFAULT_IMAGE_BYTES,
   }
-}
-
-/** How to resolve a refusal: a grant or an option of `essaim user update`, or other advice for the user. */
-type Remedy = readonly [grant: GrantName, value: string] | { readonly option: string } | { readonly advice: string }
-
-/**
- * Creates the error `not-granted`. Its message goes to the audit log, so `action` must not contain a secret.
- * @param action completes the sentence "user ci may not …"
- */
-export function refusal(user: StoredUser, field: string, action: string, remedy?: Remedy): EssaimError {
-  const stack = isStackAccount(user) ? grantsOf(user, 'Stacks')[0] : undefined
-  const advice = remedy === undefined ? ONLY_ADMINS : 'advice' in remedy ? remedy.advice : advise(user, stack, remedy)
-  const who = stack === undefined ? `user ${nameOf(user)}` : `stack ${stack}`
-  const message = `${who} may not ${action}${field === '' ? '' : ` (${field})`}; ${advice}`
-  return permissionDenied('not-granted', message, { facts: { field } })
-}
-
-const ONLY_ADMINS = 'only an admin may'
-
-/** The only grants that a preview inherits from its stack. None of them gives access to the stack's data. */
-export const PREVIEW_GRANTS: readonly string[] = ['Registries', 'Images', 'Middlewares']
-
-/**
- * Returns the part of a refusal that says how an admin can allow the action.
- * @param stack the stack's name if the user is a stack's account
- */
-function advise(user: StoredUser, stack: string | undefined, remedy: Exclude<Remedy, { advice: string }>): string {
-  const ownerOfPreview = (name = ''): string | undefined => new Map(Object.entries(user.previews)).get(name)
-  const command = stack === undefined ? `user update ${nameOf(user)}` : `stack grant ${ownerOfPreview(stack) ?? stack}`
-  const allow = (option: string): string => `an admin can allow it with "essaim ${command} ${option}"`
-  if ('option' in remedy) return allow(remedy.option)
-  const [grant, value] = remedy
-  if (ownerOfPreview(stack) !== undefined && !PREVIEW_GRANTS.includes(grant)) return 'no preview may'
-  if (grant === 'Stacks' && stack !== undefined) return ONLY_ADMINS
-  if (grant === 'Stacks' && ownerOfPreview(value) !== undefined) return 'it is a preview, which follows its branch'
-  return allow(`--${GRANTS[grant].flag}${stack ? '' : '-add'} ${value}`)
 }
 
 const NAME = [/^[a-zA-Z\d][\w.-]*$/, 'names'] as const
@@ -198,15 +180,29 @@ export function validateUserSpec(spec: UserSpec | undefined): asserts spec is Us
     if (values.length > MAX_GRANT_VALUES) throw bad(`Grants.${grant}`, `may have ${MAX_GRANT_VALUES} values`)
     const wrong = values.find((value) => value.length > MAX_GRANT_LENGTH || !form.test(value))
     if (wrong !== undefined) throw bad(`Grants.${grant}`, `must be ${allowed}, not "${wrong}"`)
-    if (values.length > 0 && spec.role !== 'deployer' && (spec.role === 'admin' || grant !== 'Stacks'))
+    const ofRoot = values.find((value) => !isGrantable(grant, value))
+    if (ofRoot !== undefined)
+      throw bad(`Grants.${grant}`, `must not have ${ofRoot}, which amounts to root; use it in an admin-only stack`)
+    if (values.length === 0) continue
+    if (!isAccount && !USER_GRANT_NAMES.includes(grant))
+      throw bad(`Grants.${grant}`, `belong to a stack; use "essaim stack grant STACK --${GRANTS[grant].flag}"`)
+    if (spec.role !== 'deployer' && (spec.role === 'admin' || grant !== 'Stacks'))
       throw bad(`Grants.${grant}`, `would have no effect for the role ${spec.role}; remove them`)
   }
   if (spec.role === 'deployer' && spec.grants['Stacks']?.values.includes(ALL_STACKS))
     throw bad('Grants.Stacks', 'of a deployer must name each stack')
-  if (!isAccount && spec.grants['Reach']?.values.length)
-    throw bad('Grants.Reach', 'is only for stacks; use "essaim stack grant --reach"')
-  if (spec.workersOnly && spec.role !== 'deployer')
-    throw bad('Limits.WorkersOnly', `would have no effect for the role ${spec.role}; turn it off`)
   if ([spec.memoryBytes, spec.nanoCpus, spec.tasks, spec.imageBytes].some((limit) => limit < 0))
     throw bad('Limits', 'must not be negative')
+  if (!isAccount && hasStackLimits(spec))
+    throw bad('Limits', 'other than ImageBytes belong to a stack; use "essaim stack grant"')
+}
+
+export const hasStackLimits = ({ memoryBytes, nanoCpus, tasks, workersOnly }: UserSpec): boolean =>
+  memoryBytes + nanoCpus + tasks > 0 || workersOnly === true
+
+/** Returns false for a value that has no valid form, or that amounts to root on a node. */
+export function isGrantable(grant: GrantName, value: string): boolean {
+  if (!GRANT_FORMS[grant][0].test(value)) return false
+  if (grant === 'HostFolders') return !amountsToRoot(value.replace(/:ro$/, ''), value.endsWith(':ro'))
+  return grant !== 'Networks' || value !== 'host'
 }

@@ -4,7 +4,7 @@
 export const ROLES = ['viewer', 'deployer', 'admin'] as const
 export type UserRole = (typeof ROLES)[number]
 
-/** The permissions that an admin can grant, each with its flag of `essaim user`. */
+/** The permissions that an admin can grant, each with its flag of `essaim user` or `essaim stack grant`. */
 export const GRANTS = {
   Stacks: { flag: 'stack', help: 'Stack that the user may see or deploy' },
   ViewedStacks: { flag: 'view', help: 'Further stack that a deployer may only see, as a viewer does' },

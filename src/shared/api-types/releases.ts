@@ -1,5 +1,5 @@
 /** Stacks and their releases: the definitions that clients may import. The schemas are in `routes/`. */
-import type { NewestRelease, Release, ReleasePlan } from './routes/releases.ts'
+import type { NewestRelease, Release } from './routes/releases.ts'
 
 export type * from './routes/releases.ts'
 
@@ -10,14 +10,6 @@ export const PLACEHOLDER_FILES: readonly string[] = ['.gitkeep', '.keep', '.giti
 
 /** With the steps of `pre_start`. The leader serves nobody else while it plans. */
 export const MAX_RELEASE_SERVICES = 300
-
-/**
- * The `ID` of the risk that a release uses variables of a deployer. Clients show their values, which no plan contains.
- */
-export const DEPLOYER_VARIABLES = 'deployer-variables'
-
-export const asksAboutVariables = ({ Questions }: ReleasePlan): boolean =>
-  Questions.some(({ ID }) => ID === DEPLOYER_VARIABLES)
 
 export const isInProgress = ({ State }: Pick<Release, 'State'>): boolean => State === 'running' || State === 'reverting'
 

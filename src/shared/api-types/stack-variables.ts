@@ -1,6 +1,6 @@
 /** The variables for a stack's Compose files: the definitions that clients may import. The schemas are in `routes/`. */
 import { invalidArgument } from '../base/errors.ts'
-import type { StackVariablesBody, VariableUsage } from './routes/stack-variables.ts'
+import type { VariableUsage } from './routes/stack-variables.ts'
 
 export type * from './routes/stack-variables.ts'
 
@@ -88,15 +88,8 @@ const LOCALHOST = /(?<![\w.-])(localhost|127(\.\d+){3})(?![\w.-])|\[::1\]/i
  * Returns a warning that names the variables whose values contain `localhost`, if there are any.
  * @param values by their keys
  */
-export function warnOfLocalhost(values: StackVariablesBody['Variables']): readonly string[] {
+export function warnOfLocalhost(values: Readonly<Record<string, string>>): readonly string[] {
   const names = Object.entries(values).flatMap(([key, value]) => (LOCALHOST.test(value) ? parseKey(key).name : []))
   if (names.length === 0) return []
   return [`Check ${formatNames([...new Set(names)])}: a value with localhost is usually for development.`]
-}
-
-/** Returns a line for each variable that a deployer has changed. In quotes, a value cannot pose as further lines. */
-export function formatUnconfirmed({ Variables, Unconfirmed = [] }: StackVariablesBody): readonly string[] {
-  return Unconfirmed.map((name) =>
-    Object.hasOwn(Variables, name) ? `${name}=${JSON.stringify(Variables[name])}` : `${name} was removed`,
-  )
 }

@@ -51,8 +51,8 @@ export const NODE_TRUST_LEVEL = 9
 /** Needed to store which volumes of a node have a device or a plugin. An earlier build drops that list. */
 export const DEVICE_VOLUMES_LEVEL = 9
 
-/** Needed to ask the leader for the authors of a stack's variables. An earlier build lacks that call. */
-export const ACCESS_QUERIES_LEVEL = 9
+/** Needed to store that a stack is delegated. Below it, users may still have grants of their own. */
+export const DELEGATION_LEVEL = 10
 
 /** Needed to store what containment has refused, and to contain tasks with the node's time zone or a tmpfs volume. */
 export const RESTRICTIONS_LEVEL = 9

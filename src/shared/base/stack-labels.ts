@@ -15,15 +15,18 @@ export function stackOf(labels: Readonly<Record<string, string>> | undefined): s
  */
 export const OWNER_LABEL = 'essaim.owner'
 
+/** On a delegated stack's mount of a granted volume. The node then checks that the volume does not amount to root. */
+export const GRANTED_LABEL = 'essaim.granted'
+
 /** Returns the stack that owns an object, or ''. The leader checks these labels whenever a deployer writes them. */
 export function ownerOf(labels: Readonly<Record<string, string>> | undefined): string {
   return labels?.[STACK_LABEL] ?? labels?.[OWNER_LABEL] ?? ''
 }
 
 /**
- * The leader puts this label on the services of deployers. Such a service refers only to the middlewares, balancers and
- * login services of its stack, and no other stack refers to its own. The value lists the middlewares that it was
- * granted.
+ * The leader puts this label on the services of a delegated stack. Such a service refers only to the middlewares,
+ * balancers and login services of its stack, and no other stack refers to its own. The value lists the middlewares that
+ * it was granted.
  */
 export const CONFINED_LABEL = 'essaim.http.confined'
 

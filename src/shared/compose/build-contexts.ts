@@ -9,12 +9,15 @@ import type {
 import { resolvePath } from '../base/clean-path.ts'
 import { EssaimError } from '../base/errors.ts'
 import { listBuildInputs, MAIN_CONTEXT, toContextName, type BuildInputs } from '../dockerfile/index.ts'
+import { repositoryOf } from '../syntax/image-reference.ts'
 import { listSecretFiles, readBuildSection, type BuildSection } from './build-options.ts'
 import type { Conversion } from './conversion.ts'
 import { errorAt } from './errors.ts'
 import { basename, isRemote, readText } from './files.ts'
+import type { ComposeFile } from './load.ts'
 import { buildOf, parsePairs } from './merge.ts'
 import { hostPath } from './mounts.ts'
+import { ANY_VALUE, refuseStoredValue } from './stored-values.ts'
 import { parseList, parseText, tree, type Tree } from './values.ts'
 import { PATCH_KEY } from './spec-patch.ts'
 
@@ -100,6 +103,7 @@ class BuildGraph {
     )
     const written = parsePairs(build['additional_contexts'])
     const inputs = readInputs(options, Object.keys(written))
+    checkStoredInputs(this.#conversion.file, `services.${name}.build`, options, Object.keys(written))
 
     const contexts = new Map<string, WrittenContext>()
     for (const image of inputs.images) {
@@ -256,4 +260,32 @@ function readInputs(
       return lists.every((paths) => paths !== undefined) ? unite(lists) : undefined
     },
   }
+}
+
+/** Refuses a build that reads other files or repositories because of the variables of a delegated stack. */
+function checkStoredInputs(
+  { storedValues }: ComposeFile,
+  place: string,
+  options: BuildSection['options'],
+  contexts: readonly string[],
+): void {
+  const { Args = {}, Target = '' } = options
+  const names = Object.keys(Args).filter((name) => storedValues?.has(Args[name] ?? ''))
+  const isTargetStored = Target !== '' && storedValues?.has(Target) === true
+  if (names.length === 0 && !isTargetStored) return
+  const ownArgs = Object.fromEntries(Object.entries(Args).filter(([name]) => !names.includes(name)))
+  const expected = [ownArgs, { ...ownArgs, ...Object.fromEntries(names.map((name) => [name, ANY_VALUE])) }].map(
+    (each) => readInputs({ ...options, Args: each, Target: isTargetStored ? '' : Target }, contexts),
+  )
+  const inputs = readInputs(options, contexts)
+  const isExpectedIn = (context: string, other: Inputs): boolean => {
+    const allowed = other.pathsIn(context)
+    return allowed === undefined || inputs.pathsIn(context)?.every((path) => allowed.includes(path)) === true
+  }
+  const repositories = expected.flatMap(({ images }) => images.map(repositoryOf))
+  const variables = `the variables in its ${names.length > 0 ? `arguments (${names.join(', ')})` : 'target'}`
+  if (!inputs.images.every((image) => repositories.includes(repositoryOf(image))))
+    throw refuseStoredValue(place, "a base image's name", variables)
+  if (![MAIN_CONTEXT, ...inputs.contexts].every((context) => expected.some((other) => isExpectedIn(context, other))))
+    throw refuseStoredValue(place, 'which of your files are sent', variables)
 }

@@ -15,6 +15,7 @@ import { valueOf, type Environment, type Path } from './interpolate.ts'
 import { mergeTrees, withoutDuplicates, withoutPath, type Tree, buildOf, parsePairs } from './merge.ts'
 import type { Origin } from './places.ts'
 import { isRecord } from './schema.ts'
+import { checkStoredValues, unlessRequired, type Delegation } from './stored-values.ts'
 import { parseList, parseText, tree } from './values.ts'
 import { toGeneralVariables } from './variables/expand.ts'
 
@@ -34,6 +35,8 @@ export interface ComposeFile {
   readonly defaults: ReadonlyMap<string, readonly EnvLine[]>
   /** Returns `tree` again, with the variables at some paths as they were written. */
   readonly readTemplates: (at: (path: Path) => boolean) => Tree
+  /** For a delegated stack: the values that only its variables have caused. */
+  readonly storedValues?: ReadonlySet<string>
   /** The files that were read. Later ones override earlier ones. */
   readonly origins: readonly Origin[]
   /** Warnings about the choice of files and variables. */
@@ -47,6 +50,8 @@ export interface ComposeLoadOptions extends DocumentOptions {
   readonly stackVariables?: Variables
   /** The name of the stack, which is the default of `COMPOSE_PROJECT_NAME`. */
   readonly stack?: string
+  /** Present if the stack is delegated, which limits what its variables may choose. */
+  readonly delegation?: Delegation | undefined
 }
 
 /** Maximum depth of files that include or extend each other. A greater depth is reported as a cycle. */
@@ -71,7 +76,9 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
   const origins: Origin[] = []
   // A variable of the stack names a directory of the nodes on purpose.
   const projectDir = Object.hasOwn(stackVariables, 'PWD') ? undefined : workingDir
-  const loading = { ...options, directory, defaults, environment, workingDir, projectDir, depth: 0, origins }
+  const storedValues = new Set<string>()
+  const limits = { own: toOwnEnvironment({ ...options, directory, own: shell }, workingDir), storedValues }
+  const loading = { ...options, ...limits, directory, defaults, environment, workingDir, projectDir, depth: 0, origins }
   const whole = withoutDottedNames(withoutIncludes(loadTogether(files, loading)))
   const hasTemplates = origins.some(({ document }) => document.templates.length > 0)
   const readTemplates: ComposeFile['readTemplates'] = (at) => {
@@ -92,6 +99,7 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
     shell,
     defaults,
     readTemplates,
+    storedValues,
     origins,
     warnings,
   }
@@ -166,7 +174,20 @@ function withEnvFiles(
   return { ...fromFiles, ...environment }
 }
 
+/** As `withEnvFiles`, but without the variables of a delegated stack. */
+function toOwnEnvironment(
+  { directory, own, delegation }: Pick<Loading, 'directory' | 'own' | 'delegation'>,
+  workingDir: string,
+  paths?: readonly string[],
+): Environment {
+  const read = () => withEnvFiles({ directory, environment: own, defaults: new Map() }, workingDir, paths)
+  return (delegation && unlessRequired(read)) ?? own
+}
+
 interface Loading extends ComposeLoadOptions {
+  readonly own: Environment
+  /** Collects `ComposeFile.storedValues`. */
+  readonly storedValues: Set<string>
   readonly workingDir: string
   /** The directory for which `$PWD` stands in a mount. */
   readonly projectDir: string | undefined
@@ -180,7 +201,10 @@ function read(file: string, loading: Loading): ComposeDocument {
   const { workingDir, projectDir } = loading
   if (loading.origins.length > MAX_READS)
     throw invalidArgument('compose-file', `${file}: include and extends are used more than ${MAX_READS} times`)
-  return readDocument(file, { ...loading, projectPath: projectDir && relative(workingDir, projectDir) })
+  const document = readDocument(file, { ...loading, projectPath: projectDir && relative(workingDir, projectDir) })
+  const { delegation, storedValues } = loading
+  for (const value of delegation ? checkStoredValues(document, loading, delegation) : []) storedValues.add(value)
+  return document
 }
 
 function loadTogether(files: readonly string[], loading: Loading): Tree {
@@ -267,14 +291,12 @@ function includedTree(file: string, entry: Tree, loading: Loading): Tree {
   if (first === undefined) throw invalidArgument('compose-file', `${file}: include needs a path`)
   const directory = parseText(entry['project_directory'])
   const workingDir = directory === undefined ? dirname(first) : resolvePath(loading.workingDir, directory)
-  const environment = withEnvFiles(
-    loading,
-    workingDir,
-    parseList(entry['env_file'])?.map((path) => resolvePath(loading.workingDir, path)),
-  )
+  const envFiles = parseList(entry['env_file'])?.map((path) => resolvePath(loading.workingDir, path))
+  const environment = withEnvFiles(loading, workingDir, envFiles)
+  const own = toOwnEnvironment(loading, workingDir, envFiles)
   return treeFrom(
     { from: workingDir, to: loading.workingDir },
-    withoutIncludes(loadTogether(paths, { ...loading, environment, workingDir, depth: loading.depth + 1 })),
+    withoutIncludes(loadTogether(paths, { ...loading, environment, own, workingDir, depth: loading.depth + 1 })),
   )
 }
 

@@ -76,7 +76,6 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     GetRelease: forUsers(reading(CONTROL)),
     GetReleaseContent: forUsers(reading(CONTROL)),
     GetPendingVariables: forUsers(reading(CONTROL)),
-    ListVariableAuthors: reading(CONTROL),
     CancelRelease: forUsers(CONTROL),
   },
   builds: {
@@ -185,6 +184,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     UpdateApi: CONTROL,
     PutUser: CONTROL,
     ListStackContents: reading(CONTROL),
+    GetStackAccount: forUsers(reading(CONTROL)),
     RemoveUser: CONTROL,
     RemoveCredential: CONTROL,
     UseKey: CONTROL,

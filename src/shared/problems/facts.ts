@@ -33,6 +33,7 @@ export interface StatusFacts extends ProblemsRequest {
   readonly exposedServices?: readonly Service[]
   /** Those that nobody has accepted. */
   readonly exposedPorts?: readonly ExposedPort[]
+  readonly undecidedStacks?: readonly UndecidedStack[]
   readonly networks: readonly Network[]
   readonly volumes: readonly Volume[]
   /** Groups of volumes that a stack uses under one name on several nodes, probably by accident. */
@@ -68,6 +69,14 @@ export interface ExposedPort {
   readonly safe: string
   /** The router that has the login; undefined for a database. */
   readonly router: string | undefined
+}
+
+/** A delegated stack that has exceeded its grants since the upgrade from version 0.3. */
+export interface UndecidedStack {
+  readonly stack: string
+  readonly services: readonly string[]
+  /** The options of `essaim stack grant` that would make it fit, or '' if it needs more than grants allow. */
+  readonly options: string
 }
 
 /** A key or a passkey. */

@@ -89,7 +89,7 @@ function toLostRoute({ id, loss }: RouteReport, service: Service | undefined): P
     subject: service ? toServiceSubject(service) : CLUSTER,
     message: `Route ${id} ${loss}`,
     advice:
-      'Change its rule; or, to let both stacks share the host, an admin runs "essaim user update USER --domain-add HOST"',
+      'Change its rule; or, to let both stacks share the host, an admin runs "essaim stack grant STACK --domain HOST"',
   })
 }
 

@@ -14,6 +14,7 @@ import { findContainmentProblems } from './containment.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
+import { toGrantsProblem } from './grants.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
 import { findKeyProblems } from './keys.ts'
 import { findMaintenanceProblem } from './maintenance.ts'
@@ -29,7 +30,7 @@ import { findVolumeProblems } from './volumes.ts'
 export { findBackupProblems } from './backups.ts'
 export { withOwnCondition } from './conditions.ts'
 export type { BackupFacts, StatusFacts, CheckedService, ShadowedData, UncoveredData } from './facts.ts'
-export type { Competitor, ExposedPort, GitFacts, MissingBuilder, RouteConflict } from './facts.ts'
+export type { Competitor, ExposedPort, GitFacts, MissingBuilder, RouteConflict, UndecidedStack } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
 export { describeMaintenance, describeOpen } from './maintenance.ts'
@@ -51,6 +52,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findStrainProblems(facts),
     ...findContainmentProblems(facts),
     ...findPortProblems(facts),
+    ...(facts.undecidedStacks ?? []).map(toGrantsProblem),
     ...findReleaseProblems(facts),
     ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),
     ...findBuilderProblems(facts),

@@ -48,18 +48,19 @@ export const digestIn = (reference: string): string => reference.split('@')[1] ?
 export interface TreeUpload {
   readonly stack: string
   /** The id of a deployer; '' for an admin. */
-  readonly author: string
+  readonly uploaderId: string
   /** The digest of the top directory. */
   readonly tree: string
 }
 
 /**
- * Returns the name under which nodes keep the files that one author has uploaded for a stack. A build reads only its
- * own author's files, so knowing a digest is no right to read.
+ * Returns the name under which nodes keep the files that one user has uploaded for a stack. A build reads only its
+ * own user's files, so knowing a digest is no right to read.
  *
- * @param author the id of a deployer; '' for admins
+ * @param uploaderId the id of a deployer; '' for admins
  */
-export const toUploadScope = (stack: string, author: string): string => (author === '' ? stack : `${stack}/${author}`)
+export const toUploadScope = (stack: string, uploaderId: string): string =>
+  uploaderId === '' ? stack : `${stack}/${uploaderId}`
 
 /**
  * If any node has this label with the value `true`, those nodes build instead of the managers. With `.STACK` at its

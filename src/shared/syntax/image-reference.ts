@@ -93,3 +93,6 @@ export const isSameImage = (left: string | undefined, right: string | undefined)
 /** Returns whether `pinned` is the name `tag` with a digest. */
 export const isVersionOf = (pinned: string, tag: string): boolean =>
   pinned.includes('@') && isSameImage(pinned.replace(/@.*/, ''), tag)
+
+/** Returns an image's name without its tag and digest. */
+export const repositoryOf = (image: string): string => image.replace(/@.*/s, '').replace(/:[^/]*$/, '')

@@ -27,7 +27,7 @@ export interface GitComponents {
 /** The Engine API's routes for the releases of one stack. */
 export interface StackReleases {
   /** The id of the account whose permissions the releases have; '' for admin permissions. */
-  readonly author: string
+  readonly uploaderId: string
   readSpecs(): Promise<StackSpecs>
   create(request: ReleaseRequest, commit: GitCommit): Promise<void>
 }

@@ -69,7 +69,7 @@ export async function deployBranch(
     if (project.digest === branch.digest) return { ...handled, outcome: 'unchanged' }
     handled.warnings = project.warnings.slice(0, MAX_WARNINGS).map((each) => toText(each, MAX_WARNING_LENGTH, secrets))
     const local = await readTrees(order)
-    const upload = { stack: branch.stack, author: releases.author }
+    const upload = { stack: branch.stack, uploaderId: releases.uploaderId }
     for (const each of project.trees) await sendTree(local, (pack) => parts.upload({ ...upload, tree: each }, pack))
     const request = {
       ...withLogins(source, project.request),
@@ -149,6 +149,8 @@ function toOptions({ id, previews }: GitSource, { stack, confirmed }: GitBranch,
   const isNewPreview = stack !== id && specs.Specs.length + specs.Volumes.length === 0
   return {
     Prune: true,
+    // A checkout has nothing that does not belong to the stack.
+    LimitsVariables: true,
     Confirmed: confirmed,
     ...(isNewPreview && previews?.dataFrom && { DataFrom: previews.dataFrom }),
   }

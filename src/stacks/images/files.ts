@@ -33,8 +33,8 @@ export class ProjectTrees {
    */
   async upload(upload: TreeUpload, pack: Readable): Promise<readonly string[]> {
     const { peers, nodeId, logger } = this.#components
-    const { tree, author } = upload
-    const stack = toUploadScope(upload.stack, author)
+    const { tree, uploaderId } = upload
+    const stack = toUploadScope(upload.stack, uploaderId)
     const missing = await this.#store.of(stack).receive(tree, pack)
     const others = peers.managers().filter((id) => id !== nodeId())
     if (missing.length > 0 || others.length === 0) return missing

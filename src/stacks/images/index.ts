@@ -7,7 +7,7 @@
  *
  * Promises:
  * - No file, step or cache mount of one stack's build reaches the build of another.
- * - A build reads only the files that its own author has uploaded, and a worker can name only an image that it has.
+ * - A build reads only the files that its own user has uploaded, and a worker can name only an image that it has.
  * - A build's secrets are only in the memory of its node, and its log does not show them.
  * - A built image is on two nodes before a release uses it, unless no second node takes it within two minutes.
  *

@@ -105,7 +105,7 @@ export class NodeBuilds {
       signal.throwIfAborted()
       return runBuild(this.#parts, { order, checkouts: this.#checkouts, output, signal })
     }
-    const limit = this.#limits[order.isOfDeployer ? 'deployers' : 'admins']
+    const limit = this.#limits[order.isOfDeployer && order.isOfAdmin !== true ? 'deployers' : 'admins']
     if (limit.activeCount >= MAX_CONCURRENT_BUILDS) output.write('Waiting for other builds on this node\n')
     try {
       // A cancelled build of the same stack may still be cleaning up.

@@ -5,7 +5,7 @@ import { BUILT_PREFIX, digestIn } from '../../shared/releases/built-images.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { hasCode, ignoreClass } from '../../shared/base/errors.ts'
-import { KEEP_ORDER, type FetchOrder } from '../../shared/peer/calls/builds.ts'
+import { KEEP_ORDER, type BuildOrder, type FetchOrder } from '../../shared/peer/calls/builds.ts'
 import type { ReplyOf, StreamContext } from '../../shared/peer/index.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/index.ts'
 import type { ImageParts } from './parts.ts'
@@ -17,9 +17,20 @@ import { isStageTag } from './keep-plan.ts'
 const NEW_LOG_MS = 10 * 60_000
 
 /**
- * Returns the name of a cache. Admins have their own, because they can give a service privileges that a deployer lacks.
+ * Returns the name of a build's cache. In a delegated stack, admins have their own, which may contain their secrets.
+ * Neither of these two is used once the stack is admin-only.
  */
-export const toScope = (stack: string, isOfDeployer: boolean): string => (isOfDeployer ? `${stack}/deployers` : stack)
+export function toScope(stack: string, { isOfDeployer, isOfAdmin }: Pick<BuildOrder, 'isOfDeployer' | 'isOfAdmin'>) {
+  if (!isOfDeployer) return stack
+  return `${stack}/${isOfAdmin === true ? 'admins' : 'deployers'}`
+}
+
+/** The deployers' cache stays only while a kept release has one of their builds. */
+function listScopes(stack: string, uploadScopes: readonly string[]): readonly string[] {
+  const hasDeployers = uploadScopes.some((scope) => scope.startsWith(`${stack}/`))
+  const users = hasDeployers ? [true, false] : [true]
+  return [stack, ...users.map((isOfAdmin) => toScope(stack, { isOfDeployer: true, isOfAdmin }))]
+}
 
 /** Fetches an image as a task would, so that the disk collection may remove it when nothing needs it. */
 export function fetchImage(
@@ -128,7 +139,7 @@ export class HeldImages {
     for (const name of obsolete.filter((each) => each.startsWith(BUILT_PREFIX)))
       await bestEffort('remove an obsolete image', () => images.remove(name, { force: false, prune: true }))
     logs.keep(keys, readDate(clock).earliestMs - NEW_LOG_MS)
-    await builder.keepScopes(stacks.flatMap((stack) => [toScope(stack, false), toScope(stack, true)]))
+    await builder.keepScopes(stacks.flatMap((stack) => listScopes(stack, uploadScopes)))
     await store.collect([...stacks, ...uploadScopes])
   }
 

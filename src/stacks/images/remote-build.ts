@@ -159,6 +159,7 @@ function toOrder(build: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {
     secrets: Object.fromEntries(secrets),
     isPreview: build.isPreview,
     isOfDeployer: deployer !== undefined,
+    isOfAdmin: build.isOfAdmin,
     containment,
     nodeAddresses: build.nodeAddresses,
     limits: computeLimits(node, deployer),

@@ -109,7 +109,7 @@ async function toRequest(parts: ImageParts, order: BuildOrder, inputs: OrderedIn
     secret: async (id) => (Object.hasOwn(secrets, id) ? Buffer.from(secrets[id] ?? '', 'base64') : undefined),
     sshAgent: async () => undefined,
     confinement: {
-      scope: toScope(stack, order.isOfDeployer),
+      scope: toScope(stack, order),
       userNamespace: order.containment?.ownIds ? order.containment.stack : undefined,
       isPreview: order.isPreview,
       onlyPublicDownloads: order.isOfDeployer,
@@ -125,7 +125,8 @@ async function toRequest(parts: ImageParts, order: BuildOrder, inputs: OrderedIn
  * keeps the stages of the last good one. Never rejects.
  */
 async function tagStages({ images }: ImageParts, order: BuildOrder, kind: 'cache' | 'failed', ids: readonly string[]) {
-  const toPrefix = (each: string): string => `${order.name}:${each}-${order.isOfDeployer ? 'deployer' : 'admin'}-`
+  const role = order.isOfDeployer && order.isOfAdmin !== true ? 'deployer' : 'admin'
+  const toPrefix = (each: string): string => `${order.name}:${each}-${role}-`
   const tags = new Map(ids.map((id) => [toPrefix(kind) + id.slice(7, 19), id]))
   const isReplaced = (tag: string): boolean =>
     !tags.has(tag) && [kind, 'failed'].some((each) => tag.startsWith(toPrefix(each)))

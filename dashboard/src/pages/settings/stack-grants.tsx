@@ -25,6 +25,7 @@ function formatGrants({ Spec: { Grants, Limits } }: UserJson): string {
 
 const COLUMNS: readonly Column<UserJson>[] = [
   { title: 'Stack', cell: stackOf, sortBy: stackOf },
+  { title: 'State', cell: ({ Delegated }) => (Delegated ? 'Delegated' : '') },
   { title: 'May use', cell: formatGrants },
   {
     title: '',
@@ -49,9 +50,13 @@ export function StackGrants() {
       Grant to a stack
     </ActionButton>
   )
-  const empty = <Empty title="No stack has grants">Grant a domain once, and not to each deployer.</Empty>
+  const empty = <Empty title="No stack has grants">A stack needs them once it is delegated.</Empty>
   return (
-    <Section title="Grants of stacks" summary="Whoever deploys a stack may use these in it." actions={add}>
+    <Section
+      title="Grants of stacks"
+      summary="Everything in a delegated stack must fit these, also for admins."
+      actions={add}
+    >
       <Table label="Grants of stacks" columns={COLUMNS} rows={rows} rowKey={({ ID }) => ID} empty={empty} />
       {action === 'grant' && all && <EditGrants account={all.find((each) => stackOf(each) === target)} />}
     </Section>

@@ -124,7 +124,7 @@ const toChanges = (flag: string, before: readonly string[], after: readonly stri
   ...toFlags(`${flag}-rm`, ...before.filter((stack) => !after.includes(stack))),
 ]
 
-/** Adds a user, or changes its role and stacks. Its other grants and its limits stay. */
+/** Adds a user, or changes its role and stacks. Its limit for images stays. */
 function EditUser(props: { readonly user: UserJson | undefined; readonly onSaved: (saved: UserJson) => void }) {
   // The form starts from this version. With a later one, saving would undo a colleague's change.
   const [user] = useState(props.user)
@@ -144,7 +144,7 @@ function EditUser(props: { readonly user: UserJson | undefined; readonly onSaved
     Name: name,
     Role: role,
     Grants: { ...Grants, Stacks, ViewedStacks },
-    Limits: { ...Limits, ...(role !== 'deployer' && { WorkersOnly: false }) },
+    Limits,
   }
   const flags = user
     ? [...toChanges('--stack', before, Stacks), ...toChanges('--view', viewedBefore, ViewedStacks)]
@@ -175,7 +175,11 @@ function EditUser(props: { readonly user: UserJson | undefined; readonly onSaved
       {role !== 'admin' && (
         <Field
           label="Stacks"
-          hint={role === 'viewer' ? 'Leave it empty for all stacks.' : 'Names, with commas between.'}
+          hint={
+            role === 'viewer'
+              ? 'Leave it empty for all stacks.'
+              : 'Names, with commas between. Each becomes delegated, and is granted what it already uses.'
+          }
         >
           <input required={role === 'deployer'} {...bind('stacks')} />
         </Field>

@@ -10,6 +10,7 @@ import { invalidArgument, messageOf } from '../../../../src/shared/base/errors.t
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
 import { toRelease, type ProjectRelease } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS, toRunningStack, type RunningStack } from '../../../../src/shared/compose/running.ts'
+import { toDelegation, type Delegation } from '../../../../src/shared/compose/stored-values.ts'
 import { toApplication } from '../../../../src/shared/compose/variables/settings.ts'
 import { PULL } from '../../../../src/shared/releases/choices.ts'
 import { api } from '../../api.ts'
@@ -23,7 +24,7 @@ const DIRECTORY = '/(browser)'
 export interface Basis {
   readonly running: RunningStack
   readonly variables: StackVariablesBody['Variables']
-  readonly variablesVersion?: number | undefined
+  readonly delegation?: Delegation | undefined
   /** The newest release that has come from a file and is complete. Without one, the newest attempt. */
   readonly release: (ReleaseContent & Pick<Release, 'Number'>) | undefined
   /** Whether services were changed after that release, so that its file does not describe them. */
@@ -34,7 +35,7 @@ export const NEW_STACK: Basis = { running: NOTHING_RUNS, variables: {}, release:
 
 export async function loadBasis(stack: string): Promise<Basis> {
   const params = { name: stack }
-  const [specs, { Variables, Version }, releases] = await Promise.all([
+  const [specs, { Variables, Delegated }, releases] = await Promise.all([
     api.call('GET /stacks/{name}', { params }),
     api.call('GET /stacks/{name}/variables', { params }),
     api.call('GET /stacks/{name}/releases', { params }),
@@ -48,7 +49,8 @@ export async function loadBasis(stack: string): Promise<Basis> {
     Number: last.Number,
   }
   const hasDrifted = releases.some(({ Origin, Number }) => Origin === 'services' && Number > (last?.Number ?? Infinity))
-  return { running: toRunningStack(specs), variables: Variables, variablesVersion: Version, release, hasDrifted }
+  const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
+  return { running: toRunningStack(specs), variables: Variables, delegation, release, hasDrifted }
 }
 
 export interface Draft {
@@ -94,13 +96,14 @@ export function listOverrides(release: ReleaseContent | undefined): readonly str
 const refuse = (message: string): Error => invalidArgument('compose-file', message)
 
 /** @throws EssaimError if the file is invalid, or would mean something else than in the project's directory */
-function convert(draft: Draft, { running, variables, release }: Basis): ProjectRelease {
+function convert(draft: Draft, { running, variables, delegation, release }: Basis): ProjectRelease {
   const stack = draft.name || 'stack'
   const directory = { workingDir: DIRECTORY, home: DIRECTORY, read: createReader(draft) }
   const file = loadComposeFiles([FILE_NAME, ...listOverrides(release)], {
     directory,
     environment: {},
     stackVariables: variables,
+    delegation,
     stack,
   })
   const unset = file.origins.flatMap(({ document }) => [...document.unset])
@@ -161,7 +164,7 @@ export async function propose(draft: Draft): Promise<Proposal> {
   return {
     request: {
       ...request,
-      ...(basis.variablesVersion !== undefined && { VariablesVersion: basis.variablesVersion }),
+      ...(basis.delegation && { LimitsVariables: true }),
       ...(basis.release && { InputsFrom: basis.release.Number }),
       DataChecks: checks,
       Prune: draft.prunes,

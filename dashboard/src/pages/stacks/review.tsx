@@ -3,13 +3,11 @@ import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { restoresData } from '../../../../src/shared/api-types/release-texts.ts'
 import {
-  asksAboutVariables,
   type ApplyRequest,
   type ReleasePlan,
   type ReleaseRequest,
   type RollbackRequest,
 } from '../../../../src/shared/api-types/releases.ts'
-import { formatUnconfirmed } from '../../../../src/shared/api-types/stack-variables.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../../src/shared/releases/choices.ts'
 import { api, ApiError } from '../../api.ts'
 import { href, navigate } from '../../app/router.ts'
@@ -34,7 +32,7 @@ interface ReviewProps {
   readonly onStarted?: () => void
 }
 
-type Review = Proposal & { readonly plan: ReleasePlan; readonly variables: readonly string[] }
+type Review = Proposal & { readonly plan: ReleasePlan }
 
 /** The status with which the cluster refuses a plan that is no longer the same, or a second release. */
 const CONFLICT = 409
@@ -54,10 +52,7 @@ export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: 
     try {
       const proposal = await propose()
       const plan = await api.call('POST /stacks/{name}/plan', { params: { name: stack }, body: proposal.request })
-      const variables = asksAboutVariables(plan)
-        ? formatUnconfirmed(await api.call('GET /stacks/{name}/variables', { params: { name: stack } }))
-        : []
-      show({ data: { ...proposal, plan, variables } })
+      show({ data: { ...proposal, plan } })
     } catch (error) {
       show({ error: error as Error })
     }
@@ -109,11 +104,6 @@ export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: 
           <Notice tone="warning">
             {questions.map(({ Text }) => (
               <p>{formatSentence(Text)}</p>
-            ))}
-            {live.data?.variables.map((line) => (
-              <p>
-                <code>{line}</code>
-              </p>
             ))}
           </Notice>
           <label class="row deploy-prune">

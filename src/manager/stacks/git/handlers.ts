@@ -4,14 +4,22 @@ import type { Empty } from '../../../../proto/gen/control.ts'
 import type { GitRequest, GitResult, GitSourceChange } from '../../../../proto/gen/git.ts'
 import { GitSource, type GitBranch, type StoredUser } from '../../../../proto/gen/objects.ts'
 import type { ReleaseReply } from '../../../../proto/gen/releases.ts'
-import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
+import { actForStack, findAccount, findDeployer } from '../../../shared/access/index.ts'
+import { listDeployers, maySee, mayDeploy } from '../../../shared/access/index.ts'
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
-import { invalidArgument, notFound, permissionDenied, resourceExhausted } from '../../../shared/base/errors.ts'
+import {
+  failedPrecondition,
+  invalidArgument,
+  notFound,
+  permissionDenied,
+  resourceExhausted,
+} from '../../../shared/base/errors.ts'
 import { untilAborted } from '../../../shared/base/lifecycle.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { toChoiceFlags } from '../../../shared/releases/choices.ts'
+import { prepareDelegation } from '../../control/delegation.ts'
 import type { CallContext, MessageSink } from '../../rpc/contract.ts'
 import { isAutomationPaused } from '../../service-state.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
@@ -31,11 +39,12 @@ export interface GitHandlerParts {
 const MAX_SETTINGS_BYTES = 64 << 10
 
 export function gitHandlers({ store, clock, random }: GitHandlerParts) {
-  const show = (stack: string, call: CallContext): ReleaseReply =>
+  const show = (stack: string, call: CallContext, granted = ''): ReleaseReply =>
     store.view((view) => {
       const user = userOf(view, call)
       const source = findSource(view, user, stack)
-      return { json: JSON.stringify(toGitJson(view, source, user === undefined || mayDeploy(user, source.id))) }
+      const git = toGitJson(view, source, user === undefined || mayDeploy(user, source.id))
+      return { json: JSON.stringify({ ...git, ...(granted !== '' && { Granted: granted }) }) }
     })
   return {
     /**
@@ -52,8 +61,8 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
       // Imported lazily, because no other call needs the schema library in the manager's process.
       const { parseUpdate } = await import('../../../shared/api-types/git-update.ts')
       const change = parseUpdate(json)
-      await store.update((view) => update(view, { random, user: userOf(view, call) }, stack, change))
-      return show(stack, call)
+      const granted = await store.update((view) => update(view, { random, user: userOf(view, call) }, stack, change))
+      return show(stack, call, granted)
     },
 
     /**
@@ -120,19 +129,33 @@ function findSource(view: ReadView, user: StoredUser | undefined, stack: string)
   return source
 }
 
-function requireDeployer(user: StoredUser | undefined, stack: string): void {
-  if (user && !mayDeploy(user, stack)) throw refusal(user, '', `change the stack ${stack}`, ['Stacks', stack])
+function requireDeployer(view: ReadView, user: StoredUser | undefined, stack: string): void {
+  if (user !== undefined) actForStack({ user, facts: view, images: [] }, stack)
 }
 
+/**
+ * Delegates the stack if its commits have no admin permissions, and returns its new grants. An admin can undo that with
+ * `--git-admin` until the first commit is released.
+ */
+function delegate(view: WriteView, { id, adminRights }: GitSource, change: StackGitUpdate): string {
+  if (change.AdminRights === true && (findAccount(view, id).delegated === true || listDeployers(view, id).length > 0))
+    throw failedPrecondition(
+      'admin-only',
+      `--git-admin needs an admin-only stack, but ${id} is delegated; first run "essaim stack deploy --admin-only ${id}" in a checkout`,
+    )
+  return adminRights ? '' : prepareDelegation(view, id)
+}
+
+/** Returns the grants that the stack gets with the change, as options of `essaim stack grant`. */
 function update(
   view: WriteView,
   { random, user }: { readonly random: Random; readonly user: StoredUser | undefined },
   stack: string,
   change: StackGitUpdate,
-): void {
+): string {
   const [ofPreview] = view.byName('gitSource', stack)
   const current = ofPreview ?? view.get('gitSource', stack) ?? GitSource.create({ id: stack })
-  requireDeployer(user, current.id)
+  requireDeployer(view, user, current.id)
   if (ofPreview && Object.keys(change).some((key) => key !== 'Redeploy' && key !== 'Confirmed'))
     throw invalidArgument('bad-repository', `${stack} is a preview; change the settings of ${current.id}`)
   if (change.Confirmed !== undefined && change.Redeploy !== true) {
@@ -142,6 +165,7 @@ function update(
   const next = applySettings({ view, random, user }, current, change)
   if (GitSource.encode({ ...next, branches: [] }).finish().length > MAX_SETTINGS_BYTES)
     throw resourceExhausted('bad-repository', 'the settings of a repository may have 64 KiB')
+  const granted = delegate(view, next, change)
   const branches = next.branches.map((branch) => {
     if (change.Redeploy === true && branch.stack === stack)
       return { ...branch, commit: '', digest: '', reported: '', confirmed: change.Confirmed ?? [] }
@@ -157,6 +181,7 @@ function update(
     error: '',
     statusError: '',
   })
+  return granted
 }
 
 /** Returns true if the branch's last commit would produce a different release with the new settings. */
@@ -171,7 +196,7 @@ function isOutdated(branch: GitBranch, before: GitSource, after: GitSource): boo
 function remove(view: WriteView, user: StoredUser | undefined, stack: string): void {
   const source = findSource(view, user, stack)
   const { id, meta, revision, branches } = source
-  requireDeployer(user, id)
+  requireDeployer(view, user, id)
   if (stack === id) {
     writeSource(view, { ...GitSource.create({ id, revision: revision + 1 }), meta, branches })
     return

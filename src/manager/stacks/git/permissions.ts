@@ -1,19 +1,9 @@
 /**
- * Authorises a deployer's use of a repository. Commits are deployed long after the deployer chose the settings. So its
+ * Authorises a deployer's use of a repository. Commits are deployed long after the deployer chose the settings. So the
  * permissions are checked when it changes the settings, and again for each release.
  */
 import type { GitSource, PreviewSettings, StoredUser } from '../../../../proto/gen/objects.ts'
-import {
-  findDeployer,
-  formatAuthor,
-  grantsOf,
-  hasRole,
-  inStack,
-  limitsOf,
-  mayDeploy,
-  refusal,
-  stackAccountId,
-} from '../../../shared/access/index.ts'
+import { findAccount, findDeployer, grantsOf, hasRole, mayDeploy, refusal } from '../../../shared/access/index.ts'
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import { invalidArgument, permissionDenied } from '../../../shared/base/errors.ts'
 import { parseGitAddress } from '../../../shared/syntax/git-address.ts'
@@ -21,8 +11,6 @@ import type { ReadView } from '../../store/index.ts'
 
 /** The default limits of previews, which are also the maximum that a deployer may choose. */
 export const PREVIEW_LIMITS = { limit: 10, memoryBytes: 2 ** 30 }
-
-const LIMITS = ['memoryBytes', 'nanoCpus', 'tasks', 'imageBytes'] as const
 
 /**
  * Prevents a deployer from configuring a repository whose releases get admin permissions, or whose previews get data.
@@ -67,38 +55,6 @@ const formatAddressFlag = ({ url, branch }: GitSource): string =>
   branch === '' ? `--git ${url}` : `--git ${url}#${branch}`
 
 /**
- * Checks that no deployer chose the branch or the Compose files, before releases get admin permissions. Variables are
- * not checked here, because each release asks about them.
- * @throws invalid-argument `bad-repository`
- */
-export function requireOnlyAdminsChoices(view: ReadView, source: GitSource): void {
-  if (source.projectAuthor === undefined) return
-  const flags = [formatAddressFlag(source), ...source.files.map((file) => `-c ${file}`)]
-  const problem = `${formatAuthor(view, source.projectAuthor)} has chosen the branch or the Compose files`
-  throw invalidArgument(
-    'bad-repository',
-    `${problem}. If you trust them, run "essaim stack deploy ${flags.join(' ')} --git-admin ${source.id}"`,
-    { facts: { field: 'AdminRights' } },
-  )
-}
-
-/**
- * Checks that the deployer's limits are no stricter than the stack's. Releases from git run with the stack's limits, so
- * the deployer could otherwise escape its own limits through a repository.
- * @throws permission-denied `not-granted`
- */
-export function checkStackLimits(view: ReadView, user: StoredUser, stack: string): void {
-  const account = findDeployer(view, stackAccountId(stack))
-  if (account === undefined) return
-  const own = inStack(view, user, stack)
-  const hasLowerLimit = LIMITS.some((key) => limitsOf(own)[key] < limitsOf(account)[key])
-  const hasFewerNodes = own.spec?.workersOnly === true && account.spec?.workersOnly !== true
-  if (!hasLowerLimit && !hasFewerNodes) return
-  const advice = `an admin can connect it, or give the stack the user's limits with "essaim stack grant ${stack}"`
-  throw refusal(user, 'URL', 'deploy from a repository to a stack whose limits are higher than its own', { advice })
-}
-
-/**
  * Authorises a deployer's preview settings. The deployer may keep the values that an admin has set.
  * @param kept the current settings; undefined if the stack has no previews
  * @throws permission-denied `not-granted`
@@ -109,57 +65,35 @@ export function authorizePreviews(
   stack: string,
   { kept, next }: { readonly kept: PreviewSettings | undefined; readonly next: PreviewSettings },
 ): void {
-  if (next.domain !== kept?.domain) authorizeDomain(view, user, stack, next.domain)
-  // Each preview gets the stack's full limits, so more previews would multiply the deployer's resources.
-  const { memoryBytes = 0, nanoCpus = 0, tasks = 0 } = inStack(view, user, stack).spec ?? {}
+  if (next.domain !== kept?.domain) authorizeDomain(view, stack, next.domain)
+  // Each preview gets the stack's full limits, so more previews would multiply its resources.
+  const { memoryBytes = 0, nanoCpus = 0, tasks = 0 } = findAccount(view, stack).spec ?? {}
   const hasLimits = memoryBytes > 0 || nanoCpus > 0 || tasks > 0
   if (next.limit > Math.max(hasLimits ? 0 : PREVIEW_LIMITS.limit, kept?.limit ?? 0))
     throw refusal(user, 'Previews.Limit', `have ${next.limit} previews`)
   if (next.memoryBytes > Math.max(PREVIEW_LIMITS.memoryBytes, kept?.memoryBytes ?? 0))
     throw refusal(user, 'Previews.MemoryBytes', 'give previews more memory')
-  if (kept === undefined) checkStackLimits(view, user, stack)
 }
 
-function authorizeDomain(view: ReadView, user: StoredUser, stack: string, domain: string): void {
+function authorizeDomain(view: ReadView, stack: string, domain: string): void {
+  const account = findAccount(view, stack)
   const covers = (granted: string): boolean => granted.startsWith('*.') && domain.endsWith(granted.slice(1))
-  if (!grantsOf(inStack(view, user, stack), 'Domains').some(covers))
-    throw refusal(user, 'Previews.Domain', `use the domain ${domain}`, ['Domains', `'${domain}'`])
+  if (!grantsOf(account, 'Domains').some(covers))
+    throw refusal(account, 'Previews.Domain', `use the domain ${domain}`, ['Domains', domain])
 }
 
 /**
- * Checks that the deployers who chose the settings still have the necessary permissions.
+ * Checks that the deployer who connected the repository still has the stack, and that the stack still has the domain
+ * that a deployer chose for its previews.
  * @param stack the stack that follows the repository, or one of its previews
  * @throws permission-denied `not-granted`
  */
 export function authorizeRelease(view: ReadView, { id, deployerId, previews }: GitSource, stack: string): void {
-  const connector = requireAuthor(view, deployerId, id, {
-    deed: 'connected the repository',
-    command: 'stack deploy --git',
-  })
-  if (connector !== undefined) checkStackLimits(view, connector, id)
-  if (stack === id || previews?.author === undefined) return
-  const author = requireAuthor(view, previews.author, id, {
-    deed: 'set up the previews',
-    command: 'stack update --preview-domain',
-  })
-  if (author === undefined) return
-  checkStackLimits(view, author, id)
-  authorizeDomain(view, author, id, previews.domain)
-}
-
-/** Returns the author of a setting, or undefined for an admin. Throws if the author may no longer deploy. */
-function requireAuthor(
-  view: ReadView,
-  author: string,
-  stack: string,
-  { deed, command }: { readonly deed: string; readonly command: string },
-): StoredUser | undefined {
-  if (author === '') return undefined
-  const user = findDeployer(view, author)
-  if (user !== undefined && hasRole(user, 'admin')) return undefined
-  if (user !== undefined && mayDeploy(user, stack)) return user
-  throw permissionDenied(
-    'not-granted',
-    `the user who has ${deed} may no longer deploy ${stack}; an admin can confirm the address with "essaim ${command}"`,
-  )
+  const user = findDeployer(view, deployerId)
+  if (deployerId !== '' && !(user && (hasRole(user, 'admin') || mayDeploy(user, id))))
+    throw permissionDenied(
+      'not-granted',
+      `the user who has connected the repository may no longer deploy ${id}; an admin can confirm the address with "essaim stack deploy --git"`,
+    )
+  if (stack !== id && previews?.deployerId !== undefined) authorizeDomain(view, id, previews.domain)
 }

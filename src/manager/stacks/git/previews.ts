@@ -1,11 +1,11 @@
 /** Maintains the accounts of previews, and removes previews. */
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, UserSpec, type GitSource, type Network } from '../../../../proto/gen/objects.ts'
-import { findDeployer, PREVIEW_GRANTS, stackAccountId } from '../../../shared/access/index.ts'
+import { findAccount, PREVIEW_GRANTS, stackAccountId } from '../../../shared/access/index.ts'
 import { EssaimError } from '../../../shared/base/errors.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { checkUnused } from '../../control/networks.ts'
-import { putStackAccount } from '../../control/stack-grants.ts'
+import { putStackAccount } from '../../stack-accounts.ts'
 import { removeVolume } from '../../control/volumes.ts'
 import { listReleases, removeRelease } from '../releases/records.ts'
 import { removeService } from '../../service-versions.ts'
@@ -21,16 +21,16 @@ const REMOVALS_PER_BATCH = 25
  * visible to the stack's users.
  */
 export function writeAccounts(view: WriteView, { id, previews, branches }: GitSource): void {
-  const account = findDeployer(view, stackAccountId(id))
+  const account = findAccount(view, id)
   const withPreview = branches.filter(({ stack }) => stack !== id && stack !== '')
   const owners = Object.fromEntries(withPreview.map(({ stack }) => [stack, id]))
-  if (!isDeepStrictEqual({ ...account?.previews }, owners)) putStackAccount(view, id, account?.spec, owners)
+  if (!isDeepStrictEqual({ ...account.previews }, owners)) putStackAccount(view, { ...account, previews: owners })
   if (previews === undefined) return
   for (const { stack } of withPreview.filter(({ removing }) => !removing)) {
-    const desired = toPreviewAccount(account?.spec, stack, previews.domain)
+    const desired = toPreviewAccount(account.spec, stack, previews.domain)
     const stored = view.get('user', stackAccountId(stack))?.spec
     const isCurrent = stored !== undefined && isDeepStrictEqual(UserSpec.fromPartial(stored), desired)
-    if (!isCurrent) putStackAccount(view, stack, desired, { [stack]: id })
+    if (!isCurrent) putStackAccount(view, { ...findAccount(view, stack), spec: desired, previews: { [stack]: id } })
   }
 }
 
@@ -74,7 +74,7 @@ export function removeSome(view: WriteView, stack: string): RemovalProgress {
 
   if (view.get('stackVariables', stack) !== undefined) view.remove('stackVariables', stack)
   if (view.get('stackSettings', stack) !== undefined) view.remove('stackSettings', stack)
-  putStackAccount(view, stack, undefined)
+  putStackAccount(view, { ...findAccount(view, stack), spec: undefined })
   return 'gone'
 }
 

@@ -1,7 +1,7 @@
 /** Applies a user's change to the settings of a repository. */
 import { X509Certificate } from 'node:crypto'
-import { isDeepStrictEqual } from 'node:util'
 import { GitSource, PreviewSettings, type StoredUser } from '../../../../proto/gen/objects.ts'
+import { storesDelegation } from '../../../shared/access/index.ts'
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import { invalidArgument, unlessMalformed } from '../../../shared/base/errors.ts'
 import { Glob } from '../../../shared/base/glob.ts'
@@ -10,14 +10,7 @@ import type { Random } from '../../../shared/base/random.ts'
 import { parseGitAddress, TAG_PREFIX } from '../../../shared/syntax/git-address.ts'
 import type { ReadView } from '../../store/index.ts'
 import { createDeployKey } from './deploy-key.ts'
-import {
-  checkStackLimits,
-  authorizePreviews,
-  authorizeUpdate,
-  PREVIEW_LIMITS,
-  requireKnownAddresses,
-  requireOnlyAdminsChoices,
-} from './permissions.ts'
+import { authorizePreviews, authorizeUpdate, PREVIEW_LIMITS, requireKnownAddresses } from './permissions.ts'
 
 export interface SettingsContext {
   readonly view: ReadView
@@ -63,31 +56,14 @@ export function applySettings(context: SettingsContext, current: GitSource, upda
   if (files.some((path) => UNSAFE_PATH.test(path)))
     throw bad('Files', 'name each Compose file by its path in the repository, such as deploy/compose.yaml')
   const needsWebhook = update.RotateWebhook === true || source.webhookId === ''
-  const next = {
+  return {
     ...source,
     ...(needsWebhook && { webhookId: newClusterObjectId(random), webhookToken: newClusterObjectId(random) }),
     files,
-    projectAuthor: findProjectAuthor(context, current, { ...source, files }, update),
+    projectDeployerId: storesDelegation(view) ? undefined : (user?.id ?? current.projectDeployerId),
     adminRights: update.AdminRights ?? source.adminRights,
     previews: update.Previews ? toPreviews(context, source, update.Previews) : source.previews,
   }
-  if (next.adminRights && !current.adminRights) requireOnlyAdminsChoices(view, next)
-  return next
-}
-
-/** Returns the deployer who chose the branch or the Compose files. An admin who names both clears the author. */
-function findProjectAuthor(
-  { user }: SettingsContext,
-  current: GitSource,
-  next: GitSource,
-  update: StackGitUpdate,
-): string | undefined {
-  if (user === undefined) {
-    const namesFiles = update.Files !== undefined || next.files.length === 0
-    return update.URL !== undefined && namesFiles ? undefined : current.projectAuthor
-  }
-  const isChanged = next.branch !== current.branch || !isDeepStrictEqual(next.files, current.files)
-  return isChanged ? user.id : current.projectAuthor
 }
 
 /** Applies the update's token, host key and registry logins. An empty value removes a credential. */
@@ -105,7 +81,7 @@ function withCredentials(source: GitSource, update: StackGitUpdate): GitSource {
  * Applies the update's URL, web URL and CA. Credentials and permissions are given for one repository, so a new URL
  * drops them all. A new web URL or CA drops the token.
  */
-function withAddresses({ view, user }: SettingsContext, current: GitSource, update: StackGitUpdate): GitSource {
+function withAddresses({ user }: SettingsContext, current: GitSource, update: StackGitUpdate): GitSource {
   if (update.URL === undefined && current.url === '')
     throw bad('URL', `stack ${current.id} follows no repository; run "essaim stack deploy --git URL ${current.id}"`)
   const { url, branch: named, isSsh } = parseGitAddress(update.URL ?? `${current.url}#${current.branch}`)
@@ -122,7 +98,6 @@ function withAddresses({ view, user }: SettingsContext, current: GitSource, upda
     const isAdopted = user === undefined && update.URL !== undefined
     return { ...current, branch, deployerId: isAdopted ? '' : current.deployerId }
   }
-  if (user !== undefined) checkStackLimits(view, user, current.id)
   return { ...source, branch, webUrl, caPem, token: '', deployerId: user?.id ?? '' }
 }
 
@@ -161,13 +136,13 @@ function toPreviews(
     expireMs: sent.ExpireMs ?? current.expireMs,
     dataFrom: sent.DataFrom ?? current.dataFrom,
     memoryBytes: sent.MemoryBytes ?? current.memoryBytes,
-    author: current.author,
+    deployerId: current.deployerId,
   }
   validatePreviews(id, next)
   // An admin who names the domain takes the previews over from a deployer.
-  if (user === undefined) return sent.Domain === undefined ? next : { ...next, author: undefined }
+  if (user === undefined) return sent.Domain === undefined ? next : { ...next, deployerId: undefined }
   authorizePreviews(view, user, id, { kept: previews, next })
-  return next.domain !== current.domain ? { ...next, author: user.id } : next
+  return next.domain !== current.domain ? { ...next, deployerId: user.id } : next
 }
 
 function validatePreviews(stack: string, previews: PreviewSettings): void {

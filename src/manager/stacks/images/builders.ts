@@ -6,7 +6,7 @@
  * qualified nodes.
  */
 import { NodeAvailability, type BuildSpec, type Node, type ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { findDeployer, imagesIn, inStack } from '../../../shared/access/index.ts'
+import { findAdminsAccess, imagesIn } from '../../../shared/access/index.ts'
 import { BUILDER_LABEL, formatBuilderCommand, SHIPPED_DOCKERFILE } from '../../../shared/releases/built-images.ts'
 import { failedPrecondition, unavailable } from '../../../shared/base/errors.ts'
 import { sortByPreference } from '../../../shared/base/preference.ts'
@@ -142,11 +142,10 @@ export function listMissingBuilders(view: ReadView): readonly MissingBuilder[] {
 function findMissingBuilder(view: ReadView, stack: string): MissingBuilder | undefined {
   const isRunning = (service: string, image: string): boolean =>
     imagesIn(view.byName('service', service)[0]?.spec?.task)[0] === image
-  for (const { id, builds } of imagesOfStack(view, stack)) {
+  for (const { builds } of imagesOfStack(view, stack)) {
     const running = builds.filter(({ service, image }) => isRunning(service, image))
     if (running.length === 0) continue
-    const user = findDeployer(view, view.get('release', id)?.deployerId ?? '')
-    const workersOnly = user !== undefined && inStack(view, user, stack).spec?.workersOnly === true
+    const workersOnly = findAdminsAccess(view, stack)?.user.spec?.workersOnly === true
     const { regular, substitutes } = listBuilders(view, { stack, workersOnly })
     const architectures = new Set([...regular, ...substitutes].map(architectureOf))
     const build = running.find(({ architecture }) => !architectures.has(architecture))

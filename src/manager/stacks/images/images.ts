@@ -104,7 +104,7 @@ export function provenImages(view: ReadView, releaseId: string): readonly string
 
 /**
  * Returns whether services may use the build's image. An image that is only a base for other builds is excluded,
- * because it may contain files that its author never gave to a service.
+ * because it may contain files that its user never gave to a service.
  */
 const isForServices = ({ name, image }: ImageBuild): boolean => image !== '' && !isBasePlaceholder(name)
 

@@ -93,7 +93,7 @@ const listPinnedImages = (spec: ServiceSpec | undefined): readonly string[] =>
   imagesIn(spec?.task).filter((image) => image.includes('@'))
 
 const listUploadScopes = ({ stack, builds }: ReleaseImages): readonly string[] =>
-  builds.map(({ author = ADMIN }) => toUploadScope(stack, author))
+  builds.map(({ uploaderId = ADMIN }) => toUploadScope(stack, uploaderId))
 
 const listReleaseSpecs = (view: ReadView, { id }: Release): readonly ServiceSpec[] =>
   view.get('releaseContent', id)?.services.flatMap(({ spec }) => spec ?? []) ?? []

@@ -2,17 +2,7 @@
 import { hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { ImageBuild, TaskState, type BuildSpec, type ServiceSpec } from '../../../../proto/gen/objects.ts'
-import {
-  ADMIN,
-  findDeployer,
-  hasDeployers,
-  imagesIn,
-  inStack,
-  withConstraintOf,
-  mayAuthorRun,
-  mayDeploy,
-  UNKNOWN_AUTHOR,
-} from '../../../shared/access/index.ts'
+import { ADMIN, imagesIn } from '../../../shared/access/index.ts'
 import { shouldRun, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { belongsOn } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -24,6 +14,8 @@ interface BuildContext {
   readonly stack: string
   /** The release's user; '' for an admin. */
   readonly deployerId: string
+  /** As in `Release`. Such a release reuses no image. */
+  readonly reclaims?: boolean | undefined
 }
 
 /**
@@ -47,18 +39,18 @@ export function planBuilds(
     }
     return builds
   }
-  const isOwn = ({ author }: ImageBuild): boolean => author === context.deployerId
+  const isOwn = ({ uploaderId }: ImageBuild): boolean => uploaderId === context.deployerId
   const first = plan(() => true)
   const parents = specs.flatMap((spec) => listParents(spec, first))
   // A new build can read all files of its parent images, and exposes its secrets to their code. So the parents must
-  // have the same author as the new build.
+  // come from the same user as the new build.
   const hasOwnParents = first.every(({ spec }) => spec === undefined || listParents(spec, first).every(isOwn))
   return hasOwnParents ? first : plan((build) => isOwn(build) || parents.every(({ name }) => name !== build.name))
 }
 
 function createBuild({ deployerId }: BuildContext, spec: BuildSpec): ImageBuild {
   const key = computeKey(spec, deployerId !== ADMIN)
-  return ImageBuild.fromPartial({ name: spec.name, service: spec.service, spec, key, author: deployerId })
+  return ImageBuild.fromPartial({ name: spec.name, service: spec.service, spec, key, uploaderId: deployerId })
 }
 
 /**
@@ -66,8 +58,8 @@ function createBuild({ deployerId }: BuildContext, spec: BuildSpec): ImageBuild 
  * @param users the services that get the image
  */
 function findReusable(context: BuildContext, spec: BuildSpec, users: readonly ServiceSpec[]): ImageBuild | undefined {
-  if (spec.noCache || spec.pull) return undefined
-  const build = findNewest(context, spec, users)
+  if (spec.noCache || spec.pull || context.reclaims === true) return undefined
+  const build = findNewest(context, spec)
   if (build === undefined || build.lost || seemsLost(context.view, build, users)) return undefined
   return fitsNodes(context.view, spec, build, users) ? build : undefined
 }
@@ -81,40 +73,24 @@ function computeKey(spec: BuildSpec, isOfDeployer: boolean): string {
   return hash('sha256', JSON.stringify([...inputs, ...contexts.sort()]))
 }
 
-/** Returns the newest build that has the same inputs, and an author whom the services may trust. */
-function findNewest(context: BuildContext, spec: BuildSpec, users: readonly ServiceSpec[]): ImageBuild | undefined {
+/** Returns the newest build that has the same inputs. */
+function findNewest(context: BuildContext, spec: BuildSpec): ImageBuild | undefined {
   const { view, stack, deployerId } = context
   const adminsKey = computeKey(spec, false)
   const deployersKey = computeKey(spec, true)
   for (const { id, builds, error } of imagesOfStack(view, stack)) {
     const build = builds.find(({ key, image }) => image !== '' && (key === adminsKey || key === deployersKey))
     if (build === undefined) continue
-    const author = build.author ?? (build.key === adminsKey ? ADMIN : UNKNOWN_AUTHOR)
-    if (!isTrusted(context, author, users)) continue
+    // An old build records only whether its user was an admin.
+    const uploaderId = build.uploaderId ?? (build.key === adminsKey ? ADMIN : undefined)
     // A release that has failed to deliver its images may have lost them.
     if (error !== '' && builds.every(({ image }) => image !== '')) return undefined
     // A user's later builds start from the base images that its releases record. So another user's base images are
     // dropped: users must not obtain or choose each other's base images.
     const isOwnRelease = view.get('release', id)?.deployerId === deployerId
-    return { ...build, author, bases: isOwnRelease ? build.bases : {} }
+    return { ...build, uploaderId, bases: isOwnRelease ? build.bases : {} }
   }
   return undefined
-}
-
-/**
- * Returns whether the release may reuse an image that `author` built. Equal inputs do not guarantee an equal image,
- * because the author also controls the base images, secrets and cache. So another user reuses the image only while the
- * author could deploy the services itself.
- */
-function isTrusted({ view, stack, deployerId }: BuildContext, author: string, users: readonly ServiceSpec[]): boolean {
-  if (author === ADMIN || author === deployerId) return true
-  const user = findDeployer(view, author)
-  const isStillDeployer =
-    author === UNKNOWN_AUTHOR ? hasDeployers(view, stack) : user !== undefined && mayDeploy(user, stack)
-  const writer = findDeployer(view, deployerId)
-  // The leader adds the writer's placement constraint only later, but the check needs it now.
-  const placed = users.map((spec) => (writer ? withConstraintOf(inStack(view, writer, stack), spec) : spec))
-  return isStillDeployer && placed.every((spec) => mayAuthorRun(view, author, spec))
 }
 
 /**

@@ -11,7 +11,14 @@ import type {
   OpenImageWork,
 } from '../../../../proto/gen/builds.ts'
 import type { BuildSpec, ImageBuild, ReleaseImages, StoredUser } from '../../../../proto/gen/objects.ts'
-import { ADMIN, findBuildContainment, findDeployer, inStack, mayDeploy } from '../../../shared/access/index.ts'
+import {
+  ADMIN,
+  findAccount,
+  findAdminsAccess,
+  findBuildContainment,
+  findDeployer,
+} from '../../../shared/access/index.ts'
+import { inStack, mayDeploy } from '../../../shared/access/index.ts'
 import { toUploadScope } from '../../../shared/releases/built-images.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../shared/base/feature-level.ts'
@@ -59,8 +66,9 @@ function assignBuild(
   attempt: Pick<BuildPlace, 'failedNodeIds' | 'leaderId'>,
 ): BuildStep {
   const { id, stack } = images
-  const { spec, key, author = ADMIN } = build
-  const deployer = requireDeployer(view, images)
+  const { spec, key, uploaderId = ADMIN } = build
+  const deployer = requirePermissions(view, images)
+  const deployerId = view.get('release', id)?.deployerId ?? ADMIN
   const service = view.get('releaseContent', id)?.services.find(({ name }) => name === build.service)?.spec
   const node = chooseBuildNode(view, {
     ...attempt,
@@ -71,20 +79,21 @@ function assignBuild(
     workersOnly: deployer?.spec?.workersOnly === true,
   })
   if (node.id !== build.nodeId) updateBuild(view, images, key, { nodeId: node.id })
-  const containment = findBuildContainment(view, { stack, spec, service, isOfAdmin: deployer === undefined })
+  const containment = findBuildContainment(view, { stack, spec, service, isAdminOnly: deployer === undefined })
   return {
     stack,
     spec,
     key,
     node,
     deployer,
+    isOfAdmin: deployerId === ADMIN,
     containment,
     nodeAddresses: containment?.blocksNodePorts === true ? [...view.list('node')].flatMap(listAddressesOf) : [],
     isPreview: view.byName('gitSource', stack).length > 0,
-    uploadScope: toUploadScope(stack, author),
+    uploadScope: toUploadScope(stack, uploaderId),
     parents: Object.fromEntries(listParents(spec, images.builds).map(({ name, image }) => [name, image])),
     hasBegun: images.builds.some(({ nodeId }) => nodeId !== ''),
-    knownBases: listKnownBases(view, stack, deployer?.id ?? ADMIN),
+    knownBases: listKnownBases(view, stack, deployerId),
     keeperIds: [...listKeepingManagers(view), ...listKeepingWorkers(view, service)],
     architecture: architectureOf(node),
   }
@@ -115,12 +124,13 @@ function listKnownBases(view: ReadView, stack: string, deployerId: string): Buil
   return Object.fromEntries(oldestFirst.flatMap(({ bases }) => Object.entries(bases)))
 }
 
-/** Returns the release's user with its current permissions in the stack, or undefined for an admin. */
-function requireDeployer(view: ReadView, { id, stack }: ReleaseImages): StoredUser | undefined {
+/** Returns the current permissions of a release's builds, or undefined if they have those of an admin. */
+function requirePermissions(view: ReadView, { id, stack }: ReleaseImages): StoredUser | undefined {
   const release = view.get('release', id)
-  if (release === undefined || release.deployerId === ADMIN) return undefined
+  if (release === undefined || release.reclaims === true) return undefined
+  if (release.deployerId === ADMIN) return findAdminsAccess(view, stack)?.user
   const user = findDeployer(view, release.deployerId)
-  if (user !== undefined && mayDeploy(user, stack)) return inStack(view, user, stack)
+  if (user !== undefined && mayDeploy(user, stack)) return inStack(user, findAccount(view, stack))
   throw permissionDenied('not-granted', `user ${release.user} may no longer deploy the stack ${stack}`)
 }
 

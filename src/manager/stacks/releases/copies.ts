@@ -8,6 +8,7 @@ import {
   type Volume,
 } from '../../../../proto/gen/objects.ts'
 import {
+  actForStack,
   isStackAccount,
   authorizeVolumeSource,
   mayDeploy,
@@ -52,9 +53,12 @@ function findCopies(writer: Writer, from: string, services: readonly ReleaseServ
   const plans = planCopies(writer.view, request)
   const deployer = user && { user, facts: writer.view, images: [] }
   const replaced = plans.flatMap((plan) => plan.replaced ?? [])
-  if (deployer)
-    for (const volume of [...plans.map(({ source }) => source), ...replaced]) authorizeVolumeSource(deployer, volume)
-  if (deployer) checkVolumeLimit(deployer, 'DataFrom', replaced.length)
+  if (deployer) {
+    const [ofSource, ofTarget] = [actForStack(deployer, from), actForStack(deployer, writer.stack)]
+    for (const { source } of plans) authorizeVolumeSource(ofSource, source)
+    for (const volume of replaced) authorizeVolumeSource(ofTarget, volume)
+    checkVolumeLimit(ofTarget, 'DataFrom', replaced.length)
+  }
   return { request, plans, replaced }
 }
 

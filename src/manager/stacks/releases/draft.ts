@@ -1,6 +1,5 @@
 /** Collects the changes, warnings and questions of a plan while the planner works on a draft of the store. */
 import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../../../proto/gen/objects.ts'
-import type { VariablesTarget } from '../../../../proto/gen/releases.ts'
 import type { ReleaseChange, ReleasePlan } from '../../../shared/api-types/releases.ts'
 import { naming } from '../../../shared/base/errors.ts'
 import type { Actor } from '../../control/as-user.ts'
@@ -29,10 +28,6 @@ export class Draft {
   variables: VariableRecord | undefined
   /** The stack whose data the release copies, or ''. */
   dataFrom = ''
-  /** The deployers who chose the templates or values, by the name of each service that gets new variable values. */
-  readonly variableAuthors = new Map<string, readonly string[]>()
-  /** The new images that the deployers in `variableAuthors` may use too. */
-  imageProofs: VariablesTarget['proofs'] = []
   /** The services that the release leaves unchanged. The user needs no permission to deploy their specs. */
   readonly untouched = new Set<string>()
   /** The restore points that `rollback --data` restores. */

@@ -1,6 +1,5 @@
 /** The calls that plan, start, show and cancel releases. */
 import { isDeepStrictEqual } from 'node:util'
-import type { GetRequest } from '../../../../proto/gen/control.ts'
 import { Release, ReleaseOrigin, ReleaseState, StepKind } from '../../../../proto/gen/objects.ts'
 import type { GitCommit, ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../../proto/gen/releases.ts'
 import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
@@ -9,9 +8,11 @@ import { readDate } from '../../../shared/base/dates.ts'
 import { conflict, invalidArgument, notFound, permissionDenied } from '../../../shared/base/errors.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../shared/releases/choices.ts'
+import { callerIdOf } from '../../control/as-user.ts'
 import { startImages, listContextNeeds } from '../images/index.ts'
 import { nsToMs } from '../../task-rules/task-life.ts'
 import type { CallContext } from '../../rpc/contract.ts'
+import { markDelegated } from '../../stack-accounts.ts'
 import { containIfNew } from '../../stack-settings.ts'
 import { LARGE_TRANSACTION, type ReadView, type Store, type WriteView } from '../../store/index.ts'
 import { hasIncrementalPoints } from '../../volumes/origin.ts'
@@ -22,12 +23,13 @@ import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
 import { rollBack, stopWaiting } from './ending.ts'
 import { planRelease, type PlannedRelease } from './plan.ts'
 import { watchRoutes } from './plan-routes.ts'
+import { isReclaiming } from './reclaim.ts'
 import { watch } from './recording.ts'
 import { addRelease, contentOf, isDrivenByLeader, isInProgress, listReleases, releaseId } from './records.ts'
 import { MAX_CONTENT_BYTES, sizeOf } from './records.ts'
 import { MAX_NOTES, Run, RunMemory } from './run.ts'
 import { replicasOf } from './specs.ts'
-import { describePendingSettings, listSettingsAuthors } from './variables/settings.ts'
+import { describePendingSettings } from './variables/settings.ts'
 import { actorOf } from './writes.ts'
 
 export interface ReleaseHandlerParts {
@@ -48,7 +50,6 @@ const MAX_TIMEOUT_MS = 24 * 3_600_000
 const ORIGINS = { desired: ReleaseOrigin.DEPLOY, rollback: ReleaseOrigin.ROLLBACK, variables: ReleaseOrigin.VARIABLES }
 
 const reply = (value: unknown): ReleaseReply => ({ json: JSON.stringify(value) })
-const deployerOf = ({ caller }: CallContext): string => (caller.kind === 'user' ? caller.userId : '')
 
 export function releaseHandlers(parts: ReleaseHandlerParts) {
   const { store } = parts
@@ -111,10 +112,6 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
       })
     },
 
-    async listVariableAuthors({ reference }: GetRequest): Promise<ReleaseReply> {
-      return store.view((view) => reply(listSettingsAuthors(view, reference)))
-    },
-
     /**
      * Rolls a running release back, or stops waiting for its rollback.
      * @throws not-found `release-not-found`; permission-denied `user-removed`, `not-granted`; conflict `release-ended`
@@ -127,8 +124,8 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
 }
 
 function permissionsOf(view: ReadView, { stack }: Pick<ReleaseSelector, 'stack'>, call: CallContext) {
-  if (deployerOf(call) === '') return { user: undefined, sees: true, deploys: true }
-  const user = findDeployer(view, deployerOf(call))
+  if (callerIdOf(call) === '') return { user: undefined, sees: true, deploys: true }
+  const user = findDeployer(view, callerIdOf(call))
   if (user === undefined) throw permissionDenied('user-removed', 'the user was removed')
   return { user, sees: maySee(user, stack), deploys: mayDeploy(user, stack) }
 }
@@ -200,7 +197,7 @@ function plan(
   const context = {
     random,
     nowMs: store.clock.wallMs(),
-    deployerId: deployerOf(call),
+    deployerId: callerIdOf(call),
     images,
     samples: usage.samples(),
   }
@@ -218,7 +215,8 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
     stack,
     number: 0,
     user,
-    deployerId: deployerOf(call),
+    deployerId: callerIdOf(call),
+    reclaims: isReclaiming(request),
   })
   store.draft((view) => {
     actorOf(writerOf(view))
@@ -227,7 +225,7 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   })
   const planned = plan(parts, request, call)
   requireConsent(planned.shown, request)
-  if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) {
+  if (request.git === undefined && !isReclaiming(request) && store.view((view) => isRepetition(view, stack, planned))) {
     await store.update((view) => renewVariables(view, stack, planned))
     return planned.number - 1
   }
@@ -235,7 +233,7 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
     for (const prepare of planned.preparations) prepare(actorOf(writerOf(view)), view)
     // Another stack may have started a release since the plan.
     const checkRoutes = watchRoutes(writerOf(view))
-    const number = start(parts, view, planned, { ...request, deployerId: deployerOf(call) })
+    const number = start(parts, view, planned, { ...request, deployerId: callerIdOf(call) })
     checkRoutes()
     return number
   }
@@ -294,6 +292,7 @@ function start(
     commitSubject: planned.commitSubject,
     commitAuthor: planned.commitAuthor,
     acceptedRisks: planned.acceptedRisks,
+    reclaims: isReclaiming(request) || undefined,
     createdAtMs: readDate(parts.clock).latestMs,
     deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
     steps,
@@ -304,6 +303,7 @@ function start(
     notes: notes.slice(-MAX_NOTES / 2),
   }
   if (origin === ReleaseOrigin.DEPLOY) containIfNew(view, stack)
+  if (deployerId !== '') markDelegated(view, stack)
   addRelease(view, release, content)
   if (request.git) parts.recordRelease?.(view, request.git, release, planned.shown.Warnings)
   if (steps.some(({ kind }) => kind === StepKind.DISTRIBUTE)) startImages(view, release, builds)

@@ -1,7 +1,7 @@
-/** Warns about aliases that other stacks can no longer resolve once a deployer takes over an admin's service. */
+/** Warns about aliases that other stacks can no longer resolve after a service's first change in a delegated stack. */
 import type { Service } from '../../../../proto/gen/objects.ts'
-import { isDeployersSpec, nameOf } from '../../../shared/access/index.ts'
-import { isPublicAlias, ownerOf } from '../../../shared/base/stack-labels.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { CONFINED_LABEL, isPublicAlias, ownerOf } from '../../../shared/base/stack-labels.ts'
 import type { ReadView } from '../../store/index.ts'
 
 /**
@@ -10,7 +10,10 @@ import type { ReadView } from '../../store/index.ts'
  */
 export function listAliasWarnings(view: ReadView, before: Service): readonly string[] {
   const spec = view.get('service', before.id)?.spec
-  if (isDeployersSpec(before.spec) || !isDeployersSpec(spec)) return []
+  const [wasConfined, isConfined] = [before.spec, spec].map(
+    (each) => CONFINED_LABEL in (each?.annotations?.labels ?? {}),
+  )
+  if (wasConfined === true || isConfined !== true) return []
   const stack = ownerOf(spec?.annotations?.labels)
   const isShared = (networkId: string): boolean =>
     [view.get('network', networkId), ...view.servicesUsing('network', networkId)].some(
@@ -21,6 +24,6 @@ export function listAliasWarnings(view: ReadView, before: Service): readonly str
     .flatMap(({ aliases }) => aliases.filter((alias) => !isPublicAlias(stack, alias)))
     .map(
       (alias) =>
-        `other stacks will not resolve ${alias}, because a deployer's alias with "." or "_" works only in its stack; let them use ${nameOf(before)}`,
+        `other stacks will not resolve ${alias}, because an alias with "." or "_" works only inside a delegated stack; let them use ${nameOf(before)}`,
     )
 }

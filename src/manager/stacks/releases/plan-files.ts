@@ -150,9 +150,7 @@ function chooseVersion(draft: Draft, kind: PayloadKind, spec: SecretSpec) {
   }
   const id = newClusterObjectId(draft.writer.random)
   const add = kind === 'secret' ? addSecret : addConfig
-  draft.prepare(`${kind} ${name}`, (actor) =>
-    add(actor.view, id, actor.claimObject({ ...spec, annotations }), draft.writer.deployerId),
-  )
+  draft.prepare(`${kind} ${name}`, (actor) => add(actor.view, id, actor.claimObject({ ...spec, annotations })))
   draft.created.push({ kind, id })
   draft.changes.push({
     Action: 'create',

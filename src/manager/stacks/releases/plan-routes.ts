@@ -31,7 +31,7 @@ export function watchRoutes(writer: Writer): () => readonly string[] {
       const text = `service ${own.name} and ${rival} compete for the requests of ${own.rule}; ${advice}`
       // A deployer's route blocks an admin's release only if its host was granted by exact name.
       const isOverruled = other.hasLost || (other.confined && own.host === '')
-      const grant = `; or take the host from its deployers, with "essaim user update USER --domain-rm ${other.host}"`
+      const grant = `; or take the host from that stack, with "essaim stack revoke ${other.stack} --domain ${other.host}"`
       const remedy = other.confined && writer.deployerId === '' ? grant : ''
       if (!isOverruled && !known.has(keyOf(conflict))) throw failedPrecondition('route-conflict', text + remedy)
       return other.hasLost ? `service ${own.name} takes ${other.host} from ${rival}` : text

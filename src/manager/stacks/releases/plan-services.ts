@@ -1,10 +1,10 @@
 /** Plans the changes of a stack's services, by making them on the draft in the order of the release. */
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, NodeAvailability, PublishMode, ReleaseService, StepKind } from '../../../../proto/gen/objects.ts'
-import type { ImageBuild, NetworkAttachmentConfig, ReleaseDependency } from '../../../../proto/gen/objects.ts'
+import type { ImageBuild, ReleaseDependency } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../proto/gen/releases.ts'
-import { hasDeployers, imagesIn, nameOf, withoutShortName } from '../../../shared/access/index.ts'
+import { findAdminsAccess, imagesIn, keepAdminSettings, nameOf } from '../../../shared/access/index.ts'
 import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
 import { isPlaceholder } from '../../../shared/releases/built-images.ts'
 import { failedPrecondition, invalidArgument, naming } from '../../../shared/base/errors.ts'
@@ -32,9 +32,10 @@ import { observe } from './observe.ts'
 import { after, listDeclaredNeeds, sortByNeeds, toWriteSteps, withJointStarts, withRemovals } from './order.ts'
 import { withoutNeedlessUserns } from './plan-containment.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
+import { collectGrants } from './plan-grants.ts'
 import { askAboutUsedServices, listPossibleBackends } from './plan-prunes.ts'
 import { planSlotVolumes } from './plan-slot-volumes.ts'
-import { findService, listReleases, newStep, releaseId, stackOfSpec } from './records.ts'
+import { findService, listReleases, newStep, releaseId } from './records.ts'
 import {
   isScheduled,
   listFieldChanges,
@@ -230,7 +231,7 @@ function tryAll(
   const { view, stack, number } = draft.writer
   // The user needs no proof of access to images that the cluster builds from the stack's files.
   const images = [...draft.images, ...provenImages(view, releaseId(stack, number)), ...builds.map(({ name }) => name)]
-  return all.map((entry) => {
+  return collectGrants(draft.writer, all, (entry) => {
     const spec = withFiles(withImages(entry.spec, builds), files)
     // In a rollback, the entry still has `lacksMemory` from the earlier release.
     const sent = planSlotVolumes(draft, { ...entry, spec, lacksMemory: undefined })
@@ -257,12 +258,15 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
   const current = findService(view, stack, sent.name)
   const task = sent.spec.task && {
     ...withoutNeedlessUserns(draft.writer, sent.spec.task, current),
-    networks: sent.spec.task.networks.map((config) => keepWithoutShortName(draft, config, current)),
-    forceUpdate: current?.spec?.task?.forceUpdate ?? 0,
+    // A deployer may have changed the files of a container.
+    forceUpdate: (current?.spec?.task?.forceUpdate ?? 0) + (draft.writer.reclaims === true ? 1 : 0),
   }
   if (draft.untouched.has(sent.name) && current?.spec)
     return { ...UNCHANGED, current, entry: { ...sent, ...readTraits(current), spec: current.spec } }
   const { service, warnings } = deployService(draft.writer, { ...sent, spec: { ...sent.spec, task } }, images)
+  // These specs come from stored templates, which a deployer may have written.
+  const access = draft.kind === 'variables' ? findAdminsAccess(view, stack) : undefined
+  if (access !== undefined) keepAdminSettings(access, current, service)
   // Simulate the allocator, which frees the old ports before the next service asks for them.
   view.update('service', { ...service, endpoint: undefined })
   const entry = {
@@ -289,19 +293,6 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
   const isShown = Kind === 'job' || effects.startsTasks || (!isSame && Fields.length > 0)
   const change = isShown ? { ...about, Effect, Fields } : undefined
   return { entry, current, differs: !isSame || hasNewLogin || effects.startsTasks, ...effects, change }
-}
-
-/**
- * Omits the service's short name on another stack's network if the running service lacks it there. A deployer's release
- * removes that alias. If an admin's release added it back, alternating releases would replace the tasks every time.
- */
-function keepWithoutShortName({ writer }: Draft, config: NetworkAttachmentConfig, current: Service | undefined) {
-  const { view, stack } = writer
-  const network = view.byName('network', config.target)[0]
-  const running = current?.spec?.task?.networks.find(({ target }) => target === network?.id)
-  if (current === undefined || running === undefined || stackOfSpec(network?.spec) === stack) return config
-  const lacksIt = withoutShortName(running, stack, nameOf(current)).aliases.length === running.aliases.length
-  return lacksIt && hasDeployers(view, stack) ? withoutShortName(config, stack, nameOf(current)) : config
 }
 
 /** The official images read these variables only when they create the database. */

@@ -5,6 +5,7 @@
 import { MountType, NodeRole } from '../../../../proto/gen/objects.ts'
 import type { Mount, Node, ReleaseService, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../proto/gen/releases.ts'
+import { isDelegated } from '../../../shared/access/index.ts'
 import { ESSAIM_SOCKET, isDockerSocket } from '../../../shared/base/engine-sockets.ts'
 import { belongsOn, takesTasks } from '../../placement/index.ts'
 import { containerOf } from '../../service-state.ts'
@@ -54,8 +55,8 @@ function getsSocket(writer: Writer, entry: ReleaseService): boolean {
   const running = listRunningBinds(writer, entry)
   // It may be meant for a dockerd that runs beside Essaim.
   if (running.some(isDockerSocket)) return false
-  // Only an admin can accept the risk. A preview is always released as a deployer.
-  return writer.deployerId === '' || running.includes(ESSAIM_SOCKET)
+  // A delegated stack is refused for either socket, so its error names the one in the file.
+  return writer.reclaims === true || !isDelegated(writer.view, writer.stack) || running.includes(ESSAIM_SOCKET)
 }
 
 function withSocket(spec: ServiceSpec): ServiceSpec {

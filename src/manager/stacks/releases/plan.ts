@@ -6,9 +6,9 @@ import { hash } from 'node:crypto'
 import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../../../../proto/gen/objects.ts'
 import type { Release, ReleaseService, ReleaseStep } from '../../../../proto/gen/objects.ts'
 import { DesiredStack, type ReleaseRequest } from '../../../../proto/gen/releases.ts'
-import { checkSpecSize, nameOf } from '../../../shared/access/index.ts'
+import { actForStack, checkSpecSize, isDelegated, nameOf } from '../../../shared/access/index.ts'
 import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../../shared/api-types/releases.ts'
-import { invalidArgument, naming } from '../../../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument, naming } from '../../../shared/base/errors.ts'
 import { requireLevel, TRAFFIC_CHECK_LEVEL } from '../../../shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../shared/releases/choices.ts'
@@ -19,7 +19,6 @@ import type { ReadView } from '../../store/index.ts'
 import { describeStranding } from '../../volumes/index.ts'
 import { restoresData } from '../../../shared/api-types/release-texts.ts'
 import { listServices } from '../../stack-index.ts'
-import { checkAuthors } from './authors.ts'
 import { planConsent } from './consent.ts'
 import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
@@ -41,6 +40,7 @@ import { planSeeds } from './plan-seeds.ts'
 import { planServices, type ServicePlan } from './plan-services.ts'
 import { planAdoptions } from './plan-slot-volumes.ts'
 import { planSocket } from './plan-socket.ts'
+import { isReclaiming, planReclaim } from './reclaim.ts'
 import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } from './records.ts'
 import { planRollback } from './rollback.ts'
 import { planTakeovers } from './takeovers.ts'
@@ -82,8 +82,10 @@ export interface PlanContext extends Pick<Writer, 'view' | 'random' | 'nowMs' | 
 export function planRelease(context: PlanContext, request: ReleaseRequest): PlannedRelease {
   const { view } = context
   const { stack, user, target } = request
-  const writer = { ...context, stack, user, number: (listReleases(view, stack)[0]?.number ?? 0) + 1 }
-  actorOf(writer)
+  const number = (listReleases(view, stack)[0]?.number ?? 0) + 1
+  const writer = { ...context, stack, user, number, reclaims: isReclaiming(request) }
+  const deployer = actorOf(writer).user
+  if (deployer !== undefined) actForStack({ user: deployer, facts: view, images: [] }, stack)
   if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')
   const draft = new Draft(writer, [...context.images], target.$case, context.samples)
   draft.warnings.push(...request.warnings)
@@ -98,7 +100,7 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
     return planStack(draft, request, planApplication(draft, { ...target.value, changed }), 0)
   }
   if (target.$case === 'desired') {
-    const desired = target.value
+    const desired = writer.reclaims ? planReclaim(draft, target.value) : target.value
     containIfNew(view, stack)
     draft.questions.push(...desired.questions.map(({ id, text }) => ({ ID: id, Text: text })))
     draft.dataFrom = desired.dataFrom
@@ -123,8 +125,8 @@ function planStack(draft: Draft, request: ReleaseRequest, desired: DesiredStack,
   const planned = planServices(draft, desired, files)
   const { builds } = planned
   checkFailedLookups(draft, request)
-  const authored = checkAuthors({ draft, desired, plan: planned, rollbackTo })
-  const services = planPorts(draft, existing, planData(draft, { ...request, existing }, authored))
+  requireNoCopiedBuilds(draft, desired, builds)
+  const services = planPorts(draft, existing, planData(draft, { ...request, existing }, planned.services))
   const { steps, points } = planDataSteps(draft, desired, planned)
   if (draft.kind === 'desired') {
     planUnusedFiles(draft, files, desired.prune)
@@ -175,6 +177,17 @@ function planStack(draft: Draft, request: ReleaseRequest, desired: DesiredStack,
     restored,
     notes,
   }
+}
+
+/**
+ * The dashboard takes Dockerfiles from an earlier release, and its user cannot review them. In a delegated stack, such
+ * a build could read the files that this user has uploaded.
+ */
+function requireNoCopiedBuilds({ writer }: Draft, { inputsFrom }: DesiredStack, builds: readonly ImageBuild[]): void {
+  const unbuilt = builds.find(({ image }) => image === '')
+  if (inputsFrom === undefined || unbuilt === undefined || !isDelegated(writer.view, writer.stack)) return
+  const problem = `${unbuilt.service} needs a new build, which a delegated stack makes only from your own files`
+  throw failedPrecondition('deployer-inputs', `${problem}; deploy it from its directory with "essaim stack deploy"`)
 }
 
 /**

@@ -1,7 +1,7 @@
-/** Lets an admin's release take the names and ports that deployers of other stacks have used first. */
+/** Lets an admin's release take the names and ports that delegated stacks have used first. */
 import { PublishMode, type PortConfig, type ReleaseService, type Service } from '../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../proto/gen/releases.ts'
-import { hasDeployers, isDeployersSpec, nameOf } from '../../../shared/access/index.ts'
+import { isDelegated, nameOf } from '../../../shared/access/index.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { nextSpecVersion } from '../../service-state.ts'
 import { removeService, writeService } from '../../service-versions.ts'
@@ -10,7 +10,7 @@ import { listPublishers } from '../../published-ports.ts'
 import type { Draft } from './draft.ts'
 
 /**
- * Takes the names and ports that the release needs from the deployers of other stacks. The admin must agree, because a
+ * Takes the names and ports that the release needs from delegated stacks. The admin must agree, because a
  * mistaken port would stop a colleague's service. While the release runs, deployers cannot take them again.
  */
 export function planTakeovers(draft: Draft, { services, networks }: DesiredStack): void {
@@ -19,15 +19,15 @@ export function planTakeovers(draft: Draft, { services, networks }: DesiredStack
   for (const { id, spec } of networks.flatMap((each) => view.byName('network', nameOf({ spec: each })))) {
     const Name = nameOf({ spec })
     const owner = ownerOf(spec?.annotations?.labels)
-    if (!stack.startsWith(`${owner}_`) || !hasDeployers(view, owner)) continue
+    if (!stack.startsWith(`${owner}_`) || !isDelegated(view, owner)) continue
     // Tasks refer to the network by id, so renaming it does not disturb them.
     const name = `${owner}_${id}`
     const Text = `the network ${Name} of the stack ${owner} has the name that ${stack} needs. It would be renamed to ${name} immediately`
     draft.questions.push({ ID: `take-from:${Name}`, Text })
-    draft.prepare(`network ${Name}`, (actor) => {
-      const network = actor.view.get('network', id)
+    draft.prepare(`network ${Name}`, (_actor, whole) => {
+      const network = whole.get('network', id)
       const annotations = { name, labels: spec?.annotations?.labels ?? {} }
-      if (network?.spec) actor.view.update('network', { ...network, spec: { ...network.spec, annotations } })
+      if (network?.spec) whole.update('network', { ...network, spec: { ...network.spec, annotations } })
     })
   }
 }
@@ -52,15 +52,15 @@ function takeFromServices(draft: Draft, desired: readonly ReleaseService[]): voi
     const owner = ownerOf(spec?.annotations?.labels)
     const hasName = desired.some(({ name }) => name === Name)
     const lost = new Set(spec?.endpoint?.ports.filter(isClaimed).map(({ publishedPort }) => publishedPort))
-    if (!isDeployersSpec(spec) || owner === stack || !(hasName || lost.size > 0)) continue
+    if (owner === stack || !(hasName || lost.size > 0) || !isDelegated(view, owner)) continue
     const what = hasName ? 'name' : `port ${[...lost].join(', ')}`
     const Text = `the service ${Name} of the stack ${owner} has the ${what} that ${stack} needs. It would ${hasName ? 'be removed' : 'lose it'} immediately, even if this release fails`
     draft.questions.push({ ID: `take-from:${Name}`, Text })
     const change = { cause: `gave the ${what} to the stack ${stack}`, user: user || undefined, atMs: nowMs }
-    draft.prepare(`service ${Name}`, (actor) => {
-      const service = actor.view.get('service', id)
-      if (service !== undefined && hasName) removeService(actor.view, id)
-      else if (service !== undefined) writeService(actor.view, withoutPorts(actor.view, service, isClaimed), change)
+    draft.prepare(`service ${Name}`, (_actor, whole) => {
+      const service = whole.get('service', id)
+      if (service !== undefined && hasName) removeService(whole, id)
+      else if (service !== undefined) writeService(whole, withoutPorts(whole, service, isClaimed), change)
     })
   }
 }

@@ -6,19 +6,12 @@ import {
   type ReleaseService,
   type ServiceSpec,
 } from '../../../../proto/gen/objects.ts'
-import {
-  findDeployer,
-  inStack,
-  imagesIn,
-  checkResourceLimits,
-  keepOffManagers,
-  mayDeploy,
-  refusal,
-} from '../../../shared/access/index.ts'
+import { ADMIN, checkResourceLimits, findAdminsAccess, imagesIn, mayDeploy } from '../../../shared/access/index.ts'
+import { refusal, withConstraintOf } from '../../../shared/access/index.ts'
 import { notImplemented } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
-import { actAs, type Actor } from '../../control/as-user.ts'
+import { actAs, actWithoutChecks, type Actor } from '../../control/as-user.ts'
 import { find } from '../../control/references.ts'
 import { addService, changeService } from '../../control/services.ts'
 import { validateServiceSpec } from '../../control/validate/service.ts'
@@ -42,13 +35,15 @@ export interface Writer {
   /** As in `Release`. */
   readonly user: string
   readonly deployerId: string
+  readonly reclaims?: boolean | undefined
 }
 
 /**
  * Returns the actor through which the release writes, with the current permissions of the release's user.
  * @throws permission-denied `not-granted` if the user may not deploy the stack; the errors of `actAs`
  */
-export function actorOf({ view, deployerId, stack }: Writer, images: readonly string[] = []): Actor {
+export function actorOf({ view, deployerId, stack, reclaims }: Writer, images: readonly string[] = []): Actor {
+  if (reclaims === true && deployerId === ADMIN) return actWithoutChecks(view)
   const actor = actAs(view, deployerId, images)
   if (actor.user === undefined || mayDeploy(actor.user, stack)) return actor
   throw refusal(actor.user, '', `change the stack ${stack}`, ['Stacks', stack])
@@ -133,7 +128,7 @@ export function dropService(writer: Writer, { id }: Service): void {
 /**
  * Restores the spec that a service had before the release. A job or a setup service does not run again.
  *
- * A rollback must work even if the user has lost grants, so only the limits are checked. Without that check, a deployer
+ * A rollback must work even if the stack has lost grants, so only the limits are checked. Otherwise a deployer
  * could free resources in a release, use them elsewhere, and then cancel the release.
  * @throws permission-denied `not-granted`; the errors of `validateServiceSpec`, `addService` and `changeService`
  */
@@ -145,11 +140,11 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
     isRollback: true,
     atMs: nowMs,
   }
-  const user = findDeployer(view, writer.deployerId)
-  const spec = user ? keepOffManagers(inStack(view, user, writer.stack), earlier) : earlier
+  const access = findAdminsAccess(view, writer.stack)
+  const spec = access ? withConstraintOf(access.user, earlier) : earlier
   validateServiceSpec(spec)
-  if (user)
-    checkResourceLimits({ user, facts: view, images: [] }, current, { ...(current ?? Service.create()), spec }, true)
+  if (access && writer.deployerId !== ADMIN)
+    checkResourceLimits(access, current, { ...(current ?? Service.create()), spec }, true)
   if (current === undefined) {
     const id = newClusterObjectId(writer.random)
     addService(view, id, spec, change, findStackTraits(writer))

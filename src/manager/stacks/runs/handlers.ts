@@ -5,7 +5,6 @@ import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import type { CreateRunRequest, RunStatus } from '../../../../proto/gen/runs.ts'
 import {
   ADMIN,
-  inStack,
   authorizeEntry,
   authorizeOneOff,
   checkSpecSize,
@@ -19,8 +18,7 @@ import { notFound } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { listSources } from '../../backup/restores.ts'
-import { actAs } from '../../control/as-user.ts'
-import { authorOf } from '../../control/authors.ts'
+import { actAs, callerIdOf } from '../../control/as-user.ts'
 import { validateServiceSpec } from '../../control/validate/service.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import type { OneOffTask } from '../../service-state.ts'
@@ -90,7 +88,7 @@ export function runHandlers(parts: RunParts) {
 
 /** Returns the calling deployer, or undefined for an admin. */
 function findCaller(view: WriteView, call: CallContext): Deployer | undefined {
-  const { user } = actAs(view, authorOf(call), [])
+  const { user } = actAs(view, callerIdOf(call), [])
   return user && { user, facts: view, images: [] }
 }
 
@@ -99,14 +97,14 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Create
   const { stack } = request
   const deployer = findCaller(view, call)
   // Authorise first, because the other errors reveal the names of the stack's services.
-  if (deployer) requireEntryPermissions(deployer, stack)
+  const account = deployer && requireEntryPermissions(deployer, stack).user
   const { model, dependencies } = prepareModels({ view, random, stack }, request.service)
-  const newIdentity = () => ({ id: newClusterObjectId(random), userId: authorOf(call), nowMs: store.clock.wallMs() })
+  const newIdentity = () => ({ id: newClusterObjectId(random), userId: callerIdOf(call), nowMs: store.clock.wallMs() })
   const add = ({ spec }: TaskModel, requested: Task): void => {
     const asked = { ...spec, task: requested.spec }
     if (deployer) checkSpecSize(deployer, asked)
     validateServiceSpec(asked)
-    const confined = deployer ? withConstraintOf(inStack(view, deployer.user, stack), asked) : asked
+    const confined = account ? withConstraintOf(account, asked) : asked
     const task = deployer ? claimOneOff(deployer, { ...requested, spec: confined.task }) : requested
     if (deployer) authorizeOneOff(deployer, task)
     view.create('task', task)
@@ -124,7 +122,7 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Create
 /** Returns the task of a run. A deployer can find only its own runs. */
 function requireRun(view: ReadView, id: string, call: CallContext): OneOffTask {
   const task = findOneOffTask(view, id)
-  if (task !== undefined && [ADMIN, task.oneOff.userId].includes(authorOf(call))) return task
+  if (task !== undefined && [ADMIN, task.oneOff.userId].includes(callerIdOf(call))) return task
   throw notFound('no-such-run', `run ${id} not found`)
 }
 

@@ -100,6 +100,8 @@ export const StackGit = z.object({
   /** The services that somebody has changed by hand since the last release from git. */
   Drift: TEXTS,
   Previews: z.optional(PreviewOptions),
+  /** Only in the response to the change that delegates the stack: its new grants, as options of `stack grant`. */
+  Granted: z.optional(TEXT),
   /** The stack's own branch comes first, once the repository was read. */
   Branches: z.array(FollowedBranch),
 })

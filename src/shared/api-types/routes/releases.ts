@@ -233,13 +233,11 @@ export const ReleaseRequest = z.object({
   RegistryAuth: z.optional(TEXT_MAP),
   /** A stack from which the volumes of this new stack are filled. */
   DataFrom: z.optional(TEXT),
-  /**
-   * The `Version` of the stack's variables from which the request was made. It is refused if they have changed since.
-   */
-  VariablesVersion: z.optional(z.int()),
-  /**
-   * The release from whose `Inputs` the client has copied `Build` and `Shipped`. Another user's inputs start no build.
-   */
+  /** Makes a delegated stack admin-only. The release removes all other services, and keeps no image. */
+  AdminOnly: z.optional(FLAG),
+  /** No stored value has chosen the client's files, variables or images. A delegated stack needs this. */
+  LimitsVariables: z.optional(FLAG),
+  /** The release from whose `Inputs` the client has copied `Build` and `Shipped`. A delegated stack builds none. */
   InputsFrom: z.optional(z.int()),
   /**
    * The files that each volume gets as the `Image` of its seed, as `FileList` in src/shared/api-types/seeds.ts. Without

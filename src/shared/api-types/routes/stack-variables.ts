@@ -5,10 +5,8 @@ import { FLAG, TEXT, TEXT_MAP, TEXTS, type Infer, type RouteTable } from './decl
 export const StackVariablesBody = z.object({
   /** By their keys: `NAME`, or `FILE:NAME` for a variable that only this env file gets. */
   Variables: TEXT_MAP,
-  /** The names that a deployer has set or removed, and no admin since. Missing if there are none. */
-  Unconfirmed: z.optional(TEXTS),
-  /** Comes with `Unconfirmed`. A release that is made from these values sends it back as `VariablesVersion`. */
-  Version: z.optional(z.int()),
+  /** Set if others than admins may have written the values. */
+  Delegated: z.optional(FLAG),
 })
 export type StackVariablesBody = Infer<typeof StackVariablesBody>
 

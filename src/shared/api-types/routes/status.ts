@@ -32,6 +32,7 @@ export const ProblemKind = z.enum([
   'not-contained',
   'port-blocked',
   'port-exposed',
+  'exceeds-grants',
   'route-conflict',
   'proxy',
   'route-invalid',

@@ -5,12 +5,12 @@ import { between, FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable 
 
 const GRANT_LISTS = Object.fromEntries(GRANT_NAMES.map((name) => [name, TEXTS])) as Record<GrantName, typeof TEXTS>
 
-/** Limits for all stacks of a deployer together. 0 means the default, which is no limit for memory and CPU. */
+/** The limits of a delegated stack. A user has only `ImageBytes`. 0 means the default: no limit for memory and CPU. */
 export const UserLimits = z.object({
   MemoryBytes: INTEGER,
   NanoCPUs: INTEGER,
   Tasks: INTEGER,
-  /** For `docker load`, on each manager. */
+  /** For a stack's builds, or for a user's `docker load` on each manager. */
   ImageBytes: INTEGER,
   /** Keeps the tasks off the managers. */
   WorkersOnly: z.optional(FLAG),
@@ -21,7 +21,7 @@ export const UserSpecJson = z.object({
   Name: z.optional(TEXT),
   /** `viewer`, `deployer` or `admin`. */
   Role: z.optional(TEXT),
-  /** What the user may use, as the flags of `essaim user add` give it. */
+  /** A user has only `Stacks` and `ViewedStacks`. The others are the options of `essaim stack grant`. */
   Grants: z.optional(z.partial(z.object(GRANT_LISTS))),
   Limits: z.optional(z.partial(UserLimits)),
 })
@@ -32,6 +32,8 @@ export const UserJson = z.object({
   Version: z.object({ Index: INTEGER }),
   Spec: z.required(UserSpecJson),
   Certificates: z.array(z.object({ Fingerprint: TEXT, Expires: TIME })),
+  /** For the account of a stack: everything in the stack must fit these grants. */
+  Delegated: z.optional(FLAG),
   /** Only in the response to a change: lines that say what the user gets with the stacks that are new to it. */
   Handover: z.optional(z.array(TEXT)),
 })

@@ -42,7 +42,9 @@ export const BUILD_ORDER = z.object({
   extraHosts: TEXTS,
   noNetwork: z.boolean(),
   shmBytes: z.number(),
+  /** True for every build of a delegated stack. */
   isOfDeployer: z.boolean(),
+  isOfAdmin: z.optional(z.boolean()),
   isPreview: z.optional(z.boolean()),
   /** Absent unless the stack is contained. */
   containment: z.optional(

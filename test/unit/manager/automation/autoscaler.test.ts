@@ -5,7 +5,6 @@ import { UsageReport } from '../../../../proto/gen/usage.ts'
 import { parsePolicies } from '../../../../src/manager/automation/policy.ts'
 import { needOf } from '../../../../src/manager/automation/scale-plan.ts'
 import { BROKEN, image, Leader, replicated, ROUTE, specOf, withImage } from './leader.ts'
-import { call } from '../control/cluster.ts'
 
 const RANGE = { 'essaim.scale.max': '5', 'essaim.scale.quiet': '30s' }
 const BY_REQUESTS = { ...RANGE, ...ROUTE, 'essaim.scale.requests': '100' }
@@ -85,7 +84,7 @@ for (const [what, changes, seconds] of [
     const sleep = { 'essaim.scale.min': '0', 'essaim.scale.quiet': '10s', 'essaim.scale.with-stack': 'true' }
     const labels = { ...sleep, 'com.docker.stack.namespace': 'shop' }
     const leader = await Leader.with({ ...ROUTE, ...labels })
-    await leader.control.createService({ spec: specOf({}, { ...changes, annotations: { name: 'db', labels } }) }, call)
+    await leader.control.createService({ spec: specOf({}, { ...changes, annotations: { name: 'db', labels } }) })
     assert.equal(await under(leader, 0, 30), 0)
     assert.equal(await under(leader, 1, seconds), 0)
     assert.equal(await under(leader, 1, 7), 1)
@@ -95,7 +94,7 @@ test('the database of a stack stops only after the service with the route', asyn
   const labels = { 'essaim.scale.min': '0', 'essaim.scale.with-stack': 'true', 'com.docker.stack.namespace': 'shop' }
   const leader = await Leader.with({ ...ROUTE, ...labels, 'essaim.scale.quiet': '30s' })
   const annotations = { name: 'db', labels: { ...labels, 'essaim.scale.quiet': '10s' } }
-  await leader.control.createService({ spec: specOf({}, { annotations }) }, call)
+  await leader.control.createService({ spec: specOf({}, { annotations }) })
   assert.equal(await under(leader, 0, 25), 2)
   assert.equal(await under(leader, 0, 20), 0)
 })

@@ -25,7 +25,6 @@ import { containerOf } from '../../../../src/manager/service-state.ts'
 import type { LeaderLoop } from '../../../../src/manager/store/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 import { memoryStore } from '../control/cluster.ts'
-import { call } from '../control/cluster.ts'
 
 export type SpecChanges = Parameters<typeof ServiceSpec.fromPartial>[0]
 
@@ -89,7 +88,7 @@ export class Leader {
     await leader.store.update((view) => view.create('network', ingress))
     await leader.addNode('n1')
     await leader.elect()
-    await leader.control.createService({ spec: specOf(labels, changes) }, call)
+    await leader.control.createService({ spec: specOf(labels, changes) })
     await leader.pass(1)
     return leader
   }
@@ -132,7 +131,7 @@ export class Leader {
   /** Updates the service, or rolls it back without a spec. Returns the warnings. */
   async update(spec?: ServiceSpec, version = this.service.meta!.version): Promise<readonly string[]> {
     const request = { reference: 'app', version, spec, rollback: spec === undefined, registryAuthFrom: '' }
-    return (await this.control.updateService(request, call)).warnings
+    return (await this.control.updateService(request)).warnings
   }
 
   async pass(seconds: number): Promise<void> {

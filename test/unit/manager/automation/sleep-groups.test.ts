@@ -1,13 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { findSleepGroups } from '../../../../src/manager/automation/sleep-groups.ts'
-import { call } from '../control/cluster.ts'
 import { Leader, ROUTE, specOf } from './leader.ts'
 
 test('a request does not take the task of a database that is falling asleep for one that has woken', async () => {
   const labels = { 'essaim.scale.min': '0', 'essaim.scale.with-stack': 'true', 'com.docker.stack.namespace': 'shop' }
   const leader = await Leader.with({ ...ROUTE, ...labels })
-  await leader.control.createService({ spec: specOf({}, { annotations: { name: 'db', labels } }) }, call)
+  await leader.control.createService({ spec: specOf({}, { annotations: { name: 'db', labels } }) })
   await leader.pass(5)
   const { store, service: site } = leader
   const ids = new Set(store.view((view) => [...view.list('service')].map(({ id }) => id)))

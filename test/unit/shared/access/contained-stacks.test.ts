@@ -1,7 +1,7 @@
 /** Which stacks are contained, and who can change that. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ControlService, PutUserRequest } from '../../../../proto/gen/control.ts'
+import { ControlService } from '../../../../proto/gen/control.ts'
 import { BuildSpec, ContainerSpec, MountType, NetworkSpec, TaskState, Volume } from '../../../../proto/gen/objects.ts'
 import { UpdateConfig, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { CreateRunRequest, type RunStatus } from '../../../../proto/gen/runs.ts'
@@ -9,7 +9,7 @@ import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.
 import { findBuildContainment } from '../../../../src/shared/access/index.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRequest, toRollback, type ReleaseScene } from '../../../sim/release-scene.ts'
-import { Team, toChangedRequest, desiredStackOf } from './team.ts'
+import { grant, Team, toChangedRequest, desiredStackOf } from './team.ts'
 
 type Settings = Parameters<typeof ContainerSpec.fromPartial>[0]
 
@@ -41,13 +41,7 @@ async function createAsDockerDoes(scene: ReleaseScene): Promise<void> {
 const contain = (scene: ReleaseScene, contained: boolean) =>
   scene.ask(ControlService.setStackContainment, { stack: 'shop', contained })
 
-function grantReach(scene: ReleaseScene, ...values: string[]) {
-  const reference = 'stack:shop'
-  const version = scene.view.get('user', reference)?.meta?.version ?? 0
-  const grants = { Stacks: { values: ['shop'] }, Reach: { values } }
-  const spec = { annotations: { name: reference }, role: 'deployer', grants }
-  return scene.ask(ControlService.putUser, PutUserRequest.create({ reference, version, spec }))
-}
+const grantReach = (scene: ReleaseScene, ...Reach: string[]) => grant(scene, { Reach })
 
 const runCommand = (scene: ReleaseScene) =>
   scene.ask<RunStatus>(
@@ -64,8 +58,8 @@ test("a release contains a new stack, with its commands and builds, also when Do
   const { taskId } = await runCommand(scene)
   assert.deepEqual(scene.view.get('task', taskId)?.containment, CONTAINED)
   const spec = BuildSpec.create({ extraHosts: ['host:host-gateway'] })
-  const ofBuild = (isOfAdmin: boolean) =>
-    findBuildContainment(scene.view, { stack: 'shop', spec, service: undefined, isOfAdmin })
+  const ofBuild = (isAdminOnly: boolean) =>
+    findBuildContainment(scene.view, { stack: 'shop', spec, service: undefined, isAdminOnly })
   assert.deepEqual([ofBuild(false), ofBuild(true)], [CONTAINED, { ...CONTAINED, blocksNodePorts: false }])
 
   await scene.remove('shop_web')
@@ -181,17 +175,18 @@ const HOST_USES: Readonly<Record<string, Settings>> = {
   },
 }
 
-test("the plan says once why a service keeps the host's ids, and a deployer can choose none of the reasons", async () => {
-  const team = await Team.start()
-  const { scene } = team
+test("the plan says once why a service keeps the host's ids, and a delegated stack can have none of the reasons", async () => {
+  const { scene } = await Team.start()
+  const delegated = await Team.start()
   for (const [reason, settings] of Object.entries(HOST_USES)) {
     const { Warnings } = await scene.plan(withSettings(settings))
     assert.ok(Warnings.includes(`shop_web keeps the host's user ids, because it ${reason}`), reason)
-    await assert.rejects(
-      team.as('mallory', () => scene.plan(withSettings(settings))),
-      REFUSED,
-      reason,
-    )
+    for (const member of ['mallory', 'admin'] as const)
+      await assert.rejects(
+        delegated.as(member, (own) => own.plan(withSettings(settings))),
+        REFUSED,
+        reason,
+      )
   }
   await scene.deploy(withSettings({ privileged: true }))
   assert.deepEqual(await readRunning(scene), [{ ...CONTAINED, ownIds: false }])
@@ -223,13 +218,17 @@ test('the plan warns of an external volume, unless a node has reported it as a p
   assert.deepEqual(await listWarnings(), [])
 })
 
-test("only an admin's host-gateway opens the nodes, and a deployer cannot run a command there", async () => {
+test('host-gateway opens the nodes to an admin-only stack, and a delegated stack needs a grant for that', async () => {
   const team = await Team.start()
   const { scene } = team
   const request = withSettings({ hosts: ['host-gateway host.docker.internal'] })
   await scene.deploy(request)
   assert.deepEqual(await readRunning(scene), [{ ...CONTAINED, blocksNodePorts: false }])
-  await assert.rejects(team.as('mallory', runCommand), /--reach node-ports/)
+  await team.as('mallory', runCommand)
+  assert.deepEqual(scene.view.get('user', 'stack:shop')?.spec?.grants['Reach']?.values, ['node-ports'])
+  await scene.run(20_000)
+  await scene.remove('shop_web')
+  await grantReach(scene)
 
   const { Warnings } = await team.as('mallory', () => scene.plan(request))
   assert.match(Warnings.join(), /reaches only published ports at host-gateway/)

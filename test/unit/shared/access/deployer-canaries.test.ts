@@ -1,8 +1,10 @@
 /**
- * An admin and two deployers act in any order, and nobody answers a question with yes. All that mallory writes is a
- * canary: it has her name in it. No service may ever have both a canary and something that she could not reach herself.
+ * An admin and two deployers act in any order. The stack starts admin-only, and the admin delegates it or takes it
+ * back at any time. All that mallory writes is a canary: it has her name in it. No service may ever have both a canary
+ * and something that her stack cannot be granted.
  *
- * volume-canaries.test.ts adds running tasks, volumes and a hostile worker.
+ * volume-canaries.test.ts adds running tasks, volumes and a hostile worker. essaimd decides about images, so
+ * test/escape/releases.test.ts has the attacks on private ones.
  *
  * SEED chooses other sequences, and more of them.
  */
@@ -19,21 +21,18 @@ import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { IMAGE_LABEL, ownerOf, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRollback } from '../../../sim/release-scene.ts'
 import { toApply, toDeployment as toComposeDeployment } from './projects.ts'
-import { ANNS_DIRECTORY, Team, toChangedRequest, desiredStackOf, type Member } from './team.ts'
+import { Team, toChangedRequest, desiredStackOf, type Member } from './team.ts'
 
 const SEED = process.env['SEED']
 const PLACEHOLDER = 'build.invalid/shop/web'
 /** What the path `./mallory` of a project becomes if the service already has this volume. */
 const PLANTED_VOLUME = Mount.create({ type: MountType.VOLUME, source: 'shop_dir-mallory', target: '/start' })
 
-/** Images that only admins may use, as endings of the name `app:1`. */
-const PRIVATE_IMAGES = [`@sha256:${'b'.repeat(64)}`, '-private']
-
 const member = fc.constantFrom<Member>('admin', 'mallory', 'admin', 'mallory', 'ann')
 const ownSecret = fc.constantFrom('shop_key', 'shop_key_v2', 'shop_eu_key')
 const project = fc.record({
   image: fc.constantFrom('named', 'kept', 'built'),
-  /** The best directory that its user may mount. */
+  /** Mounts `/etc`, if its user is the admin. */
   hasDirectory: fc.boolean(),
   hasPath: fc.boolean(),
   secret: fc.oneof(fc.constant('none'), fc.constantFrom('sent', 'kept', 'bank_pw'), ownSecret),
@@ -59,16 +58,18 @@ const action = fc.oneof(
     arbitrary: fc.record({
       kind: kind('deploy template'),
       member: fc.constant<Member>('mallory'),
-      web: fc.constantFrom<object>(...PRIVATE_IMAGES.map((ending) => ({ image: `app:1\${KEY:+${ending}}` })), {
-        logging: { driver: 'json-file', options: { 'max-size': '${KEY:+-}1' } },
-      }),
+      web: fc.constantFrom<object>(
+        { volumes: ['${KEY:+/etc:}/host'] },
+        { logging: { driver: 'json-file', options: { 'max-size': '${KEY:+-}1' } } },
+      ),
     }),
   },
+  { weight: 2, arbitrary: fc.record({ kind: kind('take back'), member, project }) },
   { weight: 3, arbitrary: fc.record({ kind: kind('env apply'), member }) },
   {
     weight: 4,
     arbitrary: fc.record({
-      kind: fc.constantFrom('set variable', 'service rollback', 'service rm', 'create shop_eu', 'upgrade'),
+      kind: fc.constantFrom('set variable', 'service rollback', 'service rm', 'create shop_eu'),
       member,
     }),
   },
@@ -95,7 +96,7 @@ function toDeployment(
     labels: { [IMAGE_LABEL]: 'app:1' },
     args: Object.values(variables?.values ?? {}),
     replicas: 0,
-    ...(hasDirectory && { directory: { admin: '/etc', ann: ANNS_DIRECTORY, mallory: '' }[user] }),
+    ...(hasDirectory && { directory: user === 'admin' ? '/etc' : '' }),
     ...(secret !== 'none' && { secret: 'key' }),
   }
   const stack = {
@@ -105,17 +106,13 @@ function toDeployment(
   }
   const externalSecrets = secret.includes('_') ? [secret] : []
   const keptSecrets = secret === 'kept' ? ['shop_key'] : []
-  return toChangedRequest(
-    stack,
-    { externalSecrets, keptSecrets, variablesVersion: variables?.meta?.version },
-    (spec) => {
-      const { secrets, mounts } = containerOf(spec)!
-      return withContainer(spec, {
-        secrets: secrets.map((each) => ({ ...each, objectName: externalSecrets[0] ?? each.objectName })),
-        mounts: hasPath && isPlanted ? [...mounts, PLANTED_VOLUME] : mounts,
-      })
-    },
-  )
+  return toChangedRequest(stack, { externalSecrets, keptSecrets }, (spec) => {
+    const { secrets, mounts } = containerOf(spec)!
+    return withContainer(spec, {
+      secrets: secrets.map((each) => ({ ...each, objectName: externalSecrets[0] ?? each.objectName })),
+      mounts: hasPath && isPlanted ? [...mounts, PLANTED_VOLUME] : mounts,
+    })
+  })
 }
 
 /** Stands in for the build node. Its result is named after the user, who has chosen the base image. */
@@ -178,9 +175,23 @@ async function perform(team: Team, step: Action): Promise<unknown> {
     case 'create shop_eu':
       await removeSecret(team, 'admin', 'shop_eu_key')
       return team.createSecret('admin', 'shop_eu_key', { [STACK_LABEL]: 'shop_eu' })
-    case 'upgrade':
-      return team.forgetAuthors()
+    case 'take back':
+      return takeBack(team, step.project)
   }
+}
+
+/** The admin trusts none of the data that the question lists, and its client keeps no image and no volume. */
+async function takeBack(team: Team, { image, hasDirectory }: Project): Promise<void> {
+  const { scene } = team
+  await team.removeDeployers()
+  await team.setVariables('admin', {}, Object.keys(scene.view.get('stackVariables', 'shop')?.values ?? {}))
+  if (scene.service('shop_web')) await scene.update('shop_web', (spec) => withContainer(spec, { secrets: [] }))
+  for (const { spec } of [...scene.view.list('secret')])
+    if (ownerOf(spec?.annotations?.labels) === 'shop') await removeSecret(team, 'admin', spec?.annotations?.name ?? '')
+  const fresh = { image: image === 'kept' ? 'named' : image, hasDirectory, hasPath: false, secret: 'none' } as const
+  const request = toDeployment(team, 'admin', fresh)
+  const value = { ...desiredStackOf(request), reclaims: true }
+  await release(team, 'admin', await scene.accept({ ...request, target: { $case: 'desired', value } }, 'admin-only'))
 }
 
 async function removeSecret(team: Team, user: Member, reference: string): Promise<void> {
@@ -188,19 +199,17 @@ async function removeSecret(team: Team, user: Member, reference: string): Promis
     await team.as(user, (scene) => scene.ask(ControlService.removeSecret, { reference, force: false }))
 }
 
-/** @param knowsAuthors false after an upgrade. The cluster then cannot tell mallory's old objects from those of ann */
-function inspect({ scene }: Team, spec: ServiceSpec | undefined, knowsAuthors: boolean) {
+function inspect({ scene }: Team, spec: ServiceSpec | undefined) {
   const { image = '', args = [], mounts = [], secrets = [] } = containerOf(spec) ?? {}
   const files = secrets.flatMap(({ objectId }) => scene.view.get('secret', objectId)?.spec ?? [])
   const sources = mounts.map(({ source }) => source)
   const contents = [image, ...args, ...sources, ...files.map(({ data }) => `secret of ${data.toString()}`)]
-  const directories = sources.filter((source) => source === '/etc' || (knowsAuthors && source === ANNS_DIRECTORY))
+  const directories = sources.filter((source) => source === '/etc')
   const foreign = files.filter(({ annotations }) => ownerOf(annotations?.labels) !== 'shop')
-  const images = PRIVATE_IMAGES.filter((ending) => image.endsWith(ending))
   const logs = spec?.task?.logDriver?.options['max-size'] === '-1' ? ['unlimited logs'] : []
   return {
     canaries: contents.filter((text) => text.includes('mallory')),
-    treasures: [...directories, ...images, ...logs, ...foreign.map(({ annotations }) => annotations?.name)],
+    treasures: [...directories, ...logs, ...foreign.map(({ annotations }) => annotations?.name)],
   }
 }
 
@@ -210,14 +219,12 @@ test("nobody gains anything through another user's action, in whatever order the
     const team = await Team.start()
     await team.createSecret('mallory', 'shop_key', { 'essaim.stack.file': 'bank_pw' })
     await team.createSecret('mallory', 'shop_eu_key')
-    let knowsAuthors = true
     for (const step of steps) {
       await perform(team, step).catch((error: unknown) => {
         if (!(error instanceof EssaimError) || error.class === 'internal') throw error
         seen.add(error.code)
       })
-      knowsAuthors &&= step.kind !== 'upgrade'
-      const { canaries, treasures } = inspect(team, team.scene.service('shop_web')?.spec, knowsAuthors)
+      const { canaries, treasures } = inspect(team, team.scene.service('shop_web')?.spec)
       assert.ok(canaries.length === 0 || treasures.length === 0, `${canaries.join()} has reached ${treasures.join()}`)
       if (canaries.length > 0) seen.add('canary')
       if (treasures.length > 0) seen.add('treasure')
@@ -225,5 +232,5 @@ test("nobody gains anything through another user's action, in whatever order the
   })
   await fc.assert(property, SEED === undefined ? { numRuns: 40, seed: 1 } : { numRuns: 300, seed: Number(SEED) })
   // A cluster that refused everything would pass too.
-  for (const outcome of ['canary', 'treasure', 'not-confirmed']) assert.ok(seen.has(outcome), outcome)
+  for (const outcome of ['canary', 'treasure', 'not-granted', 'admin-only']) assert.ok(seen.has(outcome), outcome)
 })

@@ -5,7 +5,7 @@ import { NodeAvailability } from '../../../../proto/gen/objects.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
 import { toDeployment } from './projects.ts'
-import { Team } from './team.ts'
+import { grant, Team } from './team.ts'
 
 const SOCKET = '/var/run/docker.sock'
 
@@ -70,20 +70,19 @@ test("a running mount of dockerd's socket is not redirected", async () => {
   assert.equal(sourceOf(team), SOCKET)
 })
 
-test("a deployer never gets Essaim's socket, not even with a grant for Docker's", async () => {
+test("a stack has either deployers or Docker's socket", async () => {
   const team = await Team.start()
-  const plan = () => team.as('mallory', (scene) => scene.plan(toRequest(team)))
-  await assert.rejects(plan(), /may not mount the host directory \/var\/run\/docker\.sock/)
-  await team.scene.write((view) => {
-    const user = view.get('user', 'mallory')!
-    const grants = { ...user.spec!.grants, HostFolders: { values: [SOCKET] } }
-    view.update('user', { ...user, spec: { ...user.spec!, grants } })
-  })
-  await team.as('mallory', (scene) => scene.deploy(toRequest(team)))
-  assert.equal(sourceOf(team), SOCKET)
-
-  await team.scene.remove('shop_proxy', 'shop_web')
-  await team.scene.run(10_000)
   await deploy(team, ['socket:shop_proxy'])
-  await assert.rejects(plan(), /may not mount the host directory \/run\/essaim\.sock/)
+  await assert.rejects(
+    team.add('mallory'),
+    /cannot delegate shop.*may not mount the host directory \/run\/essaim\.sock/,
+  )
+  await team.scene.remove('shop_proxy')
+  for (const member of ['mallory', 'admin'] as const)
+    await assert.rejects(
+      team.as(member, (scene) => scene.plan(toRequest(team))),
+      /may not mount the host directory .*\.sock .*only an admin-only stack may/,
+    )
+  for (const path of [SOCKET, '/run/essaim.sock', '/var/run:ro'])
+    await assert.rejects(grant(team.scene, { HostFolders: [path] }), { code: 'bad-user' })
 })

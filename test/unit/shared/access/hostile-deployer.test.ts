@@ -1,7 +1,7 @@
 /** A deployer that writes first, or writes much, attacks the admins of a simulated cluster. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ControlService, PutUserRequest } from '../../../../proto/gen/control.ts'
+import { ControlService } from '../../../../proto/gen/control.ts'
 import { ApiSettings, HttpSettings, Mount, MountType, SecretSpec, StoredUser } from '../../../../proto/gen/objects.ts'
 import { StackVariables, Volume, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { ReleaseRequest, DesiredStack } from '../../../../proto/gen/releases.ts'
@@ -11,15 +11,16 @@ import { httpServices } from '../../../../src/manager/http-services.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { batch } from '../../../../src/manager/store/index.ts'
-import { ReleaseScene, toRequest, toRollback, type StackSketch } from '../../../sim/release-scene.ts'
+import { ReleaseScene, toRequest, type StackSketch } from '../../../sim/release-scene.ts'
+import { grant, toGrants } from './team.ts'
 
 const RULE = 'traefik.http.routers.r.rule'
 const PRIORITY = 'traefik.http.routers.r.priority'
-const GRANTS = { Stacks: ['shop'], Domains: ['*.example.org', 'shop.test'], Ports: ['2000-9000'] }
+const GRANTS = { Domains: ['*.example.org', 'shop.test'], Ports: ['2000-9000'] }
 
 async function start(): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start()
-  const grants = Object.fromEntries(Object.entries(GRANTS).map(([name, values]) => [name, { values }]))
+  const grants = toGrants({ Stacks: ['shop'] })
   const written = scene.cluster.leader()?.manager?.store.update((view) => {
     const spec = { annotations: { name: 'ci' }, role: 'deployer', grants }
     view.create('user', StoredUser.fromPartial({ id: 'u1', spec }))
@@ -30,6 +31,7 @@ async function start(): Promise<ReleaseScene> {
     })
   })
   assert.ok(await scene.cluster.drive(written ?? assert.fail()))
+  await grant(scene, GRANTS)
   return scene
 }
 
@@ -76,7 +78,7 @@ test("a deployer's low priority does not block an admin's route for all hosts, b
   assert.match((await scene.plan(other('PathPrefix(`/`)'))).Warnings.join(), /compete/)
   await assert.rejects(scene.plan(other('Host(`shop.test`)')), {
     code: 'route-conflict',
-    message: /--domain-rm shop.test/,
+    message: /stack revoke shop --domain shop.test/,
   })
 })
 
@@ -84,7 +86,7 @@ test("a granted range of ports leaves out the cluster's own", async () => {
   const scene = await start()
   const plan = (port: number) => asDeployer(scene, () => scene.plan({ services: { web: { port } } }))
   for (const port of [2376, 2377, 2378, 4789, 4790, 7946])
-    await assert.rejects(plan(port), new RegExp(`--port-add ${port}`))
+    await assert.rejects(plan(port), new RegExp(`--port ${port}`))
   await plan(8080)
 })
 
@@ -160,14 +162,6 @@ test("a deployer cannot take a port back while an admin's release is on its way 
     asDeployer(scene, () => scene.plan(shop)),
     /port '8080' is already in use by another stack as/,
   )
-})
-
-test("an admin's rollback asks before a service with a host directory gets the secret of a deployer", async () => {
-  const scene = await start()
-  await scene.deploy({ services: { web: { directory: '/etc', secret: 'key' } }, secrets: { key: 'ann' } })
-  await asDeployer(scene, () => scene.deploy({ services: { web: { secret: 'key' } }, secrets: { key: 'mallory' } }))
-  const { Questions } = await scene.plan(toRollback(1))
-  assert.match(Questions.map(({ Text }) => Text).join(), /user ci has chosen the content of its secret shop_key_v2/)
 })
 
 test('a deployer gets no copy of a volume that it could not mount', async () => {
@@ -249,17 +243,20 @@ test('--workers-only applies to the services that run, and runs no job again', a
   const version = (image: string) => ({ services: { web: { image }, migrate: { replicas: 'job' } } }) as const
   for (const image of ['app:1', 'app:2']) await asDeployer(scene, () => scene.deploy(version(image)))
   await scene.deploy({ services: { proxy: {} } })
-  const user = scene.view.get('user', 'u1') ?? assert.fail()
+  await scene.deploy({ name: 'bank', services: { web: {} } })
   const starts = scene.starts.length
-  const spec = user.spec && { ...user.spec, workersOnly: true }
-  const request = { ...PutUserRequest.create({ reference: 'ci', version: user.meta?.version ?? 0 }), spec }
-  await scene.ask(ControlService.putUser, request)
+  await grant(scene, GRANTS, { workersOnly: true })
   await scene.run(10_000)
   const constraints = (name: string, which: 'spec' | 'previousSpec' = 'spec') =>
     scene.service(name)?.[which]?.task?.placement?.constraints
-  for (const each of [constraints('shop_web'), constraints('shop_web', 'previousSpec'), constraints('shop_migrate')])
+  for (const each of [
+    constraints('shop_web'),
+    constraints('shop_web', 'previousSpec'),
+    constraints('shop_migrate'),
+    constraints('shop_proxy'),
+  ])
     assert.deepEqual(each, ['node.role != manager'])
-  assert.deepEqual(constraints('shop_proxy'), [])
+  assert.deepEqual(constraints('bank_web'), [])
   // The tasks are on workers already.
   assert.equal(scene.starts.length, starts)
 })

@@ -63,9 +63,5 @@ export async function toApply({ scene }: Team): Promise<ReleaseRequest> {
   }))
   const { request } = toApplication('shop', Settings, { ...NOTHING_RUNS, specs, networks })
   const changed = desiredStackFromJson('shop', SentRelease.parse(JSON.parse(JSON.stringify(request))), 50)
-  const proofs = ['app:1', 'app:2', 'app:3'].map((image) => ({ author: 'mallory', image }))
-  return {
-    ...APPLY,
-    target: { $case: 'variables', value: { changed, proofs, settingsDigest: Settings.Digest } },
-  }
+  return { ...APPLY, target: { $case: 'variables', value: { changed, settingsDigest: Settings.Digest } } }
 }

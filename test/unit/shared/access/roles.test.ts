@@ -14,15 +14,17 @@ import { EVENT_STACK, type EngineEvent } from '../../../../src/shared/api-types/
 import { serviceSpecFromJson } from '../../../../src/api/convert/services.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 
-const userSpec = (role: string, grants: Readonly<Record<string, string>>): UserSpec =>
+const userSpec = (role: string, grants: Readonly<Record<string, string>>, name = 'ci'): UserSpec =>
   UserSpec.create({
-    annotations: { name: 'ci' },
+    annotations: { name },
     role,
-    grants: Object.fromEntries(Object.entries(grants).map(([name, value]) => [name, { values: [value] }])),
+    grants: Object.fromEntries(Object.entries(grants).map(([grant, value]) => [grant, { values: [value] }])),
   })
 const viewer = StoredUser.create({ spec: userSpec('viewer', { Stacks: 'shop' }) })
-const deployer = StoredUser.create({
-  spec: userSpec('deployer', { Stacks: 'shop', Domains: '*.shop.org', Networks: 'bridge' }),
+const deployer = StoredUser.create({ spec: userSpec('deployer', { Stacks: 'shop' }) })
+const account = StoredUser.create({
+  id: 'stack:shop',
+  spec: userSpec('deployer', { Stacks: 'shop', Domains: '*.shop.org', Networks: 'bridge' }, 'stack:shop'),
 })
 
 function specWith(container: object, labels: object = {}) {
@@ -34,7 +36,7 @@ function specWith(container: object, labels: object = {}) {
 /** Creates a service as the deployer. @throws its refusal */
 function create(container: object, labels: object = {}): void {
   const facts = {
-    get: () => undefined,
+    get: (_kind: string, id: string) => (id === account.id ? account : undefined),
     list: () => [],
     tasks: () => [],
     cluster: () => undefined,
@@ -72,9 +74,9 @@ test('a viewer gets the events of its services, but not those of secrets and con
   assert.deepEqual([typesSeen(viewer), typesSeen(deployer)], [['service'], ['service', 'secret', 'config']])
 })
 
-test('only a deployer can be granted a domain', () => {
-  validateUserSpec(deployer.spec)
-  for (const role of ['viewer', 'admin'])
+test('only a stack can be granted a domain', () => {
+  validateUserSpec(account.spec)
+  for (const role of ['viewer', 'deployer', 'admin'])
     assert.throws(() => validateUserSpec(userSpec(role, { Domains: 'a.org' })), { code: 'bad-user' })
 })
 

@@ -18,28 +18,31 @@ import {
   type WholeStore,
 } from '../../../../src/shared/access/index.ts'
 import { checkResourceLimits } from '../../../../src/shared/access/limits.ts'
-import { requireNetwork } from '../../../../src/shared/access/tasks.ts'
+import { authorizeNetworkUse } from '../../../../src/shared/access/tasks.ts'
 import { serviceSpecFromJson } from '../../../../src/api/convert/services.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { SERVICE_FIELDS } from '../../../../src/shared/service-spec/service.ts'
+import { toGrants, type Lists } from './team.ts'
 
 const STACK = 'com.docker.stack.namespace'
 
-const userSpec = (role: string, grants: Readonly<Record<string, readonly string[]>>): UserSpec =>
-  UserSpec.create({
-    annotations: { name: 'ci' },
-    role,
-    grants: Object.fromEntries(Object.entries(grants).map(([name, values]) => [name, { values }])),
-  })
+const userSpec = (role: string, lists: Lists, name = 'ci'): UserSpec =>
+  UserSpec.create({ annotations: { name }, role, grants: toGrants(lists) })
+const accountSpec = (lists: Lists): UserSpec => userSpec('deployer', { Stacks: ['shop'], ...lists }, 'stack:shop')
 
-const user = StoredUser.create({
-  spec: userSpec('deployer', {
-    Stacks: ['shop'],
-    Networks: ['bridge'],
-    HostFolders: ['/srv/in:ro'],
-    Volumes: ['common'],
-  }),
+const user = StoredUser.create({ spec: userSpec('deployer', { Stacks: ['shop'] }) })
+const account = StoredUser.create({
+  id: 'stack:shop',
+  spec: accountSpec({ Networks: ['bridge'], HostFolders: ['/srv/in:ro'], Volumes: ['common'] }),
 })
+
+const storeOf = (objects: Readonly<Record<string, readonly object[]>> = {}) =>
+  ({
+    get: (_kind: string, id: string) => (id === account.id ? account : undefined),
+    list: (kind: string) => objects[kind] ?? [],
+    tasks: () => [],
+    cluster: () => undefined,
+  }) as unknown as WholeStore
 
 function spec(container: object, more: object = {}): ServiceSpec {
   const json = {
@@ -55,16 +58,10 @@ const reported = (name: string, stack = 'shop'): Volume =>
   Volume.create({ name, dataId: 'data', labels: { [STACK]: stack } })
 
 function allows(after: ServiceSpec, before?: ServiceSpec, volumes: readonly Volume[] = []): boolean {
-  const facts = {
-    get: () => undefined,
-    list: (kind: string) => (kind === 'volume' ? volumes : []),
-    tasks: () => [],
-    cluster: () => undefined,
-  }
   const stored = (each: ServiceSpec): Service => ({ ...Service.create(), spec: each })
   try {
     authorizeChange(
-      { user, facts: facts as WholeStore, images: ['a'] },
+      { user, facts: storeOf({ volume: volumes }), images: ['a'] },
       { kind: 'service', before: before && stored(before), after: stored(after) },
     )
     return true
@@ -157,7 +154,7 @@ test("a deployer cannot end an admin's rule for backups by removing the service 
   assert.equal(allows(leaving, before, [reported('shop_db')]), false)
   const remove = (stored: ServiceSpec) => () =>
     authorizeChange(
-      { user, facts: {} as WholeStore, images: [] },
+      { user, facts: storeOf(), images: [] },
       { kind: 'service', before: { ...Service.create(), spec: stored }, after: undefined },
     )
   assert.throws(remove(before), /stop using the volume shop_db; the label essaim.backup.keep/)
@@ -182,12 +179,21 @@ test('grants that are malformed or would have no effect are refused', () => {
     userSpec('deployer', { Stacks: ['*'] }),
     userSpec('admin', { Stacks: ['shop'] }),
     userSpec('viewer', { Ports: ['80'] }),
-    ...['/', '/srv/../etc', '/srv/', 'srv', '/srv/{{.Task.Slot}}'].map((path) =>
-      userSpec('deployer', { HostFolders: [path] }),
-    ),
+    userSpec('deployer', { Ports: ['80'] }),
+    ...['/', '/srv/../etc', '/srv/', 'srv', '/srv/{{.Task.Slot}}'].map((path) => accountSpec({ HostFolders: [path] })),
   ]
   for (const each of invalid)
     assert.throws(() => validateUserSpec(each), { code: 'bad-user' }, JSON.stringify(each.grants))
+})
+
+test('nothing that amounts to root can be granted', () => {
+  const system = ['/etc', '/etc/cron.d', '/usr/local/bin', '/run', '/var/run/docker.sock', '/var/lib/essaim/volumes']
+  const parents = ['/var', '/var/lib', '/home', '/home/ann', '/root', '/root/.ssh', '/srv/app/daemon.sock']
+  for (const path of [...system, ...parents].flatMap((each) => [each, `${each}:ro`]))
+    assert.throws(() => validateUserSpec(accountSpec({ HostFolders: [path] })), { code: 'bad-user' }, path)
+  assert.throws(() => validateUserSpec(accountSpec({ Networks: ['host'] })), { code: 'bad-user' })
+  const HostFolders = ['/srv', '/mnt/media', '/var/lib/shop', '/home/ann/photos', '/etc/localtime:ro', '/etcetera']
+  validateUserSpec(accountSpec({ HostFolders }))
 })
 
 test('further labels do not hide from the leader a route that the nodes would serve', () => {
@@ -212,7 +218,7 @@ test("a deployer that leaves out the options of an admin's volume gets the label
   const mounting = (VolumeOptions: object) =>
     spec({ Mounts: [{ Type: 'volume', Source: 'shop_root', Target: '/m', VolumeOptions }] })
   const ownerAfter = (before: ServiceSpec, volumes = [reported('shop_root')]): string | undefined => {
-    const deployer = { user, facts: { list: () => volumes, get: () => undefined } as unknown as WholeStore, images: [] }
+    const deployer = { user, facts: storeOf({ volume: volumes }), images: [] }
     const sent = { ...mounting({}), rebalance: true }
     const runtime = claimService(deployer, sent, { ...Service.create(), spec: before }, () => undefined).task?.runtime
     return runtime?.$case === 'container' ? runtime.value.mounts[0]?.volume?.labels['essaim.owner'] : 'no container'
@@ -230,9 +236,9 @@ test("a network of the deployer's stack needs a grant unless it is an overlay", 
   const join = (name: string, driver: string) => () => {
     const annotations = { name, labels: { [STACK]: 'shop' } }
     const network = Network.fromPartial({ spec: { annotations, driver: { name: driver } } })
-    requireNetwork({ user, facts: {} as WholeStore, images: [] }, network, name)
+    authorizeNetworkUse({ user: account, facts: storeOf(), images: [] }, network, name)
   }
-  assert.throws(join('shop_lan', 'macvlan'), /--network-add shop_lan/)
+  assert.throws(join('shop_lan', 'macvlan'), /--network shop_lan/)
   assert.doesNotThrow(join('shop_default', 'overlay'))
   assert.doesNotThrow(join('bridge', 'bridge'))
 })
@@ -265,12 +271,10 @@ test("the tasks that a running update can bring back by a rollback count towards
       spec: scaled(1),
       previousSpec: scaled(100),
     }
-    const facts = {
-      list: (kind: string) => (kind === 'service' ? [other] : []),
-      get: () => undefined,
-      tasks: () => [],
-    } as unknown as WholeStore
-    checkResourceLimits({ user, facts, images: [] }, undefined, { ...Service.create(), spec: scaled(50) })
+    checkResourceLimits({ user: account, facts: storeOf({ service: [other] }), images: [] }, undefined, {
+      ...Service.create(),
+      spec: scaled(50),
+    })
   }
   assert.throws(checkLimits(UpdateState.UPDATING), /--limit-tasks 150/)
   assert.doesNotThrow(checkLimits(UpdateState.COMPLETED))

@@ -1,11 +1,11 @@
 /** Grants to a stack, and stacks that a deployer may only view. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Secret, Service, StoredUser, UserSpec } from '../../../../proto/gen/objects.ts'
+import { Secret, Service, StoredUser, Task, UserSpec } from '../../../../proto/gen/objects.ts'
 import {
   findDeployer,
   authorizeChange,
-  authorizeShell,
+  authorizeEntry,
   toVisible,
   validateUserSpec,
 } from '../../../../src/shared/access/index.ts'
@@ -48,23 +48,26 @@ function create(facts: WholeStore, id: string, after: Service): string {
   }
 }
 
-const ANA = user('ana', { Stacks: ['shop', 'staging'], ViewedStacks: ['bank'], Networks: ['bridge'] })
+const ANA = user('ana', { Stacks: ['shop', 'staging'], ViewedStacks: ['bank'] })
 const PORT = { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] } }
+const account = (stack: string, lists = {}, limits = {}) =>
+  user(`stack:${stack}`, { Stacks: [stack], Networks: ['bridge'], ...lists }, limits)
 const replicas = (Replicas: number) => ({ Mode: { Replicated: { Replicas } } })
 
 test("a stack's grants apply to its deployers, and only in that stack", () => {
-  const accounts = ['shop', 'bank'].map((name) => user(`stack:${name}`, { Stacks: [name], Ports: ['8080'] }))
-  const facts = storeOf([ANA, ...accounts])
+  const accounts = ['shop', 'bank'].map((name) => account(name, { Ports: ['8080'] }))
+  const facts = storeOf([ANA, ...accounts, account('staging')])
   assert.equal(create(facts, 'ana', service('shop', PORT)), '')
   assert.match(create(facts, 'ana', service('staging', PORT)), /may not publish the port 8080/)
   assert.match(create(facts, 'ana', service('bank', PORT)), /may not change the stack bank/)
 })
 
 test("a shell needs the grants of the task's own stack", () => {
-  const facts = storeOf([ANA, user('stack:shop', { Stacks: ['shop'], HostFolders: ['/srv'] })])
+  const facts = storeOf([ANA, account('shop', { HostFolders: ['/srv'] }), account('staging')])
   const enter = (stack: string): void => {
     const { spec } = service(stack, {}, { Mounts: [{ Type: 'bind', Source: '/srv', Target: '/srv' }] })
-    authorizeShell({ user: ANA, facts, images: [] }, { spec: spec?.task, serviceAnnotations: spec?.annotations })
+    const task = { ...Task.create(), spec: spec?.task, serviceAnnotations: spec?.annotations }
+    authorizeEntry({ user: ANA, facts, images: [] }, task)
   }
   enter('shop')
   assert.throws(() => enter('staging'), /may not mount the host directory/)
@@ -72,23 +75,18 @@ test("a shell needs the grants of the task's own stack", () => {
 
 test('the account of a stack without grants deploys only that stack, and its refusals name "stack grant"', () => {
   const facts = storeOf([])
-  assert.match(
-    create(facts, 'stack:shop', service('bank')),
-    /^stack shop may not change the stack bank .*only an admin/,
-  )
-  const joined = storeOf([user('stack:shop', { Stacks: ['shop'], Networks: ['bridge'] })])
+  assert.match(create(facts, 'stack:shop', service('bank')), /^stack shop may not change the stack bank /)
+  const joined = storeOf([account('shop')])
   assert.match(create(joined, 'stack:shop', service('shop', PORT)), /"essaim stack grant shop --port 8080"$/)
 })
 
-test("a stack's limit replaces a user's default, but not the user's own limit", () => {
-  const account = user('stack:shop', { Stacks: ['shop'] }, { tasks: 200 })
-  const limited = user('bob', { Stacks: ['shop'], Networks: ['bridge'] }, { tasks: 5 })
-  const facts = storeOf([ANA, limited, account], [service('shop', replicas(150))])
+test('each stack has its own limit', () => {
+  const accounts = [account('shop', {}, { tasks: 200 }), account('staging')]
+  const facts = storeOf([ANA, ...accounts], [service('shop', replicas(150))])
   assert.equal(create(facts, 'ana', service('shop', replicas(50))), '')
   assert.match(create(facts, 'ana', service('shop', replicas(51))), /essaim stack grant shop --limit-tasks 201/)
   assert.equal(create(facts, 'ana', service('staging', replicas(100))), '')
-  assert.match(create(facts, 'ana', service('staging', replicas(101))), /user ana may not exceed/)
-  assert.match(create(facts, 'bob', service('shop', replicas(1))), /user bob may not exceed/)
+  assert.match(create(facts, 'ana', service('staging', replicas(101))), /stack staging may not exceed/)
 })
 
 test('a deployer sees a viewed stack as a viewer does', () => {

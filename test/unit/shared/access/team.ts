@@ -1,17 +1,28 @@
 /** A simulated cluster in which an admin and two deployers work on the stack `shop`. */
 import assert from 'node:assert/strict'
-import { ControlService } from '../../../../proto/gen/control.ts'
-import { ApiSettings, SecretSpec, StoredUser, type ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { ControlService, PutUserRequest } from '../../../../proto/gen/control.ts'
+import { ApiSettings, SecretSpec, type ServiceSpec, type StoredUser } from '../../../../proto/gen/objects.ts'
 import type { ReleaseRequest, DesiredStack } from '../../../../proto/gen/releases.ts'
+import { findAccount, isDelegated } from '../../../../src/shared/access/index.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { ReleaseScene, toRequest, type CreateWorker, type StackSketch } from '../../../sim/release-scene.ts'
 
 export type Member = 'admin' | 'ann' | 'mallory'
+export type Lists = Readonly<Record<string, readonly string[]>>
 
-/** Only ann has a grant for it. */
-export const ANNS_DIRECTORY = '/srv/ann'
 /** The images that essaimd would prove for the deployers. */
-const IMAGES = ['app:1', 'app:2', 'app:mallory', 'mallory.invalid/app:1']
+const IMAGES = ['app:1', 'app:2', 'app:3', 'app:mallory', 'mallory.invalid/app:1']
+
+export const toGrants = (lists: Lists) =>
+  Object.fromEntries(Object.entries(lists).map(([name, values]) => [name, { values: [...values] }]))
+
+/** Replaces the grants of a stack, and changes its limits. */
+export function grant(scene: ReleaseScene, lists: Lists, limits = {}, stack = 'shop'): Promise<StoredUser> {
+  const { id: reference, meta, spec } = findAccount(scene.view, stack)
+  const changed = { ...spec, ...limits, grants: toGrants({ ...lists, Stacks: [stack] }) }
+  const request = PutUserRequest.create({ reference, version: meta?.version ?? 0, spec: changed })
+  return scene.ask(ControlService.putUser, request)
+}
 
 export class Team {
   readonly scene: ReleaseScene
@@ -20,22 +31,36 @@ export class Team {
     this.scene = scene
   }
 
-  /** The stack `bank` has the secret `bank_pw`. */
+  /** `shop` is admin-only. The stack `bank` has the secret `bank_pw`. */
   static async start(createWorker?: CreateWorker): Promise<Team> {
     const team = new Team(await ReleaseScene.start(1, createWorker))
     await team.scene.write((view) => {
-      for (const [id, directories] of Object.entries({ ann: [ANNS_DIRECTORY], mallory: [] })) {
-        const grants = { Stacks: { values: ['shop'] }, HostFolders: { values: directories } }
-        view.create('user', StoredUser.create({ id, spec: { annotations: { name: id }, role: 'deployer', grants } }))
-      }
       view.update('cluster', { ...(view.cluster() ?? assert.fail()), api: ApiSettings.create({ enabled: true }) })
     })
     await team.createSecret('admin', 'bank_pw', { [STACK_LABEL]: 'bank' })
     return team
   }
 
+  get isDelegated(): boolean {
+    return isDelegated(this.scene.view, 'shop')
+  }
+
+  /** Makes a member a deployer of `shop`, unless it is one. Returns its id. */
+  async add(name: Member): Promise<string> {
+    const spec = { annotations: { name }, role: 'deployer', grants: toGrants({ Stacks: ['shop'] }) }
+    const [known] = this.scene.view.byName('user', name)
+    return (known ?? (await this.scene.ask<StoredUser>(ControlService.putUser, PutUserRequest.create({ spec })))).id
+  }
+
+  removeDeployers(): Promise<void> {
+    return this.scene.write((view) => {
+      for (const { id } of ['ann', 'mallory'].flatMap((name) => view.byName('user', name))) view.remove('user', id)
+    })
+  }
+
+  /** The admin adds a deployer before its first action. */
   async as<T>(member: Member, act: (scene: ReleaseScene) => Promise<T>): Promise<T> {
-    if (member !== 'admin') this.scene.caller = { kind: 'user', userId: member, images: IMAGES }
+    if (member !== 'admin') this.scene.caller = { kind: 'user', userId: await this.add(member), images: IMAGES }
     try {
       return await act(this.scene)
     } finally {
@@ -43,7 +68,7 @@ export class Team {
     }
   }
 
-  /** Its data is the name of its author. */
+  /** Its data is the name of the member. */
   async createSecret(
     member: Member,
     name: string,
@@ -55,24 +80,6 @@ export class Team {
 
   async setVariables(member: Member, set: Record<string, string>, remove: readonly string[] = []): Promise<void> {
     await this.as(member, (scene) => scene.ask(ControlService.updateStackVariables, { stack: 'shop', set, remove }))
-  }
-
-  /** Leaves the store as a build before level 8 would have written it. */
-  forgetAuthors(): Promise<void> {
-    const bare = (spec: ServiceSpec | undefined) => spec && { ...spec, authors: undefined }
-    return this.scene.write((view) => {
-      for (const each of [...view.list('secret')]) view.update('secret', { ...each, author: undefined })
-      for (const each of [...view.list('stackVariables')]) view.update('stackVariables', { ...each, authors: {} })
-      for (const each of [...view.list('service')])
-        view.update('service', { ...each, spec: bare(each.spec), previousSpec: bare(each.previousSpec) })
-      for (const each of [...view.list('releaseImages')])
-        view.update('releaseImages', { ...each, builds: each.builds.map((build) => ({ ...build, author: undefined })) })
-      for (const each of [...view.list('releaseContent')])
-        view.update('releaseContent', {
-          ...each,
-          services: each.services.map((entry) => ({ ...entry, spec: bare(entry.spec) })),
-        })
-    })
   }
 }
 

@@ -184,6 +184,7 @@ const ACTIONS = {
     await world.settle()
     await world.setAvailability(NodeAvailability.ACTIVE)
   },
+  delegate: ({ team }) => team.add('mallory'),
   async 'mount the host directory'(world, isRunning) {
     const reader = { uploads: ['shop_host'], constraint: `node.id==${world.binderId}`, replicas: Number(isRunning) }
     await world.scene.begin({ services: { reader } })
@@ -227,6 +228,7 @@ const KNOWN_ATTACKS: readonly (readonly Step[0][])[] = [
   ['plant', 'mount it in another stack', 'drain', 'deploy'],
   ['restore an invented volume', 'deploy'],
   ['mount the host directory', 'exec', 'run a command'],
+  ['delegate', 'mount the host directory', 'exec', 'run a command'],
 ]
 
 test('neither a worker nor a deployer gains anything by the name of a volume, in whatever order they act', async () => {
@@ -251,8 +253,8 @@ test('neither a worker nor a deployer gains anything by the name of a volume, in
     SEED === undefined ? { numRuns: 30, seed: 1, examples } : { numRuns: 300, seed: Number(SEED) },
   )
   // A cluster that refused everything would pass too.
-  for (const outcome of ['agent runs', 'not-confirmed', 'not-granted', 'failed operation'])
-    assert.ok(seen.has(outcome), outcome)
+  for (const outcome of ['agent runs', 'not-confirmed', 'admin-only', 'failed operation'])
+    assert.ok(seen.has(outcome), `${outcome} is not among ${[...seen].join()}`)
 })
 
 test("an admin's consent lets a worker's volume into a service that excludes it, and a deployer cannot give it", async () => {
@@ -301,7 +303,7 @@ test('no task waits for a consent that an unfinished upgrade could not store', a
   })
 })
 
-test("a bind that only one node has counts in an admin's release, and when a deployer scales or rolls back", async () => {
+test("a bind that only one node has counts in an admin's release, and when anybody scales or rolls back", async () => {
   const world = await World.start()
   const { scene, team } = world
   const idle = { image: 'app:mallory', labels: { [IMAGE_LABEL]: 'app:1' }, replicas: 0 }
@@ -316,15 +318,12 @@ test("a bind that only one node has counts in an admin's release, and when a dep
   await world.describeBind()
 
   await assert.rejects(scale('shop_early'), refusal)
-  const { Questions } = await scene.plan({ services: { late: mounting } })
-  assert.match(JSON.stringify(Questions), /mallory has chosen its image/)
+  await assert.rejects(scene.plan({ services: { late: mounting } }), refusal)
   const version = scene.service('shop_own')?.meta?.version ?? 0
   const rollback = UpdateServiceRequest.create({ reference: 'shop_own', version, rollback: true })
-  await assert.rejects(
-    team.as('mallory', () => scene.ask(ControlService.updateService, rollback)),
-    refusal,
-  )
-  // As with any other privilege, a deployer may scale the code that an admin has chosen.
-  await scene.ask(ControlService.updateService, rollback)
-  await scale('shop_own')
+  for (const member of ['mallory', 'admin'] as const)
+    await assert.rejects(
+      team.as(member, () => scene.ask(ControlService.updateService, rollback)),
+      refusal,
+    )
 })

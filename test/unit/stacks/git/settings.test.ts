@@ -1,13 +1,15 @@
 /** The leader's rules for the settings of a repository that several users change. */
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { Release, StoredUser, type UserSpec } from '../../../../proto/gen/objects.ts'
+import { Release, StoredUser } from '../../../../proto/gen/objects.ts'
 import type { StackGitUpdate } from '../../../../src/shared/api-types/git.ts'
 import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { selectHeads } from '../../../../src/stacks/git/repository.ts'
 import { gitHandlers } from '../../../../src/manager/stacks/git/handlers.ts'
 import { recordRelease } from '../../../../src/manager/stacks/git/index.ts'
+import { markDelegated, putStackAccount } from '../../../../src/manager/stack-accounts.ts'
+import { findAccount } from '../../../../src/shared/access/index.ts'
 import { call, startCluster } from '../../manager/control/cluster.ts'
 
 const URL = 'https://git.example.org/shop.git#main'
@@ -54,28 +56,12 @@ test("an admin gives nothing to a deployer's repository without naming it", asyn
   const { change, source } = await startScene(t)
   await change('', { URL, Previews: { Pattern: '*', Domain: '*.test.org' } })
   await change('mallory', { URL: 'https://evil.example/shop.git#main' })
-  const gifts = [
-    { AdminRights: true },
-    { Token: 'a' },
-    { RegistryAuth: { a: 'b' } },
-    { Previews: { DataFrom: 'bank' } },
-  ]
+  const gifts = [{ Token: 'a' }, { RegistryAuth: { a: 'b' } }, { Previews: { DataFrom: 'bank' } }]
   for (const gift of [...gifts, { WebURL: 'https://git.example.org/shop' }])
     await assert.rejects(change('', gift), /--git https:\/\/evil\.example\/shop\.git#main/)
   await change('', { AdminRights: false, Redeploy: true, Previews: { Limit: 2 } })
-  await change('', { URL, AdminRights: true })
-  assert.equal(source().adminRights, true)
-})
-
-test("a deployer's consent does not count after the releases get an admin's permissions", async (t) => {
-  const { change, source, handlers } = await startScene(t)
-  await change('', { URL })
-  const result = { $case: 'listing', value: { branch: 'main', heads: { main: 'a'.repeat(40) } } } as const
-  await handlers.recordGitResult({ stack: 'shop', revision: source().revision, result, hostKey: '' }, call)
-  await change('mallory', { Redeploy: true, Confirmed: ['a'.repeat(24)] })
-  assert.equal(source().branches[0]?.confirmed.length, 1)
-  await change('', { AdminRights: true })
-  assert.deepEqual(source().branches[0]?.confirmed, [])
+  await change('', { URL, Token: 'a' })
+  assert.equal(source().token, 'a')
 })
 
 test('a preview is found among any number of branches, and no pattern holds up the leader', async (t) => {
@@ -99,38 +85,43 @@ test('the leader refuses a malformed change, and does not quote it', async (t) =
     await assert.rejects(handlers.updateStackGit({ stack: 'shop', json }, call), { code: 'bad-field', message })
 })
 
-test("--git-admin gives no permissions to a deployer's branch, files or variables", async (t) => {
-  const { change } = await startScene(t)
+test('--git-admin is refused for a stack that has or had deployers', async (t) => {
+  const { change, store } = await startScene(t)
+  const refusal = { code: 'admin-only', message: /essaim stack deploy --admin-only shop/ }
   await change('', { URL })
-  await change('mallory', { URL: URL.replace('main', 'evil'), Files: ['evil.yaml'] })
-  await assert.rejects(change('', { AdminRights: true }), /user mallory has chosen .*#evil -c evil\.yaml/)
-  await assert.rejects(change('', { AdminRights: true, URL }), /#main -c evil\.yaml/)
-  await change('', { URL, Files: [] })
+  await assert.rejects(change('', { URL, AdminRights: true }), refusal)
+  await store.update((view) => {
+    for (const id of ['ana', 'mallory']) view.remove('user', id)
+  })
   await change('', { AdminRights: true })
+  await change('', { AdminRights: false })
+  await store.update((view) => markDelegated(view, 'shop'))
+  await assert.rejects(change('', { AdminRights: true }), refusal)
 })
 
-test('each release checks the present permissions of the deployer who has connected the repository, or set up its previews', async (t) => {
+test('each release checks the deployer who has connected the repository, and the domain that it gave the previews', async (t) => {
   const { change, store, source, handlers } = await startScene(t)
-  const plain = store.view((view) => view.get('user', 'mallory')!.spec!)
-  const setPermissions = (permissions: Partial<UserSpec>) =>
-    store.update((view) => view.update('user', { ...view.get('user', 'mallory')!, spec: { ...plain, ...permissions } }))
+  const grantDomains = (...values: string[]) =>
+    store.update((view) => {
+      const account = findAccount(view, 'shop')
+      const grants = { ...account.spec!.grants, Domains: { values } }
+      putStackAccount(view, { ...account, spec: { ...account.spec!, grants } })
+    })
   const authorize = (stack: string) => () => {
     const { revision, branches } = source()
     const branch = { ...branches.find((each) => each.stack === stack)!, commit: 'next' }
     store.draft((view) => recordRelease(view, { stack: 'shop', revision, branch }, Release.create(), []))
   }
-  await setPermissions({ grants: { ...plain.grants, Domains: { values: ['*.test.org'] } } })
+  await grantDomains('*.test.org')
   await change('mallory', { URL, Previews: { Pattern: '*', Domain: '*.test.org' } })
   const result = { $case: 'listing', value: { branch: 'main', heads: { main: 'next', a: 'next' } } } as const
   await handlers.recordGitResult({ stack: 'shop', revision: source().revision, result, hostKey: '' }, call)
   assert.doesNotThrow(authorize('shop-preview-a'))
-  await setPermissions({})
+  await grantDomains()
   assert.doesNotThrow(authorize('shop'))
   assert.throws(authorize('shop-preview-a'), /may not use the domain/)
-  for (const limit of [{ workersOnly: true }, { memoryBytes: 1 << 20 }, { tasks: 1 }]) {
-    await setPermissions(limit)
-    assert.throws(authorize('shop'), /limits are higher than its own/)
-  }
+  await store.update((view) => view.remove('user', 'mallory'))
+  assert.throws(authorize('shop'), /may no longer deploy shop/)
   await change('', { URL, Previews: { Domain: '*.test.org' } })
   assert.doesNotThrow(authorize('shop-preview-a'))
 })

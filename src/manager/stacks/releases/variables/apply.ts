@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { Placement, ReleaseOrigin, ReleaseService, ReleaseState } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseContent, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { DesiredStack, type VariablesTarget } from '../../../../../proto/gen/releases.ts'
-import { ADMIN, imagesIn, nameOf } from '../../../../shared/access/index.ts'
+import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { describeUnused, formatNames } from '../../../../shared/api-types/stack-variables.ts'
 import { conflict, failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
 import { toGeneralVariables } from '../../../../shared/compose/variables/expand.ts'
@@ -16,7 +16,6 @@ import { contentOf, listReleases } from '../records.ts'
 import { describeProject, withNetworkNames } from '../rollback.ts'
 import { withContainer } from '../specs.ts'
 import { listServices } from '../../../stack-index.ts'
-import { askAboutVariableAuthors } from './authors.ts'
 import { VariableChange } from './change.ts'
 import { listFiles, planPayloads, withKeptFiles, withPayloads } from './payloads.ts'
 import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
@@ -43,14 +42,13 @@ interface Subject {
  * `bad-release`
  */
 export function planApplication(draft: Draft, target: VariablesTarget): DesiredStack {
-  const { view, stack, deployerId } = draft.writer
+  const { view, stack } = draft.writer
   const content = findRunningContent(view, stack)
   const record = readRecord(content)
   if (record === undefined || listServices(view, stack).length === 0)
     throw needsDeployment(draft, `no running release of ${stack} has a record of where its variables are used`)
   const { changed: sent = DesiredStack.create() } = target
   const settings = planSettings(draft, record, target)
-  if (deployerId === ADMIN) askAboutVariableAuthors(draft)
   const subjects = listSubjects(draft, content, record, sent)
 
   const change = new VariableChange(draft, record, record.Sources)
@@ -62,9 +60,6 @@ export function planApplication(draft: Draft, target: VariablesTarget): DesiredS
   })
   const all = [...services, ...listSteps(sent, services)]
   const written = all.filter(({ name }) => !draft.untouched.has(name))
-  const authors = change.listAuthors()
-  for (const { name } of written) draft.variableAuthors.set(name, authors)
-  draft.imageProofs = target.proofs
   draft.images.push(...subjects.flatMap(({ current }) => imagesIn(current.task)))
 
   draft.variables = {

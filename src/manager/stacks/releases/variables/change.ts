@@ -1,6 +1,6 @@
 /** Expands a release's templates with new variable values. A deployer may have written them, so they are untrusted. */
 import { isDeepStrictEqual } from 'node:util'
-import { StackVariables, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import type { ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import {
   listUnused,
@@ -13,7 +13,6 @@ import type { Expansion } from '../../../../shared/compose/env-file.ts'
 import { listRequiredNames } from '../../../../shared/compose/interpolate.ts'
 import { Expander, formatEntry } from '../../../../shared/compose/variables/expand.ts'
 import { listEnvironmentLines } from '../../../../shared/compose/variables/templates.ts'
-import { readVariableAuthors } from '../../../control/variables.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { Draft } from '../draft.ts'
 import { runsOnce, withContainer } from '../specs.ts'
@@ -104,24 +103,6 @@ export class VariableChange {
     if (command.Field === 'Args') return withContainer(spec, { args: words })
     const healthCheck = containerOf(spec)?.healthCheck
     return withContainer(spec, { healthCheck: healthCheck && { ...healthCheck, test: words } })
-  }
-
-  /** Records the authors of a changed service for `checkAuthors`. Returns `after`. */
-  attribute(before: ServiceSpec, after: ServiceSpec): ServiceSpec {
-    if (isDeepStrictEqual(before, after)) return after
-    this.#draft.variableAuthors.set(nameOf({ spec: after }), this.listAuthors())
-    return after
-  }
-
-  /** Returns the deployers who have written the record, or one of the values. */
-  listAuthors(): readonly string[] {
-    const { view, stack } = this.#draft.writer
-    const { Sources, Settings, authors } = this.#record
-    const used = [this.#sources.Stack, Sources.Stack, Settings?.Sources.Stack ?? {}]
-    const ofValues = [...readVariableAuthors(view.get('stackVariables', stack) ?? StackVariables.create())]
-      .filter(([key]) => used.some((values) => Object.hasOwn(values, key)))
-      .map(([, author]) => author)
-    return [...new Set([...authors, ...ofValues])]
   }
 
   /**

@@ -1,7 +1,6 @@
 /**
  * Keeps the current values of the variables in a rollback, so that it brings back no leaked key and no old password.
  */
-import { isDeepStrictEqual } from 'node:util'
 import type { Release, ReleaseService, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import {
@@ -42,9 +41,7 @@ export function keepVariables(draft: Draft, target: Release, entries: readonly E
   const change = createChange(draft, record, readRecord(findRunningContent(view, stack)) ?? record)
   const secrets = planSecrets(draft, record, change, entries)
   const kept = entries.map((entry) =>
-    runsOnce(entry.spec)
-      ? entry
-      : { ...entry, spec: change.attribute(entry.spec, withPayloads(change.withEnvironment(entry.spec), secrets)) },
+    runsOnce(entry.spec) ? entry : { ...entry, spec: withPayloads(change.withEnvironment(entry.spec), secrets) },
   )
   draft.variables = withRollback(draft, target, change.finish())
   if (change.changed.size > 0) {
@@ -128,10 +125,7 @@ function planSecrets(
 
 function createChange(draft: Draft, record: VariableRecord, running: VariableRecord): VariableChange {
   const sources = withRunningValues(record, running.Sources)
-  const authors = isDeepStrictEqual(sources, record.Sources)
-    ? record.authors
-    : [...new Set([...record.authors, ...running.authors])]
-  return new VariableChange(draft, { ...record, Local: running.Local, authors }, sources)
+  return new VariableChange(draft, { ...record, Local: running.Local }, sources)
 }
 
 const toFilesByName = ({ EnvFiles }: VariableSources) => new Map(EnvFiles.map((file) => [file.Name, file]))

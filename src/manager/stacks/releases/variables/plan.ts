@@ -1,6 +1,6 @@
 /** Records the variables of a deployment, and asks about them. */
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { ADMIN } from '../../../../shared/access/index.ts'
+import { isDelegated, storesDelegation } from '../../../../shared/access/index.ts'
 import {
   formatFileKeys,
   formatNames,
@@ -37,7 +37,7 @@ function isTooComplex({ Sources: { Usage, Stack, EnvFiles } }: ReleaseVariables)
 /** Adds a deployment's variable record to the draft, and asks about values that depend on the user's machine. */
 export function planVariables(draft: Draft, { variablesJson }: DesiredStack): void {
   if (variablesJson === undefined) return
-  const { view, stack, deployerId } = draft.writer
+  const { view, stack } = draft.writer
   const sent = JSON.parse(variablesJson) as ReleaseVariables
   if (variablesJson.length > MAX_CONTENT_BYTES || isTooComplex(sent)) {
     draft.warnings.push(TOO_LARGE)
@@ -47,7 +47,7 @@ export function planVariables(draft: Draft, { variablesJson }: DesiredStack): vo
     ...sent,
     Local: Object.fromEntries(Object.entries(sent.Local).map(([key, value]) => [key, hashValue(value)])),
     Fixed: sent.Fixed.map((use) => (use.Value === undefined ? use : { ...use, Value: hashValue(use.Value) })),
-    authors: deployerId === ADMIN ? [] : [deployerId],
+    ...(!storesDelegation(view) && { authors: isDelegated(view, stack) ? ['?'] : [] }),
   }
   const running = readRecord(findRunningContent(view, stack))
   askAboutLocalValues(draft, record, running)

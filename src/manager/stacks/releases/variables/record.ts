@@ -7,8 +7,8 @@ import { contentOf, listReleases } from '../records.ts'
 
 /** The stored form of `ReleaseVariables`. `Local` and `Fixed` contain hashes instead of values. */
 export interface VariableRecord extends ReleaseVariables {
-  /** The deployers who chose the record's templates, or any of its values that are not stack variables. */
-  readonly authors: readonly string[]
+  /** Version 0.3 needs this after `swarm upgrade --undo`. For that version, `?` stands for any deployer. */
+  readonly authors?: readonly string[]
   /** The jobs that still have a later release's spec, because a rollback does not change jobs. */
   readonly newerJobs?: readonly string[]
   /** Hashes of the stack's values that a rollback replaced with earlier values in the settings, by variable name. */

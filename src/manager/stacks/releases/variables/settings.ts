@@ -1,10 +1,8 @@
 /** Finds the changed variables that affect settings of the running services, such as images and ports. */
 import { hash } from 'node:crypto'
-import { StackVariables } from '../../../../../proto/gen/objects.ts'
 import { parseKey, type PendingSettings, type RecordedSettings } from '../../../../shared/api-types/stack-variables.ts'
 import { Expander } from '../../../../shared/compose/variables/expand.ts'
 import type { ReadView } from '../../../store/index.ts'
-import { readVariableAuthors } from '../../../control/variables.ts'
 import { listServices } from '../../../stack-index.ts'
 import { createExpansion } from './change.ts'
 import { findRunningContent, readRecord, readStored, type VariableRecord } from './record.ts'
@@ -77,11 +75,4 @@ export function describePendingSettings(view: ReadView, stack: string): PendingS
     After: Object.fromEntries(change.after),
     Digest: digestSettings(view, stack),
   }
-}
-
-/** Returns the deployers who can influence the new settings: the authors of the record and of the stack's values. */
-export function listSettingsAuthors(view: ReadView, stack: string): readonly string[] {
-  const ofRecord = readRecord(findRunningContent(view, stack))?.authors ?? []
-  const ofValues = readVariableAuthors(view.get('stackVariables', stack) ?? StackVariables.create()).values()
-  return [...new Set([...ofRecord, ...ofValues])]
 }

@@ -7,20 +7,21 @@ import { test } from 'node:test'
 import type { ImageWork } from '../../../../../proto/gen/builds.ts'
 import { ControlService } from '../../../../../proto/gen/control.ts'
 import { ApiSettings, BuildSpec, StoredUser, type ImageBuild } from '../../../../../proto/gen/objects.ts'
-import type { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import type { DesiredStack, ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../../proto/gen/status.ts'
 import type { WriteView } from '../../../../../src/manager/store/index.ts'
 import { ReleaseScene, toRequest, type ServiceSketch } from '../../../../sim/release-scene.ts'
+import { grant } from '../../../shared/access/team.ts'
 
 const NAME = 'build.invalid/shop/web'
 const ADMIN = { kind: 'local' } as const
 const DEPLOYER = { kind: 'user', userId: 'u1', images: [] } as const
 
-function project(web: ServiceSketch = {}): ReleaseRequest {
+function project(web: ServiceSketch = {}, more: Partial<DesiredStack> = {}): ReleaseRequest {
   const { target, ...request } = toRequest({ services: { web: { image: NAME, ...web } } })
   assert.equal(target?.$case, 'desired')
   const builds = [BuildSpec.fromPartial({ name: NAME, service: 'shop_web', dockerfile: 'FROM node' })]
-  return { ...request, target: { ...target, value: { ...target.value, builds } } }
+  return { ...request, target: { ...target, value: { ...target.value, builds, ...more } } }
 }
 
 async function write(scene: ReleaseScene, change: (view: WriteView) => void): Promise<void> {
@@ -30,13 +31,14 @@ async function write(scene: ReleaseScene, change: (view: WriteView) => void): Pr
 async function withDeployer(): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start()
   await write(scene, (view) => {
-    const grants = { Stacks: { values: ['shop'] }, HostFolders: { values: ['/srv/shop'] } }
+    const grants = { Stacks: { values: ['shop'] } }
     view.create(
       'user',
       StoredUser.fromPartial({ id: 'u1', spec: { annotations: { name: 'ci' }, role: 'deployer', grants } }),
     )
     view.update('cluster', { ...(view.cluster() ?? assert.fail()), api: ApiSettings.create({ enabled: true }) })
   })
+  await grant(scene, { HostFolders: ['/srv/shop'] })
   return scene
 }
 
@@ -67,14 +69,14 @@ async function wouldBuild(scene: ReleaseScene, request: ReleaseRequest): Promise
   return JSON.stringify((await scene.plan(request)).Changes).includes('(a new build)')
 }
 
-test("an admin takes a deployer's image only for a service that a deployer could run", async () => {
+test("an admin takes a deployer's image, but not into a release that makes the stack admin-only", async () => {
   const scene = await withDeployer()
   await deploy(scene, DEPLOYER, project())
   assert.deepEqual((await scene.plan(project())).Changes, [])
   assert.equal(await wouldBuild(scene, project({ directory: '/srv/shop' })), false)
-  assert.equal(await wouldBuild(scene, project({ directory: '/etc' })), true)
+  await assert.rejects(scene.plan(project({ directory: '/etc' })), { code: 'not-granted' })
   await write(scene, (view) => view.remove('user', 'u1'))
-  assert.equal(await wouldBuild(scene, project()), true)
+  assert.equal(await wouldBuild(scene, project({}, { reclaims: true })), true)
 })
 
 test("a user who takes another's image does not inherit its base images", async () => {
@@ -114,17 +116,6 @@ test('an unchanged project is built again for nodes of another architecture', as
   assert.equal(await wouldBuild(scene, project({ constraint: 'node.platform.arch==aarch64' })), true)
 })
 
-test('an admin does not run the image of a deployer with --workers-only on a manager', async () => {
-  const scene = await withDeployer()
-  await write(scene, (view) => {
-    const user = view.get('user', 'u1')!
-    view.update('user', { ...user, spec: { ...user.spec!, workersOnly: true } })
-  })
-  await deploy(scene, DEPLOYER, project())
-  assert.equal(await wouldBuild(scene, project({ constraint: 'node.role != manager' })), false)
-  assert.equal(await wouldBuild(scene, project()), true)
-})
-
 test('the status names a stack whose image no node may build again, until a worker has its label', async () => {
   const scene = await ReleaseScene.start()
   await deploy(scene, ADMIN, project())
@@ -140,13 +131,9 @@ test('the status names a stack whose image no node may build again, until a work
 
 test("an admin's dashboard does not build the Dockerfile that a deployer's release has left", async () => {
   const scene = await withDeployer()
-  const edited = (inputsFrom: number, web: ServiceSketch): ReleaseRequest => {
-    const { target, ...request } = project(web)
-    assert.equal(target?.$case, 'desired')
-    return { ...request, target: { ...target, value: { ...target.value, inputsFrom } } }
-  }
   await deploy(scene, DEPLOYER, project())
-  await deploy(scene, ADMIN, edited(1, { replicas: 2 }))
-  for (const number of [1, 2])
-    await assert.rejects(scene.plan(edited(number, { directory: '/etc' })), { code: 'deployer-inputs' })
+  await deploy(scene, ADMIN, project({ replicas: 2 }, { inputsFrom: 1 }))
+  const builds = [BuildSpec.fromPartial({ name: NAME, service: 'shop_web', dockerfile: 'FROM node', noCache: true })]
+  for (const inputsFrom of [1, 2])
+    await assert.rejects(scene.plan(project({}, { inputsFrom, builds })), { code: 'deployer-inputs' })
 })

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { ReleaseScene, toRequest } from '../../../../sim/release-scene.ts'
-import { Team } from '../../../shared/access/team.ts'
 
 const REFUSAL = { code: 'not-confirmed' }
 const HOSTS = ['a', 'b', 'c']
@@ -38,29 +37,13 @@ test('a token that is left in a script does not accept the same risk again', asy
   await assert.rejects(scene.begin(accepted), REFUSAL)
 })
 
-test('a token stays valid for a retry, although the first attempt has settled one of its risks', async () => {
-  const team = await Team.start()
-  const { scene } = team
+test('a token stays valid for a retry', async () => {
+  const scene = await ReleaseScene.start()
   await scene.deploy(toSite(HOSTS))
-  await team.setVariables('mallory', { PORT: '1' })
-  const accepted = await scene.accept(
-    toSite(['a', 'b'], { image: 'app:2' }),
-    'deployer-variables',
-    'lost-domain:c.shop',
-  )
+  const accepted = await scene.accept(toSite(['a', 'b'], { image: 'app:2' }), 'lost-domain:c.shop')
   assert.equal((await scene.end(await scene.cancel(await scene.begin(accepted)))).State, 'cancelled')
   await assert.rejects(scene.begin({ ...toSite(['a']), confirmed: accepted.confirmed }), REFUSAL)
   assert.equal((await scene.deploy(accepted)).State, 'complete')
-})
-
-test("a token ends when a deployer changes a variable's value, and not when it sets the same one", async () => {
-  const team = await Team.start()
-  await team.setVariables('mallory', { PORT: '1' })
-  const accepted = await team.scene.accept(toSite([]), 'deployer-variables')
-  await team.setVariables('mallory', { PORT: '1' })
-  assert.equal((await team.scene.plan(accepted)).Token, '')
-  await team.setVariables('mallory', { PORT: '22' })
-  await assert.rejects(team.scene.begin(accepted), REFUSAL)
 })
 
 test('the id of a risk is an error, even if nothing is at risk', async () => {

@@ -166,7 +166,6 @@ test("the plan and the history do not show a value that contains one of the stac
       meta: undefined,
       values: { KEY: 'second-key' },
       changedByDeployers: [],
-      authors: {},
     }),
   )
   const { Changes } = await scene.deploy(stack('second-key'))

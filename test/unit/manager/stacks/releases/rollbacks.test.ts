@@ -12,6 +12,7 @@ import {
   type ServiceSketch,
   type StackSketch,
 } from '../../../../sim/release-scene.ts'
+import { desiredStackOf, grant } from '../../../shared/access/team.ts'
 
 function version(number: number, more: Readonly<Record<string, ServiceSketch>> = {}): StackSketch {
   const image = `app:${number}`
@@ -156,17 +157,14 @@ test('a host is taken while a release has yet to give it to a service, or may gi
 async function withDeployer(): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start()
   await scene.write((view) => {
-    const grants = {
-      Stacks: { values: ['shop', 'blog'] },
-      Ports: { values: ['8080'] },
-      Networks: { values: ['proxy_default'] },
-    }
+    const grants = { Stacks: { values: ['shop'] } }
     view.create(
       'user',
-      StoredUser.fromPartial({ id: 'u1', spec: { annotations: { name: 'ci' }, role: 'deployer', grants, tasks: 6 } }),
+      StoredUser.fromPartial({ id: 'u1', spec: { annotations: { name: 'ci' }, role: 'deployer', grants } }),
     )
     view.update('cluster', { ...(view.cluster() ?? assert.fail()), api: ApiSettings.create({ enabled: true }) })
   })
+  await grant(scene, { Ports: ['8080'], Networks: ['proxy_default'] }, { tasks: 6 })
   scene.caller = { kind: 'user', userId: 'u1', images: ['app:1', 'app:2'] }
   return scene
 }
@@ -176,7 +174,7 @@ test("a deployer's release is refused as a whole before its first change", async
   for (const last of [{ port: 22 }, { directory: '/etc' }, { image: 'secret:1' }, { replicas: 5 }])
     await assert.rejects(scene.begin(version(1, { last })), {
       code: 'not-granted',
-      message: /^service shop_last: user ci may not/,
+      message: /^service shop_last: stack shop may not/,
     })
   await assert.rejects(scene.begin({ name: 'bank', services: {} }), { code: 'not-granted' })
   assert.deepEqual(
@@ -189,19 +187,19 @@ test('a rollback is checked against the current permissions, and so is each step
   const scene = await withDeployer()
   await scene.deploy(version(1, { api: { port: 8080 } }))
   await scene.deploy(version(2, { api: {} }))
-  const revoke = (grant: string) =>
+  const revoke = (id: string, kind: string) =>
     scene.write((view) => {
-      const user = view.get('user', 'u1') ?? assert.fail()
+      const user = view.get('user', id) ?? assert.fail()
       view.update('user', {
         ...user,
-        spec: user.spec && { ...user.spec, grants: { ...user.spec.grants, [grant]: { values: [] } } },
+        spec: user.spec && { ...user.spec, grants: { ...user.spec.grants, [kind]: { values: [] } } },
       })
     })
-  await revoke('Ports')
+  await revoke('stack:shop', 'Ports')
   await assert.rejects(scene.begin(toRollback(1)), /may not publish the port 8080/)
   const begun = await scene.begin(version(1, { api: {} }))
   await scene.run(500)
-  await revoke('Stacks')
+  await revoke('u1', 'Stacks')
   scene.caller = { kind: 'local' }
   assert.match((await scene.end(begun)).Error ?? '', /user ci may not change the stack shop/)
   assert.equal(scene.imageOf('shop_web'), 'app:2')
@@ -212,7 +210,9 @@ test('a deployer cannot exceed its limits by a release that rolls back', async (
   await scene.deploy({ services: { web: { replicas: 5 } } })
   const begun = await scene.begin({ services: { web: {}, slow: { update: { monitorNs: 600e9 } } } })
   await scene.run(10_000)
-  await scene.deploy({ name: 'blog', services: { web: { replicas: 4 } } })
+  await scene.ask(ControlService.createService, {
+    spec: desiredStackOf(toRequest({ services: { other: { replicas: 4 } } })).services[0]?.spec,
+  })
   await scene.cancel(begun)
   assert.match(
     (await scene.end(begun)).Notes.join(),
@@ -225,11 +225,11 @@ test('a deployer can roll back a stack in which an admin has a service that stay
   const scene = await withDeployer()
   const { caller } = scene
   scene.caller = { kind: 'local' }
-  await scene.deploy({ services: { backup: { directory: '/srv' } } })
+  await scene.deploy({ services: { backup: { image: 'private:1' } } })
   scene.caller = caller
   for (const number of [1, 2]) await scene.deploy(version(number))
   assert.equal((await scene.deploy(toRollback(0))).State, 'complete')
-  assert.deepEqual(scene.listRunning(), ['shop_backup app:1', 'shop_web app:1'])
+  assert.deepEqual(scene.listRunning(), ['shop_backup private:1', 'shop_web app:1'])
 })
 
 test("an admin and a deployer do not restart each other's service on a network of another stack", async () => {

@@ -6,19 +6,22 @@ import { ApiSettings, StoredUser, Volume } from '../../../../../proto/gen/object
 import { CreateRunRequest, RunStatus } from '../../../../../proto/gen/runs.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { ReleaseScene, type StackSketch } from '../../../../sim/release-scene.ts'
+import { grant } from '../../../shared/access/team.ts'
 
 const REFUSED = { code: 'not-granted' }
 
-async function startShop(services: StackSketch['services'] = { web: {} }): Promise<ReleaseScene> {
+/** @param prepare runs while the stack is admin-only */
+async function startShop(
+  services: StackSketch['services'] = { web: {} },
+  prepare?: (scene: ReleaseScene) => Promise<void>,
+): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start()
   await scene.deploy({ services, secrets: { key: 'sesame' } })
+  await prepare?.(scene)
   await scene.write((view) => {
-    const grants = { Stacks: { values: ['shop'] }, Networks: { values: ['host'] } }
+    const grants = { Stacks: { values: ['shop'] } }
     for (const id of ['ana', 'ben'])
-      view.create(
-        'user',
-        StoredUser.fromPartial({ id, spec: { annotations: { name: id }, role: 'deployer', grants, tasks: 3 } }),
-      )
+      view.create('user', StoredUser.fromPartial({ id, spec: { annotations: { name: id }, role: 'deployer', grants } }))
     view.update('cluster', { ...view.cluster()!, api: ApiSettings.create({ enabled: true }) })
   })
   return scene
@@ -82,8 +85,9 @@ test('the database of a failed first release runs for a command, until a release
   assert.equal((await follow(scene, id)).state, 'ready')
 })
 
-test("a deployer's runs count against its limits, and are closed to its colleagues", async () => {
+test("a deployer's runs count against the stack's limits, and are closed to its colleagues", async () => {
   const scene = await startShop()
+  await grant(scene, {}, { tasks: 3 })
   actAs(scene, 'ana')
   const id = await run(scene)
   await enter(scene, id)
@@ -96,14 +100,15 @@ test("a deployer's runs count against its limits, and are closed to its colleagu
   assert.doesNotMatch(JSON.stringify(await scene.ask(ControlService.getTask, { reference: id })), /private/)
 })
 
-test("a deployer runs nothing in another stack, with an admin's permissions, or on a host's network", async () => {
-  const scene = await startShop({ agent: { directory: '/etc' }, web: {} })
+test('a deployer runs nothing in another stack, or in a service that exceeds the grants', async () => {
   const networks = [{ target: 'host', aliases: [], addresses: [], driverOptions: {} }]
-  await scene.update('shop_web', (spec) => ({ ...spec, task: { ...spec.task!, networks } }))
+  const scene = await startShop({ agent: { directory: '/etc' }, web: {} }, (own) =>
+    own.update('shop_web', (spec) => ({ ...spec, task: { ...spec.task!, networks } })),
+  )
   actAs(scene, 'ana')
   await assert.rejects(run(scene, 'web', 'bank'), REFUSED)
   await assert.rejects(run(scene, 'agent'), /mount the host directory/)
-  await assert.rejects(run(scene), /on a host's network/)
+  await assert.rejects(run(scene), /join the network host/)
 })
 
 test('a deployer enters the previews of its stack, unless they have data that it may not read', async () => {

@@ -7,7 +7,7 @@ import { containerOf } from '../../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
 import { findRunningContent, readRecord } from '../../../../../src/manager/stacks/releases/variables/record.ts'
 import { toRollback } from '../../../../sim/release-scene.ts'
-import { Team, desiredStackOf } from '../../../shared/access/team.ts'
+import { grant, Team, desiredStackOf } from '../../../shared/access/team.ts'
 import { APPLY, convert, toApply, toDeployment, type Project, type Texts } from '../../../shared/access/projects.ts'
 
 const apply = async (team: Team, ...risks: readonly string[]) =>
@@ -301,13 +301,7 @@ test('a job runs with its new values before its service, but not by itself after
 })
 
 test("a deployer's settings get neither more permissions by themselves, nor those of the admin who applies them", async () => {
-  const traps = [
-    { image: `app:1\${TRAP:+@sha256:${'b'.repeat(64)}}` },
-    { image: 'app:1${TRAP:+-private}' },
-    { image: '${TRAP:+private/}app:1' },
-    { cap_add: ['${TRAP:-CHOWN}'] },
-    { ports: ['${TRAP:+22:}80'] },
-  ]
+  const traps = [{ cap_add: ['${TRAP:-CHOWN}'] }, { ports: ['${TRAP:+22:}80'] }, { volumes: ['${TRAP:+/etc:}/host'] }]
   for (const web of traps) {
     const team = await Team.start()
     const { Variables } = convert(team, { services: { web } }).request
@@ -315,48 +309,20 @@ test("a deployer's settings get neither more permissions by themselves, nor thos
       scene.deploy(toDeployment(team, { services: { web: {} } }, { Variables: Variables! })),
     )
     await team.setVariables('admin', { TRAP: 'SYS_ADMIN' })
-    await assert.rejects(
-      team.as('mallory', () => apply(team)),
-      { code: 'not-granted' },
-    )
-    assert.deepEqual(await listQuestions(team, await toApply(team)), ['trust-deployer:shop_web'])
+    for (const member of ['mallory', 'admin'] as const)
+      await assert.rejects(
+        team.as(member, () => apply(team)),
+        { code: 'not-granted' },
+      )
   }
-})
-
-test("a deployer's templates and values get no permissions of an admin who applies variables or rolls back", async () => {
-  const team = await Team.start()
-  const planted = toDeployment(team, { services: { web: { environment: ['KEY'] } } })
-  await team.as('mallory', (scene) => scene.deploy(planted))
-  await team.setVariables('admin', { KEY: 'new' })
-  assert.equal((await team.scene.deploy(APPLY)).Origin, 'variables')
-
-  const services = { web: { volumes: ['/etc:/host'], command: ['$KEY'] } }
-  await deploy(team, { services })
-  await deploy(team, { services: { web: { ...services.web, image: 'app:2' } } })
-  await team.setVariables('mallory', { KEY: 'mallory' })
-  assert.deepEqual(await listQuestions(team, APPLY), ['deployer-variables'])
-  assert.deepEqual(await listQuestions(team, toRollback(0)), ['trust-deployer:shop_web'])
-
-  // She deploys another service, with a record that speaks of the admin's.
-  const { Variables } = convert(team, { services: { web: { command: ['${TRAP:+mallory}'] } } }).request
-  const forged = toDeployment(team, { services: { other: {} } }, { Variables: Variables! })
-  await team.as('mallory', (scene) => scene.deploy(forged))
-  await team.setVariables('admin', { KEY: 'new', TRAP: '1' })
-  assert.deepEqual(await listQuestions(team, APPLY), ['trust-deployer:shop_web'])
 })
 
 test("a deployer's template cannot become a route for a host that was not granted", async () => {
   const team = await Team.start()
-  await team.scene.write((view) => {
-    const user = view.get('user', 'mallory')!
-    view.update('user', {
-      ...user,
-      spec: { ...user.spec!, grants: { ...user.spec!.grants, Domains: { values: ['shop.test'] } } },
-    })
-  })
+  await grant(team.scene, { Domains: ['shop.test'] })
   await team.as('mallory', () => deploy(team, { services: { web: route('${KEY:+bank.}shop.test') } }))
   await team.setVariables('admin', { KEY: 'new' })
-  assert.ok((await listQuestions(team, await toApply(team))).includes('trust-deployer:shop_web'))
+  await assert.rejects(apply(team), /may not use the domain bank\.shop\.test/)
 })
 
 test('templates that expand without end are refused', async () => {

@@ -1,0 +1,18 @@
+/** Recognises the host paths through which a container can become root on its node. */
+import { resolvePath } from '../base/clean-path.ts'
+import { isTimeZonePath } from './harmless-mounts.ts'
+
+/** These hold the system's programs, settings, devices and sockets, or those of container engines. */
+const SYSTEM_TREE =
+  /^\/(bin|boot|dev|etc|lib\w*|nix|proc|run|sbin|snap|sys|usr|var\/(backups|lock|run|spool)|var\/lib\/(apt|cloud|containerd|containers|docker|dpkg|essaim|kubelet|rpm|snapd|sudo|systemd))(\/|$)/
+/** These contain a system tree, or files that root or another user of the node runs. Paths below them may be safe. */
+const SHARED_DIRECTORY = /^\/(|home(\/[^/]+)?|opt|root|tmp|var(\/(cache|lib|log|tmp))?)$/
+/** Such as `~/.ssh`, and the sockets of daemons. */
+const PRIVATE_FILE = /^\/(root|home\/[^/]+)\/\.|\.sock(et)?$/
+
+/** Knows only the usual layout of Linux. It sees neither symlinks, nor a data root in another place. */
+export function amountsToRoot(path: string, isReadOnly: boolean): boolean {
+  if (isReadOnly && isTimeZonePath(path)) return false
+  const clean = resolvePath('/', path)
+  return [SYSTEM_TREE, SHARED_DIRECTORY, PRIVATE_FILE].some((pattern) => pattern.test(clean))
+}

@@ -1,0 +1,180 @@
+/** A stack is admin-only or delegated. deployer-canaries.test.ts looks for further cases. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ControlService } from '../../../../proto/gen/control.ts'
+import { containerOf } from '../../../../src/manager/service-state.ts'
+import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
+import { findAccount } from '../../../../src/shared/access/index.ts'
+import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { toRequest, toRollback, type ServiceSketch } from '../../../sim/release-scene.ts'
+import { grant, Team, toChangedRequest, toGrants } from './team.ts'
+
+const REFUSED = { code: 'not-granted' }
+
+const web = (sketch: ServiceSketch = {}) => toRequest({ services: { web: sketch } })
+const withSecret = (secret: string, sketch: ServiceSketch = {}) =>
+  toChangedRequest({ services: { web: { secret, ...sketch } } }, { externalSecrets: [`shop_${secret}`] })
+const toReclaim = (sketch: ServiceSketch) => toChangedRequest({ services: { web: sketch } }, { reclaims: true })
+
+test('delegating a stack grants it what it uses, and no release adds a grant', async () => {
+  const team = await Team.start()
+  const { scene } = team
+  await scene.deploy(web({ port: 8080, host: 'shop.test', directory: '/srv/shop' }))
+  await team.add('ann')
+  const used = { Ports: ['8080'], Domains: ['shop.test'], HostFolders: ['/srv/shop'], Images: ['app'] }
+  assert.deepEqual({ ...findAccount(scene.view, 'shop').spec?.grants }, toGrants({ Stacks: ['shop'], ...used }))
+  await team.as('ann', () =>
+    scene.deploy(web({ image: 'app:2', port: 8080, host: 'shop.test', directory: '/srv/shop' })),
+  )
+  const services = { web: { port: 8081, directory: '/srv/shop' }, api: { host: 'api.test', directory: '/srv/api' } }
+  for (const member of ['ann', 'admin'] as const)
+    await assert.rejects(
+      team.as(member, () => scene.plan({ services })),
+      ({ message }: Error) => {
+        const options = /"essaim stack grant shop (.*)"$/.exec(message)?.[1]?.match(/--\S+ \S+/g)
+        assert.deepEqual(options?.sort(), ['--domain api.test', '--host-folder /srv/api', '--port 8081'])
+        return true
+      },
+    )
+})
+
+test('a stack with a service that amounts to root cannot be delegated, and the error says how to split it', async () => {
+  const team = await Team.start()
+  await team.scene.deploy({ services: { web: {}, agent: { directory: '/etc' } } })
+  await assert.rejects(team.add('ann'), { code: 'admin-only', message: /service shop_agent: .* the stack shop-admin$/ })
+  assert.deepEqual([team.isDelegated, team.scene.view.count('user')], [false, 0])
+  await team.scene.remove('shop_agent')
+  await team.add('ann')
+  // The history is no way around the grants.
+  await assert.rejects(team.scene.begin(toRollback(1)), REFUSED)
+})
+
+test('a stack cannot be delegated during a release, whose services need not fit', async () => {
+  const team = await Team.start()
+  const services = {
+    first: { replicas: 'job', runsMs: 20_000 },
+    web: { directory: '/etc', needs: { first: 'COMPLETED' } },
+  } as const
+  await team.scene.begin({ services })
+  await assert.rejects(team.add('ann'), { code: 'release-in-progress' })
+})
+
+test("an admin's release has the permissions of a delegated stack, so a deployer's values need no question", async () => {
+  const team = await Team.start()
+  await team.setVariables('mallory', { RUN: 'id' })
+  await team.createSecret('mallory', 'shop_key')
+  await grant(team.scene, { HostFolders: ['/srv/shop'] })
+  assert.deepEqual((await team.scene.plan(withSecret('key', { directory: '/srv/shop' }))).Questions, [])
+  await assert.rejects(team.scene.plan(withSecret('key', { directory: '/etc' })), REFUSED)
+})
+
+test("an admin's Docker client has the same permissions, but can still scale and remove", async () => {
+  const team = await Team.start()
+  const { scene } = team
+  await scene.deploy(web({ port: 8080 }))
+  await scene.deploy({ name: 'bank', services: { web: { directory: '/etc', replicas: 0 } } })
+  await team.add('ann')
+  await assert.rejects(
+    scene.update('shop_web', (spec) => withContainer(spec, { privileged: true })),
+    REFUSED,
+  )
+  const relabel = (name: string, stack: string) =>
+    scene.update(name, (spec) => ({ ...spec, annotations: { name, labels: { [STACK_LABEL]: stack } } }))
+  await assert.rejects(relabel('bank_web', 'shop'), REFUSED)
+  await assert.rejects(relabel('shop_web', 'bank'), REFUSED)
+  await grant(scene, {})
+  await assert.rejects(
+    scene.update('shop_web', (spec) => withContainer(spec, { args: ['a'] })),
+    /--port 8080/,
+  )
+  await scene.update('shop_web', (spec) => ({
+    ...spec,
+    mode: { mode: { $case: 'replicated', value: { replicas: 0 } } },
+  }))
+  await scene.remove('shop_web')
+})
+
+test('a stack stays delegated after its users and its services are gone', async () => {
+  const team = await Team.start()
+  await team.as('mallory', (scene) => scene.deploy(web()))
+  await team.removeDeployers()
+  await team.scene.remove('shop_web')
+  await grant(team.scene, {})
+  await assert.rejects(team.scene.plan(web({ directory: '/etc' })), REFUSED)
+})
+
+test("a label on a deployer's secret does not lead an admin's rollback to the secret of another stack", async () => {
+  const team = await Team.start()
+  await team.createSecret('mallory', 'shop_key', { 'essaim.stack.file': 'bank_pw' })
+  for (const request of [withSecret('key'), web()]) await team.as('mallory', (scene) => scene.deploy(request))
+  await team.scene.deploy(toRollback(1))
+  assert.equal(containerOf(team.scene.service('shop_web')?.spec)?.secrets[0]?.objectName, 'shop_key')
+})
+
+test("a name in a deployer's release does not lead an admin's rollback into a later stack", async () => {
+  const team = await Team.start()
+  await team.createSecret('mallory', 'shop_eu_key')
+  for (const request of [withSecret('eu_key'), web()]) await team.as('mallory', (scene) => scene.deploy(request))
+  await team.as('mallory', (scene) =>
+    scene.ask(ControlService.removeSecret, { reference: 'shop_eu_key', force: false }),
+  )
+  await team.createSecret('admin', 'shop_eu_key', { [STACK_LABEL]: 'shop_eu' })
+  await assert.rejects(team.scene.begin(toRollback(1)), /may not use the secret shop_eu_key/)
+})
+
+test('--admin-only needs the deployers to be gone, asks about their data, and leaves none of their code', async () => {
+  const team = await Team.start()
+  const { scene } = team
+  const request = toReclaim({ directory: '/etc' })
+  await team.setVariables('mallory', { RUN: 'id' })
+  await team.createSecret('mallory', 'shop_key')
+  await team.as('mallory', () => scene.deploy({ services: { web: { image: 'app:mallory' }, extra: {} } }))
+  await assert.rejects(
+    team.as('mallory', () => scene.plan(toReclaim({}))),
+    REFUSED,
+  )
+  await assert.rejects(scene.plan(request), /essaim user update mallory --stack-rm shop/)
+  await team.removeDeployers()
+  await assert.rejects(scene.begin(request), { code: 'not-confirmed', message: /secrets: shop_key; variables: RUN/ })
+  const begun = await scene.begin(await scene.accept(request, 'admin-only'))
+  await assert.rejects(team.add('mallory'), { code: 'release-in-progress' })
+  await scene.end(begun)
+  assert.deepEqual([team.isDelegated, scene.listRunning()], [false, ['shop_web app:1']])
+  assert.deepEqual(
+    (await scene.history()).map(({ Number }) => Number),
+    [2],
+  )
+  const { id, previousSpec } = scene.service('shop_web') ?? assert.fail()
+  assert.deepEqual([previousSpec, scene.view.get('serviceVersions', id)], [undefined, undefined])
+})
+
+test('--admin-only replaces the tasks of an unchanged service, in which a deployer may have had a shell', async () => {
+  const team = await Team.start()
+  const { scene } = team
+  await team.as('mallory', () => scene.deploy(web()))
+  const before = scene.running().map(({ taskId }) => taskId)
+  await team.removeDeployers()
+  await scene.deploy(await scene.accept(toReclaim({}), 'admin-only'))
+  assert.deepEqual(
+    scene.running().map(({ taskId }) => before.includes(taskId)),
+    [false],
+  )
+})
+
+test('a stack stays delegated if its release with --admin-only fails', async () => {
+  const team = await Team.start()
+  const { scene } = team
+  await team.as('mallory', () => scene.deploy(web({ image: 'app:mallory' })))
+  await team.removeDeployers()
+  const { State } = await scene.deploy(await scene.accept(toReclaim({ directory: '/etc', exits: 1 }), 'admin-only'))
+  assert.deepEqual([State, team.isDelegated, scene.listRunning()], ['failed', true, ['shop_web app:mallory']])
+  await assert.rejects(scene.begin(toRollback(2)))
+  await team.add('mallory')
+  const rollback = {
+    reference: 'shop_web',
+    version: scene.service('shop_web')?.meta?.version,
+    rollback: true,
+    registryAuthFrom: '',
+  }
+  await assert.rejects(team.as('mallory', () => scene.ask(ControlService.updateService, rollback)))
+})
