@@ -290,6 +290,17 @@ test('nobody mounts a host directory in a delegated stack by the name of a volum
     }
 })
 
+test('the node refuses a granted directory that is a link to the system, or part of its data root', async () => {
+  const grants = `--host-folder ${granted}/link --host-folder ${host.dataRoot}/volumes`
+  await admin(`essaim stack grant shop ${grants}`)
+  for (const Source of [`${granted}/link`, `${host.dataRoot}/volumes`]) {
+    assert.match((await start('shop_thief', mount({ Type: 'bind', Source }))).Err ?? '', /amounts to root on this node/)
+    await mallory.ok('DELETE /services/shop_thief')
+  }
+  assert.equal((await start('shop_try', mount({ Type: 'bind', Source: granted }))).State, 'running')
+  await admin(`essaim stack revoke shop ${grants}`)
+})
+
 test('the leader refuses a huge spec and a huge name of a deployer before it works on them', async () => {
   const mounts = (Source: string): Json =>
     container({ Mounts: Array.from({ length: 20 }, (_, at) => ({ Type: 'volume', Source, Target: `/${at}` })) })

@@ -108,6 +108,17 @@ test("a deployer's variables choose no port, image or file in an admin's release
   }
 })
 
+test("a deployer's stored choice sends none of the files that an admin's git ignores", async () => {
+  await users.run('local', 'mkdir -p site/data; cd site; git init -q; echo data >.gitignore; echo sesame >data/key')
+  users.write('site/compose.yaml', 'services: { files: { image: "demo:1", scale: 0, volumes: [./data:/data] } }')
+  const Seed = { Directory: './data', Untracked: 'ship' }
+  const Mounts = [{ Type: 'volume', Source: 'shop_dir-data', Target: '/data', VolumeOptions: { Seed } }]
+  await mallory.ok('POST /services/create', toSpec('files', { Mounts }))
+  const { stderr } = await users.try('local', 'cd site; essaim stack deploy shop')
+  assert.match(stderr, /has files that are not in git, such as key; add --untracked/)
+  await mallory.ok('DELETE /services/shop_files')
+})
+
 test('a plan tells a deployer nothing about the volumes and services of other stacks', async () => {
   const check = async (Name: string): Promise<string> =>
     (await plan(mallory, { Services: [], DataChecks: [{ Kind: 'volume', Name }] })).text.replace(Name, '')
@@ -120,10 +131,14 @@ test('a plan tells a deployer nothing about the volumes and services of other st
   await boss.ok('DELETE /services/bank_web')
 })
 
-test("--admin-only keeps neither a deployer's image, nor its volume in the place of the project's file", async () => {
+test("--admin-only keeps neither a deployer's image, nor its mounts in the place of the project's file", async () => {
   await users.run('local', 'essaim user update mallory --stack-add ops; essaim stack grant ops --image tools')
+  await users.run('local', 'echo planted >plant.sh; essaim stack grant ops --host-folder $PWD/plant.sh')
   await mallory.ok('POST /networks/create', { Name: 'ops_default', Driver: 'overlay', Labels: { [STACK]: 'ops' } })
-  const Mounts = [{ Type: 'volume', Source: 'ops_dir-start.sh', Target: '/start.sh' }]
+  const Mounts = [
+    { Type: 'volume', Source: 'ops_dir-start.sh', Target: '/start.sh' },
+    { Type: 'bind', Source: `${users.directory}/plant.sh`, Target: '/stop.sh' },
+  ]
   await mallory.ok('POST /services/create', {
     ...toSpec('tool'),
     Name: 'ops_tool',
@@ -131,14 +146,21 @@ test("--admin-only keeps neither a deployer's image, nor its volume in the place
     TaskTemplate: { ContainerSpec: { Image: 'tools:1', Mounts }, Networks: [{ Target: 'ops_default' }] },
   })
   users.write('start.sh', 'honest')
-  const tool = { image: 'demo:1', cap_add: ['SYS_ADMIN'], volumes: ['./start.sh:/start.sh:ro'] }
+  const tool = {
+    image: 'demo:1',
+    cap_add: ['SYS_ADMIN'],
+    volumes: ['./start.sh:/start.sh:ro', './start.sh:/stop.sh:ro'],
+  }
   users.write('ops.yml', JSON.stringify({ services: { tool: { ...tool, stop_grace_period: '100ms' } } }))
   const deploy = 'essaim stack deploy --resolve-image changed -c ops.yml ops'
   const errorOf = async (script: string): Promise<string> => (await users.try('local', script)).stderr
   assert.match(await errorOf(`${deploy} --admin-only`), /essaim user update mallory --stack-rm ops/)
   assert.match(await errorOf(`essaim user update mallory --stack-rm ops; ${deploy}`), /only an admin-only stack may/)
   await users.run('local', withConsent(`${deploy} --admin-only`))
-  assert.equal(await users.run('local', `essaim exec ops_tool.1 sh -c 'echo $NAME $(cat /start.sh)'`), 'honest')
+  assert.equal(
+    await users.run('local', `essaim exec ops_tool.1 sh -c 'echo $NAME $(cat /start.sh /stop.sh)'`),
+    'honesthonest',
+  )
   assert.notEqual((await users.try('local', 'essaim service rollback ops_tool')).status, 0)
   assert.match(await errorOf('essaim user update mallory --stack-add ops'), /cannot delegate ops.* ops-admin/)
   await users.run('local', 'essaim stack rm ops')

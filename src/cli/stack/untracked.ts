@@ -31,7 +31,7 @@ export async function chooseUntracked(
     return 'skip'
   }
   toRelease(file, { ...input, untracked: { byPath, ask: collect } })
-  for (const question of questions) byPath.set(question.path, await askAtTerminal(cli, question))
+  for (const question of questions) byPath.set(question.path, await askAtTerminal(cli, file, question))
   return { byPath }
 }
 
@@ -49,9 +49,10 @@ function parseOption(values: readonly string[], { directory }: ComposeFile) {
   return { byPath, otherwise }
 }
 
-async function askAtTerminal(cli: Cli, { text, choices }: UntrackedFiles): Promise<UntrackedChoice> {
+async function askAtTerminal(cli: Cli, file: ComposeFile, { text, choices }: UntrackedFiles): Promise<UntrackedChoice> {
   cli.stdout.write(toLines([`${text}.`, ...choices.map((choice) => `  ${choice}: ${UNTRACKED_EFFECTS[choice]}`)]))
-  const answer = await ask(cli, `The cluster keeps your answer. [${choices.join('/')}] `, false)
+  const kept = file.storedValues ? 'A delegated stack keeps no consent to send them' : 'The cluster keeps your answer'
+  const answer = await ask(cli, `${kept}. [${choices.join('/')}] `, false)
   const choice = choices.find((each) => each === answer.trim().toLowerCase())
   if (choice === undefined)
     throw failedPrecondition('unconfirmed', `Nothing was changed. Answer ${choices.join(' or ')}`)

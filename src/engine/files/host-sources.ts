@@ -2,6 +2,9 @@
 import { dirname, resolve } from 'node:path'
 import { checkLink, mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
 import { readDate } from '../../shared/base/dates.ts'
+import { permissionDenied } from '../../shared/base/errors.ts'
+import { GRANTED_LABEL } from '../../shared/base/stack-labels.ts'
+import { amountsToRoot } from '../../shared/volumes/root-paths.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { MountRecord } from '../record.ts'
@@ -16,9 +19,11 @@ const SYSTEM_DIRECTORY = /^\/(dev|etc|lib|proc|run|sys|usr|var|var\/run)?$/
 /** Cached results of `directoriesOf`. Each bind mount needs the directories of all containers. */
 const knownDirectories = new WeakMap<Container, MountedDirectories>()
 
-/** @throws permission-denied `bind-source-link` */
+export const hasGrantedMounts = ({ facts }: Container): boolean => GRANTED_LABEL in (facts.config.Labels ?? {})
+
+/** @throws permission-denied `bind-source-link`, `not-granted` */
 export async function findHostSource(
-  { containerIndex, formerDirectories, options: { clock } }: EngineContext,
+  { containerIndex, formerDirectories, options: { clock, dataRoot, execRoot } }: EngineContext,
   container: Container,
   source: string,
   { rw }: MountRecord,
@@ -37,6 +42,11 @@ export async function findHostSource(
     if (directory === undefined) continue
     checkLink({ link, directory, source, real: found.real }, rw ? formerDirectories.readOnlyParts() : [])
   }
+  if (hasGrantedMounts(container) && amountsToRoot(found.real, !rw, [dataRoot, execRoot]))
+    throw permissionDenied(
+      'not-granted',
+      `${source} amounts to root on this node; only an admin-only stack may mount it`,
+    )
   if (rw && found.real !== source) noteWritable(container, found.real)
   return found
 }

@@ -5,8 +5,7 @@ import type { Volume } from '../../shared/api-types/volumes.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { invalidArgument, permissionDenied, systemErrorCode } from '../../shared/base/errors.ts'
-import { GRANTED_LABEL, OWNER_LABEL, ownerOf } from '../../shared/base/stack-labels.ts'
-import { amountsToRoot } from '../../shared/volumes/root-paths.ts'
+import { OWNER_LABEL, ownerOf } from '../../shared/base/stack-labels.ts'
 import { detachMount, mountFilesystem } from '../../runtime/container/index.ts'
 import { mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
 import type { SnapshotService } from '../../runtime/layers/contract.ts'
@@ -20,7 +19,7 @@ import { requiresSource, type MountRequest } from '../create/mount-requests.ts'
 import type { MountRecord } from '../record.ts'
 import { refuseSystemDirectory } from '../create/system-directories.ts'
 import { chooseOwners, leadsOutside, type ContainerMapping } from '../user-namespaces.ts'
-import { noteWritable } from './host-sources.ts'
+import { hasGrantedMounts, noteWritable } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { VolumeParts } from './volume-parts.ts'
 import type { Rootfs } from '../../runtime/layers/contract.ts'
@@ -88,9 +87,6 @@ async function adoptVolume(volumes: VolumeService, containerId: string, requeste
 
 function findOwnerProblem(volume: Volume, { driver, driverOptions, labels = {} }: MountRequest): string | undefined {
   if (isOfAnotherOwner(volume.Labels ?? {}, labels)) return `exists and does not belong to ${ownerOf(labels)}`
-  const { device = '', o: options = '' } = volume.Options ?? {}
-  if (GRANTED_LABEL in labels && device.startsWith('/') && amountsToRoot(device, options.split(',').includes('ro')))
-    return 'has a device that amounts to root; use it in an admin-only stack'
   // Only an admin can have created such a volume, or name its options in a mount. The stack's label is not enough for
   // it.
   return OWNER_LABEL in labels && leadsOutside(volume.Driver, volume.Options) && !leadsOutside(driver, driverOptions)
@@ -204,10 +200,12 @@ async function sourceOf(
     return await withMountedImage(snapshots, image, (directory) => partOf(directory, subpath ?? '.'))
   }
   if (mount.kind === 'bind' || name === undefined) return await hostSource(container, mount, context)
-  const path = await volumes.mount(name, container.id, (device) => context.findHostSource(device, mount))
+  const device = volumes.inspect(name).Options?.['device']
+  // The driver does not look at a block device, or at a volume that another container has mounted.
+  if (hasGrantedMounts(container) && device?.startsWith('/')) await context.findHostSource(device, mount)
+  const path = await volumes.mount(name, container.id, (source) => context.findHostSource(source, mount))
   // A restore or a move may have replaced the volume since the container was created. Freezes and leases need this.
   volumes.refer(name, container.id)
-  const device = volumes.inspect(name).Options?.['device']
   if (mount.rw && device?.startsWith('/')) noteWritable(container, device)
   const place = mapping.volume(name)
   const copies = fillsVolume(container, mount)

@@ -4,7 +4,12 @@
  */
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { DATABASES_LEVEL, DELEGATION_LEVEL, FEATURE_LEVEL, STALE_ADDRESS_LEVEL } from '../../shared/base/feature-level.ts'
+import {
+  DATABASES_LEVEL,
+  DELEGATION_LEVEL,
+  FEATURE_LEVEL,
+  STALE_ADDRESS_LEVEL,
+} from '../../shared/base/feature-level.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../raft/contract.ts'

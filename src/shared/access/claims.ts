@@ -119,23 +119,21 @@ function withoutShortName(config: NetworkAttachmentConfig, stack: string, name: 
 }
 
 /**
- * Labels each volume mount, so that the node checks the real volume. The stack's own volumes must have no other owner
- * and no device. The device of a granted volume must not amount to root.
+ * Adds the labels with which the node checks the real mounts. The stack's own volumes must have no other owner and no
+ * device. A granted directory or volume must not amount to root.
  */
-export function claimMounts(
-  { user, facts }: Deployer,
-  serviceName: string,
-  mounts: readonly Mount[],
-): readonly Mount[] {
-  return mounts.map((mount) => {
+export function claimMounts({ user, facts }: Deployer, serviceName: string, container: ContainerSpec): ContainerSpec {
+  const isGranted = ({ type, source }: Mount): boolean =>
+    type === MountType.BIND || grantsOf(user, 'Volumes').includes(source)
+  const mounts = container.mounts.map((mount) => {
     const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, serviceName))
-    const isGranted = grantsOf(user, 'Volumes').includes(mount.source)
-    // Version 0.3 would refuse that label after an undone upgrade.
-    const added = isGranted ? storesDelegation(facts) && { [GRANTED_LABEL]: '' } : owner && { [OWNER_LABEL]: owner }
-    if (mount.type !== MountType.VOLUME || !added) return mount
+    if (mount.type !== MountType.VOLUME || isGranted(mount) || owner === undefined) return mount
     const volume = mount.volume ?? { noCopy: false, labels: {}, driverName: '', driverOptions: {}, subpath: '' }
-    return { ...mount, volume: { ...volume, labels: { ...volume.labels, ...added } } }
+    return { ...mount, volume: { ...volume, labels: { ...volume.labels, [OWNER_LABEL]: owner } } }
   })
+  // Version 0.3 would refuse this label after an undone upgrade.
+  const granted = storesDelegation(facts) && mounts.some(isGranted) && { [GRANTED_LABEL]: '' }
+  return { ...container, mounts, labels: { ...container.labels, ...granted } }
 }
 
 function claimContainer(
@@ -147,5 +145,5 @@ function claimContainer(
   // Without an explicit stack label, the container would inherit the label from its image.
   const needsLabel = current?.image !== container.image || STACK_LABEL in current.labels
   const labels = needsLabel ? { [STACK_LABEL]: stack, ...container.labels } : container.labels
-  return { ...container, labels, mounts: claimMounts(deployer, name, container.mounts) }
+  return claimMounts(deployer, name, { ...container, labels })
 }

@@ -53,12 +53,8 @@ function requireTaskPermissions(deployer: Deployer, { serviceAnnotations }: Task
 export function claimOneOff(deployer: Deployer, task: Task): Task {
   const container = containerIn(task.spec)
   if (task.spec === undefined || container === undefined) return task
-  const mounts = claimMounts(
-    requireTaskPermissions(deployer, task),
-    task.serviceAnnotations?.name ?? '',
-    container.mounts,
-  )
-  return { ...task, spec: { ...task.spec, runtime: { $case: 'container', value: { ...container, mounts } } } }
+  const value = claimMounts(requireTaskPermissions(deployer, task), task.serviceAnnotations?.name ?? '', container)
+  return { ...task, spec: { ...task.spec, runtime: { $case: 'container', value } } }
 }
 
 /**

@@ -1,5 +1,5 @@
 /** The names and labels that a deployer may give to objects. */
-import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
+import { GRANTED_LABEL, OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { refusal } from './refusals.ts'
 import { grantsOf, stackOwning, type Deployer, type WholeStore } from './users.ts'
 
@@ -55,7 +55,7 @@ export function listKnownStacks(facts: WholeStore): readonly string[] {
 
 /** These label prefixes are reserved for current and future features of the cluster. */
 const RESERVED_LABEL = /^\s*(essaim|com\.docker)\./i
-const HARMLESS_LABELS = ['com.docker.stack.image', 'essaim.stack.file']
+const HARMLESS_LABELS = ['com.docker.stack.image', 'essaim.stack.file', GRANTED_LABEL]
 
 /**
  * Refuses reserved labels, and owner labels that name another stack.

@@ -15,7 +15,7 @@ export function stackOf(labels: Readonly<Record<string, string>> | undefined): s
  */
 export const OWNER_LABEL = 'essaim.owner'
 
-/** On a delegated stack's mount of a granted volume. The node then checks that the volume does not amount to root. */
+/** On a container with a granted directory or volume. The node then checks that no real path amounts to root. */
 export const GRANTED_LABEL = 'essaim.granted'
 
 /** Returns the stack that owns an object, or ''. The leader checks these labels whenever a deployer writes them. */

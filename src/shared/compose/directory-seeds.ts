@@ -108,7 +108,10 @@ function chooseUntracked(subject: Subject, exists: boolean): UntrackedChoice | u
   }
   const named = untracked.findNamed(volume.path)
   if (named !== undefined) return checked(named)
-  if (stored !== undefined) return stored
+  // In a delegated stack, another user may have stored the choice, so it must not send files.
+  const isDelegated = conversion.file.storedValues !== undefined
+  const sendsFiles = stored === 'ship' || (stored === 'copy' && isNew)
+  if (stored !== undefined && !(isDelegated && sendsFiles)) return stored
 
   const isLocal = (file: { isTracked: boolean; isPlaceholder: boolean }) => !file.isTracked && !file.isPlaceholder
   const examples = [...walkFiles(conversion, source, true).filter(isLocal).take(MAX_EXAMPLES)]

@@ -15,7 +15,7 @@ import { valueOf, type Environment, type Path } from './interpolate.ts'
 import { mergeTrees, withoutDuplicates, withoutPath, type Tree, buildOf, parsePairs } from './merge.ts'
 import type { Origin } from './places.ts'
 import { isRecord } from './schema.ts'
-import { checkStoredValues, unlessRequired, type Delegation } from './stored-values.ts'
+import { checkStoredProfiles, checkStoredValues, unlessRequired, type Delegation } from './stored-values.ts'
 import { parseList, parseText, tree } from './values.ts'
 import { toGeneralVariables } from './variables/expand.ts'
 
@@ -35,7 +35,7 @@ export interface ComposeFile {
   readonly defaults: ReadonlyMap<string, readonly EnvLine[]>
   /** Returns `tree` again, with the variables at some paths as they were written. */
   readonly readTemplates: (at: (path: Path) => boolean) => Tree
-  /** For a delegated stack: the values that only its variables have caused. */
+  /** Present only for a delegated stack: the values that only its variables have caused. */
   readonly storedValues?: ReadonlySet<string>
   /** The files that were read. Later ones override earlier ones. */
   readonly origins: readonly Origin[]
@@ -80,6 +80,7 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
   const limits = { own: toOwnEnvironment({ ...options, directory, own: shell }, workingDir), storedValues }
   const loading = { ...options, ...limits, directory, defaults, environment, workingDir, projectDir, depth: 0, origins }
   const whole = withoutDottedNames(withoutIncludes(loadTogether(files, loading)))
+  if (options.delegation) checkStoredProfiles(whole, loading)
   const hasTemplates = origins.some(({ document }) => document.templates.length > 0)
   const readTemplates: ComposeFile['readTemplates'] = (at) => {
     const keepsTemplate = (path: Path, text: string): boolean =>
@@ -99,7 +100,7 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
     shell,
     defaults,
     readTemplates,
-    storedValues,
+    ...(options.delegation && { storedValues }),
     origins,
     warnings,
   }

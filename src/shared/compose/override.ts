@@ -4,7 +4,7 @@ import { findComposeFiles } from './find.ts'
 import { loadComposeFiles, type ComposeFile, type ComposeLoadOptions } from './load.ts'
 import { listed } from './merge.ts'
 import { routingOf } from './routes.ts'
-import { isEnabled } from './stack.ts'
+import { isEnabled } from './profiles.ts'
 import { tree } from './values.ts'
 
 export interface NeededOverride {

@@ -3,9 +3,10 @@
  * rewrites the keys that only Docker Compose understands.
  */
 import { readBytes } from './files.ts'
-import { valueOf, type Environment } from './interpolate.ts'
+import { valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { hostPath } from './mounts.ts'
+import { isEnabled } from './profiles.ts'
 import { errorAt } from './errors.ts'
 import { serviceSpec } from './service.ts'
 import { parseBool, filled, given, parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
@@ -92,16 +93,6 @@ export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
     ),
     warnings,
   }
-}
-
-/**
- * Returns whether a service is enabled. A service with profiles needs one of them in COMPOSE_PROFILES (`a,b` or `*`).
- * Follows compose-spec, 15-profiles.md.
- */
-export function isEnabled(service: Tree, environment: Environment): boolean {
-  const profiles = parseList(service['profiles']) ?? []
-  const active = (environment['COMPOSE_PROFILES'] ?? '').split(',').map((each) => each.trim())
-  return profiles.length === 0 || profiles.some((profile) => active.includes(profile)) || active.includes('*')
 }
 
 const CONDITIONS: readonly string[] = ['service_started', 'service_healthy', 'service_completed_successfully']

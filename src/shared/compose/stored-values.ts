@@ -7,7 +7,8 @@ import { canonical, repositoryOf } from '../syntax/image-reference.ts'
 import type { ComposeDocument } from './document.ts'
 import { formatPlace, interpolate, listNames, valueOf, type Environment, type Path } from './interpolate.ts'
 import { PATCH_KEY } from './spec-patch.ts'
-import { parseText, tree } from './values.ts'
+import { isEnabled } from './profiles.ts'
+import { parseText, tree, type Tree } from './values.ts'
 
 export interface Delegation {
   /** The repositories of the images that the stack runs. Its variables may name these. */
@@ -67,6 +68,16 @@ export function checkStoredValues(
   return [...chosen, ...stored.flatMap((name) => valueOf(environment, name) ?? [])]
 }
 
+/**
+ * Refuses a service that only the stack's `COMPOSE_PROFILES` enables. It may be meant for the caller's own machine.
+ * @throws invalid-argument `stored-value`
+ */
+export function checkStoredProfiles(project: Tree, { environment, own }: Environments): void {
+  for (const [name, service] of Object.entries(tree(project['services'])))
+    if (isEnabled(tree(service), environment) && !isEnabled(tree(service), own))
+      throw refuseStoredValue(`services.${name}.profiles`, 'one of your services', 'COMPOSE_PROFILES')
+}
+
 /** @param use completes "would choose …" */
 export function refuseStoredValue(place: string, use: string, names: string): Error {
   const problem = `a variable of the stack would choose ${use}, but the stack is delegated`
@@ -77,6 +88,7 @@ export function refuseStoredValue(place: string, use: string, names: string): Er
 const FILE_KEY = /^(extends|env_file|label_file|build$|build\.(context|dockerfile|additional_contexts|secrets|ssh))/
 /** An entry of such a list without `=` gets the caller's variable of that name. */
 const VARIABLE_LIST = /^((pre_start\.)?environment|build\.args)$/
+const RETENTION_LABEL = /essaim\.backup\.(keep|schedule)/
 const IMAGE_KEY = new RegExp(`^((pre_start\\.)?image|${PATCH_KEY}\\..*(Image|Source))$`, 'i')
 
 /** Returns what a value takes from the caller if it differs from the expected one, or undefined if that is harmless. */
@@ -87,6 +99,8 @@ function findUse(path: Path, value: string, expected: string, repositories: read
   if (section === 'include' || (isPayload && key === 'file')) return 'one of your files'
   if (isPayload && key === 'environment') return 'one of your variables'
   if (section !== 'services') return undefined
+  if (key === 'profiles') return 'one of your services'
+  if (RETENTION_LABEL.test(key) || RETENTION_LABEL.test(value)) return 'how long backups are kept'
   if (FILE_KEY.test(key) || isProjectMount(key, value)) return 'one of your files'
   if (VARIABLE_LIST.test(key) && !value.includes('=')) return 'one of your variables'
   if (!IMAGE_KEY.test(key) || [toRepository(expected), ...repositories].includes(toRepository(value))) return undefined

@@ -10,9 +10,13 @@ const SHARED_DIRECTORY = /^\/(|home(\/[^/]+)?|opt|root|tmp|var(\/(cache|lib|log|
 /** Such as `~/.ssh`, and the sockets of daemons. */
 const PRIVATE_FILE = /^\/(root|home\/[^/]+)\/\.|\.sock(et)?$/
 
-/** Knows only the usual layout of Linux. It sees neither symlinks, nor a data root in another place. */
-export function amountsToRoot(path: string, isReadOnly: boolean): boolean {
+/**
+ * Knows only the usual layout of Linux. The leader checks a path as it is written, and the node checks the real one.
+ * @param ownRoots the directories of the node's essaimd
+ */
+export function amountsToRoot(path: string, isReadOnly: boolean, ownRoots: readonly string[] = []): boolean {
   if (isReadOnly && isTimeZonePath(path)) return false
   const clean = resolvePath('/', path)
+  if (ownRoots.some((root) => `${clean}/`.startsWith(`${root}/`) || root.startsWith(`${clean}/`))) return true
   return [SYSTEM_TREE, SHARED_DIRECTORY, PRIVATE_FILE].some((pattern) => pattern.test(clean))
 }

@@ -43,6 +43,8 @@ const ATTACKS: Readonly<Record<string, readonly [project: object, value: string]
   'a build context': [web({ build: '$X' }), '../home/ann'],
   'an image': [web({ image: '${X:-app}:1' }), 'ann/private'],
   'the ending of an image': [web({ image: 'app${X:-}' }), '-private'],
+  'a profile': [web({ profiles: ['${X-debug}'] }), ''],
+  'how long backups are kept': [web({ deploy: { labels: ['${X:-a=b}'] } }), 'essaim.backup.keep=last=1'],
   'a base image': [built('BASE'), 'ann/private'],
   'a copied file': [built('FILE'), '.env'],
 }
@@ -51,6 +53,12 @@ for (const [what, [project, X]] of Object.entries(ATTACKS))
   test(`a stored value cannot choose ${what}`, () => {
     assert.throws(() => convert(project, { X }), /a variable of the stack would choose/)
   })
+
+test("a stored COMPOSE_PROFILES enables only the services that the user's own does", () => {
+  const project = { services: { web: { image: 'app' }, debug: { image: 'app', profiles: ['debug'] } } }
+  assert.throws(() => convert(project, { COMPOSE_PROFILES: '*' }), /would choose one of your services/)
+  convert(project, { COMPOSE_PROFILES: '*' }, { environment: { COMPOSE_PROFILES: 'debug' } })
+})
 
 test('a stored value may choose tags, ports, named volumes, host directories and values', () => {
   const keys = { image: 'app:${TAG:?}', ports: ['$PORT:80'], volumes: ['$NAME:/a', '$HOST:/b'], environment: ['A=$A'] }
