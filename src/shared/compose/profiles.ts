@@ -2,7 +2,7 @@
 import type { Environment } from './interpolate.ts'
 import { parseList, type Tree } from './values.ts'
 
-/** Returns whether a service is enabled. A service with profiles needs one of them in COMPOSE_PROFILES (`a,b` or `*`). */
+/** A service with profiles needs one of them in COMPOSE_PROFILES (`a,b` or `*`). */
 export function isEnabled(service: Tree, environment: Environment): boolean {
   const profiles = parseList(service['profiles']) ?? []
   const active = (environment['COMPOSE_PROFILES'] ?? '').split(',').map((each) => each.trim())
