@@ -153,10 +153,10 @@ test("a deployer cannot build from an admin's files in its own stack, although t
 })
 
 test('a deployer cannot read the build log of another stack, and a viewer none', async () => {
-  assert.equal((await mallory.call('GET /stacks/shop/releases/1/log')).status, 200)
+  assert.equal((await mallory.call('GET /stacks/shop/releases/5/log')).status, 200)
   assert.equal((await mallory.call('GET /stacks/bank/releases/1/log')).status, 404)
   assert.equal((await mallory.call('GET /stacks/shop/releases/..%2Fbank%2F1/log')).status, 400)
-  assert.equal((await users.client('eve').call('GET /stacks/shop/releases/1/log')).status, 403)
+  assert.equal((await users.client('eve').call('GET /stacks/shop/releases/5/log')).status, 403)
 })
 
 test("a deployer cannot build on another team's image, by any name or instruction", async () => {
