@@ -5875,8 +5875,7 @@ components:
           description: Makes a delegated stack admin-only. The release removes all other services, and keeps no image.
           type: boolean
         LimitsVariables:
-          description: The client has not let the stack's variables choose its files, variables or images. A delegated stack needs
-            this.
+          description: No stored value has chosen the client's files, variables or images. A delegated stack needs this.
           type: boolean
         InputsFrom:
           description: The release from whose `Inputs` the client has copied `Build` and `Shipped`. A delegated stack builds none.

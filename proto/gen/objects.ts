@@ -2916,7 +2916,7 @@ export interface StoredUser {
    * own entry.
    */
   readonly previews: { [key: string]: string };
-  /** For the account of a stack: a deployer could write to it, or a commit has. Only `stack deploy --admin-only` ends this. */
+  /** For the account of a stack: a deployer could write to it, or a commit has. Only `--admin-only` ends this. */
   readonly delegated?:
     | boolean
     | undefined;
