@@ -495,8 +495,8 @@ test('a delegated stack needs a grant for the middlewares of others, whoever dep
     ...rule('Host(`shop.example.org`)', { [STACK]: 'shop', 'traefik.http.routers.r.middlewares': 'gate' }),
     Name: 'shop_site',
   })
-  assert.match(JSON.stringify((await host.api('POST', '/services/create', spec)).body), /--middleware gate/)
-  await admin('essaim stack grant shop --middleware gate')
+  assert.match(JSON.stringify((await host.api('POST', '/services/create', spec)).body), /no middleware gate/)
+  await admin('docker service rm shop_site; essaim stack grant shop --middleware gate')
   assert.equal((await host.api('POST', '/services/create', spec)).status, 201)
   const changed = merge(spec, container({ Env: ['NEW=1'] }))
   assert.equal((await update('shop_site', changed)).text.trim(), '{"Warnings":null}')
