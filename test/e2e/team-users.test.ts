@@ -49,7 +49,7 @@ test("a stack's grants serve all its deployers, and another deployer only views 
     await users.run('local', 'essaim stack grant shop --port 8080 --image app'),
     /^Ports: 8080\nImages: app$/,
   )
-  await users.run('local', 'essaim api enable')
+  await users.run('local', 'essaim api enable; essaim stack grant lab --image app')
   await users.add('ci', '--role deployer --stack shop --stack lab')
   await users.add('bob', '--role deployer --stack staging --view shop')
   assert.equal(await users.run('local', 'essaim user ls -q'), 'bob\nci')
