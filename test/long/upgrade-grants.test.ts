@@ -19,7 +19,8 @@ function writeStack(stack: string, keys: object): void {
 
 const deploy = (stack: string): string => `essaim stack deploy -c ${stack}.yml ${stack}`
 const errorOf = async (user: string, script: string): Promise<string> => (await users.try(user, script)).stderr
-const readStatus = async (): Promise<string> => (await users.try('local', 'essaim status')).stdout.replaceAll(/\s+/g, ' ')
+const readStatus = async (): Promise<string> =>
+  (await users.try('local', 'essaim status')).stdout.replaceAll(/\s+/g, ' ')
 
 before(async () => {
   const previous = buildPrevious()
@@ -72,7 +73,10 @@ test("no deployer gets a colleague's grant, until an admin runs the command of s
 
 test('the stack of a removed deployer stays delegated', async () => {
   writeStack('blog', { privileged: true })
-  assert.match(await errorOf('local', `essaim stack grant blog --image demo; ${deploy('blog')}`), /only an admin-only stack may/)
+  assert.match(
+    await errorOf('local', `essaim stack grant blog --image demo; ${deploy('blog')}`),
+    /only an admin-only stack may/,
+  )
 })
 
 test('a stack with a privileged service restarts, is closed to its deployer, and can become admin-only', async () => {
