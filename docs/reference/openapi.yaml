@@ -5286,6 +5286,7 @@ components:
             - config
             - volume
             - restore point
+            - variable
         Name:
           type: string
         Effect:
@@ -5924,8 +5925,7 @@ components:
           items:
             type: string
         OldVariables:
-          description: Whether the services get the values that the variables had in that release. By default, they get the
-            current ones.
+          description: Whether the stack's variables return to their values in that release. By default, they keep the current ones.
           type: boolean
       description: Has one of `Services` with the rest of the stack, `RollbackTo` and `ApplyVariables`.
     Series:
@@ -7064,12 +7064,6 @@ components:
           items:
             type: string
           description: The names that the project refers to, as in `${NAME}`.
-        Reserved:
-          description: The stack's variables that earlier releases have used elsewhere. The only env file does not take them for
-            new ones.
-          type: array
-          items:
-            type: string
         EnvFiles:
           type: object
           additionalProperties:
@@ -7077,6 +7071,13 @@ components:
             items:
               type: string
           description: "For each env file of a service: the names in it that the stack's variables replace."
+        Inherited:
+          description: "By env file: the further names that version 0.3 has given it. That version omits the field."
+          type: object
+          additionalProperties:
+            type: array
+            items:
+              type: string
       required:
         - Mentioned
         - EnvFiles

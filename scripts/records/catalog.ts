@@ -119,4 +119,7 @@ export const ACCEPTED_CHANGES: readonly string[] = [
   'release-cause(code=job-failed).task.cause(code=evicted).reason can no longer be "displaced"',
   'release-cause(code=task-failed).task.cause(code=evicted).reason can no longer be "displaced"',
   'task-cause(code=evicted).reason can no longer be "displaced"',
+  // An env file other than `.env` no longer gets new names, so none needs to be reserved.
+  'release-variables.Settings.Sources.Usage.Reserved is gone',
+  'release-variables.Sources.Usage.Reserved is gone',
 ]

@@ -133,11 +133,14 @@ test("an admin applies a setting of the deployer's stack in the dashboard", asyn
   assert.deepEqual(browser.faults, [])
 })
 
-test('a rollback returns settings, and on request the old values, and applying them again asks', async () => {
-  const { Release } = await runForJson('essaim stack rollback --old-variables shop 1')
+test('a rollback returns settings, applying them again asks, and --old-variables undoes all values permanently', async () => {
+  const { Release } = await runForJson('essaim stack rollback shop 1')
   assert.partialDeepStrictEqual(Release, { State: 'complete', URLs: ['https://shop.example.org'] })
-  assert.equal(await run(`essaim exec shop_web sh -c 'echo $WORD'`), 'one')
+  assert.equal(await run(`essaim exec shop_web sh -c 'echo $WORD'`), 'two')
   assert.partialDeepStrictEqual(listQuestions(await runForJson('essaim stack env apply shop')), ['undone-variables'])
+  await run('essaim stack rollback --old-variables shop 1')
+  assert.equal(await run(`essaim exec shop_web sh -c 'echo $WORD $(cat /run/secrets/token)'`), 'one t1')
+  assert.doesNotMatch(await run('essaim stack env ls shop'), /TAG|SITE|WORD/)
 })
 
 test('a command whose reader leaves has the status 141', async () => {

@@ -129,10 +129,16 @@ test('neither a variable nor a commit sends a route to a closed port without con
   assert.equal((await scene.push('port', toCompose('80'))).State, 'complete')
 })
 
-test('after a failed release, the command says that the variable is still stored', async () => {
+test('after a failed release, the advised command undoes the variable, also for the next commit', async () => {
   const compose = siteCompose('port.test', '    command: sh -c "${FIRST:-true} && httpd -f -h /www"\n')
   await scene.push('port', { 'compose.yaml': compose })
-  assert.match(await run('! essaim stack env set --apply port FIRST=false'), /has failed.*stay stored/s)
+  assert.match(
+    await run('! essaim stack env set --apply port FIRST=false'),
+    /has failed.*stay stored.*--old-variables port/s,
+  )
+  await run('essaim stack rollback --old-variables port')
+  const { State } = await scene.push('port', { 'compose.yaml': compose.replace('httpd -f', 'httpd -v -f') })
+  assert.equal(State, 'complete')
 })
 
 const STACK = 'a-stack-with-a-long-name'
@@ -144,7 +150,7 @@ secrets: { a-secret-with-a-rather-long-name: { content: x } }`,
 
 test('variables that were applied to a stack from git are no change by hand', async () => {
   scene.commit(STACK, toFiles('base:1'))
-  await run(`essaim stack grant ${STACK} --image base; essaim stack env set ${STACK} HOSTS=a
+  await run(`essaim stack grant ${STACK} --image base; essaim stack env set --for app.env ${STACK} HOSTS=a
     essaim stack deploy ${scene.flags(STACK)} ${STACK}; essaim stack env set --apply ${STACK} HOSTS=b`)
   assert.deepEqual((await scene.read(STACK)).Drift, [])
 })
@@ -153,7 +159,7 @@ test('a preview of a long branch gets names that fit, and its own host in its va
   await run(`essaim stack update --previews 'preview/*' --preview-domain '*.example.org' ${STACK}`)
   const { Stack, Error = '' } = await scene.push(STACK, { README: '' }, 'preview/a-branch-with-a-very-long-name')
   assert.match(Error, /essaim stack env set --previews a-stack-with-a-long-name --for app.env/)
-  await run(`essaim stack env set --apply --previews ${STACK} 'HOSTS=https://\${PREVIEW_HOST}'`)
+  await run(`essaim stack env set --apply --previews --for app.env ${STACK} 'HOSTS=https://\${PREVIEW_HOST}'`)
   assert.match(await run(`essaim stack export ${Stack}`), /HOSTS: "?https:\/\/a-branch-with-a-very.example.org/)
 })
 

@@ -3,7 +3,7 @@ import { posix } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import type { ApplyRequest } from '../../shared/api-types/releases.ts'
 import type { StackVariablesBody, StackVariablesUpdate } from '../../shared/api-types/stack-variables.ts'
-import { describeUnused, findKey, toFileKey } from '../../shared/api-types/stack-variables.ts'
+import { describeUnused, findKey, parseKey, toFileKey } from '../../shared/api-types/stack-variables.ts'
 import { PREVIEW_HOST, PREVIEW_VARIABLES, stackOfVariables } from '../../shared/api-types/git.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { parseEnvFile } from '../../shared/compose/env-file.ts'
@@ -70,7 +70,7 @@ async function applyVariables(cli: Cli, stack: string, options: OptionValues): P
   const status = await release(cli, { stack, request: await toApplyRequest(cli, stack, options) }, options)
   if (status !== 0)
     cli.stderr.write(
-      `The new values stay stored, also for the next deployment. "essaim stack env set ${stack}" changes them.\n`,
+      `The new values stay stored, also for the next deployment. "essaim stack rollback --old-variables ${stack}" undoes them.\n`,
     )
   return status
 }
@@ -87,7 +87,12 @@ async function createKeyFinder(cli: Cli, id: string, options: OptionValues): Pro
   const file = options['for']
   if (typeof file === 'string') return (name) => toFileKey(posix.normalize(file.replaceAll('\\', '/')), name)
   const keys = Object.keys((await readStackVariables(cli, id)).Variables)
-  return (name) => findKey(name, keys)
+  return (name) => {
+    const key = findKey(name, keys)
+    const others = keys.filter((each) => each !== key && parseKey(each).name === name)
+    cli.stderr.write(toLines(others.map((each) => `${each} keeps its own value; --for changes it`)))
+    return key
+  }
 }
 
 async function readEnvFiles(cli: Cli, options: OptionValues): Promise<Variables> {

@@ -151,7 +151,7 @@ const rollback: CommandSpec = {
     { flags: '--keep <volume>', list: true, help: 'With --data: Leave this volume as it is' },
     { flags: '-y, --yes', help: 'With --data: Do not ask before data is replaced' },
     { flags: '--dry-run', help: 'Only show what would change' },
-    { flags: '--old-variables', help: 'Also give the variables the values that they had in that release' },
+    { flags: '--old-variables', help: "Also return the stack's variables to the values of that release" },
     { flags: '--older-databases', help: 'Also give databases their earlier image and volumes, after a question' },
   ],
   async run(cli, [stack = '', number], options) {

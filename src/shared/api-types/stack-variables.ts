@@ -4,6 +4,9 @@ import type { VariableUsage } from './routes/stack-variables.ts'
 
 export type * from './routes/stack-variables.ts'
 
+type Variables = Readonly<Record<string, string>>
+type NamesByFile = VariableUsage['EnvFiles']
+
 /** The env file beside the Compose file. Its variables also supply the values for `${NAME}`. */
 export const DOT_ENV = '.env'
 
@@ -21,19 +24,31 @@ export function parseKey(key: string): { readonly file: string; readonly name: s
  * variable wins.
  */
 export function selectKeys(
-  { Mentioned, Reserved = [], EnvFiles }: VariableUsage,
+  { EnvFiles, Inherited }: VariableUsage,
   file: string,
   keys: readonly string[],
 ): readonly string[] {
-  const listed = new Set(Object.hasOwn(EnvFiles, file) ? EnvFiles[file] : [])
-  const takesNewNames = file === DOT_ENV || Object.keys(EnvFiles).length === 1
-  const claimed = file === DOT_ENV ? Object.values(EnvFiles).flat() : Mentioned.concat(Reserved)
-  const ofOthers = new Set(takesNewNames ? claimed : [])
+  const own = new Set([...namesOf(EnvFiles, file), ...namesOf(Inherited, file)])
+  const listed = file === DOT_ENV ? new Set(Object.values(EnvFiles).flat()) : undefined
   const general = keys.filter((key) => parseKey(key).file === '')
   return [
-    ...general.filter((name) => listed.has(name) || (takesNewNames && !ofOthers.has(name))),
+    ...general.filter((name) => own.has(name) || listed?.has(name) === false),
     ...keys.filter((key) => parseKey(key).file === file),
   ]
+}
+
+export const namesOf = (byFile: NamesByFile | undefined, file: string): readonly string[] =>
+  (byFile && Object.hasOwn(byFile, file) ? byFile[file] : undefined) ?? []
+
+/**
+ * Version 0.3 gave a project's only env file all variables that the project did not refer to. The file keeps these.
+ * @param keys the stack's variables that are in use
+ */
+export function findInherited({ Mentioned, EnvFiles }: VariableUsage, keys: readonly string[]): NamesByFile {
+  const [file = DOT_ENV, ...others] = Object.keys(EnvFiles)
+  if (file === DOT_ENV || others.length > 0) return {}
+  const requested = new Set([...Mentioned, ...namesOf(EnvFiles, file)])
+  return { [file]: keys.filter((key) => parseKey(key).file === '' && !requested.has(key)) }
 }
 
 /** Returns the keys that have no effect on the project. */
@@ -43,6 +58,12 @@ export function listUnused(usage: VariableUsage, keys: readonly string[]): reado
     ...Object.keys(usage.EnvFiles).flatMap((file) => selectKeys(usage, file, keys)),
   ])
   return keys.filter((key) => !used.has(key)).sort()
+}
+
+/** Returns the variables that have an effect on the project. */
+export function selectUsed(usage: VariableUsage, values: Variables): Variables {
+  const unused = new Set(listUnused(usage, Object.keys(values)))
+  return Object.fromEntries(Object.entries(values).filter(([key]) => !unused.has(key)))
 }
 
 /** Returns a warning if some of the keys have no effect. @param variablesOf such as `shop` or `--previews shop` */
@@ -88,7 +109,7 @@ const LOCALHOST = /(?<![\w.-])(localhost|127(\.\d+){3})(?![\w.-])|\[::1\]/i
  * Returns a warning that names the variables whose values contain `localhost`, if there are any.
  * @param values by their keys
  */
-export function warnOfLocalhost(values: Readonly<Record<string, string>>): readonly string[] {
+export function warnOfLocalhost(values: Variables): readonly string[] {
   const names = Object.entries(values).flatMap(([key, value]) => (LOCALHOST.test(value) ? parseKey(key).name : []))
   if (names.length === 0) return []
   return [`Check ${formatNames([...new Set(names)])}: a value with localhost is usually for development.`]

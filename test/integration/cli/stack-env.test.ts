@@ -49,3 +49,11 @@ test('a mistake changes nothing, and its message does not show the value', async
   }
   assert.deepEqual(stored('lab'), { A: '1' })
 })
+
+test("a name means one file's variable if there is no other, and otherwise that variable is named", async () => {
+  await env('set --for db.env blog A=1')
+  await env('set blog A=2 B=1')
+  await env('set --for db.env blog B=2')
+  assert.match((await env('set blog B=3')).stderr, /db.env:B keeps its own value/)
+  assert.deepEqual(stored('blog'), { 'db.env:A': '2', B: '3', 'db.env:B': '2' })
+})

@@ -250,7 +250,7 @@ function RollbackDialog({ stack, target }: { readonly stack: string; readonly ta
       {withData && <VolumeChoices names={[...new Set(own.map(({ Name }) => Name))]} kept={kept} onChange={setKept} />}
       <label class="row deploy-prune">
         <input type="checkbox" checked={withVariables} onChange={() => setWithVariables(!withVariables)} />
-        Give the variables their old values
+        Take the stack's variables back too
       </label>
     </>
   )

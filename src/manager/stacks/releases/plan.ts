@@ -45,6 +45,7 @@ import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } fro
 import { planRollback } from './rollback.ts'
 import { planTakeovers } from './takeovers.ts'
 import { planApplication } from './variables/apply.ts'
+import { askAboutManualChanges } from './variables/manual-changes.ts'
 import { planVariables, TOO_LARGE } from './variables/plan.ts'
 import { actorOf, type Writer } from './writes.ts'
 
@@ -133,6 +134,7 @@ function planStack(draft: Draft, request: ReleaseRequest, desired: DesiredStack,
     planUnusedNetworks(draft, desired)
   }
   planSeeds(draft, request.seedChanges, services, existing)
+  if (draft.kind === 'variables') askAboutManualChanges(draft, existing)
   askAboutStrandedVolumes(draft, services)
   planExcludedNodes(draft, services)
   draft.warnings.push(...existing.flatMap((service) => listAliasWarnings(view, service)))

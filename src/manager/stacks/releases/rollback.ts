@@ -27,8 +27,9 @@ import { contentOf, findService, isInProgress, isSameVersion, listReleases } fro
 import { specLeftBy, stackOfSpec } from './records.ts'
 import { isSetupAfter } from './setup-steps.ts'
 import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from './specs.ts'
-import { keepVariables, restoreVariables } from './variables/keep.ts'
+import { planRollbackValues } from './variables/keep.ts'
 import { listFiles } from './variables/payloads.ts'
+import { createValueCheck } from './variables/undo.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
@@ -42,19 +43,19 @@ export interface Rollback {
 /**
  * Chooses the release to roll back to, and builds the request that restores its services.
  * @throws not-found `release-not-found`; failed-precondition `no-rollback`; the errors of `planDataRollback` and
- * `keepVariables`
+ * `planRollbackValues`
  */
 export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const { view, stack } = draft.writer
   const number = request.data && request.number === 0 ? findDataTarget(draft.writer) : request.number
-  const chosen = chooseTarget(draft, number)
+  const oldVariables = request.oldVariables === true
+  const chosen = chooseTarget(draft, number, oldVariables)
   const target = request.data ? planDataRollback(draft, chosen, request.keep) : chosen
   if (!request.data) draft.notes.push(...describeSchemaDifferences(view, target))
   const content = contentOf(view, target)
   const earlier = listRestored(draft, target)
-  const { entries: restored, secrets } =
-    request.oldVariables === true ? restoreVariables(draft, target, earlier) : keepVariables(draft, target, earlier)
-  if (!request.data && differs(draft, earlier) && !differs(draft, restored))
+  const { entries: restored, payloads } = planRollbackValues(draft, target, earlier, oldVariables)
+  if (!request.data && !oldVariables && differs(draft, earlier) && !differs(draft, restored))
     throw refuse(
       target,
       'it differs only in the values of variables; add --old-variables to get these back, or name another release',
@@ -87,7 +88,7 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   )
   const files = listFiles(
     services.map(({ spec }) => spec),
-    secrets,
+    payloads,
   )
   const about = { ...describeProject(target, content), projectJson: content.projectJson, prune: true }
   return { target, images, desired: { ...DesiredStack.create(), services, networks, ...files, ...about } }
@@ -130,18 +131,19 @@ function askAboutSecondStep({ writer: { view, stack }, questions }: Draft, targe
   if (!(hasRolledBack || hasOnlyNewValues) || running === undefined || running.number === target.number) return
   const why = hasRolledBack
     ? `has not completed, and ${stack} already runs release ${running.number} again`
-    : 'has changed only secrets, which no rollback takes back'
+    : 'has changed only secrets, which only --old-variables takes back'
   const Text = `release ${newest.number} ${why}. This rollback goes further back, to release ${target.number}`
   questions.push({ ID: 'further-back', Text, facts: [target.number] })
 }
 
-function chooseTarget(draft: Draft, number: number): Release {
+/** With `oldVariables`, even the running release is a target, if the stack has stored other values since. */
+function chooseTarget(draft: Draft, number: number, oldVariables: boolean): Release {
   const { view, stack } = draft.writer
   const releases = listReleases(view, stack)
+  const hasOtherValues = oldVariables ? createValueCheck(view, stack) : () => false
+  const isOther = (release: Release): boolean => differs(draft, listRestored(draft, release)) || hasOtherValues(release)
   const found = releases.find((release) =>
-    number === 0
-      ? release.state === ReleaseState.COMPLETE && differs(draft, listRestored(draft, release))
-      : release.number === number,
+    number === 0 ? release.state === ReleaseState.COMPLETE && isOther(release) : release.number === number,
   )
   if (found !== undefined && listRestored(draft, found).length === 0) throw refuse(found, 'it has no services')
   if (found !== undefined) return found
@@ -269,7 +271,8 @@ function planDatabases(
  * deployer may have given it different data.
  */
 function requireConfigs({ writer: { view } }: Draft, target: Release, spec: ServiceSpec): void {
-  for (const { objectId, objectName } of referencesOf('config', spec)) {
+  // A config without an id gets new content.
+  for (const { objectId, objectName } of referencesOf('config', spec).filter((each) => each.objectId !== '')) {
     const [found] = view.byName('config', objectName)
     if (found === undefined || (found.id !== objectId && ownerOf(found.spec?.annotations?.labels) !== ''))
       throw refuse(target, `its config ${objectName} was removed; deploy the files of that release instead`)

@@ -266,9 +266,7 @@ export const RollbackRequest = z.object({
   Data: z.optional(FLAG),
   /** With `Data`: the volumes and host directories that stay as they are. */
   Keep: z.optional(TEXTS),
-  /**
-   * Whether the services get the values that the variables had in that release. By default, they get the current ones.
-   */
+  /** Whether the stack's variables return to their values in that release. By default, they keep the current ones. */
   OldVariables: z.optional(FLAG),
 })
 export type RollbackRequest = Infer<typeof RollbackRequest>
@@ -314,7 +312,7 @@ export type ReleaseFieldChange = Infer<typeof ReleaseFieldChange>
 
 export const ReleaseChange = z.object({
   Action: z.enum(['create', 'update', 'remove', 'run']),
-  Kind: z.enum(['service', 'job', 'network', 'secret', 'config', 'volume', 'restore point']),
+  Kind: z.enum(['service', 'job', 'network', 'secret', 'config', 'volume', 'restore point', 'variable']),
   Name: TEXT,
   /** What it means for the running stack, such as `replaces its tasks`. */
   Effect: z.optional(TEXT),

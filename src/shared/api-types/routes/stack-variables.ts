@@ -21,12 +21,10 @@ export type StackVariablesUpdate = Infer<typeof StackVariablesUpdate>
 export const VariableUsage = z.object({
   /** The names that the project refers to, as in `${NAME}`. */
   Mentioned: TEXTS,
-  /**
-   * The stack's variables that earlier releases have used elsewhere. The only env file does not take them for new ones.
-   */
-  Reserved: z.optional(TEXTS),
   /** For each env file of a service: the names in it that the stack's variables replace. */
   EnvFiles: z.record(TEXT, TEXTS),
+  /** By env file: the further names that version 0.3 has given it. That version omits the field. */
+  Inherited: z.optional(z.record(TEXT, TEXTS)),
 })
 export type VariableUsage = Infer<typeof VariableUsage>
 

@@ -2,7 +2,8 @@
  * Reads the env files of a project's services, and divides the stack's variables among them. See
  * docs/design/variables.md.
  */
-import { describeUnused, DOT_ENV, formatNames, type VariableUsage } from '../../api-types/stack-variables.ts'
+import { describeUnused, DOT_ENV, findInherited, formatNames, namesOf } from '../../api-types/stack-variables.ts'
+import type { VariableUsage } from '../../api-types/stack-variables.ts'
 import { resolvePath } from '../../base/clean-path.ts'
 import { parseEnvFile as parseRawEnvFile } from '../../syntax/entries.ts'
 import { listReferences, parseEnvLines, type EnvLine } from '../env-file.ts'
@@ -66,7 +67,6 @@ export class EnvFiles {
   readonly #project: ComposeFile
   /** The names to which the files of different services give different values. */
   readonly #ambiguous: ReadonlySet<string>
-  readonly #isKnown: boolean
   readonly byService: ReadonlyMap<string, readonly EnvFile[]>
   /** Each file once. */
   readonly all: readonly EnvFile[]
@@ -76,18 +76,17 @@ export class EnvFiles {
   /** @throws invalid-argument `compose-file` */
   constructor(project: ComposeFile, services: ReadonlyMap<string, Tree>, deployed: Deployed = {}) {
     this.#project = project
-    this.#isKnown = deployed.usage !== undefined
     this.byService = new Map([...services].map(([name, service]) => [name, this.#read(`services.${name}`, service)]))
     this.all = [...new Map([...this.byService.values()].flat().map((file) => [file.name, file])).values()]
     this.#ambiguous = findAmbiguous([...this.byService.values()])
     this.references = findReferences(project)
     const inFiles = this.all.flatMap(({ lines }) => lines.flatMap(listReferences))
     const direct = [...this.references.map(({ name }) => name), ...inFiles]
-    this.usage = {
+    const usage = {
       Mentioned: [...withIndirectNames(direct, [...project.defaults.values()].flat())].sort(),
-      Reserved: listReserved(deployed.usage).filter((name) => Object.hasOwn(project.stackVariables, name)),
       EnvFiles: Object.fromEntries(this.all.map((file) => [file.name, this.#listReplaced(file, deployed)])),
     }
+    this.usage = { ...usage, Inherited: this.#listInherited(usage, deployed) }
   }
 
   #read(place: string, service: Tree): readonly EnvFile[] {
@@ -95,19 +94,31 @@ export class EnvFiles {
   }
 
   /** A missing file has the names that it had in the running release, so that a colleague needs no copy. */
-  #listReplaced({ name, exists, lines }: EnvFile, { usage, running }: Deployed): readonly string[] {
-    const earlier = new Map(Object.entries(usage?.EnvFiles ?? {})).get(name) ?? []
-    const names = exists ? lines.map(({ Name }) => Name) : earlier
+  #listReplaced({ name, exists, lines }: EnvFile, deployed: Deployed): readonly string[] {
+    const names = exists ? lines.map(({ Name }) => Name) : namesOf(deployed.usage?.EnvFiles, name)
     if (name !== DOT_ENV) return names.filter((each) => !this.#ambiguous.has(each))
     // Earlier versions gave `.env` the variables of the other files too. Its services keep those that all of them have.
-    const readers = [...this.byService].filter(([, files]) => files.some((each) => each.name === DOT_ENV))
+    const kept = this.#listRunning(name, deployed, (value, stored) => value === stored)
+    return [...new Set([...names, ...kept])]
+  }
+
+  /** The running services show the inherited names where no record does, as in a preview. */
+  #listInherited(usage: VariableUsage, deployed: Deployed): VariableUsage['EnvFiles'] {
+    const running = this.#listRunning(this.all[0]?.name, deployed, (value) => value !== undefined)
+    const inherited = deployed.usage?.Inherited ?? findInherited(usage, running)
+    const isStored = (name: string): boolean => Object.hasOwn(this.#project.stackVariables, name)
+    return Object.fromEntries(this.all.map(({ name }) => [name, namesOf(inherited, name).filter(isStored)]))
+  }
+
+  /** Returns the stack's variables that match the environment of each running service with this env file. */
+  #listRunning(file: string | undefined, { running }: Deployed, matches: (value: unknown, stored: string) => boolean) {
+    const readers = [...this.byService].filter(([, files]) => files.some(({ name }) => name === file))
     const environments = readers
       .flatMap(([key]) => running?.get(key) ?? [])
-      .map(({ container }) => parsePairs(container['Env']))
-    const kept = Object.entries(this.#project.stackVariables).filter(
-      ([key, value]) => environments.length > 0 && environments.every((each) => each[key] === value),
-    )
-    return [...new Set([...names, ...kept.map(([key]) => key)])]
+      .map(({ container }) => new Map(Object.entries(parsePairs(container['Env']))))
+    return Object.entries(this.#project.stackVariables)
+      .filter(([key, value]) => environments.length > 0 && environments.every((each) => matches(each.get(key), value)))
+      .map(([key]) => key)
   }
 
   fill({ name, lines }: EnvFile): FilledEnvFile {
@@ -142,22 +153,12 @@ export class EnvFiles {
     const keys = Object.keys(this.#project.stackVariables)
     const ofFiles = this.all.flatMap((file) => {
       const { stored } = this.fill(file)
-      const isUnknown = !file.exists && file.isRequired && !this.#isKnown
-      const withheld = keys
-        .filter((key) => !stored.has(key))
-        .filter((key) => (isUnknown ? this.usage.Mentioned.includes(key) : file.lines.some(({ Name }) => Name === key)))
+      const withheld = keys.filter((key) => !stored.has(key) && file.lines.some(({ Name }) => Name === key))
       if (withheld.length === 0) return []
       return `${file.name} does not get the stack's ${formatNames(withheld)}, which may be meant for another service; if it should, use "essaim stack env set ${variablesOf} --for ${file.name} NAME=value"`
     })
     return [...ofFiles, ...describeUnused(this.usage, keys, variablesOf)]
   }
-}
-
-/** The password of a removed service must not pass to the one that is left. */
-function listReserved(earlier: VariableUsage | undefined): readonly string[] {
-  const { Mentioned = [], Reserved = [], EnvFiles: files = {} } = earlier ?? {}
-  const lists = Object.values(files)
-  return [...new Set([...Mentioned, ...Reserved, ...(lists.length > 1 ? lists.flat() : [])])].sort()
 }
 
 function findAmbiguous(filesOfServices: readonly (readonly EnvFile[])[]): ReadonlySet<string> {

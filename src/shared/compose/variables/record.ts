@@ -1,6 +1,6 @@
 /** Describes how a release was made from variables. It leaves out each value that the release does not use. */
 import type { ReleaseRequest } from '../../api-types/releases.ts'
-import { DOT_ENV, parseKey, selectKeys, toFileKey } from '../../api-types/stack-variables.ts'
+import { DOT_ENV, selectUsed, toFileKey } from '../../api-types/stack-variables.ts'
 import type {
   RecordedProject,
   RecordedSettings,
@@ -71,7 +71,7 @@ export function recordVariables(recording: Recording): RecordedVariables {
   const Payloads = findPayloads(recording, written)
   const lines = [...Services.flatMap(listEnvironmentLines), ...Payloads.map(({ Content }) => Content)]
   const record = {
-    // The secret of a build must not stay in the cluster.
+    // A build's secret from this machine must not stay in the cluster.
     Sources: selectSources(recording, lines.flatMap(listReferences)),
     Services,
     Payloads,
@@ -111,7 +111,8 @@ function recordSettings(recording: Recording, references: readonly Reference[]):
   const { file } = recording
   const Names = [...new Set(references.map(({ name }) => name))]
   const Mentioned = [...withIndirectNames(Names, [...file.defaults.values()].flat())]
-  const Sources = { ...selectSources(recording, Names, []), Usage: { Mentioned, EnvFiles: {} } }
+  const Usage = { Mentioned, EnvFiles: {} }
+  const Sources = { ...selectSources(recording, Names, []), Usage, Stack: selectUsed(Usage, file.stackVariables) }
   const expander = new Expander(Sources)
   const paths = new Set(references.map(({ path }) => path))
   const isReproduced = file.origins
@@ -170,19 +171,13 @@ function selectSources(
     ),
   )
   const general = toGeneralVariables(file.stackVariables)
-  const ofFiles = new Set(
-    EnvFiles.flatMap(({ Name }) => selectKeys(envFiles.usage, Name, Object.keys(file.stackVariables))),
-  )
-  const stored = Object.entries(file.stackVariables).filter(
-    ([key]) => ofFiles.has(key) || names.has(parseKey(key).name),
-  )
   const ofShell = [...names].flatMap((name) => {
     const value = valueOf(file.shell, name)
     return value === undefined || Object.hasOwn(general, name) ? [] : [[name, value] as const]
   })
   return {
     Usage: envFiles.usage,
-    Stack: Object.fromEntries(stored),
+    Stack: selectUsed(envFiles.usage, file.stackVariables),
     Shell: Object.fromEntries(ofShell),
     Defaults,
     EnvFiles,

@@ -3,6 +3,7 @@ import { ControlService } from '../../../../proto/gen/control.ts'
 import { ReleaseRequest, type ReleaseReply } from '../../../../proto/gen/releases.ts'
 import { desiredStackFromJson } from '../../../../src/api/convert/releases.ts'
 import { serviceSpecToJson } from '../../../../src/api/convert/services.ts'
+import { containerOf } from '../../../../src/manager/service-state.ts'
 import { findRunningContent, readRecord, readStored } from '../../../../src/manager/stacks/releases/variables/record.ts'
 import { SentRelease } from '../../../../src/shared/api-types/routes/releases.ts'
 import type { PendingSettings } from '../../../../src/shared/api-types/stack-variables.ts'
@@ -18,6 +19,7 @@ export type Texts = Readonly<Record<string, string>>
 export interface Project {
   readonly services: Readonly<Record<string, object>>
   readonly secrets?: object
+  readonly configs?: object
   /** Only `tracked.env` is in git. */
   readonly files?: Texts
   readonly shell?: Texts
@@ -25,20 +27,32 @@ export interface Project {
 
 export const APPLY = ReleaseRequest.create({ stack: 'shop', target: { $case: 'variables', value: {} } })
 
+/** Returns the request of `rollback --old-variables`. */
+export const toUndo = (number = 0): ReleaseRequest =>
+  ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { number, oldVariables: true } } })
+
 export function convert(
   { scene }: Team,
-  { services, secrets, files, shell = {} }: Project,
+  { services, secrets, configs, files, shell = {} }: Project,
   stackVariables = readStored(scene.view, 'shop'),
+  specs: readonly object[] = [],
 ) {
   const idle = Object.entries(services).map(([name, keys]) => [name, { image: 'app:1', scale: 0, ...keys }] as const)
-  const all: Texts = { ...files, 'compose.yaml': JSON.stringify({ services: Object.fromEntries(idle), secrets }) }
+  const all: Texts = {
+    ...files,
+    'compose.yaml': JSON.stringify({ services: Object.fromEntries(idle), secrets, configs }),
+  }
   const read = (path: string) => (path.slice(1) in all ? Buffer.from(all[path.slice(1)]!) : undefined)
   const file = loadComposeFiles(['compose.yaml'], {
     directory: { workingDir: '/', home: '/', read },
     environment: shell,
     stackVariables,
   })
-  const running = { ...NOTHING_RUNS, variableUsage: readRecord(findRunningContent(scene.view, 'shop'))?.Sources.Usage }
+  const running = {
+    ...NOTHING_RUNS,
+    specs,
+    variableUsage: readRecord(findRunningContent(scene.view, 'shop'))?.Sources.Usage,
+  }
   return toRelease(file, { stack: 'shop', running, isLocal: (path) => path !== '/tracked.env' })
 }
 
@@ -65,3 +79,15 @@ export async function toApply({ scene }: Team): Promise<ReleaseRequest> {
   const changed = desiredStackFromJson('shop', SentRelease.parse(JSON.parse(JSON.stringify(request))), 50)
   return { ...APPLY, target: { $case: 'variables', value: { changed, settingsDigest: Settings.Digest } } }
 }
+
+/** Applies the stack's variables. Fails unless the plan has exactly these risks. */
+export const apply = async (team: Team, ...risks: readonly string[]) =>
+  team.scene.deploy(await team.scene.accept(await toApply(team), ...risks))
+
+export const deploy = (team: Team, project: Project) => team.scene.deploy(toDeployment(team, project))
+
+export const envOf = ({ scene }: Team, name: string) => containerOf(scene.service(`shop_${name}`)?.spec)?.env
+
+export const listQuestions = async ({ scene }: Team, request: ReleaseRequest) => [
+  ...new Set((await scene.plan(request)).Questions.map(({ ID }) => ID)),
+]

@@ -6,7 +6,6 @@ import { DesiredStack, type VariablesTarget } from '../../../../../proto/gen/rel
 import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { describeUnused, formatNames } from '../../../../shared/api-types/stack-variables.ts'
 import { conflict, failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
-import { toGeneralVariables } from '../../../../shared/compose/variables/expand.ts'
 import { withAnonymousVolumes } from '../../../../shared/service-spec/slot-volumes.ts'
 import { containerOf } from '../../../service-state.ts'
 import { listMissingRuns, listStackVolumes } from '../../../volumes/index.ts'
@@ -18,7 +17,14 @@ import { withContainer } from '../specs.ts'
 import { listServices } from '../../../stack-index.ts'
 import { VariableChange } from './change.ts'
 import { listFiles, planPayloads, withKeptFiles, withPayloads } from './payloads.ts'
-import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
+import {
+  findRunningContent,
+  hashValue,
+  listChangedUses,
+  readRecord,
+  readStored,
+  type VariableRecord,
+} from './record.ts'
 import { digestSettings, findSettingsChange, type SettingsChange } from './settings.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
@@ -195,12 +201,8 @@ function needsDeployment({ writer: { view, stack } }: Draft, why: string): Error
  * Asks about changed variables that only a deployment can apply, or throws if nothing else would change. They must not
  * block the other changes, because a leaked key must always be replaceable.
  */
-function askAboutFixedUses(draft: Draft, { Fixed }: VariableRecord, hasOtherChanges: boolean): void {
-  const stored = Object.entries(toGeneralVariables(readStored(draft.writer.view, draft.writer.stack)))
-  const hashes = new Map(stored.map(([name, value]) => [name, hashValue(value)]))
-  const changed = Fixed.filter(({ Name, IsStored, Value }) =>
-    hashes.has(Name) ? hashes.get(Name) !== Value : IsStored,
-  )
+function askAboutFixedUses(draft: Draft, record: VariableRecord, hasOtherChanges: boolean): void {
+  const changed = listChangedUses(record, readStored(draft.writer.view, draft.writer.stack))
   if (changed.length === 0) return
   const why = `only a deployment can change ${formatNames(changed.map(({ Name, Place }) => `${Name} in ${Place}`))}`
   if (!hasOtherChanges) throw needsDeployment(draft, why)

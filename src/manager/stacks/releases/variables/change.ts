@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import {
-  listUnused,
+  selectUsed,
   type ServiceTemplates,
   type VariableSources,
 } from '../../../../shared/api-types/stack-variables.ts'
@@ -12,12 +12,11 @@ import { invalidArgument, naming } from '../../../../shared/base/errors.ts'
 import type { Expansion } from '../../../../shared/compose/env-file.ts'
 import { listRequiredNames } from '../../../../shared/compose/interpolate.ts'
 import { Expander, formatEntry } from '../../../../shared/compose/variables/expand.ts'
-import { listEnvironmentLines } from '../../../../shared/compose/variables/templates.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { Draft } from '../draft.ts'
 import { runsOnce, withContainer } from '../specs.ts'
 import { askAboutEmptyValues } from './plan.ts'
-import { readStored, type VariableRecord } from './record.ts'
+import { listTemplateLines, readStored, type VariableRecord } from './record.ts'
 
 /**
  * Limits the expanded text, because a few lines that refer to each other can expand to any length. The limit is several
@@ -48,14 +47,10 @@ export class VariableChange {
   /** @param sources the new values from all sources except the stack's variables, which are read from the store */
   constructor(draft: Draft, record: VariableRecord, sources: VariableSources) {
     const stored = readStored(draft.writer.view, draft.writer.stack)
-    const unused = new Set(listUnused(sources.Usage, Object.keys(stored)))
     const expansion = createExpansion()
     this.#draft = draft
     this.#record = record
-    this.#sources = {
-      ...sources,
-      Stack: Object.fromEntries(Object.entries(stored).filter(([key]) => !unused.has(key))),
-    }
+    this.#sources = { ...sources, Stack: selectUsed(sources.Usage, stored) }
     this.#before = new Expander(record.Sources, expansion)
     this.after = new Expander(this.#sources, expansion)
   }
@@ -111,12 +106,8 @@ export class VariableChange {
    * @throws invalid-argument `compose-file`, `release-too-large`
    */
   finish(emptied: readonly string[] = []): VariableRecord {
-    const { Services, Payloads, Filled, Sources } = this.#record
-    const lines = [
-      ...Services.flatMap(listEnvironmentLines),
-      ...Payloads.map(({ Content }) => Content),
-      ...Sources.EnvFiles.flatMap(({ Lines }) => Lines),
-    ]
+    const { Filled, Sources } = this.#record
+    const lines = listTemplateLines(this.#record)
     const required = new Set(
       lines.flatMap(({ Name, Template }) => (Template === undefined ? Name : listRequiredNames(Template))),
     )

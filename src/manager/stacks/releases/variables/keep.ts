@@ -1,14 +1,10 @@
 /**
- * Keeps the current values of the variables in a rollback, so that it brings back no leaked key and no old password.
+ * Decides the variables of a rollback. By default it keeps their current values, so that it brings back no leaked key
+ * and no old password.
  */
 import type { Release, ReleaseService, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
-import {
-  formatNames,
-  listUnused,
-  type VariableFile,
-  type VariableSources,
-} from '../../../../shared/api-types/stack-variables.ts'
+import { formatNames, type VariableFile, type VariableSources } from '../../../../shared/api-types/stack-variables.ts'
 import { containerOf } from '../../../service-state.ts'
 import { isSameTask } from '../../../task-rules/same-spec.ts'
 import type { Draft } from '../draft.ts'
@@ -16,61 +12,62 @@ import { contentOf, findService } from '../records.ts'
 import { runsOnce, withContainer } from '../specs.ts'
 import { listServices } from '../../../stack-index.ts'
 import { VariableChange } from './change.ts'
-import { NO_PAYLOADS, planPayloads, withPayloads, type NewPayloads } from './payloads.ts'
-import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
+import { listCurrent, NO_PAYLOADS, planPayloads, withKeptFiles, withPayloads, type NewPayloads } from './payloads.ts'
+import { findRunningContent, hashValue, readRecord, type VariableRecord } from './record.ts'
 import { findSettingsChange } from './settings.ts'
+import { planOldValues } from './undo.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
 interface Kept {
   readonly entries: readonly Entry[]
-  readonly secrets: NewPayloads
+  readonly payloads: NewPayloads
 }
 
 /**
- * Returns the services of an earlier release with the current values in their environments and commands.
- * @throws invalid-argument `compose-file`, `release-too-large`
+ * Returns the services of an earlier release, with the values that their environments, commands, secrets and configs
+ * get in a rollback.
+ * @param oldVariables first returns the stack's variables to the values of that release
+ * @throws invalid-argument `compose-file`, `release-too-large`; the errors of `planOldValues`
  */
-export function keepVariables(draft: Draft, target: Release, entries: readonly Entry[]): Kept {
+export function planRollbackValues(
+  draft: Draft,
+  target: Release,
+  entries: readonly Entry[],
+  oldVariables: boolean,
+): Kept {
   const { view, stack } = draft.writer
   const record = readRecord(contentOf(view, target))
   if (record === undefined) {
     warnOfOldValues(draft, target, entries)
-    return { entries, secrets: NO_PAYLOADS }
+    return { entries, payloads: NO_PAYLOADS }
   }
-  const change = createChange(draft, record, readRecord(findRunningContent(view, stack)) ?? record)
-  const secrets = planSecrets(draft, record, change, entries)
-  const kept = entries.map((entry) =>
-    runsOnce(entry.spec) ? entry : { ...entry, spec: withPayloads(change.withEnvironment(entry.spec), secrets) },
+  if (oldVariables) planOldValues(draft, record)
+  const running = readRecord(findRunningContent(view, stack)) ?? record
+  const change = oldVariables
+    ? new VariableChange(draft, record, record.Sources)
+    : new VariableChange(draft, { ...record, Local: running.Local }, withRunningValues(record, running.Sources))
+  const specs = entries.map(({ spec }) => spec).filter((spec) => !runsOnce(spec))
+  // A secret in use is current, also if it now has another source. A renamed one would return with its old value.
+  const payloads = new Map(
+    [...planPayloads(draft, record, change, specs)].filter(
+      ([id, { kind }]) => oldVariables || kind === 'config' || [...view.servicesUsing(kind, id)].length === 0,
+    ),
   )
+  const current = listCurrent(draft, payloads)
+  const withValues = (spec: ServiceSpec): ServiceSpec =>
+    withKeptFiles(draft, current, withPayloads(change.withEnvironment(spec), payloads))
+  const kept = entries.map((entry) => (runsOnce(entry.spec) ? entry : { ...entry, spec: withValues(entry.spec) }))
   draft.variables = withRollback(draft, target, change.finish())
-  if (change.changed.size > 0) {
-    const names = formatNames([...change.changed].sort())
-    draft.warnings.push(
-      `these keep their current values: ${names}; --old-variables gives them those of release ${target.number}`,
-    )
-    if (draft.restored.length > 0) draft.warnings.push('a restored database has the password that it had at that time')
-  }
-  return { entries: kept, secrets }
+  if (!oldVariables) warnOfKeptValues(draft, target, [...change.changed, ...[...payloads.values()].map(nameOf)])
+  return { entries: kept, payloads }
 }
 
-/**
- * Returns the services with their old values, for `--old-variables`. The stack's stored variables do not change.
- * @throws invalid-argument `compose-file`, `release-too-large`
- */
-export function restoreVariables(draft: Draft, target: Release, entries: readonly Entry[]): Kept {
-  const { view, stack } = draft.writer
-  const stored = readStored(view, stack)
-  const record = readRecord(contentOf(view, target))
-  draft.variables = record && withRollback(draft, target, record)
-  const { Stack = {}, Usage } = draft.variables?.Sources ?? {}
-  const changed = Object.keys({ ...Stack, ...stored }).filter((key) => Stack[key] !== stored[key])
-  const used = Usage ? [...new Set(changed).difference(new Set(listUnused(Usage, changed)))] : []
-  if (used.length > 0)
-    draft.warnings.push(
-      `the next deployment brings the newer values of ${formatNames(used)} back, unless you change them with "essaim stack env set ${stack} NAME=value"`,
-    )
-  return { entries, secrets: NO_PAYLOADS }
+function warnOfKeptValues({ warnings, restored }: Draft, { number }: Release, names: readonly string[]): void {
+  if (names.length === 0) return
+  const advice = `--old-variables gives them those of release ${number}`
+  warnings.push(`these keep their current values: ${formatNames(names.toSorted())}; ${advice}`)
+  if (restored.length > 0) warnings.push('a restored database has the password that it had at that time')
 }
 
 /**
@@ -82,7 +79,7 @@ function withRollback({ writer, warnings }: Draft, target: Release, record: Vari
   const { names = [], after } = findSettingsChange(view, stack, record) ?? {}
   if (names.length > 0)
     warnings.push(
-      `images, ports, labels and other settings return to the earlier values of ${formatNames(names)}, but the stack keeps the newer ones; change them with "essaim stack env set ${stack} NAME=value"`,
+      `images, ports, labels and other settings return to the earlier values of ${formatNames(names)}, but the next deployment brings the newer ones back; "essaim stack rollback --old-variables ${stack}" undoes them permanently`,
     )
   const earlier = new Map(contentOf(view, target).services.map(({ name, spec }) => [name, spec]))
   const codeOf = (spec: ServiceSpec | undefined) => spec && withContainer(spec, { env: [], secrets: [] }).task
@@ -94,38 +91,6 @@ function withRollback({ writer, warnings }: Draft, target: Release, record: Vari
     newerJobs: [...new Set([...(record.newerJobs ?? []), ...newerJobs])],
     undone: Object.fromEntries(names.map((name) => [name, hashValue(after?.get(name) ?? '')])),
   }
-}
-
-/**
- * Returns current content for the secrets that the rollback brings back into use. A secret that is still in use is
- * already current, but a secret that has since been renamed would return with its old value.
- */
-function planSecrets(
-  { writer, warnings }: Draft,
-  record: VariableRecord,
-  change: VariableChange,
-  entries: readonly Entry[],
-): NewPayloads {
-  const outdated = [
-    ...planPayloads(
-      { writer },
-      record,
-      change,
-      entries.map(({ spec }) => spec),
-    ),
-  ]
-  for (const [, config] of outdated.filter(([, { kind }]) => kind === 'config'))
-    warnings.push(
-      `the config ${nameOf(config)} returns to earlier values of variables; "essaim stack env apply ${writer.stack}" gives it the current ones`,
-    )
-  return new Map(
-    outdated.filter(([id, { kind }]) => kind === 'secret' && [...writer.view.servicesUsing(kind, id)].length === 0),
-  )
-}
-
-function createChange(draft: Draft, record: VariableRecord, running: VariableRecord): VariableChange {
-  const sources = withRunningValues(record, running.Sources)
-  return new VariableChange(draft, { ...record, Local: running.Local }, sources)
 }
 
 const toFilesByName = ({ EnvFiles }: VariableSources) => new Map(EnvFiles.map((file) => [file.Name, file]))
@@ -157,9 +122,9 @@ function withRunningValues({ Sources: earlier, InImages }: VariableRecord, runni
     ...earlier,
     // A value that the running release gives to one service must not leak into another service's env file.
     Usage: {
-      Reserved: running.Usage.Reserved ?? [],
       Mentioned: [...new Set([...earlier.Usage.Mentioned, ...known])],
       EnvFiles: Object.fromEntries(names),
+      Inherited: { ...earlier.Usage.Inherited, ...running.Usage.Inherited },
     },
     Shell: { ...running.Shell, ...Object.fromEntries(returning) },
     Defaults,

@@ -19,7 +19,7 @@ export const NO_PAYLOADS: NewPayloads = new Map()
  * @throws invalid-argument `compose-file`, `release-too-large`
  */
 export function planPayloads(
-  { writer: { view, stack } }: Pick<Draft, 'writer'>,
+  { writer: { view, stack } }: Draft,
   { Payloads }: VariableRecord,
   change: VariableChange,
   specs: readonly ServiceSpec[],
@@ -41,12 +41,12 @@ export function planPayloads(
 }
 
 /**
- * Resolves the stack's files that a sent spec refers to only by name, so that they can get new content too.
+ * Resolves the stack's files that a spec refers to only by name to their current versions.
  * @throws the errors of `actorOf`
  */
 export function withKeptFiles(
   draft: Draft,
-  { keptSecrets, keptConfigs }: DesiredStack,
+  { keptSecrets, keptConfigs }: Pick<DesiredStack, 'keptSecrets' | 'keptConfigs'>,
   spec: ServiceSpec,
 ): ServiceSpec {
   const resolve = (kind: PayloadKind, kept: readonly string[]): readonly FileReference[] =>
@@ -56,6 +56,16 @@ export function withKeptFiles(
       return file ? { ...reference, objectId: file.id, objectName: nameOf(file) } : reference
     })
   return withContainer(spec, { secrets: resolve('secret', keptSecrets), configs: resolve('config', keptConfigs) })
+}
+
+/** Returns the names of the files whose current version has the new content already. */
+export function listCurrent(draft: Draft, payloads: NewPayloads): Pick<DesiredStack, 'keptSecrets' | 'keptConfigs'> {
+  const list = (kind: PayloadKind): readonly string[] =>
+    [...payloads.values()].flatMap((each) => {
+      const current = each.kind === kind ? findCurrentVersion(draft, kind, nameOf(each))?.spec : undefined
+      return current && Buffer.compare(current.data, each.spec.data) === 0 ? nameOf(each) : []
+    })
+  return { keptSecrets: list('secret'), keptConfigs: list('config') }
 }
 
 /** Refers to the changed files by their base names, as a deployment does. The planner then chooses their versions. */

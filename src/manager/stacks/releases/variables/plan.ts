@@ -4,16 +4,23 @@ import { isDelegated, storesDelegation } from '../../../../shared/access/index.t
 import {
   formatFileKeys,
   formatNames,
+  namesOf,
   parseKey,
   selectKeys,
   toFileKey,
 } from '../../../../shared/api-types/stack-variables.ts'
-import type { ReleaseVariables } from '../../../../shared/api-types/stack-variables.ts'
+import type {
+  ReleaseVariables,
+  VariableFile,
+  VariableSources,
+  VariableUsage,
+} from '../../../../shared/api-types/stack-variables.ts'
 import { LOCAL_VARIABLES } from '../../../../shared/releases/consent.ts'
 import type { Draft } from '../draft.ts'
 import { MAX_CONTENT_BYTES } from '../records.ts'
 import { listServices } from '../../../stack-index.ts'
-import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
+import { findRunningContent, hashValue, readRecord, readStored, withInheritedNames } from './record.ts'
+import type { StoredValues, VariableRecord } from './record.ts'
 
 /** The leader compares each env file with all variable names. A record that needs more comparisons is not stored. */
 const MAX_COMPARISONS = 500_000
@@ -25,12 +32,8 @@ export const TOO_LARGE =
 
 function isTooComplex({ Sources: { Usage, Stack, EnvFiles } }: ReleaseVariables): boolean {
   const lists = Object.values(Usage.EnvFiles)
-  const names =
-    STORED_NAMES +
-    Object.keys(Stack).length +
-    Usage.Mentioned.length +
-    (Usage.Reserved?.length ?? 0) +
-    lists.flat().length
+  const listed = [...lists, ...Object.values(Usage.Inherited ?? {})].flat()
+  const names = STORED_NAMES + Object.keys(Stack).length + Usage.Mentioned.length + listed.length
   return Math.max(lists.length, EnvFiles.length) * names > MAX_COMPARISONS
 }
 
@@ -38,7 +41,7 @@ function isTooComplex({ Sources: { Usage, Stack, EnvFiles } }: ReleaseVariables)
 export function planVariables(draft: Draft, { variablesJson }: DesiredStack): void {
   if (variablesJson === undefined) return
   const { view, stack } = draft.writer
-  const sent = JSON.parse(variablesJson) as ReleaseVariables
+  const sent = withInheritedNames(JSON.parse(variablesJson) as ReleaseVariables)
   if (variablesJson.length > MAX_CONTENT_BYTES || isTooComplex(sent)) {
     draft.warnings.push(TOO_LARGE)
     return
@@ -58,39 +61,50 @@ export function planVariables(draft: Draft, { variablesJson }: DesiredStack): vo
 function askAboutLocalValues(draft: Draft, record: VariableRecord, running: VariableRecord | undefined): void {
   const { view, stack } = draft.writer
   const { Local } = record
+  const stored = readStored(view, stack)
   const changed = [
     ...Object.keys(Local).filter((key) => Local[key] !== running?.Local[key]),
-    ...listDroppedLines(record, running),
+    ...(running ? listDroppedLines(record.Sources, running.Sources, stored) : []),
   ]
   if (changed.length === 0) return
   const what = `${running ? 'new, changed or dropped values' : 'values'} come from files that are not in git: ${formatFileKeys(changed)}`
   const Text = `these ${what}. "essaim stack env set ${stack} NAME=value" replaces one, and --store-variables keeps them all in the cluster`
   // Without a record, the leader cannot tell which of these values the running services already have.
   const isComparable = running !== undefined || listServices(view, stack).length === 0
-  if (isComparable && Object.keys(readStored(view, stack)).length > 0)
+  if (isComparable && Object.keys(stored).length > 0)
     draft.questions.push({ ID: LOCAL_VARIABLES, Text, facts: changed.toSorted() })
   else draft.warnings.push(Text)
 }
 
-/** Returns the keys that a local env file had in the running release, but that this user's version of it lacks. */
-function listDroppedLines({ Sources }: VariableRecord, running: VariableRecord | undefined): readonly string[] {
-  const earlierFiles = new Map(running?.Sources.EnvFiles.map((file) => [file.Name, file]))
-  const names = new Map(Object.entries(Sources.Usage.EnvFiles))
-  return [...new Map(Sources.EnvFiles.map((file) => [file.Name, file])).values()].flatMap(({ Name, State, Lines }) => {
-    if (State !== 'local') return []
-    const stored = selectKeys(Sources.Usage, Name, Object.keys(Sources.Stack)).map((key) => parseKey(key).name)
-    const present = new Set([...stored, ...(names.get(Name) ?? []), ...Lines.map((line) => line.Name)])
-    const dropped = earlierFiles.get(Name)?.Lines.filter((line) => !present.has(line.Name)) ?? []
-    return dropped.map((line) => toFileKey(Name, line.Name))
+/**
+ * Returns the keys that a local env file had in the running release, but that this user's version of it lacks. The
+ * services would also lose the stack's variable of such a name.
+ */
+function listDroppedLines(next: VariableSources, running: VariableSources, stored: StoredValues): readonly string[] {
+  const earlierFiles = new Map(running.EnvFiles.map((file) => [file.Name, file]))
+  const stillStored = Object.keys(running.Stack).filter((key) => Object.hasOwn(stored, key))
+  return [...new Map(next.EnvFiles.map((file) => [file.Name, file])).values()].flatMap((file) => {
+    const earlier = earlierFiles.get(file.Name)
+    if (file.State !== 'local' || earlier === undefined) return []
+    const present = listNames(next.Usage, file, Object.keys(next.Stack))
+    const listed = new Set(namesOf(next.Usage.EnvFiles, file.Name))
+    const dropped = listNames(running.Usage, earlier, stillStored).difference(present.union(listed))
+    return [...dropped].map((name) => toFileKey(file.Name, name))
   })
+}
+
+/** Returns the names that get a value through an env file: from its lines, or from these variables of the stack. */
+function listNames(usage: VariableUsage, file: VariableFile, keys: readonly string[]): ReadonlySet<string> {
+  const stored = selectKeys(usage, file.Name, keys).map((key) => parseKey(key).name)
+  return new Set([...file.Lines.map(({ Name }) => Name), ...stored])
 }
 
 /** Returns the variables that would lose their value, including those from an env file that this user lacks. */
 function listEmptied({ Empty, Sources }: VariableRecord, running: VariableRecord): readonly string[] {
   const earlier = Map.groupBy(Object.keys(running.Local).map(parseKey), ({ file }) => file)
-  const lost = Sources.EnvFiles.filter(({ State }) => State === 'missing').flatMap(({ Name }) => {
-    const stored = new Set(selectKeys(Sources.Usage, Name, Object.keys(Sources.Stack)).map((key) => parseKey(key).name))
-    return (earlier.get(Name) ?? []).map(({ name }) => name).filter((name) => !stored.has(name))
+  const lost = Sources.EnvFiles.filter(({ State }) => State === 'missing').flatMap((file) => {
+    const stored = listNames(Sources.Usage, file, Object.keys(Sources.Stack))
+    return (earlier.get(file.Name) ?? []).map(({ name }) => name).filter((name) => !stored.has(name))
   })
   return [...new Set(Empty).intersection(new Set(running.Filled)).union(new Set(lost))]
 }

@@ -1,7 +1,13 @@
 /** The record that a release stores about its variables. See docs/design/variables.md. */
 import { hash } from 'node:crypto'
 import { ReleaseState, type ReleaseContent } from '../../../../../proto/gen/objects.ts'
-import type { ReleaseVariables } from '../../../../shared/api-types/stack-variables.ts'
+import {
+  findInherited,
+  type ReleaseVariables,
+  type VariableLine,
+} from '../../../../shared/api-types/stack-variables.ts'
+import { toGeneralVariables } from '../../../../shared/compose/variables/expand.ts'
+import { listEnvironmentLines } from '../../../../shared/compose/variables/templates.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { contentOf, listReleases } from '../records.ts'
 
@@ -17,11 +23,36 @@ export interface VariableRecord extends ReleaseVariables {
 
 export const hashValue = (value: string): string => hash('sha256', value, 'base64url')
 
-export const readStored = (view: ReadView, stack: string): Readonly<Record<string, string>> =>
+/** Variables of a stack, by their keys. */
+export type StoredValues = Readonly<Record<string, string>>
+
+export const readStored = (view: ReadView, stack: string): StoredValues =>
   view.get('stackVariables', stack)?.values ?? {}
 
 export function readRecord({ variablesJson }: ReleaseContent): VariableRecord | undefined {
-  return variablesJson === undefined ? undefined : (JSON.parse(variablesJson) as VariableRecord)
+  return variablesJson === undefined ? undefined : withInheritedNames(JSON.parse(variablesJson) as VariableRecord)
+}
+
+/** Completes a record of version 0.3. */
+export function withInheritedNames<T extends ReleaseVariables>(record: T): T {
+  const { Usage, Stack } = record.Sources
+  const Inherited = Usage.Inherited ?? findInherited(Usage, Object.keys(Stack))
+  return { ...record, Sources: { ...record.Sources, Usage: { ...Usage, Inherited } } }
+}
+
+/** Returns the uses that only a deployment can change, if these variables of the stack would change them. */
+export function listChangedUses({ Fixed }: VariableRecord, stored: StoredValues): VariableRecord['Fixed'] {
+  const hashes = new Map(Object.entries(toGeneralVariables(stored)).map(([name, value]) => [name, hashValue(value)]))
+  return Fixed.filter(({ Name, IsStored, Value }) => (hashes.has(Name) ? hashes.get(Name) !== Value : IsStored))
+}
+
+/** Returns the lines that the leader expands for services, secrets and configs. */
+export function listTemplateLines({ Services, Payloads, Sources }: VariableRecord): readonly VariableLine[] {
+  return [
+    ...Services.flatMap(listEnvironmentLines),
+    ...Payloads.map(({ Content }) => Content),
+    ...Sources.EnvFiles.flatMap(({ Lines }) => Lines),
+  ]
 }
 
 /** Returns the content of the newest complete release. */

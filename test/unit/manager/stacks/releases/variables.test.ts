@@ -2,21 +2,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { containerOf } from '../../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
 import { findRunningContent, readRecord } from '../../../../../src/manager/stacks/releases/variables/record.ts'
 import { toRollback } from '../../../../sim/release-scene.ts'
-import { grant, Team, desiredStackOf } from '../../../shared/access/team.ts'
-import { APPLY, convert, toApply, toDeployment, type Project, type Texts } from '../../../shared/access/projects.ts'
+import { grant, Team } from '../../../shared/access/team.ts'
+import { APPLY, apply, convert, deploy, envOf, listQuestions } from '../../../shared/access/projects.ts'
+import { toApply, toDeployment, toUndo, type Texts } from '../../../shared/access/projects.ts'
 
-const apply = async (team: Team, ...risks: readonly string[]) =>
-  team.scene.deploy(await team.scene.accept(await toApply(team), ...risks))
-const deploy = (team: Team, project: Project) => team.scene.deploy(toDeployment(team, project))
-const envOf = ({ scene }: Team, name: string) => containerOf(scene.service(`shop_${name}`)?.spec)?.env
-const listQuestions = async ({ scene }: Team, request: ReleaseRequest) => [
-  ...new Set((await scene.plan(request)).Questions.map(({ ID }) => ID)),
-]
 const route = (host: string) => ({ labels: { 'traefik.http.routers.r.rule': `Host(\`${host}\`)` }, expose: [80] })
 
 const name = fc.constantFrom('A', 'B', 'C', 'D')
@@ -68,16 +61,30 @@ const stored = fc.dictionary(fc.constantFrom('A', 'B', 'C', 'NEW', 'web.env:A', 
 })
 const RUNS = { seed: Number(process.env['SEED'] ?? 1), numRuns: process.env['SEED'] ? 400 : 40 }
 
-test('applying variables gives the same services as a deployment with them', async () => {
+test('applying variables gives the same services as a deployment with them, and both can be undone', async () => {
   let applied = 0
   const property = fc.asyncProperty(project, stored, stored, async (files, first, second) => {
     const team = await Team.start()
     await team.setVariables('admin', first)
-    await deploy(team, files)
+    const { Number: number } = await deploy(team, files)
+    const original = convert(team, files).request
     await team.setVariables('admin', second)
-    if ((await apply(team)).Origin === 'variables') applied += 1
+    const { Origin } = await apply(team)
+    if (Origin === 'variables') applied += 1
     const { Changes, Questions } = await team.scene.plan(toDeployment(team, files))
     assert.deepEqual([Changes.filter(({ Kind }) => Kind === 'service'), Questions], [[], []])
+
+    // Applying renews the release if no service changes.
+    if (Origin !== 'variables') return
+    const undo = toUndo(number)
+    await team.scene.deploy(await team.scene.accept(undo, ...(await listQuestions(team, undo))))
+    const { Services, Secrets } = convert(team, files).request
+    assert.deepEqual([Services, Secrets], [original.Services, original.Secrets])
+    const remaining = (await team.scene.plan(toDeployment(team, files))).Changes
+    assert.deepEqual(
+      remaining.filter(({ Kind }) => Kind === 'service'),
+      [],
+    )
   })
   await fc.assert(property, RUNS)
   assert.ok(applied > RUNS.numRuns / 4)
@@ -139,67 +146,91 @@ test('each env file gets its own variables of the stack, also for a colleague wh
   assert.deepEqual([Changes, Questions], [[], []])
 })
 
-test("a project's only env file gets new variables, but not those of another service", async () => {
+test('a variable replaces references and lines of env files, but never a literal', async () => {
+  const team = await Team.start()
+  const web = { env_file: ['.env', 'tracked.env'], environment: { MODE: 'literal', URL: 'db://$KEY' } }
+  const files = {
+    services: { web },
+    files: { '.env': 'KEY=mine', 'tracked.env': 'LEVEL=git' },
+    shell: { KEY: 'shell' },
+  }
+  await team.setVariables('admin', { MODE: 'a', KEY: 'a', LEVEL: 'a' })
+  await deploy(team, files)
+  assert.deepEqual(envOf(team, 'web'), ['KEY=a', 'LEVEL=a', 'MODE=literal', 'URL=db://a'])
+  await team.setVariables('admin', { MODE: 'b', KEY: 'b', LEVEL: 'b' })
+  await apply(team)
+  assert.deepEqual(envOf(team, 'web'), ['KEY=b', 'LEVEL=b', 'MODE=literal', 'URL=db://b'])
+})
+
+test('a name that no env file lists reaches only .env, and another file with --for', async () => {
   const team = await Team.start()
   await team.setVariables('admin', { SMTP: 's', ROOT: 'r' })
-  await deploy(team, { services: { web: { env_file: '.env.production' }, db: { environment: ['ROOT'] } } })
-  assert.deepEqual([envOf(team, 'web'), envOf(team, 'db')], [['SMTP=s'], ['ROOT=r']])
-  for (const image of ['app:1', 'app:2'])
-    await deploy(team, { services: { web: { image, env_file: '.env.production' } } })
-  assert.deepEqual(envOf(team, 'web'), ['SMTP=s'])
+  const services = { web: { env_file: 'web.env' }, db: { environment: ['ROOT'] } }
+  await deploy(team, { services, files: { 'web.env': '' } })
+  assert.deepEqual([envOf(team, 'web'), envOf(team, 'db')], [[], ['ROOT=r']])
+  assert.match((await team.scene.plan(APPLY)).Warnings.join(), /no service uses .*: SMTP; .* --for FILE/)
+  await team.setVariables('admin', { 'web.env:SMTP': 'w' })
+  await deploy(team, {
+    services: { web: services.web, db: { env_file: 'tracked.env' }, api: { env_file: '.env' } },
+    files: { 'tracked.env': 'ROOT=' },
+  })
+  assert.deepEqual([envOf(team, 'web'), envOf(team, 'db'), envOf(team, 'api')], [['SMTP=w'], ['ROOT=r'], ['SMTP=s']])
+  await deploy(team, { services: { web: services.web } })
   assert.match((await team.scene.plan(APPLY)).Warnings.join(), /shop_db keeps its values/)
 })
 
-test('a rollback keeps the values of the stack, the shell and local files, and returns those in git', async () => {
+test("a colleague's outdated env file takes a variable from a service only with consent", async () => {
   const team = await Team.start()
-  const web = { image: 'app:$TAG', env_file: ['web.env', 'tracked.env'], environment: ['URL=db://$KEY', 'CI', 'TAG'] }
-  for (const version of ['1', '2']) {
-    await team.setVariables('admin', { KEY: version })
-    const files = { 'web.env': `LOCAL=${version}`, 'tracked.env': `CODE=${version}` }
-    await deploy(team, { services: { web }, files, shell: { CI: version, TAG: version } })
-  }
-  assert.match((await team.scene.plan(toRollback(1))).Warnings.join(), /keep their current values: CI, LOCAL, URL;/)
-  await team.scene.deploy(toRollback(0))
-  assert.deepEqual(envOf(team, 'web'), ['CI=2', 'CODE=1', 'LOCAL=2', 'TAG=1', 'URL=db://2'])
-  await assert.rejects(team.scene.plan(toRollback(1)), /differs only in the values of variables/)
-  await team.scene.deploy(
-    ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { number: 1, oldVariables: true } } }),
-  )
-  assert.deepEqual(envOf(team, 'web'), ['CI=1', 'CODE=1', 'LOCAL=1', 'TAG=1', 'URL=db://1'])
+  const withFile = (text: string) =>
+    toDeployment(team, { services: { web: { env_file: 'web.env' } }, files: { 'web.env': text } })
+  await team.setVariables('admin', { KEY: 'k', SMTP: 's' })
+  await team.scene.deploy(withFile('KEY=\nSMTP='))
+  assert.deepEqual(await listQuestions(team, withFile('KEY=mine')), ['local-variables'])
+  await team.setVariables('admin', {}, ['SMTP'])
+  assert.deepEqual(await listQuestions(team, withFile('KEY=mine')), [])
 })
 
-test('a rollback brings a dropped line back, but no old value of a renamed secret or env file', async () => {
-  for (const renamed of ['a.env', 'b.env']) {
-    const team = await Team.start()
-    const toProject = (secret: string, file: string, text: string) => ({
-      services: { web: { env_file: file, secrets: [secret] } },
-      secrets: { [secret]: { environment: 'TOKEN' } },
-      files: { [file]: text },
-    })
-    await team.setVariables('admin', { TOKEN: 'leaked' })
-    await deploy(team, toProject('first', 'a.env', 'KEY=leaked\nOLD=1'))
-    await team.setVariables('admin', { TOKEN: 'fresh' })
-    await deploy(team, toProject('second', renamed, 'KEY=fresh'))
-    await team.scene.deploy(toRollback(1))
-    const { env, secrets } = containerOf(team.scene.service('shop_web')?.spec)!
-    assert.deepEqual(env, ['KEY=fresh', 'OLD=1'])
-    assert.equal(String(team.scene.view.get('secret', secrets[0]!.objectId)?.spec?.data), 'fresh')
-  }
+test('no local value is recorded or offered for storing unless a service uses it', async () => {
+  const team = await Team.start()
+  await team.setVariables('admin', { KEY: 'k' })
+  const services = { web: { env_file: 'web.env', environment: { MODE: 'live', URL: '$USED' } } }
+  const files = { '.env': 'USED=1\nOTHER=hush', 'web.env': 'KEY=hush\nMODE=hush' }
+  const { request, localValues } = convert(team, { services, files, shell: { KEY: 'hush', AWS: 'hush' } })
+  assert.doesNotMatch(JSON.stringify(request), /hush/)
+  assert.deepEqual(localValues, { USED: '1' })
 })
 
-test('a stack without a record gets no question, and a rollback to such a release says what returns', async () => {
+test('the only env file of a release of version 0.3 keeps the names that it does not list, and gets no others', async () => {
   const team = await Team.start()
-  await team.setVariables('admin', { KEY: 'old' })
-  const files = { services: { web: { env_file: '.env' } }, files: { '.env': 'DEBUG=0' } }
-  const request = toDeployment(team, files)
-  await team.scene.deploy({
-    ...request,
-    target: { $case: 'desired', value: { ...desiredStackOf(request), variablesJson: undefined } },
+  const toProject = (image: string) => ({
+    services: { web: { image, env_file: 'tracked.env' }, db: { environment: ['ROOT'] } },
+    files: { 'tracked.env': '' },
   })
-  await team.setVariables('admin', { KEY: 'new' })
-  await assert.rejects(team.scene.plan(APPLY), { code: 'needs-deployment' })
-  await team.scene.deploy({ ...toDeployment(team, files), confirmed: [] })
-  assert.match((await team.scene.plan(toRollback(1))).Warnings.join(), /get their old values: KEY/)
+  const Stack = { SMTP: 'old', ROOT: 'r' }
+  await team.setVariables('admin', Stack)
+  const { Services, Variables } = convert(team, toProject('app:1'), { 'tracked.env:SMTP': 'old', ROOT: 'r' }).request
+  const Usage = { Mentioned: ['ROOT'], EnvFiles: { 'tracked.env': [] } }
+  const old = { Services, Variables: { ...Variables!, Sources: { ...Variables!.Sources, Usage, Stack } } }
+  await team.scene.deploy(toDeployment(team, toProject('app:1'), old))
+  await team.setVariables('admin', { SMTP: 'new', LATER: 'l' })
+  for (const step of [
+    () => apply(team),
+    () => deploy(team, toProject('app:2')),
+    () => deploy(team, toProject('app:3')),
+    () => team.scene.deploy(toRollback(1)),
+  ]) {
+    await step()
+    assert.deepEqual(envOf(team, 'web'), ['SMTP=new'])
+  }
+})
+
+test('without a record, as in a preview, the only env file keeps the variables that its services run with', async () => {
+  const team = await Team.start()
+  const files = { services: { web: { env_file: 'app.env' } } }
+  const toSpecs = (values: Texts, running?: readonly object[]) =>
+    convert(team, files, values, running).request.Services.map(({ Spec }) => Spec)
+  const next = toSpecs({ HOSTS: 'new', LATER: 'l' }, toSpecs({ 'app.env:HOSTS': 'old' }))
+  assert.match(JSON.stringify(next), /"Env":\["HOSTS=new"\]/)
 })
 
 test('a forgotten variable asks only if it had a value', async () => {
@@ -218,6 +249,7 @@ test('applying keeps changes by hand, and names a variable that needs a deployme
   await team.setVariables('admin', { KEY: 'old', DEBUG: '1' })
   await deploy(team, {
     services: { web: { env_file: ['web.env', { path: '${NAME:+web}.env', required: false }], hostname: 'a$DEBUG' } },
+    files: { 'web.env': 'KEY=' },
     shell: { NAME: 'hush' },
   })
   assert.doesNotMatch(findRunningContent(team.scene.view, 'shop').variablesJson!, /hush/)

@@ -1,0 +1,115 @@
+/** Returns the stack's variables to the values of an earlier release, for `rollback --old-variables`. */
+import type { Release } from '../../../../../proto/gen/objects.ts'
+import { isDelegated } from '../../../../shared/access/index.ts'
+import { DOT_ENV, formatNames, parseKey, selectUsed } from '../../../../shared/api-types/stack-variables.ts'
+import type { VariableSources } from '../../../../shared/api-types/stack-variables.ts'
+import { listReferences } from '../../../../shared/compose/env-file.ts'
+import { escapeDollars } from '../../../../shared/compose/interpolate.ts'
+import { writeVariables } from '../../../control/variables.ts'
+import type { ReadView } from '../../../store/index.ts'
+import type { Draft } from '../draft.ts'
+import { contentOf, listReleases } from '../records.ts'
+import { listChangedUses, listTemplateLines, readRecord, readStored } from './record.ts'
+import type { StoredValues, VariableRecord } from './record.ts'
+
+interface ValueChanges {
+  readonly set: StoredValues
+  readonly remove: readonly string[]
+}
+
+/**
+ * Plans the change of the stack's variables, and asks if a value would be lost.
+ * @throws the errors of `writeVariables`
+ */
+export function planOldValues(draft: Draft, record: VariableRecord): void {
+  const { view, stack } = draft.writer
+  const stored = readStored(view, stack)
+  const kept = listRecords(view, stack)
+  const { set, remove } = findValueChanges(record, stored, listRequested(kept))
+  const keys = [...Object.keys(set), ...remove].sort()
+  for (const Name of keys)
+    draft.changes.push({ Action: Object.hasOwn(set, Name) ? 'update' : 'remove', Kind: 'variable', Name })
+  const isUntrusted = isDelegated(view, stack)
+  if (keys.length > 0)
+    draft.prepare('variables', (actor) => writeVariables(actor.view, { stack, set, remove }, isUntrusted))
+
+  const released = kept.map(readValues)
+  const lost = keys.filter((key) => Object.hasOwn(stored, key) && released.every((each) => each[key] !== stored[key]))
+  const Text = `no release has the stored values of ${formatNames(lost)}, so they would be lost`
+  if (lost.length > 0) draft.questions.push({ ID: 'lost-variables', Text, facts: lost })
+  const unknown = listChangedUses(record, readStored(view, stack)).map(({ Name }) => Name)
+  if (unknown.length > 0)
+    draft.warnings.push(
+      `that release has not recorded ${formatNames(unknown)}; set the earlier values with "essaim stack env set ${stack} NAME=value"`,
+    )
+}
+
+/** Returns a predicate that says whether `planOldValues` would change a variable for a release. */
+export function createValueCheck(view: ReadView, stack: string): (release: Release) => boolean {
+  const requested = listRequested(listRecords(view, stack))
+  return (release) => {
+    const record = readRecord(contentOf(view, release))
+    if (record === undefined) return false
+    const { set, remove } = findValueChanges(record, readStored(view, stack), requested)
+    return Object.keys(set).length + remove.length > 0
+  }
+}
+
+const listRecords = (view: ReadView, stack: string): readonly VariableRecord[] =>
+  listReleases(view, stack).flatMap((release) => readRecord(contentOf(view, release)) ?? [])
+
+/** Returns the names that these releases ask for. `.env` gets further ones without asking. */
+function listRequested(records: readonly VariableRecord[]): ReadonlySet<string> {
+  return new Set(
+    records.flatMap(({ Sources: { Usage } }) => [
+      ...Usage.Mentioned,
+      ...Object.entries(Usage.EnvFiles).flatMap(([file, names]) => (file === DOT_ENV ? [] : names)),
+    ]),
+  )
+}
+
+/** @param requested the names that any kept release asks for */
+function findValueChanges(record: VariableRecord, stored: StoredValues, requested: ReadonlySet<string>): ValueChanges {
+  const values = readValues(record)
+  const set = Object.fromEntries(Object.entries(values).filter(([key, value]) => stored[key] !== value))
+  // A variable that only other releases ask for may be the password for a volume that stays.
+  const ofOthers = requested.difference(listRequested([record]))
+  const remove = listAdded(record, stored).filter(
+    (key) => !Object.hasOwn(values, key) && !ofOthers.has(parseKey(key).name),
+  )
+  return { set, remove }
+}
+
+/** Returns the stack's variables that a release ran with. After a rollback, its settings may have had older values. */
+function readValues({ Sources: { Stack }, Settings }: VariableRecord): StoredValues {
+  if (Settings === undefined) return Stack
+  const usage = { Mentioned: Settings.Sources.Usage.Mentioned, EnvFiles: {} }
+  const inSettings = selectUsed(usage, Stack)
+  const others = Object.entries(Stack).filter(([key]) => !Object.hasOwn(inSettings, key))
+  return { ...Object.fromEntries(others), ...selectUsed(usage, Settings.Sources.Stack) }
+}
+
+/** Returns the stored keys that would affect a release, unless it had the same value from a file or a shell. */
+function listAdded(record: VariableRecord, stored: StoredValues): readonly string[] {
+  const { Sources, Settings, Fixed } = record
+  const lines = [...listTemplateLines(record), ...Sources.Defaults.flatMap(({ Lines }) => Lines)]
+  // Version 0.3 recorded only the values for templates and settings, so another name may have been stored even then.
+  const Mentioned = [
+    ...lines.flatMap(listReferences),
+    ...(Settings?.Sources.Usage.Mentioned ?? []),
+    ...Fixed.flatMap(({ Name, IsStored }) => (IsStored ? [] : Name)),
+  ]
+  const known = new Set([Sources, Settings?.Sources ?? []].flat().flatMap(listAssignments))
+  return Object.entries(selectUsed({ ...Sources.Usage, Mentioned }, stored))
+    .filter(([key, value]) => !known.has(`${parseKey(key).name}=${escapeDollars(value)}`))
+    .map(([key]) => key)
+}
+
+/** Returns `NAME=template` for each value that is not the stack's. */
+function listAssignments({ Shell, Defaults, EnvFiles }: VariableSources): readonly string[] {
+  const lines = [...Defaults, ...EnvFiles].flatMap(({ Lines }) => Lines)
+  return [
+    ...Object.entries(Shell).map(([name, value]) => `${name}=${escapeDollars(value)}`),
+    ...lines.map(({ Name, Template = '' }) => `${Name}=${Template}`),
+  ]
+}
