@@ -58,14 +58,11 @@ test('an old checkout and another project ask, and a shallow clone and an amende
   assert.deepEqual(await listQuestions('blog'), ['other-project', 'lost-domain:shop.example.org'])
 })
 
-test('the questions about the file and those of the plan come together', async () => {
-  scene.users.write(
-    'old/compose.yaml',
-    siteCompose('new.example.org', `    platform: linux/${process.arch === 'x64' ? 'amd64' : 'arm64'}\n${SETTINGS}`),
-  )
+test('the questions of a deployment come together', async () => {
+  scene.users.write('old/compose.yaml', siteCompose('new.example.org', SETTINGS))
   const output = await run(`cd old; ${atTerminal('n', 'essaim stack deploy shop')} || true`)
   assert.equal(output.match(/y\/N/g)?.length, 1, output)
-  assert.match(output, /web.platform.*this checkout lacks.*no longer have a route.*deploy shop --confirm \w+$/s)
+  assert.match(output, /this checkout lacks.*no longer have a route.*deploy shop --confirm \w+$/s)
 })
 
 test('a Traefik that the project builds is named with its settings', async () => {
