@@ -6502,8 +6502,8 @@ components:
           description: There is a backup, and nothing is known to be wrong with it.
           type: boolean
         HasCurrentBackup:
-          description: That backup is not overdue, and no later one has failed.
           type: boolean
+          description: That backup is not overdue, and no later one has failed.
         MustMove:
           type: boolean
           description: A drain or a constraint requires it on another node.
@@ -6557,6 +6557,7 @@ components:
         - InUse
         - Status
         - Backup
+        - HasCurrentBackup
         - MustMove
         - Unmovable
         - Operation

@@ -36,9 +36,6 @@ export interface NodeReport {
   readonly nodeId: string;
   /** Why the node has not responded. Then the other fields are empty. */
   readonly error: string;
-  /** Of the data root's file system. */
-  readonly freeBytes: number;
-  readonly totalBytes: number;
   readonly warnings: readonly string[];
   /** Why the HTTP proxy does not work correctly, or "". */
   readonly proxyProblem: string;
@@ -401,8 +398,6 @@ function createBaseNodeReport(): NodeReport {
   return {
     nodeId: "",
     error: "",
-    freeBytes: 0,
-    totalBytes: 0,
     warnings: [],
     proxyProblem: "",
     routes: [],
@@ -425,12 +420,6 @@ export const NodeReport = {
     }
     if (message.error !== "") {
       writer.uint32(18).string(message.error);
-    }
-    if (message.freeBytes !== 0) {
-      writer.uint32(25).double(message.freeBytes);
-    }
-    if (message.totalBytes !== 0) {
-      writer.uint32(33).double(message.totalBytes);
     }
     for (const v of message.warnings) {
       writer.uint32(42).string(v!);
@@ -491,20 +480,6 @@ export const NodeReport = {
           }
 
           message.error = reader.string();
-          continue;
-        case 3:
-          if (tag !== 25) {
-            break;
-          }
-
-          message.freeBytes = reader.double();
-          continue;
-        case 4:
-          if (tag !== 33) {
-            break;
-          }
-
-          message.totalBytes = reader.double();
           continue;
         case 5:
           if (tag !== 42) {
@@ -606,8 +581,6 @@ export const NodeReport = {
     const message = createBaseNodeReport() as any;
     message.nodeId = object.nodeId ?? "";
     message.error = object.error ?? "";
-    message.freeBytes = object.freeBytes ?? 0;
-    message.totalBytes = object.totalBytes ?? 0;
     message.warnings = object.warnings?.map((e) => e) || [];
     message.proxyProblem = object.proxyProblem ?? "";
     message.routes = object.routes?.map((e) => RouteReport.fromPartial(e)) || [];

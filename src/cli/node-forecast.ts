@@ -1,6 +1,5 @@
 /** Shows what a drain or a failure of a node would do. */
 import type { NodeEvent, TaskForecast, VolumeForecast } from '../shared/api-types/forecast.ts'
-import { hasClass } from '../shared/base/errors.ts'
 import { formatSize } from '../shared/base/units.ts'
 import type { Cli } from './command.ts'
 import { addToResult } from './json-result.ts'
@@ -31,14 +30,7 @@ export async function showForecast(cli: Cli, { ID, Description }: NodeObject, ev
 
 /** Returns sentences that say what fails while the machine is off, besides its tasks and volumes. */
 export async function listDependents(cli: Cli, nodeId: string): Promise<readonly string[]> {
-  const dependents = await cli
-    .client()
-    .call('GET /nodes/{id}/dependents', { params: { id: nodeId } })
-    .catch((error: unknown) => {
-      // Managers of version 0.2.0 do not have the route.
-      if (hasClass(error, 'not-found')) return []
-      throw error
-    })
+  const dependents = await cli.client().call('GET /nodes/{id}/dependents', { params: { id: nodeId } })
   return dependents.map(({ Text }) => Text)
 }
 

@@ -9,7 +9,6 @@ import {
   type Task,
 } from '../../proto/gen/objects.ts'
 import { isOpen } from '../shared/api-types/maintenance.ts'
-import { ESTIMATES_LEVEL } from '../shared/base/feature-level.ts'
 import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
 import type { ReadView } from './store/contract.ts'
 
@@ -57,16 +56,11 @@ export function isAutomationPaused(view: ReadView): boolean {
 /** With the value `never`, the tasks of a service are not moved for memory, nor rebalanced. */
 export const TASK_MOVE_LABEL = 'essaim.task.move'
 
-/** Returns true once every manager can store estimates, and the predecessors of tasks. */
-export function usesEstimates(view: ReadView): boolean {
-  return (view.cluster()?.featureLevel ?? 0) >= ESTIMATES_LEVEL
-}
-
 /** Returns true if tasks may be moved or killed when a node is short of memory. */
 export function mayRelievePressure(view: ReadView): boolean {
-  const { featureLevel = 0, maintenance, spec } = view.cluster() ?? {}
+  const { maintenance, spec } = view.cluster() ?? {}
   const isUpgrading = maintenance?.upgrade !== undefined && isOpen(maintenance.state)
-  return featureLevel >= ESTIMATES_LEVEL && !isUpgrading && spec?.noPressureRelief !== true
+  return !isUpgrading && spec?.noPressureRelief !== true
 }
 
 export function containerOf(spec: ServiceSpec | undefined): ContainerSpec | undefined {

@@ -100,7 +100,7 @@ test('a new stack starts on both volumes as they were at one moment, also on ano
 test('an existing stack gets fresh data after a question, and keeps its earlier data', async () => {
   const earlier = Number(await inTask(w1, 'staging_db', 'touch /a/own; cat /a/count'))
   const deploy = (flags: string) => users.run('ci', `essaim stack deploy --data-from shop ${flags} staging 2>&1`)
-  // Version 0.2 took this id.
+  // The id of a risk is no token.
   const refusal = await deploy('--confirm replace-data:staging').then((output) => assert.fail(output), String)
   assert.match(refusal, /staging_a, staging_b would be replaced[^]*is not valid[^]*shop staging --confirm \w+/)
   assert.match(await deploy(`--confirm ${findToken(refusal)}`), /Start staging_db: done/)

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import type { Release, ReleasePlan } from '../../src/shared/api-types/releases.ts'
+import { ESSAIM_SOCKET } from '../../src/shared/base/engine-sockets.ts'
 import { GitScene } from '../kit/git.ts'
 
 const PROJECT = `
@@ -38,7 +39,9 @@ const readDatabase = (): Promise<string> =>
   )
 
 before(async () => {
-  scene = await GitScene.start('values')
+  scene = await GitScene.start('values', ['m1'], {
+    prepare: async ({ host, socket }) => void (await host.run(['ln', '-s', socket, ESSAIM_SOCKET])),
+  })
   scene.commit('shop', FILES)
   await run(`git clone -q shop.git mine; cd mine; mkdir local; echo local >local/b
     echo KEY=k1 >.env; TOKEN=t1 essaim stack env set shop TOKEN`)

@@ -9,7 +9,6 @@ import {
 } from '../../shared/api-types/metrics.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasClass, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
-import { ESTIMATES_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { instantMs } from '../../shared/base/units.ts'
 import { toCurrentUsage, type ClusterView } from '../../monitoring/history/metrics/current.ts'
@@ -136,7 +135,7 @@ export class ClusterMetrics {
       control.listNodes({ filters: {} }, signal),
       control.listServices({ filters: {} }, signal),
       peers.askEach(ask, { signal, timeoutMs: ASK_TIMEOUT_MS }),
-      detail === 'latest' ? this.#readCapacity(signal) : undefined,
+      detail === 'latest' ? control.getCapacity({}, signal) : undefined,
     ])
     const reports = new Map(responses.map(({ nodeId, reply }) => [nodeId, reply]))
     return {
@@ -151,13 +150,6 @@ export class ClusterMetrics {
       capacity,
       warnings: toWarnings(responses),
     }
-  }
-
-  /** A leader of version 0.2 does not have the call. */
-  async #readCapacity(signal: AbortSignal): Promise<ClusterView['capacity']> {
-    const { control } = this.#deps
-    const { featureLevel } = await control.getCluster({ reference: '' }, signal)
-    return featureLevel >= ESTIMATES_LEVEL ? control.getCapacity({}, signal) : undefined
   }
 }
 

@@ -166,7 +166,7 @@ function toJson({ volume = Volume.create(), ...details }: VolumeDetails): SwarmV
     Status: details.status,
     Backup: details.backup,
     HasBackup: details.hasBackup === true,
-    HasCurrentBackup: details.hasCurrentBackup,
+    HasCurrentBackup: details.hasCurrentBackup === true,
     MustMove: details.mustMove,
     Unmovable: volume.unmovable,
     Operation: operation ? { ID: operation.id, NodeID: operation.nodeId } : null,

@@ -22,7 +22,6 @@ export async function askForConsent(cli: Cli, plan: ReleasePlan, options: Option
   const given = readConsents(options)
   const { Token: token = '', Questions } = plan
   const replacesData = options['data'] === true
-  if (replacesData) requireKeepSupport(plan, options)
   if (token !== '' && Questions.some(({ ID }) => ID === FIRST_DEPLOYMENT)) cli.stderr.write(formatChanges(plan.Changes))
   if (token !== '') cli.stderr.write(toLines(Questions.map(({ Text }) => Text)))
 
@@ -49,13 +48,6 @@ async function askAtTerminal(cli: Cli, plan: ReleasePlan, asksAboutData: boolean
   if (!cli.stdin.isTTY) return false
   const loss = 'The stack will no longer have what was written since then (--keep VOLUME leaves one as it is).'
   return await confirmed(cli, asksAboutData ? `${formatChanges(plan.Changes)}${loss} Continue?` : 'Continue?')
-}
-
-/** Version 0.2.0 ignores the field `Keep`. */
-function requireKeepSupport(plan: ReleasePlan, options: OptionValues): void {
-  const kept = (options['keep'] as string[] | undefined) ?? []
-  if (plan.Changes.some(({ Kind, Name }) => Kind === 'volume' && kept.includes(Name)))
-    throw failedPrecondition('feature-level', '--keep needs a newer version of Essaim on the managers')
 }
 
 /** Returns the user's command without its `--confirm`, and with further arguments. */

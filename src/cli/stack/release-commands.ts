@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isInProgress, type Release, type ReleasePlan } from '../../shared/api-types/releases.ts'
 import type { ApplyRequest, ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
-import { describeInvalidConsent, LOCAL_VARIABLES } from '../../shared/releases/consent.ts'
+import { describeInvalidConsent } from '../../shared/releases/consent.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { renderListing } from '../output/listing.ts'
@@ -267,11 +267,7 @@ interface Submission {
   readonly newVariables?: Readonly<Record<string, string>>
 }
 
-/**
- * Starts a release and, unless told otherwise, waits for it. Returns the exit status.
- *
- * @throws failed-precondition `feature-level` if the cluster is too old for consent tokens
- */
+/** Starts a release and, unless told otherwise, waits for it. Returns the exit status. */
 export async function release(
   cli: Cli,
   { stack, request, upload, newVariables = {} }: Submission,
@@ -280,7 +276,6 @@ export async function release(
   const timeout = options['timeout'] as string | undefined
   const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('timeout', timeout) / 1e6) }
   const plan = await makePlan(cli, stack, { ...request, ...limit, Confirmed: readConsents(options) })
-  requireTokenSupport(request, plan)
   const consent = await askForConsent(cli, plan, options)
   await upload?.()
   const started = await submit(cli, stack, { ...request, ...limit, ...consent })
@@ -291,16 +286,6 @@ export async function release(
     return 0
   }
   return showRelease(cli, started, options)
-}
-
-/** Version 0.2 has no tokens, and ignores the questions of a request. */
-function requireTokenSupport(request: Request, { Token, Questions }: ReleasePlan): void {
-  const sent = ('Questions' in request && request.Questions) || []
-  const ignored = sent.filter(({ ID }) => !Questions.some((each) => each.ID === ID))
-  const [risk] = [...ignored, ...Questions.filter(({ ID }) => Token === undefined && ID !== LOCAL_VARIABLES)]
-  if (risk === undefined) return
-  const advice = 'To accept this, upgrade the managers, or use the essaim command of their version'
-  throw failedPrecondition('feature-level', `${risk.Text}. ${advice}`)
 }
 
 async function submit(cli: Cli, stack: string, body: Request): Promise<Release> {

@@ -37,9 +37,7 @@ export async function createReport(sources: ReportSources, ends: ContainerEnds) 
     listStrays(sources.engine),
     ends.listTroubles(),
   ])
-  // Managers of version 0.2.0 reject a report without the data root's space at its top level.
   return parseNodeReport({
-    ...places[0],
     places,
     strays,
     blockedTaskIds: await sources.engine.blockedTasks(),

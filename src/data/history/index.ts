@@ -10,7 +10,6 @@ import { mayDeploy } from '../../shared/access/index.ts'
 import type { HistoryRestoreRequest, RestoredEntry, VolumeHistory } from '../../shared/api-types/volume-history.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { EARLIER_DATA_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Peers } from '../../shared/peer/index.ts'
@@ -100,8 +99,6 @@ export async function chooseServiceData(
   }: { readonly stack: string; readonly service: string; readonly atMs: number; readonly ids: readonly string[] },
   call: HistoryCall,
 ): Promise<StartRestoreRequest> {
-  const { featureLevel } = await components.control.getCluster({ reference: '' }, call.signal)
-  requireLevel(featureLevel, EARLIER_DATA_LEVEL, '"stack run --at" works')
   const { volumes } = await readCatalog(components, [], { ...call, onlyBackups: true })
   const names = service.startsWith(`${stack}_`) ? [`${stack}_${service}`, service] : [`${stack}_${service}`]
   const claimed = volumes

@@ -7,7 +7,6 @@ import { mayDeploy, nameOf, refusal } from '../../shared/access/index.ts'
 import type { ManualPoint, ManualPointRequest } from '../../shared/api-types/volume-history.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { failedPrecondition, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
-import { MANUAL_POINTS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { groupBySlot } from '../points/periodic.ts'
@@ -29,10 +28,8 @@ export async function createPoint(
   request: ManualPointRequest,
   call: HistoryCall,
 ): Promise<ManualPoint> {
-  const { control, peers } = components
+  const { peers } = components
   const { signal, deployer } = call
-  const { featureLevel } = await control.getCluster({ reference: '' }, signal)
-  requireLevel(featureLevel, MANUAL_POINTS_LEVEL, 'manual restore points can be made')
   const { volumes: visible } = await readCatalog(components, [], { ...call, onlyBackups: true })
   const volumes = withCompanions(selectVolumes(visible, request), visible)
   if (deployer) await refuseForeignUsers(components, deployer, volumes, signal)

@@ -1,6 +1,5 @@
 /** Allocates and writes objects within a store transaction. */
-import { TaskState, type Task } from '../../../proto/gen/objects.ts'
-import { toStoredCause } from '../causes.ts'
+import { StoredTaskCause, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { findLoginServices } from '../http-services.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import type { Holding } from './allocations.ts'
@@ -95,11 +94,11 @@ export function writeTasks(
       continue
     }
     follower.block(id, outcome.networkId ?? task.serviceId)
-    if (task.status?.error !== outcome.reason) view.update('task', refused(view, task, outcome.reason, nowMs))
+    if (task.status?.error !== outcome.reason) view.update('task', refused(task, outcome.reason, nowMs))
   }
 }
 
-function refused(view: WriteView, task: Task, reason: string, nowMs: number): Task {
+function refused(task: Task, reason: string, nowMs: number): Task {
   const status = {
     state: TaskState.NEW,
     message: 'created',
@@ -111,6 +110,6 @@ function refused(view: WriteView, task: Task, reason: string, nowMs: number): Ta
   }
   return {
     ...task,
-    status: { ...status, timestampMs: nowMs, error: reason, cause: toStoredCause(view, { code: 'no-address' }) },
+    status: { ...status, timestampMs: nowMs, error: reason, cause: StoredTaskCause.create({ code: 'no-address' }) },
   }
 }

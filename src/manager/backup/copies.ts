@@ -28,7 +28,7 @@ import {
 } from '../volumes/mounts.ts'
 import { abortOperation, newVolume, startOperation, keptSuffix } from '../volumes/operations.ts'
 import { groupOf, isSettled } from '../volumes/moves.ts'
-import { findSupplier, recordsProvenance } from '../volumes/provenance.ts'
+import { findSupplier } from '../volumes/provenance.ts'
 import { groupVolumes, nameOf, NO_DATA, usersOf } from './coverage.ts'
 import { MAX_PAUSE_MS, obstacleOf } from './overview.ts'
 
@@ -225,7 +225,7 @@ function createTarget(view: WriteView, plan: VolumeCopyPlan, id: string): Volume
 function withSourceStack(view: ReadView, target: Volume, source: Volume): Volume {
   const copiedFrom = ownerOf(source.labels)
   // A node can give a volume the labels of any stack.
-  const suppliedBy = recordsProvenance(view) ? findSupplier(view, source, copiedFrom) : undefined
+  const suppliedBy = findSupplier(view, source, copiedFrom)
   return { ...target, copiedFrom, ...(suppliedBy && { suppliedBy, acceptedBy: [] }) }
 }
 

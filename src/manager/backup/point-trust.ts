@@ -30,7 +30,7 @@ function isTrustedFor(view: ReadView, node: Node, name: string): boolean {
 
 /** Returns `Volume.suppliedBy` for a volume that a restore creates. */
 export function findPointSupplier(view: ReadView, { node, original }: RestoreSource): Volume['suppliedBy'] {
-  return node === undefined || isTrustedFor(view, node, original.name) ? undefined : toSupplier(view, node)
+  return node === undefined || isTrustedFor(view, node, original.name) ? undefined : toSupplier(node)
 }
 
 /**

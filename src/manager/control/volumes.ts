@@ -20,7 +20,7 @@ import { abortOperation, findVolume, tasksUsing, toVolumeReference } from '../vo
 import { findNeedingService, servicesUsing, slotsClaiming, listVolumeNames } from '../volumes/mounts.ts'
 import { groupOf, isSettled, needsMove, startMove, explainImmovable, explainUnsuitableNode } from '../volumes/moves.ts'
 import { formatLags, formatStatus } from '../volumes/status.ts'
-import { recordsProvenance, withAcceptance } from '../volumes/provenance.ts'
+import { withAcceptance } from '../volumes/provenance.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
@@ -177,7 +177,6 @@ function moveVolume(view: WriteView, volume: Volume, nodeReference: string, move
 
 /** An admin who names a node for a volume vouches for its data. */
 function acceptData(view: WriteView, volume: Volume): void {
-  if (!recordsProvenance(view)) return
   const stacks = [...view.list('service')]
     .filter((service) => listVolumeNames(service).has(volume.name))
     .map(({ spec }) => ownerOf(spec?.annotations?.labels))

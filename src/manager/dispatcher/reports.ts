@@ -3,12 +3,17 @@
  * task's error can contain text that its container or a registry has chosen. Pure.
  */
 import type { TaskStatusUpdate } from '../../../proto/gen/dispatcher.ts'
-import { NodeDescription, TaskState, type Task, type TaskLinks, type TaskStatus } from '../../../proto/gen/objects.ts'
+import {
+  StoredTaskCause,
+  NodeDescription,
+  TaskState,
+  type Task,
+  type TaskLinks,
+  type TaskStatus,
+} from '../../../proto/gen/objects.ts'
 import { invalidArgument, type EssaimError } from '../../shared/base/errors.ts'
-import { WHOLE_STACK_LEVEL } from '../../shared/base/feature-level.ts'
 import { findSecretValues, toPlainText, toSafeText } from '../../shared/base/safe-text.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
-import { toStoredCause } from '../causes.ts'
 import type { ReadView } from '../store/contract.ts'
 
 /** Longer messages and errors are cut. */
@@ -38,13 +43,14 @@ export function acceptedUpdates(
 function bounded(view: ReadView, status: TaskStatus, task: Task): TaskStatus {
   const { container } = status
   const error = status.error && toSafeText(cut(status.error, MAX_TEXT_LENGTH), listSecrets(task))
+  // This validates the node's cause. A status from an old record on the node's disk has only the text.
+  const cause = findTaskCause({ error, cause: status.cause })
   return {
     ...status,
     timestampMs: Math.min(Math.max(status.timestampMs, 0), LATEST_MS),
     message: toSafeText(cut(status.message, MAX_TEXT_LENGTH)),
     error,
-    // This validates the node's cause. A status from an old record on the node's disk has only the text.
-    cause: toStoredCause(view, findTaskCause({ error, cause: status.cause })),
+    cause: cause && StoredTaskCause.create(cause),
     container: container && {
       ...container,
       containerId: cut(container.containerId, MAX_NAME_LENGTH),
@@ -61,8 +67,7 @@ function bounded(view: ReadView, status: TaskStatus, task: Task): TaskStatus {
   }
 }
 
-function boundLinks(view: ReadView, links: TaskLinks): TaskLinks | undefined {
-  if ((view.cluster()?.featureLevel ?? 0) < WHOLE_STACK_LEVEL) return undefined
+function boundLinks(view: ReadView, links: TaskLinks): TaskLinks {
   const serviceIds = links.serviceIds.slice(0, MAX_LINKS).filter((id) => view.get('service', id) !== undefined)
   return { ...links, serviceIds }
 }

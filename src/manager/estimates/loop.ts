@@ -3,7 +3,6 @@ import type { NodeSample } from '../../../proto/gen/usage.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import { usesEstimates } from '../service-state.ts'
 import { batch, type Commit, type ReadView, type Store, type WriteView } from '../store/index.ts'
 import type { SampleFeed } from '../usage.ts'
 import { Estimator } from './estimator.ts'
@@ -48,7 +47,7 @@ export class EstimateLoop extends RoundLoop {
 
   #onSample(view: ReadView, nodeId: string, sample: NodeSample): void {
     const node = view.get('node', nodeId)
-    if (node === undefined || !usesEstimates(view)) return
+    if (node === undefined) return
     const nowMs = this.#components.clock.monotonicMs()
     for (const serviceId of this.#estimator.observe(view, node, sample, nowMs)) this.#mark(serviceId)
   }

@@ -2,12 +2,10 @@
 import { Capacity, type Capacity_NodeLoss as NodeLoss } from '../../../proto/gen/forecast.ts'
 import { capEstimate, computeBalance, findEstimate, takesTasks, toDeclaredResources } from '../placement/index.ts'
 import type { MemoryBalance, SamplesByNode } from '../placement/index.ts'
-import { usesEstimates } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { isLost } from '../task-rules/task-life.ts'
 
 export function computeCapacity(view: ReadView, samples: SamplesByNode): Capacity {
-  if (!usesEstimates(view)) return Capacity.create()
   const nodes = [...view.list('node')].filter((node) => !isLost(node))
   const balances = nodes.map((node) => computeBalance(view, node, samples))
   const footprints = Map.groupBy(

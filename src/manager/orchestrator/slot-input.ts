@@ -10,7 +10,6 @@ import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import type { SlotInput } from './slot.ts'
 import type { SlotKey } from './update.ts'
 import { isStartFirst } from '../task-rules/update-status.ts'
-import { usesEstimates } from '../service-state.ts'
 
 export function slotInput(context: ModeContext, key: SlotKey): SlotInput {
   const { view, service } = context
@@ -37,7 +36,6 @@ function toInput(
     nowMs,
     startFirst: isStartFirst(service),
     job: false,
-    recordsPredecessors: usesEstimates(view),
     nodeOf,
     isDirty: (task) => isTaskDirty(service, task, nodeOf(task)),
     standingOf: (task) => standingOf(view, task),

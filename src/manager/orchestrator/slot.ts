@@ -51,8 +51,6 @@ export interface SlotInput {
   readonly startFirst: boolean
   /** A job's task runs to completion. It is never outdated, but belongs to an iteration. */
   readonly job: boolean
-  /** False until every manager can store `Task.predecessor`. */
-  readonly recordsPredecessors?: boolean
   nodeOf(task: Task): Node | undefined
   isDirty(task: Task): boolean
   standingOf(task: Task): VolumeStanding
@@ -145,7 +143,7 @@ export function createReplacement(
   const waits = delayMs > 0 || (!startFirst && tasks.some((task) => isInTheWay(task, input)))
   const running = input.job ? TaskState.COMPLETE : TaskState.RUNNING
   const task = input.make(waits ? TaskState.READY : running, delayMs > 0 ? nowMs + delayMs : 0, lostNodes)
-  const replaced = input.recordsPredecessors === true ? findPredecessor(tasks) : undefined
+  const replaced = findPredecessor(tasks)
   if (replaced === undefined) return { type: 'create', task }
   const filesTaskId = cause?.id === replaced.taskId && keepsFiles(input, cause, task) ? findFilesTask(cause) : undefined
   const predecessor = {

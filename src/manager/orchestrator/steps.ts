@@ -1,7 +1,6 @@
 /** The changes that the orchestrators decide on, and their execution in a store transaction. */
-import { TaskState, type Handover, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { StoredTaskCause, TaskState, type Handover, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
-import { toStoredCause } from '../causes.ts'
 import type { WriteView } from '../store/index.ts'
 import { isServing } from '../task-rules/task-life.ts'
 import { writeService } from '../service-versions.ts'
@@ -61,7 +60,7 @@ const EXECUTORS: Executors = {
         state,
         message,
         error,
-        cause: toStoredCause(view, cause),
+        cause: cause && StoredTaskCause.create(cause),
         timestampMs: nowMs,
         appliedBy: '',
         appliedAtMs: nowMs,

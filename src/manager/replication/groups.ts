@@ -14,7 +14,6 @@ import { belongsOn } from '../placement/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { meetsPlacement } from '../volumes/origin.ts'
 import { nameOfNode, servicesUsing } from '../volumes/mounts.ts'
-import { recordsProvenance } from '../volumes/provenance.ts'
 import type { ReplicaNeeds } from './needs.ts'
 
 /** Copies are spread over the values of this label of nodes. */
@@ -132,7 +131,7 @@ export function toGroup(
     },
     excludes(nodeId) {
       const node = view.get('node', nodeId)
-      return node !== undefined && recordsProvenance(view) && !meetsConstraints(view, volumes, tasks, node)
+      return node !== undefined && !meetsConstraints(view, volumes, tasks, node)
     },
     lacks: (nodeId) =>
       volumes

@@ -3,7 +3,6 @@ import { NodeState, Replication, type Volume } from '../../../proto/gen/objects.
 import type { Renewal, RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { unavailable } from '../../shared/base/errors.ts'
-import { CONDITIONS_LEVEL } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
@@ -113,14 +112,7 @@ export class ReplicationLoop extends RoundLoop {
     const findVolumes = (): readonly Volume[] =>
       store.view((view) => view.byName('volume', volumeKeys.node(nodeId))).filter(isReplicated)
     const find = (id: string): Volume | undefined => store.view((view) => view.get('volume', id))
-    const actsOnDisks = store.view((view) => view.cluster()?.featureLevel ?? 0) >= CONDITIONS_LEVEL
-    const owned = actsOnDisks ? request.owned : request.owned.map((report) => ({ ...report, hasFailedDisk: false }))
-    const requestedLeases = reign.arbiter.hear(
-      nodeId,
-      { ...request, owned },
-      (id) => findRecord(find(id)),
-      clock.monotonicMs(),
-    )
+    const requestedLeases = reign.arbiter.hear(nodeId, request, (id) => findRecord(find(id)), clock.monotonicMs())
     reign.needs.hear(nodeId, request.needs)
     await this.#review(findVolumes(), signal)
     await raft.readIndex(signal)

@@ -1,11 +1,10 @@
 /** Runs the scheduler on the leader: passes changes of the store to the core and writes its decisions. */
-import { TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { StoredTaskCause, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
-import { toStoredCause } from '../causes.ts'
 import { findEstimate, NO_SAMPLES, takesTasks } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { WriteView } from '../store/contract.ts'
@@ -228,7 +227,7 @@ function writeRefusal(view: WriteView, taskId: string, { reason, cause, boundTo 
   const node = view.get('node', boundTo)
   // Only claimed volumes move away from a node that refuses their tasks.
   if (node !== undefined) claimVolumes(view, task, node)
-  const status = { ...task.status, timestampMs: nowMs, error: reason, cause: toStoredCause(view, cause) }
+  const status = { ...task.status, timestampMs: nowMs, error: reason, cause: cause && StoredTaskCause.create(cause) }
   view.update('task', { ...task, volumeNodeId: boundTo, status })
 }
 

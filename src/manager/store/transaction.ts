@@ -8,7 +8,6 @@ import type { Cluster, Meta, Service, Task, TaskState } from '../../../proto/gen
 import type { Clock } from '../../shared/base/clock.ts'
 import { isInFuture, readDate } from '../../shared/base/dates.ts'
 import { alreadyExists, notFound } from '../../shared/base/errors.ts'
-import { OBJECT_DATES_LEVEL } from '../../shared/base/feature-level.ts'
 import type { ObjectKind, ObjectKinds, StoreIndex, TaskQuery, WriteView } from './contract.ts'
 import { KINDS, KIND_ORDER, SERVICES_BY_REFERENCE, type Kind, type StoredObject } from './kinds.ts'
 import { outOfSequence } from './spec-lock.ts'
@@ -56,8 +55,7 @@ export class Overlay implements WriteView {
     this.#tables = tables
     this.#nowMs = clock.wallMs()
     const { latestMs } = readDate(clock)
-    const needsDate = isInFuture(this.#nowMs, latestMs) && (tables.cluster()?.featureLevel ?? 0) >= OBJECT_DATES_LEVEL
-    this.#dateMs = needsDate ? Math.floor(latestMs) : undefined
+    this.#dateMs = isInFuture(this.#nowMs, latestMs) ? Math.floor(latestMs) : undefined
     this.#version = firstVersion
     this.#pending = Object.fromEntries(KIND_ORDER.map((kind) => [kind, new Map()])) as unknown as Record<
       ObjectKind,

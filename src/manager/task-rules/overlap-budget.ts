@@ -3,7 +3,7 @@ import type { Service, Task } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { computeBalance, ESTIMATE_MARGIN, findFootprint, refusalOn, type SamplesByNode } from '../placement/index.ts'
-import { isOfPreview, usesEstimates } from '../service-state.ts'
+import { isOfPreview } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { shouldRun, mayRun } from './task-life.ts'
 
@@ -27,7 +27,6 @@ export class OverlapBudget {
    * else on their estimate. Returns a sentence for the plan, and takes nothing, if there is not enough.
    */
   claim(service: Service): string | undefined {
-    if (!usesEstimates(this.#view)) return undefined
     const tasks = [...this.#view.tasks({ serviceId: service.id })].filter((task) => shouldRun(task) && mayRun(task))
     const byNode = Map.groupBy(tasks, ({ nodeId }) => nodeId)
     const isForPreview = tasks.some((task) => isOfPreview(this.#view, task))

@@ -15,7 +15,6 @@ import {
   type Volume,
   type VolumeOperation,
 } from '../../../proto/gen/objects.ts'
-import { INCREMENTAL_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { findServiceDatabase, needsPeers } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
@@ -56,15 +55,10 @@ export function computeOrigin(view: ReadView, volume: Volume): DataOrigin | unde
     nodeIds,
     disposable,
     periodic: !disposable && services.some(({ spec }) => spec?.annotations?.labels[POINTS_LABEL] !== 'off'),
-    ...(hasIncrementalPoints(view) && {
-      incremental: true,
-      periodicCopies: isDeployed && mayPause && !disposable && !mayBeUnsaved(view, volume),
-    }),
+    incremental: true,
+    periodicCopies: isDeployed && mayPause && !disposable && !mayBeUnsaved(view, volume),
   }
 }
-
-export const hasIncrementalPoints = (view: ReadView): boolean =>
-  (view.cluster()?.featureLevel ?? 0) >= INCREMENTAL_POINTS_LEVEL
 
 /**
  * Returns true if the service's containers may be paused for a periodic restore point. A clustered database is never

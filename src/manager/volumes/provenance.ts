@@ -5,7 +5,6 @@
  * supplies" in docs/design/volumes.md.
  */
 import { NodeRole, type Node, type TaskSpec, type Volume } from '../../../proto/gen/objects.ts'
-import { NODE_TRUST_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { belongsOn } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
@@ -20,16 +19,14 @@ export interface UntrustedVolume {
   readonly supplier: NodeName
 }
 
-export const recordsProvenance = (view: ReadView): boolean => (view.cluster()?.featureLevel ?? 0) >= NODE_TRUST_LEVEL
-
 const stackOfTask = ({ serviceAnnotations }: VolumeUser): string => ownerOf(serviceAnnotations?.labels)
 
 /**
  * Returns `Volume.suppliedBy` for data that is known only from this node's report. Managers are trusted, so they are
  * not recorded as suppliers.
  */
-export function toSupplier(view: ReadView, node: Node): NodeName | undefined {
-  return recordsProvenance(view) && node.role !== NodeRole.MANAGER ? nameOfNode(node) : undefined
+export function toSupplier(node: Node): NodeName | undefined {
+  return node.role === NodeRole.MANAGER ? undefined : nameOfNode(node)
 }
 
 /**
@@ -74,8 +71,7 @@ function excludesWorker(view: ReadView, spec: TaskSpec | undefined, { nodeId }: 
  * @param nodeId the node to which the task is bound; '' if the task may run on any node
  */
 export function listUntrustedOn(view: ReadView, task: VolumeUser, nodeId: string): readonly UntrustedVolume[] {
-  // Below that feature level, consent cannot be stored, so the task would have to wait until the upgrade has finished.
-  if (!recordsProvenance(view) || !hasConstraints(task.spec)) return []
+  if (!hasConstraints(task.spec)) return []
   const bound = view.get('node', nodeId)
   const toName = (source: string): string =>
     bound ? findNameOn(view, task, source, bound) : expandFor(source, task, { nodeId, hostname: '' })

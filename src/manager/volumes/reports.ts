@@ -138,7 +138,7 @@ function hasLeft(view: WriteView, nodeId: string): boolean {
 function takeOver(view: WriteView, volume: Volume, node: Node, here: Volume | undefined): void {
   if (!hasLeft(view, volume.nodeId) || volume.operation || (here && !isUncreated(here))) return
   let next: Volume = { ...withOwner(volume, nameOfNode(node)), missing: false, setBack: false, unmovable: '' }
-  if (volume.suppliedBy?.nodeId === volume.nodeId) next = { ...next, suppliedBy: toSupplier(view, node) }
+  if (volume.suppliedBy?.nodeId === volume.nodeId) next = { ...next, suppliedBy: toSupplier(node) }
   // A task may have been assigned to the node before this report, with a new volume record. Transfer its claims to the
   // real volume, which the task would have found there.
   for (const { serviceName, slots } of here?.claims ?? [])
@@ -167,7 +167,7 @@ function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<V
     hasContainers,
     generation,
     origin: findKeptOrigin(view, name, node.id),
-    suppliedBy: toSupplier(view, node),
+    suppliedBy: toSupplier(node),
   }
   view.create('volume', volume)
   claimForEarlierUsers(view, volume)

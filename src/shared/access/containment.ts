@@ -3,7 +3,6 @@ import { MountType, type BuildSpec, type Containment } from '../../../proto/gen/
 import type { ContainerSpec, Mount, ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
 import { CONFINED_LABEL } from '../base/stack-labels.ts'
 import { DEFAULT_CAPABILITY } from '../service-spec/container.ts'
-import { RESTRICTIONS_LEVEL } from '../base/feature-level.ts'
 import { isTimeZonePath, isTmpfsVolume } from '../volumes/harmless-mounts.ts'
 import { stackAccountId } from './accounts.ts'
 import { reportMissing } from './refusals.ts'
@@ -101,8 +100,7 @@ export function findHostUse(facts: StoredObjects, task: TaskSpec | undefined): s
   const { devices = [], reservations } = task.resources ?? {}
   if (devices.length > 0 || (reservations?.generic.length ?? 0) > 0) return 'reserves a device'
   const container = task.runtime.value
-  const knowsHarmless = (facts.cluster()?.featureLevel ?? 0) >= RESTRICTIONS_LEVEL
-  const mounts = knowsHarmless ? container.mounts.filter((mount) => !isHarmless(mount)) : container.mounts
+  const mounts = container.mounts.filter((mount) => !isHarmless(mount))
   return findHostSetting(container) ?? mounts.map(findHostMount).find((use) => use !== undefined)
 }
 

@@ -14,21 +14,10 @@ export const FEATURE_LEVEL = 10
  * The level of the oldest build that can be in a cluster with this one. Its features need no check. A store from an old
  * disk or backup may have a lower level, but gets these features too, so all new log entries have at least this level.
  */
-export const OLDEST_LEVEL = 8
+export const OLDEST_LEVEL = 9
 
 /** Needed to store `--trusted-proxy cloudflare`, and a plugin of acme.sh as `--dns-provider`. */
 export const PROVIDER_NAMES_LEVEL = 10
-
-/** Needed for `NodeStatus.conditions`, and for all that the managers do about them. */
-export const CONDITIONS_LEVEL = 9
-/** Needed for estimates, for kills under memory pressure, and for the setting that turns those off. */
-export const ESTIMATES_LEVEL = 9
-/**
- * Needed for `HttpService.stage`, which an earlier leader misreads, and for `TaskLinks` and `Handover`, which it drops.
- */
-export const WHOLE_STACK_LEVEL = 9
-/** Needed for `Release.accepted_risks`, which an earlier build drops. */
-export const CONSENT_LEVEL = 9
 
 /** Needed for `Service.accepted_ports`, which an earlier build drops. */
 export const ACCEPTED_PORTS_LEVEL = 10
@@ -36,41 +25,11 @@ export const ACCEPTED_PORTS_LEVEL = 10
 /** Needed for `Release.skips_traffic_check` and for the causes of failed pages, which an earlier build lacks. */
 export const TRAFFIC_CHECK_LEVEL = 10
 
-/** Needed for the dates in `Meta`, which an earlier build drops. */
-export const OBJECT_DATES_LEVEL = 9
-
 /** Below this level, database servers could share their files. A restored backup of a cluster may have such a level. */
 export const DATABASES_LEVEL = 7
 
-/**
- * Needed to record which node has supplied a volume's data, and which replicas get no more data. An earlier build drops
- * both.
- */
-export const NODE_TRUST_LEVEL = 9
-
-/** Needed to store which volumes of a node have a device or a plugin. An earlier build drops that list. */
-export const DEVICE_VOLUMES_LEVEL = 9
-
 /** Needed to store that a stack is delegated. Below it, users may still have grants of their own. */
 export const DELEGATION_LEVEL = 10
-
-/** Needed to store what containment has refused, and to contain tasks with the node's time zone or a tmpfs volume. */
-export const RESTRICTIONS_LEVEL = 9
-
-/** Needed for `stack run --at`. An earlier build would run the command on the live data. */
-export const EARLIER_DATA_LEVEL = 9
-
-/** Needed for best-effort restore points. An earlier build would let them expire the points of migrations. */
-export const CODE_POINTS_LEVEL = 9
-
-/**
- * Needed for restore points that share blocks, and for periodic copies. An earlier build would restore large files as
- * zeros.
- */
-export const INCREMENTAL_POINTS_LEVEL = 9
-
-/** Needed for manual restore points, which an earlier build would thin out as periodic ones. */
-export const MANUAL_POINTS_LEVEL = 9
 
 /** Needed for slot volumes. An earlier build would create an empty volume instead of adopting the anonymous one. */
 export const SLOT_VOLUMES_LEVEL = 10

@@ -74,9 +74,6 @@ export const describesRollback = (causeOfVersion: string): boolean => causeOfVer
 
 export const describesFailedCheck = (imageUpdateMessage: string): boolean => imageUpdateMessage.startsWith('cannot ')
 
-/** 0.2.0 reports only this summary, which is an age such as `5m ago` if the backups are healthy. */
-export const describesCurrentBackup = (summary: string): boolean => /^\d/.test(summary)
-
 /** Docker's clients match these texts too, so the Engine API cannot change them. */
 const ENGINE_ERRORS = [
   // Its text also matches the next pattern.

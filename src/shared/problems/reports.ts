@@ -13,11 +13,9 @@ const toFields = (value: unknown): Readonly<Record<string, unknown>> => Object(v
 
 /** Accepts anything, and keeps the fields that have the right type. */
 export function parseNodeReport(reply: unknown): NodeReport {
-  const { error, freeBytes, totalBytes, warnings, proxyProblem, routes, places, strays, containers } = toFields(reply)
+  const { error, warnings, proxyProblem, routes, places, strays, containers } = toFields(reply)
   return NodeReport.create({
     error: toText(error),
-    freeBytes: toNumber(freeBytes),
-    totalBytes: toNumber(totalBytes),
     warnings: toList(warnings).map(toText),
     lostPoints: toList(toFields(reply)['lostPoints']).map(toText),
     missingPoints: toList(toFields(reply)['missingPoints'])

@@ -27,7 +27,7 @@ export function toConsentToken(subject: string, risks: readonly string[]): strin
 
 export const isConsentToken = (text: string): boolean => TOKEN.test(text)
 
-/** Returns undefined if all values are valid. Version 0.2 took the ids of risks. */
+/** Returns undefined if all values are valid. */
 export function describeInvalidConsent(values: readonly string[]): string | undefined {
   const invalid = values.find((each) => !isConsentToken(each) && ![LOCAL_VARIABLES, ...RELEASE_CHOICES].includes(each))
   if (invalid === undefined) return undefined

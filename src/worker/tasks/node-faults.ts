@@ -27,7 +27,7 @@ interface Components {
 const POLL_MS = 1_000
 /** Gives a short fault time to end before the only retry. */
 const RETRY_DELAY_MS = 3_000
-/** Managers below feature level 9 store no condition, and move no task that waits. So it fails after this time. */
+/** Managers move a waiting task only if they have stored the node's condition. Otherwise it fails after this time. */
 const UNSTORED_TIMEOUT_MS = 30_000
 /** A service that has failed on a working node causes no further start probe for this long. */
 const BLAME_MS = 60_000

@@ -2,12 +2,10 @@
  * Replays a week of 30 services without reservations through the leader's real loops.
  *
  * The services arrive within a quarter of an hour, and three of them get a new version each day. Their sum peaks at 80
- * % of the memory of four nodes. The peer is version 0.2: the node with the fewest tasks, and neither moves nor
- * kills.
+ * % of the memory of four nodes. The peer is the strategy `spread`, without moves and without kills by the node.
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { ESTIMATES_LEVEL } from '../../../src/shared/base/feature-level.ts'
 import { seededRandom, type Random } from '../../../src/shared/base/random.ts'
 import { PackingCluster } from '../../sim/packing-cluster.ts'
 import { cyclic, DAY_MS, MIB, MINUTE_MS, spiking, steady, type Workload } from '../../sim/packing-workloads.ts'
@@ -23,8 +21,8 @@ const SHAPES = { equal: [2, 2, 2, 2], mixed: [1, 1, 2, 4] }
 const STEP_MS = 5 * MINUTE_MS
 const TIMES_MS = Array.from({ length: (DAYS * DAY_MS) / STEP_MS }, (_, step) => step * STEP_MS)
 /** For services with one replica, `spread` chooses the node with the fewest tasks. */
-const PREVIOUS_VERSION = { featureLevel: ESTIMATES_LEVEL - 1, spec: { schedulerStrategy: 'spread' } }
-/** With the default of 5 s, one crash loop of version 0.2 would count as 17,000 kills a day. */
+const SPREAD = { spec: { schedulerStrategy: 'spread', noPressureRelief: true } }
+/** With the default of 5 s, one crash loop would count as 17,000 kills a day. */
 const SLOW_RESTARTS = { task: { restart: { delayNs: STEP_MS * 1e6 } } }
 
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0)
@@ -107,7 +105,7 @@ async function compare(workloads: readonly Workload[], shape: readonly number[])
   const ample = [...sizes, ...sizes, ...sizes]
   return {
     now: await replay(workloads, sizes),
-    before: await replay(workloads, sizes, PREVIOUS_VERSION),
+    spread: await replay(workloads, sizes, SPREAD),
     pack: await replay(workloads, ample, { spec: { schedulerStrategy: 'pack' } }),
     bestFit: countBestFit(workloads, ample),
   }
@@ -119,10 +117,10 @@ function toRows(label: string, results: readonly Comparison[]): readonly Row[] {
   const mean = (of: (each: Comparison) => number): number => sum(results.map(of)) / results.length
   const compareKills = (name: string, kind: 'kills' | 'settledKills'): Row =>
     row(
-      `${label}: ${name}, against 0.2`,
+      `${label}: ${name}, against spread`,
       mean(({ now }) => now[kind]),
       'a week',
-      mean(({ before }) => before[kind]),
+      mean(({ spread }) => spread[kind]),
       null,
     )
   return [

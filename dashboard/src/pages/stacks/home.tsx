@@ -13,7 +13,7 @@ import * as ui from '../../ui/index.ts'
 import { useLogFeed } from '../logs/lines.ts'
 import { RestartDialog } from '../services/actions.tsx'
 import { Crash } from '../services/crash.tsx'
-import { formatRisk, hasCurrentBackup } from '../volumes/safety.ts'
+import { formatRisk } from '../volumes/safety.ts'
 import { useReleases } from './data.ts'
 import { Diagram } from './diagram.tsx'
 import { createGraph } from './graph.ts'
@@ -38,7 +38,7 @@ export function Home({ stack, services, problems }: HomeProps) {
   const volumes = useVolumes().data ?? []
   const mayDeploy = useMay('deployer')
   const used = volumes.filter(({ Labels, InUse }) => InUse && Labels[STACK_LABEL] === stack)
-  const isAtRisk = !used.every(hasCurrentBackup)
+  const isAtRisk = !used.every(({ HasCurrentBackup }) => HasCurrentBackup)
   return (
     <>
       <RunningRelease stack={stack} />
@@ -155,7 +155,7 @@ const VOLUME_COLUMNS: readonly ui.Column<SwarmVolume>[] = [
   { title: 'Volume', cell: ({ ID, Name }) => <a href={href('volumes', ID)}>{Name}</a> },
   {
     title: 'Protection',
-    cell: (volume) => <ui.State tone={hasCurrentBackup(volume) ? 'ok' : 'warning'}>{formatRisk(volume)}</ui.State>,
+    cell: (volume) => <ui.State tone={volume.HasCurrentBackup ? 'ok' : 'warning'}>{formatRisk(volume)}</ui.State>,
   },
   { title: 'Size', number: true, wideOnly: true, cell: ({ Size }) => Size >= 0 && ui.formatBytes(Size) },
 ]

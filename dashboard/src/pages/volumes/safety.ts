@@ -2,16 +2,12 @@
 import type { BackupOutcome } from '../../../../src/shared/api-types/backups.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { SwarmVolume, VolumeReplication } from '../../../../src/shared/api-types/volumes.ts'
-import { describesCurrentBackup } from '../../../../src/shared/causes/foreign-texts.ts'
 import { toTone, type Description } from '../../ui/describe.ts'
 import { formatAgo, formatCount, formatList, formatSentence, formatSpan } from '../../ui/format.ts'
 
 export type Replica = VolumeReplication['Copies'][number]
 
 export const concernsVolume = ({ Subject }: Problem, { ID }: SwarmVolume): boolean => Subject.ID === ID
-
-export const hasCurrentBackup = (volume: SwarmVolume): boolean =>
-  volume.HasCurrentBackup ?? describesCurrentBackup(volume.Backup)
 
 const currentReplicasOf = ({ Replication, NodeID }: SwarmVolume): readonly string[] =>
   Replication?.Copies.filter((replica) => replica.Current && replica.NodeID !== NodeID).map(({ Node }) => Node) ?? []
@@ -73,7 +69,7 @@ export function formatRisk(volume: SwarmVolume): string {
 export function formatSafety(volumes: readonly SwarmVolume[]): string {
   const used = volumes.filter(({ InUse }) => InUse)
   if (used.length === 0) return 'No volume is in use.'
-  const without = used.filter((volume) => !hasCurrentBackup(volume)).map(({ Name }) => Name)
+  const without = used.filter((volume) => !volume.HasCurrentBackup).map(({ Name }) => Name)
   const copied = used.filter((volume) => currentReplicasOf(volume).length > 0).length
   const replicas =
     copied === 0 ? '' : ` ${formatCount(copied, 'volume has', 'volumes have')} a live replica on another node.`

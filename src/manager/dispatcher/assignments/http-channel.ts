@@ -6,7 +6,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { HttpCertificate, type AssignmentChange, type HttpService } from '../../../../proto/gen/dispatcher.ts'
 import type { Release, Task } from '../../../../proto/gen/objects.ts'
-import { WHOLE_STACK_LEVEL } from '../../../shared/base/feature-level.ts'
 import { pendingChallenges, servedCertificates } from '../../acme/served.ts'
 import { findLoginServices, hasRoutes, httpListeners, httpServices, toHttpServices } from '../../http-services.ts'
 import { findStage } from '../../release-stages.ts'
@@ -137,10 +136,9 @@ function* listTlsEntries(view: ReadView): Iterable<Entry> {
 function withStage(view: ReadView, service: HttpService): HttpService {
   if (!service.stack) return service
   const releases = view.byName('release', service.stack)
-  const hasStages = (view.cluster()?.featureLevel ?? 0) >= WHOLE_STACK_LEVEL
   return {
     ...service,
-    ...(hasStages && { stage: findStage(releases) }),
+    stage: findStage(releases),
     ...(releases.some(({ endedAtMs }) => endedAtMs === 0) && { isWatched: true }),
   }
 }

@@ -9,7 +9,6 @@ import type { RelayDown, RelayLiveness, RelaySession, RelayUp, HealthReport } fr
 import { NodeRole, NodeState } from '../../../../proto/gen/objects.ts'
 import type { UsageReport } from '../../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../../shared/base/clock.ts'
-import { CONDITIONS_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { HEARTBEAT_FAILURE } from '../../../shared/causes/nodes.ts'
 import { volumeKeys, type ReadView, type Store } from '../../store/index.ts'
@@ -284,7 +283,7 @@ export class LeaderHub implements ProgrammedTracker {
   #noteHealth(nodeId: string, report: HealthReport): void {
     this.#components.store.view((view) => {
       const node = view.get('node', nodeId)
-      if (node === undefined || (view.cluster()?.featureLevel ?? 0) < CONDITIONS_LEVEL) return
+      if (node === undefined) return
       const conditions = this.#health.assess(node, report)
       if (!sameConditions(conditions, node.status?.conditions?.items)) this.#writes.addNode(nodeId, { conditions })
     })

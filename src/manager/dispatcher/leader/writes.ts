@@ -8,7 +8,6 @@ import {
   type TaskStatus,
   type NodeCondition,
 } from '../../../../proto/gen/objects.ts'
-import { toStorableDescription } from '../../causes.ts'
 import type { WriteView } from '../../store/contract.ts'
 import { hasFinishedLate, mayFinish } from '../../task-rules/setup.ts'
 
@@ -87,7 +86,7 @@ export function writeNode(view: WriteView, nodeId: string, write: NodeWrite, now
     status.address === node.status.address &&
     status.restartGraceMs === node.status.restartGraceMs &&
     sameConditions(items, stored)
-  const description = write.description ? toStorableDescription(view, write.description) : node.description
+  const description = write.description ?? node.description
   const { staleManagerAddress, ...informed } = node
   const hasFoundManager = write.state === NodeState.READY && staleManagerAddress !== undefined
   if (sameStatus && sameDescription(description, node.description) && !hasFoundManager) return

@@ -4,7 +4,6 @@ import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
 import type { ReleasePlan, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
 import { describeInvalidConsent, LOCAL_VARIABLES, toConsentToken } from '../../../shared/releases/consent.ts'
 import { conflict, failedPrecondition, invalidArgument } from '../../../shared/base/errors.ts'
-import { CONSENT_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { ReadView } from '../../store/index.ts'
 import { listReleases } from './records.ts'
 
@@ -46,7 +45,7 @@ export function planConsent(view: ReadView, { stack, confirmed }: ReleaseRequest
     (digests) => confirmed.includes(toToken(digests)) && new Set(open).isSubsetOf(new Set(digests)),
   )
   if (accepted === undefined) return { missingToken: toToken(open), acceptedRisks: [] }
-  return { missingToken: '', acceptedRisks: (view.cluster()?.featureLevel ?? 0) >= CONSENT_LEVEL ? accepted : [] }
+  return { missingToken: '', acceptedRisks: accepted }
 }
 
 /**
@@ -62,9 +61,8 @@ export function requireConsent(
       'plan-changed',
       'the stack has changed since the plan was made; look at the new plan, and deploy again',
     )
+  if (Token) throw toRefusal(Token, Questions)
   const problem = describeInvalidConsent(confirmed)
-  // A client of version 0.2 insists on the ids of risks, so it cannot pass a token alone.
-  if (Token) throw toRefusal(Token, Questions, problem === undefined ? '' : ' and essaim 0.3 or later')
   if (problem !== undefined) throw invalidArgument('bad-consent', `${problem}; repeat the command without it`)
 }
 
@@ -72,13 +70,13 @@ export function requireConsent(
  * Creates the error `not-confirmed`, which lists one risk per line after the first line. If the list is too long, the
  * error omits both the risks and the fact `token`.
  */
-function toRefusal(token: string, questions: readonly ReleaseQuestion[], versionHint: string): Error {
+function toRefusal(token: string, questions: readonly ReleaseQuestion[]): Error {
   const risks = questions.map(({ Text }) => Text).join('\n')
   if (Buffer.byteLength(risks) > MAX_LISTED_BYTES)
     return failedPrecondition('not-confirmed', 'nothing was changed, because the risks in the plan need its token')
   return failedPrecondition(
     'not-confirmed',
-    `nothing was changed, because these risks need --confirm ${token}${versionHint}:\n${risks}`,
+    `nothing was changed, because these risks need --confirm ${token}:\n${risks}`,
     { facts: { token } },
   )
 }

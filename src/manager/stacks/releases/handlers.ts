@@ -15,7 +15,6 @@ import type { CallContext } from '../../rpc/contract.ts'
 import { markDelegated } from '../../stack-accounts.ts'
 import { containIfNew } from '../../stack-settings.ts'
 import { LARGE_TRANSACTION, type ReadView, type Store, type WriteView } from '../../store/index.ts'
-import { hasIncrementalPoints } from '../../volumes/origin.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { listServices } from '../../stack-index.ts'
 import { requireConsent } from './consent.ts'
@@ -299,7 +298,7 @@ function start(
     points,
     restored,
     skipsTrafficCheck: request.confirmed.includes(SKIP_TRAFFIC_CHECK) || undefined,
-    periodicPoints: hasIncrementalPoints(view) || undefined,
+    periodicPoints: true,
     notes: notes.slice(-MAX_NOTES / 2),
   }
   if (origin === ReleaseOrigin.DEPLOY) containIfNew(view, stack)

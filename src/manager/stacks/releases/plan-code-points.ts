@@ -3,7 +3,6 @@ import { isDeepStrictEqual } from 'node:util'
 import { ReleasePoint } from '../../../../proto/gen/objects.ts'
 import type { ReleaseService, ServiceSpec, Volume } from '../../../../proto/gen/objects.ts'
 import { imagesIn } from '../../../shared/access/index.ts'
-import { CODE_POINTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { MAX_COPIED_POINT_BYTES } from '../../../shared/volumes/volume-limits.ts'
 import { groupVolumes } from '../../backup/coverage.ts'
@@ -30,7 +29,7 @@ export function planCodePoints(
 ): readonly ReleasePoint[] {
   const { view, stack, number, random } = draft.writer
   const isPreview = view.byName('gitSource', stack).length > 0
-  if ((view.cluster()?.featureLevel ?? 0) < CODE_POINTS_LEVEL || draft.isRollback || isPreview) return []
+  if (draft.isRollback || isPreview) return []
   if (!hasNewCode(view, changes)) return []
   const written = new Map(
     changes.services.flatMap((entry) => listWrittenVolumes(view, entry)).map((volume) => [volume.id, volume]),
@@ -91,8 +90,7 @@ const hasLabel = (services: readonly ReleaseService[], value: string): boolean =
 function wantsPoint({ writer: { view, stack } }: Draft, volume: Volume, writers: readonly ReleaseService[]): boolean {
   if (hasLabel(writers, 'off') || writers.some((entry) => hasPeers(view, entry)) || mayBeUnsaved(view, volume))
     return false
-  const nodeLevel = view.get('node', volume.nodeId)?.description?.featureLevel ?? 0
-  return nodeLevel >= CODE_POINTS_LEVEL && findForeignUser(view, stack, volume) === undefined
+  return findForeignUser(view, stack, volume) === undefined
 }
 
 function planPoint(

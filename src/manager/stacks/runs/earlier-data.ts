@@ -7,7 +7,6 @@ import { ContainerSpec, Mount, MountType, Volume, type Task } from '../../../../
 import { nameOf } from '../../../shared/access/index.ts'
 import { FIRST_POINT } from '../../../shared/api-types/volume-history.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../../shared/base/errors.ts'
-import { EARLIER_DATA_LEVEL } from '../../../shared/base/feature-level.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import type { DataSource } from '../../backup/restores.ts'
 import { containerOf } from '../../service-state.ts'
@@ -94,11 +93,6 @@ function chooseNode(view: ReadView, sources: readonly DataSource[]): string {
   const [node] = [...sources.flatMap((source) => source.node ?? []), ...owners]
   if (node === undefined)
     throw failedPrecondition('cannot-run', 'the node of the data was removed; restore its volumes first')
-  if ((node.description?.featureLevel ?? 0) < EARLIER_DATA_LEVEL)
-    throw failedPrecondition(
-      'cannot-run',
-      `--at needs this version of Essaim on node ${node.description?.hostname ?? node.id}`,
-    )
   return node.id
 }
 

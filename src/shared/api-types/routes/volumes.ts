@@ -56,7 +56,7 @@ export const SwarmVolume = z.object({
   /** There is a backup, and nothing is known to be wrong with it. */
   HasBackup: z.optional(FLAG),
   /** That backup is not overdue, and no later one has failed. */
-  HasCurrentBackup: z.optional(FLAG),
+  HasCurrentBackup: FLAG,
   /** A drain or a constraint requires it on another node. */
   MustMove: FLAG,
   /** Why it stays, although it must move. '' otherwise. */

@@ -12,7 +12,6 @@ import { channelPair } from '../../../../src/manager/dispatcher/channel.ts'
 import { LeaderHub } from '../../../../src/manager/dispatcher/leader/hub.ts'
 import { heartbeatTimings } from '../../../../src/manager/dispatcher/timings.ts'
 import { createStore } from '../../../../src/manager/store/index.ts'
-import { CONDITIONS_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { listConditions } from '../../../../src/shared/causes/conditions.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
@@ -24,13 +23,13 @@ const READ_ONLY = { conditions: [{ kind: 'disk-read-only', detail: 'EROFS' }] }
 
 type Reports = Readonly<Record<string, Partial<HealthReport> & { readonly aheadMs?: number }>>
 
-async function startLeader(context: TestContext, nodeIds: readonly string[], featureLevel = CONDITIONS_LEVEL) {
+async function startLeader(context: TestContext, nodeIds: readonly string[]) {
   const clock = new ManualClock()
   const proposer = new MemoryProposer()
   const store = createStore({ proposer, clock })
   proposer.attach(store)
   await store.update((view) => {
-    view.create('cluster', Cluster.fromPartial({ id: 'cluster', featureLevel }))
+    view.create('cluster', Cluster.fromPartial({ id: 'cluster' }))
     for (const id of nodeIds)
       view.create('node', Node.fromPartial({ id, role: NodeRole.MANAGER, status: { state: NodeState.READY } }))
   })
@@ -68,11 +67,6 @@ test('a reported condition is stored once, and clears by itself', async (context
     index,
   )
   assert.deepEqual(await report(1_000), [])
-})
-
-test('conditions are not stored while a manager of an earlier version would drop them', async (context) => {
-  const { report } = await startLeader(context, ['a', 'b'], CONDITIONS_LEVEL - 1)
-  assert.deepEqual(await report(1_000, { a: READ_ONLY }), [])
 })
 
 test('a hostile node cannot store unknown kinds, long texts or escape sequences', async (context) => {

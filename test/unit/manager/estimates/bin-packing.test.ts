@@ -15,7 +15,6 @@ import {
 import { computeCapacity, forecastNode } from '../../../../src/manager/forecast/index.ts'
 import { findEstimate } from '../../../../src/manager/placement/index.ts'
 import { OverlapBudget } from '../../../../src/manager/task-rules/overlap-budget.ts'
-import { ESTIMATES_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { PackingCluster, replicas, type PartialSpec } from '../../../sim/packing-cluster.ts'
@@ -150,17 +149,6 @@ test("a preview starts from its parent's estimate, and never changes it", async 
   assert.equal(findEstimate(cluster.view, cluster.service('shop-fix_web').id)?.memoryBytes, 92 * MIB)
   await cluster.clock.run(MINUTE_MS)
   assert.deepEqual([cluster.estimate('shop_web'), cluster.estimate('shop-fix_web')], [92 * MIB, 460 * MIB])
-})
-
-test('a cluster of the previous feature level stores no estimates and no predecessors', async () => {
-  const cluster = await start([1_000], { featureLevel: ESTIMATES_LEVEL - 1 })
-  await deploy(cluster, { web: 80 })
-  await deploy(cluster, { web: 90 })
-  assert.equal(cluster.estimateWrites, 0)
-  assert.deepEqual(
-    cluster.tasks('web').map(({ predecessor }) => predecessor),
-    [undefined, undefined],
-  )
 })
 
 test('nine unknown services start on nodes of very different sizes without a kill', async () => {

@@ -28,12 +28,11 @@ import { containerOf } from '../../../../src/manager/service-state.ts'
 import { isOpen } from '../../../../src/manager/stacks/releases/point-steps.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
 import type { WriteView } from '../../../../src/manager/store/index.ts'
-import { bindingOf } from '../../../../src/manager/volumes/binding.ts'
 import { abortOperation, commitOperation } from '../../../../src/manager/volumes/operations.ts'
 import { writeAbsent, writeFound } from '../../../../src/manager/volumes/reports.ts'
 import { toVisible } from '../../../../src/shared/access/index.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
-import { FEATURE_LEVEL, NODE_TRUST_LEVEL } from '../../../../src/shared/base/feature-level.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { IMAGE_LABEL, OWNER_LABEL, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { SimWorker } from '../../../sim/cluster-worker.ts'
 import { toRequest, type ReleaseScene, type StackSketch } from '../../../sim/release-scene.ts'
@@ -289,18 +288,6 @@ test('a volume that its stack has used on a worker follows a new constraint with
   await world.settle()
   assert.notEqual(world.scene.view.byName('volume', 'vault_home')[0]?.nodeId, world.hostileId)
   assert.ok(world.hasPlantedData())
-})
-
-test('no task waits for a consent that an unfinished upgrade could not store', async () => {
-  const world = await World.start()
-  await ACTIONS['plant after the plan'](world, false)
-  await world.settle()
-  const [task = assert.fail()] = world.scene.tasks('vault_agent')
-  await world.scene.write((view) => {
-    assert.match(bindingOf(view, task).waitsFor ?? '', /has data from node/)
-    view.update('cluster', { ...view.cluster()!, featureLevel: NODE_TRUST_LEVEL - 1 })
-    assert.equal(bindingOf(view, task).waitsFor, undefined)
-  })
 })
 
 test("a bind that only one node has counts in an admin's release, and when anybody scales or rolls back", async () => {
