@@ -40,6 +40,15 @@ export interface IssueCertificateRequest {
   readonly token: string;
   /** Only used when the node joins. */
   readonly availability: NodeAvailability;
+  /** Instead of `token`, so that an earlier leader refuses the request, and creates no second node. */
+  readonly readmission?: Readmission | undefined;
+}
+
+/** A node whose certificate has expired keeps its id. The request must be for the key of its last certificate. */
+export interface Readmission {
+  readonly nodeId: string;
+  /** A join token. Without it, the disk of a forgotten node would stay a way into the cluster. */
+  readonly token: string;
 }
 
 export interface IssuedCertificate {
@@ -121,7 +130,7 @@ export const RootCaCertificate = {
 };
 
 function createBaseIssueCertificateRequest(): IssueCertificateRequest {
-  return { csrPem: "", token: "", availability: 0 };
+  return { csrPem: "", token: "", availability: 0, readmission: undefined };
 }
 
 export const IssueCertificateRequest = {
@@ -134,6 +143,9 @@ export const IssueCertificateRequest = {
     }
     if (message.availability !== 0) {
       writer.uint32(24).int32(message.availability);
+    }
+    if (message.readmission !== undefined) {
+      Readmission.encode(message.readmission, writer.uint32(34).fork()).ldelim();
     }
     return writer;
   },
@@ -166,6 +178,13 @@ export const IssueCertificateRequest = {
 
           message.availability = reader.int32() as any;
           continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.readmission = Readmission.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -183,6 +202,65 @@ export const IssueCertificateRequest = {
     message.csrPem = object.csrPem ?? "";
     message.token = object.token ?? "";
     message.availability = object.availability ?? 0;
+    message.readmission = (object.readmission !== undefined && object.readmission !== null)
+      ? Readmission.fromPartial(object.readmission)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseReadmission(): Readmission {
+  return { nodeId: "", token: "" };
+}
+
+export const Readmission = {
+  encode(message: Readmission, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    if (message.token !== "") {
+      writer.uint32(18).string(message.token);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Readmission {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReadmission() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.token = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Readmission>): Readmission {
+    return Readmission.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Readmission>): Readmission {
+    const message = createBaseReadmission() as any;
+    message.nodeId = object.nodeId ?? "";
+    message.token = object.token ?? "";
     return message;
   },
 };

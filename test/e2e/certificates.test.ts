@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { systemRandom } from '../../src/shared/base/ids.ts'
-import { createRoot, type RootMaterial } from '../../src/manager/ca/authority.ts'
+import { createRequest, createRoot, type RootMaterial } from '../../src/manager/ca/authority.ts'
 import { identityOfPem, lifeOf } from '../../src/manager/ca/index.ts'
 import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import type { HostileRequest } from '../kit/hostile.ts'
@@ -128,7 +128,9 @@ test('a certificate is renewed after 80% of its validity, with the current expir
   )
 })
 
-test('a worker reports that its certificate expired while it was off, and works again after leave and join', async () => {
+test('a worker reports that its certificate expired while it was off, and keeps its id when it joins again', async () => {
+  const readState = () => w1.docker('info', '--format', '{{.Swarm.LocalNodeState}} {{.Swarm.NodeID}}')
+  const before = await readState()
   await w1.killDaemon('SIGTERM')
   await redate(root, w1, { fromMs: Date.now() - 9 * DAY_MS, toMs: Date.now() - DAY_MS })
   await w1.startDaemon()
@@ -136,11 +138,27 @@ test('a worker reports that its certificate expired while it was off, and works 
     await w1.docker('info', '--format', '{{.Swarm.LocalNodeState}}\n{{.Swarm.Error}}')
   ).split('\n')
   assert.equal(state, 'error')
-  assert.match(error, /^the certificate of this node expired at .* leave the swarm and join again$/)
-  await w1.docker('swarm', 'leave')
+  assert.match(error, /^the certificate of this node expired at .* "essaim swarm join-token worker"/)
+  await assert.rejects(w1.docker('swarm', 'join', `${m1.address}:2377`), /valid join token is necessary/)
   await cluster.join(w1, m1, await m1.docker('swarm', 'join-token', '-q', 'worker'))
-  assert.equal(await w1.docker('info', '--format', '{{.Swarm.LocalNodeState}}'), 'active')
+  assert.equal(await readState(), before)
+  await eventually(
+    'the node to be ready',
+    async () => (await m1.docker('node', 'inspect', '--format', '{{.Status.State}}', 'w1')) === 'ready',
+  )
   await settledTasks(m1, 'web', 3)
+})
+
+test("a join token and another key do not give a machine a node's id", async () => {
+  const nodeId = await w1.docker('info', '--format', '{{.Swarm.NodeID}}')
+  const token = await m1.docker('swarm', 'join-token', '-q', 'worker')
+  const script = `import { requestFirstCertificate } from '${ROOT}/src/manager/ca/index.ts'
+    const attempt = ${JSON.stringify({ addresses: [`${m1.address}:2377`], token, availability: 0, nowMs: Date.now(), returning: { nodeId, privateKey: (await createRequest()).privateKeyPem } })}
+    await requestFirstCertificate(attempt)`
+  await assert.rejects(
+    w1.host.run([process.execPath, '--input-type=module', '--eval', script]),
+    /does not have the newest key/,
+  )
 })
 
 test('managers that were all off until their certificates had expired come back by themselves', async () => {

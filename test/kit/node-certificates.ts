@@ -20,10 +20,11 @@ export async function issueFor(
   root: RootMaterial,
   subject: LeafSubject,
   life: { readonly fromMs: number; readonly toMs: number },
+  keyPem?: string,
 ): Promise<NodeCredentials> {
   const issuedMs = life.fromMs + BACKDATE_MS
   const signer = await rootSigner({ random: systemRandom, nowMs: () => issuedMs }, root)
-  const { csrPem, privateKeyPem } = await createRequest()
+  const { csrPem, privateKeyPem } = await createRequest(keyPem)
   return {
     ca: root.certificatePem,
     certificate: await signer.sign(csrPem, subject, life.toMs - issuedMs),
@@ -37,5 +38,6 @@ export async function redate(
   host: TestHost,
   life: { readonly fromMs: number; readonly toMs: number },
 ): Promise<void> {
-  await filesOf(host).write(await issueFor(root, identityOfPem(certificateOf(host)), life))
+  const keyPem = readFileSync(join(host.dataRoot, 'swarm/certificates/swarm-node.key'), 'utf8')
+  await filesOf(host).write(await issueFor(root, identityOfPem(certificateOf(host)), life, keyPem))
 }

@@ -186,7 +186,7 @@ interface Addition {
 async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promise<void> {
   const client = cli.client()
   const isManager = addition.options['manager'] === true
-  const { NodeID } = (await readMembership(machine)) ?? (await installAndJoin(cli, machine, addition))
+  const { NodeID, LocalNodeState } = (await readMembership(machine)) ?? (await installAndJoin(cli, machine, addition))
   const read = () => client.call('GET /nodes/{id}', { params: { id: NodeID || '-' } })
   const node = await read().catch(orMissing)
   if (node === undefined)
@@ -194,6 +194,11 @@ async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promi
       'in-swarm',
       'the machine is in another swarm, or was removed from this one: run "essaim swarm leave" there first',
     )
+  // A worker whose certificate has expired keeps its id.
+  if (LocalNodeState === 'error' && node.Spec.Role === 'worker') {
+    const addresses = toControlAddresses(await client.call('GET /nodes'))
+    await joinSwarm(machine.client(), addresses, addition.swarm.JoinTokens.Worker, addition.options)
+  }
   if (isManager && node.Spec.Role !== 'manager')
     await client.call('POST /nodes/{id}/update', {
       params: { id: node.ID },
@@ -215,14 +220,18 @@ async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promi
   }
 }
 
+const isWorkingManager = ({ Status, ManagerStatus }: NodeObject): boolean =>
+  Status.State === 'ready' && ManagerStatus?.Reachability === 'reachable'
+
+const toControlAddresses = (nodes: readonly NodeObject[]): readonly string[] =>
+  nodes.filter(isWorkingManager).map(({ ManagerStatus }) => ManagerStatus?.Addr ?? '')
+
 async function installAndJoin(cli: Cli, machine: SshMachine, addition: Addition): Promise<Membership> {
   const { swarm, options } = addition
   const client = cli.client()
   const isManager = options['manager'] === true
   const nodes = await client.call('GET /nodes')
-  const managers = nodes.filter(
-    ({ Status, ManagerStatus }) => Status.State === 'ready' && ManagerStatus?.Reachability === 'reachable',
-  )
+  const managers = nodes.filter(isWorkingManager)
   const needsWireGuard = swarm.Spec.EncryptionConfig.EncryptOverlays === true
   const needs = {
     managers,
@@ -243,8 +252,7 @@ async function installAndJoin(cli: Cli, machine: SshMachine, addition: Addition)
   })
   report(cli, machine, 'joining')
   const own = machine.client()
-  const addresses = managers.map(({ ManagerStatus }) => ManagerStatus?.Addr ?? '')
-  await joinSwarm(own, addresses, swarm.JoinTokens[isManager ? 'Manager' : 'Worker'], options)
+  await joinSwarm(own, toControlAddresses(nodes), swarm.JoinTokens[isManager ? 'Manager' : 'Worker'], options)
   return (await own.call('GET /info')).Swarm
 }
 

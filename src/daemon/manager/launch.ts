@@ -1,10 +1,10 @@
 /** Starts the manager process in such a way that it survives the end of essaimd. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { closeSync, openSync, readFileSync, renameSync, statSync } from 'node:fs'
+import { closeSync, copyFileSync, openSync, readFileSync, statSync, truncateSync } from 'node:fs'
 import { dirname } from 'node:path'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { formatCoreLimit } from '../../shared/base/core-dumps.ts'
-import { systemErrorCode } from '../../shared/base/errors.ts'
 import { guardSpawn, runProgramSync } from '../../shared/base/program.ts'
 import { programFile } from '../paths.ts'
 import type { ManagerConfiguration } from './configuration.ts'
@@ -18,7 +18,7 @@ const PROGRAM = programFile('manager.js', 'manager/process.ts')
  */
 const NICENESS = '-10'
 
-/** At start, a larger log file is renamed and a new one begins. */
+/** A larger log is rotated. */
 const MAX_LOG_BYTES = 16 * 1024 * 1024
 
 /**
@@ -114,10 +114,10 @@ export function managerProgramDigest(): string {
   return digest.digest('hex')
 }
 
-function maybeRotateLog(logFile: string): void {
-  try {
-    if (statSync(logFile).size > MAX_LOG_BYTES) renameSync(logFile, `${logFile}.1`)
-  } catch (error) {
-    if (systemErrorCode(error) !== 'ENOENT') throw error
-  }
+/** Copies and truncates, because a running manager keeps its descriptor. Lines that it writes in between are lost. */
+export function maybeRotateLog(logFile: string): void {
+  if ((statSync(logFile, { throwIfNoEntry: false })?.size ?? 0) <= MAX_LOG_BYTES) return
+  // On a full disk, the room matters more than the old lines.
+  bestEffortSync('keep the old log of the manager', () => copyFileSync(logFile, `${logFile}.1`))
+  truncateSync(logFile)
 }

@@ -10,6 +10,7 @@ import type { ChildProcess } from 'node:child_process'
 import { mkdirSync, rmSync } from 'node:fs'
 import path from 'node:path'
 import type { Client } from '@grpc/grpc-js'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { sleep, sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { watchDirectory } from '../../shared/base/directory-watch.ts'
@@ -22,7 +23,7 @@ import { Waiters } from '../../shared/base/waiters.ts'
 import { callUnary, openLocalChannel, serverStream } from '../../manager/rpc/index.ts'
 import type { ServiceDefinitionOf, RpcReply, RpcRequest } from '../../manager/rpc/contract.ts'
 import { writeManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
-import { EXIT_DIRECTORY_TAKEN, launchManager, managerProgramDigest } from './launch.ts'
+import { EXIT_DIRECTORY_TAKEN, launchManager, managerProgramDigest, maybeRotateLog } from './launch.ts'
 
 /** A running process responds immediately, unless the machine is overloaded. */
 const RESPONSE_TIMEOUT_MS = 2_000
@@ -36,6 +37,7 @@ const HUNG_AFTER_MS = 30_000
  * not help.
  */
 const START_TIMEOUT_MS = 60_000
+const LOG_CHECK_MS = 3_600_000
 const FIRST_BACKOFF_MS = 100
 const MAX_BACKOFF_MS = 10_000
 /** After a process has run this long, the backoff starts again at its first value. */
@@ -121,6 +123,10 @@ export class ManagerSupervisor {
     const file = await writeManagerConfiguration(configuration)
     const stopping = new AbortController()
     this.#stopping = stopping
+    const rotation = this.#components.clock.every(LOG_CHECK_MS, () =>
+      bestEffortSync('rotate the log of the manager', () => maybeRotateLog(this.#options.logFile)),
+    )
+    stopping.signal.addEventListener('abort', () => rotation.clear())
     this.#loop = this.#superviseAll(file, options.forceNewCluster === true, stopping.signal)
   }
 

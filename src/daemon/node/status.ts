@@ -39,7 +39,7 @@ export function swarmStatus(
   const { record, credentials } = membership
   const managerState = manager.state
   const copied = record?.twin === undefined ? '' : copiedNode(record.twin).message
-  const fatal = copied || problems.removal || (credentials ? certificateError(credentials, nowMs) : '')
+  const fatal = copied || problems.removal || (credentials ? certificateError(credentials, record, nowMs) : '')
   return {
     state: localNodeState(record, fatal, manager),
     nodeId: record?.nodeId ?? '',
@@ -79,14 +79,18 @@ function addressError({ role, nodeId, managers }: SwarmRecord, { lostAddress }: 
 const lives = new WeakMap<NodeCredentials, ReturnType<typeof lifeOf>>()
 
 /** Returns why managers refuse this node's certificate because of its dates. '' if the dates are valid. */
-function certificateError(credentials: NodeCredentials, nowMs: number): string {
+function certificateError(credentials: NodeCredentials, record: SwarmRecord | undefined, nowMs: number): string {
   const { fromMs, toMs } = lives.get(credentials) ?? lifeOf(credentials.certificate)
   lives.set(credentials, { fromMs, toMs })
   const clock = `(the clock of this machine says ${new Date(nowMs).toISOString()})`
   if (nowMs < fromMs)
     return `the certificate of this node is not valid before ${new Date(fromMs).toISOString()} ${clock}: set the clock`
   if (nowMs < toMs) return ''
-  return `the certificate of this node expired at ${new Date(toMs).toISOString()} ${clock}: if the clock is right, leave the swarm and join again`
+  const remedy =
+    record?.role === 'worker'
+      ? 'run the line that "essaim swarm join-token worker" prints on a manager, which keeps its volumes'
+      : 'leave the swarm and join again'
+  return `the certificate of this node expired at ${new Date(toMs).toISOString()} ${clock}: if the clock is right, ${remedy}`
 }
 
 function localNodeState(

@@ -3,7 +3,13 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasCode } from '../../shared/base/errors.ts'
 import { ManagerPhase } from '../../../proto/gen/local.ts'
-import { fetchCertificateStatus, isTokenOf, requestFirstCertificate, swarmLocked } from '../../manager/ca/index.ts'
+import {
+  fetchCertificateStatus,
+  isTokenOf,
+  isValidAt,
+  requestFirstCertificate,
+  swarmLocked,
+} from '../../manager/ca/index.ts'
 import {
   writeManagerConfiguration,
   type BootstrapRequest,
@@ -104,25 +110,20 @@ export class SwarmEntry {
     requireListenAddress(request)
     const remotes = remoteAddresses(request.remoteAddrs)
     const addresses = await addressesTowards(request, remotes, this.#options)
-    const attempt = {
-      addresses: remotes,
-      token: request.joinToken,
-      availability: request.availability,
-      nowMs: this.#clock.wallMs(),
-    }
-    const issued = await requestFirstCertificate(attempt, this.#stopping)
+    const issued = await requestFirstCertificate(this.#toAttempt(request, remotes), this.#stopping)
     await this.#loop.adopt(issued, { ...addressFields(addresses), asked: askedOf(request) })
     if (issued.role === 'manager') await this.#waitForJoinedManager()
   }
 
   /**
-   * Gives a worker new addresses of its managers, or of its own. It keeps its id, and so its labels, tasks and volumes.
-   * Its certificate stands in for a token, and proves that the manager belongs to the same cluster.
+   * Joins a worker to its own cluster again. It keeps its id, and so its labels, tasks and volumes. This replaces an
+   * expired certificate, or gives it new addresses of its managers or of its own. A valid certificate stands in for a
+   * token, and proves that the manager belongs to the same cluster.
    *
    * @throws unavailable `swarm-exists` on a manager, for the token of another cluster, or if nothing would change;
    *   `no-manager-answers`
    */
-  async readdress(request: JoinParameters): Promise<void> {
+  async rejoin(request: JoinParameters): Promise<void> {
     const { record, credentials } = this.#membership
     if (record?.role !== 'worker' || record.twin !== undefined || credentials === undefined) throw alreadyInSwarm()
     if (request.joinToken !== '' && !isTokenOf(credentials.ca, request.joinToken)) throw alreadyInSwarm()
@@ -131,15 +132,24 @@ export class SwarmEntry {
     const isAsked = request.advertiseAddr !== '' || request.dataPathAddr !== ''
     const addresses = isAsked ? await addressesTowards(request, remotes, this.#options) : addressesOf(record)
     const hasMoved = !isDeepStrictEqual(addresses, addressesOf(record))
-    if (added.length === 0 && !hasMoved) throw alreadyInSwarm()
-
-    await fetchCertificateStatus(remotes, credentials, record.clusterId, this.#stopping)
     const moved = { asked: askedOf(request), isAddressOwn: false, formerAddress: record.advertise.host }
+    const next = { ...record, ...(hasMoved && { ...addressFields(addresses), ...moved }) }
+
+    if (!isValidAt(credentials.certificate, this.#clock.wallMs())) {
+      const returning = { nodeId: record.nodeId, privateKey: credentials.privateKey }
+      const attempt = { ...this.#toAttempt(request, remotes), returning }
+      return await this.#loop.adopt(await requestFirstCertificate(attempt, this.#stopping), next)
+    }
+    if (added.length === 0 && !hasMoved) throw alreadyInSwarm()
+    await fetchCertificateStatus(remotes, credentials, record.clusterId, this.#stopping)
     await this.#loop.adoptAddresses({
-      ...record,
-      ...(hasMoved && { ...addressFields(addresses), ...moved }),
+      ...next,
       managers: [...added.map((address) => ({ nodeId: '', address })), ...record.managers],
     })
+  }
+
+  #toAttempt({ joinToken, availability }: JoinParameters, addresses: readonly string[]) {
+    return { addresses, token: joinToken, availability, nowMs: this.#clock.wallMs() }
   }
 
   /** Creates the first manager of a cluster. A failed attempt leaves no files. */

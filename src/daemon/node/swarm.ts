@@ -201,9 +201,9 @@ export class SwarmNode {
     return restored
   }
 
-  /** Joins a cluster. A worker that joins its own cluster again only changes addresses. */
+  /** Joins a cluster. A worker that joins its own cluster again keeps its id. */
   async join(request: JoinParameters): Promise<void> {
-    await this.#queue.run(() => (this.#membership.record ? this.#entry.readdress(request) : this.#entry.join(request)))
+    await this.#queue.run(() => (this.#membership.record ? this.#entry.rejoin(request) : this.#entry.join(request)))
     await this.#settled()
   }
 

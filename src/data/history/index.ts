@@ -88,7 +88,7 @@ function toRestoreRequest(items: readonly HistoryItem[], { deployer }: HistoryCa
  * Chooses the history entries for `essaim stack run --at`, from the volumes of the service's first slot. The leader
  * checks later that no required volume is missing.
  *
- * @throws failed-precondition `feature-level`; the errors of `chooseItem`
+ * @throws the errors of `chooseItem`
  */
 export async function chooseServiceData(
   components: HistoryComponents,

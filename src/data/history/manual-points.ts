@@ -21,7 +21,7 @@ const TIMEOUT_MS = 3_600_000
  * fails, all nodes delete their part of the point.
  *
  * @throws not-found `volume-not-found`; invalid-argument `bad-point`, `volume-ambiguous`; failed-precondition
- *   `feature-level`, `no-restore-point`; permission-denied `not-granted`; the errors of `ManualPoints.create`
+ *   `no-restore-point`; permission-denied `not-granted`; the errors of `ManualPoints.create`
  */
 export async function createPoint(
   components: HistoryComponents,

@@ -3,7 +3,7 @@
  * only the request's public key. All other fields come from the caller of `sign`.
  */
 import 'reflect-metadata'
-import { createPrivateKey, webcrypto, X509Certificate } from 'node:crypto'
+import { createPrivateKey, generateKeyPairSync, webcrypto, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
 import { FIRST_POSSIBLE_DATE_MS } from '../../shared/base/dates.ts'
@@ -291,15 +291,24 @@ export interface KeyAndRequest {
   readonly csrPem: string
 }
 
-/** Creates a new key for a node and a request for its certificate. The CA uses only the key from the request. */
-export async function createRequest(): Promise<KeyAndRequest> {
-  const keys = await webcrypto.subtle.generateKey(EC_P256, true, ['sign', 'verify'])
+/**
+ * Creates the request for a node's certificate. The CA uses only the key from the request.
+ *
+ * @param keyPem by default, a new key
+ */
+export async function createRequest(keyPem = createNodeKey()): Promise<KeyAndRequest> {
+  const { key: privateKey, publicKey } = await importSigningKey(keyPem)
   const request = await x509.Pkcs10CertificateRequestGenerator.create({
     name: 'CN=node',
-    keys,
+    keys: { privateKey, publicKey },
     signingAlgorithm: SIGNING,
   })
-  return { privateKeyPem: await privateKeyPem(keys.privateKey), csrPem: request.toString('pem') }
+  return { privateKeyPem: keyPem, csrPem: request.toString('pem') }
+}
+
+function createNodeKey(): string {
+  const { privateKey } = generateKeyPairSync('ec', { namedCurve: EC_P256.namedCurve })
+  return privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
 }
 
 async function privateKeyPem(key: webcrypto.CryptoKey): Promise<string> {

@@ -1,6 +1,7 @@
 /** Decides which certificate a client receives. Pure. */
 import { parseCertificates } from '../../shared/base/certificate-chain.ts'
-import { invalidArgument, notFound, unauthenticated } from '../../shared/base/errors.ts'
+import { invalidArgument, notFound, permissionDenied, unauthenticated } from '../../shared/base/errors.ts'
+import type { IssueCertificateRequest } from '../../../proto/gen/ca.ts'
 import type { Cluster, ClusterSpec, Node } from '../../../proto/gen/objects.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
 import type { RpcCaller } from '../rpc/contract.ts'
@@ -11,9 +12,11 @@ export const DEFAULT_CERTIFICATE_LIFE_MS = 90 * 24 * 3_600_000
 /** As in swarm. Renewal starts at half of the lifetime, which leaves time to notice an unavailable CA. */
 export const MIN_CERTIFICATE_LIFE_MS = 3_600_000
 
+const TOKEN_REFUSAL = 'A valid join token is necessary to join this cluster'
+
 export type Issuance =
   | { readonly kind: 'join'; readonly role: NodeRoleName }
-  | { readonly kind: 'renewal'; readonly nodeId: string; readonly role: NodeRoleName }
+  | { readonly kind: 'renewal' | 'readmission'; readonly nodeId: string; readonly role: NodeRoleName }
 
 /**
  * @throws invalid-argument or unauthenticated `join-token-refused` without a valid token
@@ -21,26 +24,45 @@ export type Issuance =
  */
 export function decideIssuance(
   cluster: Cluster,
-  token: string,
+  { token, readmission }: Pick<IssueCertificateRequest, 'token' | 'readmission'>,
   caller: RpcCaller,
   nodeOf: (nodeId: string) => Node | undefined,
 ): Issuance {
-  if (token !== '') {
-    const role = roleOfToken(token, {
-      worker: cluster.rootCa?.joinTokens?.worker ?? '',
-      manager: cluster.rootCa?.joinTokens?.manager ?? '',
-    })
-    if (!role)
-      throw invalidArgument('join-token-refused', 'A valid join token is necessary to join this cluster', {
-        hint: TOKEN_ADVICE,
-      })
-    return { kind: 'join', role }
+  const renew = (kind: 'renewal' | 'readmission', nodeId: string): Issuance => {
+    const node = nodeOf(nodeId)
+    if (!node) throw notFound('node-not-found', `node ${nodeId} not found`)
+    return { kind, nodeId, role: roleName(node.role) }
   }
-  if (caller.kind !== 'node')
-    throw unauthenticated('join-token-refused', 'A valid join token is necessary to join this cluster')
-  const node = nodeOf(caller.nodeId)
-  if (!node) throw notFound('node-not-found', `node ${caller.nodeId} not found`)
-  return { kind: 'renewal', nodeId: node.id, role: roleName(node.role) }
+  if (readmission) {
+    requireToken(cluster, readmission.token)
+    return renew('readmission', readmission.nodeId)
+  }
+  if (token !== '') return { kind: 'join', role: requireToken(cluster, token) }
+  if (caller.kind !== 'node') throw unauthenticated('join-token-refused', TOKEN_REFUSAL)
+  return renew('renewal', caller.nodeId)
+}
+
+function requireToken({ rootCa }: Cluster, token: string): NodeRoleName {
+  const role = roleOfToken(token, {
+    worker: rootCa?.joinTokens?.worker ?? '',
+    manager: rootCa?.joinTokens?.manager ?? '',
+  })
+  if (!role) throw invalidArgument('join-token-refused', TOKEN_REFUSAL, { hint: TOKEN_ADVICE })
+  return role
+}
+
+/**
+ * Checks that a new certificate is for the node's last key. Only the node can use it then, whoever has asked for it.
+ *
+ * @throws permission-denied `unknown-key`
+ */
+export function requireLastKey({ id, certificate }: Node, certificatePem: string): void {
+  const [last] = parseCertificates(certificate?.certificatePem ?? '')
+  const [issued] = parseCertificates(certificatePem)
+  if (last && issued?.publicKey.equals(last.publicKey)) return
+  throw permissionDenied('unknown-key', `this machine does not have the newest key of node ${id}`, {
+    hint: 'run "essaim swarm leave", and join as a new node',
+  })
 }
 
 export function roleName(role: NodeRole): NodeRoleName {

@@ -23,6 +23,7 @@ import {
   decideIssuance,
   issuingRoot,
   lastExpiryMs,
+  requireLastKey,
   roleNumber,
   trustRoot,
   type Issuance,
@@ -95,9 +96,7 @@ class Issuer {
     const { store, logger } = this.#components
     const address = 'address' in call.caller ? call.caller.address : ''
     try {
-      const issuance = decideIssuance(cluster, request.token, call.caller, (id) =>
-        store.view((view) => view.get('node', id)),
-      )
+      const issuance = decideIssuance(cluster, request, call.caller, (id) => store.view((view) => view.get('node', id)))
       const nodeId = issuance.kind === 'join' ? newClusterObjectId(this.#components.random) : issuance.nodeId
       const issuing = issuingRoot(cluster, this.#components.clock.wallMs())
       const signer = await this.#signer(cluster, issuing)
@@ -143,12 +142,13 @@ class Issuer {
     await this.#components.store.update((view) => {
       const known = view.get('node', nodeId)
       if (known) {
+        if (issuance.kind === 'readmission') requireLastKey(known, certificatePem)
         if (issuance.role === 'manager' && known.role !== role)
           throw unavailable('role-changed', `node ${nodeId} was demoted while its certificate was signed: ask again`)
         view.update('node', { ...known, certificate: { ...certificate, earlierExpiryMs: lastExpiryMs(known) } })
         return
       }
-      if (issuance.kind === 'renewal')
+      if (issuance.kind !== 'join')
         throw failedPrecondition('node-removed', `node ${nodeId} was removed from the swarm`)
       view.create('node', newNode(nodeId, issuance, request, certificate))
     }, signal)

@@ -166,6 +166,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     unfinishedJournals: [...view.list('config')].filter(isUnfinishedJournal),
     routeConflicts: findRouteConflicts(view),
     certificates: hasIngress ? certificateStates(view, dateMs) : [],
+    rootCaPem: view.cluster()?.rootCa?.certificatePem,
     keys: listKeys(view),
     deployerDomains: findDeployerDomains(view),
   }

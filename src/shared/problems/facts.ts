@@ -55,6 +55,7 @@ export interface StatusFacts extends ProblemsRequest {
   readonly certificates: readonly CertificateState[]
   /** The stack of each name for which only deployers ask for a certificate. */
   readonly deployerDomains?: ReadonlyMap<string, string>
+  readonly rootCaPem?: string | undefined
   /** The keys of users that can reach the cluster now. */
   readonly keys?: readonly CheckedKey[]
 }

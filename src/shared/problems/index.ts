@@ -16,7 +16,7 @@ import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
 import { toGrantsProblem } from './grants.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
-import { findKeyProblems } from './keys.ts'
+import { findKeyProblems, findRootProblems } from './keys.ts'
 import { findMaintenanceProblem } from './maintenance.ts'
 import { findUnfinishedMoves } from './migrations.ts'
 import { findOverlaps } from './networks.ts'
@@ -64,6 +64,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findRouteProblems(facts),
     ...findCertificateProblems(facts),
     ...findKeyProblems(facts),
+    ...findRootProblems(facts),
     ...Object.entries(facts.undelivered).map(toUndelivered),
   ]
   // A broken preview is normal, and must wake nobody.

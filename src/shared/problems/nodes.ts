@@ -8,6 +8,7 @@ import { explainStaleAddress, findLostAddress, listAddressCauses } from './addre
 import { findConditionProblems, listConditionCauses } from './conditions.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, formatCount, toNodeReference, toNodeSubject, type ProblemFinding } from './finding.ts'
+import { explainExpiry } from './keys.ts'
 import { isRebooting } from './maintenance.ts'
 import { findSpaceProblems } from './space.ts'
 
@@ -71,7 +72,7 @@ function findOutage(facts: StatusFacts, node: Node): readonly ProblemFinding[] {
   if (isDown(node)) {
     const reference = toNodeReference(nodes, node)
     const removal = `${manager ? `"essaim node demote ${reference}" and ` : ''}"essaim node rm ${reference}"`
-    const { reason, remedy } = explainStaleAddress(facts, node) ?? SILENT
+    const { reason, remedy } = explainExpiry(facts, node) ?? explainStaleAddress(facts, node) ?? SILENT
     return [
       createFinding('node-down', `node/${node.id}`, {
         critical: !isPlanned,

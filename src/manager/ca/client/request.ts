@@ -10,7 +10,7 @@ import {
   unavailable,
   unlessMalformed,
 } from '../../../shared/base/errors.ts'
-import { CAService, type CertificateStatus } from '../../../../proto/gen/ca.ts'
+import { CAService, IssueCertificateRequest, type CertificateStatus } from '../../../../proto/gen/ca.ts'
 import type { NodeAvailability } from '../../../../proto/gen/objects.ts'
 import { callUnary, managerChannelOptions, openManagerChannel } from '../../rpc/client.ts'
 import type { NodeCredentials } from '../../../shared/peer/credentials.ts'
@@ -35,6 +35,8 @@ export interface JoinAttempt {
   readonly availability: NodeAvailability
   /** This machine's wall-clock time. */
   readonly nowMs: number
+  /** Set for a node whose certificate has expired. It keeps its id and its key. */
+  readonly returning?: { readonly nodeId: string; readonly privateKey: string }
 }
 
 /**
@@ -49,7 +51,11 @@ export async function requestFirstCertificate(attempt: JoinAttempt, signal?: Abo
   return firstResponse(attempt.addresses, async (address) => {
     const ca = await fetchRoot(address, digest, attempt.nowMs, signal)
     const anonymous: NodeCredentials = { ca, certificate: '', privateKey: '' }
-    return issue(address, anonymous, { token: attempt.token, availability: attempt.availability }, signal)
+    const { token, availability, returning } = attempt
+    const ask = returning
+      ? { readmission: { nodeId: returning.nodeId, token }, keyPem: returning.privateKey }
+      : { token, availability }
+    return issue(address, anonymous, ask, signal)
   })
 }
 
@@ -63,9 +69,7 @@ export function requestRenewal(
   clusterId: string,
   signal?: AbortSignal,
 ): Promise<IssuedIdentity> {
-  return firstResponse(addresses, (address) =>
-    issue(address, credentials, { token: '', availability: 0 }, signal, clusterId),
-  )
+  return firstResponse(addresses, (address) => issue(address, credentials, {}, signal, clusterId))
 }
 
 /**
@@ -153,17 +157,22 @@ function rootDigestOrEmpty(rootCaPem: string): string {
 async function issue(
   address: string,
   credentials: NodeCredentials,
-  ask: { readonly token: string; readonly availability: NodeAvailability },
+  { keyPem, ...ask }: Partial<IssueCertificateRequest> & { readonly keyPem?: string },
   signal: AbortSignal | undefined,
   clusterId?: string,
 ): Promise<IssuedIdentity> {
   // Loaded on demand, because it is large and needed only a few times a year.
   const { createRequest } = await import('../authority.ts')
-  const { csrPem, privateKeyPem } = await createRequest()
+  const { csrPem, privateKeyPem } = await createRequest(keyPem)
   const channel = openManagerChannel(address, credentials, clusterId === undefined ? {} : { clusterId })
   try {
     const options = { timeoutMs: CALL_TIMEOUT_MS, ...(signal ? { signal } : {}) }
-    const issued = await callUnary(channel, CAService.issueCertificate, { csrPem, ...ask }, options)
+    const issued = await callUnary(
+      channel,
+      CAService.issueCertificate,
+      IssueCertificateRequest.create({ ...ask, csrPem }),
+      options,
+    )
     const identity = identityOfPem(issued.certificatePem)
     if (identity.nodeId !== issued.nodeId || identity.clusterId !== issued.clusterId) {
       throw permissionDenied('certificate-mismatch', 'the manager sent a certificate for a different node')

@@ -21,37 +21,52 @@ const node = (id: string, role: 'worker' | 'manager'): RpcCaller => ({
 describe('certificate issuance', () => {
   test('a new node gets the role of its token', () => {
     assert.deepEqual(
-      decideIssuance(cluster, WORKER_TOKEN, anonymous, () => undefined),
+      decideIssuance(cluster, { token: WORKER_TOKEN }, anonymous, () => undefined),
       { kind: 'join', role: 'worker' },
     )
     assert.deepEqual(
-      decideIssuance(cluster, MANAGER_TOKEN, anonymous, () => undefined),
+      decideIssuance(cluster, { token: MANAGER_TOKEN }, anonymous, () => undefined),
       { kind: 'join', role: 'manager' },
     )
   })
 
   test("a wrong token is refused with Swarm's message", () => {
-    assert.throws(() => decideIssuance(cluster, 'SWMTKN-1-wrong', anonymous, () => undefined), {
+    assert.throws(() => decideIssuance(cluster, { token: 'SWMTKN-1-wrong' }, anonymous, () => undefined), {
       code: 'join-token-refused',
       message: 'A valid join token is necessary to join this cluster',
     })
   })
 
   test('a request without a token or certificate is refused', () => {
-    assert.throws(() => decideIssuance(cluster, '', anonymous, () => undefined), { code: 'join-token-refused' })
-    assert.throws(() => decideIssuance(cluster, '', { kind: 'local' }, () => undefined), { code: 'join-token-refused' })
+    assert.throws(() => decideIssuance(cluster, { token: '' }, anonymous, () => undefined), {
+      code: 'join-token-refused',
+    })
+    assert.throws(() => decideIssuance(cluster, { token: '' }, { kind: 'local' }, () => undefined), {
+      code: 'join-token-refused',
+    })
   })
 
   test('a renewal carries the role in the store, not the one in the old certificate', () => {
     const demoted = Node.fromPartial({ id: 'n', role: NodeRole.WORKER })
     assert.deepEqual(
-      decideIssuance(cluster, '', node('n', 'manager'), () => demoted),
+      decideIssuance(cluster, { token: '' }, node('n', 'manager'), () => demoted),
       { kind: 'renewal', nodeId: 'n', role: 'worker' },
     )
   })
 
+  test('a node with an expired certificate needs a token, and gets the role in the store', () => {
+    const stored = Node.fromPartial({ id: 'n', role: NodeRole.WORKER })
+    const readmit = (nodeId: string, token: string) => () =>
+      decideIssuance(cluster, { token: '', readmission: { nodeId, token } }, anonymous, (id) =>
+        id === 'n' ? stored : undefined,
+      )
+    assert.deepEqual(readmit('n', MANAGER_TOKEN)(), { kind: 'readmission', nodeId: 'n', role: 'worker' })
+    assert.throws(readmit('n', ''), { code: 'join-token-refused' })
+    assert.throws(readmit('gone', WORKER_TOKEN), { code: 'node-not-found' })
+  })
+
   test('a node that was removed gets no renewal', () => {
-    assert.throws(() => decideIssuance(cluster, '', node('gone', 'worker'), () => undefined), {
+    assert.throws(() => decideIssuance(cluster, { token: '' }, node('gone', 'worker'), () => undefined), {
       code: 'node-not-found',
     })
   })

@@ -1,5 +1,6 @@
 /** Puts objects into a real store, and checks which problems the manager's handler reports. */
 import assert from 'node:assert/strict'
+import { X509Certificate } from 'node:crypto'
 import { test } from 'node:test'
 import {
   Cluster,
@@ -18,11 +19,12 @@ import { ProblemsRequest, type Problem } from '../../../../proto/gen/status.ts'
 import { toVisibleProblem } from '../../../../src/api/routes/status.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { createRoot } from '../../../../src/manager/ca/authority.ts'
 import { createStatusHandlers } from '../../../../src/manager/control/index.ts'
 import { BackupItem } from '../../../../proto/gen/backup.ts'
 import { findBackupProblems } from '../../../../src/shared/problems/backups.ts'
 import { findCertificateProblems } from '../../../../src/shared/problems/http.ts'
-import { findKeyProblems } from '../../../../src/shared/problems/keys.ts'
+import { findKeyProblems, findRootProblems } from '../../../../src/shared/problems/keys.ts'
 import type { NodeRoute } from '../../../../src/shared/api-types/http.ts'
 import {
   formatMessage,
@@ -386,6 +388,14 @@ test('a certificate is a problem when its renewal fails, or when it is from a se
     'The certificate of refused is not renewed, and expires on 1970-01-21: refused.',
     'The certificate of own is not renewed, and expires on 1970-01-11.',
   ])
+})
+
+test('the root certificate is a problem from 90 days before its end', async () => {
+  const { certificatePem: rootCaPem } = await createRoot({ random: systemRandom }, Date.now())
+  const expiryMs = new X509Certificate(rootCaPem).validToDate.getTime()
+  const count = (days: number): number =>
+    findRootProblems({ rootCaPem, dateMs: expiryMs - days * 86_400_000 } as Partial<StatusFacts> as StatusFacts).length
+  assert.deepEqual([91, 90, -1].map(count), [0, 1, 1])
 })
 
 test('a key is a problem from 30 days before its end until a week after it, once for each user', () => {
