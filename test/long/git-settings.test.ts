@@ -81,7 +81,7 @@ test('--git-registry lets releases run private images, and build on them', async
   const built = '  built: { build: ., deploy: { replicas: 0 } }'
   const compose = idle('', `${registry}/app:1`)['compose.yaml'] + built
   scene.commit('private', { 'compose.yaml': compose, Dockerfile: `FROM ${registry}/app:1\nENV A=b` })
-  assert.match(await errorOf(`essaim stack deploy ${scene.flags('private')} private`), /for git: --git-registry DOMAIN/)
+  assert.match(await errorOf(`essaim stack deploy ${scene.flags('private')} private`), /add --git-registry DOMAIN/)
   assert.match(await scene.run(update), /Registries: +127\.0\.0\.1:5001\n.*is complete/s)
   assert.doesNotMatch(JSON.stringify(await scene.read('private')), /tester|eyJ/)
 })

@@ -25,8 +25,8 @@ export function adviseOnImage(deployer: StoredUser | undefined, repository: stri
   const login = 'for a private image, log in and add --with-registry-auth'
   if (deployer === undefined) return `check its name; ${login}`
   const grant = `for an image on the managers, ${adviseGrant(deployer, `--image ${repository}`)}`
-  // An account stands for a commit or an admin.
-  const other = isStackAccount(deployer) ? ' (for git: --git-registry DOMAIN)' : ', or send it with "docker load"'
+  // An account stands for a commit or an admin, whose loaded images are not its own.
+  const other = isStackAccount(deployer) ? '' : ', or send it with "docker load"'
   return `check its name; ${grant}; ${login}${other}`
 }
 
