@@ -19,8 +19,8 @@ const NATIVE = ['koffi', 'level']
 const BUILD_ONLY = ['napi-macros']
 /** SHA-256 of bin/node. package-lock.json cannot pin it, because the package `node` downloads it with a script. */
 const NODE_CHECKSUMS: Readonly<Record<Architecture, string>> = {
-  amd64: '7fde7b8afa198da66257f42ee2001d874c7355631e6d1579a5fb5ef1f246df4c',
-  arm64: '0f8949d1028f6d61506b2d5bc57e7e6fe893d7b1997509b7847294fc9c616584',
+  amd64: '33a44002e9325102d5c6b62ded489d780fa5de598991538bc3c83187718ce48f',
+  arm64: 'b8f5804352b9aa4f85b08680b5f0f9d98b3fa1f8962ba6666b81bc9d4e1bc04d',
 }
 
 export interface Manifest {
