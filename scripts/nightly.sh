@@ -19,7 +19,7 @@ run_tests='npm test -- --complete --no-repeat'
 STEPS=(
   sim fuzz chaos chaos-replicated seeded compose traefik haproxy-3 escape-runc escape-unchecked apps apps-runc
   slowest-data slowest-stacks slowest-cluster
-  long-data long-replication long-stacks long-machines long-cluster long-undo openapi dockerfiles
+  long-data long-replication long-stacks long-machines long-cluster long-undo openapi dockerfiles cgroup-v2
   sweep-{startup,manager,run,exec,connect,release,prune,move,backup,restore,point,join}
 )
 # Prints the step of a file in test/slowest.txt or test/long. The last pattern of each takes all other files.
@@ -56,6 +56,8 @@ command_of() {
     compose) echo "$seeded HISTORIES=10 ROUNDS=$(((2 * minutes + 4) / 5)) test/kit/own-machine.sh compose-$seed node test/e2e/same-as-compose.test.ts" ;;
     traefik) echo "npm run -s test:traefik -- $((10 * minutes)) $seed" ;;
     haproxy-3) echo "$seeded SCALE=$minutes npm run -s test:haproxy-3" ;;
+    cgroup-v2) echo npm run -s test:vm -- test/e2e/tour.test.ts test/integration/runtime/figures.test.ts \
+      test/integration/engine/{containers,memory-survivors}.test.ts test/vm/memory-swap.test.ts ;;
     escape-* | apps) echo "$seeded $run_tests $1" ;;
     # inside.test.ts compares crun with runc.
     apps-runc) echo "$seeded ESSAIM_TEST_RUNTIME=runc $run_tests" test/apps/!(inside).test.ts ;;

@@ -26,6 +26,16 @@ jobs:
       - id: list
         run: echo "names=$(scripts/nightly.sh --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
 
+  audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      # The dashboard bundles development packages, so they count too.
+      - run: npm audit --package-lock-only --audit-level=moderate
+
   nightly:
     needs: list
     strategy:
