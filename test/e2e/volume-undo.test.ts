@@ -16,7 +16,7 @@ const GUIDE = join(ROOT, 'docs/guides/undo.md')
 const commands = (heading: string): readonly string[] =>
   commandsOf(GUIDE).get(heading) ?? assert.fail(`no commands in "${heading}"`)
 const OF_SHOP = 'com.docker.stack.namespace=shop'
-const CREATE_WEB = `docker service create --detach --name shop_web --label ${OF_SHOP} --stop-signal KILL --mount src=shop_uploads,dst=/uploads,volume-label=${OF_SHOP} postgres:15 sleep 9999`
+const CREATE_WEB = `docker service create --detach --name shop_web --network shop_default --label ${OF_SHOP} --stop-signal KILL --mount src=shop_uploads,dst=/uploads,volume-label=${OF_SHOP} postgres:15 sleep 9999`
 
 let cluster: TestCluster
 let m1: TestHost
