@@ -33,17 +33,18 @@ Attach, exec, \`/session\` and \`/grpc\` hijack the connection after the request
 send \`Upgrade\`, with \`200 OK\` for others.
 
 The tables below list the fields of each request. Names are case-insensitive, and types are checked. As in dockerd, unknown fields and
-fields of later API versions are ignored. Setting a refused field causes an error that names it. The
-last column names the test that checks the effect.
+fields of later API versions are ignored. Setting a refused field causes an error that names it. One test
+checks the effects in each table, except where a row names another.
 `
 
 function tableOf(name: string, { fields, test }: RequestTable): string {
   const rows = fields.map((field) => {
     const effect = field.refused === undefined ? field.effect : `refused: ${field.refused}`
     const since = field.since === undefined ? '' : ` (1.${String(field.since)})`
-    return `| \`${field.path}\`${since} | ${field.kind} | ${effect.replaceAll('|', '\\|')} | ${field.test ?? test} |`
+    return `| \`${field.path}\`${since} | ${field.kind} | ${effect.replaceAll('|', '\\|')} | ${field.test ?? ''} |`
   })
-  return [`## ${name}`, '', '| field | type | effect | test |', '|---|---|---|---|', ...rows, ''].join('\n')
+  const head = ['| field | type | effect | other test |', '|---|---|---|---|']
+  return [`## ${name}`, '', `Test: ${test}`, '', ...head, ...rows, ''].join('\n')
 }
 
 export function engineApiDoc(): string {
