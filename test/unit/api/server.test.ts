@@ -61,7 +61,7 @@ const routes: readonly ApiRoute[] = [
       const options = (await ctx.body()) as { prefix?: string } | undefined
       const socket = ctx.hijack('application/vnd.docker.raw-stream')
       socket.write(options?.prefix ?? '')
-      for await (const chunk of socket as AsyncIterable<Buffer>) socket.write(chunk.toString().toUpperCase())
+      for await (const chunk of socket.iterator({ destroyOnReturn: false })) socket.write(String(chunk).toUpperCase())
       socket.end()
     },
   },

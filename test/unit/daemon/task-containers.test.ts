@@ -46,8 +46,8 @@ const ROUTES: readonly ApiRoute[] = [
     takesOver: true,
     async handle(ctx) {
       const connection = ctx.hijack('application/vnd.docker.raw-stream')
-      let heard = ''
-      for await (const chunk of connection as AsyncIterable<Buffer>) heard += chunk.toString()
+      // By default, the end of the iteration would close both directions.
+      const heard = await text(connection.iterator({ destroyOnReturn: false }))
       connection.end(heard.toUpperCase())
     },
   },
