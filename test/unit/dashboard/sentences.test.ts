@@ -41,7 +41,10 @@ test('the page of a volume promises only the replicas and backups that exist', (
 })
 
 test('the list of volumes does not count an overdue backup as current', () => {
-  assert.equal(formatSafety([createVolume('5m ago')]), 'Every volume in use has a current backup.')
+  assert.equal(
+    formatSafety([{ ...createVolume('5m ago'), HasCurrentBackup: true }]),
+    'Every volume in use has a current backup.',
+  )
   assert.equal(formatSafety([createVolume('overdue, last 3d ago')]), 'db has no current backup.')
 })
 

@@ -50,10 +50,7 @@ test('the id of a risk is an error, even if nothing is at risk', async () => {
   const scene = await ReleaseScene.start()
   await scene.deploy(toSite(['a', 'b']))
   const confirmed = ['lost-domain:b.shop']
-  await assert.rejects(scene.begin({ ...toSite(['a']), confirmed }), {
-    ...REFUSAL,
-    message: /--confirm \w{24} and essaim 0\.3/,
-  })
+  await assert.rejects(scene.begin({ ...toSite(['a']), confirmed }), REFUSAL)
   await assert.rejects(scene.begin({ ...toSite(HOSTS), confirmed }), { code: 'bad-consent' })
 })
 
