@@ -55,7 +55,7 @@ before(async () => {
   cluster = await TestCluster.start({ name: 'e2undo', hosts: ['m1', 'w1'] })
   m1 = cluster.host('m1')
   w1 = cluster.host('w1')
-  await Promise.all([cluster.formSwarm(['m1']), loadImages([w1], 'postgres')])
+  await Promise.all([cluster.formSwarm(['m1']), loadImages([m1, w1], 'postgres')])
   shell = new Shell(m1)
   users = new TestUsers(cluster, m1)
   shell.write('compose.yaml', /```yaml\n(.*?)```/s.exec(readFileSync(GUIDE, 'utf8'))![1]!)

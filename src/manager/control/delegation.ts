@@ -26,7 +26,9 @@ export function prepareDelegation(view: WriteView, stack: string): string {
 
 function grantUses(view: WriteView, stack: string): string {
   const before = findAccount(view, stack)
-  const used = [...listMisfits(view, before).flatMap(({ missing }) => missing), ...listImages(view, stack)]
+  // A grant could remove an obstacle, such as a volume with a device. Only an admin's own command may decide that.
+  const grantable = listMisfits(view, before).filter(({ obstacle }) => obstacle === undefined)
+  const used = [...grantable.flatMap(({ missing }) => missing), ...listImages(view, stack)]
   const added = used.filter(({ grant, value }) => !grantsOf(before, grant).includes(value))
   const account = withGrants(before, added)
   const [misfit] = listMisfits(view, account)

@@ -10,7 +10,14 @@ import { findPrefix } from './names.ts'
 import { refusal } from './refusals.ts'
 import { keepsTasks } from './services.ts'
 import { lacksConstraint, withConstraintOf } from './specs.ts'
-import { containerIn, authorizeFiles, authorizeNetworkUse, withServiceName } from './tasks.ts'
+import {
+  containerIn,
+  authorizeFiles,
+  authorizeNetworkUse,
+  findUncheckedMount,
+  isGrantedMount,
+  withServiceName,
+} from './tasks.ts'
 import { grantsOf, mayDeploy, stackOwning, type Annotated, type Deployer } from './users.ts'
 
 type FindNetwork = (reference: string) => Network | undefined
@@ -72,7 +79,10 @@ export function claimService(
   }))
   const resolved = { ...spec, task: { ...task, networks } }
   const mustMove = CONFINED_LABEL in (spec.annotations?.labels ?? {}) && lacksConstraint(deployer.user, spec)
-  if (keepsTasks(deployer, current?.spec, resolved) && !mustMove) return resolved
+  // A deployer's forced restart replaces the tasks anyway, and is the way to have their mounts checked.
+  const isRestart = deployer.isAdmin !== true && task.forceUpdate !== current?.spec?.task?.forceUpdate
+  const mustCheck = isRestart && findUncheckedMount(deployer, task, spec.annotations) !== undefined
+  if (keepsTasks(deployer, current?.spec, resolved) && !mustMove && !mustCheck) return resolved
   return confineService(deployer, spec, current, findNetwork)
 }
 
@@ -123,8 +133,7 @@ function withoutShortName(config: NetworkAttachmentConfig, stack: string, name: 
  * device. A granted directory or volume must not amount to root.
  */
 export function claimMounts({ user, facts }: Deployer, serviceName: string, container: ContainerSpec): ContainerSpec {
-  const isGranted = ({ type, source }: Mount): boolean =>
-    type === MountType.BIND || grantsOf(user, 'Volumes').includes(source)
+  const isGranted = (mount: Mount): boolean => isGrantedMount(user, mount)
   const mounts = container.mounts.map((mount) => {
     const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, serviceName))
     if (mount.type !== MountType.VOLUME || isGranted(mount) || owner === undefined) return mount

@@ -1,5 +1,5 @@
 /** Checks that a service fits the grants and limits of its stack. Each `deployer` here is the stack's account. */
-import { ReleaseState, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { ReleaseState, TaskState, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL } from '../api-types/migration-labels.ts'
 import { CONFINED_LABEL } from '../base/stack-labels.ts'
 import { checkFileSize, checkLogSize, checkResourceLimits, checkSpecSize } from './limits.ts'
@@ -9,7 +9,7 @@ import { formatOptions, refusal, reportMissing } from './refusals.ts'
 import { authorizeRoutes } from './routes.ts'
 import { hasSameTasks, isScaling, lacksConstraint } from './specs.ts'
 import { authorizeDeviceVolumes, authorizeFields, authorizeNamesOnNetworks, authorizeTaskSpec } from './tasks.ts'
-import { containerIn, imagesIn } from './tasks.ts'
+import { containerIn, imagesIn, requireCheckedMounts } from './tasks.ts'
 import { grantsOf, nameOf, stackOwning, type Deployer, type MissingGrant } from './users.ts'
 
 /** The reserved labels that a deployer may set, because they affect only the service itself. See docs/guides. */
@@ -65,7 +65,7 @@ export function authorizeSpec(deployer: Deployer, before: Service | undefined, a
   const labels = Object.entries(spec.annotations?.labels ?? {}).filter(([key]) => !RETENTION_LABELS.includes(key))
   authorizeLabels(deployer, stack, 'Labels', Object.fromEntries(labels), SERVICE_LABELS)
   authorizeTaskSpec(deployer, spec.task, spec.annotations)
-  authorizeDump(deployer, spec)
+  authorizeDump(deployer, after.id, spec)
   authorizeNamesOnNetworks(deployer, stack, { task: spec.task, before: before?.spec?.task }, nameOf(after))
   authorizePorts(deployer, before?.spec, spec)
   authorizeRoutes(deployer, stack, before, after)
@@ -143,8 +143,12 @@ function authorizePlacement({ user }: Deployer, spec: ServiceSpec): void {
  * Refuses a dump command for a service with a shared volume. A dump replaces the volume's regular backup, so the
  * volume's owner could be left without a backup.
  */
-function authorizeDump({ user }: Deployer, { annotations, task }: ServiceSpec): void {
+function authorizeDump(deployer: Deployer, serviceId: string, { annotations, task }: ServiceSpec): void {
+  const { user, facts } = deployer
   if (annotations?.labels['essaim.backup.dump'] === undefined) return
+  // The command also runs in the earlier tasks, as long as an update has not replaced them.
+  for (const { spec, serviceAnnotations, desiredState } of facts.tasks({ serviceId }))
+    if (desiredState <= TaskState.RUNNING) requireCheckedMounts(deployer, spec, serviceAnnotations)
   const shared = containerIn(task)?.mounts.find(({ source }) => grantsOf(user, 'Volumes').includes(source))
   if (shared !== undefined)
     throw refusal(user, 'Labels', `name a dump command for a service with the shared volume ${shared.source}`)

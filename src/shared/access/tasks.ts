@@ -3,9 +3,10 @@
  * account of the service's stack.
  */
 import { Mount, MountType, ServiceSpec, type Annotations, TaskState } from '../../../proto/gen/objects.ts'
-import type { ContainerSpec, Network, Task, TaskSpec, Volume } from '../../../proto/gen/objects.ts'
-import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
+import type { ContainerSpec, Network, StoredUser, Task, TaskSpec, Volume } from '../../../proto/gen/objects.ts'
+import { CONFINED_LABEL, GRANTED_LABEL, OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findAdminField } from '../service-spec/index.ts'
+import { storesDelegation } from './accounts.ts'
 import { authorizeHostGateway } from './containment.ts'
 import { findPrefix, authorizeLabels, authorizeName } from './names.ts'
 import { refusal, reportMissing } from './refusals.ts'
@@ -62,12 +63,46 @@ export function authorizeTaskSpec(deployer: Deployer, task: TaskSpec, service: A
     else if (mount.type !== MountType.TMPFS && mount.type !== MountType.IMAGE) authorizeHostMount(deployer, mount)
   }
   authorizeDeviceVolumes(deployer, service?.name ?? '', task)
+  requireCheckedMounts(deployer, task, service)
   authorizeRunningVolumes(deployer, service?.name ?? '', container)
   authorizeFiles(deployer, container)
   for (const { target } of task.networks) authorizeNetworkUse(deployer, facts.get('network', target), target)
   // A task without a network joins the node's default bridge, where it can reach other users' containers.
   if (task.networks.length === 0 && !grantsOf(user, 'Networks').includes('bridge'))
     throw refusal(user, NETWORKS, 'run a service without a network', { advice: 'add a network of its stack' })
+}
+
+/** Returns whether a mount leads outside the stack, so that its node must check where it really leads. */
+export const isGrantedMount = (account: StoredUser, { type, source }: Mount): boolean =>
+  type === MountType.BIND || grantsOf(account, 'Volumes').includes(source)
+
+/** Returns a granted mount of a task from before the delegation. It may be a link to a system directory. */
+export function findUncheckedMount(
+  { user, facts }: Deployer,
+  task: TaskSpec | undefined,
+  service: Annotations | undefined,
+): Mount | undefined {
+  const { mounts = [], labels = {} } = containerIn(task) ?? {}
+  // Version 0.3 has confined the services that deployers had already.
+  const isChecked = GRANTED_LABEL in labels || CONFINED_LABEL in (service?.labels ?? {})
+  return isChecked || !storesDelegation(facts) ? undefined : mounts.find((mount) => isGrantedMount(user, mount))
+}
+
+/**
+ * Keeps deployers out of a task whose node has not checked its granted mounts.
+ * @throws permission-denied `not-granted`
+ */
+export function requireCheckedMounts(
+  deployer: Deployer,
+  task: TaskSpec | undefined,
+  service: Annotations | undefined,
+): void {
+  const { user, isAdmin } = deployer
+  const unchecked = findUncheckedMount(deployer, task, service)
+  if (unchecked === undefined || isAdmin === true) return
+  throw refusal(user, MOUNTS, `use ${unchecked.source} as it was mounted before the stack was delegated`, {
+    advice: `run "essaim service update --force ${service?.name ?? ''}", so that its node checks the mount`,
+  })
 }
 
 /**

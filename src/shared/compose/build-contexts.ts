@@ -103,12 +103,19 @@ class BuildGraph {
     )
     const written = parsePairs(build['additional_contexts'])
     const inputs = readInputs(options, Object.keys(written))
-    checkStoredInputs(this.#conversion.file, `services.${name}.build`, options, Object.keys(written))
+    const storedImages = checkStoredInputs(
+      this.#conversion.file,
+      `services.${name}.build`,
+      options,
+      Object.keys(written),
+    )
 
     const contexts = new Map<string, WrittenContext>()
     for (const image of inputs.images) {
       const builder = this.#findBuilder(image, name)
-      if (builder !== undefined) contexts.set(image, this.#addBase(builder, chain))
+      if (builder === undefined) continue
+      checkStoredBuilder(this.#conversion, builder, storedImages.includes(image))
+      contexts.set(image, this.#addBase(builder, chain))
     }
     const addContext = (key: string) => contexts.set(key, this.#readContext(parseText(written[key]) ?? '', chain))
     inputs.contexts.forEach(addContext)
@@ -180,7 +187,9 @@ class BuildGraph {
     if (value.startsWith(IMAGE_PREFIX)) {
       const Image = value.slice(IMAGE_PREFIX.length)
       const builder = this.#findBuilder(Image, user)
-      return builder === undefined ? { Image } : this.#addBase(builder, waiting)
+      if (builder === undefined) return { Image }
+      checkStoredBuilder(this.#conversion, builder, false)
+      return this.#addBase(builder, waiting)
     }
     if (value.startsWith(SERVICE_PREFIX)) {
       const service = value.slice(SERVICE_PREFIX.length)
@@ -262,30 +271,49 @@ function readInputs(
   }
 }
 
-/** Refuses a build that reads other files or repositories because of the variables of a delegated stack. */
+/**
+ * Refuses a build that reads other files or repositories because of the variables of a delegated stack.
+ * @returns the base images whose tags these variables have chosen
+ */
 function checkStoredInputs(
   { storedValues }: ComposeFile,
   place: string,
   options: BuildSection['options'],
   contexts: readonly string[],
-): void {
+): readonly string[] {
   const { Args = {}, Target = '' } = options
   const names = Object.keys(Args).filter((name) => storedValues?.has(Args[name] ?? ''))
   const isTargetStored = Target !== '' && storedValues?.has(Target) === true
-  if (names.length === 0 && !isTargetStored) return
+  if (names.length === 0 && !isTargetStored) return []
   const ownArgs = Object.fromEntries(Object.entries(Args).filter(([name]) => !names.includes(name)))
-  const expected = [ownArgs, { ...ownArgs, ...Object.fromEntries(names.map((name) => [name, ANY_VALUE])) }].map(
-    (each) => readInputs({ ...options, Args: each, Target: isTargetStored ? '' : Target }, contexts),
-  )
+  const readWith = (args: Readonly<Record<string, string>>): Inputs =>
+    readInputs({ ...options, Args: args, Target: isTargetStored ? '' : Target }, contexts)
+  const withDefaults = readWith(ownArgs)
+  const withAnyValue = readWith({ ...ownArgs, ...Object.fromEntries(names.map((name) => [name, ANY_VALUE])) })
   const inputs = readInputs(options, contexts)
-  const isExpectedIn = (context: string, other: Inputs): boolean => {
-    const allowed = other.pathsIn(context)
-    return allowed === undefined || inputs.pathsIn(context)?.every((path) => allowed.includes(path)) === true
+  const isExpectedIn = (context: string): boolean => {
+    const always = withAnyValue.pathsIn(context)
+    // An argument without a default is empty, and a source of that name would stand for the whole context.
+    const allowed = [...(always ?? []), ...(withDefaults.pathsIn(context) ?? [])]
+    return always === undefined || inputs.pathsIn(context)?.every((path) => allowed.includes(path)) === true
   }
-  const repositories = expected.flatMap(({ images }) => images.map(repositoryOf))
+  const repositories = [...withDefaults.images, ...withAnyValue.images].map(repositoryOf)
   const variables = `the variables in its ${names.length > 0 ? `arguments (${names.join(', ')})` : 'target'}`
   if (!inputs.images.every((image) => repositories.includes(repositoryOf(image))))
     throw refuseStoredValue(place, "a base image's name", variables)
-  if (![MAIN_CONTEXT, ...inputs.contexts].every((context) => expected.some((other) => isExpectedIn(context, other))))
+  if (![MAIN_CONTEXT, ...inputs.contexts].every(isExpectedIn))
     throw refuseStoredValue(place, 'which of your files are sent', variables)
+  return inputs.images.filter((image) => !withDefaults.images.includes(image))
+}
+
+/**
+ * Refuses to build a disabled service if the variables of a delegated stack have made its image the wanted one. That
+ * service may be meant for the caller's own machine.
+ * @param isWantedStored whether these variables have chosen the name of the wanted image
+ */
+export function checkStoredBuilder(conversion: Conversion, builder: string, isWantedStored: boolean): void {
+  const { services, file } = conversion
+  const names = listImageNames(conversion, builder, tree(tree(file.tree['services'])[builder]))
+  if (services.has(builder) || !(isWantedStored || names.some((name) => file.storedValues?.has(name)))) return
+  throw refuseStoredValue(`services.${builder}.build`, 'one of your services', "the variables in the images' tags")
 }

@@ -2,7 +2,7 @@
 import { IgnoreRules } from '../api-types/dockerignore.ts'
 import type { ReleaseBuild, ReleaseService } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
-import { listBuilders, toBuild, type Upload } from './build-contexts.ts'
+import { checkStoredBuilder, listBuilders, toBuild, type Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
 import { isRemote } from './files.ts'
 import { buildOf } from './merge.ts'
@@ -28,6 +28,7 @@ export function findImage(conversion: Conversion, name: string, service: Tree): 
   if (builder === undefined) return { image }
   const source = tree(tree(file.tree['services'])[builder])
   if (image !== undefined && source['pull_policy'] === 'always') return { image }
+  checkStoredBuilder(conversion, builder, file.storedValues?.has(image ?? '') === true)
   const place = `services.${builder}.build`
   const build = buildOf(source['build'])
   const context = parseText(build['context']) ?? '.'

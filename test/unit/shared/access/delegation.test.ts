@@ -1,11 +1,12 @@
 /** A stack is admin-only or delegated. deployer-canaries.test.ts looks for further cases. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ControlService } from '../../../../proto/gen/control.ts'
+import { ControlService, UpdateServiceRequest } from '../../../../proto/gen/control.ts'
+import { Node } from '../../../../proto/gen/objects.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
 import { findAccount } from '../../../../src/shared/access/index.ts'
-import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { GRANTED_LABEL, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRequest, toRollback, type ServiceSketch } from '../../../sim/release-scene.ts'
 import { grant, Team, toChangedRequest, toGrants } from './team.ts'
 
@@ -47,6 +48,33 @@ test('a stack with a service that amounts to root cannot be delegated, and the e
   await team.add('ann')
   // The history is no way around the grants.
   await assert.rejects(team.scene.begin(toRollback(1)), REFUSED)
+})
+
+test('delegating does not grant a volume that has a device', async () => {
+  const team = await Team.start()
+  await team.scene.deploy(web({ uploads: ['host_etc'] }))
+  await team.scene.write((view) => {
+    view.create('node', Node.fromPartial({ id: 'other', description: { deviceVolumes: { values: ['host_etc'] } } }))
+  })
+  await assert.rejects(team.add('ann'), { code: 'admin-only', message: /volume host_etc, which has a device/ })
+})
+
+test('a deployer neither enters nor restores a mount that its node has not checked', async () => {
+  const team = await Team.start()
+  const UNCHECKED = /use \/srv\/link as it was mounted before the stack was delegated/
+  await team.scene.deploy(web({ directory: '/srv/link' }))
+  await team.as('mallory', async (scene) => {
+    const enter = () => scene.ask(ControlService.findContainer, { reference: 'shop_web.1', enters: true })
+    await assert.rejects(enter(), UNCHECKED)
+    await scene.update('shop_web', ({ task, ...spec }) => ({ ...spec, task: task && { ...task, forceUpdate: 1 } }))
+    assert.ok(GRANTED_LABEL in (containerOf(scene.service('shop_web')?.spec)?.labels ?? {}))
+    const version = scene.service('shop_web')?.meta?.version ?? 0
+    const rollback = UpdateServiceRequest.create({ reference: 'shop_web', version, rollback: true })
+    await assert.rejects(scene.ask(ControlService.updateService, rollback), UNCHECKED)
+    await scene.deploy(web({ directory: '/srv/link', image: 'app:2' }))
+    assert.equal((await scene.deploy(toRollback(1))).State, 'complete')
+    await enter()
+  })
 })
 
 test('a stack cannot be delegated during a release, whose services need not fit', async () => {

@@ -48,7 +48,7 @@ function spec(container: object, more: object = {}): ServiceSpec {
   const json = {
     Name: 'shop_web',
     Labels: { [STACK]: 'shop' },
-    TaskTemplate: { ContainerSpec: { Image: 'a', ...container } },
+    TaskTemplate: { ContainerSpec: { Image: 'a', Labels: { 'essaim.granted': '' }, ...container } },
     ...more,
   }
   return serviceSpecFromJson(json, { version: 55, registryAuth: '', generateName: () => '' })

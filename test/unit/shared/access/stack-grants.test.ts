@@ -65,7 +65,11 @@ test("a stack's grants apply to its deployers, and only in that stack", () => {
 test("a shell needs the grants of the task's own stack", () => {
   const facts = storeOf([ANA, account('shop', { HostFolders: ['/srv'] }), account('staging')])
   const enter = (stack: string): void => {
-    const { spec } = service(stack, {}, { Mounts: [{ Type: 'bind', Source: '/srv', Target: '/srv' }] })
+    const { spec } = service(
+      stack,
+      {},
+      { Labels: { 'essaim.granted': '' }, Mounts: [{ Type: 'bind', Source: '/srv', Target: '/srv' }] },
+    )
     const task = { ...Task.create(), spec: spec?.task, serviceAnnotations: spec?.annotations }
     authorizeEntry({ user: ANA, facts, images: [] }, task)
   }

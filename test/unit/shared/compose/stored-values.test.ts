@@ -60,6 +60,27 @@ test("a stored COMPOSE_PROFILES enables only the services that the user's own do
   convert(project, { COMPOSE_PROFILES: '*' }, { environment: { COMPOSE_PROFILES: 'debug' } })
 })
 
+test('a stored argument without a default in the Dockerfile cannot choose a copied file', () => {
+  const build = { dockerfile_inline: 'FROM node\nARG SRC\nCOPY $$SRC /app/', args: { SRC: '${SRC:-app}' } }
+  assert.throws(() => convert(web({ build }), { SRC: 'private' }), /would choose which of your files are sent/)
+})
+
+test('a stored tag does not lead to the build of a disabled service', () => {
+  const withDisabled = (keys: object, image: string) => ({
+    services: { web: keys, dev: { profiles: ['dev'], image, build: '.' } },
+  })
+  const fromBase = { build: { dockerfile_inline: 'ARG TAG=1\nFROM base:$$TAG', args: { TAG: '${TAG:-1}' } } }
+  for (const project of [
+    withDisabled({ image: 'base:${TAG:-1}' }, 'base:dev'),
+    withDisabled({ image: 'base:dev' }, 'base:${TAG:-1}'),
+    withDisabled(fromBase, 'base:dev'),
+  ]) {
+    assert.throws(() => convert(project, { TAG: 'dev' }), /services.dev.build: .* would choose one of your services/)
+    convert(project, { TAG: '2' })
+    convert(project, { TAG: 'dev' }, { environment: { TAG: 'dev' } })
+  }
+})
+
 test('a stored value may choose tags, ports, named volumes, host directories and values', () => {
   const keys = { image: 'app:${TAG:?}', ports: ['$PORT:80'], volumes: ['$NAME:/a', '$HOST:/b'], environment: ['A=$A'] }
   convert(web(keys, { volumes: { data: {} } }), { TAG: '2', PORT: '80', NAME: 'data', HOST: '/srv', A: KEY })
