@@ -7072,6 +7072,12 @@ components:
             items:
               type: string
           description: "For each env file of a service: the names in it that the stack's variables replace."
+        Ambiguous:
+          description: The names that the files of different services list with different values. Such a file needs its own
+            variable.
+          type: array
+          items:
+            type: string
         Inherited:
           description: "By env file: the further names that version 0.3 has given it. That version omits the field."
           type: object

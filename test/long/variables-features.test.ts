@@ -32,7 +32,7 @@ const runForJson = async (script: string) =>
   JSON.parse(await scene.run(`${script} --format json || true`)) as { Plan: ReleasePlan; Release: Release }
 const readWeb = (): Promise<string> =>
   run(`essaim exec shop_web sh -c 'test -S /var/run/docker.sock &&
-    echo $(hostname) $KEY $(cat /run/secrets/token /tracked/a /local/b /conf /state/c)'`)
+    echo $(hostname) $KEY $(cat /run/secrets/token) $(cat /tracked/a /local/b /conf /state/c)'`)
 const readDatabase = (): Promise<string> =>
   run(
     `essaim exec shop_db cat /data/runs; docker service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_db`,
@@ -78,6 +78,7 @@ test('applying asks before it undoes a change that was made with docker', async 
 })
 
 test('a rollback with data and old variables restores a volume together with its password', async () => {
+  await run('mkdir vault')
   for (const version of [1, 2]) {
     const app = {
       build: { dockerfile_inline: `FROM base:1\nENV VERSION=${version}` },

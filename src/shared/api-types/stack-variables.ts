@@ -23,19 +23,18 @@ export function parseKey(key: string): { readonly file: string; readonly name: s
  * Returns the keys of the stack's variables that an env file gets. If two variables have the same name, the later
  * variable wins.
  */
-export function selectKeys(
-  { EnvFiles, Inherited }: VariableUsage,
-  file: string,
-  keys: readonly string[],
-): readonly string[] {
-  const own = new Set([...namesOf(EnvFiles, file), ...namesOf(Inherited, file)])
-  const listed = file === DOT_ENV ? new Set(Object.values(EnvFiles).flat()) : undefined
+export function selectKeys(usage: VariableUsage, file: string, keys: readonly string[]): readonly string[] {
+  const own = new Set([...namesOf(usage.EnvFiles, file), ...namesOf(usage.Inherited, file)])
+  const listed = file === DOT_ENV ? listNamesInFiles(usage) : undefined
   const general = keys.filter((key) => parseKey(key).file === '')
   return [
     ...general.filter((name) => own.has(name) || listed?.has(name) === false),
     ...keys.filter((key) => parseKey(key).file === file),
   ]
 }
+
+export const listNamesInFiles = ({ EnvFiles, Ambiguous = [] }: VariableUsage): ReadonlySet<string> =>
+  new Set([...Object.values(EnvFiles).flat(), ...Ambiguous])
 
 export const namesOf = (byFile: NamesByFile | undefined, file: string): readonly string[] =>
   (byFile && Object.hasOwn(byFile, file) ? byFile[file] : undefined) ?? []

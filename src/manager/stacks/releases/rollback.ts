@@ -56,10 +56,7 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const earlier = listRestored(draft, target)
   const { entries: restored, payloads } = planRollbackValues(draft, target, earlier, oldVariables)
   if (!request.data && !oldVariables && differs(draft, earlier) && !differs(draft, restored))
-    throw refuse(
-      target,
-      'it differs only in the values of variables; add --old-variables to get these back, or name another release',
-    )
+    throw refuseSameCode(draft, target, earlier)
   const entries = planDatabases(
     draft,
     target,
@@ -110,6 +107,16 @@ function isAtRest(view: ReadView, service: Service | undefined, spec: ServiceSpe
 
 const refuse = ({ stack, number }: Release, why: string): Error =>
   failedPrecondition('no-rollback', `cannot roll back to release ${number} of ${stack}: ${why}`)
+
+function refuseSameCode(draft: Draft, target: Release, entries: readonly Entry[]): Error {
+  const { view, stack } = draft.writer
+  const listImages = (each: readonly Entry[]): string => each.flatMap(({ spec }) => imagesIn(spec.task)).join()
+  const other = listReleases(view, stack).find(
+    (each) => each.state === ReleaseState.COMPLETE && listImages(listRestored(draft, each)) !== listImages(entries),
+  )
+  const code = other ? `"essaim stack rollback ${stack} ${other.number}" returns to other code` : 'name another release'
+  return refuse(target, `it differs only in the values of variables; ${code}, or add --old-variables to get these back`)
+}
 
 /** Asks before a rollback to an incomplete release, because users misread "rollback 5" as "undo release 5". */
 function askAboutIncomplete({ questions }: Draft, { number, state }: Release): void {

@@ -23,6 +23,8 @@ export const VariableUsage = z.object({
   Mentioned: TEXTS,
   /** For each env file of a service: the names in it that the stack's variables replace. */
   EnvFiles: z.record(TEXT, TEXTS),
+  /** The names that the files of different services list with different values. Such a file needs its own variable. */
+  Ambiguous: z.optional(TEXTS),
   /** By env file: the further names that version 0.3 has given it. That version omits the field. */
   Inherited: z.optional(z.record(TEXT, TEXTS)),
 })

@@ -85,6 +85,7 @@ export class EnvFiles {
     const usage = {
       Mentioned: [...withIndirectNames(direct, [...project.defaults.values()].flat())].sort(),
       EnvFiles: Object.fromEntries(this.all.map((file) => [file.name, this.#listReplaced(file, deployed)])),
+      ...this.#listAmbiguous(deployed),
     }
     this.usage = { ...usage, Inherited: this.#listInherited(usage, deployed) }
   }
@@ -100,6 +101,13 @@ export class EnvFiles {
     // Earlier versions gave `.env` the variables of the other files too. Its services keep those that all of them have.
     const kept = this.#listRunning(name, deployed, (value, stored) => value === stored)
     return [...new Set([...names, ...kept])]
+  }
+
+  /** Without all files, a name stays as ambiguous as it was in the running release. */
+  #listAmbiguous({ usage }: Deployed): Pick<VariableUsage, 'Ambiguous'> {
+    const earlier = this.all.every(({ exists }) => exists) ? [] : (usage?.Ambiguous ?? [])
+    const names = [...this.#ambiguous.union(new Set(earlier))].sort()
+    return names.length > 0 ? { Ambiguous: names } : {}
   }
 
   /** The running services show the inherited names where no record does, as in a preview. */

@@ -79,7 +79,7 @@ function withRollback({ writer, warnings }: Draft, target: Release, record: Vari
   const { names = [], after } = findSettingsChange(view, stack, record) ?? {}
   if (names.length > 0)
     warnings.push(
-      `images, ports, labels and other settings return to the earlier values of ${formatNames(names)}, but the next deployment brings the newer ones back; "essaim stack rollback --old-variables ${stack}" undoes them permanently`,
+      `images, ports, labels and other settings return to the earlier values of ${formatNames(names)}, but the next deployment brings the newer ones back; "essaim stack rollback --old-variables ${stack} ${target.number}" undoes them permanently`,
     )
   const earlier = new Map(contentOf(view, target).services.map(({ name, spec }) => [name, spec]))
   const codeOf = (spec: ServiceSpec | undefined) => spec && withContainer(spec, { env: [], secrets: [] }).task
@@ -124,6 +124,7 @@ function withRunningValues({ Sources: earlier, InImages }: VariableRecord, runni
     Usage: {
       Mentioned: [...new Set([...earlier.Usage.Mentioned, ...known])],
       EnvFiles: Object.fromEntries(names),
+      Ambiguous: [...new Set([...(earlier.Usage.Ambiguous ?? []), ...(running.Usage.Ambiguous ?? [])])],
       Inherited: { ...earlier.Usage.Inherited, ...running.Usage.Inherited },
     },
     Shell: { ...running.Shell, ...Object.fromEntries(returning) },

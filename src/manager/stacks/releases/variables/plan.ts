@@ -2,8 +2,10 @@
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { isDelegated, storesDelegation } from '../../../../shared/access/index.ts'
 import {
+  DOT_ENV,
   formatFileKeys,
   formatNames,
+  listNamesInFiles,
   namesOf,
   parseKey,
   selectKeys,
@@ -27,12 +29,15 @@ const MAX_COMPARISONS = 500_000
 /** The maximum number of variables that a stack can store. */
 const STORED_NAMES = 1_000
 
+/** The client has these without anybody's choice. */
+const SHELL_DEFAULTS = ['COMPOSE_PROJECT_NAME', 'PWD']
+
 export const TOO_LARGE =
   'the release is too large to record its variables, so a rollback to it brings their old values back'
 
 function isTooComplex({ Sources: { Usage, Stack, EnvFiles } }: ReleaseVariables): boolean {
   const lists = Object.values(Usage.EnvFiles)
-  const listed = [...lists, ...Object.values(Usage.Inherited ?? {})].flat()
+  const listed = [...lists, ...Object.values(Usage.Inherited ?? {}), Usage.Ambiguous ?? []].flat()
   const names = STORED_NAMES + Object.keys(Stack).length + Usage.Mentioned.length + listed.length
   return Math.max(lists.length, EnvFiles.length) * names > MAX_COMPARISONS
 }
@@ -54,7 +59,10 @@ export function planVariables(draft: Draft, { variablesJson }: DesiredStack): vo
   }
   const running = readRecord(findRunningContent(view, stack))
   askAboutLocalValues(draft, record, running)
-  if (running !== undefined) askAboutEmptyValues(draft, listEmptied(record, running))
+  if (running !== undefined) {
+    askAboutEmptyValues(draft, listEmptied(record, running))
+    askAboutMovedValues(draft, record.Sources, running.Sources)
+  }
   draft.variables = record
 }
 
@@ -62,19 +70,78 @@ function askAboutLocalValues(draft: Draft, record: VariableRecord, running: Vari
   const { view, stack } = draft.writer
   const { Local } = record
   const stored = readStored(view, stack)
-  const changed = [
-    ...Object.keys(Local).filter((key) => Local[key] !== running?.Local[key]),
-    ...(running ? listDroppedLines(record.Sources, running.Sources, stored) : []),
+  const hasVariables = Object.keys(stored).length > 0
+  const inShell = running && hasVariables ? compareShells(record, running, stored) : { set: [], dropped: [] }
+  const set = [...Object.keys(Local).filter((key) => Local[key] !== running?.Local[key]), ...inShell.set]
+  const dropped = [...(running ? listDroppedLines(record.Sources, running.Sources, stored) : []), ...inShell.dropped]
+  if (set.length + dropped.length === 0) return
+  const changes = [
+    set.length > 0 &&
+      `these ${running ? 'new or changed ' : ''}values come from this machine, and are not in git: ${formatFileKeys(set)}.`,
+    dropped.length > 0 &&
+      `these values of the running release are missing on this machine: ${formatFileKeys(dropped)}.`,
   ]
-  if (changed.length === 0) return
-  const what = `${running ? 'new, changed or dropped values' : 'values'} come from files that are not in git: ${formatFileKeys(changed)}`
-  const Text = `these ${what}. "essaim stack env set ${stack} NAME=value" replaces one, and --store-variables keeps them all in the cluster`
+  const advice = `"essaim stack env set ${stack} NAME=value" replaces one, and --store-variables keeps those of files in the cluster`
+  const Text = [...changes, advice].filter(Boolean).join(' ')
   // Without a record, the leader cannot tell which of these values the running services already have.
   const isComparable = running !== undefined || listServices(view, stack).length === 0
-  if (isComparable && Object.keys(stored).length > 0)
-    draft.questions.push({ ID: LOCAL_VARIABLES, Text, facts: changed.toSorted() })
+  if (isComparable && hasVariables)
+    draft.questions.push({ ID: LOCAL_VARIABLES, Text, facts: [...set.toSorted(), '', ...dropped.toSorted()] })
   else draft.warnings.push(Text)
 }
+
+/** Returns the keys of the shell's values that differ from the running release's, except for the names of images. */
+function compareShells(next: VariableRecord, running: VariableRecord, stored: StoredValues) {
+  const [now, before] = [readShell(next), readShell(running)]
+  const ignored = new Set([...SHELL_DEFAULTS, ...next.InImages, ...next.Empty, ...Object.keys(stored)])
+  const isUsed = (name: string): boolean => next.Sources.Usage.Mentioned.includes(name)
+  const toKeys = (names: Iterable<string>): readonly string[] =>
+    [...names].filter((name) => !ignored.has(name)).map((name) => toFileKey('shell', name))
+  return {
+    set: toKeys(now.keys().filter((name) => now.get(name) !== before.get(name))),
+    dropped: toKeys(before.keys().filter((name) => !now.has(name) && isUsed(name))),
+  }
+}
+
+const readShell = ({ Sources, Settings }: VariableRecord): ReadonlyMap<string, string> =>
+  new Map(Object.entries({ ...Sources.Shell, ...Settings?.Sources.Shell }))
+
+/** Asks before the stack's variables reach other services, only because an env file has changed or is gone. */
+function askAboutMovedValues({ questions, writer }: Draft, next: VariableSources, running: VariableSources): void {
+  const { view, stack } = writer
+  const stored = Object.keys(readStored(view, stack))
+  const replaced = listReplaced(next, running, stored)
+  if (replaced.length > 0) {
+    const Text = `the env files now differ, so their own lines would replace these variables of the stack: ${formatFileKeys(replaced)}. To keep one, run "essaim stack env set ${stack} --for FILE NAME=value"`
+    questions.push({ ID: 'replaced-variables', Text, facts: replaced.toSorted() })
+  }
+  const orphans = listOrphans(next, running, stored)
+  if (orphans.length > 0) {
+    const Text = `no env file lists these variables any more, so the services with ${DOT_ENV} would get them: ${formatNames(orphans)}. Remove them with "essaim stack env rm ${stack} NAME"`
+    questions.push({ ID: 'orphaned-variables', Text, facts: orphans.toSorted() })
+  }
+}
+
+/** Returns the keys of the lines that the stack's variables have replaced in the running release, but no longer do. */
+function listReplaced(next: VariableSources, running: VariableSources, stored: readonly string[]): readonly string[] {
+  const used = stored.filter((key) => Object.hasOwn(running.Stack, key))
+  const keys = next.EnvFiles.flatMap(({ Name: file, Lines }) => {
+    const before = new Set(namesOf(running.Usage.EnvFiles, file)).intersection(new Set(used))
+    const lost = before.difference(listStoredNames(next.Usage, file, stored))
+    return Lines.filter(({ Name }) => lost.has(Name)).map(({ Name }) => toFileKey(file, Name))
+  })
+  return [...new Set(keys)]
+}
+
+/** Returns the variables that were only for other env files in the running release, and that `.env` gets unasked. */
+function listOrphans(next: VariableSources, running: VariableSources, stored: readonly string[]): readonly string[] {
+  if (!Object.hasOwn(next.Usage.EnvFiles, DOT_ENV)) return []
+  const ofOthers = listNamesInFiles(running.Usage).difference(listStoredNames(running.Usage, DOT_ENV, stored))
+  return [...ofOthers.difference(listNamesInFiles(next.Usage)).intersection(new Set(stored))]
+}
+
+const listStoredNames = (usage: VariableUsage, file: string, keys: readonly string[]): ReadonlySet<string> =>
+  new Set(selectKeys(usage, file, keys).map((key) => parseKey(key).name))
 
 /**
  * Returns the keys that a local env file had in the running release, but that this user's version of it lacks. The
@@ -95,8 +162,7 @@ function listDroppedLines(next: VariableSources, running: VariableSources, store
 
 /** Returns the names that get a value through an env file: from its lines, or from these variables of the stack. */
 function listNames(usage: VariableUsage, file: VariableFile, keys: readonly string[]): ReadonlySet<string> {
-  const stored = selectKeys(usage, file.Name, keys).map((key) => parseKey(key).name)
-  return new Set([...file.Lines.map(({ Name }) => Name), ...stored])
+  return new Set([...file.Lines.map(({ Name }) => Name), ...listStoredNames(usage, file.Name, keys)])
 }
 
 /** Returns the variables that would lose their value, including those from an env file that this user lacks. */

@@ -124,6 +124,42 @@ test('once a stack has variables, a new or changed value from a local file needs
   ])
 })
 
+test("once a stack has variables, another shell replaces no running value unasked, except for an image's", async () => {
+  const team = await Team.start()
+  const services = { web: { image: 'app:$TAG', hostname: '$HOST', environment: ['A=$A', 'B=${B:-dev}', 'C=$C'] } }
+  const production = { TAG: '1', HOST: 'one', A: 'a', B: 'b' }
+  const withShell = (shell: Texts) => ({
+    ...toDeployment(team, { services, files: { '.env': 'C=c' }, shell }),
+    confirmed: [],
+  })
+  await team.scene.deploy(withShell(production))
+  assert.deepEqual(await listQuestions(team, withShell({ ...production, A: 'laptop' })), [])
+  await team.setVariables('admin', { KEY: 'k' })
+  assert.deepEqual(await listQuestions(team, withShell({ ...production, TAG: '2', UNUSED: 'x' })), [])
+  const { B: _dropped, ...withoutB } = production
+  const changed = ['A', 'C', 'HOST'].map((name) => ({ ...production, [name]: 'laptop' }))
+  for (const shell of [...changed, withoutB])
+    assert.deepEqual(await listQuestions(team, withShell(shell)), ['local-variables'], JSON.stringify(shell))
+})
+
+test('a change of one env file takes no variable of the stack from another, and gives none to .env, unasked', async () => {
+  const team = await Team.start()
+  const services = { web: { env_file: '.env' }, db: { env_file: 'db.env' }, pay: { env_file: 'tracked.env' } }
+  const files = { '.env': '', 'db.env': 'PW=changeme', 'tracked.env': 'PW=changeme\nSTRIPE=test' }
+  await team.setVariables('admin', { PW: 'p', STRIPE: 'live' })
+  await deploy(team, { services, files })
+  const edited = { services, files: { ...files, 'tracked.env': 'PW=laptop\nSTRIPE=test' } }
+  assert.ok((await listQuestions(team, toDeployment(team, edited))).includes('replaced-variables'))
+  const withoutPay = { services: { web: services.web, db: services.db }, files }
+  assert.deepEqual(await listQuestions(team, toDeployment(team, withoutPay)), ['orphaned-variables'])
+
+  await team.setVariables('admin', { 'db.env:PW': 'p', 'tracked.env:PW': 'p' }, ['STRIPE'])
+  for (const project of [edited, withoutPay])
+    assert.deepEqual(await listQuestions(team, toDeployment(team, project)), [])
+  await deploy(team, edited)
+  assert.deepEqual(envOf(team, 'web') ?? [], [])
+})
+
 test('each env file gets its own variables of the stack, also for a colleague who lacks it', async () => {
   const team = await Team.start()
   const services = { web: { env_file: 'web.env' }, db: { env_file: 'db.env' } }
@@ -241,7 +277,7 @@ test('a forgotten variable asks only if it had a value', async () => {
   for (const shell of [{}, { KEY: '' }])
     assert.deepEqual(await listQuestions(team, toDeployment(team, { services, shell })), ['empty-variables'])
   await team.setVariables('admin', { KEY: '' })
-  assert.deepEqual(await listQuestions(team, toDeployment(team, { services })), [])
+  assert.deepEqual(await listQuestions(team, toDeployment(team, { services, shell: { LEVEL: 'debug' } })), [])
 })
 
 test('applying keeps changes by hand, and names a variable that needs a deployment', async () => {
