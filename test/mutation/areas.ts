@@ -37,7 +37,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   placement: {
     sources: ['manager/placement/*.ts', 'manager/scheduler/{ledger,strategies,volumes}.ts'],
-    tests: ['unit/manager/{estimates/*,forecast,placement/*,scheduler/*,volumes/{binding,places}}'],
+    tests: ['unit/manager/{estimates/*,forecast,placement/*,scheduler/!(packing),volumes/{binding,places}}'],
   },
   raft: {
     sources: ['manager/raft/core/*.ts'],
