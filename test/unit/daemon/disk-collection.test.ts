@@ -12,7 +12,10 @@ import { silentLogger as logger } from '../../../src/shared/base/logger.ts'
 import {
   computeLack,
   DATA_CLASSES,
+  findScarceUnit,
+  isCrowded,
   listSignificant,
+  planDeletions,
   PURPOSES,
   toNeed,
   type DataClass,
@@ -252,3 +255,21 @@ for (const [need, left] of [
     await (need === 'cleanup' ? collection.cleanUp() : collection.endShortage(['root']))
     assert.deepEqual([...minutesAgo.keys()], left)
   })
+
+test('a precaution spares the data that only an urgent need may take', () => {
+  const offers = [{ dataClass: 'history', source: { isUrgentOnly: true } }] as const
+  const plan = (purpose: keyof typeof PURPOSES) => planDeletions(toNeed({ purpose, place: 'disk', bytes: 1 }), offers)
+  assert.deepEqual([plan('periodic point'), plan('restore point')], [[], offers])
+})
+
+test('a lack of inodes counts beside free bytes, and before a smaller lack of bytes', () => {
+  const space = { totalBytes: 100 * PERCENT, freeBytes: 50 * PERCENT, totalInodes: 1e6, freeInodes: 0 }
+  assert.equal(computeLack(toNeed({ purpose: 'move', place: 'disk', bytes: 0 }), space)?.bytes, 0)
+  assert.equal(findScarceUnit({ ...space, freeBytes: 12 * PERCENT }), 'files')
+})
+
+test('a disk is crowded within 15 % of --collect-at, unless that is off', () => {
+  const isCrowdedAt = (percent: number, collectAt: number): boolean =>
+    isCrowded({ totalBytes: 100 * PERCENT, freeBytes: (100 - percent) * PERCENT }, collectAt)
+  assert.deepEqual([isCrowdedAt(69, 85), isCrowdedAt(71, 85), isCrowdedAt(99, 0)], [false, true, false])
+})

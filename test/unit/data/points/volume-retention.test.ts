@@ -6,6 +6,8 @@ import {
   classifyPoints,
   estimateFreed,
   findOverBudget,
+  graceMsOf,
+  hasMovedCopyExpired,
   listExpired,
   listExpiredAt,
   listOldHistory,
@@ -185,4 +187,24 @@ test('a volume that rewrites itself loses its oldest periodic points, but keeps 
   assert.equal(listKept(1e8, 80e9).length, 9)
   assert.deepEqual(listKept(1e9, 80e9), [15, 20, 25, 30, 35, 40])
   assert.deepEqual(listKept(1e9, 10e9), [25, 30, 35, 40])
+})
+
+test('the budget of points never costs the point of a release', () => {
+  const points = [point(RELEASE, 0, 1), point(PERIODIC, 1), point(PERIODIC, 2), point(RELEASE, 3, 2)].map((each) => ({
+    ...each,
+    addedBytes: 1e9,
+  }))
+  assert.equal(findOverBudget(points, { usedBytes: 99e9, volumeBytes: 1e9, diskBytes: 100e9 }, DAY), points[1])
+})
+
+test("a removed volume's week starts at its removal, and only it has an hour of grace", () => {
+  const removed = point(REMOVED, 100 * DAY)
+  const listAfter = (days: number) => listExpired([removed], (100 + days) * DAY, () => false)
+  assert.deepEqual([listAfter(6), listAfter(8)], [[], [removed]])
+  assert.deepEqual([graceMsOf(removed), graceMsOf(point(PERIODIC, 0))], [60 * MINUTE, 0])
+})
+
+test('a node keeps its copy of a volume that has moved away for a day', () => {
+  const expired = [-DAY, MINUTE, DAY, DAY + 1].map((afterMs) => hasMovedCopyExpired(9 * DAY, 9 * DAY + afterMs))
+  assert.deepEqual(expired, [false, false, false, true])
 })

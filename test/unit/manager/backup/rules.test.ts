@@ -119,3 +119,8 @@ for (const [name, schedules, history, due, overdue] of [
     const { dueMs, overdueMs } = planBackup(schedules.map(parseSchedule), { ...usual, ...history })
     assert.deepEqual([show(dueMs), show(overdueMs)], [due, overdue])
   })
+
+test("the newest backup stays, also if it is a deployer's and its date is in the past", () => {
+  const backups = [{ timeMs: 5 }, { timeMs: 1, extra: true }]
+  assert.deepEqual(selectKept(backups, parseRetention('last=1')!), backups)
+})

@@ -141,3 +141,17 @@ test('--rebalance keeps the branches of a placement preference even, and skips a
   await cluster.clock.run(5 * MINUTE_MS)
   assert.equal(cluster.homes('web').join(), 'n1,n1,n2,n4')
 })
+
+test('a move for memory goes to the node with the largest share of room', async () => {
+  const cluster = await PackingCluster.start([1_000 * MIB, 2_000 * MIB, 2_000 * MIB])
+  const setOthers = (availability: NodeAvailability) =>
+    Promise.all(['n2', 'n3'].map((id) => setSpec(cluster, id, { availability })))
+  await cluster.deploy('other', steady(500 * MIB), { task: { placement: { constraints: ['node.id==n2'] } } })
+  await cluster.clock.run(MINUTE_MS)
+  await setOthers(NodeAvailability.PAUSE)
+  await cluster.deploy('web', steady(470 * MIB), replicas(2))
+  await cluster.clock.run(2 * MINUTE_MS)
+  await setOthers(NodeAvailability.ACTIVE)
+  await cluster.clock.run(5 * MINUTE_MS)
+  assert.deepEqual(cluster.homes('web'), ['n1', 'n3'])
+})

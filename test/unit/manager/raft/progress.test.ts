@@ -22,3 +22,18 @@ test('a follower that rejects acknowledged entries is not probed again immediate
   assert.equal(progress.next, 6)
   assert.equal(progress.isPaused(4), true)
 })
+
+test('an acknowledgement frees only the appends that it covers', () => {
+  const progress = new Progress(1)
+  progress.becomeReplicate()
+  for (const last of [1, 2, 3]) progress.sent(1, last)
+  progress.acknowledge(1)
+  assert.deepEqual([progress.isPaused(2), progress.isPaused(3)], [true, false])
+})
+
+test('after a snapshot, the probe starts right behind it', () => {
+  const progress = new Progress(1)
+  progress.becomeSnapshot(9)
+  progress.becomeProbe()
+  assert.equal(progress.next, 10)
+})

@@ -214,3 +214,47 @@ test('a member that has lost entries recovers only at the target of the current 
   catchUp.begin()
   assert.ok(isNeededAt(2, 9), 'the target of the last recovery does not count')
 })
+
+/** Returns a follower of member 3. */
+function follow(): RaftCore {
+  const core = coreOfThree(1)
+  receive(core, 'heartbeat', { from: 3 })
+  return core
+}
+
+test("a follower does not forward another member's read, which could circulate", () => {
+  const sent = receive(follow(), 'read-index', { context: 7 })
+  assert.partialDeepStrictEqual(sent, [{ type: 'read-index-response', to: 2, index: 0 }])
+})
+
+test('a follower starts an early election only if it loses its leader, and not another member', () => {
+  const core = follow()
+  core.unreachable(2)
+  assert.equal(core.role, 'follower')
+  core.unreachable(3)
+  assert.equal(core.role, 'pre-candidate')
+})
+
+test('a follower whose log ends before an index that it has acknowledged does not commit it, and asks for a reset', () => {
+  const core = follow()
+  const sent = receive(core, 'heartbeat', { from: 3, commit: LAST + 1 })
+  assert.partialDeepStrictEqual(sent, [{ type: 'append-response', reject: true, context: 1 }])
+  assert.equal(core.log.committed, COMMITTED)
+})
+
+test('a leader hands over once, and only after the target has every entry', () => {
+  const core = electAndCommit()
+  const countOrders = (sent: readonly Message[]): number => sent.filter(({ type }) => type === 'timeout-now').length
+  core.propose([text('a')])
+  core.transferLeadership(3)
+  assert.equal(countOrders(flush(core)), 0)
+  const acknowledge = (from: number): number => countOrders(receive(core, 'append-response', { from, index: LAST + 2 }))
+  assert.deepEqual([acknowledge(3), acknowledge(2)], [1, 0])
+})
+
+test('an old acknowledgement does not end a probe', () => {
+  const core = electAndCommit()
+  core.unreachable(2)
+  receive(core, 'append-response', { index: LAST })
+  assert.equal(core.progress.get(2)?.state, 'probe')
+})

@@ -4,10 +4,11 @@ import { NodeState, OperationPhase, TaskState, type Task, type VolumeOperation }
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { cancelMove } from '../../../../src/manager/control/volumes.ts'
+import { createConstraintEnforcer } from '../../../../src/manager/orchestrator/constraint-enforcer.ts'
 import { findObsoleteHoldings } from '../../../../src/manager/replication/loop.ts'
 import { describeStranding } from '../../../../src/manager/volumes/displaced.ts'
 import { isObsolete, VolumeLoop } from '../../../../src/manager/volumes/loop.ts'
-import { groupOf, planMove } from '../../../../src/manager/volumes/moves.ts'
+import { groupOf, planMove, startMove } from '../../../../src/manager/volumes/moves.ts'
 import { decidePhase } from '../../../../src/manager/volumes/phases.ts'
 import { formatStatus } from '../../../../src/manager/volumes/status.ts'
 import { eventually } from '../../../kit/cluster.ts'
@@ -53,6 +54,10 @@ const PLANS: Readonly<Record<string, readonly [World, RegExp]>> = {
     /service db has the label/,
   ],
   'a volume whose data is missing stays': [{ volumes: [{ ...own, missing: true }] }, /is missing/],
+  'a volume does not wait for nodes that are down': [
+    { nodes: [node('b', DOWN), node('c', DOWN)] },
+    /^no node can take it/,
+  ],
   'a volume does not move off a node that is down': [{ nodes: [node('a', DOWN)] }, /node a is down/],
   'a volume does not move to a drained node or a nearly full disk': [
     { nodes: [node('b', { drained: true }), node('c', { description: { diskNearlyFull: true } })] },
@@ -272,6 +277,32 @@ test('a volume no longer says that it cannot move once it may stay', async (t) =
     'the reason to go',
     async () => store.view((view) => view.get('volume', own.id)?.unmovable === ''),
     20_000,
+  )
+})
+
+test('a new constraint rejects a task without data, but never one whose volume has to move first', async (t) => {
+  const [bound, free] = [
+    service('db', { constraints: ['node.id==b'] }),
+    service('web', { constraints: ['node.id==b'], sources: [] }),
+  ]
+  const tasks = [task(bound, 1, { nodeId: 'a', volumeIds: [own.id] }), task(free, 1, { nodeId: 'a' })]
+  const store = await storeWith({ services: [bound, free], tasks, volumes: [own] })
+  const loop = createConstraintEnforcer({ store, clock: store.clock, random: systemRandom, logger: silentLogger })
+  await loop.start()
+  t.after(() => loop.stop())
+  const listStates = () => store.view((view) => tasks.map(({ id }) => view.get('task', id)?.status?.state))
+  await eventually('the rejection', async () => listStates().includes(TaskState.REJECTED), 20_000)
+  assert.deepEqual(listStates(), [TaskState.RUNNING, TaskState.REJECTED])
+})
+
+test('a move records whether it is automatic, and copies privileged attributes only for a privileged service', async () => {
+  const store = await storeWith({ services: [db], volumes: [own] })
+  await store.update((view) =>
+    startMove(view, groupOf(view, view.get('volume', own.id)!), { id: 'o', nodeId: 'b', automatic: true, nowMs: 1 }),
+  )
+  assert.deepEqual(
+    store.view((view) => view.get('volume', own.id)?.operation?.kind),
+    { $case: 'move', value: { automatic: true, privileged: false } },
   )
 })
 

@@ -1,16 +1,20 @@
 /** Grants to a stack, and stacks that a deployer may only view. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Secret, Service, StoredUser, Task, UserSpec } from '../../../../proto/gen/objects.ts'
+import { Secret, Service, StoredUser, Task, UserSpec, Volume } from '../../../../proto/gen/objects.ts'
 import {
   findDeployer,
   authorizeChange,
   authorizeEntry,
   toVisible,
+  toVisibleEvent,
   validateUserSpec,
 } from '../../../../src/shared/access/index.ts'
 import type { WholeStore } from '../../../../src/shared/access/index.ts'
 import { serviceSpecFromJson } from '../../../../src/api/convert/services.ts'
+import { requireEntryPermissions } from '../../../../src/shared/access/entry.ts'
+import { findPrefix, listKnownStacks } from '../../../../src/shared/access/names.ts'
+import { EVENT_STACK, type EngineEvent } from '../../../../src/shared/api-types/events.ts'
 import { messageOf } from '../../../../src/shared/base/errors.ts'
 
 const STACK = 'com.docker.stack.namespace'
@@ -31,8 +35,13 @@ function service(stack: string, more: object = {}, container: object = {}): Serv
   return { ...Service.create({ id: `${stack} ${JSON.stringify(more)}` }), spec }
 }
 
-function storeOf(users: readonly StoredUser[], services: readonly Service[] = []): WholeStore {
-  const list = (kind: string): readonly { id: string }[] => ({ user: users, service: services })[kind] ?? []
+function storeOf(
+  users: readonly StoredUser[],
+  services: readonly Service[] = [],
+  volumes: readonly Volume[] = [],
+): WholeStore {
+  const list = (kind: string): readonly { id: string }[] =>
+    ({ user: users, service: services, volume: volumes })[kind] ?? []
   const get = (kind: string, id: string) => list(kind).find((each) => each.id === id)
   return { list, get, tasks: () => [], cluster: () => undefined } as WholeStore
 }
@@ -114,4 +123,44 @@ test("a stack's account can name no other stack, and have no other role", () => 
     user('stack:', {}).spec,
   ])
     assert.throws(() => validateUserSpec(wrong), /Grants\.Stacks/)
+})
+
+test('a name belongs to the longest stack that it starts with, and a stack with only a volume keeps its names', () => {
+  assert.equal(findPrefix(['shop', 'shop_eu', 's'], 'shop_eu_web'), 'shop_eu')
+  assert.deepEqual(listKnownStacks(storeOf([], [], [Volume.create({ labels: { [STACK]: 'gone' } })])), ['gone'])
+})
+
+test("a deployer cannot enter a preview that has another stack's data", () => {
+  const preview = 'shop-preview-a'
+  const enter = (copiedFrom: string) => () => {
+    const facts = storeOf([], [], [Volume.create({ labels: { [STACK]: preview }, copiedFrom })])
+    requireEntryPermissions({ user: { ...ANA, previews: { [preview]: 'shop' } }, facts, images: [] }, preview)
+  }
+  enter('shop')()
+  assert.throws(enter('bank'), /which has the data of bank/)
+})
+
+test('a user sees the events of containers only in its stacks, and never the command of an exec', () => {
+  const isShown = (Action: string, stack?: string): boolean => {
+    const event = {
+      Type: 'container',
+      Action,
+      scope: 'local',
+      Actor: { ID: 'c', Attributes: {} },
+      [EVENT_STACK]: stack,
+    }
+    return toVisibleEvent(ANA, event as unknown as EngineEvent) !== undefined
+  }
+  assert.deepEqual(
+    [isShown('start', 'shop'), isShown('start', 'other'), isShown('start'), isShown('exec_start: x', 'shop')],
+    [true, false, false, false],
+  )
+})
+
+test('a stack cannot mount a volume without a name that claims another owner', () => {
+  const Mounts = [{ Type: 'volume', Target: '/a', VolumeOptions: { Labels: { [STACK]: 'bank' } } }]
+  assert.match(
+    create(storeOf([ANA, account('shop')]), 'ana', service('shop', {}, { Mounts })),
+    /may not mount the volume/,
+  )
 })

@@ -2,12 +2,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { GitSource, StackVariables, StoredUser } from '../../../../proto/gen/objects.ts'
+import { GitSource, Secret, StackVariables, StoredUser } from '../../../../proto/gen/objects.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
 import { moveGrantsToStacks } from '../../../../src/manager/stack-accounts.ts'
 import type { WriteView } from '../../../../src/manager/store/index.ts'
 import { findAccount, isDelegated } from '../../../../src/shared/access/index.ts'
 import { DELEGATION_LEVEL } from '../../../../src/shared/base/feature-level.ts'
+import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { startCluster } from '../../manager/control/cluster.ts'
 import { grant, Team, toGrants, type Lists } from './team.ts'
 
@@ -99,3 +100,12 @@ test('a stack that exceeds its grants keeps running, and only admins change it u
   assert.equal(await listProblems(), '[]')
   await team.as('ann', () => scene.deploy({ services: { web: { port: 8080, image: 'app:2' } } }))
 })
+
+test('a secret that a removed deployer has written delegates its stack, and no other', () =>
+  checkUpgrade(
+    (view) => {
+      const annotations = { name: 'shop_key', labels: { [STACK_LABEL]: 'shop' } }
+      view.create('secret', Secret.create({ id: 'key', author: 'gone', spec: { annotations } }))
+    },
+    (view) => assert.deepEqual([isDelegated(view, 'shop'), isDelegated(view, 'blog')], [true, false]),
+  ))

@@ -6,6 +6,7 @@ import {
   addReading,
   chooseProcess,
   chooseVictim,
+  computeBaseline,
   findCulprit,
   findSteadyGrowth,
   NEW_HISTORY,
@@ -219,13 +220,15 @@ test('the largest process goes, and the youngest among those of about equal size
   assert.deepEqual([choose(50, 900, 50), choose(856, 830, 5), choose(856, 500), choose()], [1, 1, 0, undefined])
 })
 
+/** @param use returns the MiB at a second */
+function record(seconds: number, use: (second: number) => number, step = MINUTE): MemoryHistory {
+  let history = NEW_HISTORY
+  for (let second = step; second <= seconds; second += step)
+    history = addReading(history, step * 1_000, use(second) * MIB)
+  return history
+}
+
 test('a leak counts as steady growth, unlike a warm-up, a daily cycle, or a leak with room for weeks', () => {
-  const record = (seconds: number, use: (second: number) => number): MemoryHistory => {
-    let history = NEW_HISTORY
-    for (let second = MINUTE; second <= seconds; second += MINUTE)
-      history = addReading(history, 60_000, use(second) * MIB)
-    return history
-  }
   const grows = (history: MemoryHistory, roomMib = 500): boolean =>
     findSteadyGrowth(history, roomMib * MIB) !== undefined
   const leaking = record(6 * HOUR, (second) => 100 + (50 * second) / HOUR + (second % 23))
@@ -234,4 +237,34 @@ test('a leak counts as steady growth, unlike a warm-up, a daily cycle, or a leak
   assert.ok(!grows(record(6 * HOUR, (second) => Math.min(second / 10, 900))))
   for (let hours = 48; hours < 1_500; hours += 37)
     assert.ok(!grows(record(hours * HOUR, (second) => 300 + 200 * Math.sin((2 * Math.PI * second) / DAY))))
+})
+
+test('steady growth needs 20 minutes and more than noise, ignores spikes, and says how much it was', () => {
+  const findGrowth = (history: MemoryHistory) => findSteadyGrowth(history, MIB)
+  assert.equal(findGrowth(record(10 * MINUTE, (second) => second)), undefined)
+  assert.equal(findGrowth(record(6 * HOUR, (second) => 100 + second / HOUR)), undefined)
+  const { stepMs } = record(6 * HOUR, () => 0)
+  const isSpike = (second: number): boolean => Math.floor((second * 1_000) / stepMs) % 3 === 0
+  assert.equal(findGrowth(record(6 * HOUR, (second) => (isSpike(second) ? second : 100))), undefined)
+  const { grownBytes = 0, durationMs = 0 } = findGrowth(record(6 * HOUR, (second) => second / MINUTE)) ?? {}
+  assert.ok(Math.abs(grownBytes / MIB - durationMs / 60_000) <= 1)
+})
+
+test('a container that rises is starting for five minutes, and one that is level for 20 s', () => {
+  const settled = [4 * MINUTE, 5 * MINUTE].map((seconds) => record(seconds, (second) => second, 1).isSettled)
+  assert.deepEqual(settled, [false, true])
+  assert.deepEqual(
+    [19, 20].map((seconds) => record(seconds, () => 100, 1).isSettled),
+    [false, true],
+  )
+})
+
+test('a baseline forgets what was more than two months ago', () => {
+  assert.equal(computeBaseline(record(400 * DAY, (second) => (second < 340 * DAY ? 100 : 300), HOUR)), 300 * MIB)
+})
+
+test('a service without tasks keeps its baseline for two minutes, unless it had never settled', () => {
+  const remembers = (ranSeconds: number, absentSeconds: number): boolean =>
+    observe({ web: until(absentSeconds, steady(100)) }, ranSeconds + absentSeconds)[1].has('web')
+  assert.deepEqual([remembers(HOUR, MINUTE), remembers(HOUR, 3 * MINUTE), remembers(5, MINUTE)], [true, false, false])
 })
