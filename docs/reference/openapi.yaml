@@ -7085,6 +7085,11 @@ components:
             type: array
             items:
               type: string
+        Reserved:
+          description: "Only clients of version 0.3 write and read this: the names that an earlier release has referred to."
+          type: array
+          items:
+            type: string
       required:
         - Mentioned
         - EnvFiles
