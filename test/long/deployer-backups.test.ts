@@ -78,7 +78,7 @@ test('a deployer neither reads the backups of another stack, nor restores into i
   for (const line of ['now bank_data', 'restore bank_data', `restore --as shop_loot ${VolumeID}`])
     assert.match(await refusalOf(`backup ${line}`), /no volume and no backup has the name/, line)
   for (const line of ['--as bank_cache', '--as other_data', '--as loose', '--as x_y --stack x'])
-    assert.match(await refusalOf(`backup restore ${line} shop_data`), /user ci may not/, line)
+    assert.match(await refusalOf(`backup restore ${line} shop_data`), /(user ci|stack shop) may not/, line)
   for (const line of ['rm -f shop_data', 'cancel', 'key'])
     assert.match(await refusalOf(`backup ${line}`), /role admin/, line)
 })

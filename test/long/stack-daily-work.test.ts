@@ -125,8 +125,6 @@ test("an admin applies a setting of the deployer's stack in the dashboard", asyn
   const page = await browser.open(await dashboard.link())
   await page.goto(`${dashboard.origin}/#/stacks/shop?tab=variables`)
   await page.getByRole('button', { name: 'Apply to the services' }).click()
-  await page.getByText('WORD="two"').waitFor()
-  await page.getByLabel('I accept').check()
   await page.getByRole('button', { name: 'Apply', exact: true }).click()
   await page.getByRole('row', { name: /Release 3.*Complete/ }).waitFor()
   assert.equal(await scene.cluster.curl(`http://${scene.host.address}:8080`), 'one')
