@@ -36,7 +36,6 @@ test("a migrated container_name outlasts an admin's release and a deployer's, wh
     essaim service create --name client --network shared --no-healthcheck box:1
     essaim api enable`,
   )
-  await users.add('ci', '--role deployer --stack shop', '--image box --network shared')
   const resolve = (name: string) =>
     eventually(name, () => m1.docker('exec', 'client.1', 'busybox', 'nslookup', '-type=a', `${name}.`))
 
@@ -44,6 +43,8 @@ test("a migrated container_name outlasts an admin's release and a deployer's, wh
   await users.run('local', withConsent('essaim stack deploy shop'))
   await Promise.all(['billing', 'mail_relay'].map(resolve))
 
+  // From here on, no service of the stack may have a name that could belong to another stack.
+  await users.add('ci', '--role deployer --stack shop', '--image box --network shared')
   users.write('compose.yaml', toCompose(3))
   const output = await users.run('ci', 'essaim stack deploy shop 2>&1')
   assert.deepEqual(output.match(/will not resolve \w+/g), ['will not resolve mail_relay'])
