@@ -60,7 +60,7 @@ before(async () => {
   await m1.docker('save', '--output', join(users.directory, 'app.tar'), 'app:1')
   await users.run('local', 'essaim api enable')
   await users.add('boss', '--role admin')
-  await users.add('ci', '--role deployer --stack staging')
+  await users.add('ci', '--role deployer --stack staging', '--image app')
   await users.run('ci', 'docker load --input app.tar')
   assert.equal((await release('boss', 'shop', toStack('shop', COUNTER))).State, 'complete')
 })
