@@ -1,5 +1,5 @@
 /** Derives and checks the token that accepts exactly the risks of one plan. See docs/design/releases.md#consent. */
-import { ReleaseState } from '../../../../proto/gen/objects.ts'
+import { ReleaseOrigin, ReleaseState, type Release } from '../../../../proto/gen/objects.ts'
 import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
 import type { ReleasePlan, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
 import { describeInvalidConsent, LOCAL_VARIABLES, toConsentToken } from '../../../shared/releases/consent.ts'
@@ -32,7 +32,7 @@ export function planConsent(view: ReadView, { stack, confirmed }: ReleaseRequest
   if (open.length === 0) return { missingToken: '', acceptedRisks: [] }
 
   const releases = listReleases(view, stack)
-  const lastComplete = releases.find(({ state }) => state === ReleaseState.COMPLETE)
+  const lastComplete = findLastDeployed(releases)
   // Include the service ids: release numbers restart when a stack is recreated, but ids never repeat.
   const subject = JSON.stringify([stack, lastComplete?.number, lastComplete?.steps.map(({ serviceId }) => serviceId)])
   const toToken = (digests: readonly string[]): string => toConsentToken(subject, digests)
@@ -46,6 +46,19 @@ export function planConsent(view: ReadView, { stack, confirmed }: ReleaseRequest
   )
   if (accepted === undefined) return { missingToken: toToken(open), acceptedRisks: [] }
   return { missingToken: '', acceptedRisks: accepted }
+}
+
+/**
+ * Returns the release whose completion has made the earlier tokens expire. A recorded change of single services
+ * completes some seconds later, often between a refusal and its confirmation. So it counts only once such records may
+ * have displaced a deployment from the history.
+ *
+ * @param releases the newest first
+ */
+function findLastDeployed(releases: readonly Release[]): Release | undefined {
+  const complete = releases.filter(({ state }) => state === ReleaseState.COMPLETE)
+  const deployed = complete.find(({ origin }) => origin !== ReleaseOrigin.SERVICES)
+  return deployed ?? (releases.at(-1)?.number === 1 ? undefined : complete[0])
 }
 
 /**

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
+import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
 import { ReleaseScene, toRequest } from '../../../../sim/release-scene.ts'
 
 const REFUSAL = { code: 'not-confirmed' }
@@ -35,6 +36,16 @@ test('a token that is left in a script does not accept the same risk again', asy
   await scene.deploy(accepted)
   await scene.deploy({ ...toSite(['a', 'b']), confirmed: accepted.confirmed })
   await assert.rejects(scene.begin(accepted), REFUSAL)
+})
+
+test("a token outlasts the record of an earlier change by Docker's client", async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(toSite(['a', 'b']))
+  await scene.update('shop_web', (spec) => withContainer(spec, { args: ['changed'] }))
+  const accepted = await scene.accept(toSite(['a']), 'lost-domain:b.shop')
+  await scene.run(120_000)
+  assert.partialDeepStrictEqual(await scene.history(), [{ Origin: 'services', State: 'complete' }])
+  assert.equal((await scene.deploy(accepted)).State, 'complete')
 })
 
 test('a token stays valid for a retry', async () => {
