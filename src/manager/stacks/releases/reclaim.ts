@@ -33,7 +33,7 @@ export function planReclaim({ writer, questions }: Draft, desired: DesiredStack)
   if (!isDelegated(view, stack)) throw refuse('it already is; deploy without --admin-only')
   const commands = [
     ...listDeployers(view, stack).map((each) => `"essaim user update ${nameOf(each)} --stack-rm ${stack}"`),
-    ...(followsAsDeployer(view, stack) ? [`"essaim stack git --disconnect ${stack}"`] : []),
+    ...(followsAsDeployer(view, stack) ? [`"essaim stack update --disconnect ${stack}"`] : []),
   ]
   if (commands.length > 0) throw refuse(`others can still write to it; first run ${commands.join(' and ')}`)
 
