@@ -76,8 +76,9 @@ test('a copy is refused without the right to the data, from a stack without data
   const from = (DataFrom: string, more = {}) => toStack('staging', 'true', { DataFrom, ...more })
   await refuses('ci', from('shop'), /read the data of shop/)
   await refuses('boss', from('shpo'), /cannot copy the data of shpo: it has no volume/)
+  await users.run('local', 'essaim stack grant staging --volume shop_b')
   await refuses('boss', from('shop', { second: 'shop_b' }), /staging would write to the volume shop_b itself/)
-  await users.run('local', 'essaim user update --stack-add shop ci')
+  await users.run('local', 'essaim stack revoke staging --volume shop_b; essaim user update --stack-add shop ci')
 })
 
 test('a release that fails removes its copies', async () => {
