@@ -9,10 +9,12 @@ import { once } from 'node:events'
 import { cpSync, mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
+import { setTimeout as delay } from 'node:timers/promises'
 import { buildImage } from '../apps/images.ts'
 import { ROOT } from '../kit/cluster.ts'
-import { drawTerminal, type RecordedCommand, type RecordedLine } from './terminal.ts'
+import { Screen } from '../kit/screen.ts'
+import { Terminal } from '../kit/terminal.ts'
+import { drawTerminal, SIZE, type Frame } from './terminal.ts'
 
 const VISIT = 'curl guestbook.example.org'
 const DEPLOY = 'essaim stack deploy guestbook'
@@ -25,6 +27,12 @@ const SHOWN = [
   VISIT,
 ]
 
+const SAMPLE_MS = 200
+/** How long the picture shows a command, each change while it runs, and its result. */
+const COMMAND_MS = 900
+const STEP_MS = 450
+const RESULT_MS = 2500
+
 using home = mkdtempDisposableSync(join(tmpdir(), 'recording-'))
 const project = join(home.path, 'guestbook')
 const env = {
@@ -32,41 +40,54 @@ const env = {
   PATH: `${ROOT}/bin:${process.env['PATH'] ?? ''}`,
   DOCKER_HOST: 'unix:///run/essaim/manager1.sock',
   CURL_HOME: home.path,
+  TERM: 'xterm',
+  CI: undefined,
+  NO_COLOR: undefined,
 }
 
-async function record(command: string): Promise<RecordedCommand> {
+async function run(command: string): Promise<void> {
   console.log(`$ ${command}`)
-  const shell = spawn('bash', ['-c', `exec 2>&1; ${command}`], {
-    cwd: project,
-    env,
-    stdio: ['ignore', 'pipe', 'inherit'],
-  })
-  const closed = once(shell, 'close')
-  const lines: RecordedLine[] = []
-  let previousMs = performance.now()
-  for await (const text of createInterface(shell.stdout)) {
-    const afterMs = Math.round(performance.now() - previousMs)
-    previousMs += afterMs
-    lines.push({ text, afterMs })
-    console.log(`+${afterMs} ms\t${text}`)
-  }
-  await closed
+  const shell = spawn('bash', ['-c', command], { cwd: project, env, stdio: ['ignore', 'inherit', 'inherit'] })
+  await once(shell, 'close')
   assert.equal(shell.exitCode, 0, command)
-  return { command, lines }
+}
+
+const screen = new Screen(SIZE)
+const frames: Frame[] = []
+
+/** Ignores the spinner and the times, so that a long wait is one frame. */
+const toContent = (rows: Frame['rows']): string => JSON.stringify(rows).replaceAll(/[\u2800-\u28ff]| *[\d.m]+s\b/g, '')
+
+async function record(command: string): Promise<void> {
+  await screen.write(`\x1b[1;33m$ ${command}\x1b[0m\r\n`)
+  frames.push({ rows: screen.readWindow(), shownMs: COMMAND_MS })
+  using terminal = Terminal.run('env', ['--chdir', project, 'bash', '-c', command], { ...SIZE, env })
+  let status: number | string | undefined
+  let written = 0
+  while (status === undefined) {
+    status = await Promise.race([terminal.ended, delay(SAMPLE_MS, undefined)])
+    const output = terminal.shown.slice(written)
+    written += output.length
+    await screen.write(output)
+    const rows = screen.readWindow()
+    if (status !== undefined) frames.push({ rows, shownMs: RESULT_MS })
+    else if (toContent(rows) !== toContent(frames.at(-1)?.rows ?? [])) frames.push({ rows, shownMs: STEP_MS })
+  }
+  assert.equal(status, 0, screen.readText())
 }
 
 cpSync(join(ROOT, 'deploy/examples/guestbook'), project, { recursive: true })
 // No DNS record points to this cluster.
 writeFileSync(join(home.path, '.curlrc'), 'silent\nfail\nretry 9\nresolve guestbook.example.org:80:198.18.55.11\n')
-await record(`${ROOT}/deploy/quickstart.sh`)
-await record(`essaim load --input ${await buildImage('postgres')}`)
-await record('essaim stack env set guestbook DB_PASSWORD=hunter2')
-await record(DEPLOY)
-for (const guest of ['Ada', 'Grace']) await record(`${VISIT} --data ${guest}`)
+await run(`${ROOT}/deploy/quickstart.sh`)
+await run(`essaim load --input ${await buildImage('postgres')}`)
+await run('essaim stack env set guestbook DB_PASSWORD=hunter2')
+await run(DEPLOY)
+for (const guest of ['Ada', 'Grace']) await run(`${VISIT} --data ${guest}`)
 
-const recording: RecordedCommand[] = []
-for (const command of SHOWN) recording.push(await record(command))
-const responses = recording.filter(({ command }) => command === VISIT).map(({ lines }) => lines[0]?.text)
+for (const command of SHOWN) await record(command)
+console.log(screen.readText())
+const responses = screen.readText().match(/^Guests: .*/gm)
 assert.deepEqual(responses, ['Guests: Ada, Grace', 'Guests: none', 'Guests: Ada, Grace'])
-writeFileSync(join(ROOT, 'docs/images/release-and-undo.svg'), drawTerminal(recording))
-await record(`${ROOT}/deploy/quickstart.sh down`)
+writeFileSync(join(ROOT, 'docs/images/release-and-undo.svg'), drawTerminal(frames))
+await run(`${ROOT}/deploy/quickstart.sh down`)
