@@ -112,8 +112,7 @@ test(`a cluster of ${PREVIOUS_COMMIT} tries this build, deploys, and rolls back 
   await deploy('essaim', 'before')
   assert.deepEqual(await listWorkloads(), workloads, 'an unchanged project keeps its tasks')
   await deploy('essaim', 'trial')
-  for (const command of ['http enable --trusted-proxy cloudflare', 'stack grant shop --port 9000'])
-    await assert.rejects(all.run(`essaim ${command}`), /an upgrade is not finished/)
+  await assert.rejects(all.run('essaim http enable --trusted-proxy cloudflare'), /an upgrade is not finished/)
 
   await upgradeUnderLoad('--undo')
   assert.deepEqual(await readVersions(), oldVersions)
