@@ -17,6 +17,7 @@ import {
   listSignificant,
   planDeletions,
   PURPOSES,
+  toBuildPurpose,
   toNeed,
   type DataClass,
 } from '../../../src/shared/disk/plan.ts'
@@ -264,7 +265,10 @@ test('a precaution spares the data that only an urgent need may take', () => {
 
 test('a lack of inodes counts beside free bytes, and before a smaller lack of bytes', () => {
   const space = { totalBytes: 100 * PERCENT, freeBytes: 50 * PERCENT, totalInodes: 1e6, freeInodes: 0 }
-  assert.equal(computeLack(toNeed({ purpose: 'move', place: 'disk', bytes: 0 }), space)?.bytes, 0)
+  const lackAt = (freeInodes: number) =>
+    computeLack(toNeed({ purpose: 'move', place: 'disk', bytes: 0 }), { ...space, freeInodes })
+  assert.equal(lackAt(0)?.bytes, 0)
+  assert.equal(lackAt(5e5), undefined)
   assert.equal(findScarceUnit({ ...space, freeBytes: 12 * PERCENT }), 'files')
 })
 
@@ -272,4 +276,11 @@ test('a disk is crowded within 15 % of --collect-at, unless that is off', () => 
   const isCrowdedAt = (percent: number, collectAt: number): boolean =>
     isCrowded({ totalBytes: 100 * PERCENT, freeBytes: (100 - percent) * PERCENT }, collectAt)
   assert.deepEqual([isCrowdedAt(69, 85), isCrowdedAt(71, 85), isCrowdedAt(99, 0)], [false, true, false])
+})
+
+test("a preview's build leaves more room than production's", () => {
+  const space = { totalBytes: 100 * PERCENT, freeBytes: 11 * PERCENT }
+  const fits = (isPreview?: boolean): boolean =>
+    computeLack(toNeed({ purpose: toBuildPurpose(isPreview), place: 'root', bytes: 0 }), space) === undefined
+  assert.deepEqual([fits(), fits(true)], [true, false])
 })

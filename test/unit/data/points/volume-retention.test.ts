@@ -208,3 +208,30 @@ test('a node keeps its copy of a volume that has moved away for a day', () => {
   const expired = [-DAY, MINUTE, DAY, DAY + 1].map((afterMs) => hasMovedCopyExpired(9 * DAY, 9 * DAY + afterMs))
   assert.deepEqual(expired, [false, false, false, true])
 })
+
+test('a point is thinned only by later points of its own volume and kind', () => {
+  const others = [{ ...point(PERIODIC, 2), volume: { id: 'other' } }, point(MANUAL, 3)]
+  assert.deepEqual(
+    listExpired([point(PERIODIC, 1), ...others], 2 * DAY, () => true),
+    [],
+  )
+})
+
+test("the points of a volume that is gone stay for a week, except for a preview's", () => {
+  const ofPreview = { ...point(MANUAL, 0), volume: { id: 'preview', origin: { disposable: true, release: 0 } } }
+  const ofProduction = { ...point(MANUAL, 0), volume: { id: 'db', origin: { disposable: false, release: 0 } } }
+  const listAfter = (days: number) => listExpired([ofPreview, ofProduction], days * DAY, () => false)
+  assert.deepEqual([listAfter(1), listAfter(8)], [[ofPreview], [ofPreview, ofProduction]])
+})
+
+test('a removed volume expires although another has its id, but not by a date that may be wrong', () => {
+  const removed = point(REMOVED, DAY)
+  assert.deepEqual(
+    listExpired([removed], 9 * DAY, () => true),
+    [removed],
+  )
+  assert.deepEqual(
+    listExpiredAt({ earliestMs: 0, latestMs: 99 * DAY, isSetBack: false }, [removed], () => false),
+    [],
+  )
+})

@@ -124,3 +124,7 @@ test("the newest backup stays, also if it is a deployer's and its date is in the
   const backups = [{ timeMs: 5 }, { timeMs: 1, extra: true }]
   assert.deepEqual(selectKept(backups, parseRetention('last=1')!), backups)
 })
+
+test('a rule with one unknown period is refused as a whole', () => {
+  assert.equal(parseRetention('daily=7,weakly=4'), undefined)
+})

@@ -5,6 +5,7 @@ import {
   MountType,
   NodeAvailability,
   NodeSpec,
+  NodeStatus,
   RestartCondition,
   TaskState,
   UpdateOrder,
@@ -55,6 +56,18 @@ for (const cause of ['memory', 'rebalance'] as const) {
       assert.deepEqual([cluster.moves, cluster.homes('web')], [[], ['n1', 'n1']])
     })
 
+  test(`no task is moved for ${cause} to a node with a condition`, async () => {
+    const { cluster } = await start(cause)
+    await cluster.addNode(1_000 * MIB)
+    await cluster.store.update((view) => {
+      const target = view.get('node', 'n2')!
+      const status = NodeStatus.fromPartial({ ...target.status, conditions: { items: [{ kind: 'clock-wrong' }] } })
+      view.update('node', { ...target, status })
+    })
+    await cluster.clock.run(5 * MINUTE_MS)
+    assert.deepEqual(cluster.moves, [])
+  })
+
   test(`nothing is moved for ${cause} before every manager can store the mark of a candidate`, async () => {
     const { cluster } = await start(cause, {}, { featureLevel: MOVE_CHECKS_LEVEL - 1 })
     await cluster.addNode(1_000 * MIB)
@@ -79,6 +92,7 @@ for (const cause of ['memory', 'rebalance'] as const) {
       [ids[0]],
     )
     assert.deepEqual([cluster.homes('web'), listCandidates()], [['n1', 'n2'], []])
+    assert.equal(cluster.moves[0]?.predecessor?.isRebalance === true, cause === 'rebalance')
   })
 
   for (const end of ['its last request', 'five minutes', 'a drain'] as const)
@@ -154,4 +168,11 @@ test('a move for memory goes to the node with the largest share of room', async 
   await setOthers(NodeAvailability.ACTIVE)
   await cluster.clock.run(5 * MINUTE_MS)
   assert.deepEqual(cluster.homes('web'), ['n1', 'n3'])
+})
+
+test('no task is moved to a node that it would leave short of memory', async () => {
+  const { cluster } = await start('memory')
+  await cluster.addNode(600 * MIB)
+  await cluster.clock.run(5 * MINUTE_MS)
+  assert.deepEqual(cluster.moves, [])
 })

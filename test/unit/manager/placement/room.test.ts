@@ -1,7 +1,7 @@
 /** What a task counts for, and what a node has left. The nodes have 100 bytes of memory. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { NodeState, TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { NodeState, PublishMode, TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { NodeSample } from '../../../../proto/gen/usage.ts'
 import {
   computeBalance,
@@ -72,3 +72,55 @@ test('a node takes no tasks while it is down, drained or about to reboot', () =>
   const nodes = [node('a'), node('a', { state: NodeState.DOWN }), node('a', { drained: true }), rebooting]
   assert.deepEqual(nodes.map(takesTasks), [true, false, false, false])
 })
+
+type TaskFields = NonNullable<Parameters<typeof task>[2]>
+
+const small = service('small')
+const GPUS = { resources: { memoryBytes: 100, generic: [{ kind: 'nvidia.com/gpu', named: '0' }] } }
+const withGpus = (count: number): TaskFields => ({
+  spec: { resources: { devices: [{ count, capabilities: ['gpu'] }] } },
+})
+const withPorts = (...ports: readonly number[]): TaskFields => ({
+  endpoint: { ports: ports.map((publishedPort) => ({ publishedPort, mode: PublishMode.HOST })) },
+})
+const withLogDriver = (name: string): TaskFields => ({ spec: { logDriver: { name } } })
+const LOGS = {
+  engine: {
+    plugins: [
+      { type: 'Log', name: 'syslog' },
+      { type: 'Volume', name: 'gelf' },
+    ],
+  },
+}
+const LICENCES = { resources: { memoryBytes: 100, generic: [{ kind: 'licence', discrete: 2 }] } }
+const withLicences = (discrete: number): TaskFields => ({
+  spec: { resources: { reservations: { generic: [{ kind: 'licence', discrete }] } } },
+})
+const ONE_PER_NODE: TaskFields = { spec: { placement: { maxReplicasPerNode: 1 } } }
+
+/** The node's description, a task of another service on it, the new task, and the reason for its refusal. */
+const REFUSALS: Readonly<Record<string, readonly [object, TaskFields, TaskFields, RegExp | undefined]>> = {
+  'a device that it has': [GPUS, {}, withGpus(1), undefined],
+  'a device that it lacks': [{}, {}, withGpus(1), /missing device/],
+  'a device that another task holds': [
+    GPUS,
+    { assignedGenericResources: GPUS.resources.generic },
+    withGpus(1),
+    /insufficient free devices/,
+  ],
+  'as many licences as it has': [LICENCES, {}, withLicences(2), undefined],
+  'more licences than it has': [LICENCES, {}, withLicences(3), /insufficient/],
+  'a log driver that it has': [LOGS, {}, withLogDriver('syslog'), undefined],
+  'a log driver that it lacks': [LOGS, {}, withLogDriver('gelf'), /missing plugin.*gelf/],
+  'two host ports, of which one is taken': [{}, withPorts(80), withPorts(80, 443), /port already in use/],
+  'a random host port, as another task has': [{}, withPorts(0), withPorts(0), undefined],
+  'a constraint that cannot be read': [{}, {}, { spec: { placement: { constraints: ['?'] } } }, /constraint/],
+  'one replica per node, beside another service': [{}, {}, ONE_PER_NODE, undefined],
+}
+
+for (const [what, [description, other, fields, reason]] of Object.entries(REFUSALS))
+  test(`a node ${reason ? 'refuses' : 'takes'} a task with ${what}`, async () => {
+    const store = await storeWith({ tasks: [task(service('other'), 1, { nodeId: 'a', ...other })] })
+    const refusal = store.view((view) => refusalOn(view, task(small, 1, fields), node('a', { description })))
+    assert.match(refusal?.explain(1) ?? '', reason ?? /^$/)
+  })

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CatchUp } from '../../../../src/manager/raft/core/catch-up.ts'
+import { applyChange, decodeChange } from '../../../../src/manager/raft/core/configuration.ts'
 import {
   encodeChange,
   message,
@@ -257,4 +258,38 @@ test('an old acknowledgement does not end a probe', () => {
   core.unreachable(2)
   receive(core, 'append-response', { index: LAST })
   assert.equal(core.progress.get(2)?.state, 'probe')
+})
+
+test('a deposed leader learns the new term from the response to its heartbeat or its append', () => {
+  for (const type of ['heartbeat', 'append'] as const)
+    assert.partialDeepStrictEqual(receive(coreOfThree(1), type, { term: 1 }), [
+      { type: 'append-response', to: 2, term: 2 },
+    ])
+  assert.deepEqual(receive(coreOfThree(1), 'append-response', { term: 1 }), [])
+})
+
+test('a leader whose disk is full steps down, and stays the leader when it is told of room', () => {
+  const core = electAndCommit()
+  core.setDiskFull(false)
+  assert.equal(core.role, 'leader')
+  core.setDiskFull(true)
+  assert.partialDeepStrictEqual([core.role, flush(core)], ['follower', [{ type: 'timeout-now', to: 2 }]])
+})
+
+test('a leader starts no election', () => {
+  const core = electAndCommit()
+  core.campaign()
+  assert.equal(core.role, 'leader')
+})
+
+test('compaction keeps the entries that the snapshot does not cover', () => {
+  const core = electAndCommit()
+  core.compact({ index: 4, term: 2, members: [1, 2, 3].map(member) }, LAST)
+  assert.equal(core.log.offset, 4)
+})
+
+test("an update changes only its member's address, and a change of an unknown format is refused", () => {
+  const moved = { ...member(2), address: '10.0.0.9:2377' }
+  assert.deepEqual(applyChange([1, 2].map(member), { kind: 'update', member: moved }), [member(1), moved])
+  assert.throws(() => decodeChange(text('{"version":2,"kind":"remove","raftId":1}')), /unknown format/)
 })

@@ -6,6 +6,7 @@ import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { cancelMove } from '../../../../src/manager/control/volumes.ts'
 import { createConstraintEnforcer } from '../../../../src/manager/orchestrator/constraint-enforcer.ts'
 import { findObsoleteHoldings } from '../../../../src/manager/replication/loop.ts'
+import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
 import { describeStranding } from '../../../../src/manager/volumes/displaced.ts'
 import { isObsolete, VolumeLoop } from '../../../../src/manager/volumes/loop.ts'
 import { groupOf, planMove, startMove } from '../../../../src/manager/volumes/moves.ts'
@@ -28,6 +29,14 @@ const large = ['db', 'web'].map((name) => service(name, { memoryBytes: 60 }))
 
 const PLANS: Readonly<Record<string, readonly [World, RegExp]>> = {
   'a volume moves to the node with the fewest tasks': [{ tasks: [task(service('web'), 1, { nodeId: 'b' })] }, /^c$/],
+  'a volume avoids a node to which another is moving, but not one that another leaves': [
+    { volumes: [own, volume('up@c', {}, { operation: { id: 'o', nodeId: 'b' } })] },
+    /^c$/,
+  ],
+  'a volume does not move during another operation': [
+    { volumes: [volume('data@a', { db: [1] }, { operation: { id: 'o', nodeId: 'b' } })] },
+    /^undecided$/,
+  ],
   'a volume does not move onto one of the same name': [{ volumes: [own, volume('data@b')] }, /^c$/],
   'a volume avoids a node on which its move has just failed': [
     { volumes: [{ ...own, failures: [failure('b', 99_000)] }] },
@@ -295,16 +304,18 @@ test('a new constraint rejects a task without data, but never one whose volume h
   assert.deepEqual(listStates(), [TaskState.RUNNING, TaskState.REJECTED])
 })
 
-test('a move records whether it is automatic, and copies privileged attributes only for a privileged service', async () => {
-  const store = await storeWith({ services: [db], volumes: [own] })
-  await store.update((view) =>
-    startMove(view, groupOf(view, view.get('volume', own.id)!), { id: 'o', nodeId: 'b', automatic: true, nowMs: 1 }),
-  )
-  assert.deepEqual(
-    store.view((view) => view.get('volume', own.id)?.operation?.kind),
-    { $case: 'move', value: { automatic: true, privileged: false } },
-  )
-})
+for (const [what, container, privileged] of [
+  ['a plain service', { capabilityAdd: [] }, false],
+  ['a privileged service', { privileged: true }, true],
+  ['a service with SYS_ADMIN', { capabilityAdd: ['NET_RAW', 'CAP_SYS_ADMIN'] }, true],
+] as const)
+  test(`a move for ${what} ${privileged ? 'copies' : 'leaves out'} privileged attributes`, async () => {
+    const store = await storeWith({ services: [{ ...db, spec: withContainer(db.spec!, container) }], volumes: [own] })
+    const move = { id: 'o', nodeId: 'b', automatic: true, nowMs: 1 }
+    await store.update((view) => startMove(view, groupOf(view, view.get('volume', own.id)!), move))
+    const { kind } = store.view((view) => view.get('volume', own.id)?.operation) ?? {}
+    assert.deepEqual(kind, { $case: 'move', value: { automatic: true, privileged } })
+  })
 
 const on = (name: string, hostname: string, labels = {}) =>
   service(name, { constraints: [`node.hostname==${hostname}`], labels })

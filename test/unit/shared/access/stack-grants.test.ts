@@ -1,9 +1,10 @@
 /** Grants to a stack, and stacks that a deployer may only view. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Secret, Service, StoredUser, Task, UserSpec, Volume } from '../../../../proto/gen/objects.ts'
+import { Network, Secret, Service, StoredUser, Task, UserSpec, Volume } from '../../../../proto/gen/objects.ts'
 import {
   findDeployer,
+  isDelegated,
   authorizeChange,
   authorizeEntry,
   toVisible,
@@ -14,6 +15,7 @@ import type { WholeStore } from '../../../../src/shared/access/index.ts'
 import { serviceSpecFromJson } from '../../../../src/api/convert/services.ts'
 import { requireEntryPermissions } from '../../../../src/shared/access/entry.ts'
 import { findPrefix, listKnownStacks } from '../../../../src/shared/access/names.ts'
+import { authorizeNamesOnNetworks } from '../../../../src/shared/access/tasks.ts'
 import { EVENT_STACK, type EngineEvent } from '../../../../src/shared/api-types/events.ts'
 import { messageOf } from '../../../../src/shared/base/errors.ts'
 
@@ -163,4 +165,33 @@ test('a stack cannot mount a volume without a name that claims another owner', (
     create(storeOf([ANA, account('shop')]), 'ana', service('shop', {}, { Mounts })),
     /may not mount the volume/,
   )
+})
+
+test('a stack is delegated by a deployer alone, before anything has marked it', () => {
+  assert.deepEqual(
+    ['shop', 'bank'].map((stack) => isDelegated(storeOf([ANA]), stack)),
+    [true, false],
+  )
+})
+
+test('a deployer cannot give a reserved label to a secret', () => {
+  const annotations = { name: 'shop_key', labels: { [STACK]: 'shop', 'essaim.certificate': 'true' } }
+  const write = { kind: 'secret', before: undefined, after: Secret.create({ spec: { annotations } }) } as const
+  assert.throws(() => authorizeChange({ user: ANA, facts: storeOf([ANA]), images: [] }, write), /essaim\.certificate/)
+})
+
+test("a new alias needs the stack's prefix on a granted network, also beside an existing alias", () => {
+  const networks = new Map(
+    ['shop', 'bank'].map((owner) => [owner, Network.create({ spec: { annotations: { labels: { [STACK]: owner } } } })]),
+  )
+  const facts = { ...storeOf([]), get: (_kind: string, id: string) => networks.get(id) } as WholeStore
+  const toTask = (target: string, ...aliases: readonly string[]) =>
+    Task.create({ spec: { networks: [{ target, aliases }] } }).spec!
+  const add = (target: string, alias: string) => () => {
+    const tasks = { task: toTask(target, 'old', alias), before: toTask(target, 'old') }
+    authorizeNamesOnNetworks({ user: account('shop'), facts, images: [] }, 'shop', tasks, 'shop_web')
+  }
+  add('shop', 'db')()
+  add('bank', 'shop_db')()
+  assert.throws(add('bank', 'db'), /may not use the name db/)
 })

@@ -268,3 +268,15 @@ test('a service without tasks keeps its baseline for two minutes, unless it had 
     observe({ web: until(absentSeconds, steady(100)) }, ranSeconds + absentSeconds)[1].has('web')
   assert.deepEqual([remembers(HOUR, MINUTE), remembers(HOUR, 3 * MINUTE), remembers(5, MINUTE)], [true, false, false])
 })
+
+test('a starting service keeps its history, and the time without tasks adds up', () => {
+  const [users, services] = observe({ web: steady(100) }, 10)
+  assert.equal(recordServices(services, users, 1_000).get('web')?.history.ageMs, 11_000)
+  const [, settled] = observe({ web: steady(100) }, HOUR)
+  const afterMinutes = (count: number): ServiceHistories =>
+    count === 0 ? settled : recordServices(afterMinutes(count - 1), [], 60_000)
+  assert.deepEqual(
+    [1, 2].map((minutes) => afterMinutes(minutes).has('web')),
+    [true, false],
+  )
+})
