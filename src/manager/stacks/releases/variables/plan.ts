@@ -94,12 +94,12 @@ function askAboutLocalValues(draft: Draft, record: VariableRecord, running: Vari
 function compareShells(next: VariableRecord, running: VariableRecord, stored: StoredValues) {
   const [now, before] = [readShell(next), readShell(running)]
   const ignored = new Set([...SHELL_DEFAULTS, ...next.InImages, ...next.Empty, ...Object.keys(stored)])
-  const isUsed = (name: string): boolean => next.Sources.Usage.Mentioned.includes(name)
+  const used = new Set(next.Sources.Usage.Mentioned)
   const toKeys = (names: Iterable<string>): readonly string[] =>
     [...names].filter((name) => !ignored.has(name)).map((name) => toFileKey('shell', name))
   return {
     set: toKeys(now.keys().filter((name) => now.get(name) !== before.get(name))),
-    dropped: toKeys(before.keys().filter((name) => !now.has(name) && isUsed(name))),
+    dropped: toKeys(before.keys().filter((name) => !now.has(name) && used.has(name))),
   }
 }
 
