@@ -1,9 +1,15 @@
 /** Installs and upgrades machines with systemd from an unbuilt checkout, on a laptop without dpkg and GNU tools. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
+import { createRoot } from '../../src/manager/ca/authority.ts'
+import { identityOfPem } from '../../src/manager/ca/index.ts'
+import { systemRandom } from '../../src/shared/base/ids.ts'
 import { eventually } from '../kit/cluster.ts'
 import { createFreshCheckout, type FreshCheckout } from '../kit/fresh-checkout.ts'
+import { issueFor } from '../kit/node-certificates.ts'
 import { SystemdMachines, TIMEOUT_MS } from '../kit/systemd-machine.ts'
+
+const DAY_MS = 24 * 3_600_000
 
 let all: SystemdMachines
 let checkout: FreshCheckout
@@ -27,6 +33,24 @@ after(() => all[Symbol.asyncDispose]())
 test('swarm init --ssh builds the package, and node add takes it from the manager', async () => {
   assert.match(await laptop('essaim swarm init --ssh root@192.0.2.11'), /Building the package[^]*is the first manager/)
   assert.match(await laptop('essaim node add root@192.0.2.12'), /from a manager[^]*is the worker m2/)
+})
+
+test('node add brings a worker back whose certificate has expired, with its id', async () => {
+  const worker = all.machines[1]!
+  const files = '/var/lib/essaim/swarm/certificates/swarm-node'
+  const identity = identityOfPem(await worker.run(`cat ${files}.crt`))
+  // Only the dates matter, because the worker no longer shows this certificate to anybody.
+  const root = await createRoot({ random: systemRandom }, Date.now())
+  const life = { fromMs: Date.now() - 9 * DAY_MS, toMs: Date.now() - DAY_MS }
+  const { certificate } = await issueFor(root, identity, life, await worker.run(`cat ${files}.key`))
+  await worker.run(`systemctl stop essaimd; echo '${certificate}' >${files}.crt`)
+  assert.match(await laptop('essaim node add root@192.0.2.12'), /is the worker m2/)
+  await eventually(
+    'the worker to be ready',
+    async () =>
+      (await laptop('essaim node inspect --format "{{.ID}} {{.Status.State}}" m2')) === `${identity.nodeId} ready`,
+  )
+  assert.equal(await worker.run('essaim info --format {{.Swarm.LocalNodeState}}'), 'active')
 })
 
 test('swarm upgrade refuses a checkout that is older than the cluster', async () => {
