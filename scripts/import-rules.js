@@ -88,7 +88,7 @@ const SIBLINGS = {
     disk: ['base'],
     networks: ['base'],
     releases: [],
-    volumes: [],
+    volumes: ['base'],
     replication: ['base', 'volumes'],
     'http-routes': ['base', 'api-types'],
     peer: ['base', 'api-types', 'volumes'],

@@ -64,7 +64,8 @@ test('kill -9 of the leading manager process: writes resume, none that was ackno
     return state.pid !== pid && state.leaderNodeId !== ''
   })
   await assertKept([leader], writers)
-  assert.deepEqual(identities(await settledTasks(leader, 'web', 4)), tasksBefore)
+  const tasksAfter = identities(await settledTasks(leader, 'web', 4))
+  assert.deepEqual(tasksAfter, tasksBefore, JSON.stringify((await leader.api('GET', '/history')).body))
 })
 
 test('the machine of the leader dies: writes resume, none that was acknowledged is lost, its tasks run elsewhere', async () => {

@@ -52,7 +52,8 @@ for (const [client, file] of Object.entries(CLIENTS)) {
   test(`${client}: a shell follows the window size, and accepts input after reattaching`, async () => {
     using first = sit(['run', '-it', '--name', name, 'demo:1', 'sh'])
     await first.until(/# /)
-    first.type('stty size\n')
+    // An old docker sets the size only after the start, which may be after the prompt.
+    first.type('until stty size; do sleep 0.1; done\n')
     await first.until(/31 91/)
     first.resize(42, 102)
     first.type('until [ "$(stty size)" = "42 102" ]; do sleep 0.1; done; echo size $((40 + 2))\n')

@@ -40,7 +40,9 @@ const readDatabase = (): Promise<string> =>
 
 before(async () => {
   scene = await GitScene.start('values', ['m1'], {
-    prepare: async ({ host, socket }) => void (await host.run(['ln', '-s', socket, ESSAIM_SOCKET])),
+    prepare: async ({ host, socket }) => {
+      await host.run(['ln', '-s', socket, ESSAIM_SOCKET])
+    },
   })
   scene.commit('shop', FILES)
   await run(`git clone -q shop.git mine; cd mine; mkdir local; echo local >local/b

@@ -138,7 +138,8 @@ export class SwarmEntry {
     if (!isValidAt(credentials.certificate, this.#clock.wallMs())) {
       const returning = { nodeId: record.nodeId, privateKey: credentials.privateKey }
       const attempt = { ...this.#toAttempt(request, remotes), returning }
-      return await this.#loop.adopt(await requestFirstCertificate(attempt, this.#stopping), next)
+      await this.#loop.adopt(await requestFirstCertificate(attempt, this.#stopping), next)
+      return
     }
     if (added.length === 0 && !hasMoved) throw alreadyInSwarm()
     await fetchCertificateStatus(remotes, credentials, record.clusterId, this.#stopping)

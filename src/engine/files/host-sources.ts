@@ -19,7 +19,7 @@ const SYSTEM_DIRECTORY = /^\/(dev|etc|lib|proc|run|sys|usr|var|var\/run)?$/
 /** Cached results of `directoriesOf`. Each bind mount needs the directories of all containers. */
 const knownDirectories = new WeakMap<Container, MountedDirectories>()
 
-export const hasGrantedMounts = ({ facts }: Container): boolean => GRANTED_LABEL in (facts.config.Labels ?? {})
+export const hasGrantedMounts = ({ facts }: Container): boolean => GRANTED_LABEL in facts.config.Labels
 
 /** @throws permission-denied `bind-source-link`, `not-granted` */
 export async function findHostSource(

@@ -227,7 +227,7 @@ function writeRefusal(view: WriteView, taskId: string, { reason, cause, boundTo 
   const node = view.get('node', boundTo)
   // Only claimed volumes move away from a node that refuses their tasks.
   if (node !== undefined) claimVolumes(view, task, node)
-  const status = { ...task.status, timestampMs: nowMs, error: reason, cause: cause && StoredTaskCause.create(cause) }
+  const status = { ...task.status, timestampMs: nowMs, error: reason, cause: StoredTaskCause.create(cause) }
   view.update('task', { ...task, volumeNodeId: boundTo, status })
 }
 

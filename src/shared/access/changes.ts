@@ -76,7 +76,10 @@ function authorizeStackObject(caller: Deployer, { kind, before, after }: StoreWr
     checkObjectCount(deployer, kind)
     if (kind === 'secret' || kind === 'config') checkPayloadSize(deployer, after as Config)
   }
-  if (kind === 'service') return authorizeService(deployer, before as Service | undefined, after as Service)
+  if (kind === 'service') {
+    authorizeService(deployer, before as Service | undefined, after as Service)
+    return
+  }
   checkLabelSize(deployer, after)
   authorizeLabels(deployer, stack, 'Labels', (after as Annotated).spec?.annotations?.labels ?? {})
   if (kind === 'network') authorizeNetwork(deployer, after as Network)

@@ -226,7 +226,10 @@ function authorizeVolumeMount(deployer: Deployer, { source, volume }: Mount, ser
   const pattern = source === '' || isGranted ? undefined : toPattern(deployer, MOUNTS, source, serviceName)
   const stack = pattern === undefined ? ownerOf(labels) : findPrefix(grantsOf(user, 'Stacks'), pattern)
   const report = (): void => reportMissing(deployer, MOUNTS, `mount the volume ${source}`, ['Volumes', source])
-  if (stack === undefined || (stack !== '' && !mayDeploy(user, stack))) return report()
+  if (stack === undefined || (stack !== '' && !mayDeploy(user, stack))) {
+    report()
+    return
+  }
   authorizeLabels(deployer, stack, `${MOUNTS}[].VolumeOptions.Labels`, labels, VOLUME_LABELS)
   if (pattern === undefined) return
   authorizeName(deployer, stack, MOUNTS, pattern)

@@ -310,6 +310,7 @@ function checkStoredInputs(
  * Refuses to build a disabled service if the variables of a delegated stack have made its image the wanted one. That
  * service may be meant for the caller's own machine.
  * @param isWantedStored whether these variables have chosen the name of the wanted image
+ * @throws invalid-argument `stored-value`
  */
 export function checkStoredBuilder(conversion: Conversion, builder: string, isWantedStored: boolean): void {
   const { services, file } = conversion

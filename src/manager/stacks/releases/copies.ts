@@ -54,7 +54,8 @@ function findCopies(writer: Writer, from: string, services: readonly ReleaseServ
   const deployer = user && { user, facts: writer.view, images: [] }
   const replaced = plans.flatMap((plan) => plan.replaced ?? [])
   if (deployer) {
-    const [ofSource, ofTarget] = [actForStack(deployer, from), actForStack(deployer, writer.stack)]
+    const ofSource = actForStack(deployer, from)
+    const ofTarget = actForStack(deployer, writer.stack)
     for (const { source } of plans) authorizeVolumeSource(ofSource, source)
     for (const volume of replaced) authorizeVolumeSource(ofTarget, volume)
     checkVolumeLimit(ofTarget, 'DataFrom', replaced.length)

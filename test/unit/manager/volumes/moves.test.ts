@@ -290,10 +290,8 @@ test('a volume no longer says that it cannot move once it may stay', async (t) =
 })
 
 test('a new constraint rejects a task without data, but never one whose volume has to move first', async (t) => {
-  const [bound, free] = [
-    service('db', { constraints: ['node.id==b'] }),
-    service('web', { constraints: ['node.id==b'], sources: [] }),
-  ]
+  const bound = service('db', { constraints: ['node.id==b'] })
+  const free = service('web', { constraints: ['node.id==b'], sources: [] })
   const tasks = [task(bound, 1, { nodeId: 'a', volumeIds: [own.id] }), task(free, 1, { nodeId: 'a' })]
   const store = await storeWith({ services: [bound, free], tasks, volumes: [own] })
   const loop = createConstraintEnforcer({ store, clock: store.clock, random: systemRandom, logger: silentLogger })

@@ -92,7 +92,8 @@ function askAboutLocalValues(draft: Draft, record: VariableRecord, running: Vari
 
 /** Returns the keys of the shell's values that differ from the running release's, except for the names of images. */
 function compareShells(next: VariableRecord, running: VariableRecord, stored: StoredValues) {
-  const [now, before] = [readShell(next), readShell(running)]
+  const now = readShell(next)
+  const before = readShell(running)
   const ignored = new Set([...SHELL_DEFAULTS, ...next.InImages, ...next.Empty, ...Object.keys(stored)])
   const used = new Set(next.Sources.Usage.Mentioned)
   const toKeys = (names: Iterable<string>): readonly string[] =>
