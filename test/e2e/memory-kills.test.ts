@@ -40,8 +40,7 @@ before(async () => {
   await Promise.all([
     start('database', holding(200), '--mount=source=data,target=/data'),
     start('web', holding(40)),
-    // It leaks while essaimd is still starting, and may not react for some seconds.
-    start('offline', leaking(1)),
+    start('offline', leaking(0.5)),
   ])
   await delay(SETTLE_MS)
 })

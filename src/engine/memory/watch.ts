@@ -221,8 +221,14 @@ export class MemoryWatch {
   #recordServices(): void {
     const nowMs = this.#nowMs()
     const users = [...this.#watched.values()].map((watched) => watched.toUser())
-    this.#services = recordServices(this.#services, users, nowMs - this.#recordedAtMs)
+    const before = this.#services
+    this.#services = recordServices(before, users, nowMs - this.#recordedAtMs)
     this.#recordedAtMs = nowMs
+    // Without its first baseline, the next essaimd would soon take a service's leak for its normal size.
+    const hasNewBaseline = this.#services
+      .entries()
+      .some(([id, { settledTasks }]) => settledTasks > 0 && !before.get(id)?.settledTasks)
+    if (hasNewBaseline) this.#save()
   }
 
   #readRoom(): MemoryRoom {
