@@ -111,6 +111,8 @@ const REFUSALS: Readonly<Record<string, readonly [object, TaskFields, TaskFields
   'as many licences as it has': [LICENCES, {}, withLicences(2), undefined],
   'more licences than it has': [LICENCES, {}, withLicences(3), /insufficient/],
   'a log driver that it has': [LOGS, {}, withLogDriver('syslog'), undefined],
+  'no log driver': [LOGS, {}, withLogDriver('none'), undefined],
+  'any log driver, if it reports none': [{}, {}, withLogDriver('gelf'), undefined],
   'a log driver that it lacks': [LOGS, {}, withLogDriver('gelf'), /missing plugin.*gelf/],
   'two host ports, of which one is taken': [{}, withPorts(80), withPorts(80, 443), /port already in use/],
   'a random host port, as another task has': [{}, withPorts(0), withPorts(0), undefined],

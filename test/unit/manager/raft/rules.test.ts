@@ -293,3 +293,11 @@ test("an update changes only its member's address, and a change of an unknown fo
   assert.deepEqual(applyChange([1, 2].map(member), { kind: 'update', member: moved }), [member(1), moved])
   assert.throws(() => decodeChange(text('{"version":2,"kind":"remove","raftId":1}')), /unknown format/)
 })
+
+test("a candidate follows a leader of its term as soon as it gets that leader's snapshot", () => {
+  const core = coreOfThree(1)
+  core.campaign()
+  flush(core)
+  receive(core, 'snapshot', { snapshot: { index: 20, term: 2, members: [1, 2, 3].map(member) } })
+  assert.deepEqual([core.role, core.leader], ['follower', 2])
+})

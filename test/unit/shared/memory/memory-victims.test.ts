@@ -280,3 +280,8 @@ test('a starting service keeps its history, and the time without tasks adds up',
     [true, false],
   )
 })
+
+test('a burst in the middle of a history is not its baseline', () => {
+  const use = (second: number): number => (Math.abs(second - 3 * HOUR) < HOUR ? 900 : 100)
+  assert.equal(computeBaseline(record(6 * HOUR, use)), 100 * MIB)
+})
