@@ -57,12 +57,9 @@ export class ClusterCheckers {
   /** Follows every commit of a manager until its process exits. */
   follow(manager: SimManager): void {
     const store = manager.manager?.store
-    let last = 0
     store?.onCommit((commit) => {
       // After a restored snapshot, the changes are a difference between states and not an entry.
-      const isEntry = commit.index === last + 1
-      last = commit.index
-      if (isEntry) this.#sameEntry(manager, commit)
+      if (!manager.isRestoring) this.#sameEntry(manager, commit)
       for (const change of commit.changes) {
         if (change.kind === 'node' && change.type !== 'remove')
           this.#restarting(change.object as Node, change.previous as Node | undefined)

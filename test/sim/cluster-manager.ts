@@ -7,7 +7,7 @@ import { unavailable, type EssaimError } from '../../src/shared/base/errors.ts'
 import { NodeRole } from '../../proto/gen/objects.ts'
 import { createManager, type Manager, type ManagerOptions } from '../../src/manager/index.ts'
 import type { RelayConnector } from '../../src/manager/dispatcher/index.ts'
-import type { Member, RaftStart } from '../../src/manager/raft/contract.ts'
+import type { Member, RaftStart, StateMachine } from '../../src/manager/raft/contract.ts'
 import type { RaftConfiguration } from '../../src/manager/raft/core/index.ts'
 import type { RaftDriver } from '../../src/manager/raft/driver/index.ts'
 import {
@@ -61,6 +61,8 @@ export class SimManager {
   driver: RaftDriver | undefined
   removed = false
   isStarted = false
+  /** Raft is replacing the store with a snapshot. */
+  isRestoring = false
   /** When this manager's group was recovered; 0 for the original group. */
   recoveredAtMs = 0
   /** The configuration that the checkers last saw. */
@@ -82,6 +84,7 @@ export class SimManager {
   async start(start: RaftStart, first: Pick<ManagerOptions, 'seed' | 'firstNode'> = {}): Promise<void> {
     const { clock: time, raftNetwork, clockRate, random, tuning } = this.#around
     const { place, member } = this
+    this.isRestoring = false
     place.life += 1
     place.isUp = true
     place.hasPower = true
@@ -114,7 +117,7 @@ export class SimManager {
               logger: silentLogger,
               disk: this.disk.mount(),
               transport: place.machine.transport(raftNetwork.transport(member, this.recoveredAtMs)),
-              stateMachine,
+              stateMachine: this.#withRestoreFlag(stateMachine),
               events,
               defer: (action) => queueMicrotask(action),
             },
@@ -133,6 +136,15 @@ export class SimManager {
     this.#around.onCommit(this)
     await manager.start()
     if (place.lives(life)) this.isStarted = true
+  }
+
+  #withRestoreFlag(stateMachine: StateMachine): StateMachine {
+    const restore: StateMachine['restore'] = async (chunks, index) => {
+      this.isRestoring = true
+      await stateMachine.restore(chunks, index)
+      this.isRestoring = false
+    }
+    return { ...stateMachine, restore }
   }
 
   crash(power: boolean): void {

@@ -333,7 +333,9 @@ class SimDaemon extends SimProcess {
     const earlier = this.#known?.ownerId === undefined ? undefined : this.#peer(this.#known.ownerId)
     // The loss of a takeover is checked when a task starts, which may be only after a later move.
     const origin = operation.origin ?? (earlier && earlier.#data?.origin)
-    if (head && other) this.#node.data.set(operation.id, { head, origin })
+    // The product runs one job for each operation, and seals its result. Here, a second transfer can end much later.
+    const isSealed = this.#node.data.has(operation.id)
+    if (head && other && !isSealed) this.#node.data.set(operation.id, { head, origin })
     this.#report(operation, this.#node.data.has(operation.id))
   }
 
