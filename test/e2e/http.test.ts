@@ -9,6 +9,7 @@ import { findFilesWith } from '../kit/files-with.ts'
 import { commandsOf } from '../kit/page.ts'
 
 const PAGE = join(ROOT, 'docs/guides/http.md')
+const PROVIDERS = join(ROOT, 'docs/guides/providers.md')
 const STACKS = join(import.meta.dirname, 'stacks')
 const COMPOSE = '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
 
@@ -308,7 +309,7 @@ test('settings are checked, and survive "docker swarm update"', async () => {
   )
   assert.match(await essaim('http enable --trusted-proxy cloudflare'), /Trusted proxies: cloudflare\n/)
   assert.equal((await manager.api('POST', '/http/enable', { HttpsPort: 70_000 })).status, 400)
-  assert.match(await follow('Run behind another proxy'), /Trusted proxies: 192.0.2.0\/24/)
+  assert.match(await follow('Trust another proxy', PROVIDERS), /Trusted proxies: 192.0.2.0\/24/)
   await essaim('http enable --https-port 8443 --trusted-proxy 198.18.60.1')
   await manager.docker('swarm', 'update', '--task-history-limit', '3')
   await expect('https://blog.test:8443/', /ghost:5 192\.0\.2\.1\n/, ['--header', 'X-Forwarded-For: 192.0.2.1'])
