@@ -28,8 +28,14 @@ const write = (name: string): string =>
 /** The container writes when it is stopped. The link is slow, so that both copies take seconds. */
 const SCRIPT = `cd /data; trap "${write('last')}; exit" TERM; sleep 9999 & wait`
 const LINK_RATE = '16mbit'
+/** On a busy machine, one look at the status can take longer than a copy at the usual rate. */
+const CRAWLING_RATE = '2mbit'
 
 const skip = spawnSync('losetup', ['--find']).status !== 0 && 'there are no loop devices'
+
+async function limitLink({ host }: Machine, rate: string): Promise<void> {
+  await host.run(`tc qdisc replace dev eth0 root tbf rate ${rate} burst 64k latency 50ms`.split(' '))
+}
 
 class Scene {
   readonly cluster: TestCluster
@@ -74,24 +80,10 @@ class Scene {
   }
 
   /** Starts a move to the other worker. */
-  async startMove(): Promise<{ readonly owner: Machine; readonly target: Machine }> {
+  async startMove(rate: string): Promise<{ readonly owner: Machine; readonly target: Machine }> {
     const { Node } = await this.volume()
     const [owner, target] = this.machines.slice(1).toSorted((a) => (a.name === Node ? -1 : 1)) as [Machine, Machine]
-    await owner.host.run([
-      'tc',
-      'qdisc',
-      'replace',
-      'dev',
-      'eth0',
-      'root',
-      'tbf',
-      'rate',
-      LINK_RATE,
-      'burst',
-      '64k',
-      'latency',
-      '50ms',
-    ])
+    await limitLink(owner, rate)
     await eventually(
       'the move to start',
       async () => (await this.leader.api('POST', `/swarm/volumes/db/move?node=${target.name}`)).status === 200,
@@ -147,8 +139,12 @@ export function testMoveFaults(name: string, cases: readonly MoveFault[]): void 
       { skip },
       async (context) => {
         const written = await scene.shell(`rm -f last last.sum; ${write('first')}; cat first.sum`)
-        const { owner, target } = await scene.startMove()
-        await eventually(moment, async () => MOMENTS[moment].test((await scene.volume()).Status))
+        const { owner, target } = await scene.startMove(moment === 'the first copy' ? CRAWLING_RATE : LINK_RATE)
+        await eventually(moment, async () => {
+          assert.match((await scene.volume()).Status, MOMENTS[moment])
+          return true
+        })
+        await limitLink(owner, LINK_RATE)
         await strike(fault, { owner, target, leader: scene.leader }[victim], scene.leader)
         const { Node } = await scene.rested()
         context.diagnostic(Node === owner.name ? 'the move was undone' : 'the move was completed')
