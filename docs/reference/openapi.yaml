@@ -5166,6 +5166,11 @@ components:
           type: array
           items:
             type: string
+        Ports:
+          description: Its published TCP ports, under the same conditions.
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleasePort"
         Notes:
           type: array
           items:
@@ -5469,6 +5474,17 @@ components:
         - Warnings
         - Questions
       description: "What a release would do. A release that would be refused has no plan: the route responds with the refusal."
+    ReleasePort:
+      type: object
+      properties:
+        Service:
+          type: string
+        Address:
+          type: string
+          description: "`host:port`. A port in ingress mode is open on the other nodes too."
+      required:
+        - Service
+        - Address
     ReleaseProject:
       type: object
       properties:

@@ -1,5 +1,4 @@
 /** The routes `/api`, `/users`, `/whoami` and `/audit`, which Docker does not have. */
-import { isIPv6 } from 'node:net'
 import type { ApiCertificateRequest, RemoveAccessRequest, UserCaller } from '../../../proto/gen/control.ts'
 import { ApiSettings, UserSpec, type StoredUser } from '../../../proto/gen/objects.ts'
 import {
@@ -20,6 +19,7 @@ import {
 } from '../../shared/api-types/users.ts'
 import type { OwnUser, UserCertificateReply, UserRemoval } from '../../shared/api-types/users.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { joinHostPort } from '../../shared/base/host-port.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { ApiRoute } from '../route.ts'
@@ -161,7 +161,7 @@ export function readLinkUser({ user }: Caller, named: string | undefined): strin
 
 export function formatAddress({ names, port }: ApiSettings, deps: UserRouteDeps): string {
   const host = names[0] ?? deps.address()
-  return `${isIPv6(host) ? `[${host}]` : host}:${port}`
+  return joinHostPort({ host, port })
 }
 
 async function certify(

@@ -1,8 +1,8 @@
 /** Gives this computer a context for the cluster that it has just created over SSH. */
-import { isIPv6 } from 'node:net'
 import { userInfo } from 'node:os'
 import type { ApiStatus } from '../../shared/api-types/users.ts'
 import { alreadyExists, messageOf } from '../../shared/base/errors.ts'
+import { joinHostPort } from '../../shared/base/host-port.ts'
 import { createEngineClient, type EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
 import { createKeyPair } from '../context/login.ts'
@@ -42,7 +42,7 @@ export async function createContext(cli: Cli, machine: SshMachine, host: string,
   const client = machine.client()
   const { Port } = await addApiName(client, host, true)
   const { user, ...tls } = await certifyAdmin(client)
-  const Host = `tcp://${isIPv6(host) ? `[${host}]` : host}:${Port}`
+  const Host = `tcp://${joinHostPort({ host, port: Port })}`
   const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(CONNECT_TIMEOUT_MS)])
   const failure = await createEngineClient(parseHost(Host, { ...tls, verify: true }))
     .call('GET /whoami', { signal })

@@ -120,22 +120,29 @@ async function report(cli: Cli, ended: Release, quiet: boolean): Promise<number>
   const back = reverted.length === 0 ? [] : [`these services have rolled back by themselves: ${reverted.join(', ')}`]
   const notes = [...back, ...ended.Notes]
   if (isInteractive(output, cli.env)) output.write(formatVerdict(ended, lastLines, notes, createPaint(output, cli.env)))
-  else output.write(lastLines + toLines([describeEnd(ended), ...notes, ...(ended.URLs ?? [])]))
+  else output.write(lastLines + toLines([describeEnd(ended), ...notes, ...listAddresses(ended)]))
   return isComplete ? 0 : 1
 }
 
 /** For a terminal, where the eye is on the last lines. */
 function formatVerdict(ended: Release, lastLines: string, notes: readonly string[], paint: Paint): string {
-  const { State, CreatedAt, EndedAt = CreatedAt, URLs = [] } = ended
+  const { State, CreatedAt, EndedAt = CreatedAt } = ended
   const verdict = paint(['bold', State === 'complete' ? 'green' : 'red'], toPlainText(describeEnd(ended)))
   const elapsed = paint('dim', `(${formatElapsed(Date.parse(EndedAt) - Date.parse(CreatedAt))})`)
-  const addresses = URLs.map((url) => `${paint('cyan', toPlainText(url))}\n`).join('')
+  const addresses = listAddresses(ended)
+    .map((address) => `${paint('cyan', toPlainText(address))}\n`)
+    .join('')
   const blocks = [
     stripVTControlCharacters(lastLines),
     notes.map((note) => `${paint('yellow', 'Note:')} ${toPlainText(note)}\n`).join(''),
     `${verdict} ${elapsed}\n${addresses}`,
   ]
   return blocks.flatMap((block) => (block === '' ? [] : `\n${block}`)).join('')
+}
+
+/** A stack without routes is reached through its published ports. */
+function listAddresses({ URLs, Ports = [] }: Release): readonly string[] {
+  return URLs ?? Ports.map(({ Service, Address }) => `${Service} is published at ${Address}`)
 }
 
 export function describeEnd({ Stack, Number, State, Error }: Release): string {

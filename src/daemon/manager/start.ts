@@ -1,8 +1,9 @@
 /** Creates the configuration of this node's manager process. */
-import { joinHostPort, type NodeAddresses } from '../node/addresses.ts'
+import { type NodeAddresses } from '../node/addresses.ts'
 import type { SwarmOptions } from '../node/contract.ts'
 import type { InitParameters } from '../../api/routes/swarm.ts'
 import { raftPortFor } from '../../shared/base/cluster-defaults.ts'
+import { joinHostPort } from '../../shared/base/host-port.ts'
 import { encodeSpec, type BootstrapRequest, type ManagerConfiguration } from './configuration.ts'
 import { ManagerSupervisor } from './supervisor.ts'
 

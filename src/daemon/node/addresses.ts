@@ -5,6 +5,7 @@
 import { isIP } from 'node:net'
 import { DEFAULT_CONTROL_PORT } from '../../shared/base/cluster-defaults.ts'
 import { failedPrecondition, invalidArgument, type EssaimError } from '../../shared/base/errors.ts'
+import { joinHostPort } from '../../shared/base/host-port.ts'
 
 export interface InterfaceAddress {
   readonly interfaceName: string
@@ -245,10 +246,6 @@ export function splitAddress(
   if (port < 1 || port > 65_535)
     throw invalidArgument('bad-address', `invalid ${field} "${text}": invalid port "${String(port)}"`)
   return { host, port }
-}
-
-export function joinHostPort({ host, port }: { readonly host: string; readonly port: number }): string {
-  return isIP(host) === 6 ? `[${host}]:${String(port)}` : `${host}:${String(port)}`
 }
 
 /**

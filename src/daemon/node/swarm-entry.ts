@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasCode } from '../../shared/base/errors.ts'
+import { joinHostPort } from '../../shared/base/host-port.ts'
 import { ManagerPhase } from '../../../proto/gen/local.ts'
 import {
   fetchCertificateStatus,
@@ -24,14 +25,7 @@ import type { RestoreParameters } from '../../data/backup/contract.ts'
 import type { MembershipLoop } from './membership-loop.ts'
 import { type NodeIdentityStore, addressesOf, addressFields } from './identity-store.ts'
 import { addressesTowards, ownAddresses } from './own-addresses.ts'
-import {
-  askedOf,
-  joinHostPort,
-  remoteAddresses,
-  requireListenAddress,
-  type AskedAddresses,
-  type NodeAddresses,
-} from './addresses.ts'
+import { askedOf, remoteAddresses, requireListenAddress, type AskedAddresses, type NodeAddresses } from './addresses.ts'
 import type { SwarmOptions } from './contract.ts'
 import { alreadyInSwarm, notInSwarm, workerNotManager } from './refusals.ts'
 import type { SwarmState } from './record.ts'

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { raftPortFor } from '../../../src/shared/base/cluster-defaults.ts'
+import { joinHostPort } from '../../../src/shared/base/host-port.ts'
 import {
   addressesNow,
   formatMovedFlags,
-  joinHostPort,
   remoteAddresses,
   resolveAddresses,
   type InterfaceAddress,

@@ -22,8 +22,10 @@ function useReleasesOf({ name, newest }: StackRow): readonly Release[] {
 }
 
 function Address({ row }: { readonly row: StackRow }) {
-  const [url, ...others] = useReleasesOf(row).find(({ URLs }) => URLs)?.URLs ?? []
-  if (url === undefined) return null
+  const { URLs = [], Ports = [] } = useReleasesOf(row).find(({ State }) => State === 'complete') ?? {}
+  const [url, ...others] = URLs
+  // A port gets no link, because its protocol is unknown.
+  if (url === undefined) return <span class="overview-address">{Ports[0]?.Address}</span>
   return (
     <span class="overview-address">
       <a href={url} target="_blank" rel="noreferrer">

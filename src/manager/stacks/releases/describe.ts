@@ -10,7 +10,7 @@ import type { ReadView } from '../../store/index.ts'
 import { describeProgress } from './progress.ts'
 import { contentOf, listReleases } from './records.ts'
 import { PUBLIC_FIELD } from './specs.ts'
-import { listUrls, noteUnservedRoutes } from './urls.ts'
+import { listPublishedPorts, listUrls, noteUnservedRoutes } from './urls.ts'
 import { readRecord } from './variables/record.ts'
 
 // These lists are indexed by the stored enum values.
@@ -52,6 +52,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
   const isNewestComplete = all.find(({ state }) => state === ReleaseState.COMPLETE)?.id === release.id
   const isLive = isNewestComplete && all[0]?.id === release.id
   const URLs = isNewestComplete && showsValues ? listUrls(view, release.stack) : []
+  const Ports = isNewestComplete && showsValues ? listPublishedPorts(view, release.stack) : []
   return {
     ...toSummary(release),
     ...(origin === ReleaseOrigin.ROLLBACK && { RollbackTo: release.rollbackTo }),
@@ -66,6 +67,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     ...(lastLines && { LastLines: lastLines.split('\n') }),
     ...(lostImages.length > 0 && { LostImages: lostImages }),
     ...(URLs.length > 0 && { URLs }),
+    ...(Ports.length > 0 && { Ports }),
     Notes: [...release.notes, ...(isLive ? noteUnservedRoutes(view, release.stack) : [])],
     Changes: showsValues ? changes : changes.map(withoutValues),
     Steps: release.steps.map((step) => {

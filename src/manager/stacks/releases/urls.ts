@@ -1,4 +1,7 @@
 /** Finds the addresses at which visitors reach a stack. Pure. */
+import { PortProtocol, TaskState, type Service } from '../../../../proto/gen/objects.ts'
+import { joinHostPort } from '../../../shared/base/host-port.ts'
+import type { ReleasePort } from '../../../shared/api-types/releases.ts'
 import { hostsOf, sourcesOfServices, wantsRoutes } from '../../../shared/http-routes/index.ts'
 import { hasRoutes, importedServices, toHttpServices } from '../../http-services.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -30,6 +33,23 @@ export function listUrls(view: ReadView, stack: string): readonly string[] {
       ? `https://${host}${formatPort(http.httpsPort, 443)}`
       : `http://${host}${formatPort(http.httpPort, 80)}`
     return origin + path
+  })
+}
+
+/** Returns the stack's published TCP ports, each with the address of a node that runs its service. */
+export function listPublishedPorts(view: ReadView, stack: string): readonly ReleasePort[] {
+  return listServices(view, stack)
+    .flatMap((service) => listPortsOf(view, service))
+    .slice(0, MAX_URLS)
+}
+
+function listPortsOf(view: ReadView, { id, spec, endpoint }: Service): readonly ReleasePort[] {
+  const task = [...view.tasks({ serviceId: id })].find(({ status }) => status?.state === TaskState.RUNNING)
+  const nodeAddress = task && view.get('node', task.nodeId)?.status?.address
+  return (endpoint?.ports ?? []).flatMap(({ protocol, publishedPort, hostAddress = nodeAddress }) => {
+    // A subnet stands for another address on each node.
+    if (protocol !== PortProtocol.TCP || publishedPort === 0 || !hostAddress || hostAddress.includes('/')) return []
+    return { Service: spec?.annotations?.name ?? id, Address: joinHostPort({ host: hostAddress, port: publishedPort }) }
   })
 }
 

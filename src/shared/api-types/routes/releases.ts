@@ -355,6 +355,13 @@ export const ReleaseStep = z.object({
 })
 export type ReleaseStep = Infer<typeof ReleaseStep>
 
+export const ReleasePort = z.object({
+  Service: TEXT,
+  /** `host:port`. A port in ingress mode is open on the other nodes too. */
+  Address: TEXT,
+})
+export type ReleasePort = Infer<typeof ReleasePort>
+
 export const Release = z.object({
   Stack: TEXT,
   /** Counts from 1 for each stack. */
@@ -384,6 +391,8 @@ export const Release = z.object({
   LostImages: z.optional(TEXTS),
   /** Where visitors reach the stack, at most 10. Only for its newest complete release, and not for viewers. */
   URLs: z.optional(TEXTS),
+  /** Its published TCP ports, under the same conditions. */
+  Ports: z.optional(z.array(ReleasePort)),
   /** Sentences about the result: a database that stays, migrations that have run, too few requests to evaluate. */
   Notes: TEXTS,
   Changes: z.array(ReleaseChange),

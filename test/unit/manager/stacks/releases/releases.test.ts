@@ -27,6 +27,14 @@ test('a release with a route says that the ingress is off, and has a URL once it
   assert.deepEqual(served.URLs, ['https://shop.example.org'])
 })
 
+test('a release names its published ports, with an address at which they are open', async () => {
+  const scene = await withShop()
+  const open = await scene.deploy(shop('app:2', { web: { port: 8080 } }))
+  assert.match(JSON.stringify(open.Ports), /^\[\{"Service":"shop_web","Address":"[^":]+:8080"\}\]$/)
+  const local = await scene.deploy(shop('app:2', { web: { port: 8080, address: '127.0.0.1' } }))
+  assert.deepEqual(local.Ports, [{ Service: 'shop_web', Address: '127.0.0.1:8080' }])
+})
+
 test('an order in the file is respected', async () => {
   const web = { update: { order: UpdateOrder.STOP_FIRST } }
   const scene = await withShop({ web })
