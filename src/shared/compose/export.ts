@@ -2,7 +2,7 @@
  * Describes a running stack as a Compose file whose deployment changes nothing. Each service is converted back to check
  * that. Settings that Compose's keys cannot express go under `x-essaim`, which other programs ignore.
  */
-import { stringify } from 'yaml'
+import { Document, visit } from 'yaml'
 import type { NetworkResource } from '../api-types/networks.ts'
 import { toSlotVolumeSource } from '../api-types/slot-volumes.ts'
 import { BUILT_PREFIX } from '../releases/built-images.ts'
@@ -28,6 +28,8 @@ const YAML_STYLE = {
   compat: 'yaml-1.1',
   aliasDuplicateObjects: false,
 } as const
+/** Docker's parser refuses these, or takes them for line breaks, after which a deployer's text would be new keys. */
+const MISREAD = /[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]/g
 
 /**
  * Returns the keys of each service, and the declarations at the top of the file.
@@ -69,8 +71,17 @@ export function formatStack(stack: string, specs: readonly object[], networks: r
 /** Returns YAML in which Compose expands no variable. @param comments each must be one line */
 export function formatComposeFile(file: Tree, comments: readonly string[]): string {
   const escaped = interpolateTree(file, (text) => text.replaceAll('$', () => '$$'))
-  return comments.map((comment) => `# ${comment}\n`).join('') + stringify(escaped, YAML_STYLE)
+  const document = new Document(escaped, YAML_STYLE)
+  visit(document, {
+    Scalar(_, scalar) {
+      // Escapes work only in double quotes.
+      if (String(scalar.value).search(MISREAD) >= 0) scalar.type = 'QUOTE_DOUBLE'
+    },
+  })
+  return comments.map((comment) => `# ${comment}\n`).join('') + document.toString(YAML_STYLE).replace(MISREAD, toEscape)
 }
+
+const toEscape = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
 
 /** Writes slot volumes as Compose knows them. A deployment gives them the same names again. */
 function withAnonymousVolumes(spec: Tree): Tree {

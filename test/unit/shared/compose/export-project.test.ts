@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { parse } from 'yaml'
 import type { ExportedService, StackExport } from '../../../../src/shared/api-types/stack-export.ts'
 import { formatProject, listArchives } from '../../../../src/shared/compose/export-project.ts'
+import { COMPOSE, composeIsMissing } from '../../../kit/docker-compose.ts'
 
 function createService(name: string, task: object, more: Partial<ExportedService> = {}, spec = {}): ExportedService {
   const TaskTemplate = { ContainerSpec: { Image: 'app:1' }, Networks: [{ Target: 'proxy' }], ...task }
@@ -72,6 +73,17 @@ test("a variable without a value does not get that of the admin's shell", () => 
   const ContainerSpec = { Image: 'app:1', Env: ['AWS_SECRET_ACCESS_KEY', 'EMPTY=', 'A=b'] }
   const { services } = convert({ Services: [createService('web', { ContainerSpec })] })
   assert.deepEqual(services['web']!['environment'], { EMPTY: '', A: 'b' })
+})
+
+test("a deployer's text stays one string for Docker's parser of YAML", { skip: composeIsMissing }, () => {
+  const lines = ['A:', '        a', '    privileged:', '      true', '    x-rest']
+  const texts = ['\u2028', '\u2029', '\x85', '\r', '\n', '\x7f', '\uffff'].map((each) => lines.join(each))
+  const Labels = Object.fromEntries(texts.map((text) => [text, text]))
+  const { files } = convert({ Services: [createService('web', { ContainerSpec: { Image: 'app:1', Labels } })] })
+  const input = files.find(({ path }) => path === 'compose.yaml')!.content
+  const read = execFileSync(COMPOSE, ['--file', '-', 'config', '--format', 'json'], { input }).toString()
+  const { services } = JSON.parse(read) as { services: { web: { labels: object } } }
+  assert.deepEqual(services.web.labels, Labels)
 })
 
 test('a mounted config is executable only if its service asks for that', () => {
