@@ -76,10 +76,11 @@ export function formatLoadScript({ volumes, images, mounts }: ProjectArchives): 
   return [
     FUNCTIONS,
     ...names.map((name) => formatCommand('require_new_volume', name)),
-    ...images.map(({ path, tag }) => formatCommand('load_image', path, tag)),
     ...mounts.map(({ path, directory }) => formatCommand('unpack_files', path, directory)),
     ...names.map((name) => formatCommand('create_volume', name)),
     ...volumes.map((archive) => formatCommand('fill_volumes', archive.path, ...archive.volumes.map(toFlag))),
+    // A killed script cannot remove its volumes. Without the images, Compose does not start on a part of the data.
+    ...images.map(({ path, tag }) => formatCommand('load_image', path, tag)),
     'unfinished=',
     `echo 'Loaded. Start the project with "docker compose up".'\n`,
   ].join('\n')

@@ -101,3 +101,8 @@ test('a name that a worker has chosen is one word in the script', () => {
   const call = script.slice(script.indexOf("require_new_volume '"), script.indexOf("create_volume '"))
   assert.equal(execFileSync('sh', ['-c', `require_new_volume() { printf %s "$1"; }\n${call}`]).toString(), Name)
 })
+
+test('a script that is killed while it fills the volumes has loaded no image that could start on them', () => {
+  const { script } = convert({ Services: [createService('db', {})], Volumes: [{ ID: 'a', Name: 'v', NodeID: 'n' }] })
+  assert.match(script, /^fill_volumes .*\nload_image .*\nunfinished=$/m)
+})
