@@ -10,7 +10,7 @@ import { containerOf, isJobMode } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { isSetup } from '../task-rules/setup.ts'
 import { trackedMounts } from '../volumes/mounts.ts'
-import { listCovered, listUntracked, nameOf, type MountingService } from './coverage.ts'
+import { listUntracked, nameOf, usersOf, type MountingService } from './coverage.ts'
 import { MAX_PAUSE_MS, obstacleOf } from './overview.ts'
 
 type VolumeUsers = ReadonlyMap<Volume, readonly MountingService[]>
@@ -19,7 +19,7 @@ type VolumeUsers = ReadonlyMap<Volume, readonly MountingService[]>
 export function planStackExport(view: ReadView, stack: string): StackExportPlan {
   const services = [...view.list('service')].filter(({ spec }) => stackOf(spec?.annotations?.labels) === stack)
   if (services.length === 0) throw notFound('stack', `nothing found in stack: ${stack}`)
-  const { users } = listCovered(view)
+  const users = new Map([...view.list('volume')].filter(hasOrAwaitsData).map((each) => [each, usersOf(view, each)]))
   const mounted = services.flatMap((service) =>
     trackedMounts(service.spec?.task).flatMap((mount) => listMounted(users, service, mount)),
   )
@@ -40,6 +40,9 @@ export function planStackExport(view: ReadView, stack: string): StackExportPlan 
     }),
   }
 }
+
+/** A volume that is still being restored or copied must stop the export. Compose would start on an empty one. */
+const hasOrAwaitsData = ({ dataId, missing, removing }: Volume): boolean => !removing && (dataId !== '' || missing)
 
 /**
  * Returns the volumes that the replicas have for a mount, in the order of their slots. A service that has not run yet

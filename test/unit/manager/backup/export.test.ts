@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { MountType } from '../../../../proto/gen/objects.ts'
 import { planStackExport } from '../../../../src/manager/backup/export.ts'
 import type { StackExport } from '../../../../src/shared/api-types/stack-export.ts'
-import { scene, service } from './scene.ts'
+import { named, scene, service, volume } from './scene.ts'
 
 test('an export names the data that stays behind, whatever the labels for backups say', async () => {
   const mounts = [{ type: MountType.BIND, source: '/srv/db', target: '/data' }]
@@ -12,4 +12,15 @@ test('an export names the data that stays behind, whatever the labels for backup
     const { Services } = JSON.parse(store.view((view) => planStackExport(view, 'shop')).json) as StackExport
     assert.deepEqual(Services[0]?.LeftOut, ['the host directory /srv/db'])
   }
+})
+
+test('an export is refused while a volume still waits for its copied or restored data', async () => {
+  const db = service('db', [named('v')], { 'com.docker.stack.namespace': 'shop' })
+  const plan = async (missing: boolean) => {
+    const { store } = await scene([db], [volume('v', ['db'], { dataId: '', missing })])
+    return store.view((view) => planStackExport(view, 'shop'))
+  }
+  await assert.rejects(plan(true), { code: 'export-impossible' })
+  // A volume that no task has created yet is empty in the cluster too.
+  assert.deepEqual((await plan(false)).sources, [])
 })
