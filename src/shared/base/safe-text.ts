@@ -7,15 +7,20 @@ const SECRET_NAME = String.raw`(?:pass(?:word|wd)?|pwd|secret|token|(?:api|acces
 const NAME_START = '(?:(?<![a-z])|(?=password|secret|token))'
 /** In the options of a CIFS mount, `,,` is a comma of the password. A colon before a space ends the quotation. */
 const SECRET_VALUE = new RegExp(String.raw`${NAME_START}(${SECRET_NAME}=)(?:,,|(?!: )[^\s,&])+`, 'gi')
-const URL_PASSWORD = /(\/\/[^\s/:@]{0,256}:)[^\s/]{1,1024}@/g
+const URL_PASSWORD = /(\/\/[^\s/:@]{0,256}:)[^\s/]{1,1024}(?=@)/g
 /** As in JSON, and in the header of a request. */
 const QUOTED_SECRET = new RegExp(
   String.raw`(${SECRET_NAME}": ?")(?:\\.|[^"\\])+|(authorization: (?:basic|bearer) )[\w.~+/=-]+`,
   'gi',
 )
+/** The same JSON inside a string of JSON. */
+const NESTED_SECRET = new RegExp(String.raw`(${SECRET_NAME}\\": ?\\")(?:\\\\\\?.|\\[^"]|[^"\\])+`, 'gi')
 const ENDS_LIKE_SECRET = new RegExp(`${SECRET_NAME}$`, 'i')
 /** Join tokens, unlock keys and the keys of backups. */
 const SWARM_KEY = /(SWM[A-Z]{3}-\d-)[\w+/=-]+/g
+/** In each pattern, the group is the text before the secret. */
+const TEXT_PATTERNS = [SECRET_VALUE, QUOTED_SECRET, URL_PASSWORD]
+const LOG_PATTERNS = [...TEXT_PATTERNS, NESTED_SECRET, SWARM_KEY]
 const HIDDEN = '***'
 /** Shorter values would also match ordinary words. */
 const MIN_SECRET_LENGTH = 6
@@ -31,24 +36,44 @@ export const toPlainLines = (text: string): string => text.replaceAll(/[^\n\t]+/
  * `password=`, no passwords in URLs, and none of `secrets`.
  */
 export function toSafeText(text: string, secrets: readonly string[] = []): string {
-  return toPlainText(hideValues(text, secrets))
-    .replaceAll(SECRET_VALUE, `$1${HIDDEN}`)
-    .replaceAll(QUOTED_SECRET, `$1$2${HIDDEN}`)
-    .replaceAll(URL_PASSWORD, `$1${HIDDEN}@`)
-}
-
-function hideValues(text: string, secrets: readonly string[]): string {
-  const known = secrets.filter(({ length }) => length >= MIN_SECRET_LENGTH).sort((a, b) => b.length - a.length)
-  return known.reduce((each, secret) => each.replaceAll(secret, HIDDEN), text)
+  return toPlainText(hide(text, TEXT_PATTERNS, secrets))
 }
 
 /** Works as `toSafeText` for the lines of a log, also inside its JSON strings. It also hides the swarm's keys. */
 export function toSafeLog(log: string, secrets: readonly string[]): string {
   const forms = new Set(secrets.flatMap((secret) => [secret, JSON.stringify(secret).slice(1, -1)]))
-  return hideValues(log, [...forms])
-    .replaceAll(SWARM_KEY, `$1${HIDDEN}`)
-    .replaceAll('\\"', '"')
-    .replaceAll(/[^\n]+/g, (line) => toSafeText(line))
+  return hide(log, LOG_PATTERNS, [...forms]).replaceAll(/[^\n]+/g, toPlainText)
+}
+
+type Span = readonly [start: number, end: number]
+
+/** Finds all secrets before it hides one. Otherwise the known value `password` would uncover each `password=…`. */
+function hide(text: string, patterns: readonly RegExp[], secrets: readonly string[]): string {
+  const spans = [
+    ...patterns.flatMap((pattern) => findMatches(text, pattern)),
+    ...secrets.filter(({ length }) => length >= MIN_SECRET_LENGTH).flatMap((secret) => findValue(text, secret)),
+  ]
+  let result = ''
+  let at = 0
+  for (const [start, end] of spans.sort(([a], [b]) => a - b)) {
+    if (start >= at) result += text.slice(at, start) + HIDDEN
+    at = Math.max(at, end)
+  }
+  return result + text.slice(at)
+}
+
+function findMatches(text: string, pattern: RegExp): readonly Span[] {
+  return [...text.matchAll(pattern)].map((match) => {
+    const [whole, ...before] = match
+    return [match.index + before.join('').length, match.index + whole.length]
+  })
+}
+
+function findValue(text: string, value: string): readonly Span[] {
+  const spans: Span[] = []
+  for (let at = text.indexOf(value); at >= 0; at = text.indexOf(value, at + value.length))
+    spans.push([at, at + value.length])
+  return spans
 }
 
 /** Returns the values of the options whose names end like `password`, also inside a list such as `a=1,b=2`. */

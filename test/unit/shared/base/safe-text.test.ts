@@ -33,9 +33,15 @@ test('a password in the options of a mount is hidden wherever a message quotes i
 
 test('a log keeps its lines, and loses secrets also inside JSON strings', () => {
   const secret = String.raw`a"b\c-d1234`
-  const line = JSON.stringify({ error: `${secret} SWMKEY-1-a+b/c= {"token":"t"}` })
+  const line = JSON.stringify({ error: `${secret} SWMKEY-1-a+b/c= ${JSON.stringify({ token: 't"u' })}` })
   assert.equal(
     toSafeLog(`${line}\n\u001b${secret}\n`, [secret]),
-    '{"error":"*** SWMKEY-1-*** {"token":"***"}"}\n ***\n',
+    '{"error":"*** SWMKEY-1-*** {\\"token\\":\\"***\\"}"}\n ***\n',
   )
+})
+
+test('a known value does not uncover another secret that it overlaps', () => {
+  const known = ['password', 'SWMTKN', 'Bearer', 'postgres://', 'abcdef', 'defghi']
+  const log = 'password=hunter2 SWMTKN-1-ab-cd Authorization: Bearer ey.J postgres://u:hunter2@db abcdefghi'
+  assert.equal(toSafeLog(log, known), '***=*** ***-1-*** Authorization: *** *** ***u:***@db ***')
 })
