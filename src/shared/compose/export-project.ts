@@ -155,8 +155,6 @@ function toService({ keys, source }: Member, members: readonly Member[], { image
   return given({
     ...rest,
     ...(tag !== undefined && { image: tag, pull_policy: 'never' }),
-    // Compose would take a variable without a value from the admin's shell. Here, `compact` drops it.
-    environment: compact(tree(keys['environment'])),
     // Traefik reads the labels of containers.
     labels: compact({ ...tree(keys['labels']), ...Object.fromEntries(routingOf(labels)) }),
     deploy: compact({ resources }),

@@ -68,7 +68,8 @@ function toProcess(container: Tree, serviceLabels: unknown): Tree | undefined {
   return compact({
     entrypoint: container['Command'],
     command: container['Args'],
-    environment: Object.fromEntries(variables.map(([key, value]) => [key, value && unescapeTemplate(value)])),
+    // A deployment would take a variable without a value from the admin's shell. Here, `compact` drops it.
+    environment: compact(Object.fromEntries(variables.map(([key, value]) => [key, value && unescapeTemplate(value)]))),
     labels: Object.fromEntries(labels),
     ...Object.fromEntries(Object.entries(PLAIN_KEYS).map(([key, field]) => [key, container[field]])),
     stop_grace_period: duration(container['StopGracePeriod']),

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
+import { parse } from 'yaml'
 import type { NetworkResource } from '../../../../src/shared/api-types/networks.ts'
 import { serviceSpecFromJson, serviceSpecToJson } from '../../../../src/api/convert/services.ts'
 import { formatStack } from '../../../../src/shared/compose/export.ts'
@@ -309,4 +310,11 @@ secrets: { key: { content: hush } }`,
     deploy(exported, specs).Services.map(({ Spec }) => Spec['Name']),
     ['shop_web'],
   )
+})
+
+test("a printed variable without a value does not get that of the admin's shell", () => {
+  const ContainerSpec = { Image: PINNED, Env: ['AWS_SECRET_ACCESS_KEY', 'EMPTY='] }
+  const printed = formatStack('shop', [{ Name: 'shop_web', TaskTemplate: { ContainerSpec } }], NETWORKS)
+  const { services } = parse(printed) as { services: { web: { environment: object } } }
+  assert.deepEqual(services.web.environment, { EMPTY: '' })
 })
