@@ -4,6 +4,7 @@ import type { ReleaseFile, ReleaseRequest } from '../../../shared/api-types/rele
 import type { Secret, Service } from '../../../shared/api-types/swarm.ts'
 import { EssaimError } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
+import { HOST_DIRECTORIES_LABEL } from '../../../shared/volumes/host-directories.ts'
 import type { EngineClient } from '../../client.ts'
 import type { NodeObject } from '../../swarm-types.ts'
 import { type Waiting } from '../calls.ts'
@@ -63,6 +64,8 @@ export async function findRefusal(
 ): Promise<string | undefined> {
   const stack = 'essaim-migration'
   const Labels = { [STACK_LABEL]: stack }
+  // The migration has its own checks of host directories, and has not copied them yet.
+  const serviceLabels = { ...Labels, [HOST_DIRECTORIES_LABEL]: 'shared' }
   const containers = services.map(({ spec }) => containerOf(spec))
   const toFiles = (kind: OldFile['kind'], names: readonly (string | undefined)[]): readonly ReleaseFile[] =>
     [...new Set(names)].map((Name = '') => ({
@@ -72,7 +75,7 @@ export async function findRefusal(
       External: !files.some((each) => each.kind === kind && each.spec.Name === Name),
     }))
   const body: ReleaseRequest = {
-    Services: services.map(({ spec }) => ({ Spec: { ...spec, Labels: { ...spec.Labels, ...Labels } } })),
+    Services: services.map(({ spec }) => ({ Spec: { ...spec, Labels: { ...spec.Labels, ...serviceLabels } } })),
     Networks: networks.map((request) => ({
       Name: String(request['Name']),
       External: false,
