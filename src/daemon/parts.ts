@@ -192,6 +192,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
   const moveChecks = createMoveChecks(basics, engine)
   const status: NodePart = createStatusPart(basics, {
     ...parts,
+    historyStore,
     places: new PlaceWatch({ dataRoot, clock, engine, volumes, replicator }),
     strains: () => [...usage.samples.saturation.listStrains(), ...engine.listStrains(), ...moveChecks.listStrains()],
     lostPoints: () => parts.losses.list(),

@@ -3,7 +3,7 @@ import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { hasRole, mayDeploy, visibleStacks } from '../../shared/access/index.ts'
 import type { HistoryEntry } from '../../shared/api-types/history.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import { readHistory, type HistoryQuery } from '../../monitoring/history/entries.ts'
+import { readHistory, withoutOutput, type HistoryQuery } from '../../monitoring/history/entries.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { ApiRoute } from '../route.ts'
 import { ownRoute, type RouteCall } from '../own-route.ts'
@@ -20,12 +20,10 @@ export function historyRoutes(deps: { readonly historyStore: HistoryStore; now()
   ]
 }
 
-export function toVisibleEntry(user: StoredUser | undefined, { Quote, ...entry }: HistoryEntry): HistoryEntry {
+export function toVisibleEntry(user: StoredUser | undefined, entry: HistoryEntry): HistoryEntry {
   const mayRead = user === undefined || hasRole(user, 'admin') || mayDeploy(user, entry.Stack ?? '')
-  // The reason of a failed operation may quote a database's upgrade or a restore command.
-  if (!mayRead && entry.Kind === 'volume' && entry.Level === 'error')
-    return { ...entry, Text: entry.Text.replace(/: .*/s, '') }
-  return Quote !== undefined && mayRead ? { ...entry, Text: `${entry.Text}: ${Quote}`, Quote } : entry
+  if (!mayRead) return withoutOutput(entry)
+  return entry.Quote === undefined ? entry : { ...entry, Text: `${entry.Text}: ${entry.Quote}` }
 }
 
 const badParameter = (message: string): Error => invalidArgument('bad-parameter', message)

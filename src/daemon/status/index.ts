@@ -12,6 +12,7 @@ import { statusRoutes } from '../../api/routes/status.ts'
 import { endsWithin } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { Lazy } from '../../shared/base/lazy.ts'
+import type { HistoryStore } from '../../monitoring/history/index.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { CONDITIONS, isDiskFailure, type KnownCondition } from '../../shared/causes/conditions.ts'
 import { toShareMs, type Peers } from '../../shared/peer/index.ts'
@@ -27,6 +28,7 @@ interface StatusNeeds extends ReportSources {
   readonly peers: Peers
   readonly conditions: NodeConditions
   readonly swarm: SwarmNode
+  readonly historyStore: HistoryStore
   /** Returns the sentences about nodes that this one cannot reach. */
   networkProblems(): readonly string[]
 }

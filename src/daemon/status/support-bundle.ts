@@ -9,6 +9,8 @@ import { text as readText } from 'node:stream/consumers'
 import type { ProblemList } from '../../../proto/gen/status.ts'
 import { allowStaleReads, type ControlClient } from '../../api/control-client.ts'
 import { examine, thisMachine } from '../../machines/preflight/index.ts'
+import { readHistory, withoutOutput } from '../../monitoring/history/entries.ts'
+import type { HistoryStore } from '../../monitoring/history/index.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { runProgram } from '../../shared/base/program.ts'
 import { statIfPresent } from '../../shared/base/read-state.ts'
@@ -25,6 +27,7 @@ export interface BundleSources {
   readonly swarm: SwarmNode
   readonly machine: MachineFacts
   readonly dataRoot: string
+  readonly historyStore: Pick<HistoryStore, 'query'>
   problems(signal: AbortSignal): Promise<ProblemList>
 }
 
@@ -32,6 +35,7 @@ export interface BundleSources {
 const NODES_TIMEOUT_MS = 90_000
 const JOURNAL_TIMEOUT_MS = 20_000
 const JOURNAL_LINES = 2_000
+const HISTORY_ENTRIES = 200
 const STDERR = 2
 
 const NO_MANAGER =
@@ -43,19 +47,29 @@ export async function createBundle(sources: BundleSources, signal: AbortSignal):
   allowStaleReads(signal)
   // eslint-disable-next-line essaim/no-discarded-errors -- the bundle says that the manager is missing
   const known = swarm.status().manager ? await control.peekSecretValues({}, signal).catch(() => undefined) : undefined
-  const [status, nodes] = await Promise.all([
+  const [status, history, nodes] = await Promise.all([
     readSection('status', async () => formatStatus(await sources.problems(signal))),
+    readSection('history', () => formatHistory(sources)),
     known ? askNodes(sources, signal) : describeOnlyThisNode(sources, NO_MANAGER),
   ])
   const format = ({ title, text }: BundleSection): string =>
     toSafeLog(`===== ${title} =====\n${text.trimEnd()}\n\n`, known?.values ?? [])
-  return [status, ...nodes].map(format).join('')
+  return [status, history, ...nodes].map(format).join('')
 }
 
 /** Leaves out the details, which may quote labels or the output of a command. */
 function formatStatus({ problems, maintenance, reminder }: ProblemList): string {
   const lines = problems.map((problem) => `${problem.id}: ${formatProblem({ ...problem, detail: '' })}`)
   return [maintenance, ...(lines.length > 0 ? lines : ['No problems.']), reminder].filter(Boolean).join('\n')
+}
+
+/** Returns the newest releases, crashes and moves, as a viewer sees them: without settings and output. */
+async function formatHistory({ historyStore }: BundleSources): Promise<string> {
+  const range = { sinceMs: 0, untilMs: undefined, level: 'info', tail: HISTORY_ENTRIES } as const
+  const { Entries } = await readHistory(historyStore, { ...range, about: {}, isAdmin: false, visibleStacks: undefined })
+  return Entries.map(withoutOutput)
+    .map(({ LastTime, Level, Text, Count }) => `${LastTime} ${Level}: ${Text}${Count > 1 ? ` (${Count} times)` : ''}`)
+    .join('\n')
 }
 
 async function askNodes(sources: BundleSources, signal: AbortSignal): Promise<readonly BundleSection[]> {

@@ -128,6 +128,13 @@ export async function readHistory(historyStore: Pick<HistoryStore, 'query'>, que
 const withoutSettings = (entry: HistoryEntry): HistoryEntry =>
   entry.Kind === 'backup' || entry.Kind === 'certificate' ? { ...entry, Text: entry.Text.replace(/: .*/s, '') } : entry
 
+/** The reason of a failed operation may quote a database's upgrade or a restore command. */
+export function withoutOutput({ Quote: _, ...entry }: HistoryEntry): HistoryEntry {
+  return entry.Kind === 'volume' && entry.Level === 'error'
+    ? { ...entry, Text: entry.Text.replace(/: .*/s, '') }
+    : entry
+}
+
 function toSelections({ service, stack, node, volume }: HistoryQuery['about']): readonly Partial<RecordQuery>[] {
   const subjects = [...(service ? [`service/${service}`] : []), ...(volume ? [`volume/${volume}`] : [])]
   const selections = [
