@@ -60,7 +60,8 @@ fill_volumes() {
   archive=$1
   shift
   docker create --name "$helper" "$@" "$helper" none >/dev/null
-  docker cp - "$helper:/" <"$archive"
+  # At a terminal, Docker would report "Successfully copied 0B". Older clients have no --quiet.
+  output=$(docker cp - "$helper:/" <"$archive" 2>&1) || { echo "$output" >&2; exit 1; }
   docker rm "$helper" >/dev/null
 }
 
