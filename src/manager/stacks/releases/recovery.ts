@@ -78,7 +78,7 @@ export function noteDataRollback(run: Run): void {
   run.note(adviseDataRollback(view, before))
   const code = findCodeAfter(view, before)
   if (code !== undefined && code.number !== before.number && hasAllPoints(view, before))
-    run.note(`that keeps what the failed release ${before.number} has written; ${adviseFurtherBack(code)}`)
+    run.note(`that rollback keeps what the failed release ${before.number} has written; ${adviseFurtherBack(code)}`)
 }
 
 /** Returns true if the step's tasks could not start in any slot. Without tasks, nothing is known. */
