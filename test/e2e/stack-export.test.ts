@@ -79,6 +79,12 @@ after(async () => {
   await cluster[Symbol.asyncDispose]()
 })
 
+test("a deployment without the secret's file keeps the secret", async () => {
+  const output = await admin('rm password; essaim stack deploy shop 2>&1')
+  assert.match(output, /the secret shop_password keeps its content/)
+  assert.equal(await m1.docker('exec', 'shop_db.1', 'cat', '/run/secrets/password'), PLANTED.secret)
+})
+
 test('an exported stack runs with Compose, with its data, secrets and images', { skip: composeIsMissing }, async () => {
   await assertContained(cluster, 'shop_db')
   await assertContained(cluster, 'shop_web')
@@ -187,6 +193,7 @@ test('a support bundle has the nodes that respond and no secrets, also without a
       assert.match(bundle, new RegExp(String.raw`= ${node} .*: checks =+\nfit `))
       assert.match(bundle, new RegExp(String.raw`= ${node} .*: log of essaimd =+\n\{"level"`))
     }
+    assert.match(bundle, /= history =+\n[^=]*release 1/i)
     assert.equal(bundle.match(/"a leak"/g)?.length, 2)
     assert.match(bundle, /stopping; containers keep running/)
     assert.deepEqual(

@@ -32,7 +32,7 @@ import { listCreatedHostPaths } from './project-mounts.ts'
 import { ProjectPaths, type ServicePaths } from './project-paths.ts'
 import { applyRewrites, SERVICE_REWRITES } from './rewrites.ts'
 import { routes, warnOfOwnProxy } from './routes.ts'
-import { toRunningService, type RunningService, type RunningStack } from './running.ts'
+import { listUsedSecrets, toRunningService, type RunningService, type RunningStack } from './running.ts'
 import { PATCH_KEY, withPatch } from './spec-patch.ts'
 import { isEnabled } from './profiles.ts'
 import { toStack, type Stack } from './stack.ts'
@@ -232,7 +232,9 @@ function convert(
     volumes: { ...Object.fromEntries(newVolumes), ...tree(file.tree['volumes']) },
   }
   const envFiles = new EnvFiles(file, services, { usage: running.variableUsage, running: conversion.running })
-  const stack = toStack({ ...file, tree: whole }, { namespace, keepsMissingFiles, envFiles })
+  // Secrets are rarely in git, so colleagues and CI jobs lack their files.
+  const keptSecrets = listUsedSecrets(conversion.running.values())
+  const stack = toStack({ ...file, tree: whole }, { namespace, keepsMissingFiles, keptSecrets, envFiles })
   checkCycles(conversion, stack)
   const uploads = prepared.flatMap(({ uploads: ofBuild = [], shipped }) => [
     ...ofBuild,
@@ -258,7 +260,11 @@ function convert(
     request: { ...request, Variables: record, ...(hostPaths.length > 0 && { NewHostDirectories: hostPaths }) },
     localValues,
     uploads: [...new Map(uploads.map((each) => [each.id, each])).values()],
-    warnings: [...stack.warnings, ...envFiles.listWarnings(variablesOf ?? namespace)],
+    warnings: [
+      ...stack.warnings,
+      ...(keepsMissingFiles ? [] : warnOfKeptSecrets(stack)),
+      ...envFiles.listWarnings(variablesOf ?? namespace),
+    ],
   }
 }
 
@@ -321,6 +327,11 @@ function toService(conversion: Conversion, stack: Stack, prepared: Prepared): Re
     ...(service['restart'] === 'no' && { MayExit: true }),
     ...(shipped.length > 0 && { Shipped: shipped.map(([path]) => path) }),
   }
+}
+
+function warnOfKeptSecrets({ secrets }: Pick<Stack, 'secrets'>): readonly string[] {
+  const kept = secrets.filter(({ external, data }) => !external && data === undefined)
+  return kept.map(({ name }) => `the secret ${name} keeps its content, because its file is missing here`)
 }
 
 function toFile({ name, external, labels, data, templating, driver }: StackFile): ReleaseFile {

@@ -75,3 +75,10 @@ export function toRunningService(spec: object, { networks }: RunningStack): Runn
     aliases: new Map(attachments.map((each) => [networkOf(each), parseList(each['Aliases']) ?? []])),
   }
 }
+
+/** Returns the names of the secrets that the services use, each also without the suffix of its version. */
+export function listUsedSecrets(services: Iterable<RunningService>): ReadonlySet<string> {
+  const references = [...services].flatMap(({ container }) => listed(container['Secrets']))
+  const names = references.map((reference) => String(tree(reference)['SecretName']))
+  return new Set(names.flatMap((name) => [name, name.replace(/_v\d+$/, '')]))
+}

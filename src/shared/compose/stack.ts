@@ -39,6 +39,8 @@ interface ConvertOptions {
   readonly namespace: string
   /** Whether a secret or config whose file is missing has no `data`, instead of being an error. */
   readonly keepsMissingFiles?: boolean
+  /** The secrets for which that holds in any case, by their names in the cluster. */
+  readonly keptSecrets?: ReadonlySet<string>
   /** The env files of the project before its services were rewritten. */
   readonly envFiles?: EnvFiles
 }
@@ -198,7 +200,8 @@ function fileObject(
     Name: parseText(value['driver']),
     Options: value['driver_opts'] === undefined ? undefined : parseLabels(value['driver_opts']),
   })
-  const data = driver === undefined ? readPayload(`${kind}.${key}`, value, file, options.keepsMissingFiles) : ''
+  const mayBeMissing = options.keepsMissingFiles === true || (kind === 'secrets' && options.keptSecrets?.has(name))
+  const data = driver === undefined ? readPayload(`${kind}.${key}`, value, file, mayBeMissing) : ''
   return {
     name,
     external,

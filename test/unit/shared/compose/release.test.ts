@@ -600,3 +600,17 @@ describe('dots in names', () => {
     assert.throws(() => release(web('', 'networks: { a.b: , a-b: }')), /the networks a\.b and a-b/)
   })
 })
+
+test('a secret whose file is missing keeps its content, but only if a running service has it', () => {
+  const text = web('secrets: [key]', 'secrets: { key: { file: missing.txt } }')
+  assert.throws(() => release(text), /secrets\.key: open .*missing\.txt: no such file/)
+  for (const SecretName of ['shop_key', 'shop_key_v2']) {
+    const specs = [{ Name: 'shop_web', TaskTemplate: { ContainerSpec: { Image: 'web', Secrets: [{ SecretName }] } } }]
+    const { request, warnings } = release(text, { running: { ...NOTHING_RUNS, specs } })
+    assert.deepEqual(
+      request.Secrets.map(({ Name, Data }) => [Name, Data]),
+      [['shop_key', undefined]],
+    )
+    assert.match(warnings.join(), /the secret shop_key keeps its content/)
+  }
+})
