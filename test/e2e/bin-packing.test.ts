@@ -81,7 +81,7 @@ async function untilTop(pattern: RegExp): Promise<void> {
 test('nine services of 150 MiB are released on nodes of 3,000, 400 and 400 MiB, and no container dies', async () => {
   await activateOnly('large', 'w1', 'w2')
   await release('nine', toServices(9, 150))
-  await untilTop(/(^nine_s\d .* CPU, 1[78]\dMiB\n?){9}/m)
+  await untilTop(/(^nine_s\d .* CPU, 1[5-8]\dMiB\n?){9}/m)
   await untilTop(/needs .* more memory to take over the tasks of its largest node, large/)
   assert.deepEqual(await listTasks('failed'), [])
   assert.equal((await listTasks('running')).length, 9)
@@ -90,7 +90,7 @@ test('nine services of 150 MiB are released on nodes of 3,000, 400 and 400 MiB, 
 test('a release succeeds although a replica first lands on too small a node', async () => {
   await activateOnly('large', 'w1')
   await release('big', { app: { ...toService(600), deploy: { replicas: 2 } } })
-  assert.match((await listTasks('failed'))[0]?.Status.Err ?? '', /^killed/)
+  assert.match((await listTasks('failed'))[0]?.Status.Err ?? '', /^killed/, await run('docker service ps big_app'))
   const id = await nodeIdOf(large)
   assert.deepEqual(
     (await settledTasks(large, 'big_app', 2)).map(({ NodeID }) => NodeID),

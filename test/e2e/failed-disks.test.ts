@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually, TestCluster, type TestHost, ROOT } from '../kit/cluster.ts'
 import { statusSays } from '../kit/monitoring.ts'
-import { protectedVolume, replicated, volumeWhere } from '../kit/replicated.ts'
+import { protectedVolume, replicated, untilReplicated, volumeWhere } from '../kit/replicated.ts'
 import { createService, giveDisk, IMAGE, untilConditions, whileHung } from '../kit/unhealthy-nodes.ts'
 import { essaim, runningTask, tasksOf, tryEssaim, type RunningTask } from '../kit/volumes.ts'
 
@@ -48,6 +48,7 @@ for (const condition of ['disk-read-only', 'disk-hung'])
     await w1.docker('exec', db.container, 'sh', '-c', 'echo precious >/data/row')
     await m1.docker('node', 'update', '--availability=active', 'm1')
     await protectedVolume(m1, 'db')
+    await untilReplicated(m1, 'db')
     const [dbResponds, aloneResponds] = await Promise.all([createProbe(db), createProbe(alone)])
 
     const failsOver = async (): Promise<void> => {

@@ -6,6 +6,9 @@ import type { SwarmVolume } from '../../src/shared/api-types/volumes.ts'
 import { eventually, type TestCluster, type TestHost } from './cluster.ts'
 import { volumesNamed } from './volumes.ts'
 
+/** A lag comes from the owner's last report, which may be this old. */
+const REPORT_AGE_MS = 10_000
+
 /** Returns the fields of `--mount` for a replicated volume with these options, such as `every=1s`. */
 export const replicated = (...options: readonly string[]): string =>
   ['volume-driver=replicated', ...options.map((option) => `volume-opt=${option}`)].join(',')
@@ -33,6 +36,14 @@ export function protectedVolume(manager: TestHost, name: string, timeoutMs?: num
     Replication?.Copies.some(({ MayTakeOver }) => MayTakeOver) === true &&
     !/\d of \d/.test(Status)
   return volumeWhere(manager, name, isProtected, timeoutMs)
+}
+
+/** Waits until the replicas have all writes that were made before this call. */
+export async function untilReplicated(manager: TestHost, name: string): Promise<void> {
+  const calledAtMs = performance.now()
+  const hasWrites = ({ LagSeconds }: { readonly LagSeconds: number }): boolean =>
+    LagSeconds >= 0 && 1_000 * LagSeconds + REPORT_AGE_MS < performance.now() - calledAtMs
+  await volumeWhere(manager, name, ({ Replication }) => Replication?.Copies.every(hasWrites) === true)
 }
 
 /** Makes the hosts' next daemons ask a fake `systemctl`, which `shutDown` controls. */
