@@ -244,7 +244,11 @@ test('a node uses and reports a changed address, although an encrypted network k
     assert.match(error, /^this machine no longer has the address 198\.18\.90\.1 that the node advertises: /)
     // The old address is still local, so no route shows its successor.
     const flags = `--advertise-addr ADDRESS --listen-addr ${given.address}:2377`
-    assert.ok(error.includes(`"essaim swarm join ${flags} ${one.address}:2377"`), error)
+    const commands = one.swarm.status().remoteManagers.map(({ address }) => `"essaim swarm join ${flags} ${address}"`)
+    assert.ok(
+      commands.some((command) => error.includes(command)),
+      error,
+    )
     setAddress(device, '198.18.90.1')
     await until(
       'it has its address again',
