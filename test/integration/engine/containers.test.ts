@@ -14,8 +14,18 @@ after(() => node.down())
 
 const shell = (text: string): { readonly Cmd: readonly string[] } => ({ Cmd: ['sh', '-c', text] })
 
-function cgroupFile(id: string, controller: string, file: string): string {
-  return readFileSync(join('/sys/fs/cgroup', controller, node.cgroup, id, file), 'utf8').trim()
+/** Returns the limits of a container's cgroups: in bytes, microseconds per period, and processes. */
+function readLimits(id: string): Readonly<Record<'memory' | 'cpu' | 'pids', number>> {
+  const isVersion2 = existsSync('/sys/fs/cgroup/cgroup.controllers')
+  const read = (controller: string, fileOfVersion1: string): number => {
+    const directory = join('/sys/fs/cgroup', isVersion2 ? '' : controller, node.cgroup, id)
+    return Number.parseInt(readFileSync(join(directory, isVersion2 ? `${controller}.max` : fileOfVersion1), 'utf8'))
+  }
+  return {
+    memory: read('memory', 'memory.limit_in_bytes'),
+    cpu: read('cpu', 'cpu.cfs_quota_us'),
+    pids: read('pids', 'pids.max'),
+  }
 }
 
 test('a command runs, and its output and exit code are available', async () => {
@@ -152,28 +162,18 @@ test('a read-only root filesystem refuses writes, a tmpfs in it takes them', asy
   assert.equal(stdout, 'written\n')
 })
 
-test(
-  'limits are written to the cgroups, and update changes them',
-  { skip: existsSync('/sys/fs/cgroup/cgroup.controllers') ? 'reads files of cgroup version 1' : false },
-  async () => {
-    const id = await node.create({
-      Cmd: ['sleep', '1000'],
-      HostConfig: { Memory: 64 << 20, NanoCpus: 500_000_000, PidsLimit: 20 },
-    })
-    await node.startContainer(id)
-    assert.equal(cgroupFile(id, 'memory', 'memory.limit_in_bytes'), String(64 << 20))
-    assert.equal(cgroupFile(id, 'cpu', 'cpu.cfs_quota_us'), '50000')
-    assert.equal(cgroupFile(id, 'pids', 'pids.max'), '20')
-    assert.equal(
-      (await node.call('POST', `/containers/${id}/update`, { Memory: 128 << 20, MemorySwap: -1, PidsLimit: 30 }))
-        .status,
-      200,
-    )
-    assert.equal(cgroupFile(id, 'memory', 'memory.limit_in_bytes'), String(128 << 20))
-    assert.equal(cgroupFile(id, 'pids', 'pids.max'), '30')
-    await node.call('DELETE', `/containers/${id}?force=1`)
-  },
-)
+test('limits are written to the cgroups, and update changes them', async () => {
+  const id = await node.create({
+    Cmd: ['sleep', '1000'],
+    HostConfig: { Memory: 64 << 20, NanoCpus: 500_000_000, PidsLimit: 20 },
+  })
+  await node.startContainer(id)
+  assert.deepEqual(readLimits(id), { memory: 64 << 20, cpu: 50_000, pids: 20 })
+  const changes = { Memory: 128 << 20, MemorySwap: -1, PidsLimit: 30 }
+  assert.equal((await node.call('POST', `/containers/${id}/update`, changes)).status, 200)
+  assert.deepEqual(readLimits(id), { memory: 128 << 20, cpu: 50_000, pids: 30 })
+  await node.call('DELETE', `/containers/${id}?force=1`)
+})
 
 test('create and update refuse more CPUs than the machine has', async () => {
   const id = await node.create({ Cmd: ['true'] })
