@@ -5,7 +5,7 @@
  * creates that volume by renaming the anonymous one. A later task of the slot waits for it, as for any volume.
  */
 import { ServiceSpec, TaskState, type Node, type Service, type Task } from '../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../shared/access/index.ts'
+import { imagesIn, nameOf } from '../../../shared/access/index.ts'
 import { SLOT_PLACEHOLDER, toSlotVolumeSource } from '../../../shared/api-types/slot-volumes.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
@@ -16,6 +16,7 @@ import type { ReadView } from '../../store/index.ts'
 import { isDead, newestFirst, shouldRun, stateOf } from '../../task-rules/task-life.ts'
 import { claimVolumes, hostnameOf } from '../../volumes/index.ts'
 import { choosePaths } from './data-paths.ts'
+import { imageOf } from './databases.ts'
 import { findCurrentVolumes } from './image-volumes.ts'
 import type { Writer } from './writes.ts'
 
@@ -30,7 +31,37 @@ export function listAdoptablePaths(view: ReadView, service: Service, spec: Servi
   if (service.jobStatus !== undefined) return []
   const imageVolumes = findCurrentVolumes(view, service) ?? []
   const anonymous = listAnonymousPaths(service.spec?.task, imageVolumes)
-  return choosePaths(view, service, spec, imageVolumes).data.filter((path) => anonymous.includes(path))
+  // If the service's image has never started, the tasks still run an earlier image, which may have fewer volumes.
+  const tasks = listAdoptableTasks(view, service)
+  const isInUse = (path: string): boolean =>
+    tasks.length === 0 || tasks.some((task) => mayHavePath(view, service, task, path))
+  return choosePaths(view, service, spec, imageVolumes).data.filter((path) => anonymous.includes(path) && isInUse(path))
+}
+
+function mayHavePath(view: ReadView, service: Service, task: Task, path: string): boolean {
+  return (
+    isOnEarlierBuild(view, task) || imagesIn(task.spec)[0] === imageOf(service.spec) || listPathsOf(task).includes(path)
+  )
+}
+
+/** Such a node does not report the volumes of its images. */
+function isOnEarlierBuild(view: ReadView, { nodeId }: Task): boolean {
+  return (view.get('node', nodeId)?.description?.featureLevel ?? 0) < SLOT_VOLUMES_LEVEL
+}
+
+/** In an unfinished update, the task may have another image or other mounts than its service. */
+function listPathsOf(task: Task): readonly string[] {
+  return listAnonymousPaths(task.spec, listReportedVolumes(task))
+}
+
+const listReportedVolumes = ({ status }: Task): readonly string[] =>
+  toImageVolumes(status?.container?.imageVolumes?.split(',') ?? [])
+
+/** Returns the volumes of an earlier image that a task still runs, or undefined if no task does. */
+export function findEarlierVolumes(view: ReadView, service: Service, image: string): readonly string[] | undefined {
+  if (image === imageOf(service.spec)) return undefined
+  const task = listAdoptableTasks(view, service).find(({ spec }) => imagesIn(spec)[0] === image)
+  return task && !isOnEarlierBuild(view, task) ? listReportedVolumes(task) : undefined
 }
 
 /** Returns the volume of the task's slot at this path. */
@@ -54,8 +85,7 @@ export function findAdoptionObstacle(view: ReadView, service: Service, paths: re
   const tasks = listAdoptableTasks(view, service)
   if (tasks.length * (1 + paths.length) > MAX_CHANGES) return 'it has too many tasks; scale it down first'
   // An earlier build would create an empty volume, and let the task continue on the anonymous one.
-  const levelOf = ({ nodeId }: Task): number => view.get('node', nodeId)?.description?.featureLevel ?? 0
-  const outdated = tasks.find((task) => levelOf(task) < SLOT_VOLUMES_LEVEL)
+  const outdated = tasks.find((task) => isOnEarlierBuild(view, task))
   if (outdated) return `node ${hostnameOf(view, outdated.nodeId)} runs an earlier version of Essaim; upgrade it first`
   const names = tasks.flatMap((task) => paths.map((path) => toVolumeName(service, task, path)))
   const taken = names.find((name) => view.byName('volume', name).length > 0)
@@ -91,11 +121,8 @@ function adoptFromTask(
   task: Task,
   place: { readonly node: Node; readonly paths: readonly string[] },
 ): void {
-  const { containerId = '', imageVolumes } = task.status?.container ?? {}
-  // In an unfinished update, the task may have another image or other mounts than its service.
-  const paths = listAnonymousPaths(task.spec, toImageVolumes(imageVolumes?.split(',') ?? [])).filter((path) =>
-    place.paths.includes(path),
-  )
+  const { containerId = '' } = task.status?.container ?? {}
+  const paths = listPathsOf(task).filter((path) => place.paths.includes(path))
   const own = { ...ServiceSpec.create(), annotations: service.spec?.annotations, task: task.spec }
   const next = { ...task, spec: withSlotVolumes(own, paths).task }
   const ids = claimVolumes(view, next, place.node, () => newClusterObjectId(random))

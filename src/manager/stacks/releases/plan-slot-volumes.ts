@@ -8,7 +8,7 @@ import { keepSlotVolumes, listLabelledPaths, listSlotPaths } from '../../../shar
 import { MAX_IMAGE_VOLUMES, withSlotVolumes, type AnonymousPaths } from '../../../shared/service-spec/slot-volumes.ts'
 import { volumeKeys, type ReadView } from '../../store/index.ts'
 import { trackedMounts } from '../../volumes/index.ts'
-import { adoptVolumes, findAdoptionObstacle, listAdoptablePaths } from './adoption.ts'
+import { adoptVolumes, findAdoptionObstacle, findEarlierVolumes, listAdoptablePaths } from './adoption.ts'
 import { choosePaths, hasSlotVolumes } from './data-paths.ts'
 import { imageOf } from './databases.ts'
 import type { Draft } from './draft.ts'
@@ -88,10 +88,11 @@ function findOriginal({ writer: { view, stack }, dataFrom }: Draft, { name }: En
 }
 
 /** Assumes that an unknown image has the volumes of the model's image, apart from changes in its Dockerfile. */
-function predictVolumes(view: ReadView, { dockerfile }: Entry, model: Service | undefined): readonly string[] {
+function predictVolumes(view: ReadView, { dockerfile, spec }: Entry, model: Service | undefined): readonly string[] {
   const declared = dockerfile?.volumes ?? []
   if (model === undefined) return declared
-  const before = findCurrentVolumes(view, model) ?? listSlotPaths(model.spec)
+  const before =
+    findEarlierVolumes(view, model, imageOf(spec)) ?? findCurrentVolumes(view, model) ?? listSlotPaths(model.spec)
   const built = listEarlierEntries(view, stackOfSpec(model.spec), nameOf(model)).find(
     (entry) => entry.dockerfile !== undefined && imageOf(entry.spec) === imageOf(model.spec),
   )

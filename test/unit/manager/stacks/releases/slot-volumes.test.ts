@@ -2,7 +2,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
-import { NodeDescription, ServiceSpec, type Volume } from '../../../../../proto/gen/objects.ts'
+import {
+  NodeDescription,
+  ServiceSpec,
+  TaskState,
+  TaskStatus,
+  UpdateOrder,
+  type Volume,
+} from '../../../../../proto/gen/objects.ts'
 import { containerOf } from '../../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../../../src/shared/base/feature-level.ts'
@@ -157,6 +164,27 @@ test("Docker's services are left alone until a release adopts their volumes, whi
   const release = await scene.deploy({ ...toRequest(failing), confirmed: Token ? [Token] : [] })
   assert.deepEqual([release.State, scene.imageOf('shop_web'), pathsOf(scene)], ['failed', 'app:1', ['/uploads']])
   assert.deepEqual(listAdopted(scene).sort(), tasks.map((id) => `c-${id}`).sort())
+})
+
+test('a rollback adopts no volume of an image that has never run', async () => {
+  const scene = await ReleaseScene.start(1, volumeWorkers())
+  const update = { order: UpdateOrder.START_FIRST }
+  await deploy(scene, web({ update }))
+  const tasks = taskIds(scene)
+  // The new task finds no node. Its status is that of a database whose node has refused the image.
+  const reservations = { memoryBytes: 2 ** 50 }
+  await scene.update('shop_web', (spec) => {
+    const { task, ...rest } = withContainer(spec, { image: 'app:2' })
+    return ServiceSpec.fromPartial({ ...rest, task: { ...task, resources: { reservations } } })
+  })
+  await scene.run(5_000)
+  await scene.write((view) => {
+    const task = [...view.list('task')].find(({ nodeId }) => nodeId === '') ?? assert.fail()
+    const container = { containerId: 'refused', imageVolumes: VOLUMES.join() }
+    view.update('task', { ...task, status: TaskStatus.fromPartial({ state: TaskState.REJECTED, container }) })
+  })
+  await deploy(scene, toRollback(1))
+  assert.deepEqual([pathsOf(scene), volumesOf(scene), taskIds(scene)], [[], [], tasks])
 })
 
 test('the volumes of an image that no manager can read are adopted after the release', async () => {
