@@ -31,9 +31,10 @@ const CHECKOUT = resolve(import.meta.dirname, '../..')
 const CACHE = join(CHECKOUT, 'node_modules/.cache/vm')
 /** Metapackage of the kernel. */
 const KERNEL = 'linux-image-cloud-amd64'
-/** Modules that are needed to mount the root file system. */
-const FIRST_MODULES = ['virtio_pci', 'virtiofs', 'overlay']
+/** Modules that are needed to mount the file systems. */
+const FIRST_MODULES = ['virtio_pci', 'virtiofs', 'overlay', 'virtio_blk', 'ext4']
 const MEMORY_MIB = 3072
+const DISK_SIZE = '16G'
 /**
  * The guest's clock counts instructions, so that the daemons' timeouts hold however slow the emulation is. That mode
  * uses one thread. The features of newer CPUs are expensive to emulate.
@@ -109,6 +110,13 @@ function initrd(version: string, directory: string): string {
   return join(directory, 'initrd.img')
 }
 
+/** Creates the disk for /var/tmp, and returns its path. In memory, there would be no page cache and no direct I/O. */
+function createDisk(directory: string): string {
+  const path = join(directory, 'disk.img')
+  output('mkfs.ext4', '-q', path, DISK_SIZE)
+  return path
+}
+
 function hasKvm(): boolean {
   try {
     accessSync('/dev/kvm', constants.R_OK | constants.W_OK)
@@ -143,6 +151,7 @@ async function boot(version: string, directory: string): Promise<number> {
       ...['-object', `memory-backend-memfd,id=memory,size=${MEMORY_MIB}M,share=on`, '-numa', 'node,memdev=memory'],
       ...['-chardev', `socket,id=files,path=${socket}`, '-device', 'vhost-user-fs-pci,chardev=files,tag=outside'],
       ...['-serial', 'stdio', '-serial', `file:${join(directory, 'status')}`, '-device', 'virtio-rng-pci'],
+      ...['-drive', `file=${createDisk(directory)},format=raw,if=virtio,cache=unsafe`],
       ...['-kernel', join(CACHE, 'boot', `vmlinuz-${version}`), '-initrd', initrd(version, directory)],
       // On a busy host, the kernel's check of its timer would fail. Random addresses would make QEMU translate each
       // process anew.

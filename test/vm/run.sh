@@ -7,7 +7,7 @@ ip link set lo up
 ulimit -n 1048576
 for controller in $(cat /sys/fs/cgroup/cgroup.controllers); do echo "+$controller" >/sys/fs/cgroup/cgroup.subtree_control; done
 mkdir /sys/fs/cgroup/init && echo $$ >/sys/fs/cgroup/init/cgroup.procs
-modprobe -a br_netfilter dummy
+modprobe -a br_netfilter dummy loop
 sysctl -qw net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0
 echo 1 >/proc/sys/kernel/printk
 bash node_modules/.cache/vm/command </dev/null
