@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { withConsent } from '../kit/consent.ts'
+import { findToken } from '../kit/consent.ts'
 import { eventually, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { COMPOSE } from '../kit/docker-compose.ts'
 import { Laptop, startDockerd } from '../kit/docker-hosts.ts'
@@ -62,7 +62,7 @@ services:
 const SURVEY = String.raw`busybox id -u; busybox id -G; hostname; pwd; echo $GREETING; cat /proc/1/comm /proc/1/oom_score_adj /proc/sys/net/core/somaxconn
   busybox grep -h -e mail -e search -e CapBnd -e NoNewPrivs -e 'file locks' /etc/hosts /etc/resolv.conf /proc/1/status /proc/1/limits
   busybox stat -f -c '%n %b' /scratch /dev/shm; busybox stat -c %t,%T /dev/sensor; busybox touch /file 2>&1
-  for name in db database; do busybox nc $name 5000 </dev/null && echo $name responds; done
+  for name in db database shop-db-1; do busybox nc $name 5000 </dev/null && echo $name responds; done
   cd /sys/fs/cgroup; cat memory.max cpu.max pids.max memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us pids/pids.max 2>/dev/null; true`
 
 let cluster: TestCluster
@@ -146,8 +146,9 @@ const readConstraints = (): Promise<string> =>
 
 test('they see the same after the first deployment, which keeps the constraint and the volume', async () => {
   const deploy = `essaim stack deploy --detach=false --compose-file ${directory}/compose.yaml shop 2>&1`
+  const asked = await laptop.run(deploy)
   assert.match(
-    await laptop.succeed(`${deploy} || ${withConsent(deploy)} 2>&1`),
+    asked.stdout + (await laptop.succeed(`${deploy} --confirm ${findToken(asked.stdout)}`)),
     /shop_db keeps the volume shop_db-data at \/data/,
   )
   assert.equal(await observe(m1), original)

@@ -132,9 +132,19 @@ export class NetworkNames {
     const claim = { stack, confined, addresses: [address], ttlS: BRIEF_TTL_S }
     const aliases = serving && endpoint.serviceId === '' ? endpoint.aliases : []
     this.#put([name, ...aliases], { ...claim, rank: serving ? Rank.NAME : Rank.HOSTNAME_NOT_SERVING })
-    this.#put(hostnames, { ...claim, rank: serving ? Rank.HOSTNAME : Rank.HOSTNAME_NOT_SERVING })
+    this.#put([...hostnames, toComposeName(name, stack)], {
+      ...claim,
+      rank: serving ? Rank.HOSTNAME : Rank.HOSTNAME_NOT_SERVING,
+    })
     this.#putPointer(address, name)
   }
+}
+
+/** Returns the name that Docker Compose gives a task's container: `shop-db-1` for `shop_db.1.ID`. Otherwise ''. */
+function toComposeName(taskName: string, stack: string | undefined): string {
+  if (!stack || !taskName.startsWith(`${stack}_`)) return ''
+  const [, service, slot] = /^(.+)\.(\d+)\.\w+$/.exec(taskName.slice(stack.length + 1)) ?? []
+  return service === undefined ? '' : `${stack}-${service}-${slot}`
 }
 
 /**

@@ -103,7 +103,8 @@ export class Deployment {
   }
 
   async #readFacts(server: Server): Promise<Facts> {
-    const names = this.#project.servers.flatMap(({ name, containerName }) => [name, containerName ?? []].flat())
+    const { name: project, servers } = this.#project
+    const names = servers.flatMap(({ name, containerName }) => [name, containerName ?? `${project}-${name}-1`])
     const script = [
       'set -e',
       'echo "start=$(cat /dev/shm/start)"',

@@ -227,6 +227,16 @@ describe('a name that several claim', () => {
   it('has no address while the kernel lacks the rules for its VIP', () =>
     assert.deepEqual(tableWith({ services: [one, two] }, new Set(['10.2.0.101'])).lookup(client, 'db')?.addresses, []))
 
+  it('means the task that Docker Compose would have named so, unless a service has that name', () => {
+    const endpoints = [{ ...task('10.2.0.7', 'one', true), name: 'one_my-db.2.x7k' }]
+    const find = (parts: Partial<Cluster>, name: string) => tableWith(parts).lookup(client, name)?.addresses
+    assert.deepEqual(find({ endpoints }, 'one-my-db-2'), ['10.2.0.7'])
+    assert.equal(find({ endpoints }, 'one-my-db-1'), undefined)
+    assert.deepEqual(find({ endpoints, services: [{ ...one, aliases: ['one-my-db-2'] }] }, 'one-my-db-2'), [
+      '10.2.0.101',
+    ])
+  })
+
   it('is looked up outside if it is only a hostname on another network', () =>
     assert.equal(tableWith({ endpoints: [task('10.2.0.7', '', true)] }).isPrivate('db'), false))
 })
