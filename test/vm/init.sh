@@ -19,7 +19,7 @@ over root /outside /root
 for directory in proc sys dev; do mount --move "/$directory" "/root/$directory"; done
 # Image layers need a file system that overlayfs accepts as its upper layer.
 for directory in tmp run var/lib/essaim var/lib/docker; do mkdir -p "/root/$directory" && mount -t tmpfs -o mode=755 "$directory" "/root/$directory"; done
-mount -t ext4 /dev/vda /root/var/tmp
+mount -t ext4 /root/dev/vda /root/var/tmp
 chmod 1777 /root/tmp /root/var/tmp
 # The checkout may be inside one of these directories.
 over checkout "/outside$checkout" "/root$checkout"
