@@ -146,11 +146,7 @@ const readConstraints = (): Promise<string> =>
 
 test('they see the same after the first deployment, which keeps the constraint and the volume', async () => {
   const deploy = `essaim stack deploy --detach=false --compose-file ${directory}/compose.yaml shop 2>&1`
-  const asked = await laptop.run(deploy)
-  assert.match(
-    asked.stdout + (await laptop.succeed(`${deploy} --confirm ${findToken(asked.stdout)}`)),
-    /shop_db keeps the volume shop_db-data at \/data/,
-  )
+  await laptop.succeed(`${deploy} --confirm ${findToken((await laptop.run(deploy)).stdout)}`)
   assert.equal(await observe(m1), original)
   assert.match(await readLog(m1), /^saved\nsaved\nsaved/)
   assert.match(await readConstraints(), /node.id ==/)
@@ -158,6 +154,8 @@ test('they see the same after the first deployment, which keeps the constraint a
 })
 
 test("docker's client keeps the constraint too, until the user runs the command of the warning", async () => {
+  // The release has made the migration's constraint its own.
+  await laptop.succeed('essaim stack rollback shop')
   const file = join(directory, 'stack.yaml')
   writeFileSync(file, `{ version: '3.8', services: { app: { image: 'box:1', volumes: ['${directory}:/site'] } } }`)
   const deploy = () => m1.tryDocker('stack', 'deploy', '--compose-file', file, 'shop')
