@@ -7,7 +7,7 @@ import { after, before } from 'node:test'
 import { backupsOf } from '../kit/backup-cluster.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { protectedVolume, replicated, volumeWhere, createScenario } from '../kit/replicated.ts'
-import { essaim, runningTask, taskSays } from '../kit/volumes.ts'
+import { essaim, runningTask, taskSays, tryEssaim } from '../kit/volumes.ts'
 
 const IMAGE = 'essaim/demo:1'
 const GIB = 1024 ** 3
@@ -111,7 +111,11 @@ scenario(
     cluster = await TestCluster.start({ name: 'longpool', hosts: ['new1', 'new2', 'new3'] })
     manager = cluster.host('new1')
     const flags = ['--from', target, '--key-file', keyFile, '--advertise-addr', manager.address]
-    assert.match(await essaim(manager, 'backup', 'restore', '--cluster', ...flags), /Restored volume site on new1/)
+    const { status, stdout, stderr } = await tryEssaim(manager, 'backup', 'restore', '--cluster', ...flags)
+    assert.match(stdout, /Restored volume site on new1/)
+    // The services need workers, which have not joined yet.
+    assert.match(stderr, /these do not run again: .*node\.role==worker/)
+    assert.equal(status, 1)
     const token = await manager.docker('swarm', 'join-token', '--quiet', 'worker')
     for (const name of ['new2', 'new3']) await cluster.join(cluster.host(name), manager, token)
     assert.equal(await inTask('site', 'cat /data/page'), 'paid')
