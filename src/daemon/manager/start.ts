@@ -1,5 +1,5 @@
 /** Creates the configuration of this node's manager process. */
-import { type NodeAddresses } from '../node/addresses.ts'
+import type { NodeAddresses } from '../node/addresses.ts'
 import type { SwarmOptions } from '../node/contract.ts'
 import type { InitParameters } from '../../api/routes/swarm.ts'
 import { raftPortFor } from '../../shared/base/cluster-defaults.ts'
