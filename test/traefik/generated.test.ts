@@ -228,7 +228,9 @@ function knownDifference({ url }: Request, traefik: Outcome, essaim: Outcome): s
   const isAdded = (line: string): boolean => /^\.headers\.(x-c|strict-transport-security): Traefik undefined/.test(line)
   if (essaim.received === undefined && rest.every(isAdded)) return 'a response of the proxy itself'
   const [replaced, last] = [traefik, essaim].map(({ received }) => String(received?.headers['x-replaced-path']))
-  const isLast = rest.length === 1 && rest[0]!.includes('x-replaced-path') && replaced!.endsWith(`, ${last}`)
+  // An earlier replacement may have left a double slash, as above.
+  const endsWithLast = replaced!.replace(/, \/+/g, ', /').endsWith(`, ${last}`)
+  const isLast = rest.length === 1 && rest[0]!.includes('x-replaced-path') && endsWithLast
   return isLast ? '`X-Replaced-Path`' : undefined
 }
 
