@@ -1,10 +1,12 @@
 /** Returns the stack's variables to the values of an earlier release, for `rollback --old-variables`. */
 import type { Release } from '../../../../../proto/gen/objects.ts'
 import { isDelegated } from '../../../../shared/access/index.ts'
-import { DOT_ENV, formatNames, parseKey, selectUsed } from '../../../../shared/api-types/stack-variables.ts'
-import type { VariableSources } from '../../../../shared/api-types/stack-variables.ts'
+import { DOT_ENV, formatNames, namesOf, parseKey } from '../../../../shared/api-types/stack-variables.ts'
+import { selectKeys, selectUsed } from '../../../../shared/api-types/stack-variables.ts'
+import type { VariableFile, VariableSources } from '../../../../shared/api-types/stack-variables.ts'
 import { listReferences } from '../../../../shared/compose/env-file.ts'
-import { escapeDollars } from '../../../../shared/compose/interpolate.ts'
+import { escapeDollars, valueOf } from '../../../../shared/compose/interpolate.ts'
+import { toGeneralVariables } from '../../../../shared/compose/variables/expand.ts'
 import { writeVariables } from '../../../control/variables.ts'
 import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from '../draft.ts'
@@ -99,17 +101,39 @@ function listAdded(record: VariableRecord, stored: StoredValues): readonly strin
     ...(Settings?.Sources.Usage.Mentioned ?? []),
     ...Fixed.flatMap(({ Name, IsStored }) => (IsStored ? [] : Name)),
   ]
-  const known = new Set([Sources, Settings?.Sources ?? []].flat().flatMap(listAssignments))
+  const isNeutral = (key: string, value: string): boolean => {
+    const replaced = listReplacedTemplates(record, Mentioned, key)
+    return replaced.length > 0 && replaced.every((template) => template === escapeDollars(value))
+  }
   return Object.entries(selectUsed({ ...Sources.Usage, Mentioned }, stored))
-    .filter(([key, value]) => !known.has(`${parseKey(key).name}=${escapeDollars(value)}`))
+    .filter(([key, value]) => !isNeutral(key, value))
     .map(([key]) => key)
 }
 
-/** Returns `NAME=template` for each value that is not the stack's. */
-function listAssignments({ Shell, Defaults, EnvFiles }: VariableSources): readonly string[] {
-  const lines = [...Defaults, ...EnvFiles].flatMap(({ Lines }) => Lines)
-  return [
-    ...Object.entries(Shell).map(([name, value]) => `${name}=${escapeDollars(value)}`),
-    ...lines.map(({ Name, Template = '' }) => `${Name}=${Template}`),
-  ]
+/** Returns what a release had in each place where a stored key would win, or undefined where it had nothing. */
+function listReplacedTemplates(
+  { Sources, Settings }: VariableRecord,
+  mentioned: readonly string[],
+  key: string,
+): readonly (string | undefined)[] {
+  const { name } = parseKey(key)
+  const { Usage, EnvFiles } = Sources
+  const inFiles = EnvFiles.filter(({ Name }) => selectKeys(Usage, Name, [key]).length > 0).flatMap((file) => {
+    const template = findTemplate([file], name)
+    // A line that no service uses is not recorded.
+    const isUnused = template === undefined && namesOf(Usage.EnvFiles, file.Name).includes(name)
+    return isUnused ? [] : [template]
+  })
+  const isReferenced = mentioned.includes(name) && Object.hasOwn(toGeneralVariables({ [key]: '' }), name)
+  if (!isReferenced) return inFiles
+  return [...inFiles, findGeneralTemplate(Sources, name) ?? (Settings && findGeneralTemplate(Settings.Sources, name))]
 }
+
+/** Returns what the shell or `.env` gave to `${NAME}`. */
+function findGeneralTemplate({ Shell, Defaults }: VariableSources, name: string): string | undefined {
+  const value = valueOf(Shell, name)
+  return value === undefined ? findTemplate(Defaults, name) : escapeDollars(value)
+}
+
+const findTemplate = (files: readonly VariableFile[], name: string): string | undefined =>
+  files.flatMap(({ Lines }) => Lines).findLast(({ Name }) => Name === name)?.Template

@@ -90,6 +90,18 @@ test('applying variables gives the same services as a deployment with them, and 
   assert.ok(applied > RUNS.numRuns / 4)
 })
 
+test("undoing removes a variable with the shell's value, if an env file had another value or none", async () => {
+  for (const files of [{ '.env': 'C=two' }, { '.env': '' }]) {
+    const team = await Team.start()
+    const services = { web: { env_file: '.env', hostname: '$C' } }
+    const { Number: number } = await deploy(team, { services, files, shell: { C: 'one' } })
+    await team.setVariables('admin', { C: 'one' })
+    await apply(team)
+    await team.scene.deploy(toUndo(number))
+    assert.deepEqual(team.scene.view.get('stackVariables', 'shop')?.values ?? {}, {})
+  }
+})
+
 test('storing the values of local files changes no service, and leaves none of them in use', async () => {
   const team = await Team.start()
   const property = fc.property(project, (generated) => {
