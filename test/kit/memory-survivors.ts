@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { createReadStream, mkdirSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
+import { createReadStream, mkdirSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { totalmem } from 'node:os'
 import { after, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -42,7 +42,10 @@ export async function startSmallEngine(mebibytes: number): Promise<ContainerEngi
     // The next file in the same virtual machine would take it for another daemon's.
     execFileSync('ip', ['link', 'delete', 'docker0'])
   })
-  execFileSync('tar', ['-cf', `${dataRoot}/image.tar`, '-C', '/', 'bin/busybox'])
+  // Without `sh` and `sleep`, a burst would not pause.
+  for (const name of ['sh', 'sleep']) symlinkSync('busybox', `${dataRoot}/${name}`)
+  const files = ['-C', '/bin', 'busybox', '-C', dataRoot, 'sh', 'sleep']
+  execFileSync('tar', ['-cf', `${dataRoot}/image.tar`, '--transform=s,^,bin/,S', ...files])
   await images.import(createReadStream(`${dataRoot}/image.tar`), { reference: 'busybox:latest' })
   engine.allowMemoryKills(true)
   return engine
