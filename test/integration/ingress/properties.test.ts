@@ -142,7 +142,10 @@ test('no generated request reaches a protected path of nginx, PHP or Node.js wit
     assert.ok(!setup.isProtected(read), `${name} has read ${target} as ${JSON.stringify(read)}`)
     if (start === '' && setup.more === undefined) assert.equal(read.target, target)
   })
-  await fc.assert(property, { numRuns: 6_000 * SCALE, seed })
+  // Some seeds never generate a well-formed request for the protected query.
+  const plain = { start: '', host: 'H', path: '/', query: '?action=admin', isHttp2: false }
+  const examples = sites.map((site): [typeof plain, typeof site] => [plain, site])
+  await fc.assert(property, { numRuns: 6_000 * SCALE, seed, examples })
   const expected = ['true', 'false', 'prefix-nginx', 'query-php', 'negation-node'].flatMap((each) =>
     [200, 400, 401].map((status) => `${each} ${status}`),
   )

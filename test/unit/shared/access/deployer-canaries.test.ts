@@ -17,11 +17,12 @@ import { Mount, MountType, type ServiceSpec } from '../../../../proto/gen/object
 import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
+import { findAccount } from '../../../../src/shared/access/index.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { IMAGE_LABEL, ownerOf, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRollback } from '../../../sim/release-scene.ts'
 import { toApply, toDeployment as toComposeDeployment } from './projects.ts'
-import { Team, toChangedRequest, desiredStackOf, type Member } from './team.ts'
+import { grant, Team, toChangedRequest, desiredStackOf, type Member } from './team.ts'
 
 const SEED = process.env['SEED']
 const PLACEHOLDER = 'build.invalid/shop/web'
@@ -130,9 +131,18 @@ async function release(team: Team, user: Member, request: ReleaseRequest): Promi
   await scene.end(begun)
 }
 
+/** Delegation grants a stack the foreign secrets that it uses, and says so. This admin revokes them at once. */
+async function delegate(team: Team, deployer: Member): Promise<void> {
+  await team.add(deployer)
+  const grants = Object.entries(findAccount(team.scene.view, 'shop').spec?.grants ?? {})
+  const lists = Object.fromEntries(grants.map(([name, { values }]) => [name, values]))
+  await grant(team.scene, { ...lists, Secrets: [] })
+}
+
 async function perform(team: Team, step: Action): Promise<unknown> {
   const { scene } = team
   const user = step.member
+  if (user !== 'admin' && !team.isDelegated) await delegate(team, user)
   switch (step.kind) {
     case 'deploy': {
       const request = toDeployment(team, user, step.project)
