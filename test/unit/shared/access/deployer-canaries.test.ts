@@ -131,7 +131,7 @@ async function release(team: Team, user: Member, request: ReleaseRequest): Promi
   await scene.end(begun)
 }
 
-/** Delegation grants a stack the foreign secrets that it uses, and says so. This admin revokes them at once. */
+/** Delegation grants a stack the foreign secrets that it uses, and says so. This admin revokes them immediately. */
 async function delegate(team: Team, deployer: Member): Promise<void> {
   await team.add(deployer)
   const grants = Object.entries(findAccount(team.scene.view, 'shop').spec?.grants ?? {})

@@ -87,7 +87,12 @@ function readValues({ Sources: { Stack }, Settings }: VariableRecord): StoredVal
   if (Settings === undefined) return Stack
   const usage = { Mentioned: Settings.Sources.Usage.Mentioned, EnvFiles: {} }
   const inSettings = selectUsed(usage, Stack)
-  const others = Object.entries(Stack).filter(([key]) => !Object.hasOwn(inSettings, key))
+  // Settings are not recorded again for a stored value that they already had from the shell or `.env`.
+  const others = Object.entries(Stack).filter(
+    ([key, value]) =>
+      !Object.hasOwn(inSettings, key) ||
+      findGeneralTemplate(Settings.Sources, parseKey(key).name) === escapeDollars(value),
+  )
   return { ...Object.fromEntries(others), ...selectUsed(usage, Settings.Sources.Stack) }
 }
 
