@@ -381,7 +381,7 @@ function initName(chainIds: readonly string[]): string {
 async function makeSnapshot(directory: string, { rootfs, imageId, chainIds }: Snapshot): Promise<void> {
   await mkdir(directory, { recursive: true, mode: 0o710 })
   const record: SnapshotRecord = { imageId, chainIds }
-  await Promise.all([
+  const steps = [
     // The container sees this mode as the mode of its root directory. An existing directory keeps its mode.
     mkdir(rootfs.upperDir, { recursive: true, mode: 0o755 }).then((made) =>
       made === undefined ? undefined : chmod(made, 0o755),
@@ -390,7 +390,10 @@ async function makeSnapshot(directory: string, { rootfs, imageId, chainIds }: Sn
     mkdir(rootfs.merged, { recursive: true, mode: 0o755 }),
     // Not synced: if it is lost, it is created again from the image id in the container's own record.
     writeFile(join(directory, 'snapshot.json'), JSON.stringify(record)),
-  ])
+  ]
+  // After a failure, the caller removes the directory. A step that was still running would create it again.
+  await Promise.allSettled(steps)
+  await Promise.all(steps)
 }
 
 function makeDirectories(paths: {
