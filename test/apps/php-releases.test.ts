@@ -45,6 +45,7 @@ async function runWithoutLoss(t: TestContext, script: string): Promise<string> {
   let output = ''
   const { failures, posts, longestMs } = await withVisitors(cluster, site, async () => (output = await run(script)))
   t.diagnostic(JSON.stringify({ posts, longestMs }))
+  if (failures.length > 0) t.diagnostic(await run('essaim stack logs --timestamps guestbook 2>&1 | grep -v " 200"'))
   assert.deepEqual(failures, [], `${output}\n${failures.join('\n')}`)
   assert.equal(await countEntries(), entries + posts)
   return output

@@ -1,5 +1,6 @@
 <?php
 const VERSION = 'v0';
+ini_set('log_errors', '1');
 
 // Some requests are always running, and have not opened their connection yet.
 usleep(100000);
