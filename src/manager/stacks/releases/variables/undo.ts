@@ -5,8 +5,7 @@ import { DOT_ENV, formatNames, namesOf, parseKey } from '../../../../shared/api-
 import { selectKeys, selectUsed } from '../../../../shared/api-types/stack-variables.ts'
 import type { VariableFile, VariableSources } from '../../../../shared/api-types/stack-variables.ts'
 import { listReferences } from '../../../../shared/compose/env-file.ts'
-import { escapeDollars, valueOf } from '../../../../shared/compose/interpolate.ts'
-import { toGeneralVariables } from '../../../../shared/compose/variables/expand.ts'
+import { escapeDollars } from '../../../../shared/compose/interpolate.ts'
 import { writeVariables } from '../../../control/variables.ts'
 import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from '../draft.ts'
@@ -87,11 +86,10 @@ function readValues({ Sources: { Stack }, Settings }: VariableRecord): StoredVal
   if (Settings === undefined) return Stack
   const usage = { Mentioned: Settings.Sources.Usage.Mentioned, EnvFiles: {} }
   const inSettings = selectUsed(usage, Stack)
+  const templates = readGeneralTemplates(Settings.Sources)
   // Settings are not recorded again for a stored value that they already had from the shell or `.env`.
   const others = Object.entries(Stack).filter(
-    ([key, value]) =>
-      !Object.hasOwn(inSettings, key) ||
-      findGeneralTemplate(Settings.Sources, parseKey(key).name) === escapeDollars(value),
+    ([key, value]) => !Object.hasOwn(inSettings, key) || templates.get(parseKey(key).name) === escapeDollars(value),
   )
   return { ...Object.fromEntries(others), ...selectUsed(usage, Settings.Sources.Stack) }
 }
@@ -106,39 +104,57 @@ function listAdded(record: VariableRecord, stored: StoredValues): readonly strin
     ...(Settings?.Sources.Usage.Mentioned ?? []),
     ...Fixed.flatMap(({ Name, IsStored }) => (IsStored ? [] : Name)),
   ]
-  const isNeutral = (key: string, value: string): boolean => {
-    const replaced = listReplacedTemplates(record, Mentioned, key)
-    return replaced.length > 0 && replaced.every((template) => template === escapeDollars(value))
-  }
-  return Object.entries(selectUsed({ ...Sources.Usage, Mentioned }, stored))
+  const used = selectUsed({ ...Sources.Usage, Mentioned }, stored)
+  const keys = Object.keys(used)
+  const replaced = [...listReplacedLines(Sources, keys), ...listReplacedReferences(record, new Set(Mentioned), keys)]
+  const byKey = Map.groupBy(replaced, ({ key }) => key)
+  const isNeutral = (key: string, value: string): boolean =>
+    byKey.get(key)?.every(({ template }) => template === escapeDollars(value)) === true
+  return Object.entries(used)
     .filter(([key, value]) => !isNeutral(key, value))
     .map(([key]) => key)
 }
 
-/** Returns what a release had in each place where a stored key would win, or undefined where it had nothing. */
-function listReplacedTemplates(
-  { Sources, Settings }: VariableRecord,
-  mentioned: readonly string[],
-  key: string,
-): readonly (string | undefined)[] {
-  const { name } = parseKey(key)
-  const { Usage, EnvFiles } = Sources
-  const inFiles = EnvFiles.filter(({ Name }) => selectKeys(Usage, Name, [key]).length > 0).flatMap((file) => {
-    const template = findTemplate([file], name)
-    // A line that no service uses is not recorded.
-    const isUnused = template === undefined && namesOf(Usage.EnvFiles, file.Name).includes(name)
-    return isUnused ? [] : [template]
+/** A place where a stored key would win. */
+interface Replacement {
+  readonly key: string
+  /** What the release had there; undefined for nothing. */
+  readonly template: string | undefined
+}
+
+function listReplacedLines({ Usage, EnvFiles }: VariableSources, keys: readonly string[]): readonly Replacement[] {
+  return EnvFiles.flatMap((file) => {
+    const templates = readTemplates([file])
+    const listed = new Set(namesOf(Usage.EnvFiles, file.Name))
+    return selectKeys(Usage, file.Name, keys).flatMap((key) => {
+      const { name } = parseKey(key)
+      const template = templates.get(name)
+      // A line that no service uses is not recorded.
+      return template === undefined && listed.has(name) ? [] : { key, template }
+    })
   })
-  const isReferenced = mentioned.includes(name) && Object.hasOwn(toGeneralVariables({ [key]: '' }), name)
-  if (!isReferenced) return inFiles
-  return [...inFiles, findGeneralTemplate(Sources, name) ?? (Settings && findGeneralTemplate(Settings.Sources, name))]
 }
 
-/** Returns what the shell or `.env` gave to `${NAME}`. */
-function findGeneralTemplate({ Shell, Defaults }: VariableSources, name: string): string | undefined {
-  const value = valueOf(Shell, name)
-  return value === undefined ? findTemplate(Defaults, name) : escapeDollars(value)
+function listReplacedReferences(
+  { Sources, Settings }: VariableRecord,
+  mentioned: ReadonlySet<string>,
+  keys: readonly string[],
+): readonly Replacement[] {
+  const templates = readGeneralTemplates(Sources)
+  const ofSettings = Settings && readGeneralTemplates(Settings.Sources)
+  return keys.flatMap((key) => {
+    const { file, name } = parseKey(key)
+    const isReferenced = mentioned.has(name) && (file === '' || file === DOT_ENV)
+    return isReferenced ? { key, template: templates.get(name) ?? ofSettings?.get(name) } : []
+  })
 }
 
-const findTemplate = (files: readonly VariableFile[], name: string): string | undefined =>
-  files.flatMap(({ Lines }) => Lines).findLast(({ Name }) => Name === name)?.Template
+/** Returns what the shell or `.env` gave to each `${NAME}`. */
+function readGeneralTemplates({ Shell, Defaults }: VariableSources): ReadonlyMap<string, string | undefined> {
+  const ofShell = Object.entries(Shell).map(([name, value]) => [name, escapeDollars(value)] as const)
+  return new Map([...readTemplates(Defaults), ...ofShell])
+}
+
+/** Returns the template of the last line for each name. */
+const readTemplates = (files: readonly VariableFile[]): ReadonlyMap<string, string | undefined> =>
+  new Map(files.flatMap(({ Lines }) => Lines).map(({ Name, Template }) => [Name, Template]))
