@@ -912,7 +912,7 @@ export interface Service {
    * New tasks get `ready_ports` and `starts_as_in_compose`, and resolve the service's name to themselves. A release
    * sets this, so the services of Docker's client start as in Swarm.
    */
-  readonly awaitsPorts?:
+  readonly behavesAsInCompose?:
     | boolean
     | undefined;
   /** Its tasks may exit with 0 without being restarted. See src/manager/task-rules/setup.ts. */
@@ -1207,8 +1207,8 @@ export interface ReleaseService {
   readonly hasFailureAction: boolean;
   /** Before the release, a node had recognised a database server in it, or its spec showed one. */
   readonly wasDatabase: boolean;
-  /** `Service.awaits_ports` before the release. An earlier version may never open the port that it publishes. */
-  readonly awaitedPorts: boolean;
+  /** `Service.behaves_as_in_compose` before the release. An earlier version may never open the port that it publishes. */
+  readonly behavedAsInCompose: boolean;
   /** The request does not have the service, and the release leaves it alone. */
   readonly isLeftover: boolean;
   /** The same as `has_order`, for `rollback_config`. */
@@ -7590,7 +7590,7 @@ function createBaseService(): Service {
     changedBy: undefined,
     keepsSharing: undefined,
     startFirstVersion: undefined,
-    awaitsPorts: undefined,
+    behavesAsInCompose: undefined,
     setup: undefined,
     suspended: undefined,
     earlierLinks: undefined,
@@ -7647,8 +7647,8 @@ export const Service = {
     if (message.startFirstVersion !== undefined) {
       writer.uint32(248).int64(message.startFirstVersion);
     }
-    if (message.awaitsPorts !== undefined) {
-      writer.uint32(320).bool(message.awaitsPorts);
+    if (message.behavesAsInCompose !== undefined) {
+      writer.uint32(320).bool(message.behavesAsInCompose);
     }
     if (message.setup !== undefined) {
       Service_Setup.encode(message.setup, writer.uint32(1842).fork()).ldelim();
@@ -7788,7 +7788,7 @@ export const Service = {
             break;
           }
 
-          message.awaitsPorts = reader.bool();
+          message.behavesAsInCompose = reader.bool();
           continue;
         case 230:
           if (tag !== 1842) {
@@ -7877,7 +7877,7 @@ export const Service = {
     message.changedBy = object.changedBy ?? undefined;
     message.keepsSharing = object.keepsSharing ?? undefined;
     message.startFirstVersion = object.startFirstVersion ?? undefined;
-    message.awaitsPorts = object.awaitsPorts ?? undefined;
+    message.behavesAsInCompose = object.behavesAsInCompose ?? undefined;
     message.setup = (object.setup !== undefined && object.setup !== null)
       ? Service_Setup.fromPartial(object.setup)
       : undefined;
@@ -9738,7 +9738,7 @@ function createBaseReleaseService(): ReleaseService {
     hasOrder: false,
     hasFailureAction: false,
     wasDatabase: false,
-    awaitedPorts: false,
+    behavedAsInCompose: false,
     isLeftover: false,
     hasRollbackOrder: false,
     acceptedPorts: undefined,
@@ -9779,8 +9779,8 @@ export const ReleaseService = {
     if (message.wasDatabase !== false) {
       writer.uint32(64).bool(message.wasDatabase);
     }
-    if (message.awaitedPorts !== false) {
-      writer.uint32(72).bool(message.awaitedPorts);
+    if (message.behavedAsInCompose !== false) {
+      writer.uint32(72).bool(message.behavedAsInCompose);
     }
     if (message.isLeftover !== false) {
       writer.uint32(80).bool(message.isLeftover);
@@ -9886,7 +9886,7 @@ export const ReleaseService = {
             break;
           }
 
-          message.awaitedPorts = reader.bool();
+          message.behavedAsInCompose = reader.bool();
           continue;
         case 10:
           if (tag !== 80) {
@@ -9991,7 +9991,7 @@ export const ReleaseService = {
     message.hasOrder = object.hasOrder ?? false;
     message.hasFailureAction = object.hasFailureAction ?? false;
     message.wasDatabase = object.wasDatabase ?? false;
-    message.awaitedPorts = object.awaitedPorts ?? false;
+    message.behavedAsInCompose = object.behavedAsInCompose ?? false;
     message.isLeftover = object.isLeftover ?? false;
     message.hasRollbackOrder = object.hasRollbackOrder ?? false;
     message.acceptedPorts = object.acceptedPorts ?? undefined;

@@ -32,7 +32,7 @@ export function withJoining(view: ReadView, task: Task): Task {
   return {
     ...task,
     handover: { phase: HandoverPhase.JOINING, routeServiceIds },
-    ...(service?.awaitsPorts && { awaitedSockets: sockets }),
+    ...(service?.behavesAsInCompose && { awaitedSockets: sockets }),
   }
 }
 

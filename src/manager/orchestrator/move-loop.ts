@@ -240,7 +240,7 @@ export class MoveLoop extends RoundLoop {
       overlaps,
     }
     // As in a release, the old task serves until the new one listens.
-    const readyPorts = overlaps ? readyPortsOf({ ...service, awaitsPorts: true }) : replacement.readyPorts
+    const readyPorts = overlaps ? readyPortsOf({ ...service, behavesAsInCompose: true }) : replacement.readyPorts
     applySteps(view, [{ type: 'create', task: { ...replacement, ...(readyPorts && { readyPorts }), predecessor } }])
     this.#triedAtMs.set(task.id, clock.monotonicMs())
   }

@@ -6,8 +6,8 @@ import { listRoutedPorts, listTargetPorts } from '../../shared/http-routes/index
 const known = new WeakMap<ServiceSpec, readonly number[]>()
 
 /** Returns the ports of the service's routes, or else its published TCP ports. Undefined if its tasks do not wait. */
-export function readyPortsOf({ awaitsPorts, jobStatus, spec }: Service): ReadyPorts | undefined {
-  if (awaitsPorts !== true || jobStatus !== undefined || spec === undefined) return undefined
+export function readyPortsOf({ behavesAsInCompose, jobStatus, spec }: Service): ReadyPorts | undefined {
+  if (behavesAsInCompose !== true || jobStatus !== undefined || spec === undefined) return undefined
   const ports = known.get(spec) ?? findPorts(spec)
   known.set(spec, ports)
   return ports.length === 0 ? undefined : { ports }

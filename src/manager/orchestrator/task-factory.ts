@@ -82,7 +82,7 @@ export function newTask(input: NewTask): Task {
 }
 
 const startsAsInCompose = ({ service, cluster }: NewTask): boolean =>
-  service.awaitsPorts === true && (cluster?.featureLevel ?? 0) >= COMPOSE_STARTS_LEVEL
+  service.behavesAsInCompose === true && (cluster?.featureLevel ?? 0) >= COMPOSE_STARTS_LEVEL
 
 /** Returns true if the user lets a new task run beside the previous one of its slot. */
 function mayOverlap(service: Service): boolean {

@@ -42,7 +42,7 @@ export function startsFirstInMove(view: ReadView, service: Service): boolean {
 
 /** Returns the service in its stack's newest release; undefined if no release has deployed it. */
 function findReleaseEntry(view: ReadView, service: Service): ReleaseService | undefined {
-  if (service.awaitsPorts !== true) return undefined
+  if (service.behavesAsInCompose !== true) return undefined
   const releases = view.byName('release', stackOf(service.spec?.annotations?.labels))
   const [newest] = releases.toSorted((a, b) => b.number - a.number)
   return view.get('releaseContent', newest?.id ?? '')?.services.find(({ name }) => name === nameOf(service))

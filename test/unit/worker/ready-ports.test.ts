@@ -48,8 +48,11 @@ test('a task waits for one of its ports, and says what it finds instead', async 
 })
 
 test('the port of a route counts before published ports, and only for services of a release', () => {
-  const service = (labels: Record<string, string>, awaitsPorts = true) =>
-    Service.fromPartial({ awaitsPorts, spec: { annotations: { labels }, endpoint: { ports: [{ targetPort: 9229 }] } } })
+  const service = (labels: Record<string, string>, behavesAsInCompose = true) =>
+    Service.fromPartial({
+      behavesAsInCompose,
+      spec: { annotations: { labels }, endpoint: { ports: [{ targetPort: 9229 }] } },
+    })
   const route = { 'traefik.http.services.web.loadbalancer.server.port': '3000' }
   assert.deepEqual(readyPortsOf(service(route)), { ports: [3000] })
   assert.deepEqual(readyPortsOf(service({})), { ports: [9229] })

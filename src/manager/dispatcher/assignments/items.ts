@@ -199,7 +199,7 @@ export function toServiceEndpoint(service: Service, networkId: string, ingress: 
     ports,
     stack: stackOf(service.spec?.annotations?.labels),
     ...markConfined(service.spec?.annotations?.labels),
-    ...(service.awaitsPorts === true && { ownName: chooseOwnName(service) }),
+    ...(service.behavesAsInCompose === true && { ownName: chooseOwnName(service) }),
   }
 }
 

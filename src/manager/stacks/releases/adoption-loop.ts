@@ -100,7 +100,8 @@ function decide(view: ReadView, service: Service | undefined): Decision {
 }
 
 /** Only releases set these fields. The services of Docker's client keep Swarm's meaning. */
-const isFromRelease = ({ awaitsPorts, joinsVolumes }: Service): boolean => awaitsPorts === true || joinsVolumes === true
+const isFromRelease = ({ behavesAsInCompose, joinsVolumes }: Service): boolean =>
+  behavesAsInCompose === true || joinsVolumes === true
 
 function raisesLevel(change: Change): boolean {
   if (change.kind !== 'cluster') return false

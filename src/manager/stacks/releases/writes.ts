@@ -109,7 +109,7 @@ function findStackTraits({ view, stack }: Writer): Pick<Service, 'joinsVolumes'>
  * because the watch verifies that the port does open.
  */
 export function awaitPorts(view: WriteView, { id }: Service): void {
-  amend(view, id, () => ({ awaitsPorts: true }))
+  amend(view, id, () => ({ behavesAsInCompose: true }))
 }
 
 /** Prevents the cluster from stopping or repeating a migration whose node is down, but may only be partitioned. */
@@ -171,13 +171,13 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
 }
 
 /** Returns what a rollback must restore beside the spec. */
-export const readTraits = (service: Service | undefined): Pick<ReleaseService, 'awaitedPorts' | 'wasSetup'> => ({
-  awaitedPorts: service?.awaitsPorts === true,
+export const readTraits = (service: Service | undefined): Pick<ReleaseService, 'behavedAsInCompose' | 'wasSetup'> => ({
+  behavedAsInCompose: service?.behavesAsInCompose === true,
   wasSetup: isSetup(service) || undefined,
 })
 
-const toEarlierTraits = ({ awaitedPorts, wasSetup }: ReleaseService): Partial<Service> => ({
-  awaitsPorts: awaitedPorts || undefined,
+const toEarlierTraits = ({ behavedAsInCompose, wasSetup }: ReleaseService): Partial<Service> => ({
+  behavesAsInCompose: behavedAsInCompose || undefined,
   setup: wasSetup === true ? { isDone: true } : undefined,
 })
 
