@@ -8,13 +8,16 @@ import { failedPrecondition } from './errors.ts'
  * The cluster object holds the level in force. Managers write nothing that needs a higher level. The leader raises the
  * level once every manager supports it, and no `swarm upgrade` is open. After that, an earlier build refuses the log.
  */
-export const FEATURE_LEVEL = 10
+export const FEATURE_LEVEL = 11
 
 /**
  * The level of the oldest build that can be in a cluster with this one. Its features need no check. A store from an old
  * disk or backup may have a lower level, but gets these features too, so all new log entries have at least this level.
  */
 export const OLDEST_LEVEL = 9
+
+/** Needed for replicas that outlive their process: restarts in place, identities and recorded stops. */
+export const REPLICAS_LEVEL = 11
 
 /** Needed to store `--trusted-proxy cloudflare`, and a plugin of acme.sh as `--dns-provider`. */
 export const PROVIDER_NAMES_LEVEL = 10
