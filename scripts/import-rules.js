@@ -158,6 +158,12 @@ const SIBLINGS = {
     ],
   },
   'manager/stacks': { images: [], releases: ['images'], git: ['releases'], runs: ['releases'] },
+  'manager/stacks/releases': {
+    model: [],
+    planning: ['model', 'running/copies.ts', 'running/upgrades.ts'],
+    verifying: ['model'],
+    running: ['model', 'planning', 'verifying'],
+  },
   overlay: { model: [], rules: ['model'], plan: ['model', 'rules'], linux: ['model'] },
   data: {
     backup: [],

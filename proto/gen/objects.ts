@@ -1167,7 +1167,7 @@ export interface ReleaseContent {
   readonly obsolete: readonly ReleaseContent_Reference[];
   /** `ReleaseContent.Inputs` of src/shared/api-types/releases.ts; "" if there are none. */
   readonly inputsJson: string;
-  /** `VariableRecord` of src/manager/stacks/releases/variables/record.ts. */
+  /** `VariableRecord` of src/manager/stacks/releases/model/variable-record.ts. */
   readonly variablesJson?:
     | string
     | undefined;

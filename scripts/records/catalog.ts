@@ -60,7 +60,7 @@ export const RECORDS: Readonly<Record<string, string>> = {
   'release-change': 'shared/api-types/routes/releases.ts ReleaseChange',
   'release-inputs': 'shared/api-types/routes/releases.ts ReleaseInputs',
   'release-project': 'shared/api-types/routes/releases.ts ReleaseProject',
-  'release-variables': 'manager/stacks/releases/variables/record.ts VariableRecord',
+  'release-variables': 'manager/stacks/releases/model/variable-record.ts VariableRecord',
 
   // The values of fields that protobuf declares as strings.
   'alert-format': 'shared/api-types/allowed-values.ts AlertFormat',
@@ -81,7 +81,7 @@ export const OTHER_JSON: readonly string[] = [
   'cli/{client,client-errors,container/copy,machines/*}.ts',
   'daemon/{events/history-part,users/passkeys}.ts',
   'data/replication/group-sender.ts',
-  'manager/{ca/tickets,rpc/*,stacks/releases/variables/plan}.ts',
+  'manager/{ca/tickets,rpc/*,stacks/releases/planning/variables/plan}.ts',
   'shared/{api-types/*,peer/frames}.ts',
   'stacks/git/follower.ts',
 

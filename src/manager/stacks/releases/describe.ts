@@ -7,11 +7,11 @@ import { findReleaseCause, formatPublicCause, toPublicCause } from '../../../sha
 import { SERVICE } from '../../../shared/service-spec/service.ts'
 import { hasImageBackup } from '../../backup/index.ts'
 import type { ReadView } from '../../store/index.ts'
-import { describeProgress } from './progress.ts'
-import { contentOf, listReleases } from './records.ts'
-import { PUBLIC_FIELD } from './specs.ts'
-import { listPublishedPorts, listUrls, noteUnservedRoutes } from './urls.ts'
-import { readRecord } from './variables/record.ts'
+import { describeProgress } from './running/progress.ts'
+import { contentOf, listReleases } from './model/records.ts'
+import { PUBLIC_FIELD } from './model/specs.ts'
+import { listPublishedPorts, listUrls, noteUnservedRoutes } from './model/urls.ts'
+import { readRecord } from './model/variable-record.ts'
 
 // These lists are indexed by the stored enum values.
 const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const

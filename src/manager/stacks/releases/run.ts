@@ -14,10 +14,10 @@ import { shorten } from '../../history/changes.ts'
 import type { WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { isAwaited } from '../../volumes/index.ts'
-import type { ObservationContext } from './observe.ts'
-import { contentOf, findService, isChange } from './records.ts'
-import type { TrafficMemory } from './traffic-memory.ts'
-import type { Writer } from './writes.ts'
+import type { ObservationContext } from './model/observe.ts'
+import { contentOf, findService, isChange } from './model/records.ts'
+import type { TrafficMemory } from './verifying/traffic-memory.ts'
+import type { Writer } from './model/writes.ts'
 
 /** Further notes are dropped. */
 export const MAX_NOTES = 50

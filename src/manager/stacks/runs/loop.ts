@@ -7,8 +7,8 @@ import { listOneOffTasks, type OneOffTask } from '../../service-state.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import { isDead } from '../../task-rules/task-life.ts'
 import { serviceNameOf } from '../../volumes/mounts.ts'
-import { removeUnused } from '../releases/ending.ts'
-import { findService, isDrivenByLeader, listReleases, stackOfSpec } from '../releases/records.ts'
+import { removeUnused } from '../releases/running/ending.ts'
+import { findService, isDrivenByLeader, listReleases, stackOfSpec } from '../releases/model/records.ts'
 import { findEndReason, stackOfTask } from './status.ts'
 
 /** A command is removed when its client was not seen for this long. That happens when the client's manager dies. */

@@ -17,7 +17,7 @@ import { checkReferences } from '../../control/dependencies.ts'
 import { addNetwork } from '../../control/networks.ts'
 import { isJobMode, listOneOffTasks } from '../../service-state.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
-import { contentOf, findService, listReleases, stackOfSpec } from '../releases/records.ts'
+import { contentOf, findService, listReleases, stackOfSpec } from '../releases/model/records.ts'
 import { listServices } from '../../stack-index.ts'
 
 export interface TaskModel {

@@ -13,7 +13,7 @@ import type { ReadView } from '../../store/index.ts'
 import { createdAtMs, isDead, isDrained, isLost, isStuck, stateOf } from '../../task-rules/task-life.ts'
 import { hostnameOf, standingOf } from '../../volumes/index.ts'
 import { referenceOf, serviceNameOf } from '../../volumes/mounts.ts'
-import { findService, listReleases, stackOfSpec } from '../releases/records.ts'
+import { findService, listReleases, stackOfSpec } from '../releases/model/records.ts'
 import { listServices } from '../../stack-index.ts'
 
 /** A task that gets no node within this time is stopped, and reports the scheduler's reason. */

@@ -16,7 +16,7 @@ import { ControlService, UpdateServiceRequest } from '../../../../proto/gen/cont
 import { Mount, MountType, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
-import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
+import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { findAccount } from '../../../../src/shared/access/index.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { IMAGE_LABEL, ownerOf, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'

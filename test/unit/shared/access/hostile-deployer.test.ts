@@ -8,7 +8,7 @@ import type { ReleaseRequest, DesiredStack } from '../../../../proto/gen/release
 import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { httpServices } from '../../../../src/manager/http-services.ts'
-import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
+import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { batch } from '../../../../src/manager/store/index.ts'
 import { ReleaseScene, toRequest, type StackSketch } from '../../../sim/release-scene.ts'

@@ -4,7 +4,11 @@ import { ReleaseRequest, type ReleaseReply } from '../../../../proto/gen/release
 import { desiredStackFromJson } from '../../../../src/api/convert/releases.ts'
 import { serviceSpecToJson } from '../../../../src/api/convert/services.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
-import { findRunningContent, readRecord, readStored } from '../../../../src/manager/stacks/releases/variables/record.ts'
+import {
+  findRunningContent,
+  readRecord,
+  readStored,
+} from '../../../../src/manager/stacks/releases/model/variable-record.ts'
 import { SentRelease } from '../../../../src/shared/api-types/routes/releases.ts'
 import type { PendingSettings } from '../../../../src/shared/api-types/stack-variables.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
+import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { ReleaseScene, toRequest } from '../../../../sim/release-scene.ts'
 
 const REFUSAL = { code: 'not-confirmed' }

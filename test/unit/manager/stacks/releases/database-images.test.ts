@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ServiceSpec } from '../../../../../proto/gen/objects.ts'
-import { compareImages } from '../../../../../src/manager/stacks/releases/databases.ts'
+import { compareImages } from '../../../../../src/manager/stacks/releases/model/databases.ts'
 import { ReleaseScene, toRequest, toRollback } from '../../../../sim/release-scene.ts'
 
 const toSpec = (image: string) =>

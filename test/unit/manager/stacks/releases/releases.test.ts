@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FailureAction, NodeAvailability, UpdateOrder } from '../../../../../proto/gen/objects.ts'
-import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
+import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { ReleaseScene, toRequest, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
 import { OLD, shop, startsOf, stepsOf, withShop } from './shop.ts'
 

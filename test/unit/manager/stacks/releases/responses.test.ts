@@ -5,7 +5,7 @@ import { UpdateOrder } from '../../../../../proto/gen/objects.ts'
 import { UsageReport } from '../../../../../proto/gen/usage.ts'
 import { isInProgress, type Release } from '../../../../../src/shared/api-types/releases.ts'
 import { UsageTable } from '../../../../../src/manager/dispatcher/usage.ts'
-import { isWorse } from '../../../../../src/manager/stacks/releases/responses.ts'
+import { isWorse } from '../../../../../src/manager/stacks/releases/verifying/responses.ts'
 import { ReleaseScene, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
 import { startsOf } from './shop.ts'
 

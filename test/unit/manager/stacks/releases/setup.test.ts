@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeAvailability } from '../../../../../proto/gen/objects.ts'
-import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
+import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
 
 const SETUP: ServiceSketch = { lacksPolicy: true, exits: 0 }

@@ -11,7 +11,7 @@ import {
   type Volume,
 } from '../../../../../proto/gen/objects.ts'
 import { containerOf } from '../../../../../src/manager/service-state.ts'
-import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
+import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../../../src/shared/base/feature-level.ts'
 import { listSlotPaths, toImageVolumes } from '../../../../../src/shared/service-spec/slot-volumes.ts'
 import { ReleaseScene, toRequest, toRollback } from '../../../../sim/release-scene.ts'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { TaskState } from '../../../../../proto/gen/objects.ts'
-import { findFailure, formatProgress, observe } from '../../../../../src/manager/stacks/releases/observe.ts'
+import { findFailure, formatProgress, observe } from '../../../../../src/manager/stacks/releases/model/observe.ts'
 import { ReleaseScene } from '../../../../sim/release-scene.ts'
 
 test('a release leaves the limit of a slow start to the node, and hides the output of the check from viewers', async () => {

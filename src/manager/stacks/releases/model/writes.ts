@@ -1,0 +1,204 @@
+/** Writes the services of a release. The plan does this on a draft of the store, and the loop on the store itself. */
+import {
+  Service,
+  UpdateOrder,
+  UpdateState,
+  type ReleaseService,
+  type ServiceSpec,
+} from '../../../../../proto/gen/objects.ts'
+import { ADMIN, checkResourceLimits, findAdminsAccess, imagesIn, mayDeploy } from '../../../../shared/access/index.ts'
+import { refusal, withConstraintOf } from '../../../../shared/access/index.ts'
+import { notImplemented } from '../../../../shared/base/errors.ts'
+import { newClusterObjectId } from '../../../../shared/base/ids.ts'
+import type { Random } from '../../../../shared/base/random.ts'
+import { actAs, actWithoutChecks, type Actor } from '../../../control/as-user.ts'
+import { find } from '../../../control/references.ts'
+import { addService, changeService } from '../../../control/services.ts'
+import { validateServiceSpec } from '../../../control/validate/service.ts'
+import { containerOf } from '../../../service-state.ts'
+import { removeService, type SpecChange } from '../../../service-versions.ts'
+import type { WriteView } from '../../../store/index.ts'
+import { isSetup } from '../../../task-rules/setup.ts'
+import { mayStartFirst } from '../../../task-rules/start-first.ts'
+import { withPermissionToLeave } from '../../../volumes/index.ts'
+import { listServices } from '../../../stack-index.ts'
+import { findService } from './records.ts'
+import { runsOnce } from './specs.ts'
+
+export interface Writer {
+  /** The whole store. */
+  readonly view: WriteView
+  readonly random: Random
+  readonly nowMs: number
+  readonly stack: string
+  readonly number: number
+  /** As in `Release`. */
+  readonly user: string
+  readonly deployerId: string
+  readonly reclaims?: boolean | undefined
+}
+
+/**
+ * Returns the actor through which the release writes, with the current permissions of the release's user.
+ * @throws permission-denied `not-granted` if the user may not deploy the stack; the errors of `actAs`
+ */
+export function actorOf({ view, deployerId, stack, reclaims }: Writer, images: readonly string[] = []): Actor {
+  if (reclaims === true && deployerId === ADMIN) return actWithoutChecks(view)
+  const actor = actAs(view, deployerId, images)
+  if (actor.user === undefined || mayDeploy(actor.user, stack)) return actor
+  throw refusal(actor.user, '', `change the stack ${stack}`, ['Stacks', stack])
+}
+
+/**
+ * Returns whether a replicated service turns into a job. Earlier versions and other clients deploy a migration as a
+ * service that is never restarted.
+ */
+export function becomesJob(before: ServiceSpec | undefined, spec: ServiceSpec): boolean {
+  return before?.mode?.mode?.$case === 'replicated' && runsOnce(spec)
+}
+
+/**
+ * Creates or updates a service, with all checks of the control API.
+ * @param images the images to which the user has proven access. Defaults to the spec's images, because the plan has
+ * accepted them
+ * @throws permission-denied `not-granted`; not-implemented `mode-change`; the errors of `validateServiceSpec`,
+ * `addService` and `changeService`
+ */
+export function deployService(
+  writer: Writer,
+  entry: ReleaseService & { readonly spec: ServiceSpec },
+  images = imagesIn(entry.spec.task),
+): { readonly service: Service; readonly warnings: readonly string[] } {
+  const { view, stack } = writer
+  const actor = actorOf(writer, images)
+  const found = findService(view, stack, entry.name)
+  const spec = actor.claimService(entry.spec, found?.id)
+  validateServiceSpec(spec)
+  if (found && becomesJob(found.spec, spec)) removeService(actor.view, found.id)
+  const current = found && view.get('service', found.id)
+  if (current && current.spec?.mode?.mode?.$case !== spec.mode?.mode?.$case) {
+    const advice = `remove the service first with "essaim service rm ${entry.name}"; its volumes stay`
+    throw notImplemented('mode-change', `service mode change is not allowed; ${advice}`, { facts: { field: 'Mode' } })
+  }
+  const id = current?.id ?? newClusterObjectId(writer.random)
+  const warnings = current
+    ? changeService(actor.view, current, toUpdate(spec), causeOf(writer, 'updated'))
+    : addService(actor.view, id, spec, causeOf(writer, 'created'), findStackTraits(writer))
+  if (entry.leavesData === true) amend(view, id, (written) => withPermissionToLeave(written, true))
+  // The stored spec may have kept a volume that the file lacks.
+  const stored = find(view, 'service', id)
+  const startsFirst = current !== undefined && !entry.hasOrder && !entry.lacksMemory && mayStartFirst(view, stored)
+  const service = amend(view, id, ({ specVersion }) => ({
+    startFirstVersion: startsFirst ? specVersion : undefined,
+    acceptedPorts: entry.acceptedPorts,
+  }))
+  return { service, warnings }
+}
+
+/**
+ * Decides `joinsVolumes` for a new service. In a new stack, a volume name refers to one directory in the cluster. A
+ * stack from Docker's client or an earlier build keeps Swarm's meaning: one directory per node.
+ */
+function findStackTraits({ view, stack }: Writer): Pick<Service, 'joinsVolumes'> {
+  const others = listServices(view, stack)
+  return others.length === 0 || others.some(({ joinsVolumes }) => joinsVolumes) ? { joinsVolumes: true } : {}
+}
+
+/**
+ * Makes new tasks count as starting until their port is open. Use this only for a service that the release watches,
+ * because the watch verifies that the port does open.
+ */
+export function awaitPorts(view: WriteView, { id }: Service): void {
+  amend(view, id, () => ({ behavesAsInCompose: true }))
+}
+
+/** Prevents the cluster from stopping or repeating a migration whose node is down, but may only be partitioned. */
+export function awaitNode(view: WriteView, { id }: Service): void {
+  amend(view, id, ({ jobStatus }) => ({ jobStatus: jobStatus && { ...jobStatus, awaitsNode: true } }))
+}
+
+/**
+ * Removes a service with the permissions of the release's user.
+ * @throws permission-denied `not-granted`
+ */
+export function dropService(writer: Writer, { id }: Service): void {
+  removeService(actorOf(writer).view, id)
+}
+
+/**
+ * Restores the spec that a service had before the release. A job or a setup service does not run again.
+ *
+ * A rollback must work even if the stack has lost grants, so only the limits are checked. Otherwise a deployer
+ * could free resources in a release, use them elsewhere, and then cancel the release.
+ * @throws permission-denied `not-granted`; the errors of `validateServiceSpec`, `addService` and `changeService`
+ */
+export function restoreService(writer: Writer, entry: ReleaseService, earlier: ServiceSpec): Service {
+  const { view, nowMs } = writer
+  const current = findService(view, writer.stack, entry.name)
+  const change = {
+    cause: `rolled back, because release ${writer.number} did not succeed`,
+    isRollback: true,
+    atMs: nowMs,
+  }
+  const access = findAdminsAccess(view, writer.stack)
+  const spec = access ? withConstraintOf(access.user, earlier) : earlier
+  validateServiceSpec(spec)
+  if (access && writer.deployerId !== ADMIN)
+    checkResourceLimits(access, current, { ...(current ?? Service.create()), spec }, true)
+  if (current === undefined) {
+    const id = newClusterObjectId(writer.random)
+    addService(view, id, spec, change, findStackTraits(writer))
+    return amend(view, id, ({ jobStatus }) => ({ ...toEarlierTraits(entry), jobStatus: stopped(spec, jobStatus) }))
+  }
+  changeService(view, withPermissionToLeave(current, false), toUpdate(spec), change)
+  const wasStartFirst = entry.hasOrder
+    ? spec.update?.order === UpdateOrder.START_FIRST
+    : mayStartFirst(view, { ...current, spec })
+  const startsFirst = !entry.hasRollbackOrder && !entry.lacksMemory && wasStartFirst && mayStartFirst(view, current)
+  return amend(view, current.id, ({ specVersion, jobStatus, imageUpdate }) => ({
+    // The tag still points to the failed image, so automatic image updates must not try it again.
+    imageUpdate: imageUpdate && { ...imageUpdate, triedImage: containerOf(current.spec)?.image ?? '' },
+    // As after an automatic rollback, `service rollback` must not bring the failed version back.
+    previousSpec: undefined,
+    previousSpecVersion: 0,
+    ...toEarlierTraits(entry),
+    startFirstVersion: startsFirst ? specVersion : undefined,
+    jobStatus: stopped(spec, runsOnce(spec) ? current.jobStatus : jobStatus),
+    updateStatus: jobStatus
+      ? undefined
+      : { state: UpdateState.ROLLBACK_STARTED, startedAtMs: nowMs, completedAtMs: 0, message: change.cause },
+  }))
+}
+
+/** Returns what a rollback must restore beside the spec. */
+export const readTraits = (service: Service | undefined): Pick<ReleaseService, 'behavedAsInCompose' | 'wasSetup'> => ({
+  behavedAsInCompose: service?.behavesAsInCompose === true,
+  wasSetup: isSetup(service) || undefined,
+})
+
+const toEarlierTraits = ({ behavedAsInCompose, wasSetup }: ReleaseService): Partial<Service> => ({
+  behavesAsInCompose: behavedAsInCompose || undefined,
+  setup: wasSetup === true ? { isDone: true } : undefined,
+})
+
+/** Stops the tasks of a job. Returns false if there is nothing to do. */
+export function stopJob(view: WriteView, service: Service | undefined): boolean {
+  if (service?.jobStatus === undefined || service.jobStatus.stopped === true || !runsOnce(service.spec)) return false
+  view.update('service', { ...service, jobStatus: { ...service.jobStatus, stopped: true } })
+  return true
+}
+
+const stopped = (spec: ServiceSpec, status: Service['jobStatus']): Service['jobStatus'] =>
+  status && runsOnce(spec) ? { ...status, stopped: true } : status
+
+const toUpdate = (spec: ServiceSpec) => ({ spec, rollback: false, registryAuthFrom: '', isPlanned: true })
+
+function causeOf({ number, user, nowMs }: Writer, verb: string): SpecChange {
+  return { cause: `${verb} by release ${number}`, user: user || undefined, atMs: nowMs }
+}
+
+export function amend(view: WriteView, id: string, change: (service: Service) => Partial<Service>): Service {
+  const service = find(view, 'service', id)
+  view.update('service', { ...service, ...change(service) })
+  return find(view, 'service', id)
+}

@@ -1,0 +1,70 @@
+/** Collects the changes, warnings and questions of a plan while the planner works on a draft of the store. */
+import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseChange, ReleasePlan } from '../../../../shared/api-types/releases.ts'
+import { naming } from '../../../../shared/base/errors.ts'
+import type { Actor } from '../../../control/as-user.ts'
+import type { SamplesByNode } from '../../../placement/index.ts'
+import type { WriteView } from '../../../store/index.ts'
+import { OverlapBudget } from '../../../task-rules/overlap-budget.ts'
+import type { Risk } from './consent.ts'
+import type { VariableRecord } from '../model/variable-record.ts'
+import { actorOf, type Writer } from '../model/writes.ts'
+
+/**
+ * A write that restarts no task, such as creating a secret. It is made when the release is stored.
+ * @param whole the store without the user's restrictions, for objects that only the leader writes
+ */
+export type Preparation = (actor: Actor, whole: WriteView) => void
+
+/** The source of the specs: the request, an earlier release, or the running services with new variable values. */
+export type DraftKind = 'desired' | 'rollback' | 'variables'
+
+export class Draft {
+  readonly writer: Writer
+  /** The images to which the user has proven access. */
+  readonly images: string[]
+  readonly kind: DraftKind
+  readonly memory: OverlapBudget
+  variables: VariableRecord | undefined
+  /** The stack whose data the release copies, or ''. */
+  dataFrom = ''
+  /** The services that the release leaves unchanged. The user needs no permission to deploy their specs. */
+  readonly untouched = new Set<string>()
+  /** The restore points that `rollback --data` restores. */
+  readonly restored: RestorePoint[] = []
+  /** Warnings that also stay in the release's history. */
+  readonly notes: string[] = []
+  readonly changes: ReleaseChange[] = []
+  readonly warnings: string[] = []
+  readonly hostDirectories: NonNullable<ReleasePlan['NewHostDirectories']>[number][] = []
+  readonly questions: Risk[] = []
+  readonly preparations: Preparation[] = []
+  /** As in `ReleaseContent`. */
+  readonly created: Reference[] = []
+  readonly obsolete: Reference[] = []
+
+  constructor(writer: Writer, images: string[], kind: DraftKind, samples: SamplesByNode) {
+    this.writer = writer
+    this.images = images
+    this.kind = kind
+    this.memory = new OverlapBudget(writer.view, samples)
+  }
+
+  get isRollback(): boolean {
+    return this.kind === 'rollback'
+  }
+
+  /**
+   * Applies a write to the draft, and records it so that it is repeated when the release is stored.
+   * @param subject names the object in errors, such as `secret shop_key`
+   * @throws the errors of `preparation` and `actorOf`
+   */
+  prepare(subject: string, preparation: Preparation): void {
+    naming(subject, () => preparation(actorOf(this.writer), this.writer.view))
+    this.preparations.push(preparation)
+  }
+
+  reportLeftover(kind: string, name: string): void {
+    if (this.kind === 'desired') this.warnings.push(`${kind} ${name} is not in the file; --prune removes it`)
+  }
+}

@@ -1,0 +1,29 @@
+/** Decides whether a release continues although a tag could not be looked up. See docs/design/releases.md#images. */
+import type { FailedLookup, ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import type { ReleaseChange } from '../../../../shared/api-types/releases.ts'
+import { failedPrecondition, permissionDenied } from '../../../../shared/base/errors.ts'
+import { PULL } from '../../../../shared/releases/choices.ts'
+import type { Draft } from './draft.ts'
+
+/**
+ * Warns about each failed lookup. Call this when the draft has the changes of the services.
+ * @throws permission-denied `registry-refused`, failed-precondition `image-unavailable` if the new image may have been
+ * the purpose of the release: the user has asked for it, nothing else changes, or the refused service itself changes
+ */
+export function checkFailedLookups({ changes, warnings }: Draft, { failedLookups, confirmed }: ReleaseRequest): void {
+  const edited = changes.filter(isEdit).map(({ Name }) => Name)
+  const isOnlyForImages = confirmed.includes(PULL) || edited.length === 0
+  for (const lookup of failedLookups) {
+    if (isOnlyForImages || (lookup.isRefused && edited.includes(lookup.service))) throw toError(lookup)
+    warnings.push(`${lookup.service} keeps its version, which may be outdated: ${lookup.problem}`)
+  }
+}
+
+/** A job also runs without a change. */
+const isEdit = ({ Action, Fields }: ReleaseChange): boolean => Action !== 'run' || Fields?.length !== 0
+
+function toError({ service, problem, isRefused }: FailedLookup): Error {
+  const message = `service ${service}: ${problem}`
+  if (isRefused) return permissionDenied('registry-refused', message)
+  return failedPrecondition('image-unavailable', `${message}; try again later, or deploy with --resolve-image changed`)
+}

@@ -1,0 +1,153 @@
+/** Asks for consent to a deployment that looks like a mistake. An ordinary deployment must raise no question. */
+import { ReleaseOrigin, ReleaseState, type Service } from '../../../../../proto/gen/objects.ts'
+import type { OpenPorts, DesiredStack } from '../../../../../proto/gen/releases.ts'
+import { nameOf } from '../../../../shared/access/index.ts'
+import { shortCommit } from '../../../../shared/api-types/git.ts'
+import type { ReleaseProject } from '../../../../shared/api-types/releases.ts'
+import { hostsOf, listNewRoutedPorts, parseRoutes } from '../../../../shared/http-routes/index.ts'
+import { FIRST_DEPLOYMENT } from '../../../../shared/releases/consent.ts'
+import { listServices } from '../../../stack-index.ts'
+import type { Draft } from './draft.ts'
+import { contentOf, listReleases } from '../model/records.ts'
+
+/**
+ * Projects in differently named directories count as the same if they share at least this fraction of their marks.
+ * Marks stand for a project's services, rules, variables, volumes and top-level files.
+ */
+const SAME_PROJECT_SHARE = 2 / 3
+/**
+ * The threshold for directories with the same name, such as `deploy`. In that case, a project with fewer than
+ * `MIN_MARKS` marks may change completely.
+ */
+const SAME_DIRECTORY_SHARE = 1 / 4
+const MIN_MARKS = 5
+
+/**
+ * Adds a question for each likely mistake. Call this after the new services are written to the draft.
+ * @param existing the stack's services before the release
+ */
+export function askAboutMistakes(
+  draft: Draft,
+  desired: DesiredStack,
+  existing: readonly Service[],
+  openPorts: readonly OpenPorts[],
+): void {
+  const { view, stack } = draft.writer
+  const isPreview = view.byName('gitSource', stack).length > 0
+  if (isPreview || existing.length === 0) return
+  if (desired.projectJson !== undefined) askAboutDirectory(draft, JSON.parse(desired.projectJson) as ReleaseProject)
+  if (desired.sources.length > 0) askAboutFirstDeployment(draft)
+  const before = existing.flatMap(listRoutes)
+  const after = listServices(view, stack).flatMap(listRoutes)
+  askAboutDomains(draft, before, after)
+  askAboutOldServices(draft, desired, before, after)
+  for (const service of existing) askAboutPorts(draft, service, openPorts)
+}
+
+/**
+ * Asks if the first deployment of a stack changes its running services. `docker stack deploy` ignores many keys, or
+ * reads them differently, so the same file may now publish a route or change a password.
+ */
+function askAboutFirstDeployment({ writer: { view, stack }, changes, questions }: Draft): void {
+  // Recorded releases may have displaced the last deployment from the history, but they carry its variables.
+  const wasDeployed = listReleases(view, stack).some(
+    (release) => release.origin === ReleaseOrigin.DEPLOY || contentOf(view, release).variablesJson !== undefined,
+  )
+  const changed = changes.filter(({ Kind, Fields = [] }) => ['service', 'job'].includes(Kind) && Fields.length > 0)
+  if (wasDeployed || changed.length === 0) return
+  const differences = changed.map(({ Name, Fields = [] }) => `${Name} (${Fields.map(({ Field }) => Field).join(', ')})`)
+  const Text = `${stack} has not been deployed with essaim before, which reads a file as Docker Compose does. This would change ${differences.join(', ')}`
+  questions.push({ ID: FIRST_DEPLOYMENT, Text })
+}
+
+function askAboutDirectory({ writer: { view, stack }, questions }: Draft, project: ReleaseProject): void {
+  const complete = listReleases(view, stack).filter(({ state }) => state === ReleaseState.COMPLETE)
+  const [json] = complete.flatMap((release) => contentOf(view, release).projectJson ?? [])
+  const running = json === undefined ? project : (JSON.parse(json) as ReleaseProject)
+  if (isOtherProject(running, project)) {
+    const Text = `${stack} was deployed from the directory ${running.Folder}, and this one seems to be another project, which would replace it`
+    questions.push({
+      ID: 'other-project',
+      Text,
+      facts: [project.Folder, ...listServices(view, stack).map(nameOf).sort()],
+    })
+    return
+  }
+  const release = complete.find(({ commit }) => commit !== '')
+  if (release === undefined || !project.LacksCommit) return
+  const subject =
+    release.commitSubject === undefined ? '' : ` ("${release.commitSubject}" by ${release.commitAuthor ?? ''})`
+  const Text = `${stack} runs the commit ${shortCommit(release.commit)}${subject}, which this checkout lacks. Its changes would be lost, so pull or merge it first`
+  questions.push({ ID: 'missing-commit', Text })
+}
+
+/**
+ * Returns whether the projects have too few marks in common to be the same. The share is relative to the smaller
+ * project, because one checkout often has extra files.
+ */
+function isOtherProject(running: ReleaseProject, project: ReleaseProject): boolean {
+  const common = new Set(running.Marks).intersection(new Set(project.Marks))
+  const count = Math.min(running.Marks.length, project.Marks.length)
+  if (running.Folder === project.Folder) return count >= MIN_MARKS && common.size <= count * SAME_DIRECTORY_SHARE
+  return common.size < count * SAME_PROJECT_SHARE
+}
+
+/** One alternative of a router's rule. */
+interface Route {
+  readonly service: string
+  readonly hosts: readonly string[]
+  /** The same for routes that match the same requests. */
+  readonly key: string
+}
+
+export function listRoutes(of: Service): readonly Route[] {
+  const service = nameOf(of)
+  // The port does not matter here.
+  const { routers } = parseRoutes(service, of.spec?.annotations?.labels ?? {}, [1])
+  return routers.flatMap(({ terms }) =>
+    terms.map((term) => ({ service, hosts: hostsOf([term]), key: JSON.stringify(term) })),
+  )
+}
+
+function askAboutDomains({ writer, questions }: Draft, before: readonly Route[], after: readonly Route[]): void {
+  const listHosts = (routes: readonly Route[]): ReadonlySet<string> => new Set(routes.flatMap(({ hosts }) => hosts))
+  for (const host of listHosts(before).difference(listHosts(after)))
+    questions.push({ ID: `lost-domain:${host}`, Text: `${writer.stack} would no longer have a route for ${host}` })
+}
+
+/**
+ * Asks if a service that is no longer in the file would share its route with another service. Without `--prune`, a
+ * renamed service keeps running beside its successor.
+ */
+function askAboutOldServices(
+  { questions }: Draft,
+  desired: DesiredStack,
+  before: readonly Route[],
+  after: readonly Route[],
+): void {
+  const inFile = new Set(desired.services.map(({ name }) => name))
+  const known = new Set(before.map(({ service, key }) => `${service} ${key}`))
+  const added = after.filter(({ service, key }) => !known.has(`${service} ${key}`))
+  const successors = new Map(added.map(({ service, key }) => [key, service]))
+  const shared = after.filter(({ service, key }) => !inFile.has(service) && successors.has(key))
+  for (const [old, key] of new Map(shared.map((route) => [route.service, route.key]))) {
+    const Text = `${old} is not in the file, but would keep running, and get visitors of ${successors.get(key) ?? ''}; --prune removes it`
+    questions.push({ ID: `old-service:${old}`, Text })
+  }
+}
+
+/**
+ * Asks if a route would lead to a port on which the running tasks do not listen. The new port applies to those tasks
+ * immediately, so visitors would get errors long before the release notices.
+ */
+function askAboutPorts({ writer: { view }, questions }: Draft, before: Service, openPorts: readonly OpenPorts[]): void {
+  const open = openPorts.find(({ serviceId }) => serviceId === before.id)?.ports
+  if (open === undefined) return
+  const added = listNewRoutedPorts(before.spec, view.get('service', before.id)?.spec)
+  const closed = added.find((port) => !open.includes(port))
+  if (closed === undefined) return
+  const name = nameOf(before)
+  const fact = open.length === 0 ? 'accept no connections from outside' : `listen on port ${Math.min(...open)}`
+  const Text = `a route of ${name} would lead to port ${closed}, but its running tasks ${fact}. Visitors would get status 503 until a task opens port ${closed}`
+  questions.push({ ID: `closed-port:${name}`, Text })
+}

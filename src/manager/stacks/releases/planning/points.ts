@@ -1,0 +1,160 @@
+/** Decides which volumes get a restore point in a release, and tells the user which get none. */
+import { MountType, PointFailure, ReleasePoint, StepKind } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseService, ReleaseStep, Volume } from '../../../../../proto/gen/objects.ts'
+import { failedPrecondition } from '../../../../shared/base/errors.ts'
+import { newClusterObjectId } from '../../../../shared/base/ids.ts'
+import { findPointObstacle, isAwaited, POINTS_LABEL, type PointObstacle } from '../../../volumes/index.ts'
+import { isOtherServer } from '../model/databases.ts'
+import type { Draft } from './draft.ts'
+import { isChange, isWrite, newStep } from '../model/records.ts'
+import {
+  findForeignUser,
+  hasPeers,
+  isDatabase,
+  listUnmanagedData,
+  listWrittenVolumes,
+  writesTo,
+} from '../model/stack-data.ts'
+
+/** All points of a release must fit into one transaction, both when they are requested and when they are restored. */
+export const MAX_POINTS = 50
+
+export interface Changes {
+  readonly services: readonly ReleaseService[]
+  readonly steps: readonly ReleaseStep[]
+}
+
+/** A service whose data the release puts at risk. */
+interface Risk {
+  readonly entry: ReleaseService
+  /** True if the service is a database that gets another image. False if the risk comes from migrations. */
+  readonly hasNewImage: boolean
+  /** The services that cause the risk. Their `POINTS_LABEL` applies to all data of `entry`. */
+  readonly causes: readonly ReleaseService[]
+}
+
+type PointPolicy = 'off' | 'auto' | 'required'
+
+/**
+ * Plans restore points for the volumes that migrations or new database images put at risk.
+ * @throws failed-precondition `no-restore-point` if a label requires a point that cannot be taken
+ */
+export function planPoints(draft: Draft, changes: Changes): readonly ReleasePoint[] {
+  const { view, stack, number, random } = draft.writer
+  // A preview's data is disposable.
+  if (view.byName('gitSource', stack).length > 0) return []
+  const risks = listRisks(draft, changes)
+  if (risks.length === 0) return []
+  const sharedId = `release-${number}-${newClusterObjectId(random).slice(0, 8)}`
+  const points = new Map<string, ReleasePoint>()
+  for (const [index, risk] of risks.entries()) {
+    reportUnmanaged(draft, risk)
+    // Volumes with the same point id are captured together. Each database restarts at its own time, so it needs its own
+    // id.
+    const id = risk.hasNewImage ? `${sharedId}-${index + 1}` : sharedId
+    for (const volume of listWrittenVolumes(view, risk.entry).filter((each) => !points.has(each.id))) {
+      const writers = changes.services.filter(({ spec }) => writesTo(spec, volume))
+      const point = planPoint(draft, risk, volume, {
+        policy: findPolicy(draft, risk, writers),
+        isFull: points.size >= MAX_POINTS,
+      })
+      if (point !== undefined) points.set(volume.id, { ...point, id })
+    }
+  }
+  return [...points.values()]
+}
+
+/**
+ * Lists the services whose data is at risk. Databases with a new image come first, because they are updated before the
+ * migrations run.
+ */
+function listRisks({ writer: { view } }: Draft, { services, steps }: Changes): readonly Risk[] {
+  const stepOf = ({ name }: ReleaseService) => steps.find((step) => step.name === name && isWrite(step))
+  const migrations = services.filter((entry) => stepOf(entry)?.kind === StepKind.JOB && isAwaited(entry, services))
+  const renewed = services
+    .filter((entry) => stepOf(entry)?.kind === StepKind.UPDATE)
+    .filter(({ spec }) => services.some(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase)))
+  const databases = migrations.length === 0 ? [] : services.filter((entry) => isDatabase(view, entry))
+  return [
+    ...renewed.map((entry) => ({ entry, hasNewImage: true, causes: [entry] })),
+    ...[...databases, ...migrations].map((entry) => ({ entry, hasNewImage: false, causes: migrations })),
+  ]
+}
+
+function findPolicy({ isRollback }: Draft, { causes }: Risk, writers: readonly ReleaseService[]): PointPolicy {
+  const labelOf = ({ spec }: ReleaseService) => spec?.annotations?.labels[POINTS_LABEL]
+  if ([...causes, ...writers].map(labelOf).includes('required')) return isRollback ? 'auto' : 'required'
+  const isOff = (entry: ReleaseService): boolean => labelOf(entry) === 'off'
+  return writers.some(isOff) || causes.every(isOff) ? 'off' : 'auto'
+}
+
+interface Terms {
+  readonly policy: PointPolicy
+  /** True if the release already has `MAX_POINTS` points. */
+  readonly isFull: boolean
+}
+
+/**
+ * Plans one volume's point. Returns undefined if the user has turned points off, so that this volume does not block a
+ * data rollback of the other volumes.
+ */
+function planPoint(draft: Draft, risk: Risk, volume: Volume, terms: Terms): ReleasePoint | undefined {
+  const { entry, hasNewImage } = risk
+  const subject = `volume ${volume.name}`
+  if (terms.policy === 'off') {
+    reportNoPoint(draft, terms.policy, subject, `the label ${POINTS_LABEL} is off`)
+    return undefined
+  }
+  const failure = findObstacle(draft, risk, volume, terms)
+  const Effect = hasNewImage ? `before ${entry.name} gets another image` : 'before the migration'
+  if (failure === '') draft.changes.push({ Action: 'create', Kind: 'restore point', Name: volume.name, Effect })
+  else reportNoPoint(draft, terms.policy, subject, failure)
+  return ReleasePoint.create({
+    volumeId: volume.id,
+    volumeName: volume.name,
+    database: hasNewImage ? entry.name : '',
+    required: terms.policy === 'required',
+    failure,
+  })
+}
+
+/** Returns why the volume can get no point, or ''. */
+function findObstacle({ writer }: Draft, { entry }: Risk, volume: Volume, { policy, isFull }: Terms): string {
+  const { view, stack, deployerId } = writer
+  if (isFull) return `a release makes at most ${MAX_POINTS}`
+  // A point pauses every container that uses the volume.
+  if (deployerId !== '' && findForeignUser(view, stack, volume) !== undefined) return 'another stack uses it too'
+  if (policy !== 'required' && hasPeers(view, entry)) return `its database has peers, which a pause could disturb`
+  const obstacle = findPointObstacle(view, volume, policy === 'required' ? Infinity : undefined)
+  return obstacle ? formatObstacle(obstacle) : ''
+}
+
+/** Formats why a volume gets no point. For a size or pause limit, adds that the label value `required` raises it. */
+export function formatObstacle({ cause, reason }: PointObstacle): string {
+  const isLimit = cause === PointFailure.TOO_LARGE || cause === PointFailure.PAUSE_TOO_LONG
+  return isLimit ? `${reason}; the label ${POINTS_LABEL}=required raises this limit` : reason
+}
+
+function reportUnmanaged(draft: Draft, risk: Risk): void {
+  const policy = findPolicy(draft, risk, [risk.entry])
+  if (policy === 'off') return
+  for (const { type, source } of listUnmanagedData(risk.entry.spec)) {
+    const subject = `${type === MountType.BIND ? 'host directory' : 'volume'} ${source}`
+    reportNoPoint(draft, policy, subject, "only named volumes on the nodes' own disks get one")
+  }
+}
+
+function reportNoPoint({ warnings }: Draft, policy: PointPolicy, subject: string, reason: string): void {
+  if (policy === 'required')
+    throw failedPrecondition(
+      'no-restore-point',
+      `the label ${POINTS_LABEL} requires a restore point of ${subject}, but ${reason}`,
+    )
+  warnings.push(`${subject} gets no restore point, because ${reason}`)
+}
+
+/** Adds the step that makes the points, if there are any to make. */
+export function withPointStep(steps: readonly ReleaseStep[], points: readonly ReleasePoint[]): readonly ReleaseStep[] {
+  if (points.every(({ failure }) => failure !== '')) return steps
+  return steps.toSpliced(steps.findIndex(isChange), 0, newStep(StepKind.POINT))
+}

@@ -1,0 +1,99 @@
+/** Lists the ports and domains that a release opens, and asks about new ports that probably should not be public. */
+import type { PortConfig, ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../../shared/access/index.ts'
+import { ACCEPTED_PORTS_LEVEL } from '../../../../shared/base/feature-level.ts'
+import { describeExposure, type ExposedPort } from '../../../../shared/problems/index.ts'
+import { formatPort, isAccepted, listExposedPorts, listPublicPorts } from '../../../exposed-ports.ts'
+import { hasRoutes, isOnHostNetwork } from '../../../http-services.ts'
+import { listServices } from '../../../stack-index.ts'
+import type { ReadView } from '../../../store/index.ts'
+import type { Draft } from './draft.ts'
+import { listRoutes } from './mistakes.ts'
+
+/** A range of ports can have thousands. */
+const MAX_LISTED = 20
+
+/**
+ * Adds the openings to the plan's changes, and the questions. Returns the services with the ports that are accepted
+ * once the user consents. Call this after the new services are written to the draft.
+ *
+ * @param existing the stack's services before the release
+ */
+export function planPorts(
+  draft: Draft,
+  existing: readonly Service[],
+  entries: readonly ReleaseService[],
+): readonly ReleaseService[] {
+  const { view, stack } = draft.writer
+  const services = listServices(view, stack)
+  const isNew = createNewPortCheck(existing)
+  for (const service of services) {
+    const ports = listPublicPorts(service).filter((port) => isNew(service, port))
+    addOpenings(draft, service, [
+      ...listNewDomains(view, existing, service),
+      ...describePorts(view, existing, service, ports),
+    ])
+  }
+
+  const exposed = listExposedPorts(view, services)
+  const opened = exposed.filter(({ service, port }) => isNew(service, port))
+  for (const [name, own] of Map.groupBy(opened, ({ service }) => nameOf(service))) ask(draft, name, own)
+  const accepted = exposed.filter((port) => opened.includes(port) || existing.some((old) => isAccepted(old, port)))
+  const mayStore = (view.cluster()?.featureLevel ?? 0) >= ACCEPTED_PORTS_LEVEL
+  return entries.map((entry) => {
+    const own = accepted.filter(({ service }) => mayStore && nameOf(service) === entry.name)
+    return { ...entry, acceptedPorts: own.map(({ name }) => name).join(' ') || undefined }
+  })
+}
+
+/**
+ * Returns a predicate for ports that the stack did not publish on these addresses before. A port that another service
+ * takes over is not new if it leads to the same port of the container, as after a rename.
+ */
+function createNewPortCheck(existing: readonly Service[]): (service: Service, port: PortConfig) => boolean {
+  const toKey = (service: Service, port: PortConfig): string =>
+    port.publishedPort === 0 ? `${nameOf(service)} ${formatPort(port)}` : formatPort(port)
+  const known = new Set(existing.flatMap((service) => listPublicPorts(service).map((port) => toKey(service, port))))
+  return (service, port) =>
+    [port, { ...port, hostAddress: undefined }].every((each) => !known.has(toKey(service, each)))
+}
+
+function describePorts(
+  view: ReadView,
+  existing: readonly Service[],
+  service: Service,
+  ports: readonly PortConfig[],
+): readonly string[] {
+  const wasOnHost = existing.some((old) => old.id === service.id && isOnHostNetwork(old, view))
+  if (isOnHostNetwork(service, view)) return wasOnHost ? [] : ['each port on which it listens, on its node']
+  return ports.map((port) => `${port.publishedPort === 0 ? 'a free port for' : 'port'} ${formatPort(port)}`)
+}
+
+function listNewDomains(view: ReadView, existing: readonly Service[], service: Service): readonly string[] {
+  if (!hasRoutes(service, view)) return []
+  const listDomains = (each: Service): readonly string[] =>
+    hasRoutes(each, view) ? listRoutes(each).flatMap(({ hosts }) => (hosts.length > 0 ? hosts : 'every domain')) : []
+  return [...new Set(listDomains(service)).difference(new Set(existing.flatMap(listDomains)))]
+}
+
+function addOpenings({ changes }: Draft, service: Service, openings: readonly string[]): void {
+  const index = changes.findIndex(({ Kind, Name }) => ['service', 'job'].includes(Kind) && Name === nameOf(service))
+  const change = changes[index]
+  if (change === undefined || openings.length === 0) return
+  const Fields = shorten(openings).map((After) => ({ Field: 'opens', After }))
+  changes[index] = { ...change, Fields: [...(change.Fields ?? []), ...Fields] }
+}
+
+const shorten = (items: readonly string[]): readonly string[] =>
+  items.length > MAX_LISTED ? [...items.slice(0, MAX_LISTED), `${items.length - MAX_LISTED} more`] : items
+
+function ask({ questions, isRollback }: Draft, service: string, ports: readonly ExposedPort[]): void {
+  const [first] = ports
+  if (first === undefined) return
+  const names = ports.map(({ name }) => name)
+  const advice = isRollback
+    ? ''
+    : `. Services of the stack need no published port; for programs on the nodes, write ${first.safe}`
+  const Text = `publishing ${shorten(names).join(', ')} ${describeExposure(first)}${advice}`
+  questions.push({ ID: `exposed-port:${service}`, Text, facts: names })
+}

@@ -1,0 +1,295 @@
+/** Turns an earlier release into the request of a new one. */
+import { ReleaseOrigin, ReleaseState, type FileReference, type Release } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseContent, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { DesiredStack, type RollbackTarget } from '../../../../../proto/gen/releases.ts'
+import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
+import { isPlaceholder } from '../../../../shared/releases/built-images.ts'
+import { failedPrecondition, notFound } from '../../../../shared/base/errors.ts'
+import { ownerOf } from '../../../../shared/base/stack-labels.ts'
+import { loginFor } from '../../../control/services.ts'
+import { isSameService } from '../../../task-rules/same-spec.ts'
+import { isSetup } from '../../../task-rules/setup.ts'
+import { isPaused } from '../../../task-rules/update-status.ts'
+import { withRunningState } from '../../../service-versions.ts'
+import type { ReadView } from '../../../store/index.ts'
+import { describeLostDatabase, runsDatabase } from '../../../volumes/index.ts'
+import { hasImageBackup } from '../../../backup/index.ts'
+import { isDeletedForSpace } from '../../images/index.ts'
+import { listServices } from '../../../stack-index.ts'
+import { describeSchemaDifferences } from '../model/data-history.ts'
+import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from '../model/databases.ts'
+import type { Draft } from './draft.ts'
+import { observe } from '../model/observe.ts'
+import { findDataTarget, getsItsFiles, planDataRollback } from './data-rollback.ts'
+import { baseNameOf, findCurrentVersion, referencesOf } from './files.ts'
+import { withCurrentSlotVolumes } from './slot-volumes.ts'
+import { contentOf, findService, isInProgress, isSameVersion, listReleases } from '../model/records.ts'
+import { specLeftBy, stackOfSpec } from '../model/records.ts'
+import { isSetupAfter } from '../model/setup-steps.ts'
+import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from '../model/specs.ts'
+import { planRollbackValues } from './variables/keep.ts'
+import { listFiles } from './variables/payloads.ts'
+import { createValueCheck } from './variables/undo.ts'
+
+type Entry = ReleaseService & { readonly spec: ServiceSpec }
+
+export interface Rollback {
+  readonly target: Release
+  readonly desired: DesiredStack
+  /** The target's images. They have run in this stack, so its deployers need no other proof of access. */
+  readonly images: readonly string[]
+}
+
+/**
+ * Chooses the release to roll back to, and builds the request that restores its services.
+ * @throws not-found `release-not-found`; failed-precondition `no-rollback`; the errors of `planDataRollback` and
+ * `planRollbackValues`
+ */
+export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
+  const { view, stack } = draft.writer
+  const number = request.data && request.number === 0 ? findDataTarget(draft.writer) : request.number
+  const oldVariables = request.oldVariables === true
+  const chosen = chooseTarget(draft, number, oldVariables)
+  const target = request.data ? planDataRollback(draft, chosen, request.keep) : chosen
+  if (!request.data) draft.notes.push(...describeSchemaDifferences(view, target))
+  const content = contentOf(view, target)
+  const earlier = listRestored(draft, target)
+  const { entries: restored, payloads } = planRollbackValues(draft, target, earlier, oldVariables)
+  if (!request.data && !oldVariables && differs(draft, earlier) && !differs(draft, restored))
+    throw refuseSameCode(draft, target, earlier)
+  const entries = planDatabases(
+    draft,
+    target,
+    request.olderDatabases ? restored : keepDatabaseFiles(draft, restored),
+    request,
+  )
+  askAboutIncomplete(draft, target)
+  if (number === 0) askAboutSecondStep(draft, target)
+  const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
+  if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
+  if (images.some((image) => isDeletedForSpace(view, stack, image) && !hasImageBackup(view, image)))
+    throw refuse(target, 'no node that responds has its images any more; deploy the files of that release instead')
+  for (const { name, spec } of entries) {
+    requireConfigs(draft, target, spec)
+    if (runsOnce(spec) || isAtRest(view, findService(view, stack, name), spec)) draft.untouched.add(name)
+  }
+  const services = entries.map((entry) => ({
+    ...entry,
+    spec: withNetworkNames(draft, content, entry.spec),
+    dependsOn: entry.dependsOn.filter(({ service }) => entries.some(({ name }) => name === service)),
+  }))
+  const names = new Set(services.flatMap(({ spec }) => spec.task?.networks.map(({ target }) => target) ?? []))
+  const isMissing = (name: string): boolean => names.has(name) && view.byName('network', name).length === 0
+  const networks = Object.values(content.networks).filter(
+    (spec) => stackOfSpec(spec) === stack && isMissing(nameOf({ spec })),
+  )
+  const files = listFiles(
+    services.map(({ spec }) => spec),
+    payloads,
+  )
+  const about = { ...describeProject(target, content), projectJson: content.projectJson, prune: true }
+  return { target, images, desired: { ...DesiredStack.create(), services, networks, ...files, ...about } }
+}
+
+/** Returns the source files, build inputs and commit that a new release with the same code inherits. */
+export function describeProject(
+  { commit, commitSubject, commitAuthor }: Release,
+  { sources, inputsJson }: ReleaseContent,
+) {
+  return { sources, inputsJson, commit, commitSubject, commitAuthor }
+}
+
+/** Returns true if the service has this spec, and no unfinished update. */
+function isAtRest(view: ReadView, service: Service | undefined, spec: ServiceSpec): boolean {
+  if (service === undefined || !isSameService(withRunningState(spec, service.spec ?? spec), service.spec)) return false
+  return replicasOf(spec) === replicasOf(service.spec) && !isPaused(service) && observe(view, service).outdated === 0
+}
+
+const refuse = ({ stack, number }: Release, why: string): Error =>
+  failedPrecondition('no-rollback', `cannot roll back to release ${number} of ${stack}: ${why}`)
+
+function refuseSameCode(draft: Draft, target: Release, entries: readonly Entry[]): Error {
+  const { view, stack } = draft.writer
+  const listImages = (each: readonly Entry[]): string => each.flatMap(({ spec }) => imagesIn(spec.task)).join()
+  const other = listReleases(view, stack).find(
+    (each) => each.state === ReleaseState.COMPLETE && listImages(listRestored(draft, each)) !== listImages(entries),
+  )
+  const code = other ? `"essaim stack rollback ${stack} ${other.number}" returns to other code` : 'name another release'
+  return refuse(target, `it differs only in the values of variables; ${code}, or add --old-variables to get these back`)
+}
+
+/** Asks before a rollback to an incomplete release, because users misread "rollback 5" as "undo release 5". */
+function askAboutIncomplete({ questions }: Draft, { number, state }: Release): void {
+  if (state === ReleaseState.COMPLETE) return
+  const what = `release ${number} ${state === ReleaseState.FAILED ? 'has failed' : 'has not completed'}`
+  const Text = `${what}. A rollback to it does not undo it, but deploys it again, and runs none of its migrations`
+  questions.push({ ID: 'incomplete-release', Text })
+}
+
+/**
+ * Asks if the rollback would return to an older release than the user probably expects. After a failure, users often
+ * run `rollback` although the release has already rolled back automatically.
+ */
+function askAboutSecondStep({ writer: { view, stack }, questions }: Draft, target: Release): void {
+  const [newest, ...earlier] = listReleases(view, stack)
+  const running = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
+  const hasRolledBack = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
+  const hasOnlyNewValues = newest?.origin === ReleaseOrigin.VARIABLES
+  if (!(hasRolledBack || hasOnlyNewValues) || running === undefined || running.number === target.number) return
+  const why = hasRolledBack
+    ? `has not completed, and ${stack} already runs release ${running.number} again`
+    : 'has changed only secrets, which only --old-variables takes back'
+  const Text = `release ${newest.number} ${why}. This rollback goes further back, to release ${target.number}`
+  questions.push({ ID: 'further-back', Text, facts: [target.number] })
+}
+
+/** With `oldVariables`, even the running release is a target, if the stack has stored other values since. */
+function chooseTarget(draft: Draft, number: number, oldVariables: boolean): Release {
+  const { view, stack } = draft.writer
+  const releases = listReleases(view, stack)
+  const hasOtherValues = oldVariables ? createValueCheck(view, stack) : () => false
+  const isOther = (release: Release): boolean => differs(draft, listRestored(draft, release)) || hasOtherValues(release)
+  const found = releases.find((release) =>
+    number === 0 ? release.state === ReleaseState.COMPLETE && isOther(release) : release.number === number,
+  )
+  if (found !== undefined && listRestored(draft, found).length === 0) throw refuse(found, 'it has no services')
+  if (found !== undefined) return found
+  if (releases.length === 0) throw notFound('release-not-found', `stack ${stack} has no releases`)
+  if (number === 0)
+    throw failedPrecondition('no-rollback', `stack ${stack} has no complete release that differs from what runs`)
+  const kept = releases.map((each) => each.number).reverse()
+  throw notFound('release-not-found', `stack ${stack} has no release ${number}; it has ${kept.join(', ')}`)
+}
+
+function differs(draft: Draft, entries: readonly Entry[]): boolean {
+  const { view, stack } = draft.writer
+  const desired = entries.filter(({ spec }) => !runsOnce(spec))
+  const running = listServices(view, stack).filter(({ spec }) => !runsOnce(spec))
+  const runs = ({ spec }: Entry): boolean =>
+    running.some(
+      (each) =>
+        isSameVersion(spec, each.spec) && (each.scaling !== undefined || replicasOf(spec) === replicasOf(each.spec)),
+    )
+  return desired.length > 0 && (desired.length !== running.length || !desired.every(runs))
+}
+
+/**
+ * Returns the target's services with the current secrets, registry credentials and manual scaling, which a rollback
+ * preserves. Jobs and setup services keep their current specs.
+ */
+function listRestored(draft: Draft, target: Release): readonly Entry[] {
+  const { view, stack } = draft.writer
+  const newest = listReleases(view, stack).find((release) => !isInProgress(release))
+  const deployed =
+    newest && new Map(contentOf(view, newest).services.map((each) => [each.name, specLeftBy(newest, each)]))
+  return contentOf(view, target).services.flatMap(({ spec, ...stored }) => {
+    const entry = { ...stored, isLeftover: false }
+    const service = findService(view, stack, entry.name)
+    const current = service?.spec
+    if (spec === undefined || entry.preStartOf !== '') return []
+    const isOneShot = [spec, current].some(runsOnce) || isSetup(service) || isSetupAfter(target, { ...entry, spec })
+    if (isOneShot) return current ? { ...entry, spec: current } : []
+    const secrets = referencesOf('secret', spec).map((reference) => toCurrentSecret(draft, reference, current))
+    const registryAuth = loginFor(imageOf(spec), current) || loginFor(imageOf(spec), spec)
+    const restored = withCurrentSlotVolumes({ ...entry, spec: withContainer(spec, { secrets, registryAuth }) }, current)
+    return { ...entry, spec: withManualScaling(restored, deployed?.get(entry.name), current) }
+  })
+}
+
+/**
+ * Points a reference at the current secret, so that a rollback does not bring back a rotated key. The current secret
+ * may be a newer version of the same file, or another secret at the same mount path.
+ */
+function toCurrentSecret(draft: Draft, reference: FileReference, current: ServiceSpec | undefined): FileReference {
+  const mounted = referencesOf('secret', current).find(({ file }) => file?.name === reference.file?.name)
+  if (mounted !== undefined) return { ...reference, objectId: mounted.objectId, objectName: mounted.objectName }
+  const old = draft.writer.view.get('secret', reference.objectId)
+  const bases = old ? [baseNameOf(old)] : [reference.objectName, reference.objectName.replace(/_v\d+$/, '')]
+  // The replacement must have the same owner, because a deployer may have chosen a name that matches another stack's
+  // secret.
+  const owner = old ? ownerOf(old.spec?.annotations?.labels) : draft.writer.stack
+  const found = bases
+    .flatMap((base) => findCurrentVersion(draft, 'secret', base) ?? [])
+    .find(({ spec }) => ownerOf(spec?.annotations?.labels) === owner)
+  return found ? { ...reference, objectId: found.id, objectName: nameOf(found) } : reference
+}
+
+/**
+ * Keeps a database's current spec if the target release stored its files elsewhere. The database would otherwise start
+ * with stale data, or empty.
+ */
+function keepDatabaseFiles(draft: Draft, entries: readonly Entry[]): readonly Entry[] {
+  const { view, stack } = draft.writer
+  return entries.map((entry) => {
+    if (getsItsFiles(draft, entry)) return entry
+    const service = findService(view, stack, entry.name)
+    const loss = service && describeLostDatabase(view, service, entry.spec)
+    if (service?.spec === undefined || loss === undefined) return entry
+    reportKept(draft, entry, `it ${loss}`)
+    return { ...entry, spec: service.spec }
+  })
+}
+
+function reportKept({ warnings }: Draft, { name }: Entry, risk: string): void {
+  warnings.push(`the database ${name} stays as it is: ${risk}; --older-databases changes it too`)
+}
+
+/**
+ * Keeps a database's current spec if the target release had an older server, or the versions cannot be compared. With
+ * `olderDatabases`, asks for consent instead.
+ */
+function planDatabases(
+  draft: Draft,
+  target: Release,
+  entries: readonly Entry[],
+  { olderDatabases }: RollbackTarget,
+): readonly Entry[] {
+  const { view, stack } = draft.writer
+  const running = listServices(view, stack).flatMap(({ spec }) => spec ?? [])
+  // Include the specs of later releases, because the files of a removed database still exist.
+  const since = listReleases(view, stack)
+    .filter(({ number }) => number > target.number)
+    .flatMap((release) => contentOf(view, release).services.flatMap((each) => specLeftBy(release, each) ?? []))
+  return entries.map((entry) => {
+    if (getsItsFiles(draft, entry)) return entry
+    const service = findService(view, stack, entry.name)
+    const isOther = (spec: ServiceSpec): boolean =>
+      isOtherServer(entry.spec, spec, entry.wasDatabase || (service !== undefined && runsDatabase(view, service)))
+    // Compare with the server that opened the files last.
+    const last = [...running, ...since].find(
+      (spec) => isOther(spec) || (nameOf({ spec }) === entry.name && sharesData(entry.spec, spec)),
+    )
+    if (last === undefined || !isOther(last) || compareImages(entry.spec, last) === 'newer') return entry
+    if (returnsToItsFiles(view, entry.spec, last)) return entry
+    const risk = `${formatImage(entry.spec)} may not be able to read files that ${formatImage(last)} has opened`
+    if (olderDatabases) {
+      draft.questions.push({ ID: `older-database:${entry.name}`, Text: `${entry.name}: ${risk}, and may corrupt them` })
+      return entry
+    }
+    if (nameOf({ spec: last }) !== entry.name || !running.includes(last))
+      throw refuse(target, `${risk}; --older-databases starts ${entry.name} all the same`)
+    reportKept(draft, entry, risk)
+    return { ...entry, spec: last }
+  })
+}
+
+/**
+ * Checks that the spec's configs still exist. A recreated config is refused if it belongs to a stack, because a
+ * deployer may have given it different data.
+ */
+function requireConfigs({ writer: { view } }: Draft, target: Release, spec: ServiceSpec): void {
+  // A config without an id gets new content.
+  for (const { objectId, objectName } of referencesOf('config', spec).filter((each) => each.objectId !== '')) {
+    const [found] = view.byName('config', objectName)
+    if (found === undefined || (found.id !== objectId && ownerOf(found.spec?.annotations?.labels) !== ''))
+      throw refuse(target, `its config ${objectName} was removed; deploy the files of that release instead`)
+  }
+}
+
+export function withNetworkNames({ writer }: Draft, content: ReleaseContent, spec: ServiceSpec): ServiceSpec {
+  const networks = (spec.task?.networks ?? []).map((config) => {
+    const known = writer.view.get('network', config.target)?.spec ?? content.networks[config.target]
+    return { ...config, target: nameOf({ spec: known }) || config.target }
+  })
+  return { ...spec, task: spec.task && { ...spec.task, networks } }
+}

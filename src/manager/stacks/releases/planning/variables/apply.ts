@@ -1,0 +1,221 @@
+/** Builds the request for a release that applies the stack's current variables to its running services. */
+import { isDeepStrictEqual } from 'node:util'
+import { Placement, ReleaseOrigin, ReleaseService, ReleaseState } from '../../../../../../proto/gen/objects.ts'
+import type { ReleaseContent, ServiceSpec } from '../../../../../../proto/gen/objects.ts'
+import { DesiredStack, type VariablesTarget } from '../../../../../../proto/gen/releases.ts'
+import { imagesIn, nameOf } from '../../../../../shared/access/index.ts'
+import { describeUnused, formatNames } from '../../../../../shared/api-types/stack-variables.ts'
+import { conflict, failedPrecondition, invalidArgument } from '../../../../../shared/base/errors.ts'
+import { withAnonymousVolumes } from '../../../../../shared/service-spec/slot-volumes.ts'
+import { containerOf } from '../../../../service-state.ts'
+import { listMissingRuns, listStackVolumes } from '../../../../volumes/index.ts'
+import { imageOf } from '../../model/databases.ts'
+import type { Draft } from '../draft.ts'
+import { contentOf, listReleases } from '../../model/records.ts'
+import { describeProject, withNetworkNames } from '../rollback.ts'
+import { withContainer } from '../../model/specs.ts'
+import { listServices } from '../../../../stack-index.ts'
+import { VariableChange } from './change.ts'
+import { listFiles, planPayloads, withKeptFiles, withPayloads } from './payloads.ts'
+import {
+  findRunningContent,
+  hashValue,
+  listChangedUses,
+  readRecord,
+  readStored,
+  type VariableRecord,
+} from '../../model/variable-record.ts'
+import { digestSettings, findSettingsChange, type SettingsChange } from './settings.ts'
+
+type Entry = ReleaseService & { readonly spec: ServiceSpec }
+
+/** A running service. */
+interface Subject {
+  readonly current: ServiceSpec
+  /** The service with its new settings, but still with its old environment. */
+  readonly entry: Entry
+  readonly hasNewSettings: boolean
+  /**
+   * True for a job whose release was rolled back, or whose run was undone by a restore. The job may have been the
+   * reason for that rollback or restore.
+   */
+  readonly isUndone: boolean
+}
+
+/**
+ * Returns the request that gives the running services the current values of the stack's variables.
+ * @throws failed-precondition `needs-deployment`; conflict `variables-changed`; invalid-argument `compose-file`,
+ * `bad-release`
+ */
+export function planApplication(draft: Draft, target: VariablesTarget): DesiredStack {
+  const { view, stack } = draft.writer
+  const content = findRunningContent(view, stack)
+  const record = readRecord(content)
+  if (record === undefined || listServices(view, stack).length === 0)
+    throw needsDeployment(draft, `no running release of ${stack} has a record of where its variables are used`)
+  const { changed: sent = DesiredStack.create() } = target
+  const settings = planSettings(draft, record, target)
+  const subjects = listSubjects(draft, content, record, sent)
+
+  const change = new VariableChange(draft, record, record.Sources)
+  const specs = subjects.map(({ entry }) => entry.spec)
+  const payloads = planPayloads(draft, record, change, specs)
+  const services = subjects.map((subject) => {
+    const spec = chooseSpec(draft, subject, withPayloads(change.withEnvironment(subject.entry.spec), payloads))
+    return { ...subject.entry, spec: withNetworkNames(draft, content, spec) }
+  })
+  const all = [...services, ...listSteps(sent, services)]
+  const written = all.filter(({ name }) => !draft.untouched.has(name))
+  draft.images.push(...subjects.flatMap(({ current }) => imagesIn(current.task)))
+
+  draft.variables = {
+    ...change.finish(listEmptied(settings)),
+    ...(settings && { Settings: settings.settings }),
+    newerJobs: (record.newerJobs ?? []).filter((name) => draft.untouched.has(name)),
+    undone: {},
+  }
+  warnOfUnused(draft, record, services)
+  askAboutFixedUses(draft, record, written.length > 0)
+  return { ...describeStack(draft, sent, listFiles(specs, payloads)), services: all }
+}
+
+/** Returns the request without its services. */
+function describeStack(
+  { writer: { view, stack } }: Draft,
+  sent: DesiredStack,
+  files: Partial<DesiredStack>,
+): DesiredStack {
+  const { networks, externalNetworks, keptSecrets, keptConfigs } = sent
+  const ofProject = listReleases(view, stack).find(
+    ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
+  )
+  return {
+    ...DesiredStack.create({ networks, externalNetworks, keptSecrets, keptConfigs }),
+    ...(ofProject && describeProject(ofProject, contentOf(view, ofProject))),
+    ...files,
+    externalSecrets: [...(files.externalSecrets ?? []), ...sent.externalSecrets],
+    externalConfigs: [...(files.externalConfigs ?? []), ...sent.externalConfigs],
+  }
+}
+
+/** Returns the change to the settings, after checking that the client built its specs from the current state. */
+function planSettings(draft: Draft, record: VariableRecord, target: VariablesTarget): SettingsChange | undefined {
+  const { view, stack } = draft.writer
+  const change = findSettingsChange(view, stack, record)
+  if (change === undefined && target.changed === undefined) return undefined
+  if (target.settingsDigest === '' || target.changed === undefined)
+    throw invalidArgument(
+      'bad-release',
+      `new values in settings need Services and SettingsDigest; "essaim stack env apply ${stack}" sends both`,
+    )
+  if (change === undefined || target.settingsDigest !== digestSettings(view, stack))
+    throw conflict('variables-changed', `${stack} or its variables have changed meanwhile; apply them again`)
+  const undone = change.names.filter((name) => record.undone?.[name] === hashValue(change.after.get(name) ?? ''))
+  if (undone.length > 0) {
+    const Text = `a rollback has returned to earlier values of ${formatNames(undone)}, and this would bring the newer ones back. To keep what runs, store its values with "essaim stack env set ${stack} NAME=value"`
+    draft.questions.push({ ID: 'undone-variables', Text, facts: undone.toSorted() })
+  }
+  return change
+}
+
+function listEmptied(change: SettingsChange | undefined): readonly string[] {
+  return change?.settings.Required.filter((name) => change.before.get(name) && !change.after.has(name)) ?? []
+}
+
+function listSubjects(
+  draft: Draft,
+  content: ReleaseContent,
+  { newerJobs = [] }: VariableRecord,
+  sent: DesiredStack,
+): readonly Subject[] {
+  const { view, stack } = draft.writer
+  const running = new Map(listServices(view, stack).flatMap(({ spec }) => (spec ? [[nameOf({ spec }), spec]] : [])))
+  const unknown = sent.services.find(({ name, preStartOf }) => !running.has(preStartOf || name))
+  if (unknown) throw invalidArgument('bad-release', `ApplyVariables cannot add the service ${unknown.name}`)
+  const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume))
+  const undone = new Set([...newerJobs, ...missing.map(({ name }) => name)])
+  return [...running].map(([name, current]) => {
+    const known = content.services.find((each) => each.name === name) ?? ReleaseService.create({ hasOrder: true })
+    const changed = sent.services.find((each) => each.name === name)
+    const spec = changed?.spec ? withKeptFiles(draft, sent, changed.spec) : current
+    // If the client copied a config from the running spec, it cannot tell which values the file set explicitly. The
+    // stored entry has that information.
+    const chooseEntry = (config: 'update' | 'rollback'): ReleaseService =>
+      changed === undefined || isDeepStrictEqual(spec[config], current[config]) ? known : changed
+    const { hasOrder, hasFailureAction } = chooseEntry('update')
+    const { hasRollbackOrder } = chooseEntry('rollback')
+    const dependsOn = (changed ?? known).dependsOn.filter(({ service }) => running.has(service))
+    const fields = { name, hasOrder, hasRollbackOrder, hasFailureAction, dependsOn, mayExit: known.mayExit }
+    const entry = { ...ReleaseService.create(fields), spec }
+    return { current, entry, hasNewSettings: changed !== undefined, isUndone: undone.has(name) }
+  })
+}
+
+/**
+ * Returns `next`, or the current spec if the service must stay untouched. Changing a job's spec runs the job, so undone
+ * jobs get a question or keep their spec.
+ */
+function chooseSpec(draft: Draft, subject: Subject, next: ServiceSpec): ServiceSpec {
+  const { current, entry, hasNewSettings, isUndone } = subject
+  const undone = `a rollback or a restore has undone the release of the job ${entry.name}`
+  if (hasNewSettings) {
+    if (isUndone && imageOf(next) === imageOf(current))
+      draft.questions.push({
+        ID: `undone-job:${entry.name}`,
+        Text: `${undone}, which would run again with the same image`,
+      })
+    return next
+  }
+  const differs = !isDeepStrictEqual(next, current)
+  if (differs && !isUndone) return next
+  if (differs) draft.warnings.push(`${undone}, so it does not run, and keeps its values until the next deployment`)
+  draft.untouched.add(entry.name)
+  return current
+}
+
+/**
+ * Returns the `pre_start` jobs with the environment, mounts, files and constraints of their services. The client does
+ * not know all of these values.
+ */
+function listSteps(sent: DesiredStack, services: readonly Entry[]): readonly Entry[] {
+  return sent.services.flatMap(({ spec, ...step }) => {
+    const service = services.find(({ name }) => name === step.preStartOf)?.spec
+    const inherited = containerOf(service && withAnonymousVolumes(service))
+    if (spec?.task === undefined || inherited === undefined) return []
+    const { mounts, secrets, configs } = inherited
+    const entries = [...inherited.env, ...(containerOf(spec)?.env ?? [])]
+    const env = [...new Map(entries.map((entry) => [entry.replace(/=.*/s, ''), entry])).values()].sort()
+    const constraints = service?.task?.placement?.constraints ?? []
+    const task = { ...spec.task, placement: Placement.create({ ...spec.task.placement, constraints }) }
+    return { ...step, spec: withContainer({ ...spec, task }, { env, mounts, secrets, configs }) }
+  })
+}
+
+function needsDeployment({ writer: { view, stack } }: Draft, why: string): Error {
+  const followsGit = Boolean(view.get('gitSource', stack)?.url) || view.byName('gitSource', stack).length > 0
+  const command = followsGit ? 'stack update --redeploy' : 'stack deploy'
+  return failedPrecondition('needs-deployment', `${why}; run "essaim ${command} ${stack}"`)
+}
+
+/**
+ * Asks about changed variables that only a deployment can apply, or throws if nothing else would change. They must not
+ * block the other changes, because a leaked key must always be replaceable.
+ */
+function askAboutFixedUses(draft: Draft, record: VariableRecord, hasOtherChanges: boolean): void {
+  const changed = listChangedUses(record, readStored(draft.writer.view, draft.writer.stack))
+  if (changed.length === 0) return
+  const why = `only a deployment can change ${formatNames(changed.map(({ Name, Place }) => `${Name} in ${Place}`))}`
+  if (!hasOtherChanges) throw needsDeployment(draft, why)
+  draft.questions.push({
+    ID: 'partial-variables',
+    Text: `${why}. The earlier value would stay there, and in settings such as images and labels`,
+  })
+}
+
+function warnOfUnused({ writer, warnings }: Draft, record: VariableRecord, services: readonly Entry[]): void {
+  const { view, stack } = writer
+  const deployed = new Set(record.Services.map(({ Name }) => Name))
+  for (const { name } of services.filter((each) => !deployed.has(each.name)))
+    warnings.push(`${name} keeps its values, because it was not part of the last deployment`)
+  warnings.push(...describeUnused(record.Sources.Usage, Object.keys(readStored(view, stack)), stack))
+}

@@ -1,0 +1,63 @@
+/** Finds the manual changes of services that `stack env apply` would overwrite. */
+import { ReleaseOrigin, ReleaseState, type Service, type ServiceSpec } from '../../../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../../../shared/access/index.ts'
+import type { ReleaseChange } from '../../../../../shared/api-types/releases.ts'
+import { formatNames } from '../../../../../shared/api-types/stack-variables.ts'
+import type { ReadView } from '../../../../store/index.ts'
+import { imageOf } from '../../model/databases.ts'
+import type { Draft } from '../draft.ts'
+import { contentOf, listReleases } from '../../model/records.ts'
+import { listFieldChanges, withContainer } from '../../model/specs.ts'
+
+/** A complete release that was not made by hand. */
+interface Baseline {
+  /** By the names of the services. */
+  readonly specs: ReadonlyMap<string, ServiceSpec | undefined>
+  /** The fields that it has set, as `formatField` names them. Undefined for a deployment, which sets all. */
+  readonly fields: ReadonlySet<string> | undefined
+}
+
+const formatField = (service: string, field: string): string => `${field} of ${service}`
+
+const listFields = ({ Name, Fields = [] }: ReleaseChange): readonly string[] =>
+  Fields.map(({ Field }) => formatField(Name, Field))
+
+/**
+ * Asks if the plan changes a field that differs from the release which has last set it.
+ * @param existing the services before the plan has changed them
+ */
+export function askAboutManualChanges({ writer, changes, questions }: Draft, existing: readonly Service[]): void {
+  const { view, stack } = writer
+  const baselines = listBaselines(view, stack)
+  const findBaseline = (field: string) => baselines.find(({ fields }) => fields?.has(field) ?? true) ?? baselines.at(-1)
+  const manual = changes.flatMap((change) => {
+    const current = existing.find((service) => nameOf(service) === change.Name)?.spec
+    return [...Map.groupBy(listFields(change), findBaseline)].flatMap(([baseline, fields]) => {
+      const released = baseline?.specs.get(change.Name)
+      if (current === undefined || released === undefined) return fields
+      const Fields = listFieldChanges(view, withoutDigest(released), withoutDigest(current), [])
+      const differing = new Set(listFields({ ...change, Fields }))
+      return fields.filter((field) => differing.has(field))
+    })
+  })
+  const Text = `the variables would undo these manual changes: ${formatNames(manual)}`
+  if (manual.length > 0) questions.push({ ID: 'manual-changes', Text, facts: manual })
+}
+
+/** An automatic image update changes only the digest. */
+const withoutDigest = (spec: ServiceSpec): ServiceSpec =>
+  withContainer(spec, { image: imageOf(spec).replace(/@.*/, '') })
+
+/** Returns the newest first. */
+function listBaselines(view: ReadView, stack: string): readonly Baseline[] {
+  return listReleases(view, stack)
+    .filter(({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES)
+    .map((release) => {
+      const { services, changesJson } = contentOf(view, release)
+      const changes = JSON.parse(changesJson || '[]') as readonly ReleaseChange[]
+      return {
+        specs: new Map(services.map(({ name, spec }) => [name, spec])),
+        fields: release.origin === ReleaseOrigin.DEPLOY ? undefined : new Set(changes.flatMap(listFields)),
+      }
+    })
+}

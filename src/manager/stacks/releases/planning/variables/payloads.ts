@@ -1,0 +1,98 @@
+/** Regenerates the content of secrets and configs from their templates, with new variable values. */
+import { SecretSpec, type FileReference, type ServiceSpec } from '../../../../../../proto/gen/objects.ts'
+import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
+import { nameOf } from '../../../../../shared/access/index.ts'
+import type { Draft } from '../draft.ts'
+import { baseNameOf, FILE_KINDS, findCurrentVersion, referencesOf, type PayloadKind } from '../files.ts'
+import { stackOfSpec } from '../../model/records.ts'
+import { withContainer } from '../../model/specs.ts'
+import type { VariableChange } from './change.ts'
+import type { VariableRecord } from '../../model/variable-record.ts'
+
+/** The new content of secrets and configs, by the id of the version that it replaces. */
+export type NewPayloads = ReadonlyMap<string, { readonly kind: PayloadKind; readonly spec: SecretSpec }>
+
+export const NO_PAYLOADS: NewPayloads = new Map()
+
+/**
+ * Returns the new content of the stack's own secrets and configs in these specs. Omits unchanged files.
+ * @throws invalid-argument `compose-file`, `release-too-large`
+ */
+export function planPayloads(
+  { writer: { view, stack } }: Draft,
+  { Payloads }: VariableRecord,
+  change: VariableChange,
+  specs: readonly ServiceSpec[],
+): NewPayloads {
+  const entries = FILE_KINDS.flatMap((kind) => {
+    const ids = new Set(specs.flatMap((spec) => referencesOf(kind, spec).map(({ objectId }) => objectId)))
+    const own = [...ids].flatMap((id) => view.get(kind, id) ?? []).filter(({ spec }) => stackOfSpec(spec) === stack)
+    return own.flatMap((file) => {
+      const name = baseNameOf(file)
+      const template = Payloads.find(({ Kind, Name }) => Kind === kind && Name === name)
+      if (template === undefined || file.spec === undefined) return []
+      const data = Buffer.from(change.after.expandLine(template.Content) ?? '')
+      if (data.equals(file.spec.data)) return []
+      const spec = SecretSpec.fromPartial({ ...file.spec, annotations: { ...file.spec.annotations, name }, data })
+      return [[file.id, { kind, spec }] as const]
+    })
+  })
+  return new Map(entries)
+}
+
+/**
+ * Resolves the stack's files that a spec refers to only by name to their current versions.
+ * @throws the errors of `actorOf`
+ */
+export function withKeptFiles(
+  draft: Draft,
+  { keptSecrets, keptConfigs }: Pick<DesiredStack, 'keptSecrets' | 'keptConfigs'>,
+  spec: ServiceSpec,
+): ServiceSpec {
+  const resolve = (kind: PayloadKind, kept: readonly string[]): readonly FileReference[] =>
+    referencesOf(kind, spec).map((reference) => {
+      const isKept = reference.objectId === '' && kept.includes(reference.objectName)
+      const file = isKept ? findCurrentVersion(draft, kind, reference.objectName) : undefined
+      return file ? { ...reference, objectId: file.id, objectName: nameOf(file) } : reference
+    })
+  return withContainer(spec, { secrets: resolve('secret', keptSecrets), configs: resolve('config', keptConfigs) })
+}
+
+/** Returns the names of the files whose current version has the new content already. */
+export function listCurrent(draft: Draft, payloads: NewPayloads): Pick<DesiredStack, 'keptSecrets' | 'keptConfigs'> {
+  const list = (kind: PayloadKind): readonly string[] =>
+    [...payloads.values()].flatMap((each) => {
+      const current = each.kind === kind ? findCurrentVersion(draft, kind, nameOf(each))?.spec : undefined
+      return current && Buffer.compare(current.data, each.spec.data) === 0 ? nameOf(each) : []
+    })
+  return { keptSecrets: list('secret'), keptConfigs: list('config') }
+}
+
+/** Refers to the changed files by their base names, as a deployment does. The planner then chooses their versions. */
+export function withPayloads(spec: ServiceSpec, payloads: NewPayloads): ServiceSpec {
+  const rename = (reference: FileReference): FileReference => {
+    const payload = payloads.get(reference.objectId)
+    return payload ? { ...reference, objectId: '', objectName: nameOf(payload) } : reference
+  }
+  return withContainer(spec, {
+    secrets: referencesOf('secret', spec).map(rename),
+    configs: referencesOf('config', spec).map(rename),
+  })
+}
+
+/** Returns the secrets and configs for the request of a release. */
+export function listFiles(specs: readonly ServiceSpec[], payloads: NewPayloads): Partial<DesiredStack> {
+  const listChanged = (kind: PayloadKind) =>
+    [...payloads.values()].filter((each) => each.kind === kind).map(({ spec }) => spec)
+  const listKept = (kind: PayloadKind) =>
+    specs
+      .flatMap((spec) => referencesOf(kind, spec))
+      .filter(({ objectId }) => objectId !== '')
+      .map(({ objectName }) => objectName)
+  return {
+    secrets: listChanged('secret'),
+    configs: listChanged('config'),
+    externalSecrets: listKept('secret'),
+    externalConfigs: listKept('config'),
+  }
+}

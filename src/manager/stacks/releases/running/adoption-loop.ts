@@ -1,0 +1,124 @@
+/**
+ * The leader's loop that adopts the anonymous volumes which no release has turned into slot volumes. Their tasks are
+ * from before an upgrade, or have an image that no manager could read, or that came with an update of one service.
+ */
+import { TaskState, type Service } from '../../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../../shared/access/index.ts'
+import type { Clock } from '../../../../shared/base/clock.ts'
+import { hasCode } from '../../../../shared/base/errors.ts'
+import type { Logger } from '../../../../shared/base/logger.ts'
+import type { Random } from '../../../../shared/base/random.ts'
+import { listAnonymousPaths } from '../../../../shared/service-spec/slot-volumes.ts'
+import { RoundLoop, type Cleanup } from '../../../round-loop.ts'
+import { isBeingReleased } from '../../../service-state.ts'
+import { LARGE_TRANSACTION, type Change, type ReadView, type Store } from '../../../store/index.ts'
+import { stateOf } from '../../../task-rules/task-life.ts'
+import { isPaused, isUpdating } from '../../../task-rules/update-status.ts'
+import { adoptVolumes, findAdoptionObstacle, listAdoptablePaths } from '../model/adoption.ts'
+import { listAdoptableTasks, listLiveTasks } from '../model/adoption.ts'
+import { hasSlotVolumes } from '../model/data-paths.ts'
+
+/** How often a service is checked while it waits for its release, its tasks or the end of an obstacle. */
+const RECHECK_MS = 1_000
+
+interface AdoptionComponents {
+  readonly store: Store
+  readonly clock: Clock
+  readonly random: Random
+  readonly logger: Logger
+}
+
+export class AdoptionLoop extends RoundLoop {
+  readonly #components: AdoptionComponents
+  /** The ids of the services that may have something to adopt. */
+  readonly #due = new Set<string>()
+
+  constructor(components: AdoptionComponents) {
+    super(components, { name: 'adoption' })
+    this.#components = components
+  }
+
+  protected follow(): readonly Cleanup[] {
+    const { store } = this.#components
+    const markAll = (view: ReadView): void => {
+      for (const { id } of view.list('service')) this.#due.add(id)
+    }
+    store.view(markAll)
+    const unsubscribe = store.onCommit(({ changes }) => {
+      const before = this.#due.size
+      if (changes.some(raisesLevel)) store.view(markAll)
+      for (const id of changes.flatMap(listConcernedServices)) this.#due.add(id)
+      if (this.#due.size > before) this.wake()
+    })
+    return [unsubscribe, () => this.#due.clear()]
+  }
+
+  protected async round(signal: AbortSignal): Promise<void> {
+    const { store } = this.#components
+    for (const id of [...this.#due]) {
+      const next = store.view((view) => decide(view, view.get('service', id)))
+      if (next.type === 'none') this.#due.delete(id)
+      if (next.type === 'adopt') await this.#adopt(id, signal)
+    }
+    if (this.#due.size > 0) this.wakeWithin(RECHECK_MS)
+  }
+
+  async #adopt(id: string, signal: AbortSignal): Promise<void> {
+    const { store, clock, random, logger } = this.#components
+    try {
+      await store.update(
+        (view) => {
+          const next = decide(view, view.get('service', id))
+          if (next.type !== 'adopt') return
+          adoptVolumes({ view, random, nowMs: clock.wallMs() }, id, next.paths)
+          logger.info({ service: next.name, paths: next.paths }, 'anonymous volumes become slot volumes')
+        },
+        signal,
+        LARGE_TRANSACTION,
+      )
+    } catch (error) {
+      // One huge service must not hold up the others.
+      if (!hasCode(error, 'transaction-too-large')) throw error
+      logger.warn({ service: id, error }, 'cannot adopt the anonymous volumes of a service')
+      this.#due.delete(id)
+    }
+  }
+}
+
+type Decision =
+  | { readonly type: 'none' | 'wait' }
+  | { readonly type: 'adopt'; readonly name: string; readonly paths: readonly string[] }
+
+function decide(view: ReadView, service: Service | undefined): Decision {
+  if (service?.spec === undefined || !isFromRelease(service) || !hasSlotVolumes(view)) return { type: 'none' }
+  const paths = listAdoptablePaths(view, service, service.spec)
+  if (paths.length === 0) return { type: 'none' }
+  const isBusy = isBeingReleased(view, service) || isUpdating(service) || isPaused(service)
+  const wouldReplace = listLiveTasks(view, service).length > listAdoptableTasks(view, service).length
+  if (isBusy || wouldReplace || findAdoptionObstacle(view, service, paths) !== undefined) return { type: 'wait' }
+  return { type: 'adopt', name: nameOf(service), paths }
+}
+
+/** Only releases set these fields. The services of Docker's client keep Swarm's meaning. */
+const isFromRelease = ({ behavesAsInCompose, joinsVolumes }: Service): boolean =>
+  behavesAsInCompose === true || joinsVolumes === true
+
+function raisesLevel(change: Change): boolean {
+  if (change.kind !== 'cluster') return false
+  const { object, previous } = change as Change<'cluster'>
+  return object.featureLevel !== previous?.featureLevel
+}
+
+/** A task with anonymous volumes has started, or the spec has changed, and with it what counts as data. */
+function listConcernedServices(change: Change): readonly string[] {
+  if (change.kind === 'service') {
+    const { object, previous } = change as Change<'service'>
+    return isFromRelease(object) && object.specVersion !== previous?.specVersion ? [object.id] : []
+  }
+  if (change.kind !== 'task') return []
+  const { object: task, previous } = change as Change<'task'>
+  const state = stateOf(task)
+  if (state < TaskState.STARTING || state > TaskState.RUNNING || (previous && stateOf(previous) === state)) return []
+  const imageVolumes = task.status?.container?.imageVolumes?.split(',') ?? []
+  return listAnonymousPaths(task.spec, imageVolumes).length > 0 ? [task.serviceId] : []
+}

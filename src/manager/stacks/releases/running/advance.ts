@@ -1,0 +1,98 @@
+/**
+ * Executes the steps of a running release. Each call changes at most one service, and records the step in the same
+ * transaction. So a new leader neither repeats nor skips a step.
+ */
+import { StepKind, StepState } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseStep } from '../../../../../proto/gen/objects.ts'
+import { isCancellation, type ReleaseCause } from '../../../../shared/causes/releases.ts'
+import { copy } from './copies.ts'
+import { advanceExchange, advanceStaging, advanceStart, advanceStop } from './data-steps.ts'
+import { finish, rollBack } from './ending.ts'
+import { followBuild, followDistribution } from './image-steps.ts'
+import { findInterference } from './interference.ts'
+import { findLiveTask } from '../model/observe.ts'
+import { awaitsNodes } from '../verifying/outages.ts'
+import { advancePoints } from './point-steps.ts'
+import { describeProgress } from './progress.ts'
+import { isDue } from './readiness.ts'
+import { hasEnded } from '../model/records.ts'
+import type { Run } from '../run.ts'
+import { advanceJob, advanceUpdate, advanceRemoval, advanceWatch } from './service-steps.ts'
+import { type StepResult, failed, CONTINUE, type ReleaseVerdict } from '../step-result.ts'
+
+/** Each function is called in every round, from when its step is due until the release ends. */
+const STEPS: Readonly<Partial<Record<StepKind, (run: Run, step: ReleaseStep) => StepResult>>> = {
+  [StepKind.BUILD]: followBuild,
+  [StepKind.DISTRIBUTE]: followDistribution,
+  [StepKind.COPY]: copy,
+  [StepKind.JOB]: advanceJob,
+  [StepKind.UPDATE]: advanceUpdate,
+  [StepKind.REMOVE]: advanceRemoval,
+  [StepKind.WATCH]: advanceWatch,
+  [StepKind.POINT]: advancePoints,
+  [StepKind.STAGE]: advanceStaging,
+  [StepKind.STOP]: advanceStop,
+  [StepKind.EXCHANGE]: advanceExchange,
+  [StepKind.START]: advanceStart,
+}
+
+export function advance(run: Run): void {
+  const interference = findInterference(run)
+  const result = interference ? failed(interference.cause, interference.service) : takeSteps(run)
+  if (result.kind === 'wrote') return
+
+  const verdict = result.kind === 'failed' ? result : undefined
+  const mayBeOutage = awaitsNodes(run, verdict !== undefined && blamesTasksOrRoutes(run, verdict))
+  if (verdict !== undefined && !mayBeOutage && !awaitsMigration(run, verdict)) {
+    rollBack(run, verdict)
+    return
+  }
+
+  const timeout = findTimeout(run)
+  if (timeout !== undefined) rollBack(run, { cause: timeout, service: '' })
+  else if (verdict === undefined && run.release.steps.every(hasEnded)) finish(run)
+}
+
+/**
+ * Advances the steps until one writes or fails. Started steps go first, so that a failure is noticed before another
+ * service is changed.
+ */
+function takeSteps(run: Run): StepResult {
+  const isPending = (index: number): boolean => run.release.steps[index]?.state === StepState.PENDING
+  const indexes = [...run.release.steps.keys()]
+  const started = indexes.filter((index) => !isPending(index))
+  for (const index of [...started, ...indexes.filter(isPending)]) {
+    // Read the list again, because starting or ending a step replaces it.
+    const { steps } = run.release
+    const step = steps[index]
+    if (step === undefined || (isPending(index) && !isDue(steps, step))) continue
+    const result = STEPS[step.kind]?.(run, step) ?? CONTINUE
+    if (result.kind !== 'continue') return result
+  }
+  return CONTINUE
+}
+
+function blamesTasksOrRoutes({ release }: Run, { service, cause }: ReleaseVerdict): boolean {
+  if ('route' in cause) return true
+  return release.steps.some((step) => step.name === service && step.watched && step.startedAtMs > 0)
+}
+
+/**
+ * Returns true if the rollback must wait for a running migration. Stopping a migration because another step has failed
+ * could leave the data half migrated.
+ */
+function awaitsMigration(run: Run, { cause, service }: ReleaseVerdict): boolean {
+  if (isCancellation(cause)) return false
+  return run.release.steps
+    .filter((step) => step.state === StepState.RUNNING && step.name !== service && run.isMigration(step))
+    .some((step) => findLiveTask(run.view, step.serviceId, false) !== undefined)
+}
+
+function findTimeout({ view, release, nowMs }: Run): ReleaseCause | undefined {
+  const { steps, deadlineMs, meta } = release
+  if (nowMs < deadlineMs) return undefined
+  const open = steps.find(({ state }) => state === StepState.RUNNING) ?? steps.find((step) => !hasEnded(step))
+  if (open === undefined) return undefined
+  const limitMs = deadlineMs - (meta?.createdAtMs ?? 0)
+  return { code: 'timed-out', limitMs, service: open.name, progress: describeProgress(view, release, open) }
+}

@@ -1,0 +1,79 @@
+/** Describes the progress of a step. It is computed on request, so that progress causes no writes. Pure. */
+import {
+  DependencyCondition,
+  StepKind,
+  StepState,
+  TaskState,
+  type Release,
+  type ReleaseStep,
+} from '../../../../../proto/gen/objects.ts'
+import { findTaskCause } from '../../../../shared/causes/tasks.ts'
+import { followCopies } from '../../../backup/index.ts'
+import { imagesState } from '../../images/index.ts'
+import { isLost, stateOf } from '../../../task-rules/task-life.ts'
+import type { ReadView } from '../../../store/index.ts'
+import { findEarlierRun, formatLostNode, formatProgress, observe } from '../model/observe.ts'
+import { isOpen } from './point-steps.ts'
+import { contentOf, findService, hasEnded, isDrivenByLeader, isWrite } from '../model/records.ts'
+import { describeUpgrade } from './upgrades.ts'
+
+/**
+ * Returns a short description of the step's progress, or '' if there is nothing to report.
+ * @param showsQuotes whether the reader may see the output of a health check, which can contain a password
+ */
+export function describeProgress(view: ReadView, release: Release, step: ReleaseStep, showsQuotes = false): string {
+  if (step.state === StepState.PENDING)
+    return isWrite(step) ? (describeUpgrade(view, step) ?? describeWait(view, release, step)) : ''
+  if (step.kind === StepKind.POINT) return describePoints(release, step)
+  if (step.state !== StepState.RUNNING) return ''
+  if (step.kind === StepKind.UPDATE && !step.watched) return ''
+  if (step.kind === StepKind.STOP) return 'its tasks are stopping'
+  if (step.kind === StepKind.COPY) return `copying ${followCopies(view, step).open.join(', ')}`.trim()
+  if (step.kind === StepKind.BUILD)
+    return (
+      imagesState(view, release.id).builds.find(({ service, state }) => service === step.name && state === 'running')
+        ?.progress ?? ''
+    )
+  const service = view.get('service', step.serviceId)
+  if (service === undefined) return step.serviceId === '' ? '' : 'its tasks are stopping'
+  if (service.jobStatus?.stopped === true) return 'its tasks are stopping'
+  const census = observe(view, service)
+  const isSlow = census.slots.some(([newest]) => findTaskCause(newest?.status)?.code === 'not-healthy-yet')
+  if (!isSlow) return formatProgress(view, census)
+  return `${formatProgress(view, census, showsQuotes)}; ${adviseOnSlowStart(view, release, step)}`
+}
+
+function adviseOnSlowStart(view: ReadView, release: Release, { kind, name, serviceId }: ReleaseStep): string {
+  const limit = 'it gets five minutes'
+  const hadService = contentOf(view, release).services.some((entry) => entry.name === name && entry.before)
+  const isDown = ![...view.tasks({ serviceId })].some((task) => stateOf(task) === TaskState.RUNNING)
+  if (kind !== StepKind.UPDATE || !hadService || !isDown || !isDrivenByLeader(release)) return limit
+  return `${limit}, and is down meanwhile; "essaim stack cancel ${release.stack}" rolls back now`
+}
+
+/** Describes why a pending step waits. Omits waits for other steps, because those steps show their own progress. */
+function describeWait(view: ReadView, { stack, steps }: Release, { kind, name, needs }: ReleaseStep): string {
+  if (steps.some(({ state }) => state === StepState.RUNNING)) return ''
+  for (const { service: other, condition } of needs) {
+    const service = findService(view, stack, other)
+    const isWritten = steps.some((step) => step.name === other && !hasEnded(step))
+    if (isWritten) return ''
+    if (service === undefined || condition === DependencyCondition.AFTER) continue
+    const observation = observe(view, service)
+    const count = condition === DependencyCondition.COMPLETED ? observation.completed : observation.ready
+    if (count < observation.desired) return `waits for ${other}: ${formatProgress(view, observation)}`
+  }
+  const earlier = kind === StepKind.JOB ? findEarlierRun(view, stack, name) : undefined
+  if (earlier === undefined) return ''
+  return `waits for its earlier run to end${isLost(view.get('node', earlier.nodeId)) ? `: ${formatLostNode(view, earlier)}` : ''}`
+}
+
+/** Lists the volumes with open or failed points. A user who sees a failure here can still cancel the release. */
+function describePoints({ points }: Release, { state }: ReleaseStep): string {
+  const open = state === StepState.RUNNING ? points.filter(isOpen) : []
+  const failed = points.filter(({ goal, failure }) => goal !== undefined && failure !== '')
+  return [
+    ...open.map(({ volumeName }) => volumeName),
+    ...failed.map(({ volumeName }) => `FAILED for ${volumeName}`),
+  ].join(', ')
+}
