@@ -5889,7 +5889,7 @@ components:
           description: A stack from which the volumes of this new stack are filled.
           type: string
         AdminOnly:
-          description: Makes a delegated stack admin-only. The release removes all other services, and keeps no image.
+          description: Refused if true, because delegation is permanent. Clients of version 0.4 can send it.
           type: boolean
         LimitsVariables:
           description: No stored value has chosen the client's files, variables or images. A delegated stack needs this.

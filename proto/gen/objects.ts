@@ -1035,8 +1035,6 @@ export interface Release {
   readonly user: string;
   /** Set if the user is a deployer. Each change is checked against the user's current permissions. */
   readonly deployerId: string;
-  /** It need not fit the stack's grants, and makes the stack admin-only when it completes. */
-  readonly reclaims?: boolean | undefined;
   readonly commit: string;
   readonly commitSubject?: string | undefined;
   readonly commitAuthor?: string | undefined;
@@ -2916,7 +2914,7 @@ export interface StoredUser {
    * own entry.
    */
   readonly previews: { [key: string]: string };
-  /** For the account of a stack: a deployer could write to it, or a commit has. Only `--admin-only` ends this. */
+  /** For the account of a stack: a deployer could write to it, or a commit has. This is permanent. */
   readonly delegated?:
     | boolean
     | undefined;
@@ -8478,7 +8476,6 @@ function createBaseRelease(): Release {
     rollbackTo: 0,
     user: "",
     deployerId: "",
-    reclaims: undefined,
     commit: "",
     commitSubject: undefined,
     commitAuthor: undefined,
@@ -8528,9 +8525,6 @@ export const Release = {
     }
     if (message.deployerId !== "") {
       writer.uint32(66).string(message.deployerId);
-    }
-    if (message.reclaims !== undefined) {
-      writer.uint32(2320).bool(message.reclaims);
     }
     if (message.commit !== "") {
       writer.uint32(74).string(message.commit);
@@ -8660,13 +8654,6 @@ export const Release = {
           }
 
           message.deployerId = reader.string();
-          continue;
-        case 290:
-          if (tag !== 2320) {
-            break;
-          }
-
-          message.reclaims = reader.bool();
           continue;
         case 9:
           if (tag !== 74) {
@@ -8837,7 +8824,6 @@ export const Release = {
     message.rollbackTo = object.rollbackTo ?? 0;
     message.user = object.user ?? "";
     message.deployerId = object.deployerId ?? "";
-    message.reclaims = object.reclaims ?? undefined;
     message.commit = object.commit ?? "";
     message.commitSubject = object.commitSubject ?? undefined;
     message.commitAuthor = object.commitAuthor ?? undefined;

@@ -127,10 +127,9 @@ export interface DesiredStack {
   /** Names of the stack's own files that keep their current data. */
   readonly keptSecrets: readonly string[];
   readonly keptConfigs: readonly string[];
-  /** See `InputsFrom` and `AdminOnly` of the Engine API's request. */
-  readonly inputsFrom?: number | undefined;
-  readonly reclaims?:
-    | boolean
+  /** See `InputsFrom` of the Engine API's request. */
+  readonly inputsFrom?:
+    | number
     | undefined;
   /** `Variables` and `Project` of that request. */
   readonly variablesJson?: string | undefined;
@@ -963,7 +962,6 @@ function createBaseDesiredStack(): DesiredStack {
     keptSecrets: [],
     keptConfigs: [],
     inputsFrom: undefined,
-    reclaims: undefined,
     variablesJson: undefined,
     projectJson: undefined,
     commitSubject: undefined,
@@ -1021,9 +1019,6 @@ export const DesiredStack = {
     }
     if (message.inputsFrom !== undefined) {
       writer.uint32(728).int64(message.inputsFrom);
-    }
-    if (message.reclaims !== undefined) {
-      writer.uint32(2320).bool(message.reclaims);
     }
     if (message.variablesJson !== undefined) {
       writer.uint32(882).string(message.variablesJson);
@@ -1162,13 +1157,6 @@ export const DesiredStack = {
 
           message.inputsFrom = safeInteger(reader.int64() as unknown as number);
           continue;
-        case 290:
-          if (tag !== 2320) {
-            break;
-          }
-
-          message.reclaims = reader.bool();
-          continue;
         case 110:
           if (tag !== 882) {
             break;
@@ -1234,7 +1222,6 @@ export const DesiredStack = {
     message.keptSecrets = object.keptSecrets?.map((e) => e) || [];
     message.keptConfigs = object.keptConfigs?.map((e) => e) || [];
     message.inputsFrom = object.inputsFrom ?? undefined;
-    message.reclaims = object.reclaims ?? undefined;
     message.variablesJson = object.variablesJson ?? undefined;
     message.projectJson = object.projectJson ?? undefined;
     message.commitSubject = object.commitSubject ?? undefined;

@@ -131,39 +131,34 @@ test('a plan tells a deployer nothing about the volumes and services of other st
   await boss.ok('DELETE /services/bank_web')
 })
 
-test("--admin-only keeps neither a deployer's image, nor its mounts in the place of the project's file", async () => {
-  await users.run('local', 'essaim user update mallory --stack-add ops; essaim stack grant ops --image tools')
-  await users.run('local', 'echo planted >plant.sh; essaim stack grant ops --host-folder $PWD/plant.sh')
-  await mallory.ok('POST /networks/create', { Name: 'ops_default', Driver: 'overlay', Labels: { [STACK]: 'ops' } })
-  const Mounts = [
-    { Type: 'volume', Source: 'ops_dir-start.sh', Target: '/start.sh' },
-    { Type: 'bind', Source: `${users.directory}/plant.sh`, Target: '/stop.sh' },
-  ]
-  await mallory.ok('POST /services/create', {
-    ...toSpec('tool'),
-    Name: 'ops_tool',
-    Labels: { [STACK]: 'ops', 'com.docker.stack.image': 'demo:1' },
-    TaskTemplate: { ContainerSpec: { Image: 'tools:1', Mounts }, Networks: [{ Target: 'ops_default' }] },
-  })
-  users.write('start.sh', 'honest')
-  const tool = {
-    image: 'demo:1',
-    cap_add: ['SYS_ADMIN'],
-    volumes: ['./start.sh:/start.sh:ro', './start.sh:/stop.sh:ro'],
+test("delegation is permanent, and a new stack takes the data but none of a deployer's services", async () => {
+  const writeStack = (file: string, keys: Json): void => {
+    const tool = { volumes: ['data:/data'], stop_grace_period: '100ms', ...keys }
+    users.write(file, JSON.stringify({ services: { tool }, volumes: { data: {} } }))
   }
-  users.write('ops.yml', JSON.stringify({ services: { tool: { ...tool, stop_grace_period: '100ms' } } }))
-  const deploy = 'essaim stack deploy --resolve-image changed -c ops.yml ops'
-  const errorOf = async (script: string): Promise<string> => (await users.try('local', script)).stderr
-  assert.match(await errorOf(`${deploy} --admin-only`), /essaim user update mallory --stack-rm ops/)
-  assert.match(await errorOf(`essaim user update mallory --stack-rm ops; ${deploy}`), /only an admin-only stack may/)
-  await users.run('local', withConsent(`${deploy} --admin-only`))
-  assert.equal(
-    await users.run('local', `essaim exec ops_tool.1 sh -c 'echo $NAME $(cat /start.sh /stop.sh)'`),
-    'honesthonest',
+  writeStack('hostile.yml', { image: 'tools:1' })
+  writeStack('ops.yml', { image: 'demo:1', cap_add: ['SYS_ADMIN'] })
+  await users.run(
+    'local',
+    'essaim user update mallory --stack-add ops; essaim stack grant ops --image tools --image demo',
   )
-  assert.notEqual((await users.try('local', 'essaim service rollback ops_tool')).status, 0)
-  assert.match(await errorOf('essaim user update mallory --stack-add ops'), /cannot delegate ops.* ops-admin/)
-  await users.run('local', 'essaim stack rm ops')
+  await users.run('local', 'docker context import mallory mallory.dockercontext')
+  await users.run(
+    'mallory',
+    `essaim stack deploy -c hostile.yml ops; essaim exec ops_tool.1 sh -c 'echo 42 >/data/orders'`,
+  )
+  await users.run('local', 'essaim user update mallory --stack-rm ops')
+
+  const errorOf = async (script: string): Promise<string> => (await users.try('local', script)).stderr
+  assert.match(await errorOf('essaim stack deploy -c ops.yml ops'), /only an admin-only stack may/)
+  const ofOldClient = await boss.call('POST /stacks/ops/releases', { Services: [], AdminOnly: true })
+  assert.match(ofOldClient.text, /no longer supported/)
+
+  await users.run('local', 'essaim stack rm --detach=false ops')
+  await users.run('local', withConsent('essaim stack deploy -c ops.yml --data-from ops ops2'))
+  assert.equal(await users.run('local', `essaim exec ops2_tool.1 sh -c 'echo $NAME $(cat /data/orders)'`), '42')
+  assert.match(await errorOf('essaim stack grant ops2'), /is admin-only/)
+  await users.run('local', 'essaim stack rm ops2')
 })
 
 test('a deployer cannot get the files of a foreign image as the seed of its volume', async () => {

@@ -44,7 +44,6 @@ export function desiredStackFromJson(stack: string, sent: Json.SentRelease, vers
     ...DesiredStack.create({ commit: Commit, prune: sent.Prune === true, dataFrom: sent.DataFrom ?? '' }),
     services: services.flatMap((service) => toServices(service, sent.RegistryAuth ?? {}, version)),
     builds,
-    reclaims: sent.AdminOnly,
     inputsFrom: sent.InputsFrom,
     variablesJson: sent.Variables && JSON.stringify(sent.Variables),
     projectJson: sent.Project && JSON.stringify(sent.Project),

@@ -11,8 +11,8 @@ import type { RouteContext } from '../route.ts'
 
 /** The parts of a request that pinning needs. `params` has the `id` of the service, if that exists. */
 export type PinRequest = Pick<RouteContext, 'signal' | 'version' | 'headers' | 'query' | 'params'> & {
-  /** Set for a spec from the stack's stored templates, or of a release that makes the stack admin-only. */
-  readonly source?: 'templates' | 'reclaim' | undefined
+  /** Set for a spec from the stack's stored templates. */
+  readonly source?: 'templates' | undefined
 }
 
 export interface PinnedImage {

@@ -60,14 +60,12 @@ export async function pinAll(
     throw badRelease('ResolveImage', `(--resolve-image) must be always with --pull, and not ${resolve}`)
   const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }
   const { services: existing } = await deps.control.listServices(ofStack, ctx.signal)
-  // A deployer may have chosen the running images, so a stack that becomes admin-only keeps none.
-  const source = sent.AdminOnly === true ? 'reclaim' : sent.ApplyVariables === true ? 'templates' : undefined
-  const earlier =
-    pulls || source === 'reclaim' ? [] : existing.length > 0 ? existing : await readRemovedServices(ctx, deps, stack)
+  const source = sent.ApplyVariables === true ? 'templates' : undefined
+  const earlier = pulls ? [] : existing.length > 0 ? existing : await readRemovedServices(ctx, deps, stack)
   const all = desired.services.map((service) => toSentService(service, sent))
   const pin = async (service: SentService): Promise<PinnedService | undefined> => {
     const { name, spec } = service
-    const current = source === 'reclaim' ? undefined : existing.find((each) => nameOf(each) === name)
+    const current = existing.find((each) => nameOf(each) === name)
     const order = { current, resolve, source, kept: findKeptVersion(service, all, earlier) } as const
     return spec && (await pinService(ctx, deps, { ...order, spec }).catch(rethrowFor(`service ${name}`)))
   }

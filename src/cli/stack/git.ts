@@ -120,7 +120,7 @@ function readLogin({ configDir }: Cli, domain: string): string {
  * @throws failed-precondition `automation-paused`, `git-slow` if the deployment does not start
  */
 export async function deployFromGit(cli: Cli, stack: string, options: OptionValues): Promise<number> {
-  const other = ['admin-only', 'data-from', 'store-variables', 'timeout', 'untracked', 'with-registry-auth'].find(
+  const other = ['data-from', 'store-variables', 'timeout', 'untracked', 'with-registry-auth'].find(
     (flag) => options[flag.replaceAll(/-(.)/g, (_, letter: string) => letter.toUpperCase())] !== undefined,
   )
   if (other !== undefined) throw invalidArgument('flag', `--${other} cannot be combined with --git`)

@@ -60,11 +60,9 @@ export async function readProject(
   if (typeof options['dataFrom'] === 'string') await warnOfVariables(cli, options['dataFrom'], stack, stackVariables)
   const [checkout, localFiles] = await Promise.all([describeCheckout(loaded, specs.Commit), findLocalFiles(loaded)])
   const given = (options['confirm'] as string[] | undefined) ?? []
-  // A deployer may have chosen the running mounts and images, so a stack that becomes admin-only takes none over.
-  const fresh = options['adminOnly'] === true && { Specs: [], EarlierSpecs: [...specs.Specs, ...specs.EarlierSpecs] }
   const known = {
     stack,
-    running: toRunningStack({ ...specs, ...fresh }),
+    running: toRunningStack(specs),
     isLocal: (path: string) => localFiles.has(path),
     isTracked: await findTrackedFiles(loaded),
   }
@@ -89,7 +87,6 @@ export async function readProject(
       ...checkout,
       ...(typeof options['dataFrom'] === 'string' && { DataFrom: options['dataFrom'] }),
       ...(Delegated === true && { LimitsVariables: true }),
-      ...(options['adminOnly'] === true && { AdminOnly: true }),
       DataChecks: checks,
       Prune: options['prune'] === true,
       ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,

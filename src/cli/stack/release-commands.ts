@@ -48,10 +48,6 @@ export const IMAGE_OPTIONS: readonly OptionSpec[] = [
 
 /** The options that decide what is deployed. */
 const PROJECT_OPTIONS: readonly OptionSpec[] = [
-  {
-    flags: '--admin-only',
-    help: 'Make a delegated stack admin-only, by a fresh release from your files (Essaim only)',
-  },
   COMPOSE_FILE,
   CONFIRM,
   {

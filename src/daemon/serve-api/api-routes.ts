@@ -165,7 +165,7 @@ export function createAdminDeps(
     control,
     clusterLogs,
     async pinImages(ctx, spec, current) {
-      const stack = ctx.source === 'reclaim' ? '' : ownerOf(spec.annotations?.labels)
+      const stack = ownerOf(spec.annotations?.labels)
       const account = stack === '' ? undefined : await findStackAccount(control, stack, ctx.signal)
       if (account?.delegated === true) {
         const { UserImages } = await import('../users/images.ts')

@@ -104,14 +104,9 @@ export function actAs(view: WriteView, userId: string, images: readonly string[]
 }
 
 const actAsAdmin = (view: WriteView): Actor => ({
-  ...actWithoutChecks(guardedView(view)),
-  claimService: (spec, reference) => claimForAdmin(view, 'updateService', { spec, reference }).spec ?? spec,
-})
-
-export const actWithoutChecks = (view: WriteView): Actor => ({
   user: undefined,
-  view,
-  claimService: (spec) => spec,
+  view: guardedView(view),
+  claimService: (spec, reference) => claimForAdmin(view, 'updateService', { spec, reference }).spec ?? spec,
   claimObject: (spec) => spec,
 })
 

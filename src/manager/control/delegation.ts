@@ -18,9 +18,8 @@ type Grant = Pick<MissingGrant, 'grant' | 'value'>
  */
 export function prepareDelegation(view: WriteView, stack: string): string {
   const wasDelegated = isDelegated(view, stack)
-  const isReclaiming = view.byName('release', stack).some(({ reclaims, endedAtMs }) => reclaims && endedAtMs === 0)
-  // The services of such a release need not fit the grants, and some are not stored yet.
-  if (!wasDelegated || isReclaiming) requireChangeable(view, stack)
+  // The services of a running release need not fit the grants, and some are not stored yet.
+  if (!wasDelegated) requireChangeable(view, stack)
   return wasDelegated ? '' : grantUses(view, stack)
 }
 

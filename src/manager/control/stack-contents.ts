@@ -23,15 +23,6 @@ export function listStackContents(view: ReadView, stack: string): readonly strin
   return phrases
 }
 
-/** Returns phrases for the data that deployers could write, and that a fresh release does not replace. */
-export function listKeptContents(view: ReadView, stack: string): readonly string[] {
-  const { secrets, configs, variables, volumes, backups } = listNames(view, stack)
-  const account = findAccount(view, stack)
-  const directories = grantsOf(account, 'HostFolders').filter((path) => !path.endsWith(':ro'))
-  const allVolumes = [...volumes, ...grantsOf(account, 'Volumes')]
-  return toPhrases({ volumes: allVolumes, backups, 'host directories': directories, secrets, configs, variables })
-}
-
 const toPhrases = (lists: Readonly<Record<string, readonly string[]>>): string[] =>
   Object.entries(lists)
     .filter(([, names]) => names.length > 0)

@@ -67,7 +67,7 @@ function advise(user: StoredUser, remedy: Remedy | undefined): string {
   if (remedy !== undefined && 'advice' in remedy) return remedy.advice
   if (isPreview(user)) return 'no preview may'
   if (isStackAccount(user))
-    return `only an admin-only stack may: deploy it with --admin-only, or move the service to another Compose file, and let an admin deploy that as the stack ${stackOf(user)}-admin`
+    return `only an admin-only stack may: move the service to another Compose file, and let an admin deploy that as the stack ${stackOf(user)}-admin`
   if (remedy === undefined || 'option' in remedy || remedy[0] !== 'Stacks') return 'only an admin may'
   if (parentOf(user, remedy[1]) !== undefined) return 'it is a preview, which follows its branch'
   return `an admin can allow it with "essaim user update ${nameOf(user)} --stack-add ${remedy[1]}"`

@@ -8,6 +8,6 @@ export function toGrantsProblem({ stack, services, options }: UndecidedStack): P
     subject: { type: 'stack', id: '', name: stack, stack },
     message: `Only admins can change the delegated stack ${stack}, because these services exceed its grants`,
     detail: services.join(', '),
-    advice: `It keeps running. An admin must ${fix}, or make it admin-only with "essaim stack deploy --admin-only ${stack}"`,
+    advice: `It keeps running. An admin must ${fix}`,
   })
 }

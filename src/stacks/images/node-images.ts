@@ -18,7 +18,6 @@ const NEW_LOG_MS = 10 * 60_000
 
 /**
  * Returns the name of a build's cache. In a delegated stack, admins have their own, which may contain their secrets.
- * Neither of these two is used once the stack is admin-only.
  */
 export function toScope(stack: string, { isOfDeployer, isOfAdmin }: Pick<BuildOrder, 'isOfDeployer' | 'isOfAdmin'>) {
   if (!isOfDeployer) return stack

@@ -141,7 +141,7 @@ function delegate(view: WriteView, { id, adminRights }: GitSource, change: Stack
   if (change.AdminRights === true && (findAccount(view, id).delegated === true || listDeployers(view, id).length > 0))
     throw failedPrecondition(
       'admin-only',
-      `--git-admin needs an admin-only stack, but ${id} is delegated; first run "essaim stack deploy --admin-only ${id}" in a checkout`,
+      `--git-admin needs an admin-only stack, but ${id} is delegated, which is permanent; deploy a new stack with "--data-from ${id}" from a checkout, and connect that`,
     )
   return adminRights ? '' : prepareDelegation(view, id)
 }

@@ -14,8 +14,6 @@ interface BuildContext {
   readonly stack: string
   /** The release's user; '' for an admin. */
   readonly deployerId: string
-  /** As in `Release`. Such a release reuses no image. */
-  readonly reclaims?: boolean | undefined
 }
 
 /**
@@ -58,7 +56,7 @@ function createBuild({ deployerId }: BuildContext, spec: BuildSpec): ImageBuild 
  * @param users the services that get the image
  */
 function findReusable(context: BuildContext, spec: BuildSpec, users: readonly ServiceSpec[]): ImageBuild | undefined {
-  if (spec.noCache || spec.pull || context.reclaims === true) return undefined
+  if (spec.noCache || spec.pull) return undefined
   const build = findNewest(context, spec)
   if (build === undefined || build.lost || seemsLost(context.view, build, users)) return undefined
   return fitsNodes(context.view, spec, build, users) ? build : undefined

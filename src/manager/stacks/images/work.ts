@@ -127,7 +127,7 @@ function listKnownBases(view: ReadView, stack: string, deployerId: string): Buil
 /** Returns the current permissions of a release's builds, or undefined if they have those of an admin. */
 function requirePermissions(view: ReadView, { id, stack }: ReleaseImages): StoredUser | undefined {
   const release = view.get('release', id)
-  if (release === undefined || release.reclaims === true) return undefined
+  if (release === undefined) return undefined
   if (release.deployerId === ADMIN) return findAdminsAccess(view, stack)?.user
   const user = findDeployer(view, release.deployerId)
   if (user !== undefined && mayDeploy(user, stack)) return inStack(user, findAccount(view, stack))

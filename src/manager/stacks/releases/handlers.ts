@@ -22,7 +22,6 @@ import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
 import { rollBack, stopWaiting } from './running/ending.ts'
 import { planRelease, type PlannedRelease } from './planning/plan.ts'
 import { watchRoutes } from './planning/routes.ts'
-import { isReclaiming } from './planning/reclaim.ts'
 import { watch } from './running/recording.ts'
 import { addRelease, contentOf, isDrivenByLeader, isInProgress, listReleases, releaseId } from './model/records.ts'
 import { MAX_CONTENT_BYTES, sizeOf } from './model/records.ts'
@@ -215,7 +214,6 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
     number: 0,
     user,
     deployerId: callerIdOf(call),
-    reclaims: isReclaiming(request),
   })
   store.draft((view) => {
     actorOf(writerOf(view))
@@ -224,7 +222,7 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   })
   const planned = plan(parts, request, call)
   requireConsent(planned.shown, request)
-  if (request.git === undefined && !isReclaiming(request) && store.view((view) => isRepetition(view, stack, planned))) {
+  if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) {
     await store.update((view) => renewVariables(view, stack, planned))
     return planned.number - 1
   }
@@ -291,7 +289,6 @@ function start(
     commitSubject: planned.commitSubject,
     commitAuthor: planned.commitAuthor,
     acceptedRisks: planned.acceptedRisks,
-    reclaims: isReclaiming(request) || undefined,
     createdAtMs: readDate(parts.clock).latestMs,
     deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
     steps,

@@ -84,13 +84,13 @@ export class Run {
 
   constructor(context: RunContext, release: Release) {
     const { view, random, nowMs } = context
-    const { stack, number, user, deployerId, reclaims } = release
+    const { stack, number, user, deployerId } = release
     this.context = context
     this.view = view
     this.nowMs = nowMs
     this.awakeSinceMs = context.awakeSinceMs
     this.content = contentOf(view, release)
-    this.writer = { view, random, nowMs, stack, number, user, deployerId, reclaims }
+    this.writer = { view, random, nowMs, stack, number, user, deployerId }
     this.memory = context.memoryOf(release)
     this.#release = release
     this.#stored = release

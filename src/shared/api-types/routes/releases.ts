@@ -233,7 +233,7 @@ export const ReleaseRequest = z.object({
   RegistryAuth: z.optional(TEXT_MAP),
   /** A stack from which the volumes of this new stack are filled. */
   DataFrom: z.optional(TEXT),
-  /** Makes a delegated stack admin-only. The release removes all other services, and keeps no image. */
+  /** Refused if true, because delegation is permanent. Clients of version 0.4 can send it. */
   AdminOnly: z.optional(FLAG),
   /** No stored value has chosen the client's files, variables or images. A delegated stack needs this. */
   LimitsVariables: z.optional(FLAG),

@@ -15,7 +15,6 @@ const REFUSED = { code: 'not-granted' }
 const web = (sketch: ServiceSketch = {}) => toRequest({ services: { web: sketch } })
 const withSecret = (secret: string, sketch: ServiceSketch = {}) =>
   toChangedRequest({ services: { web: { secret, ...sketch } } }, { externalSecrets: [`shop_${secret}`] })
-const toReclaim = (sketch: ServiceSketch) => toChangedRequest({ services: { web: sketch } }, { reclaims: true })
 
 test('delegating a stack grants it what it uses, and no release adds a grant', async () => {
   const team = await Team.start()
@@ -148,61 +147,4 @@ test("a name in a deployer's release does not lead an admin's rollback into a la
   )
   await team.createSecret('admin', 'shop_eu_key', { [STACK_LABEL]: 'shop_eu' })
   await assert.rejects(team.scene.begin(toRollback(1)), /may not use the secret shop_eu_key/)
-})
-
-test('--admin-only needs the deployers to be gone, asks about their data, and leaves none of their code', async () => {
-  const team = await Team.start()
-  const { scene } = team
-  const request = toReclaim({ directory: '/etc' })
-  await team.setVariables('mallory', { RUN: 'id' })
-  await team.createSecret('mallory', 'shop_key')
-  await team.as('mallory', () => scene.deploy({ services: { web: { image: 'app:mallory' }, extra: {} } }))
-  await assert.rejects(
-    team.as('mallory', () => scene.plan(toReclaim({}))),
-    REFUSED,
-  )
-  await assert.rejects(scene.plan(request), /essaim user update mallory --stack-rm shop/)
-  await team.removeDeployers()
-  await assert.rejects(scene.begin(request), { code: 'not-confirmed', message: /secrets: shop_key; variables: RUN/ })
-  const begun = await scene.begin(await scene.accept(request, 'admin-only'))
-  await assert.rejects(team.add('mallory'), { code: 'release-in-progress' })
-  await scene.end(begun)
-  assert.deepEqual([team.isDelegated, scene.listRunning()], [false, ['shop_web app:1']])
-  assert.deepEqual(
-    (await scene.history()).map(({ Number }) => Number),
-    [2],
-  )
-  const { id, previousSpec } = scene.service('shop_web') ?? assert.fail()
-  assert.deepEqual([previousSpec, scene.view.get('serviceVersions', id)], [undefined, undefined])
-})
-
-test('--admin-only replaces the tasks of an unchanged service, in which a deployer may have had a shell', async () => {
-  const team = await Team.start()
-  const { scene } = team
-  await team.as('mallory', () => scene.deploy(web()))
-  const before = scene.running().map(({ taskId }) => taskId)
-  await team.removeDeployers()
-  await scene.deploy(await scene.accept(toReclaim({}), 'admin-only'))
-  assert.deepEqual(
-    scene.running().map(({ taskId }) => before.includes(taskId)),
-    [false],
-  )
-})
-
-test('a stack stays delegated if its release with --admin-only fails', async () => {
-  const team = await Team.start()
-  const { scene } = team
-  await team.as('mallory', () => scene.deploy(web({ image: 'app:mallory' })))
-  await team.removeDeployers()
-  const { State } = await scene.deploy(await scene.accept(toReclaim({ directory: '/etc', exits: 1 }), 'admin-only'))
-  assert.deepEqual([State, team.isDelegated, scene.listRunning()], ['failed', true, ['shop_web app:mallory']])
-  await assert.rejects(scene.begin(toRollback(2)))
-  await team.add('mallory')
-  const rollback = {
-    reference: 'shop_web',
-    version: scene.service('shop_web')?.meta?.version,
-    rollback: true,
-    registryAuthFrom: '',
-  }
-  await assert.rejects(team.as('mallory', () => scene.ask(ControlService.updateService, rollback)))
 })

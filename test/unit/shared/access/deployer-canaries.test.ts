@@ -1,6 +1,6 @@
 /**
- * An admin and two deployers act in any order. The stack starts admin-only, and the admin delegates it or takes it
- * back at any time. All that mallory writes is a canary: it has her name in it. No service may ever have both a canary
+ * An admin and two deployers act in any order. The stack starts admin-only, and the admin delegates it
+ * at any time. All that mallory writes is a canary: it has her name in it. No service may ever have both a canary
  * and something that her stack cannot be granted.
  *
  * volume-canaries.test.ts adds running tasks, volumes and a hostile worker. essaimd decides about images, so
@@ -65,7 +65,6 @@ const action = fc.oneof(
       ),
     }),
   },
-  { weight: 2, arbitrary: fc.record({ kind: kind('take back'), member, project }) },
   { weight: 3, arbitrary: fc.record({ kind: kind('env apply'), member }) },
   {
     weight: 4,
@@ -185,23 +184,7 @@ async function perform(team: Team, step: Action): Promise<unknown> {
     case 'create shop_eu':
       await removeSecret(team, 'admin', 'shop_eu_key')
       return team.createSecret('admin', 'shop_eu_key', { [STACK_LABEL]: 'shop_eu' })
-    case 'take back':
-      return takeBack(team, step.project)
   }
-}
-
-/** The admin trusts none of the data that the question lists, and its client keeps no image and no volume. */
-async function takeBack(team: Team, { image, hasDirectory }: Project): Promise<void> {
-  const { scene } = team
-  await team.removeDeployers()
-  await team.setVariables('admin', {}, Object.keys(scene.view.get('stackVariables', 'shop')?.values ?? {}))
-  if (scene.service('shop_web')) await scene.update('shop_web', (spec) => withContainer(spec, { secrets: [] }))
-  for (const { spec } of [...scene.view.list('secret')])
-    if (ownerOf(spec?.annotations?.labels) === 'shop') await removeSecret(team, 'admin', spec?.annotations?.name ?? '')
-  const fresh = { image: image === 'kept' ? 'named' : image, hasDirectory, hasPath: false, secret: 'none' } as const
-  const request = toDeployment(team, 'admin', fresh)
-  const value = { ...desiredStackOf(request), reclaims: true }
-  await release(team, 'admin', await scene.accept({ ...request, target: { $case: 'desired', value } }, 'admin-only'))
 }
 
 async function removeSecret(team: Team, user: Member, reference: string): Promise<void> {
@@ -227,8 +210,7 @@ test("nobody gains anything through another user's action, in whatever order the
   const seen = new Set<string>()
   const property = fc.asyncProperty(fc.array(action, { maxLength: 40, size: 'max' }), async (steps) => {
     const team = await Team.start()
-    await team.createSecret('mallory', 'shop_key', { 'essaim.stack.file': 'bank_pw' })
-    await team.createSecret('mallory', 'shop_eu_key')
+    await team.createSecret('admin', 'shop_key')
     for (const step of steps) {
       await perform(team, step).catch((error: unknown) => {
         if (!(error instanceof EssaimError) || error.class === 'internal') throw error

@@ -87,7 +87,7 @@ test('the leader refuses a malformed change, and does not quote it', async (t) =
 
 test('--git-admin is refused for a stack that has or had deployers', async (t) => {
   const { change, store } = await startScene(t)
-  const refusal = { code: 'admin-only', message: /essaim stack deploy --admin-only shop/ }
+  const refusal = { code: 'admin-only', message: /--data-from shop/ }
   await change('', { URL })
   await assert.rejects(change('', { URL, AdminRights: true }), refusal)
   await store.update((view) => {

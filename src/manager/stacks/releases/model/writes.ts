@@ -11,7 +11,7 @@ import { refusal, withConstraintOf } from '../../../../shared/access/index.ts'
 import { notImplemented } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import type { Random } from '../../../../shared/base/random.ts'
-import { actAs, actWithoutChecks, type Actor } from '../../../control/as-user.ts'
+import { actAs, type Actor } from '../../../control/as-user.ts'
 import { find } from '../../../control/references.ts'
 import { addService, changeService } from '../../../control/services.ts'
 import { validateServiceSpec } from '../../../control/validate/service.ts'
@@ -35,15 +35,13 @@ export interface Writer {
   /** As in `Release`. */
   readonly user: string
   readonly deployerId: string
-  readonly reclaims?: boolean | undefined
 }
 
 /**
  * Returns the actor through which the release writes, with the current permissions of the release's user.
  * @throws permission-denied `not-granted` if the user may not deploy the stack; the errors of `actAs`
  */
-export function actorOf({ view, deployerId, stack, reclaims }: Writer, images: readonly string[] = []): Actor {
-  if (reclaims === true && deployerId === ADMIN) return actWithoutChecks(view)
+export function actorOf({ view, deployerId, stack }: Writer, images: readonly string[] = []): Actor {
   const actor = actAs(view, deployerId, images)
   if (actor.user === undefined || mayDeploy(actor.user, stack)) return actor
   throw refusal(actor.user, '', `change the stack ${stack}`, ['Stacks', stack])

@@ -40,7 +40,6 @@ import { planSeeds } from './seeds.ts'
 import { planServices, type ServicePlan } from './services.ts'
 import { planAdoptions } from './slot-volumes.ts'
 import { planSocket } from './socket.ts'
-import { isReclaiming, planReclaim } from './reclaim.ts'
 import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } from '../model/records.ts'
 import { planRollback } from './rollback.ts'
 import { planTakeovers } from './takeovers.ts'
@@ -84,7 +83,7 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   const { view } = context
   const { stack, user, target } = request
   const number = (listReleases(view, stack)[0]?.number ?? 0) + 1
-  const writer = { ...context, stack, user, number, reclaims: isReclaiming(request) }
+  const writer = { ...context, stack, user, number }
   const deployer = actorOf(writer).user
   if (deployer !== undefined) actForStack({ user: deployer, facts: view, images: [] }, stack)
   if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')
@@ -101,7 +100,7 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
     return planStack(draft, request, planApplication(draft, { ...target.value, changed }), 0)
   }
   if (target.$case === 'desired') {
-    const desired = writer.reclaims ? planReclaim(draft, target.value) : target.value
+    const desired = target.value
     containIfNew(view, stack)
     draft.questions.push(...desired.questions.map(({ id, text }) => ({ ID: id, Text: text })))
     draft.dataFrom = desired.dataFrom

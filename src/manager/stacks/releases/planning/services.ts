@@ -258,8 +258,7 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
   const current = findService(view, stack, sent.name)
   const task = sent.spec.task && {
     ...withoutNeedlessUserns(draft.writer, sent.spec.task, current),
-    // A deployer may have changed the files of a container.
-    forceUpdate: (current?.spec?.task?.forceUpdate ?? 0) + (draft.writer.reclaims === true ? 1 : 0),
+    forceUpdate: current?.spec?.task?.forceUpdate ?? 0,
   }
   if (draft.untouched.has(sent.name) && current?.spec)
     return { ...UNCHANGED, current, entry: { ...sent, ...readTraits(current), spec: current.spec } }

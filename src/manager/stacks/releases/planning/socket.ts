@@ -56,7 +56,7 @@ function getsSocket(writer: Writer, entry: ReleaseService): boolean {
   // It may be meant for a dockerd that runs beside Essaim.
   if (running.some(isDockerSocket)) return false
   // A delegated stack is refused for either socket, so its error names the one in the file.
-  return writer.reclaims === true || !isDelegated(writer.view, writer.stack) || running.includes(ESSAIM_SOCKET)
+  return !isDelegated(writer.view, writer.stack) || running.includes(ESSAIM_SOCKET)
 }
 
 function withSocket(spec: ServiceSpec): ServiceSpec {

@@ -21,7 +21,6 @@ import { CRASHES_AT_FIRST_START, failureActionOf } from '../verifying/verify.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from '../model/observe.ts'
 import { FILE_KINDS, isFileNeeded } from '../planning/files.ts'
 import { isHeldByPoint } from './point-steps.ts'
-import { completeReclaim, forgetOneService } from '../planning/reclaim.ts'
 import { hasEnded, isChange, isSameVersion, newStep, contentOf, listReleases, removeRelease } from '../model/records.ts'
 import { awaitsRecovery, noteDataRollback } from '../verifying/recovery.ts'
 import type { Run } from '../run.ts'
@@ -333,10 +332,6 @@ export function finish(run: Run): void {
   // Cleaning up the copies needs its own transaction.
   if (hasFailed && endCopies(run)) return
   if (hasFailed) noteDataRollback(run)
-  if (!hasFailed && release.reclaims === true) {
-    if (forgetOneService(run)) return
-    completeReclaim(run)
-  }
   const failedState = release.cancelled ? ReleaseState.CANCELLED : ReleaseState.FAILED
   run.change({ state: hasFailed ? failedState : ReleaseState.COMPLETE, endedAtMs: run.context.dateMs })
   // Save first: once the release has ended, it no longer holds the objects that its rollback would need.

@@ -134,8 +134,7 @@ function write(run: Run, step: ReleaseStep): StepResult {
   const upgrading = awaitUpgrade(run, step)
   if (upgrading !== undefined) return upgrading
 
-  const forced = run.release.reclaims === true ? spec : run.serviceOf(step.name)?.spec
-  const forceUpdate = forced?.task?.forceUpdate ?? 0
+  const forceUpdate = run.serviceOf(step.name)?.spec?.task?.forceUpdate ?? 0
   const task = spec.task && { ...spec.task, forceUpdate }
   return attempt(step, () => {
     const { service } = deployService(run.writer, { ...entry, spec: { ...spec, task } })

@@ -69,14 +69,12 @@ async function wouldBuild(scene: ReleaseScene, request: ReleaseRequest): Promise
   return JSON.stringify((await scene.plan(request)).Changes).includes('(a new build)')
 }
 
-test("an admin takes a deployer's image, but not into a release that makes the stack admin-only", async () => {
+test("an admin takes a deployer's image, but only within the stack's grants", async () => {
   const scene = await withDeployer()
   await deploy(scene, DEPLOYER, project())
   assert.deepEqual((await scene.plan(project())).Changes, [])
   assert.equal(await wouldBuild(scene, project({ directory: '/srv/shop' })), false)
   await assert.rejects(scene.plan(project({ directory: '/etc' })), { code: 'not-granted' })
-  await write(scene, (view) => view.remove('user', 'u1'))
-  assert.equal(await wouldBuild(scene, project({}, { reclaims: true })), true)
 })
 
 test("a user who takes another's image does not inherit its base images", async () => {
