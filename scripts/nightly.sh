@@ -18,11 +18,11 @@ run_tests='npm test -- --complete --no-repeat'
 
 STEPS=(
   sim fuzz chaos chaos-replicated seeded compose traefik haproxy-3 escape-runc escape-unchecked apps apps-runc
-  slowest-data slowest-stacks slowest-cluster
+  rest-integration rest-escape rest-data rest-stacks rest-cluster
   long-data long-replication long-stacks long-machines long-cluster long-undo openapi dockerfiles cgroup-v2
   sweep-{startup,manager,run,exec,connect,release,prune,move,backup,restore,point,join}
 )
-# Prints the step of a file in test/slowest.txt or test/long. The last pattern of each takes all other files.
+# Prints the step of a file that is not in the gate. The last pattern takes all other files.
 step_of() {
   case $1 in
     test/long/undo.test.ts) echo long-undo ;;
@@ -31,13 +31,16 @@ step_of() {
     test/long/*@(machines|install|migrate)*) echo long-machines ;;
     test/long/*@(dashboard|deployer|git|public|release)*) echo long-stacks ;;
     test/long/*) echo long-cluster ;;
-    *@(backup|data|moves|restore|volume)*) echo slowest-data ;;
-    *@(command|dashboard|git|http|incidents|metrics|release|stack)*) echo slowest-stacks ;;
-    *) echo slowest-cluster ;;
+    test/apps/*) echo apps ;;
+    test/integration/* | test/traefik/*) echo rest-integration ;;
+    test/escape/*) echo rest-escape ;;
+    *@(backup|data|moves|restore|volume)*) echo rest-data ;;
+    *@(command|dashboard|git|http|incidents|metrics|release|stack)*) echo rest-stacks ;;
+    *) echo rest-cluster ;;
   esac
 }
 files_of() {
-  for file in $(grep '^test/' test/slowest.txt) test/long/*.test.ts; do
+  for file in $(node test/runner/main.ts --list rest); do
     [ "$(step_of "$file")" != "$1" ] || printf '%s ' "$file"
   done
 }
@@ -61,7 +64,7 @@ command_of() {
     escape-* | apps) echo "$seeded $run_tests $1" ;;
     # inside.test.ts compares crun with runc.
     apps-runc) echo "$seeded ESSAIM_TEST_RUNTIME=runc $run_tests" test/apps/!(inside).test.ts ;;
-    slowest-*) echo "$seeded $run_tests $(files_of "$1")" ;;
+    rest-*) echo "$seeded $run_tests $(files_of "$1")" ;;
     long-*) echo "$seeded ROUNDS=$minutes ESSAIM_TEST_ROUNDS=$((2 * minutes)) $run_tests $(files_of "$1")" ;;
   esac
 }

@@ -2,6 +2,7 @@
  * A worker fails, or is disconnected and returns. Each of its tasks is replaced once, and no traffic goes to a dead
  * address.
  */
+// Runs alone: other clusters would delay the heartbeats on which a failover depends.
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'

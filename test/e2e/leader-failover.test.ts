@@ -1,4 +1,5 @@
 /** The leader's process or machine fails. The other managers continue, and no acknowledged write is lost. */
+// Runs alone: other clusters would delay the heartbeats on which a failover depends.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { TestCluster, eventually, type TestHost } from '../kit/cluster.ts'

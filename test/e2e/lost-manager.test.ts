@@ -2,6 +2,7 @@
  * The only manager loses power, and its tasks end. The other nodes detect this by themselves, and send no traffic to a
  * dead address.
  */
+// Runs alone: other clusters would delay the heartbeats on which a failover depends.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'

@@ -1,4 +1,5 @@
 /** What a cluster does and says when a node kills for lack of memory. See also test/kit/memory-survivors.ts. */
+// Runs alone: a node must get the CPU in time to react to the use of memory.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'

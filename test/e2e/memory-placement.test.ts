@@ -1,4 +1,5 @@
 /** The cheapest real case of bin packing, for CI. bin-packing.test.ts has the others. */
+// Runs alone: a node must get the CPU in time to react to the use of memory.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { CurrentUsage } from '../../src/shared/api-types/routes/metrics.ts'

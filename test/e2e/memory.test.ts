@@ -1,4 +1,5 @@
 /** One greedy task does not take its node down, and users learn why a task was killed. Only the kernel kills here. */
+// Runs alone: a node must get the CPU in time to react to the use of memory.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { shell } from '../kit/backup-cluster.ts'

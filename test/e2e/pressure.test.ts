@@ -1,6 +1,7 @@
 /**
  * Overloaded hosts are not treated as failed: no node is declared down, no election happens, and no task is replaced.
  */
+// Runs alone: a node must get the CPU in time to react to the use of memory.
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

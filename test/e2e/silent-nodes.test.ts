@@ -2,6 +2,7 @@
  * A manager waits for a node that was stopped, and replaces the tasks of a node that was killed. The user can set the
  * delay.
  */
+// Runs alone: other clusters would delay the heartbeats on which a failover depends.
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { after, before, test } from 'node:test'

@@ -2,6 +2,7 @@
  * Two of five managers, including the leader, fail at the same time in several ways. Writes continue, and the history
  * stays linearizable.
  */
+// Runs alone: other clusters would delay the heartbeats on which a failover depends.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'

@@ -1,4 +1,5 @@
 /** Leadership, votes and admission of five managers, through every change that a user can make. */
+// Runs alone: other clusters would delay the heartbeats on which a failover depends.
 import assert from 'node:assert/strict'
 import { cpSync, existsSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,5 @@
 /** docs/guides/lost-node.md, on two machines with systemd. The worker reboots, and then loses its power. */
+// Runs alone: other clusters would delay the heartbeats on which a failover depends.
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
 import { cpSync, readFileSync } from 'node:fs'

@@ -1,4 +1,5 @@
 /** No HTTPS request fails while tasks, nodes, managers and routes change. */
+// Runs alone: it sends a fixed number of requests a second.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'

@@ -1,4 +1,5 @@
 /** A service starts workers until its node is full, beside a database whose processes are much larger. */
+// Runs alone: a node must get the CPU in time to react to the use of memory.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'

@@ -1,4 +1,5 @@
 /** Many kills in one container take the whole container only if its processes are small. */
+// Runs alone: a node must get the CPU in time to react to the use of memory.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'

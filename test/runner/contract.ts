@@ -26,6 +26,8 @@ export interface IsolatedJob {
   readonly kind: 'isolated'
   readonly file: string
   readonly env?: Readonly<Record<string, string>>
+  /** No other job runs meanwhile. A file asks for this with the comment `// Runs alone: REASON`. */
+  readonly runsAlone?: boolean
 }
 
 export type Job = CommandJob | SharedJob | IsolatedJob

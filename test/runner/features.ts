@@ -11,7 +11,7 @@ const WORDS = {
   services:
     'service orchestrat schedul placement constraint automation rolling deploy(?!er) forecast bad-specs memory pressure ' +
     'packing scale job same-as-swarm public-reports manager/control worker executor updates-page',
-  stacks: 'stack git compose release deploy(?!er) data-from',
+  stacks: 'stack replicas?\\b git compose release deploy(?!er) data-from',
   nodes:
     'raft store membership ca/ certificates root-rotation peer rpc dispatcher composition swarm node failover failure ' +
     'manager(?!/) integration/manager/(?!acme) linearizable two-of-five reboot restart chaos hostile-clients disk leader',
@@ -36,10 +36,18 @@ const DIRECTORIES = 'unit,scenarios,compliance,integration,escape,e2e,apps,chaos
 /** Has one case of each feature that `npm test` would otherwise not run on a cluster. */
 const TOUR = 'test/e2e/tour.test.ts'
 
+const PATTERNS = new Map(
+  Object.entries(WORDS).map(([feature, words]) => [feature, new RegExp(`[/-](${words.replaceAll(' ', '|')})`)]),
+)
+
+/** Returns the features of a test, a source file or a page. The path is relative to the checkout. */
+export function findFeatures(path: string): readonly string[] {
+  return FEATURES.filter((feature) => PATTERNS.get(feature)?.test(`/${path}`))
+}
+
 export function listFiles(feature: string): readonly string[] {
-  const words = (WORDS as Readonly<Record<string, string>>)[feature]?.split(' ')
-  if (words === undefined) throw new Error(`"${feature}" is neither a part nor a feature: ${FEATURES.join(', ')}`)
-  const pattern = new RegExp(`[/-](${words.join('|')})`)
+  const pattern = PATTERNS.get(feature)
+  if (pattern === undefined) throw new Error(`"${feature}" is neither a part nor a feature: ${FEATURES.join(', ')}`)
   const isInTour = readFileSync(join(ROOT, TOUR), 'utf8').includes(`test('${feature}: `)
   const all = globSync(`test/{${DIRECTORIES}}/**/*.test.ts`, { cwd: ROOT })
   return all.filter((file) => pattern.test(file) || (file === TOUR && isInTour)).sort()

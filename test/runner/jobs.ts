@@ -165,7 +165,8 @@ function toOutput(line: string): TestReport {
   return { kind: 'output', text: `${line}\n` }
 }
 
-function formatAgain(files: string, env: NodeJS.ProcessEnv = {}): string {
+/** Returns the command that repeats the files with the same settings. */
+export function formatAgain(files: string, env: NodeJS.ProcessEnv = {}): string {
   const variables = Object.entries({ ...process.env, ...env })
     .filter(([name]) => /^(ESSAIM_TEST_)?(SEED|ROUNDS|RUNTIME|UNCHECKED)$/.test(name))
     .map(([name, value = '']) => `${name}=${value} `)

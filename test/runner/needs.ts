@@ -18,6 +18,7 @@ const SYSTEM_USE = /'node:(child_process|net|dgram|http|tls)|mkdtemp/
 const IMPORT = /^(?:import|export)(?! type )(?:[\w\s{},*]+from)? '([^']+)'/gm
 
 interface Module {
+  readonly exists: boolean
   readonly needs: readonly string[]
   /** Absolute paths. */
   readonly imports: readonly string[]
@@ -27,27 +28,33 @@ const modules = new Map<string, Module>()
 
 function readModule(path: string): Module {
   // A test whose import is missing fails with a better message than the runner could give.
-  const text = existsSync(path) ? readFileSync(path, 'utf8') : ''
+  const exists = existsSync(path)
+  const text = exists ? readFileSync(path, 'utf8') : ''
   const specifiers = [...text.matchAll(IMPORT)].map(([, specifier = '']) => specifier)
   const needs = /^\/\/ Needs: (.+)$/m.exec(text)?.[1]?.split(' ') ?? []
   const isProduct = path.startsWith(join(ROOT, 'src'))
   const usesSystem = !isProduct && SYSTEM_USE.test(text)
   if (usesSystem || specifiers.includes('koffi')) needs.unshift('linux')
   const imports = specifiers.filter((each) => each.startsWith('.')).map((each) => resolve(dirname(path), each))
-  return { needs, imports }
+  return { exists, needs, imports }
+}
+
+function getModule(path: string): Module {
+  const module = modules.get(path) ?? readModule(path)
+  modules.set(path, module)
+  return module
+}
+
+/** Returns the absolute paths of a file and of all modules that it imports, also indirectly. */
+export function listModules(file: string): readonly string[] {
+  const paths = new Set([resolve(ROOT, file)])
+  // The loop also visits the paths that it adds.
+  for (const path of paths) for (const imported of getModule(path).imports) paths.add(imported)
+  return [...paths].filter((path) => getModule(path).exists)
 }
 
 export function findFileNeeds(file: string): readonly string[] {
-  const needs = new Set<string>()
-  const paths = new Set([resolve(ROOT, file)])
-  // The loop also visits the paths that it adds.
-  for (const path of paths) {
-    const module = modules.get(path) ?? readModule(path)
-    modules.set(path, module)
-    for (const need of module.needs) needs.add(need)
-    for (const imported of module.imports) paths.add(imported)
-  }
-  return [...needs]
+  return [...new Set(listModules(file).flatMap((path) => getModule(path).needs))]
 }
 
 export function findNeeds(job: Job): readonly string[] {

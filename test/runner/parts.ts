@@ -36,12 +36,11 @@ const PARTS: Readonly<Record<string, () => readonly Item[]>> = {
   seeds: () => [simulate('--seed 1')],
   sim: () => [...expand('seeds'), ...readList('sim/seeds').map(simulate)],
   quick: () => readList('quick'),
-  slow() {
-    const listed = [...readList('quick'), ...readList('slowest')]
-    return findFiles('test/{chaos,e2e,escape,integration}').filter((file) => !listed.includes(file))
+  gate: () => [...[...DEFAULT_PARTS, 'generated', 'lint', 'sim'].flatMap(expand), ...readList('gate')],
+  rest() {
+    const inGate = [...readList('quick'), ...readList('gate')]
+    return findFiles(`test/{${ROOT_DIRECTORIES.join()}}`).filter((file) => !inGate.includes(file))
   },
-  slowest: () => readList('slowest'),
-  ci: () => [...DEFAULT_PARTS, 'generated', 'lint', 'sim', 'slow', 'traefik'].flatMap(expand),
   ...Object.fromEntries(ROOT_DIRECTORIES.map((directory) => [directory, () => findFiles(`test/${directory}`)])),
   'escape-runc': () =>
     findFiles('test/escape').map((file) => ({ kind: 'isolated', file, env: { ESSAIM_TEST_RUNTIME: 'runc' } })),
@@ -70,11 +69,18 @@ export function selectJobs(names: readonly string[]): readonly Job[] {
   groups.sort((a, b) => measureBytes(b) - measureBytes(a))
   const isolated = files.filter((file) => rankDirectory(file) >= 0)
   isolated.sort((a, b) => rankDirectory(a) - rankDirectory(b) || measureBytes([b]) - measureBytes([a]))
+  // Before a file that runs alone, all others must end. With those files last, that happens only once.
+  const { alone = [], parallel = [] } = Object.groupBy(isolated, (file) => (runsAlone(file) ? 'alone' : 'parallel'))
   return [
     ...items.filter((item) => typeof item !== 'string'),
     ...groups.map((group): Job => ({ kind: 'shared', files: group })),
-    ...isolated.map((file): Job => ({ kind: 'isolated', file })),
+    ...parallel.map((file): Job => ({ kind: 'isolated', file })),
+    ...alone.map((file): Job => ({ kind: 'isolated', file, runsAlone: true })),
   ]
+}
+
+function runsAlone(file: string): boolean {
+  return /^\/\/ Runs alone: /m.test(readFileSync(resolve(ROOT, file), 'utf8'))
 }
 
 function expand(name: string): readonly Item[] {

@@ -4,11 +4,6 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { Job, Result } from './contract.ts'
 import type { JobContext } from './jobs.ts'
 
-/**
- * These files need the CPUs for themselves. One sends a fixed number of requests a second. In the other, each
- * node must find another manager within the 3 s after which it counts as down.
- */
-const RUN_ALONE = ['test/long/five-managers.test.ts', 'test/long/http-under-load.test.ts']
 /** If more files than this run out of time, the cause is not the load, and none is repeated. */
 const MAX_REPEATS = 4
 /** An escape or a lost write that happens every second time is a bug. */
@@ -29,6 +24,8 @@ export const DEFAULT_PARALLELISM: Parallelism = { least: availableParallelism() 
 export interface QueueOptions extends JobContext {
   readonly parallelism: Parallelism
   readonly mayRepeat: boolean
+  /** Once this has aborted, no further job starts. Running jobs finish. */
+  readonly timeUp?: AbortSignal | undefined
   runJob(job: Job, context: JobContext): Promise<void>
   /** Called instead of `onResult` for a second attempt. */
   onRepeated(first: Result, second: Result): void
@@ -37,12 +34,19 @@ export interface QueueOptions extends JobContext {
 /**
  * Starts the jobs in their order. Clusters that run in parallel can slow each other down until a wait ends. So a file
  * whose only failures were timeouts is repeated alone. A state that never comes is no timeout (kit/timeout.ts).
+ *
+ * @returns the jobs that did not start because the time was up
  */
-export async function runQueue(jobs: readonly Job[], options: QueueOptions): Promise<void> {
+export async function runQueue(jobs: readonly Job[], options: QueueOptions): Promise<readonly Job[]> {
   const { signal, runJob } = options
   const timedOut = new Map<Job, Result>()
+  const postponed: Job[] = []
   const run = async (job: Job): Promise<void> => {
     if (signal.aborted) return
+    if (options.timeUp?.aborted === true) {
+      postponed.push(job)
+      return
+    }
     const onResult = (result: Result): void => {
       if (isRepeatable(job, result)) timedOut.set(job, result)
       options.onResult(result)
@@ -50,22 +54,33 @@ export async function runQueue(jobs: readonly Job[], options: QueueOptions): Pro
     await runJob(job, { signal, onResult })
   }
 
-  const { background = [], parallel = [], alone = [] } = Object.groupBy(jobs, chooseLane)
-  await Promise.all([runInTurn(background, run), runInParallel(parallel, run, options.parallelism)])
-  await runInTurn(alone, run)
+  for (const batch of splitIntoBatches(jobs)) {
+    const background = batch.filter(isBackground)
+    const parallel = batch.filter((job) => !isBackground(job))
+    await Promise.all([runInTurn(background, run), runInParallel(parallel, run, options.parallelism)])
+  }
 
-  if (!options.mayRepeat || timedOut.size > MAX_REPEATS) return
-  for (const [job, first] of timedOut)
+  const repeated = options.mayRepeat && timedOut.size <= MAX_REPEATS ? timedOut : []
+  for (const [job, first] of repeated)
     if (!signal.aborted) await runJob(job, { signal, onResult: (second) => options.onRepeated(first, second) })
+  return postponed
 }
 
-function chooseLane(job: Job): 'background' | 'parallel' | 'alone' {
-  if (job.kind === 'command' && job.isBackground === true) return 'background'
-  return job.kind === 'isolated' && RUN_ALONE.includes(job.file) ? 'alone' : 'parallel'
+const isBackground = (job: Job): boolean => job.kind === 'command' && job.isBackground === true
+const runsAlone = (job: Job): boolean => job.kind === 'isolated' && job.runsAlone === true
+
+/** Keeps the order of the jobs. A job that runs alone is a batch of its own. */
+function splitIntoBatches(jobs: readonly Job[]): readonly (readonly Job[])[] {
+  const batches: Job[][] = [[]]
+  for (const job of jobs) {
+    if (runsAlone(job)) batches.push([job], [])
+    else batches.at(-1)?.push(job)
+  }
+  return batches
 }
 
 function isRepeatable(job: Job, { failures }: Result): boolean {
-  if (job.kind !== 'isolated' || NEVER_REPEATED.test(job.file)) return false
+  if (job.kind !== 'isolated' || runsAlone(job) || NEVER_REPEATED.test(job.file)) return false
   return failures.length > 0 && failures.every(({ isTimeout }) => isTimeout)
 }
 

@@ -42,11 +42,15 @@ export class Summary {
     if (!hasFailed(second)) this.#unstable.push(second.name)
   }
 
-  /** Prints the total. A run without any test that has passed fails. */
-  finish(): 'passed' | 'failed' {
+  /**
+   * Prints the total. A run without any test that has passed fails.
+   *
+   * @param postponed the names of the results for which there was no time
+   */
+  finish(postponed: readonly string[] = []): 'passed' | 'failed' {
     const { print, mustBeComplete } = this.#options
     const results = [...this.#results]
-    const missing = this.#findMissing()
+    const missing = this.#findMissing().filter((name) => !postponed.includes(name))
     const leftOut = [...this.#options.leftOut, ...results.flatMap(({ skips }) => skips.filter(isUnlisted))]
 
     print('')
@@ -54,6 +58,7 @@ export class Summary {
     for (const [reason, skips] of Map.groupBy(leftOut, (skip) => skip.reason))
       print(`left out: ${formatNames(skips.map(({ name }) => name))}\n${indent(`because ${reason}`)}`)
     if (mustBeComplete && leftOut.length > 0) print('FAILED: this run may leave out only what test/skips.json lists')
+    if (postponed.length > 0) print(`the time is up, and these are still due: ${formatNames(postponed)}`)
     if (missing.length > 0) print(`FAILED: there is no result of ${formatNames(missing)}`)
     for (const { name, again } of results.filter(hasFailed)) print(`FAILED: ${name}\nrun again: ${again}`)
 
@@ -75,6 +80,11 @@ export class Summary {
 
 export function hasFailed({ failures }: Result): boolean {
   return failures.length > 0
+}
+
+/** Returns true if every test has passed, except for the skips that test/skips.json lists. */
+export function hasPassedFully(result: Result): boolean {
+  return !hasFailed(result) && !result.skips.some(isUnlisted)
 }
 
 function isUnlisted({ name, reason }: Skip): boolean {

@@ -12,14 +12,12 @@ test('HACKING.md lists the features of npm test', () => {
   assert.deepEqual(line.match(/(?<=`)\w+(?=`)/g), FEATURES)
 })
 
-test('npm test has an end-to-end case of each feature', () => {
-  const quick = readList('quick')
-  const isQuick = (file: string): boolean => file.startsWith('test/e2e/') && quick.includes(file)
-  assert.deepEqual(
-    FEATURES.filter((feature) => !listFiles(feature).some(isQuick)),
-    [],
-  )
-})
+for (const list of ['quick', 'gate'])
+  test(`${list}.txt has a test of each feature on a real cluster`, () => {
+    const files = readList(list).filter((file) => file.startsWith('test/e2e/'))
+    const untested = FEATURES.filter((feature) => !listFiles(feature).some((file) => files.includes(file)))
+    assert.deepEqual(untested, [])
+  })
 
 test('a feature has its files at every level, and not those of another feature', () => {
   const files = listFiles('volumes')

@@ -9,14 +9,21 @@ import { DEFAULT_PARTS, PART_NAMES, selectJobs } from '../../runner/parts.ts'
 const list = (...names: readonly string[]): readonly string[] => selectJobs(names).flatMap(listResultNames)
 
 function listWithout(lacking: string): readonly string[] {
-  const { jobs } = keepPossible(selectJobs(['ci']), (need) => (need === lacking ? 'it is missing' : undefined))
+  const { jobs } = keepPossible(selectJobs(['gate']), (need) => (need === lacking ? 'it is missing' : undefined))
   return jobs.flatMap(listResultNames)
 }
 
-test('each test file runs either in CI or at night, unless it needs another machine', () => {
+test('each test file runs either in the gate or with the rest, unless it needs another machine', () => {
   const all = globSync('test/!(systems|vagrant|vm)/**/*.test.ts', { cwd: ROOT })
-  const run = ['ci', 'slowest', 'apps', 'long'].flatMap((part) => list(part))
+  const run = ['gate', 'rest'].flatMap((part) => list(part))
   assert.deepEqual(run.filter((name) => name.endsWith('.test.ts')).sort(), all.sort())
+})
+
+test('tests of memory and failover run alone, after all others', () => {
+  const isolated = selectJobs(['gate', 'rest']).filter((job) => job.kind === 'isolated')
+  const firstAlone = isolated.findIndex((job) => job.runsAlone)
+  for (const { file } of isolated.slice(0, firstAlone)) assert.doesNotMatch(file, /memory|failover/)
+  assert.ok(isolated.slice(firstAlone).every((job) => job.runsAlone))
 })
 
 test('every part has files that exist, and an unknown name is refused', () => {
