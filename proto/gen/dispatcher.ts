@@ -366,8 +366,12 @@ export interface TaskEndpoint {
   /** `web.1.<task id>`. */
   readonly name: string;
   readonly aliases: readonly string[];
-  /** True if the task is running, healthy and not draining. Only then do its service's names and ports lead to it. */
+  /** True if the task is running, healthy and not draining. Its service's names and ports then lead to it. */
   readonly serving: boolean;
+  /** Its process runs, but is not ready. Names and ports lead to it while no task of its service is serving. */
+  readonly isRunning?:
+    | boolean
+    | undefined;
   /** The container's hostname and short id, as far as they are known. */
   readonly hostnames: readonly string[];
   /** Name of the task's stack or Compose project, or "". */
@@ -3180,6 +3184,7 @@ function createBaseTaskEndpoint(): TaskEndpoint {
     name: "",
     aliases: [],
     serving: false,
+    isRunning: undefined,
     hostnames: [],
     stack: "",
     confined: undefined,
@@ -3214,6 +3219,9 @@ export const TaskEndpoint = {
     }
     if (message.serving !== false) {
       writer.uint32(64).bool(message.serving);
+    }
+    if (message.isRunning !== undefined) {
+      writer.uint32(2880).bool(message.isRunning);
     }
     for (const v of message.hostnames) {
       writer.uint32(74).string(v!);
@@ -3299,6 +3307,13 @@ export const TaskEndpoint = {
 
           message.serving = reader.bool();
           continue;
+        case 360:
+          if (tag !== 2880) {
+            break;
+          }
+
+          message.isRunning = reader.bool();
+          continue;
         case 9:
           if (tag !== 74) {
             break;
@@ -3363,6 +3378,7 @@ export const TaskEndpoint = {
     message.name = object.name ?? "";
     message.aliases = object.aliases?.map((e) => e) || [];
     message.serving = object.serving ?? false;
+    message.isRunning = object.isRunning ?? undefined;
     message.hostnames = object.hostnames?.map((e) => e) || [];
     message.stack = object.stack ?? "";
     message.confined = object.confined ?? undefined;

@@ -241,6 +241,28 @@ export namespace TaskState {
   export type ORPHANED = typeof TaskState.ORPHANED;
 }
 
+export const ProcessPhase = {
+  /** DOWN - No process runs, and the node will start one. */
+  DOWN: 0,
+  /** STARTING - It runs, but has not been ready since its start. */
+  STARTING: 1,
+  READY: 2,
+  /** UNHEALTHY - It has been ready, and now fails its health check. */
+  UNHEALTHY: 3,
+  /** FINAL - It has exited, and its restart policy allows no further run. The task has ended, and is not replaced. */
+  FINAL: 4,
+} as const;
+
+export type ProcessPhase = typeof ProcessPhase[keyof typeof ProcessPhase];
+
+export namespace ProcessPhase {
+  export type DOWN = typeof ProcessPhase.DOWN;
+  export type STARTING = typeof ProcessPhase.STARTING;
+  export type READY = typeof ProcessPhase.READY;
+  export type UNHEALTHY = typeof ProcessPhase.UNHEALTHY;
+  export type FINAL = typeof ProcessPhase.FINAL;
+}
+
 export const HandoverPhase = {
   /** JOINING - It does not run yet, or some nodes cannot reach it yet. */
   JOINING: 0,
@@ -1537,7 +1559,58 @@ export interface TaskStatus {
     | boolean
     | undefined;
   /** Only in a stack with routes, from feature level 9. */
-  readonly links?: TaskLinks | undefined;
+  readonly links?:
+    | TaskLinks
+    | undefined;
+  /**
+   * Only with `Task.supervision`. Such a task is RUNNING while it is ready for traffic, and returns to STARTING when it
+   * is not.
+   */
+  readonly process?: ProcessStatus | undefined;
+}
+
+/** How a node keeps the container of a task running. See docs/design/replicas.md. */
+export interface Supervision {
+  /** Absent if the user has chosen none. A server is then always restarted, and any other task after a failure. */
+  readonly condition?:
+    | RestartCondition
+    | undefined;
+  /** A task is also a server once it has listened on a port. */
+  readonly isServer: boolean;
+  /** The node restarts a container that has been healthy, and then fails its check. */
+  readonly restartsUnhealthy: boolean;
+}
+
+export interface ProcessStatus {
+  /** Rises with each status of the task. It orders them, because their states do not. */
+  readonly revision: number;
+  readonly phase: ProcessPhase;
+  /** When the phase began, by the store's clock. The leader sets it. */
+  readonly sinceMs: number;
+  /** Tells one run of the container from the next. */
+  readonly runId: string;
+  /** Restarts by the policy. A start after a reboot or after a user's stop does not count. */
+  readonly restarts: number;
+  /** The last exits that a restart has followed, newest first. */
+  readonly exits: readonly ProcessExit[];
+  /** It has listened on a socket that other containers can reach. The node looks only if a decision depends on it. */
+  readonly hasListened: boolean;
+  /** How long its health check may take to fail for the first time, by the check's own settings; 0 without a check. */
+  readonly checkTimeMs: number;
+  /** Set while it keeps failing right after its start: whether it has written files that a new task would lack. */
+  readonly hasKeptFiles?: boolean | undefined;
+}
+
+export interface ProcessExit {
+  /** 1 for the task's first exit. */
+  readonly number: number;
+  /** As in `TaskStatus`. "" after an exit with 0. */
+  readonly error: string;
+  readonly cause?:
+    | StoredTaskCause
+    | undefined;
+  /** When the leader learned of it, by the store's clock. */
+  readonly atMs: number;
 }
 
 /** What a node has observed of a task's connections. */
@@ -1643,12 +1716,13 @@ export interface Task {
   readonly readyPorts?:
     | ReadyPorts
     | undefined;
-  /**
-   * Before it is healthy, failed checks do not stop it for five minutes, and an exit with 0 is no failure. A restart
-   * keeps its files, and has no delay after a long run.
-   */
+  /** Before it is healthy, failed checks do not stop it, and an exit with 0 is no failure. */
   readonly startsAsInCompose?:
     | boolean
+    | undefined;
+  /** Set if its node restarts its container. From feature level 11, and never for a job. */
+  readonly supervision?:
+    | Supervision
     | undefined;
   /** It has completed as a task of a setup service, so it is not restarted. */
   readonly isFinishedSetup?:
@@ -12244,6 +12318,7 @@ function createBaseTaskStatus(): TaskStatus {
     cause: undefined,
     isConfirmed: undefined,
     links: undefined,
+    process: undefined,
   };
 }
 
@@ -12281,6 +12356,9 @@ export const TaskStatus = {
     }
     if (message.links !== undefined) {
       TaskLinks.encode(message.links, writer.uint32(1282).fork()).ldelim();
+    }
+    if (message.process !== undefined) {
+      ProcessStatus.encode(message.process, writer.uint32(2882).fork()).ldelim();
     }
     return writer;
   },
@@ -12369,6 +12447,13 @@ export const TaskStatus = {
 
           message.links = TaskLinks.decode(reader, reader.uint32());
           continue;
+        case 360:
+          if (tag !== 2882) {
+            break;
+          }
+
+          message.process = ProcessStatus.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12400,6 +12485,299 @@ export const TaskStatus = {
     message.links = (object.links !== undefined && object.links !== null)
       ? TaskLinks.fromPartial(object.links)
       : undefined;
+    message.process = (object.process !== undefined && object.process !== null)
+      ? ProcessStatus.fromPartial(object.process)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseSupervision(): Supervision {
+  return { condition: undefined, isServer: false, restartsUnhealthy: false };
+}
+
+export const Supervision = {
+  encode(message: Supervision, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.condition !== undefined) {
+      writer.uint32(8).int32(message.condition);
+    }
+    if (message.isServer !== false) {
+      writer.uint32(16).bool(message.isServer);
+    }
+    if (message.restartsUnhealthy !== false) {
+      writer.uint32(24).bool(message.restartsUnhealthy);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Supervision {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseSupervision() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.condition = reader.int32() as any;
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.isServer = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.restartsUnhealthy = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Supervision>): Supervision {
+    return Supervision.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Supervision>): Supervision {
+    const message = createBaseSupervision() as any;
+    message.condition = object.condition ?? undefined;
+    message.isServer = object.isServer ?? false;
+    message.restartsUnhealthy = object.restartsUnhealthy ?? false;
+    return message;
+  },
+};
+
+function createBaseProcessStatus(): ProcessStatus {
+  return {
+    revision: 0,
+    phase: 0,
+    sinceMs: 0,
+    runId: "",
+    restarts: 0,
+    exits: [],
+    hasListened: false,
+    checkTimeMs: 0,
+    hasKeptFiles: undefined,
+  };
+}
+
+export const ProcessStatus = {
+  encode(message: ProcessStatus, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.revision !== 0) {
+      writer.uint32(8).int64(message.revision);
+    }
+    if (message.phase !== 0) {
+      writer.uint32(16).int32(message.phase);
+    }
+    if (message.sinceMs !== 0) {
+      writer.uint32(24).int64(message.sinceMs);
+    }
+    if (message.runId !== "") {
+      writer.uint32(34).string(message.runId);
+    }
+    if (message.restarts !== 0) {
+      writer.uint32(40).uint32(message.restarts);
+    }
+    for (const v of message.exits) {
+      ProcessExit.encode(v!, writer.uint32(50).fork()).ldelim();
+    }
+    if (message.hasListened !== false) {
+      writer.uint32(56).bool(message.hasListened);
+    }
+    if (message.checkTimeMs !== 0) {
+      writer.uint32(64).int64(message.checkTimeMs);
+    }
+    if (message.hasKeptFiles !== undefined) {
+      writer.uint32(72).bool(message.hasKeptFiles);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ProcessStatus {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseProcessStatus() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.revision = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.phase = reader.int32() as any;
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.sinceMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.runId = reader.string();
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.restarts = reader.uint32();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.exits.push(ProcessExit.decode(reader, reader.uint32()));
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.hasListened = reader.bool();
+          continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.checkTimeMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.hasKeptFiles = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ProcessStatus>): ProcessStatus {
+    return ProcessStatus.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ProcessStatus>): ProcessStatus {
+    const message = createBaseProcessStatus() as any;
+    message.revision = object.revision ?? 0;
+    message.phase = object.phase ?? 0;
+    message.sinceMs = object.sinceMs ?? 0;
+    message.runId = object.runId ?? "";
+    message.restarts = object.restarts ?? 0;
+    message.exits = object.exits?.map((e) => ProcessExit.fromPartial(e)) || [];
+    message.hasListened = object.hasListened ?? false;
+    message.checkTimeMs = object.checkTimeMs ?? 0;
+    message.hasKeptFiles = object.hasKeptFiles ?? undefined;
+    return message;
+  },
+};
+
+function createBaseProcessExit(): ProcessExit {
+  return { number: 0, error: "", cause: undefined, atMs: 0 };
+}
+
+export const ProcessExit = {
+  encode(message: ProcessExit, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.number !== 0) {
+      writer.uint32(8).uint32(message.number);
+    }
+    if (message.error !== "") {
+      writer.uint32(18).string(message.error);
+    }
+    if (message.cause !== undefined) {
+      StoredTaskCause.encode(message.cause, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.atMs !== 0) {
+      writer.uint32(32).int64(message.atMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ProcessExit {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseProcessExit() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.number = reader.uint32();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.cause = StoredTaskCause.decode(reader, reader.uint32());
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.atMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ProcessExit>): ProcessExit {
+    return ProcessExit.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ProcessExit>): ProcessExit {
+    const message = createBaseProcessExit() as any;
+    message.number = object.number ?? 0;
+    message.error = object.error ?? "";
+    message.cause = (object.cause !== undefined && object.cause !== null)
+      ? StoredTaskCause.fromPartial(object.cause)
+      : undefined;
+    message.atMs = object.atMs ?? 0;
     return message;
   },
 };
@@ -12846,6 +13224,7 @@ function createBaseTask(): Task {
     sharesDatabase: undefined,
     readyPorts: undefined,
     startsAsInCompose: undefined,
+    supervision: undefined,
     isFinishedSetup: undefined,
     awaitedSockets: undefined,
     handover: undefined,
@@ -12945,6 +13324,9 @@ export const Task = {
     }
     if (message.startsAsInCompose !== undefined) {
       writer.uint32(1840).bool(message.startsAsInCompose);
+    }
+    if (message.supervision !== undefined) {
+      Supervision.encode(message.supervision, writer.uint32(2882).fork()).ldelim();
     }
     if (message.isFinishedSetup !== undefined) {
       writer.uint32(1848).bool(message.isFinishedSetup);
@@ -13185,6 +13567,13 @@ export const Task = {
 
           message.startsAsInCompose = reader.bool();
           continue;
+        case 360:
+          if (tag !== 2882) {
+            break;
+          }
+
+          message.supervision = Supervision.decode(reader, reader.uint32());
+          continue;
         case 231:
           if (tag !== 1848) {
             break;
@@ -13317,6 +13706,9 @@ export const Task = {
       ? ReadyPorts.fromPartial(object.readyPorts)
       : undefined;
     message.startsAsInCompose = object.startsAsInCompose ?? undefined;
+    message.supervision = (object.supervision !== undefined && object.supervision !== null)
+      ? Supervision.fromPartial(object.supervision)
+      : undefined;
     message.isFinishedSetup = object.isFinishedSetup ?? undefined;
     message.awaitedSockets = object.awaitedSockets ?? undefined;
     message.handover = (object.handover !== undefined && object.handover !== null)

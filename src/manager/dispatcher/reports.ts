@@ -10,10 +10,12 @@ import {
   type Task,
   type TaskLinks,
   type TaskStatus,
+  type ProcessStatus,
 } from '../../../proto/gen/objects.ts'
 import { invalidArgument, type EssaimError } from '../../shared/base/errors.ts'
 import { findSecretValues, toPlainText, toSafeText } from '../../shared/base/safe-text.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
+import { KEPT_EXITS } from '../../shared/service-spec/process.ts'
 import type { ReadView } from '../store/contract.ts'
 
 /** Longer messages and errors are cut. */
@@ -42,15 +44,11 @@ export function acceptedUpdates(
 
 function bounded(view: ReadView, status: TaskStatus, task: Task): TaskStatus {
   const { container } = status
-  const error = status.error && toSafeText(cut(status.error, MAX_TEXT_LENGTH), listSecrets(task))
-  // This validates the node's cause. A status from an old record on the node's disk has only the text.
-  const cause = findTaskCause({ error, cause: status.cause })
   return {
     ...status,
     timestampMs: Math.min(Math.max(status.timestampMs, 0), LATEST_MS),
     message: toSafeText(cut(status.message, MAX_TEXT_LENGTH)),
-    error,
-    cause: cause && StoredTaskCause.create(cause),
+    ...boundError(status, task, MAX_TEXT_LENGTH),
     container: container && {
       ...container,
       containerId: cut(container.containerId, MAX_NAME_LENGTH),
@@ -64,6 +62,25 @@ function bounded(view: ReadView, status: TaskStatus, task: Task): TaskStatus {
       .map((port) => ({ ...port, name: cut(port.name, MAX_NAME_LENGTH) })),
     appliedBy: '',
     ...(status.links && { links: boundLinks(view, status.links) }),
+    ...(status.process && { process: task.supervision && boundProcess(status.process, task) }),
+  }
+}
+
+type ReportedError = Pick<TaskStatus, 'error' | 'cause'>
+
+function boundError(reported: ReportedError, task: Task, length: number): ReportedError {
+  const error = reported.error && toSafeText(cut(reported.error, length), listSecrets(task))
+  // This validates the node's cause. A status from an old record on the node's disk has only the text.
+  const cause = findTaskCause({ error, cause: reported.cause })
+  return { error, cause: cause && StoredTaskCause.create(cause) }
+}
+
+function boundProcess(process: ProcessStatus, task: Task): ProcessStatus {
+  const exits = process.exits.slice(0, KEPT_EXITS)
+  return {
+    ...process,
+    runId: cut(process.runId, MAX_NAME_LENGTH),
+    exits: exits.map((exit) => ({ ...exit, ...boundError(exit, task, MAX_TEXT_LENGTH / KEPT_EXITS) })),
   }
 }
 

@@ -4,6 +4,7 @@
  * A removed item contains only its ids. Keys are unique over all items of a node.
  */
 import { hash } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import {
   NodeAddresses,
   OwnName,
@@ -34,6 +35,7 @@ import { Prefix } from '../../../shared/ipam/index.ts'
 import { containerName } from '../../../shared/service-spec/templates.ts'
 import { hostnamesOf } from '../../hostnames.ts'
 import { imagesOfMount } from '../../../shared/service-spec/mounts.ts'
+import { hasProcess } from '../../../shared/service-spec/process.ts'
 import { ESTIMATE_MARGIN, findEstimate } from '../../placement/index.ts'
 import { effectiveMode, isOfPreview } from '../../service-state.ts'
 import type { ReadView } from '../../store/contract.ts'
@@ -93,6 +95,7 @@ export function concernsAgent(before: Task, after: Task): boolean {
     before.draining !== after.draining ||
     before.isMoveCandidate !== after.isMoveCandidate ||
     before.needsConfirmation !== after.needsConfirmation ||
+    !isDeepStrictEqual(before.supervision, after.supervision) ||
     before.volumeIds.length !== after.volumeIds.length ||
     before.specVersion !== after.specVersion ||
     before.networks.length !== after.networks.length ||
@@ -128,6 +131,8 @@ export function toEndpoint(
   const shouldRun = task.desiredState === TaskState.RUNNING || task.desiredState === TaskState.COMPLETE
   // The requests that are still running may have to open connections to it.
   const isStillNeeded = !ingress && task.handover?.phase === HandoverPhase.PAUSING
+  const takesTraffic = hasProcess(task.status) && shouldRun && (!task.draining || isStillNeeded)
+  const isReady = stateOf(task) === TaskState.RUNNING
   return {
     taskId: task.id,
     networkId,
@@ -136,7 +141,8 @@ export function toEndpoint(
     address,
     name: containerName(task),
     aliases: attachment.aliases,
-    serving: stateOf(task) === TaskState.RUNNING && shouldRun && (!task.draining || isStillNeeded),
+    serving: takesTraffic && isReady,
+    ...(takesTraffic && !isReady && { isRunning: true }),
     ...(ingress && task.draining && task.drainTo === TaskState.SHUTDOWN && { isReplaced: true }),
     ...(ingress && { version: toVersion(task) }),
     hostnames: hostnamesOf(task, node),
@@ -231,6 +237,7 @@ export function sameEndpoint(a: TaskEndpoint | undefined, b: TaskEndpoint | unde
   if (a === undefined || b === undefined) return a === b
   return (
     a.serving === b.serving &&
+    a.isRunning === b.isRunning &&
     a.isReplaced === b.isReplaced &&
     a.address === b.address &&
     a.nodeId === b.nodeId &&

@@ -7,7 +7,9 @@ import {
   TaskState,
   type TaskStatus,
   type NodeCondition,
+  type ProcessStatus,
 } from '../../../../proto/gen/objects.ts'
+import { compareStatuses } from '../../../shared/service-spec/process.ts'
 import type { WriteView } from '../../store/contract.ts'
 import { hasFinishedLate, mayFinish } from '../../task-rules/setup.ts'
 
@@ -23,7 +25,7 @@ export interface NodeWrite {
 
 export type StatusVerdict = 'written' | 'no-news' | 'task-gone' | 'not-its-task'
 
-/** Writes a reported status. The state of a task can only advance, and only its own node can report it. */
+/** Writes a reported status. Only the task's own node can report it, and an older status never replaces a newer one. */
 export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusUpdate, nowMs: number): StatusVerdict {
   const status = update.status
   const task = view.get('task', update.taskId)
@@ -32,9 +34,17 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
   const current = task.status
   // A node that has lost its database no longer knows them.
   const links = status.links ?? current?.links
-  if (current !== undefined && !isNewStatus(current, status)) {
+  const isStale = current !== undefined && compareStatuses(status, current) < 0
+  if (isStale && current.process !== undefined) return 'no-news'
+  const process = isStale ? undefined : withTimes(status.process, current?.process, nowMs)
+  if (current !== undefined && (isStale || !isNewStatus(current, status))) {
     const { isConfirmed } = status
-    const amended = { ...current, ...(isConfirmed && { isConfirmed }), ...(links && { links }) }
+    const amended = {
+      ...current,
+      ...(isConfirmed && { isConfirmed }),
+      ...(links && { links }),
+      ...(process && { process }),
+    }
     if (isDeepStrictEqual(amended, current)) return 'no-news'
     // The status keeps the time at which the task started.
     view.update('task', { ...task, status: amended })
@@ -45,16 +55,32 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
   view.update('task', {
     ...task,
     ...(isFinishedSetup && { isFinishedSetup }),
-    status: { ...status, ...(links && { links }), appliedBy: nodeId, appliedAtMs: nowMs },
+    status: { ...status, ...(links && { links }), ...(process && { process }), appliedBy: nodeId, appliedAtMs: nowMs },
   })
   if (isFinishedSetup && service && hasFinishedLate(view, service))
     view.update('service', { ...service, setup: { isDone: true } })
   return 'written'
 }
 
+/** Adds the times at which the leader has first seen the phase and each exit. A node's own clock may be wrong. */
+function withTimes(
+  reported: ProcessStatus | undefined,
+  stored: ProcessStatus | undefined,
+  nowMs: number,
+): ProcessStatus | undefined {
+  if (reported === undefined) return undefined
+  const isSamePhase = stored?.phase === reported.phase && stored.runId === reported.runId
+  const exits = reported.exits.map((exit) => {
+    const known = stored?.exits.find(({ number }) => number === exit.number)
+    return known ?? { ...exit, atMs: nowMs }
+  })
+  return { ...reported, exits, sinceMs: isSamePhase ? stored.sinceMs : nowMs }
+}
+
 function isNewStatus(current: TaskStatus, reported: TaskStatus): boolean {
-  if (reported.state !== current.state) return reported.state > current.state
   return (
+    reported.state !== current.state ||
+    (reported.process?.restarts ?? 0) !== (current.process?.restarts ?? 0) ||
     reported.message !== current.message ||
     reported.error !== current.error ||
     reported.container?.containerId !== current.container?.containerId ||

@@ -1,0 +1,70 @@
+/** What nodes and managers agree on about a task whose node restarts its container. See docs/design/replicas.md. */
+import { ProcessPhase, RestartCondition, TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
+
+/** The number of entries in `ProcessStatus.exits`. A release tolerates fewer crashes than this. */
+export const KEPT_EXITS = 4
+
+type Supervised = Pick<Task, 'spec' | 'supervision' | 'status'>
+
+/** Returns true if the task's process is known to run, whether or not it is ready for traffic. */
+export function hasProcess(status: TaskStatus | undefined): boolean {
+  if (status?.state !== TaskState.STARTING) return status?.state === TaskState.RUNNING
+  const phase = status.process?.phase
+  return phase === ProcessPhase.STARTING || phase === ProcessPhase.UNHEALTHY
+}
+
+/** Returns true if the task's process has been healthy, and keeps running although it now fails its check. */
+export function isUnhealthy(status: TaskStatus | undefined): boolean {
+  return status?.state === TaskState.STARTING && status.process?.phase === ProcessPhase.UNHEALTHY
+}
+
+/** Returns true if the managers or the node have found that the task is meant to keep running. */
+export function isServer({ supervision, status }: Supervised): boolean {
+  return supervision?.isServer === true || status?.process?.hasListened === true
+}
+
+/** Returns after which exits the task runs again. */
+export function findRestartCondition(task: Supervised): RestartCondition {
+  const { spec, supervision } = task
+  if (supervision === undefined) return spec?.restart?.condition ?? RestartCondition.ANY
+  return supervision.condition ?? (isServer(task) ? RestartCondition.ANY : RestartCondition.ON_FAILURE)
+}
+
+/**
+ * Orders two statuses of one task. The state of a supervised task can go back, so its revision decides. A task that has
+ * ended never comes back.
+ *
+ * @returns a positive number if `left` is the later one, a negative number if `right` is, and otherwise 0
+ */
+export function compareStatuses(left: TaskStatus, right: TaskStatus): number {
+  const byState = left.state - right.state
+  if (left.state > TaskState.RUNNING || right.state > TaskState.RUNNING) return byState
+  const byRevision = (left.process?.revision ?? 0) - (right.process?.revision ?? 0)
+  return byRevision || byState
+}
+
+/**
+ * Returns the last runs of the task that its node has restarted, newest first. Each has the form of a task that has
+ * ended, so that one rule can count both restarts and replaced tasks.
+ */
+export function listEarlierRuns(task: Task): readonly Task[] {
+  const { status } = task
+  if (status?.process === undefined) return []
+  return status.process.exits.map(({ error, cause, atMs }) => ({
+    ...task,
+    isFinishedSetup: undefined,
+    desiredState: TaskState.SHUTDOWN,
+    status: {
+      ...status,
+      state: error === '' ? TaskState.COMPLETE : TaskState.FAILED,
+      error,
+      cause,
+      appliedAtMs: atMs,
+      process: undefined,
+    },
+  }))
+}
+
+/** Returns the tasks, each followed by its `listEarlierRuns`. */
+export const listRuns = (tasks: Iterable<Task>): readonly Task[] =>
+  [...tasks].flatMap((task) => [task, ...listEarlierRuns(task)])
