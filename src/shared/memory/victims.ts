@@ -16,6 +16,11 @@ export interface Victim {
   readonly grownBytes: number
 }
 
+interface Candidate extends Victim {
+  /** Its growth is large enough to explain a shortage. */
+  readonly isClear: boolean
+}
+
 export interface MemoryProcess {
   readonly pid: number
   readonly name: string
@@ -75,11 +80,14 @@ export function findCulprit(
     .filter(({ grownBytes }) => isOomImminent({ ...room, freeBytes: room.freeBytes - grownBytes }))
     .sort((a, b) => b.grownBytes - a.grownBytes)
   const [most] = grown
+  if (most === undefined) return undefined
   // A new service that has already proved to fit is not displaced by a smaller task of a lost node.
   const displacing = grown.find(
-    ({ reason, grownBytes }) => most && reason === 'arrived' && grownBytes >= computeOwnGrowth(most.user),
+    ({ reason, grownBytes, isClear }) => isClear && reason === 'arrived' && grownBytes >= computeOwnGrowth(most.user),
   )
-  return displacing ?? most
+  // A smaller service needs less growth to be clear, but must not be killed in place of one that has grown more.
+  const { isClear, ...victim } = displacing ?? most
+  return isClear ? victim : undefined
 }
 
 const isAdditional = (service: ServiceHistory, tasks: readonly MemoryUser[], { history }: MemoryUser): boolean =>
@@ -97,7 +105,7 @@ function anticipate(service: ServiceHistory, tasks: readonly MemoryUser[], room:
 const computeOwnGrowth = ({ history }: MemoryUser): number =>
   history.usedBytes - (history.isSettled ? computeBaseline(history) : 0)
 
-function assess(service: ServiceHistory, tasks: readonly MemoryUser[], { totalBytes }: MemoryRoom): Victim | undefined {
+function assess(service: ServiceHistory, tasks: readonly MemoryUser[], { totalBytes }: MemoryRoom): Candidate | undefined {
   const additional = tasks.filter((task) => isAdditional(service, tasks, task))
   // The baseline may still include a replica that has left. An additional task is growth nevertheless.
   const keptBytes = sumOver(tasks, (task) =>
@@ -107,11 +115,11 @@ function assess(service: ServiceHistory, tasks: readonly MemoryUser[], { totalBy
   const normalBytes = Math.max(Math.min(computeBaseline(service.history), keptBytes), reservedBytes)
   const grownBytes = sumOver(tasks, ({ history }) => history.usedBytes) - normalBytes
   const isNewOrDoubled = additional.length > 0 || grownBytes >= normalBytes
-  if (grownBytes < totalBytes * (isNewOrDoubled ? DOUBLED_SHARE : CLEAR_SHARE)) return undefined
+  const isClear = grownBytes >= totalBytes * (isNewOrDoubled ? DOUBLED_SHARE : CLEAR_SHARE)
   const unreserved = tasks.filter((task) => task.history.usedBytes > task.reservedBytes)
   const user = findLargest(unreserved, computeOwnGrowth)
   if (user === undefined) return undefined
-  return { user, reason: additional.includes(user) ? 'arrived' : 'grown', grownBytes }
+  return { user, reason: additional.includes(user) ? 'arrived' : 'grown', grownBytes, isClear }
 }
 
 /** Returns the largest process. Among those of about equal size, such as Redis and its fork, returns the youngest. */

@@ -87,6 +87,11 @@ const CASES: readonly (readonly [string, Tasks, string, seconds?: number])[] = [
     'the kernel',
   ],
   ['a small service that has doubled goes', { db, web: steady(650), worker: rising(30, 90, 5) }, 'worker grown'],
+  [
+    'a small database that has doubled does not go in place of services that have grown more',
+    { db: rising(35, 75, 5), web: rising(610, 760, 5), worker: rising(610, 760, 5) },
+    'the kernel',
+  ],
   ...[30, 50 * MINUTE].map(
     (age) =>
       [
@@ -211,6 +216,17 @@ test('steady services survive a neighbour that grows by a fifth of the node, at 
       },
     ),
     { numRuns: 30 },
+  )
+})
+
+test('no service is chosen while another one has grown more', () => {
+  const service = fc.record({ from: fc.integer({ min: 1, max: 400 }), by: fc.integer({ min: 0, max: 200 }) })
+  fc.assert(
+    fc.property(fc.array(service, { minLength: 2, maxLength: 4 }), (services) => {
+      const tasks = Object.fromEntries(services.map(({ from, by }, index) => [index, rising(from, from + by, 5)]))
+      const victim = chooseVictim(...observe(tasks, MINUTE), toRoom(1))
+      if (victim) assert.equal(services[Number(victim.user.id)]?.by, Math.max(...services.map(({ by }) => by)))
+    }),
   )
 })
 
