@@ -44,6 +44,8 @@ export class PackingCluster {
   /** The ids of the tasks that have written files, and of those with open requests. */
   readonly withFiles = new Set<string>()
   readonly withRequests = new Set<string>()
+  /** The ids of the nodes that make no progress with their tasks, as during a long pull. */
+  readonly busyNodes = new Set<string>()
   estimateWrites = 0
   usage = new UsageTable(this.clock)
   readonly #parts
@@ -166,6 +168,7 @@ export class PackingCluster {
   }
 
   #obey(view: WriteView, node: PackingNode): void {
+    if (this.busyNodes.has(node.id)) return
     const before = new Set(node.containers.keys())
     for (const id of before) if (view.get('task', id) === undefined) node.containers.delete(id)
     for (const task of [...view.tasks({ nodeId: node.id })]) {

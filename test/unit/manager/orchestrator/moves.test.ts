@@ -95,6 +95,22 @@ for (const cause of ['memory', 'rebalance'] as const) {
     assert.equal(cluster.moves[0]?.predecessor?.isRebalance === true, cause === 'rebalance')
   })
 
+  for (const [order, spec] of Object.entries({ 'stop-first': {}, 'start-first': SERVING }))
+    test(`a ${order} move for ${cause} stops if its task writes files while the replacement is prepared`, async () => {
+      const { cluster, ids } = await start(cause, spec)
+      cluster.busyNodes.add('n2')
+      await cluster.addNode(1_000 * MIB)
+      assert.ok(await cluster.clock.runUntil(() => cluster.moves.length > 0, HOUR_MS))
+      for (const id of ids) cluster.withFiles.add(id)
+      await cluster.clock.run(MINUTE_MS)
+      cluster.busyNodes.clear()
+      // Any commit wakes the nodes.
+      await setSpec(cluster, 'n2', { annotations: { labels: { pulled: 'true' } } })
+      await cluster.clock.run(MINUTE_MS)
+      assert.deepEqual([...cluster.nodes.get('n1')!.containers.keys()].sort(), ids.toSorted())
+      assert.deepEqual(cluster.homes('web'), ['n1', 'n1'])
+    })
+
   for (const end of ['its last request', 'five minutes', 'a drain'] as const)
     test(`a task that has moved for ${cause} keeps running until ${end}`, async () => {
       const { cluster, ids } = await start(cause, SERVING)

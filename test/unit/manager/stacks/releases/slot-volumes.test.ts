@@ -10,9 +10,11 @@ import {
   UpdateOrder,
   type Volume,
 } from '../../../../../proto/gen/objects.ts'
+import { adoptVolumes } from '../../../../../src/manager/stacks/releases/model/adoption.ts'
 import { containerOf } from '../../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../../../src/shared/base/feature-level.ts'
+import { seededRandom } from '../../../../../src/shared/base/random.ts'
 import { listSlotPaths, toImageVolumes } from '../../../../../src/shared/service-spec/slot-volumes.ts'
 import { ReleaseScene, toRequest, toRollback } from '../../../../sim/release-scene.ts'
 import type { ServiceSketch, StackSketch } from '../../../../sim/release-scene.ts'
@@ -164,6 +166,21 @@ test("Docker's services are left alone until a release adopts their volumes, whi
   const release = await scene.deploy({ ...toRequest(failing), confirmed: Token ? [Token] : [] })
   assert.deepEqual([release.State, scene.imageOf('shop_web'), pathsOf(scene)], ['failed', 'app:1', ['/uploads']])
   assert.deepEqual(listAdopted(scene).sort(), tasks.map((id) => `c-${id}`).sort())
+})
+
+test('during a start-first update, a slot adopts the volume of its old task, not the empty one of the successor', async () => {
+  const scene = await start()
+  await createWithDocker(scene, { update: { order: UpdateOrder.START_FIRST } })
+  const old = scene.tasks('shop_web')[0] ?? assert.fail()
+  // The successor stays in its start, as it does until its first health check.
+  const container = { containerId: 'empty', imageVolumes: VOLUMES.join() }
+  const status = TaskStatus.fromPartial({ state: TaskState.STARTING, container })
+  await scene.write((view) => {
+    view.create('task', { ...old, id: 'successor', meta: undefined, status })
+    adoptVolumes({ view, random: seededRandom(1), nowMs: 0 }, old.serviceId, ['/uploads'])
+  })
+  await scene.run(5_000)
+  assert.deepEqual(listAdopted(scene), [`c-${old.id}`])
 })
 
 test('a rollback adopts no volume of an image that has never run', async () => {
