@@ -4975,6 +4975,7 @@ components:
         - exceeds-grants
         - route-conflict
         - proxy
+        - proxy-limit
         - route-invalid
         - route-lost
         - route-errors

@@ -73,6 +73,7 @@ export interface Strain {
    * "files": the task is not moved, because it would lose the file `culprit`.
    * "stack-pids", "node-pids": no process ids are left, and the culprit has `amount` of them.
    * "cpu": the node has been saturated for the duration, and the culprit uses `amount` CPUs.
+   * "proxy-connections", "proxy-requests", "proxy-downloads": the address `culprit` has reached this limit of `amount`.
    */
   readonly kind: string;
   readonly taskId: string;

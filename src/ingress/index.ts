@@ -12,6 +12,7 @@ import { rmSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { join } from 'node:path'
 import type { VisitedPage } from '../../proto/gen/control.ts'
+import type { Strain } from '../../proto/gen/status.ts'
 import type { ServiceTraffic, TaskResponses } from '../../proto/gen/usage.ts'
 import { PROXY_NOT_STARTED } from '../shared/api-types/errors.ts'
 import type { Clock } from '../shared/base/clock.ts'
@@ -235,6 +236,12 @@ export class HttpProxy implements AssignedProxy {
         ...this.#routeMeter.figures(id, nowMs),
       })),
     }
+  }
+
+  /** Returns the limits that have recently refused or delayed an address. */
+  async listStrains(): Promise<readonly Partial<Strain>[]> {
+    const reached = await this.#haproxy.reachedLimits()
+    return reached.map(({ name, address, allowed }) => ({ kind: `proxy-${name}`, culprit: address, amount: allowed }))
   }
 
   /** @throws failed-precondition `http-disabled`; unavailable `proxy-lost` */

@@ -30,8 +30,9 @@ export interface ReportSources {
 
 export async function createReport(sources: ReportSources, ends: ContainerEnds) {
   sources.engine.noticeMemoryKills()
-  const [{ Problem, Routes }, places, warnings, strays, containers] = await Promise.all([
+  const [{ Problem, Routes }, proxyStrains, places, warnings, strays, containers] = await Promise.all([
     sources.proxy.report(),
+    sources.proxy.listStrains(),
     sources.places.measure(),
     sources.faults(),
     listStrays(sources.engine),
@@ -43,7 +44,7 @@ export async function createReport(sources: ReportSources, ends: ContainerEnds) 
     blockedTaskIds: await sources.engine.blockedTasks(),
     containers,
     warnings,
-    strains: sources.strains(),
+    strains: [...sources.strains(), ...proxyStrains],
     lostPoints: sources.lostPoints(),
     missingPoints: sources.missingPoints(),
     needsReboot: pathExists('/run/reboot-required'),

@@ -21,7 +21,7 @@ import { DASHBOARD_SOCKET, WEBHOOK_SOCKET } from './frontends.ts'
 import { Launcher, type MemoryDirectories } from './launcher.ts'
 import { listEntry, formatPem, planChange, planStart } from './layout.ts'
 import type { Backend, DesiredProxy, DesiredRoute } from './layout.ts'
-import { toLimits } from './limits.ts'
+import { toLimits, type ReachedLimit } from './limits.ts'
 import { isFree } from './ports.ts'
 import { HaproxyProcess, type ProcessListener, type RouteLoad, type ServerCounters } from './process.ts'
 import { toProfile } from './profile.ts'
@@ -157,8 +157,12 @@ export class Haproxy {
       process.disconnect()
       this.#replaced.delete(process)
     }
-    // `connections` detects a process that hangs. A failure of either call disconnects the process.
-    await Promise.allSettled([this.#current?.deleteUnusedServers(), this.#current?.connections()])
+    // `connections` detects a process that hangs. A failure of any call disconnects the process.
+    await Promise.allSettled([
+      this.#current?.deleteUnusedServers(),
+      this.#current?.connections(),
+      ...this.#processes().map(({ downloads }) => downloads.recount()),
+    ])
     const busy = this.busyPorts.size
     for (const port of this.busyPorts) if (await isFree(port)) this.busyPorts.delete(port)
     return !this.isRunning || this.busyPorts.size < busy
@@ -187,6 +191,10 @@ export class Haproxy {
       ...each,
       unhealthy: each.servers.filter((address) => down.has(`${each.backend}/${address}`)),
     }))
+  }
+
+  async reachedLimits(): Promise<readonly ReachedLimit[]> {
+    return this.#current?.isConnected === true ? await this.#current.reachedLimits() : []
   }
 
   /** Returns the load of the chosen routes. A route occurs once for each process. */

@@ -4,7 +4,8 @@
  * An address has a share of the connections and of the open requests, which is enough for a large office. A download
  * costs more: if its client does not read, it fills the buffers of three sockets, with up to 2 MB. So an address has
  * fewer downloads, and its further GET requests wait until some have ended. If it has sent too many at the same moment,
- * the surplus is redirected to the same URL, and waits then. Trusted proxies have no limits of their own.
+ * the surplus is redirected to the same URL, and waits then. Idle streams do not count (downloads.ts). Trusted proxies
+ * have no limits of their own.
  *
  * HAProxy 2.6 has three counters for a request. A route's `inflightreq` needs one, and limits open requests itself. So
  * the first replaces the limit of requests, and the second the limit of downloads.
@@ -16,6 +17,26 @@ export interface Limits {
   readonly connections: number
   readonly perAddress: { readonly connections: number; readonly requests: number; readonly downloads: number }
 }
+
+export const ADDRESS_LIMITS = ['connections', 'requests', 'downloads'] as const
+type AddressLimit = (typeof ADDRESS_LIMITS)[number]
+
+/** A limit that has recently refused or delayed an address. */
+export interface ReachedLimit {
+  readonly name: AddressLimit
+  readonly address: string
+  readonly allowed: number
+}
+
+/** Returns the variable that says when the limit has last acted, and on whom: `<Unix time in seconds>/<address>`. */
+export const toReachedVariable = (name: AddressLimit): string => `proc.reached_${name}`
+
+const recordReached = (name: AddressLimit): string => `set-var-fmt(${toReachedVariable(name)}) %[date]/%[src]`
+
+export const DOWNLOADS_TABLE = 'downloads-by-address'
+
+/** The log line with which the script says that requests wait for their address's downloads. */
+export const DELAYED_LINE = 'delayed'
 
 const MIB = 2 ** 20
 /** With smaller limits, a few browsers would reach them. */
@@ -45,7 +66,7 @@ export function toLimits(nodeBytes: number): Limits {
 export const globalLimit = ({ connections }: Limits): string => `fd-hard-limit ${2 * connections}`
 
 /** An entry does not expire while it is in use. */
-export const LIMIT_TABLES = ['connections', 'requests', 'downloads'].flatMap((name) => [
+export const LIMIT_TABLES = ADDRESS_LIMITS.flatMap((name) => [
   `backend ${name}-by-address`,
   'stick-table type ipv6 size 100k expire 1s store conn_cur',
 ])
@@ -64,9 +85,11 @@ interface Intermediaries {
 
 /** Returns the rules for a new connection. They follow `proxyProtocolRules`. */
 export function connectionLimits({ perAddress }: Limits, { trusted, hasBalancers }: Intermediaries): readonly string[] {
+  const hasTooMany = `{ sc_conn_cur(2) gt ${perAddress.connections} }`
   const limit = (phase: string, tracking: string): readonly string[] => [
     `tcp-request ${phase} track-sc2 ${tracking}`,
-    `tcp-request ${phase} reject if { sc_conn_cur(2) gt ${perAddress.connections} }`,
+    `tcp-request ${phase} ${recordReached('connections')} if ${hasTooMany}`,
+    `tcp-request ${phase} reject if ${hasTooMany}`,
   ]
   return [
     'acl unlimited always_false',
@@ -84,7 +107,7 @@ export function connectionLimits({ perAddress }: Limits, { trusted, hasBalancers
 }
 
 /** A smaller response fits into the buffers on its way, so it ends whether or not the client reads. */
-const DOWNLOAD_BYTES = 65_536
+export const DOWNLOAD_BYTES = 65_536
 
 const HAS_TURN = 'txn.has_turn'
 /** Path and query, before any middleware. */
@@ -98,7 +121,8 @@ const IS_DOWNLOAD = [
 
 /** Returns the rules for a request. They follow `matchingRules`. */
 export function requestLimits({ perAddress: { requests, downloads } }: Limits): readonly string[] {
-  const openDownloads = `var(${LIMITED}),table_conn_cur(downloads-by-address)`
+  const openDownloads = `var(${LIMITED}),table_conn_cur(${DOWNLOADS_TABLE})`
+  const hasTooManyRequests = `{ sc_conn_cur(0) gt ${requests} }`
   // The other half is for the requests that are already on their way.
   const unhindered = Math.round(downloads / 2)
   const reason = `${downloads} open downloads for each address that is not a trusted proxy`
@@ -106,13 +130,14 @@ export function requestLimits({ perAddress: { requests, downloads } }: Limits): 
   const tryAgain = `status 307 hdr location /.%[var(${TARGET})] hdr cache-control no-store`
   return [
     `http-request track-sc0 var(${LIMITED}) table requests-by-address unless { var(txn.route) -m sub ${HAS_LIMITS} }`,
+    `http-request ${recordReached('requests')} if ${hasTooManyRequests}`,
     // This closes the connection. A response would hold a buffer for as long as the client does not read it.
-    `http-request reject if { sc_conn_cur(0) gt ${requests} }`,
+    `http-request reject if ${hasTooManyRequests}`,
     `http-request lua.wait_for_downloads ${unhindered} if { ${openDownloads} ge ${unhindered} } { method GET }`,
     `http-request set-var(${TARGET}) pathq if { method GET }`,
     `http-response lua.return_turn if ${isSet(HAS_TURN)}`,
     `http-response allow unless ${IS_DOWNLOAD} ${isSet(LIMITED)}`,
-    `http-response track-sc1 var(${LIMITED}) table downloads-by-address`,
+    `http-response track-sc1 var(${LIMITED}) table ${DOWNLOADS_TABLE}`,
     `http-response return ${tryAgain} hdr essaim-limit ${word(reason)} if { ${openDownloads} gt ${downloads} }`,
   ]
 }
@@ -126,7 +151,7 @@ local TURN_LIMIT_MS = 3000 -- Long polls and aborted requests do not return thei
 
 local function take_turn(txn, address, limit)
   -- HAProxy converts an IPv4 address to the table's type, but not its text.
-  local downloads = txn.c:table_conn_cur(address:find(":") and address or "::ffff:" .. address, "downloads-by-address") or 0
+  local downloads = txn.c:table_conn_cur(address:find(":") and address or "::ffff:" .. address, "${DOWNLOADS_TABLE}") or 0
   if downloads >= limit then return false end
   local now = now_ms()
   for other, turns in pairs(turns_by_address) do
@@ -144,12 +169,28 @@ core.register_action("return_turn", { "http-res" }, function(txn)
   if turns then turns.count = math.max(0, turns.count - 1) end
 end)
 
+local RECOUNT_PERIOD_MS = 200
+local recount_requested_ms = 0
+
+local function request_recount(txn)
+  local now = now_ms()
+  if math.abs(now - recount_requested_ms) < RECOUNT_PERIOD_MS then return end
+  recount_requested_ms = now
+  txn:Info("${DELAYED_LINE}")
+end
+
+local REPORTED_WAIT_MS = 5000 -- A gallery of large images causes shorter waits.
+
 core.register_action("wait_for_downloads", { "http-req" }, function(txn, limit)
   local address, waited_ms = txn:get_var("${LIMITED}"), 0
   repeat
+    request_recount(txn)
     local pause_ms = math.random(20, 400)
     core.msleep(pause_ms)
     waited_ms = waited_ms + pause_ms
+    if waited_ms >= REPORTED_WAIT_MS then
+      txn:set_var("${toReachedVariable('downloads')}", core.now().sec .. "/" .. address)
+    end
   until waited_ms >= DOWNLOAD_WAIT_LIMIT_MS or txn.sf:stopping() == "1" or take_turn(txn, address, tonumber(limit))
   txn:set_var("txn.held_ms", waited_ms)
 end, 1)

@@ -2,9 +2,12 @@
 import type { Socket } from 'node:net'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { internalError } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Route } from '../../shared/http-routes/index.ts'
 import { HEALTH_BACKEND } from './balancers.ts'
+import { DownloadCounter } from './downloads.ts'
 import { commandsFor, serversOnlyIn, type Layout } from './layout.ts'
+import { ADDRESS_LIMITS, DELAYED_LINE, toReachedVariable, type ReachedLimit } from './limits.ts'
 import { HANDOVER_SERVER, SAMPLES_PER_SECOND, SAFE_METHODS } from './profile.ts'
 import { followLog, RuntimeApi } from './runtime-api.ts'
 import { WAITING_LINE } from './script.ts'
@@ -72,8 +75,11 @@ const LOG_LINE = /^(\S+) (\S+) (\S+) (-?\d+) (-?\d+) (-?\d+) (\d+)\/?(\S*) (\S+)
  */
 const STOP_TIMEOUT_MS = 2_000
 const STOP_POLL_MS = 2
+/** A limit is reported for this long after it has acted. */
+const LIMIT_SHOWN_MS = 60_000
 
 export class HaproxyProcess {
+  readonly downloads: DownloadCounter
   #layout: Layout
   readonly #api: RuntimeApi
   readonly #log: Socket
@@ -98,6 +104,7 @@ export class HaproxyProcess {
       this.#log.destroy()
       listener.lost()
     })
+    this.downloads = new DownloadCounter(this.#api, clock, layout.listeners.limits.perAddress.downloads)
   }
 
   get layout(): Layout {
@@ -154,6 +161,17 @@ export class HaproxyProcess {
   /** Returns the number of connections from clients. */
   async connections(): Promise<number> {
     return this.#readInfo('CurrConns')
+  }
+
+  /** Returns the limits that have recently acted, each with the last address that it has hit. */
+  async reachedLimits(): Promise<readonly ReachedLimit[]> {
+    const replies = await this.#api.askAll(ADDRESS_LIMITS.map((name) => `get var ${toReachedVariable(name)}`))
+    return ADDRESS_LIMITS.flatMap((name, index) => {
+      const [, seconds, address] = /value=<(\d+)\/([\da-f:.]+)>/.exec(replies[index] ?? '') ?? []
+      const ageMs = Math.abs(this.#clock.wallMs() - Number(seconds) * 1_000)
+      if (address === undefined || ageMs > LIMIT_SHOWN_MS) return []
+      return { name, address, allowed: this.#layout.listeners.limits.perAddress[name] }
+    })
   }
 
   /** Waits until the process has closed its listeners. Any reply would not do: another thread may handle the signal. */
@@ -246,6 +264,8 @@ export class HaproxyProcess {
 
   #logged(line: string, listener: ProcessListener): void {
     if (line === WAITING_LINE) listener.waiting()
+    // A failure disconnects the process, which tells the listener.
+    if (line === DELAYED_LINE) void whenSettled(this.downloads.recount())
     const [, backend = '', rate, heldMs, status, latencyMs, durationMs, bytes, ...texts] = LOG_LINE.exec(line) ?? []
     const [upload = '', client = '', server = '', method = '', scheme = '', host = '', path = ''] = texts
     if (backend === HEALTH_BACKEND) listener.healthChecked()

@@ -105,7 +105,11 @@ function anticipate(service: ServiceHistory, tasks: readonly MemoryUser[], room:
 const computeOwnGrowth = ({ history }: MemoryUser): number =>
   history.usedBytes - (history.isSettled ? computeBaseline(history) : 0)
 
-function assess(service: ServiceHistory, tasks: readonly MemoryUser[], { totalBytes }: MemoryRoom): Candidate | undefined {
+function assess(
+  service: ServiceHistory,
+  tasks: readonly MemoryUser[],
+  { totalBytes }: MemoryRoom,
+): Candidate | undefined {
   const additional = tasks.filter((task) => isAdditional(service, tasks, task))
   // The baseline may still include a replica that has left. An additional task is growth nevertheless.
   const keptBytes = sumOver(tasks, (task) =>

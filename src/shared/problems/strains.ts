@@ -1,5 +1,5 @@
 /**
- * Finds who exhausts the memory, the CPUs or the process ids of a node.
+ * Finds who exhausts the memory, the CPUs, the process ids or the HTTP proxy of a node.
  *
  * A culprit may belong to another stack or be a plain container. So its name is a detail, which only admins see.
  */
@@ -17,6 +17,13 @@ import { formatHostname } from './nodes.ts'
 /** The problem must outlast the delay of alerts. */
 const KILL_SHOWN_MS = 10 * 60_000
 
+/** By the kind of the strain. */
+const PROXY_LIMITS = new Map([
+  ['proxy-connections', { effect: 'refuses connections', counted: 'connections' }],
+  ['proxy-requests', { effect: 'refuses requests', counted: 'open requests' }],
+  ['proxy-downloads', { effect: 'delays requests', counted: 'slow or unread downloads' }],
+])
+
 export function findStrainProblems(facts: StatusFacts): readonly ProblemFinding[] {
   const reported = facts.reports.flatMap(({ nodeId, strains }) => {
     const node = facts.nodes.get(nodeId)
@@ -29,7 +36,20 @@ function toFinding(facts: StatusFacts, node: Node, strain: Strain): ProblemFindi
   if (strain.kind === 'cpu') return toSaturation(node, strain)
   if (strain.kind === 'growth') return toGrowth(facts, node, strain)
   if (strain.kind === 'files') return toSkippedMove(facts, node, strain)
-  return ['node-pids', 'stack-pids'].includes(strain.kind) ? toProcessShortage(facts, node, strain) : undefined
+  if (strain.kind === 'node-pids' || strain.kind === 'stack-pids') return toProcessShortage(facts, node, strain)
+  return toProxyLimit(node, strain)
+}
+
+function toProxyLimit(node: Node, { kind, culprit, amount }: Strain): ProblemFinding | undefined {
+  const limit = PROXY_LIMITS.get(kind)
+  if (limit === undefined) return undefined
+  const subject = toNodeSubject(node)
+  return createFinding('proxy-limit', `${kind}/${node.id}`, {
+    subject,
+    message: `The HTTP proxy on node ${subject.name} ${limit.effect} from one address`,
+    detail: `${toPlainText(culprit)} has too many ${limit.counted} (the limit is ${amount})`,
+    advice: 'If this address is your tunnel, CDN or load balancer, add it to "essaim http enable --trusted-proxy"',
+  })
 }
 
 /** A node can report only its own tasks. */

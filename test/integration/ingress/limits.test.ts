@@ -1,6 +1,7 @@
 /** What one address may take of the proxy, on a node with 1 GB. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import type { ServerResponse } from 'node:http'
 import { connect as connectHttp2, type ClientHttp2Session, type ClientHttp2Stream } from 'node:http2'
 import { connect, type Socket } from 'node:net'
 import { buffer } from 'node:stream/consumers'
@@ -19,10 +20,10 @@ const PROXY = '127.0.0.9'
 
 const site = await startSite()
 /** Responses that the application has not finished. */
-let unfinished = 0
+const unfinished = new Set<ServerResponse>()
 site.on('request', (_request, response) => {
-  unfinished += 1
-  response.on('close', () => (unfinished -= 1))
+  unfinished.add(response)
+  response.on('close', () => unfinished.delete(response))
 })
 
 function withRateLimits(averages: readonly number[]): Record<string, string> {
@@ -35,13 +36,17 @@ function withRateLimits(averages: readonly number[]): Record<string, string> {
 }
 
 /** The route's own generous limits must not replace those of an address. */
-async function startProxy(t: TestContext): Promise<void> {
+async function startProxy(t: TestContext): Promise<TestProxy> {
   const node = new TestProxy({ memoryBytes })
   t.after(() => node[Symbol.asyncDispose]())
   const listeners = { httpPort: 80, httpsPort: 443, trustedProxies: [PROXY], redirectsToHttps: false }
   await node.serve([routed('app', withRateLimits([1e6, 1e6, 1e6]))], { listeners })
-  await eventually('the responses of earlier tests to end', async () => unfinished === 0)
+  await eventually('the responses of earlier tests to end', async () => unfinished.size === 0)
+  return node
 }
+
+const listReached = async ({ proxy }: TestProxy): Promise<readonly string[]> =>
+  (await proxy.listStrains()).map(({ kind, culprit }) => `${kind} ${culprit}`)
 
 const statusFrom = (localAddress: string): Promise<number | string> =>
   visit('http://app.test/', { localAddress }).then(
@@ -51,8 +56,8 @@ const statusFrom = (localAddress: string): Promise<number | string> =>
 
 function openSession(t: TestContext, localAddress: string): ClientHttp2Session {
   const options = { rejectUnauthorized: false, ALPNProtocols: ['h2'] }
-  const createConnection = () =>
-    connectTls({ socket: connect({ host: '127.0.0.1', port: 443, localAddress }), ...options })
+  const host = localAddress === '::1' ? '::1' : '127.0.0.1'
+  const createConnection = () => connectTls({ socket: connect({ host, port: 443, localAddress }), ...options })
   const session = connectHttp2('https://app.test', { createConnection }).on('error', () => undefined)
   t.after(() => session.destroy())
   return session
@@ -70,7 +75,7 @@ const statusOf = (stream: ClientHttp2Stream): Promise<number | undefined> =>
   )
 
 test('one address cannot take all connections, not even without a handshake, but a trusted proxy may', async (t) => {
-  await startProxy(t)
+  const node = await startProxy(t)
   const sockets: Socket[] = []
   t.after(() => sockets.forEach((socket) => socket.destroy()))
   for (const localAddress of [GREEDY, PROXY])
@@ -80,20 +85,44 @@ test('one address cannot take all connections, not even without a handshake, but
     }
   await eventually('the limit', async () => (await statusFrom(GREEDY)) === 'closed')
   assert.deepEqual([await statusFrom(PROXY), await statusFrom('127.0.0.1')], [200, 200])
+  assert.deepEqual(await listReached(node), [`proxy-connections ${GREEDY}`])
   for (const socket of sockets) socket.destroy()
   await eventually('the address to be served again', async () => (await statusFrom(GREEDY)) === 200)
 })
 
 test('the downloads that one address does not read are limited, and other addresses are served', async (t) => {
-  await startProxy(t)
+  const node = await startProxy(t)
   const statuses: unknown[] = []
   for (const stream of openStreams(t, GREEDY, 10, '/?bytes=1000000000'))
     void statusOf(stream).then((status) => statuses.push(status))
   await eventually('downloads to begin', async () => statuses.length >= perAddress.downloads / 2)
   assert.equal((await visit('http://app.test/?bytes=1000000')).body.length, 1_000_000)
-  await eventually('the application to have no other downloads', async () => unfinished <= perAddress.downloads)
+  await eventually('the application to have no other downloads', async () => unfinished.size <= perAddress.downloads)
+  // The surplus may all have been redirected. These requests wait.
+  openStreams(t, GREEDY, 1, '/')
+  await eventually('the limit to be reported', async () =>
+    (await listReached(node)).includes(`proxy-downloads ${GREEDY}`),
+  )
   assert.ok(statuses.filter((status) => status === 200).length <= perAddress.downloads)
 })
+
+for (const address of [GREEDY, '::1'])
+  test(`idle streams of ${address} delay no other request, and are limited if they stall later`, async (t) => {
+    const node = await startProxy(t)
+    for (let round = 0; round < 3; round += 1) {
+      const session = openSession(t, address)
+      assert.equal(await statusOf(session.request().resume()), 200)
+      const open = () => session.request({ ':path': '/?stream&type=application/x-ndjson' }).on('error', () => undefined)
+      const streams = Array.from({ length: perAddress.downloads / 2 }, open)
+      assert.deepEqual(new Set(await Promise.all(streams.map(statusOf))), new Set([200]))
+    }
+    assert.ok(unfinished.size > perAddress.downloads)
+    assert.deepEqual(await listReached(node), [])
+
+    const data = Buffer.alloc(300_000)
+    for (const response of unfinished) response.write(data)
+    await eventually('the surplus to be closed', async () => unfinished.size === perAddress.downloads)
+  })
 
 test('an office gets all its images, beside many open event streams', async (t) => {
   await startProxy(t)
@@ -123,11 +152,12 @@ test('an office gets all its images, beside many open event streams', async (t) 
 })
 
 test('one address cannot open more than its share of requests', async (t) => {
-  await startProxy(t)
+  const node = await startProxy(t)
   const sessions = Math.ceil(perAddress.requests / 100) + 1
   const statuses = await Promise.all(openStreams(t, GREEDY, sessions, '/?stream&type=text/event-stream').map(statusOf))
   const served = statuses.filter((status) => status === 200).length
   assert.ok(served > perAddress.requests / 2 && served < statuses.length, `${served} requests were served`)
+  assert.deepEqual(await listReached(node), [`proxy-requests ${GREEDY}`])
   assert.equal(await statusFrom('127.0.0.1'), 200)
 })
 

@@ -35,6 +35,7 @@ export const ProblemKind = z.enum([
   'exceeds-grants',
   'route-conflict',
   'proxy',
+  'proxy-limit',
   'route-invalid',
   'route-lost',
   'route-errors',

@@ -121,6 +121,13 @@ const reporting = (container: object, nodeId = 'w1') => ({ reports: [{ nodeId, c
 const straining = (strain: object, nodeId = 'w1') => ({ reports: [{ nodeId, strains: [strain] }] })
 const KILLED = { taskId: 't0', outOfMemory: true }
 
+test('status names an address that has reached a limit of the proxy', async () => {
+  const request = straining({ kind: 'proxy-requests', culprit: '192.0.2.7', amount: 4_096 })
+  assert.deepEqual((await findProblems({ tasks: [running], request })).map(formatMessage), [
+    'The HTTP proxy on node w1 refuses requests from one address: 192.0.2.7 has too many open requests (the limit is 4096).',
+  ])
+})
+
 test('status names a service that keeps growing, and the largest user of CPUs or process ids instead of its victim', async () => {
   const describe = async (strain: object, tasks = [running]) =>
     (await findProblems({ tasks, request: straining(strain) })).map(formatMessage)
