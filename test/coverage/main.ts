@@ -9,7 +9,7 @@ import { ROOT } from '../runner/contract.ts'
 import { findExecuted } from './counters.ts'
 import { findStatements, type Statement } from './statements.ts'
 
-const DEFAULT_PARTS = ['unit', 'sim', 'quick', 'slow']
+const DEFAULT_PARTS = ['unit', 'sim', 'integration', 'escape', 'e2e']
 const OUT = join(ROOT, 'out/coverage')
 const COUNTERS = join(OUT, 'counters')
 /** The table has a row for each such directory. */
