@@ -18,8 +18,7 @@ let managers: readonly TestHost[]
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2fail', prefix: '198.18.61', hosts: ['m1', 'm2', 'm3', 'w1'] })
   managers = ['m1', 'm2', 'm3'].map((name) => cluster.host(name))
-  // With the default period, an agent has only 3 s to find the new leader. An overloaded machine may need longer.
-  await cluster.formSwarm(['m1', 'm2', 'm3'], ['--dispatcher-heartbeat=3s'])
+  await cluster.formSwarm(['m1', 'm2', 'm3'])
   await cluster.importDemoImage(IMAGE)
   await cluster
     .host('m1')

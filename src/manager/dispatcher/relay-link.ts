@@ -27,8 +27,8 @@ export class RelayLink {
   #retry: Timer | undefined
   #failures = 0
   #leaderlessSinceMs: number | undefined
-  /** A manager that has just started cannot know how long the cluster has been without a leader. */
-  #hasKnownLeader = false
+  /** The node of the last leader that has responded. Undefined if that was this manager, or if it has just started. */
+  #lastLeaderNodeId: string | undefined
 
   constructor(
     components: DispatcherComponents,
@@ -70,8 +70,10 @@ export class RelayLink {
     this.#failures = 0
     if (leader?.here === true) {
       const timings = this.#timings()
-      const isAfterOutage = !this.#hasKnownLeader || this.leaderlessMs() > timings.downAfterMs
-      this.#hub = new LeaderHub(this.#components, timings, isAfterOutage, this.allowanceMs)
+      // After a longer outage, the old leader's node pauses between its attempts to connect, like all others.
+      const isAfterOutage = this.leaderlessMs() > timings.downAfterMs
+      const suspectNodeId = isAfterOutage ? undefined : this.#lastLeaderNodeId
+      this.#hub = new LeaderHub(this.#components, timings, suspectNodeId, this.allowanceMs)
       this.#onHub(this.#hub)
     }
     this.#open()
@@ -94,7 +96,7 @@ export class RelayLink {
             heard = true
             this.#failures = 0
             this.#leaderlessSinceMs = undefined
-            this.#hasKnownLeader = true
+            this.#lastLeaderNodeId = leader.here ? undefined : leader.nodeId
           }
           if (frame.frame?.$case === 'allowanceMs')
             this.#allowance.raise(frame.frame.value, this.#components.clock.monotonicMs())

@@ -14,7 +14,7 @@ export interface HeartbeatTimings {
   /** Time without a heartbeat after which a node is down. */
   readonly downAfterMs: number
   /**
-   * The same limit after an outage of the managers, for a node that loses its connection while a manager restarts, or
+   * The same limit after an election, for a node that loses its connection while a manager restarts, or
    * if more than a third of at least three nodes are silent.
    */
   readonly massDownAfterMs: number

@@ -83,13 +83,14 @@ export class LeaderHub implements ProgrammedTracker {
   #announcedAllowanceMs = 0
 
   /**
-   * @param isAfterOutage the cluster may have had no leader for longer than an election takes
+   * @param suspectNodeId the node of the previous leader, if its loss has caused this election. Only that node has the
+   *   usual timeout. The others may have to find another manager first, and get `massDownAfterMs`
    * @param allowanceMs what is left of the previous leader's allowance
    */
   constructor(
     components: { readonly store: Store; readonly clock: Clock; readonly logger: Logger },
     timings: HeartbeatTimings,
-    isAfterOutage = false,
+    suspectNodeId?: string,
     allowanceMs = 0,
   ) {
     this.#components = components
@@ -103,8 +104,7 @@ export class LeaderHub implements ProgrammedTracker {
       for (const { id, status } of view.list('node')) {
         if (status?.state === NodeState.DOWN) continue
         if ((status?.restartGraceMs ?? 0) > 0) this.#awaitReturn(view, id, status?.restartGraceMs ?? 0)
-        // Nodes that were alive under the previous leader get a full detection period to reach this one.
-        else this.#liveness.restartDetection(id, isAfterOutage)
+        else this.#liveness.restartDetection(id, id !== suspectNodeId)
       }
     })
     this.#timer = components.clock.every(timings.tickMs, () => this.#tick())

@@ -153,12 +153,12 @@ export class Liveness {
   /**
    * Starts a new detection period for a doubtful node: the leader is new, or the node's connection or manager was lost.
    *
-   * @param isAfterOutage the node may have looked for a manager for long, and now pauses between its attempts
+   * @param isExcused the node is probably healthy and looks for a manager, so it gets `massDownAfterMs`
    */
-  restartDetection(nodeId: string, isAfterOutage = false): void {
+  restartDetection(nodeId: string, isExcused = false): void {
     const { unknown = false, excused = false } = this.#nodes.get(nodeId) ?? {}
     this.#nodes.delete(nodeId)
-    this.#nodes.set(nodeId, { heardMs: this.#nowMs, doubtful: true, unknown, excused: excused || isAfterOutage })
+    this.#nodes.set(nodeId, { heardMs: this.#nowMs, doubtful: true, unknown, excused: excused || isExcused })
   }
 
   /** The time without the leader's pauses, on the clock of `advance`. */

@@ -86,8 +86,29 @@ test('after a recovery, a node is disconnected until it times out or connects', 
   }
   await pass(2_000)
   assert.deepEqual(states(), [NodeState.DISCONNECTED, NodeState.READY])
-  await pass(3_000)
+  await pass(15_000)
   assert.equal(states()[0], NodeState.DOWN)
+  hub.stop()
+})
+
+test("after an election, the old leader's node is down after 3 s, and another silent node only after 15 s", async () => {
+  const clock = new ManualClock()
+  const proposer = new MemoryProposer()
+  const store = createStore({ proposer, clock })
+  proposer.attach(store)
+  const ids = ['old-leader', 'searching']
+  await store.update((view) => {
+    for (const id of ids) view.create('node', Node.fromPartial({ id, status: { state: NodeState.READY } }))
+  })
+  const timings = heartbeatTimings({ periodNs: 0, nodes: 2 }, {})
+  const hub = new LeaderHub({ store, clock, logger: silentLogger }, timings, 'old-leader')
+  const listDownAfter = async (forMs: number): Promise<readonly string[]> => {
+    for (let at = 0; at < forMs; at += RELAY_MS) await clock.advance(RELAY_MS)
+    return store.view((view) => ids.filter((id) => view.get('node', id)?.status?.state === NodeState.DOWN))
+  }
+  assert.deepEqual(await listDownAfter(4_000), ['old-leader'])
+  assert.deepEqual(await listDownAfter(10_000), ['old-leader'])
+  assert.deepEqual(await listDownAfter(2_000), ids)
   hub.stop()
 })
 
@@ -135,7 +156,7 @@ for (const [what, hasElection, driver] of [
     hub.stop()
   })
 
-for (const loss of ['its manager disconnects', 'its session ends', 'another manager leads'] as const)
+for (const loss of ['its manager disconnects', 'its session ends', 'it has lost the leadership'] as const)
   for (const [who, role, limitMs] of [
     ['manager', NodeRole.MANAGER, 15_000],
     ['worker', NodeRole.WORKER, 3_000],
@@ -151,7 +172,7 @@ for (const loss of ['its manager disconnects', 'its session ends', 'another mana
         view.create('node', Node.fromPartial({ id: 'late', role: NodeRole.WORKER, status }))
       })
       const lead = () =>
-        new LeaderHub({ store, clock, logger: silentLogger }, heartbeatTimings({ periodNs: 0, nodes: 2 }, {}))
+        new LeaderHub({ store, clock, logger: silentLogger }, heartbeatTimings({ periodNs: 0, nodes: 2 }, {}), 'late')
       const isDownAfter = async (forMs: number): Promise<boolean> => {
         for (let at = 0; at < forMs; at += RELAY_MS) await clock.advance(RELAY_MS)
         return store.view((view) => view.get('node', 'late')?.status?.state === NodeState.DOWN)
