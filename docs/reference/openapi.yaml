@@ -4955,6 +4955,7 @@ components:
         - point-deleted
         - points-missing
         - replicas-missing
+        - not-spread
         - crash-loop
         - out-of-memory
         - evicted

@@ -44,7 +44,7 @@ after(async () => cluster[Symbol.asyncDispose]())
 const stateOf = async (host: string): Promise<string> =>
   (await manager.docker('node', 'inspect', '--format', '{{.Status.State}} {{.Status.Message}}', host)).trim()
 
-test('a node keeps its tasks after a clean stop, and loses them after a kill', async () => {
+test('a node keeps its tasks after a clean stop, and is down after a kill', async () => {
   const tasks = await settledTasks(manager, 'web', 2)
   const restarting = await nodeIdOf(w1)
   const own = tasks.find(({ NodeID }) => NodeID === restarting)
@@ -61,6 +61,35 @@ test('a node keeps its tasks after a clean stop, and loses them after a kill', a
   )
   await w2.startDaemon()
   await settledTasks(manager, 'web', 2)
+})
+
+test('a network cut restarts only the task that another node can take, and status says how to spread it', async () => {
+  const create = ['service', 'create', '--detach', '--constraint=node.role==worker']
+  await manager.docker(...create, '--name=agent', '--mode=global', IMAGE)
+  await manager.docker(...create, '--name=free', '--replicas=2', IMAGE)
+  const listProcesses = async (service: string): Promise<readonly string[]> => {
+    const tasks = await settledTasks(manager, service, 2)
+    return tasks.map(({ ID, Status }) => `${ID} ${Status.ContainerStatus?.PID ?? 0}`).sort()
+  }
+  const countNodes = async (): Promise<number> =>
+    new Set((await settledTasks(manager, 'free', 2)).map(({ NodeID }) => NodeID)).size
+  const readStatus = async (): Promise<string> => JSON.stringify((await manager.api('GET', '/status')).body)
+  const before = [await listProcesses('web'), await listProcesses('agent')]
+  assert.equal(await countNodes(), 2)
+
+  await w2.host.setLink(false)
+  await eventually('the free task to be replaced', async () => (await countNodes()) === 1)
+  const replicas = await manager.docker('service', 'ls', '--format', '{{.Name}} {{.Replicas}}')
+  assert.match(replicas, /agent 1\/1\nfree 2\/2\nweb 1\/2/)
+  assert.doesNotMatch(await readStatus(), /not-spread/, 'no other node could take a replica yet')
+  await w2.host.setLink(true)
+  await eventually('the advice', async () => (await readStatus()).includes('essaim service update --force free'))
+  await eventually('the old task to stop', async () => (await w2.docker('ps', '--quiet', '--filter=name=free')) === '')
+  assert.deepEqual([await listProcesses('web'), await listProcesses('agent')], before)
+
+  await manager.docker('service', 'update', '--force', '--quiet', 'free')
+  assert.equal(await countNodes(), 2)
+  assert.doesNotMatch(await readStatus(), /not-spread/)
 })
 
 test('swarm update --dispatcher-heartbeat applies immediately, and nodes are down after three periods', async () => {

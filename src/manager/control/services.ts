@@ -408,6 +408,8 @@ function countTasks(view: ReadView, service: Service): ServiceList_TaskCounts {
     if (job !== undefined && task.jobIteration !== job.iteration) continue
     if (task.status?.state === TaskState.RUNNING && !isAbsent(task.nodeId)) running += 1
     if (task.status?.state === TaskState.COMPLETE) completed += 1
+    // A global service does not wait for a node that is down, although it keeps its task there.
+    if (mode?.$case === 'global' && view.get('node', task.nodeId)?.status?.state === NodeState.DOWN) continue
     // Completed tasks are not counted as desired, because clients add the two numbers.
     if (task.desiredState <= TaskState.COMPLETE && task.status?.state !== TaskState.COMPLETE) desired += 1
   }

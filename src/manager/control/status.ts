@@ -46,6 +46,7 @@ import { listSharingServers } from '../volumes/databases.ts'
 import { parseBackupPolicy } from '../backup/policy.ts'
 import { listSplitVolumes } from '../volumes/directories.ts'
 import { listAllCredentials } from './credentials.ts'
+import { listCrowdedServices } from './crowded-services.ts'
 import { listSecretLines } from './redact.ts'
 
 interface StatusComponents {
@@ -150,6 +151,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
       .map(({ nodeId, reachable }) => ({ nodeId, reachable: reachable || isFollowing })),
     nodes: new Map([...view.list('node')].map((node) => [node.id, node])),
     services,
+    crowdedServices: listCrowdedServices(view, services),
     exposedServices: listExposedServices(view, services),
     exposedPorts: listUnacceptedPorts(view),
     undecidedStacks: listUndecidedStacks(view),

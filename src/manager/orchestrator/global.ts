@@ -8,7 +8,7 @@ import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
 import { nodeInput } from './slot-input.ts'
 import { nodeIds } from './slot-tasks.ts'
-import { createReplacement, decideSlot } from './slot.ts'
+import { createReplacement, decideSlot, mayReturn, type SlotInput } from './slot.ts'
 import { endedByItself, newestFirst, isBlockedByNode, shouldRun } from '../task-rules/task-life.ts'
 import type { SlotKey } from './update.ts'
 
@@ -34,7 +34,8 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   const { view, service, nowMs } = context
   const fate = eligibility(service, view.get('node', String(key)))
   const input = nodeInput(context, key)
-  if (fate === 'excludes' || fate === 'lost') return { ...EMPTY, steps: leaveNode(input.tasks, fate, nowMs) }
+  if (fate === 'lost') return decideLost(context, input)
+  if (fate === 'excludes') return { ...EMPTY, steps: leaveNode(input.tasks, fate, nowMs) }
   // An update must not wait for this node. It gets its task when it works again.
   const blocked = input.tasks.find((task) => shouldRun(task) && isBlockedByNode(task, input.nodeOf(task)))
   if (blocked !== undefined) return { ...EMPTY, steps: [{ type: 'displace', taskId: blocked.id }] }
@@ -46,6 +47,13 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
     steps: [...decision.steps, { type: 'create', task: context.make(key, TaskState.RUNNING, 0) }],
     occupied: true,
   }
+}
+
+/** No other node can take the place of this one, so its task stays, unless it would have to stop anyway. */
+function decideLost({ service, nowMs }: ModeContext, input: SlotInput): KeyDecision {
+  const awaited = service.suspended === true ? [] : input.tasks.filter((task) => mayReturn(task, input))
+  const others = input.tasks.filter((task) => !awaited.includes(task))
+  return { ...EMPTY, steps: leaveNode(others, 'lost', nowMs), lostIds: awaited.map(({ id }) => id) }
 }
 
 /**

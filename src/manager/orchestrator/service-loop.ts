@@ -255,6 +255,7 @@ class ServiceLoop extends RoundLoop {
       this.#apply(view, decision.steps.slice(0, SLOT_CHANGES), budget)
       for (const step of decision.steps)
         if (step.type === 'create') state.progress?.restarted(key, step.task, context.nowMs)
+      for (const id of decision.lostIds ?? []) state.progress?.forget(id, updateConfigOf(service), context.nowMs)
     }
     return true
   }

@@ -13,6 +13,9 @@
  * preparation of the new task fails, the old task keeps running.
  *
  * A task whose volumes are moving stops only when the move says so, in either order of update.
+ *
+ * A task on a node that is down may still run, because the node may only be cut off. It is given up when its replacement
+ * has a node. If its own node returns before that, the replacement is withdrawn, and nothing restarts.
  */
 import { TaskState, type Node, type Task, RestartCondition } from '../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
@@ -34,6 +37,7 @@ import {
   isDrained,
   isLost,
   isStuck,
+  isUnplaced,
   shouldRun,
   mayRun,
   newestFirst,
@@ -72,6 +76,8 @@ export interface SlotDecision {
   readonly incomingId: string | undefined
   /** Node and state of the task that stays; undefined if there is none. */
   readonly place?: SlotState
+  /** Tasks on nodes that are down. An update does not wait for them. */
+  readonly lostIds?: readonly string[]
   /** Time at which to decide again even if nothing changes. */
   readonly wakeAtMs: number | undefined
 }
@@ -89,16 +95,26 @@ interface Classes {
   readonly evicted: readonly Task[]
   /** Failed during preparation, before its restart delay ended. It is replaced only after the delay. */
   readonly held: readonly Task[]
+  /** Waits to replace a task that can stay after all. */
+  readonly needless: readonly Task[]
 }
+
+/** The classes that do not depend on the slot's other tasks. */
+type TaskClass = Exclude<keyof Classes, 'needless'>
 
 /** Other tasks can come and go without a change of the slot, and make the old task the only obstacle. */
 const OBSTACLE_RECHECK_MS = 5_000
 
 export function decideSlot(input: SlotInput): SlotDecision {
   const classes = classify(input)
-  const gone = [...classes.failed, ...classes.lost]
+  return { ...decideClasses(input, classes), lostIds: classes.lost.map(({ id }) => id) }
+}
+
+function decideClasses(input: SlotInput, classes: Classes): SlotDecision {
+  const gone = [...classes.failed, ...classes.lost.filter((task) => mayGiveUp(task, classes, input))]
   const stops = [
     ...gone.map((task): StoreStep => ({ type: 'desire', taskId: task.id, state: TaskState.SHUTDOWN })),
+    ...classes.needless.map((task): StoreStep => ({ type: 'desire', taskId: task.id, state: TaskState.REMOVE })),
     ...classes.evicted.map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs)),
   ]
   const cause = classes.held.length > 0 ? undefined : causeOfReplacement(input, classes)
@@ -118,6 +134,22 @@ export function decideSlot(input: SlotInput): SlotDecision {
   const delayMs = isCurrent && classes.failed.includes(cause) ? restartDelayMs(cause) : lostNodesDelayMs(lostNodes)
   const create = createReplacement(input, delayMs, lostNodes, isCurrent ? cause : undefined)
   return { ...UNCHANGED, steps: [...stops, create], incomingId: input.isDirty(cause) ? create.task.id : undefined }
+}
+
+/** Returns true if a task on a lost node is no longer worth waiting for. */
+function mayGiveUp(task: Task, { fit }: Classes, input: SlotInput): boolean {
+  if (!mayReturn(task, input)) return true
+  // The run of a job must end, or it would block the next one.
+  if (input.job && !shouldRestart(task, input.tasks, true)) return true
+  return fit.some((replacement) => !isUnplaced(replacement))
+}
+
+/** Returns true if the task is on a node that is down, and would simply continue if that node returned. */
+export function mayReturn(task: Task, { nodeOf, isDirty, standingOf }: SlotInput): boolean {
+  const node = nodeOf(task)
+  if (node === undefined || !isLost(node) || isDrained(node)) return false
+  const keepsVolumes = ['free', 'anchored'].includes(standingOf(task))
+  return keepsVolumes && shouldRun(task) && mayRun(task) && !isDirty(task)
 }
 
 const UNCHANGED: SlotDecision = {
@@ -140,7 +172,9 @@ export function createReplacement(
   cause?: Task,
 ): Extract<StoreStep, { type: 'create' }> {
   const { tasks, nowMs, startFirst } = input
-  const waits = delayMs > 0 || (!startFirst && tasks.some((task) => isInTheWay(task, input)))
+  // The scheduler may place the replacement on the node that has just returned. It must not start there unasked.
+  const mayBeWithdrawn = tasks.some((task) => mayReturn(task, input))
+  const waits = delayMs > 0 || mayBeWithdrawn || (!startFirst && tasks.some((task) => isInTheWay(task, input)))
   const running = input.job ? TaskState.COMPLETE : TaskState.RUNNING
   const task = input.make(waits ? TaskState.READY : running, delayMs > 0 ? nowMs + delayMs : 0, lostNodes)
   const replaced = findPredecessor(tasks)
@@ -161,14 +195,21 @@ function keepsFiles({ job, standingOf }: SlotInput, cause: Task, replacement: Ta
 }
 
 function classify(input: SlotInput): Classes {
-  const classes: Record<keyof Classes, Task[]> = { fit: [], leaving: [], failed: [], lost: [], evicted: [], held: [] }
+  const classes: Record<TaskClass, Task[]> = { fit: [], leaving: [], failed: [], lost: [], evicted: [], held: [] }
   for (const task of input.tasks.filter(shouldRun).sort(newestFirst)) classes[classOf(task, input)].push(task)
   const rank = (task: Task): number => (input.isDirty(task) ? 1 : 0)
   classes.fit.sort((left, right) => rank(left) - rank(right))
-  return classes
+  const needless = classes.fit.filter((task) => isNeedless(task, classes.fit, input))
+  return { ...classes, needless, fit: classes.fit.filter((task) => !needless.includes(task)) }
 }
 
-function classOf(task: Task, { nodeOf, standingOf, nowMs }: SlotInput): keyof Classes {
+/** A move replaces a task that is fit, so its new task is never needless. */
+function isNeedless({ desiredState, predecessor }: Task, fit: readonly Task[], { isDirty }: SlotInput): boolean {
+  if (desiredState !== TaskState.READY || predecessor === undefined || predecessor.isMove) return false
+  return fit.some((task) => task.id === predecessor.taskId && !isDirty(task))
+}
+
+function classOf(task: Task, { nodeOf, standingOf, nowMs }: SlotInput): TaskClass {
   if (isDead(task)) return task.startAfterMs > nowMs ? 'held' : 'failed'
   if (task.nodeId === '') return 'fit'
   const node = nodeOf(task)
@@ -314,6 +355,8 @@ function decideStart(
 ): { readonly step: readonly StoreStep[]; readonly wakeAtMs: number | undefined } {
   if (kept.desiredState !== TaskState.READY) return { step: [], wakeAtMs: undefined }
   if (kept.startAfterMs > input.nowMs) return { step: [], wakeAtMs: kept.startAfterMs }
+  const mayBeWithdrawn = isUnplaced(kept) && input.tasks.some((task) => mayReturn(task, input))
+  if (mayBeWithdrawn) return { step: [], wakeAtMs: undefined }
   const inTheWay = startsFirst(kept, input)
     ? []
     : input.tasks.filter((task) => task !== kept && isInTheWay(task, input))

@@ -116,7 +116,7 @@ export class UpdateProgress {
       attempt.waitsUntilMs = isDead(task) ? nowMs : nowMs + OLD_TASK_WAIT_MS
   }
 
-  /** Handles the removal of a task. */
+  /** Stops waiting for a task that was removed, or whose node is down. */
   forget(taskId: string, config: UpdateConfig, nowMs: number): void {
     const attempt = this.#byTask.get(taskId)
     if (attempt !== undefined && !attempt.settled) this.#settle(attempt, config, nowMs)

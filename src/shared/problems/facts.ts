@@ -31,6 +31,7 @@ export interface StatusFacts extends ProblemsRequest {
   readonly services: readonly CheckedService[]
   /** Services with a task that has more access than the containment of its stack now allows. */
   readonly exposedServices?: readonly Service[]
+  readonly crowdedServices?: readonly CrowdedService[]
   /** Those that nobody has accepted. */
   readonly exposedPorts?: readonly ExposedPort[]
   readonly undecidedStacks?: readonly UndecidedStack[]
@@ -158,4 +159,11 @@ export interface UncoveredData {
   readonly places: readonly string[]
   /** Why the service's labels for backups are ignored, or ''. */
   readonly labelProblem: string
+}
+
+/** A failure has left all its replicas on one node, and another node could take some now. */
+export interface CrowdedService {
+  readonly service: Service
+  readonly nodeId: string
+  readonly replicas: number
 }

@@ -24,12 +24,13 @@ import { findLostMajority, findNodeProblems } from './nodes.ts'
 import { findPortProblems } from './ports.ts'
 import { findReleaseProblems, withRecentRelease } from './releases.ts'
 import { findServiceProblem } from './services.ts'
+import { toSpreadProblem } from './spread.ts'
 import { findStrainProblems } from './strains.ts'
 import { findVolumeProblems } from './volumes.ts'
 
 export { findBackupProblems } from './backups.ts'
 export { withOwnCondition } from './conditions.ts'
-export type { BackupFacts, StatusFacts, CheckedService, ShadowedData, UncoveredData } from './facts.ts'
+export type { BackupFacts, StatusFacts, CheckedService, CrowdedService, ShadowedData, UncoveredData } from './facts.ts'
 export type { Competitor, ExposedPort, GitFacts, MissingBuilder, RouteConflict, UndecidedStack } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
@@ -48,6 +49,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
   const findings = [
     ...findNodeProblems(facts),
     ...facts.services.flatMap((service) => findServiceProblem(facts, service) ?? []),
+    ...(facts.crowdedServices ?? []).map((crowded) => toSpreadProblem(facts, crowded)),
     ...findContainerProblems(facts),
     ...findStrainProblems(facts),
     ...findContainmentProblems(facts),

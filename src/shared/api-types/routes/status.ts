@@ -15,6 +15,7 @@ export const ProblemKind = z.enum([
   'point-deleted',
   'points-missing',
   'replicas-missing',
+  'not-spread',
   'crash-loop',
   'out-of-memory',
   'evicted',
