@@ -3,7 +3,6 @@ import { isIP } from 'node:net'
 import type { AcmeSettings } from '../../../proto/gen/objects.ts'
 import { parseCertificates } from '../../shared/base/certificate-chain.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import { PROVIDER_NAMES_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import type { ReadView } from '../store/contract.ts'
 import { isPlugin, parseVariables } from './acme-sh.ts'
 import { parseTsigKey } from './tsig.ts'
@@ -79,7 +78,6 @@ function validateDns(view: ReadView, { challenge, dnsProvider, dnsSecret, dnsRes
   const credential = credentialIn(view, dnsSecret)
   if (protocol === 'rfc2136:') parseTsigKey(credential)
   if (!isPlugin(dnsProvider)) return
-  requireLevel(view.cluster()?.featureLevel ?? 0, PROVIDER_NAMES_LEVEL, '--dns-provider accepts a plugin of acme.sh')
   const hasVariables = Object.keys(parseVariables(credential)).length > 0
   check(hasVariables, 'dns-secret', `a secret with the variables of ${dnsProvider}, as NAME=value lines`)
 }

@@ -9,7 +9,6 @@ import type {
 } from '../../../proto/gen/control.ts'
 import { AcmeSettings, HttpSettings, type Cluster, type Service } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { PROVIDER_NAMES_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { asksForEncryption } from '../../shared/networks/overlay-encryption.ts'
 import { addImport, importedItems, itemOf } from '../../shared/http-routes/index.ts'
 import {
@@ -108,7 +107,7 @@ function changed(view: ReadView, request: UpdateHttpRequest): HttpSettings {
   }
   if (httpPort === httpsPort) throw badField('HttpsPort', 'HttpPort and HttpsPort must differ')
   const trustedProxies = request.trustedProxies?.ranges ?? current.trustedProxies
-  validateTrustedProxies(view, trustedProxies)
+  validateTrustedProxies(trustedProxies)
   const acme = AcmeSettings.create({
     ...current.acme,
     ...Object.fromEntries(Object.entries(request.acme ?? {}).filter(([, value]) => value !== undefined)),
@@ -120,14 +119,12 @@ function changed(view: ReadView, request: UpdateHttpRequest): HttpSettings {
   return { ...current, enabled, httpPort, httpsPort, trustedProxies, proxyProtocolFrom, redirectsToHttps, acme }
 }
 
-function validateTrustedProxies(view: ReadView, entries: readonly string[]): void {
+function validateTrustedProxies(entries: readonly string[]): void {
   const invalid = entries.find((entry) => !isAddressRange(entry) && !isProxyName(entry))
   if (invalid !== undefined) {
     const allowed = 'IP addresses, subnets or "cloudflare"'
     throw badField('TrustedProxies', `TrustedProxies must be ${allowed}, not ${JSON.stringify(invalid)}`)
   }
-  if (entries.some(isProxyName))
-    requireLevel(view.cluster()?.featureLevel ?? 0, PROVIDER_NAMES_LEVEL, '--trusted-proxy accepts "cloudflare"')
 }
 
 function toState(view: ReadView, dateMs: number): HttpState {

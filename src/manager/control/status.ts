@@ -14,7 +14,6 @@ import { storesDelegation } from '../../shared/access/index.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { alreadyExists, notFound, resourceExhausted } from '../../shared/base/errors.ts'
-import { ACCEPTED_PORTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
@@ -194,8 +193,6 @@ function listExposedServices(view: ReadView, services: readonly CheckedService[]
 }
 
 function listUnacceptedPorts(view: ReadView): readonly ExposedPort[] {
-  // Until then, a release cannot store that a port was accepted.
-  if ((view.cluster()?.featureLevel ?? 0) < ACCEPTED_PORTS_LEVEL) return []
   return listExposedPorts(view, [...view.list('service')]).filter((port) => !isAccepted(port.service, port))
 }
 

@@ -4,12 +4,7 @@
  */
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import {
-  DATABASES_LEVEL,
-  DELEGATION_LEVEL,
-  FEATURE_LEVEL,
-  STALE_ADDRESS_LEVEL,
-} from '../../shared/base/feature-level.ts'
+import { DATABASES_LEVEL, DELEGATION_LEVEL, FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../raft/contract.ts'
@@ -119,8 +114,7 @@ class RoleManager extends RoundLoop {
   async #markStrandedNodes(managerId: string, address: string, signal: AbortSignal): Promise<void> {
     const { store, raft } = this.#components
     const before = store.view((view) => view.get('node', managerId)?.manager?.address ?? address)
-    const level = store.view((view) => view.cluster()?.featureLevel ?? 0)
-    if (before === address || raft.status().members.length > 1 || level < STALE_ADDRESS_LEVEL) return
+    if (before === address || raft.status().members.length > 1) return
     const others = store.view((view) => [...view.list('node')].map(({ id }) => id)).filter((id) => id !== managerId)
     const mark = (view: WriteView, id: string): void => {
       const node = view.get('node', id)

@@ -9,7 +9,6 @@
 import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
-import { MOVE_CHECKS_LEVEL } from '../../shared/base/feature-level.ts'
 import { computeBalance, memoryForTasks, type MemoryBalance, type SamplesByNode } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { mayRelievePressure } from '../service-state.ts'
@@ -133,7 +132,7 @@ export class MoveLoop extends RoundLoop {
       const moving = this.#listReplacements(view).filter(({ predecessor }) => predecessor?.isMove)
       const failed = moving.filter((task) => this.#hasFailedToMove(view, task)).slice(0, MAX_STEPS)
       applySteps(view, failed.map(toRemoval))
-      if ((view.cluster()?.featureLevel ?? 0) >= MOVE_CHECKS_LEVEL) this.#move(view, moving)
+      this.#move(view, moving)
     }, signal)
     if (this.#replacements.size + this.#rebalanced.size + this.#candidates.size > 0) this.wakeWithin(ROUND_MS)
   }

@@ -14,8 +14,8 @@
  *
  * A task whose volumes are moving stops only when the move says so, in either order of update.
  *
- * A task on a node that is down may still run, because the node may only be cut off. It is given up when its replacement
- * has a node. If its own node returns before that, the replacement is withdrawn, and nothing restarts.
+ * A task on a node that is down may still run, because the node may only be cut off. It is given up when its
+ * replacement has a node. If its own node returns before that, the replacement is withdrawn, and nothing restarts.
  */
 import { TaskState, type Node, type Task, RestartCondition } from '../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'

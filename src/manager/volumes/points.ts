@@ -17,7 +17,6 @@ import {
   type VolumeOperation,
 } from '../../../proto/gen/objects.ts'
 import type { PointReport } from '../../../proto/gen/volumes.ts'
-import { NEWEST_POINT_LEVEL } from '../../shared/base/feature-level.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { MAX_COPIED_POINT_BYTES } from '../../shared/volumes/volume-limits.ts'
@@ -186,13 +185,12 @@ export function writePointResult(view: WriteView, node: Node, { volumeId, pointI
   const order = volume?.pointOrder
   if (volume?.nodeId !== node.id || order?.id !== pointId || order.goal !== goal || result === undefined) return
   const state = order.result?.state ?? PointState.WORKING
-  const mayStoreNewest = (view.cluster()?.featureLevel ?? 0) >= NEWEST_POINT_LEVEL
-  const newestPointMs = mayStoreNewest ? result.newestPointMs : undefined
+  const { newestPointMs } = result
   const addsNewest = result.state === state && newestPointMs !== undefined && order.result?.newestPointMs === undefined
   if (state > PointState.READY || result.state > PointState.FAILED || (result.state <= state && !addsNewest)) return
   // Ignore a failure during a move, which locks the volume. The new owner will take the restore point.
   if (result.state === PointState.FAILED && isMove(volume.operation)) return
   if (Number.isNaN(new Date(result.timeMs).getTime())) return
   const reason = toSafeText(result.reason.slice(0, MAX_REASON_LENGTH))
-  view.update('volume', { ...volume, pointOrder: { ...order, result: { ...result, reason, newestPointMs } } })
+  view.update('volume', { ...volume, pointOrder: { ...order, result: { ...result, reason } } })
 }

@@ -14,19 +14,10 @@ export const FEATURE_LEVEL = 11
  * The level of the oldest build that can be in a cluster with this one. Its features need no check. A store from an old
  * disk or backup may have a lower level, but gets these features too, so all new log entries have at least this level.
  */
-export const OLDEST_LEVEL = 9
+export const OLDEST_LEVEL = 10
 
 /** Needed for replicas that outlive their process: restarts in place, identities and recorded stops. */
 export const REPLICAS_LEVEL = 11
-
-/** Needed to store `--trusted-proxy cloudflare`, and a plugin of acme.sh as `--dns-provider`. */
-export const PROVIDER_NAMES_LEVEL = 10
-
-/** Needed for `Service.accepted_ports`, which an earlier build drops. */
-export const ACCEPTED_PORTS_LEVEL = 10
-
-/** Needed for `Release.skips_traffic_check` and for the causes of failed pages, which an earlier build lacks. */
-export const TRAFFIC_CHECK_LEVEL = 10
 
 /** Below this level, database servers could share their files. A restored backup of a cluster may have such a level. */
 export const DATABASES_LEVEL = 7
@@ -40,20 +31,8 @@ export const SLOT_VOLUMES_LEVEL = 10
 /** Needed for setup services and slow first starts. An earlier build would restart the one, and fail the other. */
 export const COMPOSE_STARTS_LEVEL = 10
 
-/** Needed for `Task.is_move_candidate`, and so for all automatic moves of tasks. */
-export const MOVE_CHECKS_LEVEL = 10
-
-/** Needed to store the time of a volume's newest restore point with an order. An earlier build drops it. */
-export const NEWEST_POINT_LEVEL = 10
-
 /** Needed for the seeds of volumes, which an earlier build would drop. Its tasks would start without their files. */
 export const SEEDS_LEVEL = 10
-
-/** Needed to tie services to their host directories. An earlier build cannot say which of them its node has. */
-export const HOST_TIES_LEVEL = 10
-
-/** Needed for `Node.stale_manager_address`, which an earlier build would never clear. */
-export const STALE_ADDRESS_LEVEL = 10
 
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a

@@ -10,7 +10,6 @@ import {
   TaskState,
   UpdateOrder,
 } from '../../../../proto/gen/objects.ts'
-import { MOVE_CHECKS_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { PackingCluster, replicas, type PartialSpec } from '../../../sim/packing-cluster.ts'
 import { HOUR_MS, MIB, MINUTE_MS, steady } from '../../../sim/packing-workloads.ts'
 
@@ -65,14 +64,6 @@ for (const cause of ['memory', 'rebalance'] as const) {
       view.update('node', { ...target, status })
     })
     await cluster.clock.run(5 * MINUTE_MS)
-    assert.deepEqual(cluster.moves, [])
-  })
-
-  test(`nothing is moved for ${cause} before every manager can store the mark of a candidate`, async () => {
-    const { cluster } = await start(cause, {}, { featureLevel: MOVE_CHECKS_LEVEL - 1 })
-    await cluster.addNode(1_000 * MIB)
-    await cluster.clock.run(5 * MINUTE_MS)
-    assert.ok(cluster.tasks('web').every(({ isMoveCandidate }) => isMoveCandidate === undefined))
     assert.deepEqual(cluster.moves, [])
   })
 

@@ -3,7 +3,6 @@ import { MountType, TaskState, type Node, type ServiceSpec } from '../../../../.
 import type { DesiredStack, HostPath } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { failedPrecondition } from '../../../../shared/base/errors.ts'
-import { HOST_TIES_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { HOST_DIRECTORIES_LABEL } from '../../../../shared/volumes/host-directories.ts'
 import { belongsOn, takesTasks } from '../../../placement/index.ts'
 import { containerOf } from '../../../service-state.ts'
@@ -48,7 +47,7 @@ const listBinds = (spec: ServiceSpec | undefined) =>
  */
 export function planHostDirectories(draft: Draft, { services }: DesiredStack, paths: readonly HostPath[]): Homes {
   const { view } = draft.writer
-  if (paths.length === 0 || (view.cluster()?.featureLevel ?? 0) < HOST_TIES_LEVEL) return new Map()
+  if (paths.length === 0) return new Map()
   const subjects = services.flatMap(({ name, spec, preStartOf }) => {
     if (preStartOf !== '') return []
     const directories = listBinds(spec).flatMap(({ source, readOnly, bind }) => {

@@ -9,7 +9,6 @@ import { DesiredStack, type ReleaseRequest } from '../../../../../proto/gen/rele
 import { actForStack, checkSpecSize, isDelegated, nameOf } from '../../../../shared/access/index.ts'
 import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, naming } from '../../../../shared/base/errors.ts'
-import { requireLevel, TRAFFIC_CHECK_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../../shared/base/stack-labels.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../../shared/releases/choices.ts'
 import { routeWarnings } from '../../../control/http.ts'
@@ -90,7 +89,6 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   const draft = new Draft(writer, [...context.images], target.$case, context.samples)
   draft.warnings.push(...request.warnings)
   if (request.confirmed.includes(SKIP_TRAFFIC_CHECK)) {
-    requireLevel(view.cluster()?.featureLevel ?? 0, TRAFFIC_CHECK_LEVEL, `--${SKIP_TRAFFIC_CHECK} works`)
     draft.notes.push(`--${SKIP_TRAFFIC_CHECK}: only the health of the tasks is checked, not their responses`)
   }
   if (target.$case === 'variables') {

@@ -1,7 +1,6 @@
 /** Lists the ports and domains that a release opens, and asks about new ports that probably should not be public. */
 import type { PortConfig, ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
-import { ACCEPTED_PORTS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { describeExposure, type ExposedPort } from '../../../../shared/problems/index.ts'
 import { formatPort, isAccepted, listExposedPorts, listPublicPorts } from '../../../exposed-ports.ts'
 import { hasRoutes, isOnHostNetwork } from '../../../http-services.ts'
@@ -39,9 +38,8 @@ export function planPorts(
   const opened = exposed.filter(({ service, port }) => isNew(service, port))
   for (const [name, own] of Map.groupBy(opened, ({ service }) => nameOf(service))) ask(draft, name, own)
   const accepted = exposed.filter((port) => opened.includes(port) || existing.some((old) => isAccepted(old, port)))
-  const mayStore = (view.cluster()?.featureLevel ?? 0) >= ACCEPTED_PORTS_LEVEL
   return entries.map((entry) => {
-    const own = accepted.filter(({ service }) => mayStore && nameOf(service) === entry.name)
+    const own = accepted.filter(({ service }) => nameOf(service) === entry.name)
     return { ...entry, acceptedPorts: own.map(({ name }) => name).join(' ') || undefined }
   })
 }

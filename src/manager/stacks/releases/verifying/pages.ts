@@ -5,7 +5,6 @@
 import type { VisitedPage } from '../../../../../proto/gen/control.ts'
 import { FailureAction, StepKind, TaskState } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
-import { TRAFFIC_CHECK_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { formatPublicCause, type PageFailure } from '../../../../shared/causes/releases.ts'
 import { findPhase } from '../../../release-stages.ts'
 import { newestFirst, stateOf } from '../../../task-rules/task-life.ts'
@@ -26,7 +25,7 @@ interface Regression {
 }
 
 function requestPages({ view, release, context }: Run, only?: readonly string[]): PageRequest {
-  const isChecked = release.skipsTrafficCheck !== true && (view.cluster()?.featureLevel ?? 0) >= TRAFFIC_CHECK_LEVEL
+  const isChecked = release.skipsTrafficCheck !== true
   const urls = isChecked ? (only ?? listUrls(view, release.stack)) : []
   return (urls.length > 0 && context.requestPages?.(release.stack, urls)) || { pages: [] }
 }

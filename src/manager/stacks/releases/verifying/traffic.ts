@@ -4,7 +4,6 @@ import type { ReleaseStep, Service, Task } from '../../../../../proto/gen/object
 import type { RequestWaits } from '../../../../../proto/gen/usage.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { GIT_USER } from '../../../../shared/api-types/git.ts'
-import { TRAFFIC_CHECK_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { isTrafficFailure, type ReleaseCause, type TrafficFailure } from '../../../../shared/causes/releases.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../../shared/releases/choices.ts'
 import { hasRoutes } from '../../../http-services.ts'
@@ -281,7 +280,7 @@ export function hasLostDependency(run: Run, step: ReleaseStep, name: string): bo
 /** Adds a note with the flag that deploys a release whose responses have failed it. */
 export function noteSkippableCheck(run: Run, cause: ReleaseCause): void {
   const { stack, user } = run.release
-  if (!isTrafficFailure(cause) || (run.view.cluster()?.featureLevel ?? 0) < TRAFFIC_CHECK_LEVEL) return
+  if (!isTrafficFailure(cause)) return
   const flag = `--${SKIP_TRAFFIC_CHECK}`
   const advice = user === GIT_USER ? `run "essaim stack update --redeploy ${flag} ${stack}"` : `repeat it with ${flag}`
   run.note(`if the release is not to blame for these responses, ${advice}`)
