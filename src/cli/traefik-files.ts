@@ -8,8 +8,8 @@ import { parse as parseYaml } from 'yaml'
 import { invalidArgument, messageOf } from '../shared/base/errors.ts'
 import type { Environment } from '../shared/compose/interpolate.ts'
 import { loadComposeFiles } from '../shared/compose/load.ts'
-import { isRecord } from '../shared/compose/schema.ts'
-import { parseLabels, parseList, parseText, tree } from '../shared/compose/values.ts'
+import { isRecord } from '../shared/compose/shapes.ts'
+import { parseLabels, parseText } from '../shared/compose/values.ts'
 import { splitWords } from '../shared/syntax/words.ts'
 import { currentDirectory } from './stack/directory.ts'
 
@@ -35,18 +35,17 @@ const badFile = (file: string, why: string): Error => invalidArgument('traefik-f
 export function readTraefikFile(file: string, environment: Environment): Values {
   const content = parseFile(file)
   if (!('services' in content)) return combine(file, flatten(content, ''))
-  const services = Object.values(
-    tree(loadComposeFiles([file], { directory: currentDirectory(), environment }).tree['services']),
-  ).map(tree)
-  const [service, other] = services.filter(({ image }) => /(^|\/)traefik(:|@|$)/.test(parseText(image) ?? ''))
+  const { project } = loadComposeFiles([file], { directory: currentDirectory(), environment })
+  const services = [...project.services.values()]
+  const [service, other] = services.filter(({ image }) => /(^|\/)traefik(:|@|$)/.test(image ?? ''))
   if (service === undefined || other !== undefined)
     throw badFile(file, 'it must have one service with the image traefik')
   const { image, command, environment: variables, labels, deploy } = service
   return readTraefikService({
-    image: parseText(image) ?? '',
-    command: typeof command === 'string' ? splitWords(command, 'command') : (parseList(command) ?? []),
+    image: image ?? '',
+    command: typeof command === 'string' ? splitWords(command, 'command') : (command ?? []),
     environment: parseLabels(variables),
-    labels: { ...parseLabels(labels), ...parseLabels(tree(deploy)['labels']) },
+    labels: { ...labels, ...deploy?.labels },
   })
 }
 

@@ -8,7 +8,7 @@ import { loadComposeFiles } from '../../src/shared/compose/load.ts'
 import { formatLongForm } from '../../src/shared/compose/long-form.ts'
 import { toRelease, withContexts } from '../../src/shared/compose/release.ts'
 import { NOTHING_RUNS } from '../../src/shared/compose/running.ts'
-import { isRecord } from '../../src/shared/compose/schema.ts'
+import { isRecord } from '../../src/shared/compose/shapes.ts'
 
 export const COMPOSE = process.env['ESSAIM_TEST_COMPOSE'] ?? '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
 export const composeIsMissing = !existsSync(COMPOSE) && 'Compose 2 is not there'

@@ -13,7 +13,7 @@ import { stackEnvCommands } from '../stack/env.ts'
 import { stackExportCommand } from '../stack/export.ts'
 import { currentDirectory, toComposePath } from '../stack/directory.ts'
 import { disconnect, stackGit, stackUpdate } from '../stack/git.ts'
-import { loadComposeFiles } from '../../shared/compose/load.ts'
+import { mergeComposeFiles, parseMergedFiles } from '../../shared/compose/load.ts'
 import { NAMESPACE_LABEL } from '../../shared/compose/names.ts'
 import { printListing, renderListing, type Fields } from '../output/listing.ts'
 import { checkName, COMPOSE_FILE } from '../stack/options.ts'
@@ -224,7 +224,7 @@ const config: CommandSpec = {
   async run(cli, _args, options) {
     const { formatLongForm, formatYaml } = await import('../../shared/compose/long-form.ts')
     const files = (options['composeFile'] as string[] | undefined) ?? []
-    const loaded = loadComposeFiles(
+    const merged = mergeComposeFiles(
       files.map((path) => toComposePath(path)),
       {
         directory: currentDirectory(),
@@ -233,7 +233,9 @@ const config: CommandSpec = {
         skipInterpolation: options['skipInterpolation'] === true,
       },
     )
-    cli.stdout.write(options['skipInterpolation'] === true ? formatYaml(loaded.tree) : formatLongForm(loaded))
+    cli.stdout.write(
+      options['skipInterpolation'] === true ? formatYaml(merged.tree) : formatLongForm(parseMergedFiles(merged)),
+    )
     return 0
   },
 }

@@ -3,10 +3,8 @@ import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { runProgram } from '../../shared/base/program.ts'
 import { basename, dirname } from '../../shared/compose/files.ts'
 import type { ComposeFile } from '../../shared/compose/load.ts'
-import { parsePairs } from '../../shared/compose/merge.ts'
 import { listMountedDirectories } from '../../shared/compose/project-mounts.ts'
 import { routingOf } from '../../shared/compose/routes.ts'
-import { parseText, tree } from '../../shared/compose/values.ts'
 import { listEnvPaths } from '../../shared/compose/variables/env-files.ts'
 import { toLocalPath } from './directory.ts'
 
@@ -99,20 +97,20 @@ async function lacksCommit(directory: string, commit: string): Promise<boolean> 
 }
 
 /** Returns names that the same project has on every machine. */
-function listMarks({ tree: whole, directory }: ComposeFile): readonly string[] {
-  const ofServices = Object.entries(tree(whole['services'])).flatMap(([name, service]) => {
-    const { image, environment, labels, deploy } = tree(service)
-    const routing = [...routingOf(labels), ...routingOf(tree(deploy)['labels'])]
+function listMarks({ project, directory }: ComposeFile): readonly string[] {
+  const ofServices = [...project.services].flatMap(([name, service]) => {
+    const { image, environment = {}, labels, deploy } = service
+    const routing = [...routingOf(labels), ...routingOf(deploy?.labels)]
     return [
-      `service ${name} ${parseText(image)?.replace(/[:@][^/]*$/, '') ?? ''}`,
+      `service ${name} ${image?.replace(/[:@][^/]*$/, '') ?? ''}`,
       ...routing.filter(([key]) => key.endsWith('.rule')).map(([, rule]) => `rule ${rule}`),
-      ...Object.keys(parsePairs(environment)).map((key) => `variable ${key}`),
+      ...Object.keys(environment).map((key) => `variable ${key}`),
     ]
   })
   const top = directory.inspect?.(directory.workingDir)
-  const isBuilt = Object.values(tree(whole['services'])).some((service) => tree(service)['build'])
+  const isBuilt = [...project.services.values()].some(({ build }) => build !== undefined)
   // A file that builds nothing may lie in any directory.
   const names = isBuilt && top?.kind === 'directory' ? top.names.filter((name) => !COMMON_FILE.test(name)) : []
-  const volumes = Object.keys(tree(whole['volumes'])).map((name) => `volume ${name}`)
+  const volumes = [...project.volumes.keys()].map((name) => `volume ${name}`)
   return [...new Set([...ofServices, ...volumes, ...names.map((name) => `file ${name}`)])].slice(0, MAX_MARKS)
 }

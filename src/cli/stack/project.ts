@@ -2,6 +2,7 @@
 import { text as readText } from 'node:stream/consumers'
 import type { ApplyRequest, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { formatFileKeys, warnOfLocalhost, type PendingSettings } from '../../shared/api-types/stack-variables.ts'
+import { listImages } from '../../shared/compose/specs.ts'
 import { LOCAL_VARIABLES } from '../../shared/releases/consent.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { loadComposeFiles, withMemory, type Variables } from '../../shared/compose/load.ts'
@@ -9,7 +10,6 @@ import { findNeededOverride, type NeededOverride } from '../../shared/compose/ov
 import { toRelease, withContexts, type ProjectRelease } from '../../shared/compose/release.ts'
 import { toRunningStack } from '../../shared/compose/running.ts'
 import { toDelegation } from '../../shared/compose/stored-values.ts'
-import { parseText, tree } from '../../shared/compose/values.ts'
 import { toApplication } from '../../shared/compose/variables/settings.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
@@ -150,9 +150,7 @@ async function warnOfVariables(cli: Cli, source: string, stack: string, own: obj
 
 function findLogins({ configDir }: Cli, services: ReleaseRequest['Services']): Readonly<Record<string, string>> {
   const specs = services.flatMap(({ Spec, PreStart = [], Build }) => (Build ? PreStart : [Spec, ...PreStart]))
-  const images = new Set(
-    specs.flatMap((spec) => parseText(tree(tree(spec['TaskTemplate'])['ContainerSpec'])['Image']) ?? []),
-  )
+  const images = new Set(listImages(specs))
   return Object.fromEntries([...images].map((image) => [image, registryAuthOf(configDir, image, 'refused')]))
 }
 

@@ -15,10 +15,10 @@ import type { Conversion } from './conversion.ts'
 import { errorAt } from './errors.ts'
 import { basename, isRemote, readText } from './files.ts'
 import type { ComposeFile } from './load.ts'
-import { buildOf, parsePairs } from './merge.ts'
 import { hostPath } from './mounts.ts'
+import type { ComposeService } from './schema.ts'
 import { ANY_VALUE, refuseStoredValue } from './stored-values.ts'
-import { parseList, parseText, tree, type Tree } from './values.ts'
+import { parseText } from './values.ts'
 import { PATCH_KEY } from './spec-patch.ts'
 
 /** Files that the client sends to the cluster before the release. */
@@ -76,13 +76,12 @@ class BuildGraph {
   readonly #conversion: Conversion
   readonly #service: string
   /** Includes services with a profile. The service for a base image often has a profile, so that it does not run. */
-  readonly #services: ReadonlyMap<string, Tree>
+  readonly #services: ReadonlyMap<string, ComposeService>
 
   constructor(conversion: Conversion, service: string) {
     this.#conversion = conversion
     this.#service = service
-    const written = Object.entries(tree(conversion.file.tree['services']))
-    this.#services = new Map(written.map(([name, each]) => [name, tree(each)]))
+    this.#services = conversion.file.project.services
   }
 
   /** @param waiting the services whose builds need this one */
@@ -90,18 +89,12 @@ class BuildGraph {
     const chain = [...waiting, name]
     if (waiting.includes(name))
       throw refusal(`services.${name}.build`, `the builds need each other: ${chain.join(' -> ')}`)
-    const service = tree(this.#services.get(name))
-    const build = buildOf(service['build'])
+    const service = this.#services.get(name) ?? {}
     const path = hostPath(contextOf(service), this.#conversion.file.directory)
     const owner = waiting.length === 0 ? this.#service : name
     const earlierDockerfile = this.#conversion.findEarlierDockerfile(`${this.#conversion.stack}_${owner}`) ?? ''
-    const { options, ignoreFile } = readBuildSection(
-      this.#conversion,
-      name,
-      { ...build, platform: service['platform'] },
-      { path, earlierDockerfile },
-    )
-    const written = parsePairs(build['additional_contexts'])
+    const { options, ignoreFile } = readBuildSection(this.#conversion, name, service, { path, earlierDockerfile })
+    const written = service.build?.additional_contexts ?? {}
     const inputs = readInputs(options, Object.keys(written))
     const storedImages = checkStoredInputs(
       this.#conversion.file,
@@ -117,7 +110,7 @@ class BuildGraph {
       checkStoredBuilder(this.#conversion, builder, storedImages.includes(image))
       contexts.set(image, this.#addBase(builder, chain))
     }
-    const addContext = (key: string) => contexts.set(key, this.#readContext(parseText(written[key]) ?? '', chain))
+    const addContext = (key: string) => contexts.set(key, this.#readContext(written[key] ?? '', chain))
     inputs.contexts.forEach(addContext)
 
     const isWhole = this.#needsWholeContext(name, inputs)
@@ -145,8 +138,7 @@ class BuildGraph {
   #needsWholeContext(name: string, { images }: Inputs): boolean {
     const { stack, wholeContexts } = this.#conversion
     if (wholeContexts === undefined) return true
-    const inCluster =
-      parseText(tree(this.#services.get(this.#service)?.[PATCH_KEY])['Name']) ?? `${stack}_${this.#service}`
+    const inCluster = parseText(this.#services.get(this.#service)?.[PATCH_KEY]?.['Name']) ?? `${stack}_${this.#service}`
     if (wholeContexts.includes(inCluster) || wholeContexts.includes(`${stack}_${name}`)) return true
     return (
       images.some((image) => image.includes('onbuild')) ||
@@ -164,8 +156,8 @@ class BuildGraph {
 
   #isBuilt(name: string): boolean {
     const { stack, findEarlierDockerfile } = this.#conversion
-    const service = tree(this.#services.get(name))
-    if (!service['build'] || (service['image'] && service['pull_policy'] === 'always')) return false
+    const service = this.#services.get(name) ?? {}
+    if (!service.build || (service.image && service.pull_policy === 'always')) return false
     return this.#isDirectory(contextOf(service)) || findEarlierDockerfile(`${stack}_${name}`) !== undefined
   }
 
@@ -218,30 +210,28 @@ class BuildGraph {
 
 /** Returns the services whose `build` gives an image this name. Those with an inactive profile come last. */
 export function listBuilders(conversion: Conversion, image: string): readonly string[] {
-  const all = tree(conversion.file.tree['services'])
-  const names = [...new Set([...conversion.services.keys(), ...Object.keys(all)])]
-  return names.filter((name) =>
-    listImageNames(conversion, name, tree(all[name])).map(toContextName).includes(toContextName(image)),
-  )
+  const all = conversion.file.project.services
+  const names = [...new Set([...conversion.services.keys(), ...all.keys()])]
+  return names.filter((name) => listImageNames(conversion, name).map(toContextName).includes(toContextName(image)))
 }
 
 /** Without `image`, Compose names an image after the project and the service. */
-function listImageNames({ stack, file }: Conversion, name: string, service: Tree): readonly string[] {
-  if (!service['build']) return []
-  const image = parseText(service['image'])
+function listImageNames({ stack, file }: Conversion, name: string): readonly string[] {
+  const { build, image } = file.project.services.get(name) ?? {}
+  if (build === undefined) return []
   // A preview has the Dockerfiles of its stack.
   const projects = [
     stack,
     stack.replace(/-preview-.*/, ''),
-    parseText(file.tree['name']) ?? basename(file.directory.workingDir).toLowerCase(),
+    file.project.name ?? basename(file.directory.workingDir).toLowerCase(),
   ]
   const own = image ? [image] : projects.map((project) => `${project}-${name}`)
-  return [...own, ...(parseList(tree(service['build'])['tags']) ?? [])]
+  return [...own, ...(build.tags ?? [])]
 }
 
 const refusal = (place: string, text: string): Error => errorAt(place, `${place}: ${text}`)
 
-const contextOf = (service: Tree): string => parseText(buildOf(service['build'])['context']) ?? '.'
+export const contextOf = ({ build }: ComposeService): string => build?.context ?? '.'
 
 type Inputs = Omit<BuildInputs, 'paths'>
 
@@ -314,7 +304,7 @@ function checkStoredInputs(
  */
 export function checkStoredBuilder(conversion: Conversion, builder: string, isWantedStored: boolean): void {
   const { services, file } = conversion
-  const names = listImageNames(conversion, builder, tree(tree(file.tree['services'])[builder]))
+  const names = listImageNames(conversion, builder)
   if (services.has(builder) || !(isWantedStored || names.some((name) => file.storedValues?.has(name)))) return
   throw refuseStoredValue(`services.${builder}.build`, 'one of your services', "the variables in the images' tags")
 }

@@ -2,13 +2,12 @@
 import { IgnoreRules } from '../api-types/dockerignore.ts'
 import type { ReleaseBuild, ReleaseService } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
-import { checkStoredBuilder, listBuilders, toBuild, type Upload } from './build-contexts.ts'
+import { checkStoredBuilder, contextOf, listBuilders, toBuild, type Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
 import { isRemote } from './files.ts'
-import { buildOf } from './merge.ts'
 import { hostPath } from './mounts.ts'
 import { IMAGE_LABEL } from './names.ts'
-import { parseText, tree, type Tree } from './values.ts'
+import type { ComposeService } from './schema.ts'
 
 export interface ServiceImage {
   /** For a build, a name that stands for its result. */
@@ -21,17 +20,16 @@ export interface ServiceImage {
  * Returns where a service gets its image. It is built if the service, or another service that builds its `image`, has
  * `build`.
  */
-export function findImage(conversion: Conversion, name: string, service: Tree): ServiceImage {
+export function findImage(conversion: Conversion, name: string, service: ComposeService): ServiceImage {
   const { stack, file, running, refuse, warn } = conversion
-  const image = parseText(service['image']) || undefined
-  const [builder] = service['build'] ? [name] : listBuilders(conversion, image ?? '')
+  const image = service.image || undefined
+  const [builder] = service.build ? [name] : listBuilders(conversion, image ?? '')
   if (builder === undefined) return { image }
-  const source = tree(tree(file.tree['services'])[builder])
-  if (image !== undefined && source['pull_policy'] === 'always') return { image }
+  const source = file.project.services.get(builder) ?? {}
+  if (image !== undefined && source.pull_policy === 'always') return { image }
   checkStoredBuilder(conversion, builder, file.storedValues?.has(image ?? '') === true)
   const place = `services.${builder}.build`
-  const build = buildOf(source['build'])
-  const context = parseText(build['context']) ?? '.'
+  const context = contextOf(source)
   const builtName = toImageName(`${stack}_${name}`)
   const current = running.get(name)
   const isPulled = image !== undefined && current !== undefined && current.labels[IMAGE_LABEL] !== builtName
@@ -50,8 +48,8 @@ export function findImage(conversion: Conversion, name: string, service: Tree): 
 }
 
 /** Converts `pull_policy`. Policies with a period, such as `daily`, look the tag up in every release. */
-export function toPullPolicy(service: Tree): Pick<ReleaseService, 'PullPolicy'> {
-  const policy = parseText(service['pull_policy']) ?? ''
+export function toPullPolicy(service: ComposeService): Pick<ReleaseService, 'PullPolicy'> {
+  const policy = service.pull_policy ?? ''
   if (/^(missing|if_not_present|never)$/.test(policy)) return { PullPolicy: 'missing' }
   return /^(always|refresh|daily|weekly|every_.+)$/.test(policy) ? { PullPolicy: 'always' } : {}
 }

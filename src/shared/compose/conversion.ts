@@ -3,7 +3,7 @@ import type { DataCheck } from '../api-types/releases.ts'
 import type { UntrackedChoice } from '../api-types/seeds.ts'
 import type { ComposeFile } from './load.ts'
 import type { RunningService } from './running.ts'
-import type { Tree } from './values.ts'
+import type { ComposeService } from './schema.ts'
 
 /** A directory with files for which the user has not chosen yet. */
 export interface UntrackedFiles {
@@ -19,7 +19,7 @@ export interface Conversion {
   readonly stack: string
   readonly file: ComposeFile
   /** The enabled services as they were written, by their name in the file. */
-  readonly services: ReadonlyMap<string, Tree>
+  readonly services: ReadonlyMap<string, ComposeService>
   /** The stack's services in the cluster, by their name in the file. It may no longer have some of them. */
   readonly running: ReadonlyMap<string, RunningService>
   /** The services of the stack's earlier releases. */

@@ -5,9 +5,7 @@ import { MAX_SEED_FILES, SEED_DIRECTORY, type UntrackedChoice } from '../api-typ
 import { splitReference } from '../syntax/image-reference.ts'
 import type { Conversion } from './conversion.ts'
 import { basename, type DirectoryEntry } from './files.ts'
-import { parsePairs } from './merge.ts'
 import { cleanTarget, isBelow, isDataFile, overlap, type ProjectMount } from './project-mounts.ts'
-import { parseText } from './values.ts'
 
 /** A file, a link or an empty directory. */
 export interface DirectoryFile {
@@ -38,11 +36,10 @@ const IGNORED = ['.git', '.DS_Store', SEED_DIRECTORY]
 /** Returns whether the mount has the data directory of its service's database server. */
 export function holdsDatabase({ services }: Conversion, { service, target, isReadOnly }: ProjectMount): boolean {
   const { image, environment } = services.get(service) ?? {}
-  const { name } = splitReference(parseText(image)?.replace(/@.*/, '') ?? '')
+  const { name } = splitReference(image?.replace(/@.*/, '') ?? '')
   const server = SERVERS.find((each) => each.image.test(name))
   if (server === undefined || isReadOnly) return false
-  const variables = parsePairs(environment)
-  const named = server.directoryVariables.flatMap((variable) => parseText(variables[variable]) ?? [])
+  const named = server.directoryVariables.flatMap((variable) => environment?.[variable] ?? [])
   return [...named, ...server.directories].map(cleanTarget).some((path) => path === target || isBelow(path, target))
 }
 

@@ -4,21 +4,21 @@ import { MAX_SEED_FILES, UNTRACKED_CHOICES, type UntrackedChoice } from '../api-
 import { hasClass } from '../base/errors.ts'
 import { SEEDS_LEVEL } from '../base/feature-level.ts'
 import { parseDockerfile, predictPaths } from '../dockerfile/index.ts'
-import type { Upload } from './build-contexts.ts'
+import { contextOf, type Upload } from './build-contexts.ts'
 import { findImage } from './builds.ts'
 import type { Conversion } from './conversion.ts'
 import { chooseFiles, holdsDatabase, walkFiles, type SeedPaths, type DirectorySource } from './directory-files.ts'
 import type { DirectoryVolume, DirectoryVolumes } from './directory-volumes.ts'
 import { isRemote } from './files.ts'
-import { buildOf } from './merge.ts'
 import { hostPath } from './mounts.ts'
 import { isEmpty, isInHome, overlap, useVolume, type ProjectMount } from './project-mounts.ts'
 import type { RunningService } from './running.ts'
-import { given, parseText, tree, type Tree } from './values.ts'
+import type { VolumeSeed } from './schema.ts'
+import { given } from './values.ts'
 
 export interface DirectorySeed {
   /** `VolumeOptions.Seed`, without the images that the uploads become. Undefined if the cluster is too old. */
-  readonly options: Tree | undefined
+  readonly options: VolumeSeed | undefined
   readonly uploads: readonly Upload[]
 }
 
@@ -80,9 +80,9 @@ export function planSeed(
   }
 }
 
-function findSeeds(services: readonly RunningService[], { volume }: DirectoryVolume): readonly Tree[] {
+function findSeeds(services: readonly RunningService[], { volume }: DirectoryVolume): readonly VolumeSeed[] {
   const mounts = services.flatMap((service) => service.mounts).filter(({ Source }) => Source === volume)
-  return mounts.map(({ VolumeOptions }) => tree(tree(VolumeOptions)['Seed'])).filter((seed) => 'Directory' in seed)
+  return mounts.flatMap(({ VolumeOptions }) => VolumeOptions?.Seed ?? []).filter((seed) => 'Directory' in seed)
 }
 
 function withoutSeed(subject: Subject, exists: boolean): DirectorySeed {
@@ -161,9 +161,9 @@ function findSourceCode(subject: Subject, exists: boolean, paths: readonly strin
 
 /** Returns whether the service is built from the mounted directory, and its Dockerfile copies files to the target. */
 function hidesBuild(conversion: Conversion, { service, path, target, isReadOnly }: ProjectMount): boolean {
-  const written = tree(conversion.services.get(service))
-  const context = parseText(buildOf(written['build'])['context']) ?? '.'
-  if (!written['build'] || isReadOnly || isRemote(context)) return false
+  const written = conversion.services.get(service) ?? {}
+  const context = contextOf(written)
+  if (!written.build || isReadOnly || isRemote(context)) return false
   if (!overlap(path, hostPath(context, conversion.file.directory))) return false
   const { build } = findImage(conversion, service, written)
   const builds = build ? [build, ...(build.Bases ?? [])] : []

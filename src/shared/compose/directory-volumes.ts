@@ -2,17 +2,15 @@
  * Finds the volume that stands for a writable directory of the project. Nested directories share the volume of the
  * outermost one, but a directory that already has a volume keeps it, and a database gets its own.
  */
+import type { Mount } from '../api-types/containers.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import { DIRECTORY_VOLUME_WORD } from '../base/stack-labels.ts'
 import type { Conversion } from './conversion.ts'
 import { holdsDatabase } from './directory-files.ts'
 import { dirname } from './files.ts'
-import { listed } from './merge.ts'
-import { toLongVolume } from './mounts.ts'
 import { nameOf } from './names.ts'
 import { cleanTarget, isBelow, isEmpty, isInHome, mayBeDirectory, overlap, useVolume } from './project-mounts.ts'
 import type { ProjectDirectory, ProjectMount } from './project-mounts.ts'
-import { parseBool, parseText, tree, type Tree } from './values.ts'
 
 export interface DirectoryVolume extends ProjectDirectory {
   /** As under `volumes` of the file: `dir-data-db` for `./data/db`. It is the same on every client. */
@@ -31,7 +29,7 @@ export const contains = (outer: ProjectDirectory, inner: ProjectDirectory): bool
 export function findRunningBind({ running }: Conversion, { path, current }: ProjectMount): string | undefined {
   const mounts = [...running.values()].flatMap((service) => service.mounts)
   if (mounts.some(({ Type, Source }) => Type === 'bind' && Source === path)) return path
-  return current?.['Type'] === 'bind' ? String(current['Source']) : undefined
+  return current?.Type === 'bind' ? current.Source : undefined
 }
 
 export class DirectoryVolumes {
@@ -46,7 +44,7 @@ export class DirectoryVolumes {
     this.#all = all
     // What runs as shipped files stays so, unless the service is to write there.
     const isShipped = ({ current, isReadOnly }: ProjectMount): boolean =>
-      current?.['Type'] === 'image' && (isReadOnly || Boolean(tree(current['ImageOptions'])['Subpath']))
+      current?.Type === 'image' && (isReadOnly || Boolean(current.ImageOptions?.Subpath))
     this.#mounts = all.filter(
       (mount) => mayBeDirectory(mount) && !isShipped(mount) && findRunningBind(conversion, mount) === undefined,
     )
@@ -92,7 +90,7 @@ export class DirectoryVolumes {
     const { current, found } = mount
     const enclosing = this.#listEnclosing(mount).map((directory) => this.toVolume(directory))
     const [own] = enclosing
-    const running = enclosing.find(({ volume }) => current?.['Source'] === volume)
+    const running = enclosing.find(({ volume }) => current?.Source === volume)
     if (!this.#mounts.includes(mount)) return isEmpty(found) || !mount.isReadOnly ? running : undefined
     // A writer that stays a bind mount has the files that this mount lacks. `findProblem` then names their place.
     const others = isEmpty(found) ? this.#all.filter(mayBeDirectory) : this.#mounts
@@ -105,7 +103,7 @@ export class DirectoryVolumes {
     const mountsAt = ({ name }: ProjectDirectory) => this.#mounts.filter((other) => other.name === name)
     const database = enclosing.findIndex((each) => mountsAt(each).some((at) => holdsDatabase(this.#conversion, at)))
     const possible = database < 0 ? enclosing : enclosing.slice(0, database + 1)
-    const inUse = enclosing.find((each) => mountsAt(mount).some((at) => at.current?.['Source'] === each.volume))
+    const inUse = enclosing.find((each) => mountsAt(mount).some((at) => at.current?.Source === each.volume))
     return (
       running ??
       inUse ??
@@ -127,18 +125,18 @@ export class DirectoryVolumes {
     const rival = [...this.#volumes.values()].find((other) => other?.key === volume.key && other.name !== volume.name)
     if (rival !== undefined) return `${volume.name} and ${rival.name} would get the same volume; ${useVolume(mount)}`
     if (this.exists(volume)) return undefined
-    const replaced = current?.['Type'] === 'volume' ? (parseText(current['Source']) ?? '') : ''
+    const replaced = current?.Type === 'volume' ? (current.Source ?? '') : ''
     // No file can name the volume of a slot. The plan asks if that has files.
     if (replaced !== '' && !replaced.includes('{{'))
       return `${source} would replace the volume ${replaced} by a new one; write a named volume here`
-    if (found === undefined && !isInHome(mount) && parseBool(tree(entry['bind'])['create_host_path']) === false)
+    if (found === undefined && !isInHome(mount) && entry.bind?.create_host_path === false)
       return `${source} does not exist; create it, or correct the path`
-    if (current?.['Type'] === 'image' && isEmpty(found))
+    if (current?.Type === 'image' && isEmpty(found))
       return `${source} is missing or empty here, but the service runs with its files; restore them, or ${useVolume(mount)}`
     const bound = findFormerDirectory(this.#conversion, mount)
     if (bound !== undefined)
       return `the stack has kept this data in ${bound} of a node; write that path, or ${useVolume(mount)} to start without it`
-    return Object.hasOwn(tree(this.#conversion.file.tree['volumes']), volume.key)
+    return this.#conversion.file.project.volumes.has(volume.key)
       ? `the name ${volume.key} for its volume is taken; ${useVolume(mount)}`
       : undefined
   }
@@ -151,11 +149,8 @@ export class DirectoryVolumes {
 function findFormerDirectory(conversion: Conversion, mount: ProjectMount): string | undefined {
   const { stack, services, running, earlier } = conversion
   const ending = resolvePath('/', mount.name.replace(/^~/, '.'))
-  const written = [...services.values()].flatMap(({ volumes }) =>
-    listed(volumes).map((entry) => toLongVolume(entry)['source']),
-  )
-  const isFormer = (service: string, { Type, Source, Target, ReadOnly }: Tree): boolean => {
-    const source = String(Source)
+  const written = [...services.values()].flatMap(({ volumes = [] }) => volumes.map(({ source }) => source))
+  const isFormer = (service: string, { Type, Source: source = '', Target, ReadOnly }: Mount): boolean => {
     const target = cleanTarget(Target)
     const isOwn = service === `${stack}_${mount.service}`
     if (Type !== 'bind') return false
@@ -166,5 +161,5 @@ function findFormerDirectory(conversion: Conversion, mount: ProjectMount): strin
   const [found] = [...running.values(), ...earlier].flatMap(({ name, mounts }) =>
     mounts.filter((each) => isFormer(name, each)),
   )
-  return found && String(found['Source'])
+  return found?.Source
 }

@@ -9,7 +9,8 @@ import { invalidArgument } from '../base/errors.ts'
 import { readText, type ComposeDirectory } from './files.ts'
 import { formatPlace, interpolate, interpolateTree, type Environment, type Path } from './interpolate.ts'
 import { withoutPath, type Tree } from './merge.ts'
-import { checkShape, isRecord } from './schema.ts'
+import { checkShape } from './schema.ts'
+import { isRecord } from './shapes.ts'
 
 /** A text with a `$`. */
 interface Template {

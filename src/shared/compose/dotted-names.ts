@@ -1,9 +1,9 @@
 /** Renames services such as `orders.api`, which Compose allows and a cluster does not. */
 import { invalidArgument } from '../base/errors.ts'
-import { listed } from './merge.ts'
-import { networksOf, withoutDots } from './names.ts'
-import { isRecord } from './schema.ts'
-import { given, parseList, tree, type Tree } from './values.ts'
+import { listed, namesOf } from './merge.ts'
+import { withoutDots } from './names.ts'
+import { isRecord } from './shapes.ts'
+import { filled, given, parseList, tree, type Tree } from './values.ts'
 
 /**
  * Returns the project with dashes for the dots in the names of its services. The written name stays as a DNS alias.
@@ -30,7 +30,8 @@ function rename(name: string, service: Tree): Tree {
   const { depends_on: dependsOn, links, network_mode: mode } = service
   const needsAlias = name !== withoutDots(name) && !mode
   const toAliased = (settings: Tree): Tree => ({ ...settings, aliases: [...listed(settings['aliases']), name] })
-  const networks = Object.entries(networksOf(service)).map(([key, each]) => [key, toAliased(tree(each))] as const)
+  const joined = filled(namesOf('networks', service['networks'])) ?? { default: null }
+  const networks = Object.entries(joined).map(([key, each]) => [key, toAliased(tree(each))] as const)
   const changed = given({
     depends_on: isRecord(dependsOn)
       ? Object.fromEntries(Object.entries(dependsOn).map(([other, settings]) => [withoutDots(other), settings]))

@@ -11,12 +11,13 @@ import { interpolateTree } from './interpolate.ts'
 import { toComposeFile } from './load.ts'
 import { listed, withoutDuplicates } from './merge.ts'
 import { NAMESPACE_LABEL } from './names.ts'
+import { parseProject } from './schema.ts'
 import { compareSpecs } from './spec-changes.ts'
 import { routes } from './routes.ts'
-import { isRecord } from './schema.ts'
+import { isRecord } from './shapes.ts'
 import { PATCH_KEY, withPatch } from './spec-patch.ts'
 import { toStack } from './stack.ts'
-import { given, parseLabels, tree, type Tree } from './values.ts'
+import { given, mapValues, parseLabels, tree, type Tree } from './values.ts'
 
 /** Without a profile, each deployment would run a job again. */
 const JOB_PROFILE = 'jobs'
@@ -55,9 +56,13 @@ export function convertStack(stack: string, specs: readonly object[], networks: 
 export function formatStack(stack: string, specs: readonly object[], networks: readonly NetworkResource[]): string {
   const { top, services } = convertStack(stack, specs, networks)
   const entries = services.map(({ key, spec, service }) => {
+    const project = parseProject({ ...top, services: { [key]: withoutDuplicates(service) } })
     // A deployment would give the service the routes of its container labels, so the patch must remove them.
-    const routed = { ...service, ...routes(service, key, { stack, services: new Map() }) }
-    const file = toComposeFile({ ...top, services: { [key]: withoutDuplicates(routed) } })
+    const routed = mapValues(project.services, (each) => ({
+      ...each,
+      ...routes(each, key, { stack, services: new Map() }),
+    }))
+    const file = toComposeFile({ ...project, services: routed })
     const patch = findPatch(spec, toStack(file, { namespace: stack }).services[0], toComparable)
     return [
       key,

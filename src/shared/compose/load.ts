@@ -5,7 +5,7 @@
  * Follows compose-spec: 13-merge.md, 14-include.md, 05-services.md (extends).
  */
 import { resolvePath } from '../base/clean-path.ts'
-import { invalidArgument } from '../base/errors.ts'
+import { EssaimError, invalidArgument } from '../base/errors.ts'
 import { readDocument, type ComposeDocument, type DocumentOptions } from './document.ts'
 import { withoutDottedNames } from './dotted-names.ts'
 import { expandLines, parseEnvLines, type EnvLine } from './env-file.ts'
@@ -13,15 +13,18 @@ import { dirname, isAbsolute, isRemote, readText, relative, type ComposeDirector
 import { findComposeFiles } from './find.ts'
 import { valueOf, type Environment, type Path } from './interpolate.ts'
 import { mergeTrees, withoutDuplicates, withoutPath, type Tree, buildOf, parsePairs } from './merge.ts'
-import type { Origin } from './places.ts'
-import { isRecord } from './schema.ts'
+import { locate, type Origin } from './places.ts'
+import { parseProject, parseTemplates, type ComposeProject, type TemplatedProject } from './schema.ts'
+import { isRecord } from './shapes.ts'
 import { checkStoredProfiles, checkStoredValues, unlessRequired, type Delegation } from './stored-values.ts'
 import { parseList, parseText, tree } from './values.ts'
 import { toGeneralVariables } from './variables/expand.ts'
 
-export interface ComposeFile {
+/** Compose files that are merged, but not yet parsed. */
+export interface MergedFiles {
   /** The directory of the first file. Relative paths start there. */
   readonly directory: ComposeDirectory
+  /** The merged YAML, for printing it and for finding lines. Everything else reads `ComposeFile.project`. */
   readonly tree: Tree
   /** The variables of the stack, of the client and of the file `.env`, in this order of precedence. */
   readonly environment: Environment
@@ -33,14 +36,18 @@ export interface ComposeFile {
    * `include`.
    */
   readonly defaults: ReadonlyMap<string, readonly EnvLine[]>
-  /** Returns `tree` again, with the variables at some paths as they were written. */
-  readonly readTemplates: (at: (path: Path) => boolean) => Tree
+  /** Reads the files again, with the variables at some paths as they were written. */
+  readonly readTemplates: (at: (path: Path) => boolean) => TemplatedProject
   /** Present only for a delegated stack: the values that only its variables have caused. */
   readonly storedValues?: ReadonlySet<string>
   /** The files that were read. Later ones override earlier ones. */
   readonly origins: readonly Origin[]
   /** Warnings about the choice of files and variables. */
   readonly warnings: readonly string[]
+}
+
+export interface ComposeFile extends MergedFiles {
+  readonly project: ComposeProject
 }
 
 export type Variables = Readonly<Record<string, string>>
@@ -64,6 +71,25 @@ const MAX_READS = 1_000
  * @throws invalid-argument `compose-file`
  */
 export function loadComposeFiles(named: readonly string[], options: ComposeLoadOptions): ComposeFile {
+  return parseMergedFiles(mergeComposeFiles(named, options))
+}
+
+/** @throws invalid-argument `compose-file` with the file and line of a malformed value */
+export function parseMergedFiles(merged: MergedFiles): ComposeFile {
+  try {
+    return { ...merged, project: parseProject(merged.tree) }
+  } catch (error) {
+    if (!(error instanceof EssaimError) || typeof error.facts['place'] !== 'string') throw error
+    throw invalidArgument('compose-file', `${locate(merged, error.facts['place'])}: ${error.message}`, { cause: error })
+  }
+}
+
+/**
+ * The first half of `loadComposeFiles`, for callers that leave variables unexpanded. `${PORT}:80` cannot be parsed.
+ *
+ * @throws invalid-argument `compose-file`
+ */
+export function mergeComposeFiles(named: readonly string[], options: ComposeLoadOptions): MergedFiles {
   const { files, notes } = named.length > 0 ? { files: named, notes: [] } : findComposeFiles(options)
   const [first = '-'] = files
   const { stackVariables = {} } = options
@@ -85,7 +111,8 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
   const readTemplates: ComposeFile['readTemplates'] = (at) => {
     const keepsTemplate = (path: Path, text: string): boolean =>
       at(path) || options.keepsTemplate?.(path, text) === true
-    return hasTemplates ? withoutDottedNames(loadTogether(files, { ...loading, origins: [], keepsTemplate })) : whole
+    if (!hasTemplates) return parseTemplates(whole)
+    return parseTemplates(withoutDottedNames(loadTogether(files, { ...loading, origins: [], keepsTemplate })))
   }
   const isPassedOver = named.length === 0 && !options.environment['COMPOSE_FILE'] && environment['COMPOSE_FILE']
   const passedOver = isPassedOver
@@ -128,16 +155,17 @@ export function withMemory(directory: ComposeDirectory): ComposeDirectory {
 }
 
 /** Returns a project that a program has put together. It has no files and no variables. */
-export function toComposeFile(whole: Tree): ComposeFile {
+export function toComposeFile(project: ComposeProject): ComposeFile {
   const directory = { workingDir: '/', home: '/', read: () => undefined }
   return {
     directory,
-    tree: whole,
+    tree: {},
+    project,
     environment: {},
     stackVariables: {},
     shell: {},
     defaults: new Map(),
-    readTemplates: () => whole,
+    readTemplates: () => project,
     origins: [],
     warnings: [],
   }

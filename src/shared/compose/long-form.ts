@@ -1,6 +1,8 @@
 /**
  * Converts a compose file to its long form, as `docker stack config` prints it. Short forms are expanded, keys are in
  * Docker's order, and empty values are omitted. Follows docker/cli, cli/compose/types.
+ *
+ * It formats the merged YAML rather than the typed project, because the output keeps extensions and adds no defaults.
  */
 import { stringify } from 'yaml'
 import { resolvePath } from '../base/clean-path.ts'
@@ -10,37 +12,41 @@ import type { ComposeDirectory } from './files.ts'
 import { escapeDollars, interpolateTree } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { listed, parseHosts, parsePairs } from './merge.ts'
-import { hostPath, toLongVolume } from './mounts.ts'
-import { isRecord } from './schema.ts'
-import { shortPort } from './service.ts'
-import { parseBool, parseBytes, durationOf, given, parseLabels, parseList, tree, type Tree } from './values.ts'
+import { hostPath } from './mounts.ts'
+import type { ComposeService, ResourceKind } from './schema.ts'
+import { isRecord } from './shapes.ts'
+import { parseShortPort, parseShortVolume } from './short-syntax.ts'
+import { given, parseBytes, parseDuration, parseLabels, parseList, tree, type Tree } from './values.ts'
 import { EnvFiles } from './variables/env-files.ts'
 
 type Change = (value: unknown, place: string) => unknown
 
 /** Returns the long form of a compose file. */
-export function longForm(project: ComposeFile): Tree {
-  const { tree: whole, directory } = project
-  const envFiles = new EnvFiles(project, new Map())
+export function longForm(loaded: ComposeFile): Tree {
+  const { tree: whole, project, directory } = loaded
+  const envFiles = new EnvFiles(loaded, new Map())
   const file: Change = (value) => resolvePath(directory.workingDir, String(value))
   const services = Object.fromEntries(
-    sortedEntries(tree(whole['services'])).map(([name, service]) => [
-      name,
-      serviceForm(withVariables(`services.${name}`, tree(service), envFiles), `services.${name}`, directory),
-    ]),
+    sortedEntries(tree(whole['services'])).map(([name, written]) => {
+      const place = `services.${name}`
+      const environment = readVariables(place, project.services.get(name) ?? {}, envFiles)
+      return [name, serviceForm({ ...tree(written), environment }, place, directory)]
+    }),
   )
-  const resources = (kind: string, keys: readonly string[], changes: Readonly<Record<string, Change>>): unknown =>
-    whole[kind] === undefined
-      ? undefined
-      : Object.fromEntries(
-          sortedEntries(tree(whole[kind])).map(([name, value]) => [
-            name,
-            part(keys, { external: () => true, labels, driver_opts: labels, ...changes })(
-              withExternal(name, tree(value)),
-              `${kind}.${name}`,
-            ),
-          ]),
-        )
+  const resources = (
+    kind: ResourceKind,
+    keys: readonly string[],
+    changes: Readonly<Record<string, Change>>,
+  ): unknown => {
+    if (whole[kind] === undefined) return undefined
+    const format = part(keys, { labels, driver_opts: labels, ...changes })
+    const entries = sortedEntries(tree(whole[kind])).map(([key, written]) => {
+      const { name, external } = project[kind].get(key) ?? {}
+      const resource = { ...tree(written), external, name: external ? (name ?? key) : name }
+      return [key, format(resource, `${kind}.${key}`)]
+    })
+    return Object.fromEntries(entries)
+  }
   return given({
     version: whole['version'],
     services,
@@ -64,20 +70,10 @@ export const formatLongForm = (project: ComposeFile): string =>
 
 const PAYLOAD = ['name', 'file', 'external', 'labels', 'driver', 'driver_opts', 'template_driver']
 
-/**
- * Converts the old form `external: { name: x }` to `name: x`. An external object without a name gets its key as the
- * name.
- */
-function withExternal(name: string, value: Tree): Tree {
-  const { external, ...rest } = value
-  if (!isRecord(external) && parseBool(external) !== true) return rest
-  return { ...rest, external: true, name: value['name'] ?? tree(external)['name'] ?? name }
-}
-
-/** Merges all variables of a service into its `environment`, including the variables from `env_file`. */
-function withVariables(place: string, service: Tree, envFiles: EnvFiles): Tree {
-  if (service['environment'] === undefined && service['env_file'] === undefined) return service
-  return { ...service, environment: Object.fromEntries(envFiles.readEnvironment(place, service)) }
+/** Returns all variables of a service, including those from `env_file`. */
+function readVariables(place: string, service: ComposeService, envFiles: EnvFiles): Tree | undefined {
+  if (service.environment === undefined && service.env_file === undefined) return undefined
+  return Object.fromEntries(envFiles.readEnvironment(place, service))
 }
 
 const sortedEntries = (value: Tree): readonly (readonly [string, unknown])[] =>
@@ -86,8 +82,8 @@ const labels: Change = (value) => Object.fromEntries(sortedEntries(parseLabels(v
 const pairs: Change = (value) => Object.fromEntries(sortedEntries(parsePairs(value)))
 const words: Change = (value) => (Array.isArray(value) ? value.map(String) : splitCommand(String(value)).words)
 const list: Change = (value) => parseList(value)
-const bytes: Change = (value, place) => String(parseBytes(place, value))
-const duration: Change = (value, place) => formatDuration(durationOf(place, value) ?? 0)
+const bytes: Change = (value, place) => String(parseBytes(value, place))
+const duration: Change = (value, place) => formatDuration(parseDuration(value, place))
 const text: Change = (value) => String(value)
 const each =
   (change: Change): Change =>
@@ -157,25 +153,14 @@ function ports(value: unknown, place: string): unknown {
   if (!Array.isArray(value)) return value
   return value.flatMap((entry: unknown) => {
     if (isRecord(entry)) return [part(PORT)(entry, place)]
-    return shortPort(place, String(entry)).map((port) =>
-      part(PORT)(
-        {
-          mode: port.PublishMode,
-          host_ip: port.HostIP,
-          target: port.TargetPort,
-          published: port.PublishedPort,
-          protocol: port.Protocol,
-        },
-        place,
-      ),
-    )
+    return parseShortPort(String(entry), place).map((port) => part(PORT)(port, place))
   })
 }
 
 function serviceForm(service: Tree, place: string, directory: ComposeDirectory): unknown {
   const volume: Change = (entry, at) =>
     part(['type', 'source', 'target', 'read_only', 'consistency', 'bind', 'volume', 'tmpfs'])(
-      volumeForm(toLongVolume(entry), at, directory),
+      volumeForm(isRecord(entry) ? entry : { ...parseShortVolume(String(entry)) }, at, directory),
       at,
     )
   return part([], {
@@ -213,10 +198,10 @@ function serviceForm(service: Tree, place: string, directory: ComposeDirectory):
 
 function volumeForm(entry: Tree, place: string, directory: ComposeDirectory): Tree {
   const { source, tmpfs } = entry
-  const size = tree(tmpfs)['size']
+  const size = tree(tmpfs)['size'] ?? undefined
   return {
     ...entry,
     ...(entry['type'] === 'bind' && typeof source === 'string' ? { source: hostPath(source, directory) } : {}),
-    ...(size === undefined ? {} : { tmpfs: { ...tree(tmpfs), size: parseBytes(`${place}.tmpfs.size`, size) } }),
+    ...(size === undefined ? {} : { tmpfs: { ...tree(tmpfs), size: parseBytes(size, `${place}.tmpfs.size`) } }),
   }
 }

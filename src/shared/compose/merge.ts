@@ -1,6 +1,6 @@
 /** Merges compose files: a later file extends and overrides earlier ones. Follows compose-spec, 13-merge.md. */
 import type { Path } from './interpolate.ts'
-import { isRecord } from './schema.ts'
+import { isRecord } from './shapes.ts'
 
 export type Tree = Readonly<Record<string, unknown>>
 
@@ -117,7 +117,7 @@ export function withoutDuplicates(service: unknown): unknown {
 }
 
 /** Returns `networks` or `depends_on` as a map. */
-function namesOf(key: string, value: unknown): Tree {
+export function namesOf(key: string, value: unknown): Tree {
   const settings = key === 'depends_on' ? { condition: 'service_started', required: true } : null
   return Array.isArray(value)
     ? Object.fromEntries(value.map((name) => [String(name), settings]))

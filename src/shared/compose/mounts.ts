@@ -2,66 +2,32 @@
  * Converts `volumes` and `tmpfs` of a service to mounts of the Engine API. Follows docker/cli,
  * cli/compose/convert/volume.go.
  */
+import type { Mount } from '../api-types/containers.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import type { ComposeDirectory } from './files.ts'
 import { errorAt } from './errors.ts'
-import { isRecord } from './schema.ts'
+import type { ComposeProject, ComposeService, ServiceVolume } from './schema.ts'
 import { nameOf, NAMESPACE_LABEL } from './names.ts'
-import {
-  parseBool,
-  parseBytes,
-  filled,
-  given,
-  parseLabels,
-  parseList,
-  parseMode,
-  parseText,
-  tree,
-  type Tree,
-} from './values.ts'
+import { filled, given, parseBytes, parseMode } from './values.ts'
 
 export interface MountContext {
   readonly namespace: string
   readonly directory: ComposeDirectory
   /** The volumes that the file declares. */
-  readonly volumes: Tree
+  readonly volumes: ComposeProject['volumes']
 }
 
 /** Types of mounts. The options of each type are in a field with the type's name. */
-const TYPES: readonly string[] = ['volume', 'bind', 'tmpfs', 'image']
+const TYPES = ['volume', 'bind', 'tmpfs', 'image'] as const
 
-export function mounts(
-  place: string,
-  service: Tree,
-  context: MountContext,
-): readonly Record<string, unknown>[] | undefined {
-  const volumes = Array.isArray(service['volumes']) ? (service['volumes'] as unknown[]) : []
-  const tmpfs = parseList(service['tmpfs']) ?? []
+/** @throws invalid-argument `compose-file` */
+export function toMounts(place: string, service: ComposeService, context: MountContext): readonly Mount[] | undefined {
+  const { volumes = [], tmpfs = [] } = service
   if (volumes.length === 0 && tmpfs.length === 0) return undefined
   return [
-    ...volumes.map((entry, index) => mount(`${place}.volumes[${index}]`, toLongVolume(entry), context)),
+    ...volumes.map((entry, index) => toMount(`${place}.volumes[${index}]`, entry, context)),
     ...tmpfs.map((text) => shortTmpfs(`${place}.tmpfs`, text)),
   ]
-}
-
-export const toLongVolume = (entry: unknown): Tree => (isRecord(entry) ? entry : shortVolume(String(entry)))
-
-/** Parses the short form: `name:/path[:ro]`, `./directory:/path` or `/path`. */
-function shortVolume(text: string): Tree {
-  const parts = text.split(':')
-  if (parts.length === 1) return { type: 'volume', target: text }
-  const [source = '', target, options = ''] = parts
-  const flags = options.split(',').filter(Boolean)
-  const propagation = flags.find((flag) => /^r?(shared|slave|private)$/.test(flag))
-  const local = /^[./~]/.test(source)
-  return given({
-    type: local ? 'bind' : 'volume',
-    source,
-    target,
-    read_only: flags.includes('ro') ? true : undefined,
-    bind: propagation === undefined ? undefined : { propagation },
-    volume: flags.includes('nocopy') ? { nocopy: true } : undefined,
-  })
 }
 
 export function hostPath(source: string, directory: ComposeDirectory): string {
@@ -72,107 +38,86 @@ export function hostPath(source: string, directory: ComposeDirectory): string {
 }
 
 /** Parses the short form of a tmpfs: `/run:size=64m,mode=1777,noexec`. */
-export function shortTmpfs(place: string, text: string): Record<string, unknown> {
+export function shortTmpfs(place: string, text: string): Mount {
   const [target, options = ''] = text.split(/:(.*)/s)
   const pairs = options
     .split(',')
     .filter(Boolean)
     .map((option) => option.split(/=(.*)/s, 2))
   const value = (name: string): string | undefined => pairs.find(([key]) => key === name)?.[1]
+  const size = value('size')
+  const mode = value('mode')
   const others = pairs.filter(([key = '']) => !['size', 'mode'].includes(key))
   return given({
     Type: 'tmpfs',
     Target: target,
     TmpfsOptions: filled({
-      SizeBytes: parseBytes(place, value('size')),
-      Mode: parseMode(place, value('mode')),
+      SizeBytes: size === undefined ? undefined : parseBytes(size, place),
+      Mode: mode === undefined ? undefined : parseMode(mode, `${place}.mode`),
       Options: others.length === 0 ? undefined : others,
     }),
   })
 }
 
-function mount(place: string, entry: Tree, context: MountContext): Record<string, unknown> {
-  const type = parseText(entry['type']) ?? 'volume'
-  const source = parseText(entry['source'])
-  if (!TYPES.includes(type)) throw errorAt(place, `${place}: volume type must be ${TYPES.join(', ')}, not ${type}`)
-  const otherType = TYPES.find((each) => each !== type && entry[each] !== undefined && entry[each] !== null)
+/** Returns the type of a mount, after checking that its other keys fit that type. */
+function checkType(place: string, entry: ServiceVolume): (typeof TYPES)[number] {
+  const type = TYPES.find((each) => each === entry.type)
+  if (type === undefined) throw errorAt(place, `${place}: volume type must be ${TYPES.join(', ')}, not ${entry.type}`)
+  const otherType = TYPES.find((each) => each !== type && entry[each] !== undefined)
   if (otherType !== undefined) throw errorAt(place, `${place}: ${otherType} options are incompatible with type ${type}`)
-  if (type === 'tmpfs' && source !== undefined)
+  if (type === 'tmpfs' && entry.source !== undefined)
     throw errorAt(place, `${place}: invalid tmpfs source, source must be empty`)
-  if ((type === 'bind' || type === 'image') && source === undefined)
+  if ((type === 'bind' || type === 'image') && entry.source === undefined)
     throw errorAt(place, `${place}: invalid ${type} source, source cannot be empty`)
-  if (!/^\/|\{\{/.test(parseText(entry['target']) ?? ''))
+  return type
+}
+
+function toMount(place: string, entry: ServiceVolume, context: MountContext): Mount {
+  const type = checkType(place, entry)
+  const { source = '', target } = entry
+  const isTemplate = target.includes('{{')
+  if (!target.startsWith('/') && !isTemplate)
     throw errorAt(place, `${place}: the path in the container must start with /, as in data:/var/lib/data`)
-  const options = tree(entry[type])
-  const common = given({
-    Type: type,
-    Target: parseText(entry['target']),
-    ReadOnly: parseBool(entry['read_only']),
-    Consistency: parseText(entry['consistency']),
-  })
+  const common: Mount = given({ Type: type, Target: target, ReadOnly: entry.read_only, Consistency: entry.consistency })
   switch (type) {
     case 'bind':
-      return {
-        ...common,
-        Source: hostPath(source ?? '', context.directory),
-        ...given({ BindOptions: bindOptions(options) }),
-      }
+      return given({ ...common, Source: hostPath(source, context.directory), BindOptions: toBindOptions(entry) })
     case 'tmpfs':
-      return {
-        ...common,
-        ...given({
-          TmpfsOptions: filled({
-            SizeBytes: parseBytes(`${place}.tmpfs.size`, options['size']),
-            Mode: parseMode(`${place}.tmpfs`, options['mode']),
-          }),
-        }),
-      }
+      return given({ ...common, TmpfsOptions: filled({ SizeBytes: entry.tmpfs?.size, Mode: entry.tmpfs?.mode }) })
     case 'image':
-      return {
-        ...common,
-        Source: source,
-        ...given({ ImageOptions: filled({ Subpath: parseText(options['subpath']) }) }),
-      }
-    default:
-      return { ...common, ...volumeMount(place, source, options, context) }
+      return given({ ...common, Source: source, ImageOptions: filled({ Subpath: entry.image?.subpath }) })
+    case 'volume':
+      return { ...common, ...toVolumeFields(place, entry, context) }
   }
 }
 
-function bindOptions({ propagation, create_host_path: creates, recursive }: Tree): Tree | undefined {
+function toBindOptions({ bind = {} }: ServiceVolume): Mount['BindOptions'] {
   return filled({
-    Propagation: parseText(propagation),
-    CreateMountpoint: parseBool(creates) || undefined,
-    NonRecursive: recursive === 'disabled' || undefined,
-    ReadOnlyNonRecursive: recursive === 'writable' || undefined,
-    ReadOnlyForceRecursive: recursive === 'readonly' || undefined,
+    Propagation: bind.propagation,
+    CreateMountpoint: bind.create_host_path || undefined,
+    NonRecursive: bind.recursive === 'disabled' || undefined,
+    ReadOnlyNonRecursive: bind.recursive === 'writable' || undefined,
+    ReadOnlyForceRecursive: bind.recursive === 'readonly' || undefined,
   })
 }
 
-function volumeMount(
+function toVolumeFields(
   place: string,
-  key: string | undefined,
-  options: Tree,
+  { source: key, volume: options = {}, seed }: ServiceVolume,
   { namespace, volumes }: MountContext,
-): Record<string, unknown> {
-  const nocopy = parseBool(options['nocopy'])
-  if (key === undefined) return given({ VolumeOptions: filled({ NoCopy: nocopy }) })
-  if (!Object.hasOwn(volumes, key))
-    throw errorAt(place, `${place}: undefined volume "${key}": declare it under volumes`)
-  const declared = tree(volumes[key])
+): Pick<Mount, 'Source' | 'VolumeOptions'> {
+  if (key === undefined) return given({ VolumeOptions: filled({ NoCopy: options.nocopy }) })
+  const declared = volumes.get(key)
+  if (declared === undefined) throw errorAt(place, `${place}: undefined volume "${key}": declare it under volumes`)
   const { name, external } = nameOf('volumes', key, declared, namespace)
-  const driver = filled({
-    Name: parseText(declared['driver']),
-    Options: declared['driver_opts'] === undefined ? undefined : parseLabels(declared['driver_opts']),
-  })
   return {
     Source: name,
     VolumeOptions: given({
-      NoCopy: nocopy,
-      Subpath: parseText(options['subpath']),
-      // No file can have this key: `project-paths.ts` adds it.
-      Seed: options['seed'],
-      Labels: external ? undefined : { ...parseLabels(declared['labels']), [NAMESPACE_LABEL]: namespace },
-      DriverConfig: external ? undefined : driver,
+      NoCopy: options.nocopy,
+      Subpath: options.subpath,
+      Seed: seed,
+      Labels: external ? undefined : { ...declared.labels, [NAMESPACE_LABEL]: namespace },
+      DriverConfig: external ? undefined : filled({ Name: declared.driver, Options: declared.driver_opts }),
     }),
   }
 }

@@ -1,7 +1,8 @@
 /** Names and labels of a stack's objects. Follows docker/cli, cli/compose/convert. */
+import type { NetworkCreateRequest } from '../api-types/networks.ts'
+import type { Driver } from '../api-types/swarm.ts'
 import { errorAt } from './errors.ts'
-import { isRecord } from './schema.ts'
-import { parseBool, parseText, tree, type Tree } from './values.ts'
+import type { ComposeService, Declaration, ResourceKind, ServiceNetwork } from './schema.ts'
 
 export { IMAGE_LABEL, STACK_LABEL as NAMESPACE_LABEL } from '../base/stack-labels.ts'
 
@@ -10,7 +11,7 @@ export const NODE_NETWORKS: readonly string[] = ['host', 'bridge', 'none']
 export interface StackNetwork {
   readonly name: string
   readonly external: boolean
-  readonly request: Record<string, unknown>
+  readonly request: NetworkCreateRequest
 }
 
 export interface StackFile {
@@ -19,37 +20,30 @@ export interface StackFile {
   readonly labels: Record<string, string>
   /** In base64. Undefined for external secrets and configs. */
   readonly data?: string
-  readonly templating?: Record<string, unknown>
+  readonly templating?: { readonly Name: string }
   /** The external driver that stores the data, instead of the cluster. */
-  readonly driver?: Record<string, unknown>
+  readonly driver?: Driver
 }
 
-/** Returns the settings of a service by the key of each of its networks. */
-export function networksOf({ networks }: Tree): Tree {
-  const named = Array.isArray(networks)
-    ? Object.fromEntries(networks.map((key) => [String(key), null]))
-    : tree(networks)
-  return Object.keys(named).length === 0 ? { default: null } : named
+/** Returns the settings of a service by the key of each of its networks. A service that names none uses `default`. */
+export function networksOf({ networks }: ComposeService): ReadonlyMap<string, ServiceNetwork> {
+  return networks !== undefined && networks.size > 0 ? networks : new Map([['default', {}]])
 }
 
 /** The name of a service or network is one DNS label in a cluster, whereas Compose allows dots. */
 export const withoutDots = (name: string): string => name.replaceAll('.', '-')
 
 /**
- * Returns an object's name in the swarm. Understands `external: true`, `external: {name: x}` and `name: x`.
+ * Returns an object's name in the swarm. Unless it is external or has a `name`, that starts with the stack's name.
  * @throws invalid-argument `compose-file`
  */
 export function nameOf(
-  kind: string,
+  kind: ResourceKind,
   key: string,
-  value: Tree,
+  { name: written, external = false }: Declaration,
   namespace: string,
 ): { readonly name: string; readonly external: boolean } {
-  const { external } = value
-  const named = parseText(value['name'])
-  const fit = (name: string): string => (kind === 'networks' ? withoutDots(name) : name)
-  if (isRecord(external)) return { name: fit(parseText(external['name']) ?? named ?? key), external: true }
-  if (parseBool(external) === true) return { name: fit(named ?? key), external: true }
-  if (named !== undefined && named === '') throw errorAt(`${kind}.${key}.name`, `${kind}.${key}.name must not be empty`)
-  return { name: fit(named ?? `${namespace}_${key}`), external: false }
+  if (written === '' && !external) throw errorAt(`${kind}.${key}.name`, `${kind}.${key}.name must not be empty`)
+  const name = written ?? (external ? key : `${namespace}_${key}`)
+  return { name: kind === 'networks' ? withoutDots(name) : name, external }
 }

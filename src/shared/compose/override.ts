@@ -2,10 +2,8 @@
 import { EssaimError } from '../base/errors.ts'
 import { findComposeFiles } from './find.ts'
 import { loadComposeFiles, type ComposeFile, type ComposeLoadOptions } from './load.ts'
-import { listed } from './merge.ts'
 import { routingOf } from './routes.ts'
-import { isEnabled } from './profiles.ts'
-import { tree } from './values.ts'
+import { selectEnabled } from './profiles.ts'
 
 export interface NeededOverride {
   /** A clause that says so. */
@@ -33,12 +31,10 @@ export function findNeededOverride(file: ComposeFile, options: ComposeLoadOption
   return { problem, flags: all.flatMap((name) => ['-c', name]) }
 }
 
-function isReachable({ tree: project, environment }: ComposeFile): boolean {
-  const services = Object.values(tree(project['services'])).map(tree)
-  return services
-    .filter((service) => isEnabled(service, environment))
-    .some(({ ports, labels, deploy, network_mode: mode }) => {
-      const hasRoute = [labels, tree(deploy)['labels']].flatMap(routingOf).some(([key]) => /\.rule$/i.test(key))
-      return listed(ports).length > 0 || mode === 'host' || hasRoute
-    })
+function isReachable({ project, environment }: ComposeFile): boolean {
+  const services = [...selectEnabled(project, environment).values()]
+  return services.some(({ ports = [], labels, deploy, network_mode: mode }) => {
+    const hasRoute = [labels, deploy?.labels].flatMap(routingOf).some(([key]) => /\.rule$/i.test(key))
+    return ports.length > 0 || mode === 'host' || hasRoute
+  })
 }

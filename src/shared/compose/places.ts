@@ -3,7 +3,7 @@ import type { ComposeDocument } from './document.ts'
 import type { Path } from './interpolate.ts'
 import { targetOf, type Tree } from './merge.ts'
 import { withoutDots } from './names.ts'
-import { isRecord } from './schema.ts'
+import { isRecord } from './shapes.ts'
 
 /** A file that has contributed to the project. */
 export interface Origin {

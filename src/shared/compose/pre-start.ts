@@ -2,13 +2,31 @@
 import { fitKey } from '../releases/fit-name.ts'
 import { isSameImage } from '../syntax/image-reference.ts'
 import { splitCommand } from './commands.ts'
-import { listed, parsePairs } from './merge.ts'
 import { networksOf } from './names.ts'
-import { parseText, tree, type Tree } from './values.ts'
+import type { ComposeService } from './schema.ts'
+import { mapValues } from './values.ts'
 
-/** A step reaches what its service reaches, and has the same files. */
-const INHERITED = `volumes secrets configs env_file dns dns_search dns_opt extra_hosts logging working_dir
-  mem_limit cpus pids_limit`.split(/\s+/)
+/** Returns the keys that a step gets from its service. It reaches what its service reaches, and has the same files. */
+function inherit(service: ComposeService): ComposeService {
+  const { placement, resources } = service.deploy ?? {}
+  return {
+    volumes: service.volumes,
+    secrets: service.secrets,
+    configs: service.configs,
+    env_file: service.env_file,
+    dns: service.dns,
+    dns_search: service.dns_search,
+    dns_opt: service.dns_opt,
+    extra_hosts: service.extra_hosts,
+    logging: service.logging,
+    mem_limit: service.mem_limit,
+    cpus: service.cpus,
+    pids_limit: service.pids_limit,
+    // The service's names must not lead to a step.
+    networks: mapValues(networksOf(service), (settings) => ({ ...settings, aliases: [] })),
+    deploy: { placement: { constraints: placement?.constraints }, resources: { limits: resources?.limits } },
+  }
+}
 
 /**
  * Returns each step as a service, by its name.
@@ -19,32 +37,24 @@ const INHERITED = `volumes secrets configs env_file dns dns_search dns_opt extra
 export function toSteps(
   stack: string,
   name: string,
-  service: Tree,
-  writtenImage: unknown,
-): readonly (readonly [string, Tree])[] {
-  const { placement, resources } = tree(service['deploy'])
-  // The service's names must not lead to a step.
-  const networks = Object.entries(networksOf(service)).map(([key, each]) => [key, { ...tree(each), aliases: [] }])
-  return listed(service['pre_start']).map((written, index) => {
-    const { image, command, user, privileged, working_dir: directory, environment } = tree(written)
-    const hasOwnImage = Boolean(image) && !isSameImage(parseText(image), parseText(writtenImage))
-    const step = {
-      ...Object.fromEntries(INHERITED.map((key) => [key, service[key]])),
-      image: hasOwnImage ? image : service['image'],
+  service: ComposeService,
+  writtenImage: string | undefined,
+): readonly (readonly [string, ComposeService])[] {
+  const inherited = inherit(service)
+  return (service.pre_start ?? []).map((step, index) => {
+    const { image, command } = step
+    const hasOwnImage = Boolean(image) && !isSameImage(image, writtenImage)
+    const job: ComposeService = {
+      ...inherited,
+      image: hasOwnImage ? image : service.image,
       command: typeof command === 'string' ? splitCommand(command).words : command,
-      user: user ?? (image ? undefined : service['user']),
-      privileged,
-      working_dir: directory ?? service['working_dir'],
-      environment: { ...parsePairs(service['environment']), ...parsePairs(environment) },
-      networks: Object.fromEntries(networks) as Tree,
+      user: step.user ?? (image ? undefined : service.user),
+      privileged: step.privileged,
+      working_dir: step.working_dir ?? service.working_dir,
+      environment: { ...service.environment, ...step.environment },
       healthcheck: { disable: true },
-      deploy: {
-        mode: 'replicated-job',
-        restart_policy: { condition: 'none' },
-        placement: { constraints: tree(placement)['constraints'] },
-        resources: { limits: tree(resources)['limits'] },
-      },
+      deploy: { ...inherited.deploy, mode: 'replicated-job', restart_policy: { condition: 'none' } },
     }
-    return [fitKey(stack, `${name}-pre-start-${index + 1}`), step]
+    return [fitKey(stack, `${name}-pre-start-${index + 1}`), job]
   })
 }

@@ -1,12 +1,12 @@
 /** Finds the entries of `volumes` whose source is on the client's machine. */
+import type { Mount } from '../api-types/containers.ts'
 import { PLACEHOLDER_FILES } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import type { Conversion } from './conversion.ts'
 import { basename, isAbsolute, relative, type DirectoryEntry } from './files.ts'
 import type { ComposeFile } from './load.ts'
-import { listed } from './merge.ts'
-import { hostPath, toLongVolume } from './mounts.ts'
-import { parseBool, parseText, tree, type Tree } from './values.ts'
+import { hostPath } from './mounts.ts'
+import type { ServiceVolume } from './schema.ts'
 
 export interface ProjectDirectory {
   readonly path: string
@@ -19,8 +19,7 @@ export interface ProjectMount extends ProjectDirectory {
   /** Its position in `volumes`. */
   readonly index: number
   readonly place: string
-  /** In the long form. */
-  readonly entry: Tree
+  readonly entry: ServiceVolume
   /** As it was written. */
   readonly source: string
   readonly target: string
@@ -28,14 +27,14 @@ export interface ProjectMount extends ProjectDirectory {
   /** What the client has at the path. The home directory is never read, so it counts as missing. */
   readonly found: DirectoryEntry | undefined
   /** The running service's mount at the same target, in the Engine API's form. */
-  readonly current: Tree | undefined
+  readonly current: Mount | undefined
 }
 
 const DATA_FILE = /(\.(db|sqlite3?|rdb|aof|duckdb)([-.](wal|shm|journal))?|^acme\.json)$/i
 const LIKE_A_FILE =
   /\.(conf|cfg|cnf|config|ini|env|json|toml|xml|ya?ml|properties|pem|crt|key|sql|sh|[jt]s|py|php|html|txt)$|file$/i
 
-export const cleanTarget = (target: unknown): string => resolvePath('/', parseText(target) ?? '')
+export const cleanTarget = (target = ''): string => resolvePath('/', target)
 export const isBelow = (path: string, directory: string): boolean => path.startsWith(directory.replace(/\/?$/, '/'))
 export const overlap = (a: string, b: string): boolean => a === b || isBelow(a, b) || isBelow(b, a)
 export const isInHome = ({ name }: ProjectDirectory): boolean => name.startsWith('~')
@@ -59,10 +58,8 @@ const isLikeFile = (path: string): boolean => LIKE_A_FILE.test(basename(path)) |
 
 /** Returns the absolute paths that Compose would create. It does so for the short form, even if a file is meant. */
 export function listCreatedHostPaths({ services }: Conversion): readonly string[] {
-  const entries = [...services.values()].flatMap(({ volumes }) => listed(volumes))
-  const sources = entries.flatMap((entry) =>
-    typeof entry === 'string' ? (parseText(toLongVolume(entry)['source']) ?? []) : [],
-  )
+  const entries = [...services.values()].flatMap(({ volumes }) => volumes ?? [])
+  const sources = entries.filter(({ isShortForm }) => isShortForm).flatMap(({ source }) => source ?? [])
   return [...new Set(sources.filter((path) => isAbsolute(path) && !isLikeFile(path)).map(cleanTarget))]
 }
 
@@ -70,7 +67,7 @@ export const useVolume = ({ target }: ProjectMount): string => `use a named volu
 
 /** Returns the absolute paths of the directories whose files volumes may get. */
 export function listMountedDirectories(file: ComposeFile): readonly string[] {
-  const services = new Map(Object.entries(tree(file.tree['services'])).map(([name, service]) => [name, tree(service)]))
+  const { services } = file.project
   const mounts = listProjectMounts({ file, services, running: new Map() })
   if (mounts.every(({ isReadOnly }) => isReadOnly)) return []
   const directories = mounts.filter(({ found }) => found?.kind === 'directory').map(({ path }) => path)
@@ -81,23 +78,21 @@ type Project = Pick<Conversion, 'file' | 'services' | 'running'>
 
 export function listProjectMounts(conversion: Project): readonly ProjectMount[] {
   return [...conversion.services].flatMap(([name, service]) =>
-    listed(service['volumes']).flatMap((entry, index) => toProjectMount(conversion, name, entry, index) ?? []),
+    (service.volumes ?? []).flatMap((entry, index) => toProjectMount(conversion, name, entry, index) ?? []),
   )
 }
 
 function toProjectMount(
   { file: { directory }, running }: Project,
   service: string,
-  written: unknown,
+  entry: ServiceVolume,
   index: number,
 ): ProjectMount | undefined {
-  const entry = toLongVolume(written)
-  const source = parseText(entry['source']) ?? ''
-  if (entry['type'] !== 'bind' || source === '' || isAbsolute(source) || !parseText(entry['target'])?.startsWith('/'))
-    return undefined
+  const source = entry.source ?? ''
+  if (entry.type !== 'bind' || source === '' || isAbsolute(source) || !entry.target.startsWith('/')) return undefined
   const path = hostPath(source, directory)
   const isHome = source.startsWith('~')
-  const target = cleanTarget(entry['target'])
+  const target = cleanTarget(entry.target)
   return {
     service,
     index,
@@ -107,7 +102,7 @@ function toProjectMount(
     path,
     name: isHome ? `~${resolvePath('/', source.slice(1))}`.replace(/\/$/, '') : relative(directory.workingDir, path),
     target,
-    isReadOnly: parseBool(entry['read_only']) === true,
+    isReadOnly: entry.read_only === true,
     found: isHome ? undefined : directory.inspect?.(path),
     current: running.get(service)?.mounts.find(({ Target }) => cleanTarget(Target) === target),
   }

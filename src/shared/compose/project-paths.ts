@@ -9,15 +9,13 @@ import type { Conversion } from './conversion.ts'
 import { planSeed, type DirectorySeed } from './directory-seeds.ts'
 import { DirectoryVolumes, findRunningBind, type DirectoryVolume } from './directory-volumes.ts'
 import { basename } from './files.ts'
-import { listed } from './merge.ts'
-import { toLongVolume } from './mounts.ts'
 import { cleanTarget, isBelow, isDataFile, isInHome, listProjectMounts, useVolume } from './project-mounts.ts'
 import type { ProjectMount } from './project-mounts.ts'
-import { given, tree } from './values.ts'
+import type { ServiceVolume } from './schema.ts'
 
 /** The values that replace a service's `volumes`. */
 export interface ServicePaths {
-  readonly volumes: readonly unknown[]
+  readonly volumes: readonly ServiceVolume[]
   /** The keys of the volumes that stand for directories. */
   readonly newVolumes: readonly string[]
   readonly shipped: readonly (readonly [ShippedPath, Upload])[]
@@ -50,7 +48,8 @@ export class ProjectPaths {
   }
 
   toServicePaths(service: string): ServicePaths {
-    const parts = listed(this.#conversion.services.get(service)?.['volumes']).map((written, index) => {
+    const entries = this.#conversion.services.get(service)?.volumes ?? []
+    const parts = entries.map((written, index) => {
       const mount = this.#mounts.find((each) => each.service === service && each.index === index)
       if (mount === undefined) return { volumes: [written] }
       const outcome = this.#decide(mount)
@@ -79,14 +78,10 @@ export class ProjectPaths {
     }
     if (bind !== undefined)
       conversion.ask(service, 'volumes', `get ${source} from the project, instead of ${bind} of the node`)
-    if (current?.['Type'] === 'volume' && current['Source'] === this.#volumes.toVolume(mount).volume)
-      conversion.ask(
-        service,
-        'volumes',
-        `get the files in ${source}, instead of the volume ${String(current['Source'])}`,
-      )
-    if (conversion.keepsMissingFiles && current?.['Type'] === 'image' && found === undefined)
-      return ship(mount, tree(current['ImageOptions'])['Subpath'] ? 'file' : 'directory')
+    if (current?.Type === 'volume' && current.Source === this.#volumes.toVolume(mount).volume)
+      conversion.ask(service, 'volumes', `get the files in ${source}, instead of the volume ${current.Source}`)
+    if (conversion.keepsMissingFiles && current?.Type === 'image' && found === undefined)
+      return ship(mount, current.ImageOptions?.Subpath ? 'file' : 'directory')
     return decideShipped(conversion, mount)
   }
 
@@ -95,7 +90,7 @@ export class ProjectPaths {
     const conversion = this.#conversion
     const isKnown = this.#volumes.exists(volume) || isInHome(mount)
     if (!isKnown && conversion.file.directory.inspect === undefined) return needsProject(mount)
-    const refusal = mount.current?.['Source'] === volume.volume ? undefined : this.#volumes.findProblem(mount, volume)
+    const refusal = mount.current?.Source === volume.volume ? undefined : this.#volumes.findProblem(mount, volume)
     if (refusal !== undefined) return { refusal }
     const targets = listTargets(conversion, mount.service)
     const inner = this.#volumes.listInner(mount).flatMap((each) => {
@@ -109,18 +104,18 @@ export class ProjectPaths {
   #toEntry(mount: ProjectMount, volume: DirectoryVolume): ServicePaths {
     const seed = this.#seeds.get(volume.key) ?? planSeed(this.#conversion, this.#volumes, volume, mount)
     this.#seeds.set(volume.key, seed)
-    const options = given({ seed: seed.options, subpath: mount.path.slice(volume.path.length + 1) || undefined })
-    const entry = {
+    const entry: ServiceVolume = {
       type: 'volume',
       source: volume.key,
       // A running mount keeps its target as it was written.
-      target: cleanTarget(mount.entry['target']) === mount.target ? mount.entry['target'] : mount.target,
+      target: cleanTarget(mount.entry.target) === mount.target ? mount.entry.target : mount.target,
       read_only: mount.isReadOnly || undefined,
-      volume: options,
+      volume: { subpath: mount.path.slice(volume.path.length + 1) || undefined },
+      seed: seed.options,
     }
     const toShipped = (upload: Upload): readonly [ShippedPath, Upload] => {
       const Seed = upload.kind === 'copy' ? 'CopyImage' : 'Image'
-      return [{ Context: upload.id, Subpath: '', Target: String(entry.target), Seed }, upload]
+      return [{ Context: upload.id, Subpath: '', Target: entry.target, Seed }, upload]
     }
     return { volumes: [entry], newVolumes: [volume.key], shipped: seed.uploads.map(toShipped) }
   }
@@ -135,7 +130,7 @@ function join(parts: readonly Partial<ServicePaths>[]): ServicePaths {
 }
 
 const listTargets = ({ services }: Conversion, service: string): readonly string[] =>
-  listed(services.get(service)?.['volumes']).map((entry: unknown) => cleanTarget(toLongVolume(entry)['target']))
+  (services.get(service)?.volumes ?? []).map(({ target }) => cleanTarget(target))
 
 const needsProject = (mount: ProjectMount): Outcome => ({
   refusal: `${mount.source} needs the files of the project; deploy it with essaim stack deploy, or ${useVolume(mount)}`,

@@ -15,10 +15,11 @@ import type {
 } from '../api-types/releases.ts'
 import type { UntrackedChoice } from '../api-types/seeds.ts'
 import { DOT_ENV } from '../api-types/stack-variables.ts'
+import type { ServiceSpec } from '../api-types/swarm.ts'
 import { EssaimError, invalidArgument } from '../base/errors.ts'
 import { findImage, toPullPolicy, warnOfPrivateFiles, type ServiceImage } from './builds.ts'
 import type { Upload } from './build-contexts.ts'
-import { listBuildSections, referencesIn } from './build-options.ts'
+import { listBuildSecrets } from './build-options.ts'
 import type { Conversion, UntrackedFiles } from './conversion.ts'
 import { relative } from './files.ts'
 import { valueOf } from './interpolate.ts'
@@ -33,11 +34,12 @@ import { ProjectPaths, type ServicePaths } from './project-paths.ts'
 import { applyRewrites, SERVICE_REWRITES } from './rewrites.ts'
 import { routes, warnOfOwnProxy } from './routes.ts'
 import { listUsedSecrets, toRunningService, type RunningService, type RunningStack } from './running.ts'
+import type { ComposePayload, ComposeProject, ComposeService } from './schema.ts'
 import { PATCH_KEY, withPatch } from './spec-patch.ts'
-import { isEnabled } from './profiles.ts'
+import { selectEnabled } from './profiles.ts'
 import { toStack, type Stack } from './stack.ts'
 import { checkService } from './unsupported.ts'
-import { given, tree, type Tree } from './values.ts'
+import { given, type Tree } from './values.ts'
 import { EnvFiles } from './variables/env-files.ts'
 import { recordVariables, type RecordedVariables } from './variables/record.ts'
 import { checkVolumes } from './volume-checks.ts'
@@ -153,16 +155,17 @@ function createConversion(
   { refusals, warnings, paths, questions, checks }: Findings,
 ): Conversion {
   const { stack, running, keepsMissingFiles = false } = input
-  const services = Object.entries(tree(file.tree['services'])).map(([name, service]) => [name, tree(service)] as const)
   const current = running.specs.map((spec) => toRunningService(spec, running))
-  const keyOf = (name: string): string =>
-    services.find(([, service]) => tree(service[PATCH_KEY])['Name'] === name)?.[0] ?? name.slice(stack.length + 1)
+  const keyOf = (name: string): string => {
+    const renamed = [...file.project.services].find(([, service]) => service[PATCH_KEY]?.['Name'] === name)
+    return renamed?.[0] ?? name.slice(stack.length + 1)
+  }
   const sentence = (place: string, text: string): string => `${locate(file, place)}: ${place}: ${text}`
   return {
     stack,
     file,
     keepsMissingFiles,
-    services: new Map(services.filter(([, service]) => isEnabled(service, file.environment))),
+    services: selectEnabled(file.project, file.environment),
     running: new Map(current.map((service) => [keyOf(service.name), service])),
     earlier: running.earlierSpecs.map((spec) => toRunningService(spec, running)),
     volumes: running.volumes,
@@ -192,22 +195,37 @@ function createConversion(
 /** A service after all rewrites. */
 interface Prepared extends ServiceImage, ServicePaths {
   readonly name: string
-  readonly service: Tree
-  readonly steps: readonly (readonly [string, Tree])[]
+  readonly service: ComposeService
+  readonly steps: readonly (readonly [string, ComposeService])[]
 }
 
-function prepare(conversion: Conversion, projectPaths: ProjectPaths, name: string, written: Tree): Prepared {
+function prepare(conversion: Conversion, projectPaths: ProjectPaths, name: string, written: ComposeService): Prepared {
   checkService(conversion, name, written)
   checkVolumes(conversion, name, written)
   const image = findImage(conversion, name, written)
   const paths = projectPaths.toServicePaths(name)
   const rewritten = applyRewrites([...SERVICE_REWRITES, ...NETWORK_REWRITES, routes], conversion, name, written)
-  const service = given({ ...rewritten, image: image.image, volumes: paths.volumes })
-  const steps = toSteps(conversion.stack, name, service, written['image'])
+  const service = { ...rewritten, image: image.image, volumes: paths.volumes }
+  const steps = toSteps(conversion.stack, name, service, written.image)
   for (const [step] of steps)
     if (conversion.services.has(step))
       conversion.refuse(`services.${step}`, `a step of ${name} has this name; rename it`)
   return { ...image, ...paths, name, service, steps }
+}
+
+/** Returns the project with only such keys as Swarm has, and with the services and volumes that rewrites have added. */
+function toSwarmProject(conversion: Conversion, prepared: readonly Prepared[], running: RunningStack): ComposeProject {
+  const { project } = conversion.file
+  const rewritten = prepared.flatMap(({ name, service, steps }) => [[name, service] as const, ...steps])
+  const newVolumes = prepared.flatMap((each) => each.newVolumes).map((key) => [key, {}] as const)
+  return {
+    ...project,
+    services: new Map([...project.services, ...rewritten]),
+    secrets: selectFiles(conversion, 'secrets'),
+    configs: selectFiles(conversion, 'configs'),
+    networks: toClusterNetworks(conversion, running.networks),
+    volumes: new Map([...newVolumes, ...project.volumes]),
+  }
 }
 
 function convert(
@@ -221,20 +239,11 @@ function convert(
   const prepared = [...services].map(([name, service]) => prepare(conversion, projectPaths, name, service))
   warnOfPrivateFiles(conversion, prepared)
   warnOfOwnProxy(conversion, prepared)
-  const rewritten = prepared.flatMap(({ name, service, steps }) => [[name, service] as const, ...steps])
-  const newVolumes = prepared.flatMap((each) => each.newVolumes).map((key) => [key, null] as const)
-  const whole = {
-    ...file.tree,
-    services: { ...tree(file.tree['services']), ...Object.fromEntries(rewritten) },
-    secrets: selectFiles(conversion, 'secrets'),
-    configs: selectFiles(conversion, 'configs'),
-    networks: toClusterNetworks(conversion, running.networks),
-    volumes: { ...Object.fromEntries(newVolumes), ...tree(file.tree['volumes']) },
-  }
+  const project = toSwarmProject(conversion, prepared, running)
   const envFiles = new EnvFiles(file, services, { usage: running.variableUsage, running: conversion.running })
   // Secrets are rarely in git, so colleagues and CI jobs lack their files.
   const keptSecrets = listUsedSecrets(conversion.running.values())
-  const stack = toStack({ ...file, tree: whole }, { namespace, keepsMissingFiles, keptSecrets, envFiles })
+  const stack = toStack({ ...file, project }, { namespace, keepsMissingFiles, keptSecrets, envFiles })
   checkCycles(conversion, stack)
   const uploads = prepared.flatMap(({ uploads: ofBuild = [], shipped }) => [
     ...ofBuild,
@@ -247,7 +256,7 @@ function convert(
     Networks: stack.networks.map(({ name, external, request }) => ({
       Name: name,
       External: external,
-      Request: request,
+      Request: { ...request },
     })),
     Secrets: stack.secrets.map(toFile),
     Configs: stack.configs.map(toFile),
@@ -286,35 +295,40 @@ function checkCycles({ stack: namespace, refuse }: Conversion, { dependencies }:
  * Returns the secrets or configs to create. As in Swarm, that includes those that no service uses, because another
  * stack may. But as in Compose, their content may be missing, and the secret of a build is only for the build.
  */
-function selectFiles({ file, services }: Conversion, kind: 'secrets' | 'configs'): Tree {
-  const usedBy = (users: readonly Tree[]): readonly unknown[] =>
-    users.flatMap((user) => referencesIn(user[kind]).map(({ source }) => source))
-  const byTasks = usedBy([...services.values()])
-  const byBuilds = usedBy(listBuildSections(file))
-  const isMissing = ({ file: path, environment, external }: Tree): boolean =>
-    typeof path === 'string'
-      ? file.directory.read(hostPath(path, file.directory)) === undefined
-      : Boolean(external) || (typeof environment === 'string' && valueOf(file.environment, environment) === undefined)
-  return Object.fromEntries(
-    Object.entries(tree(file.tree[kind])).filter(
-      ([key, value]) => byTasks.includes(key) || !(byBuilds.includes(key) || isMissing(tree(value))),
-    ),
-  )
+function selectFiles({ file, services }: Conversion, kind: 'secrets' | 'configs'): ReadonlyMap<string, ComposePayload> {
+  const ofTasks = [...services.values()].flatMap((service) => service[kind] ?? [])
+  const ofBuilds = kind === 'secrets' ? listBuildSecrets(file) : []
+  const isCreated = ([key, payload]: readonly [string, ComposePayload]): boolean => {
+    if (ofTasks.some(({ source }) => source === key)) return true
+    if (ofBuilds.some(({ source }) => source === key)) return false
+    return !lacksContent(file, payload)
+  }
+  return new Map([...file.project[kind]].filter(isCreated))
+}
+
+function lacksContent({ directory, environment }: ComposeFile, payload: ComposePayload): boolean {
+  if (payload.file !== undefined) return directory.read(hostPath(payload.file, directory)) === undefined
+  if (payload.external) return true
+  return payload.environment !== undefined && valueOf(environment, payload.environment) === undefined
 }
 
 /** A file that names the very image that runs, as an export does, keeps the name under which that was deployed. */
-function withImageLabel(current: RunningService | undefined, spec: Tree, image: unknown): Tree {
-  if (current?.container['Image'] !== image || !String(image).includes('@')) return spec
+function withImageLabel(current: RunningService | undefined, spec: Tree, image = ''): Tree {
+  if (current?.container.Image !== image || !image.includes('@')) return spec
   return withPatch(spec, { Labels: { [IMAGE_LABEL]: current?.labels[IMAGE_LABEL] ?? null } })
 }
 
 function toService(conversion: Conversion, stack: Stack, prepared: Prepared): ReleaseService {
   const { name, service, steps, build, shipped } = prepared
   const namespace = conversion.stack
-  const specOf = (key: string): Tree => stack.services.find(({ Name }) => Name === `${namespace}_${key}`) ?? {}
+  const specOf = (key: string): ServiceSpec => {
+    const spec = stack.services.find(({ Name }) => Name === `${namespace}_${key}`)
+    if (spec === undefined) throw new Error(`the service ${key} was prepared, but not converted`)
+    return spec
+  }
   const dependencies = stack.dependencies.get(`${namespace}_${name}`)
   return {
-    Spec: withImageLabel(conversion.running.get(name), withPatch(specOf(name), service[PATCH_KEY]), service['image']),
+    Spec: withImageLabel(conversion.running.get(name), withPatch(specOf(name), service[PATCH_KEY]), service.image),
     ...(dependencies && {
       DependsOn: dependencies.map((each) => ({
         Service: each.service,
@@ -322,9 +336,9 @@ function toService(conversion: Conversion, stack: Stack, prepared: Prepared): Re
         Required: each.required,
       })),
     }),
-    ...(steps.length > 0 && { PreStart: steps.map(([step]) => specOf(step)) }),
+    ...(steps.length > 0 && { PreStart: steps.map(([step]) => ({ ...specOf(step) })) }),
     ...(build ? { Build: build } : toPullPolicy(service)),
-    ...(service['restart'] === 'no' && { MayExit: true }),
+    ...(service.restart === 'no' && { MayExit: true }),
     ...(shipped.length > 0 && { Shipped: shipped.map(([path]) => path) }),
   }
 }
@@ -335,12 +349,14 @@ function warnOfKeptSecrets({ secrets }: Pick<Stack, 'secrets'>): readonly string
 }
 
 function toFile({ name, external, labels, data, templating, driver }: StackFile): ReleaseFile {
-  return {
+  return given({
     Name: name,
     External: external,
     Labels: labels,
-    ...given({ Data: data, Templating: templating, Driver: driver }),
-  }
+    Data: data,
+    Templating: templating,
+    Driver: driver && { ...driver },
+  })
 }
 
 /** Returns the files that the user has named first, in their order, and then those that they refer to. */

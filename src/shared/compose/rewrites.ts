@@ -3,18 +3,23 @@ import { splitCommand } from './commands.ts'
 import type { Conversion } from './conversion.ts'
 import { parseEnvFile } from './env-file.ts'
 import { readText } from './files.ts'
-import { listed } from './merge.ts'
-import { isRecord } from './schema.ts'
-import { isSame, parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
+import type { ComposeDeploy, ComposeService } from './schema.ts'
 
 /** Returns the keys of the service to replace, or undefined if the service does not use the feature. */
-export type Rewrite = (service: Tree, name: string, conversion: Conversion) => Tree | undefined
+export type Rewrite = (service: ComposeService, name: string, conversion: Conversion) => ComposeService | undefined
 
-export function applyRewrites(rewrites: readonly Rewrite[], conversion: Conversion, name: string, written: Tree): Tree {
+export function applyRewrites(
+  rewrites: readonly Rewrite[],
+  conversion: Conversion,
+  name: string,
+  written: ComposeService,
+): ComposeService {
   return rewrites.reduce((service, rewrite) => ({ ...service, ...rewrite(service, name, conversion) }), written)
 }
 
-export const withDeploy = (service: Tree, keys: Tree): Tree => ({ deploy: { ...tree(service['deploy']), ...keys } })
+export const withDeploy = (service: ComposeService, keys: ComposeDeploy): ComposeService => ({
+  deploy: { ...service.deploy, ...keys },
+})
 
 const RESTART_CONDITIONS = new Map([
   ['always', 'any'],
@@ -24,25 +29,26 @@ const RESTART_CONDITIONS = new Map([
 
 /** Compose also accepts the values of `restart` as the condition of a restart policy. */
 const restartCondition: Rewrite = (service) => {
-  const policy = tree(tree(service['deploy'])['restart_policy'])
-  const condition = RESTART_CONDITIONS.get(parseText(policy['condition']) ?? '')
+  const policy = service.deploy?.restart_policy
+  const condition = RESTART_CONDITIONS.get(policy?.condition ?? '')
   return condition === undefined ? undefined : withDeploy(service, { restart_policy: { ...policy, condition } })
 }
 
 /** A service that ends, and for whose end another one waits, is a job. A migration is the usual case. */
 const job: Rewrite = (service, name, { services }) => {
-  const { mode, restart_policy: policy } = tree(service['deploy'])
-  const restart = parseText(isRecord(policy) ? (policy['condition'] ?? 'any') : service['restart']) ?? 'no'
+  const { mode, restart_policy: policy } = service.deploy ?? {}
+  const restart = policy ? (policy.condition ?? 'any') : (service.restart ?? 'no')
   const isAwaited = [...services.values()].some(
-    (other) => tree(tree(other['depends_on'])[name])['condition'] === 'service_completed_successfully',
+    (other) => other.depends_on?.get(name)?.condition === 'service_completed_successfully',
   )
-  if (!isAwaited || mode !== undefined || !/^(no|none|on-failure.*)$/.test(restart)) return undefined
+  const endsAfterSuccess = /^(no|none|on-failure.*)$/.test(restart)
+  if (!isAwaited || mode !== undefined || !endsAfterSuccess) return undefined
   const once = restart === 'no' && { restart_policy: { condition: 'none' } }
   return {
     ...withDeploy(service, { mode: 'replicated-job', ...once }),
     ...(once && { restart: undefined }),
     // The image's check is for its server. Unlike Compose, a cluster would stop the job as unhealthy.
-    healthcheck: service['healthcheck'] ?? { disable: true },
+    healthcheck: service.healthcheck ?? { disable: true },
   }
 }
 
@@ -51,16 +57,16 @@ const job: Rewrite = (service, name, { services }) => {
  * would change.
  */
 const scheduledJob: Rewrite = (service) => {
-  const { mode, labels } = tree(service['deploy'])
-  if (mode !== undefined || !('essaim.schedule' in parseLabels(labels))) return undefined
+  const { mode, labels } = service.deploy ?? {}
+  if (mode !== undefined || labels?.['essaim.schedule'] === undefined) return undefined
   return {
     ...withDeploy(service, { mode: 'replicated-job' }),
-    healthcheck: service['healthcheck'] ?? { disable: true },
+    healthcheck: service.healthcheck ?? { disable: true },
   }
 }
 
 const words =
-  (key: string): Rewrite =>
+  (key: 'command' | 'entrypoint'): Rewrite =>
   (service, name, { warn }) => {
     const text = service[key]
     if (typeof text !== 'string' || !splitCommand(text).isCut) return undefined
@@ -73,18 +79,18 @@ const words =
  * place.
  */
 const emptyEntrypoint: Rewrite = ({ entrypoint, command }, name, { refuse }) => {
-  if (entrypoint !== '' && !isSame(entrypoint, [])) return undefined
-  if (listed(command).length === 0)
+  if (entrypoint === undefined || entrypoint.length > 0) return undefined
+  if (command === undefined || command.length === 0)
     refuse(`services.${name}.entrypoint`, 'is empty, so add the command to run under command')
   return { entrypoint: command, command: undefined }
 }
 
 const labelFiles: Rewrite = (service, name, { file }) => {
-  const fromFiles = (parseList(service['label_file']) ?? []).flatMap((path) =>
+  const fromFiles = (service.label_file ?? []).flatMap((path) =>
     Object.entries(parseEnvFile(readText(file.directory, path, `services.${name}.label_file`), path, file.environment)),
   )
   if (fromFiles.length === 0) return undefined
-  return { labels: { ...Object.fromEntries(fromFiles), ...parseLabels(service['labels']) } }
+  return { labels: { ...Object.fromEntries(fromFiles), ...service.labels } }
 }
 
 /** Nodes report their architecture by the kernel's name. */
@@ -92,11 +98,11 @@ const MACHINES: Readonly<Record<string, string>> = { amd64: 'x86_64', arm64: 'aa
 
 /** Nodes emulate no other architecture, so a platform selects nodes. */
 const platform: Rewrite = (service) => {
-  const architecture = parseText(service['platform'])?.split('/')[1]
+  const architecture = service.platform?.split('/')[1]
   if (architecture === undefined) return undefined
-  const placement = tree(tree(service['deploy'])['placement'])
+  const placement = service.deploy?.placement
   const constraint = `node.platform.arch == ${MACHINES[architecture] ?? architecture}`
-  const constraints = [...listed(placement['constraints']), constraint]
+  const constraints = [...(placement?.constraints ?? []), constraint]
   return withDeploy(service, { placement: { ...placement, constraints } })
 }
 

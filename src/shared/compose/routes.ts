@@ -3,10 +3,9 @@ import { resolvePath } from '../base/clean-path.ts'
 import type { ServiceImage } from './builds.ts'
 import type { Conversion } from './conversion.ts'
 import { relative } from './files.ts'
-import { listed } from './merge.ts'
-import { toLongVolume } from './mounts.ts'
 import { withDeploy } from './rewrites.ts'
-import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
+import type { ComposeService } from './schema.ts'
+import { parseLabels, tree } from './values.ts'
 
 type Label = readonly [key: string, value: string]
 
@@ -24,20 +23,20 @@ export const routingOf = (labels: unknown): readonly Label[] =>
 
 /** Copies the routing labels of `labels` to `deploy.labels`, if that has none. */
 export function routes(
-  service: Tree,
+  service: ComposeService,
   name: string,
   { services, stack }: Pick<Conversion, 'services' | 'stack'>,
-): Tree | undefined {
-  const declared = routingOf(service['labels'])
-  const labels = tree(service['deploy'])['labels']
+): ComposeService | undefined {
+  const declared = routingOf(service.labels)
+  const labels = service.deploy?.labels
   // The project's own Traefik reads these labels, and needs the ports of the cluster's proxy.
-  const hasOwnProxy = [...services.values()].some(({ image }) => TRAEFIK_IMAGE.test(parseText(image) ?? ''))
+  const hasOwnProxy = [...services.values()].some(({ image }) => TRAEFIK_IMAGE.test(image ?? ''))
   const isOff = declared.some(([key, value]) => /^traefik\.enable$/i.test(key) && !/^(t|true|1)$/i.test(value))
   if (declared.length === 0 || routingOf(labels).length > 0 || hasOwnProxy) return undefined
   // Without a port, the cluster looks at the image.
   const port = isOff ? [] : findPortLabel(service, `${name}-${stack}`, declared)
   return withDeploy(service, {
-    labels: { ...Object.fromEntries([...declared, ...(port ?? [])]), ...parseLabels(labels) },
+    labels: { ...Object.fromEntries([...declared, ...(port ?? [])]), ...labels },
   })
 }
 
@@ -46,12 +45,12 @@ export function routes(
  * Returns the label for `expose` if one is needed, or undefined if a route has no port at all.
  */
 export function findPortLabel(
-  service: Tree,
+  { ports = [], expose = [] }: Pick<ComposeService, 'expose'> & { readonly ports?: readonly object[] | undefined },
   defaultName: string,
   labels: readonly Label[],
 ): readonly Label[] | undefined {
-  if (labels.some(([key]) => PORT_LABEL.test(key)) || listed(service['ports']).length > 0) return []
-  const exposed = (parseList(service['expose']) ?? []).filter((port) => /^\d[\d-]*(\/tcp)?$/.test(port))
+  if (labels.some(([key]) => PORT_LABEL.test(key)) || ports.length > 0) return []
+  const exposed = expose.filter((port) => /^\d[\d-]*(\/tcp)?$/.test(port))
   if (exposed.length === 0) return labels.some(([key]) => /\.rule$/i.test(key)) ? undefined : []
   const [named = defaultName] = labels.flatMap(([key]) => /^traefik\.http\.services\.([^.]+)/i.exec(key)?.[1] ?? [])
   const lowest = Math.min(...exposed.map((port) => parseInt(port, 10)))
@@ -67,12 +66,12 @@ export function warnOfOwnProxy(
   for (const { name, image = '', build, uploads } of images) {
     const dockerfile = build?.Dockerfile ?? ''
     if (running.has(name) || !(TRAEFIK_IMAGE.test(image) || FROM_TRAEFIK.test(dockerfile))) continue
-    const { volumes, command, labels } = services.get(name) ?? {}
+    const { volumes = [], command, labels } = services.get(name) ?? {}
     const upload = uploads?.find(({ id }) => id === build?.Context)
     const copied = [...dockerfile.matchAll(COPIED_FILE)].map(([, path = '']) =>
       resolvePath(upload?.path ?? workingDir, path),
     )
-    const mounted = listed(volumes).map((entry) => resolvePath(workingDir, String(toLongVolume(entry)['source'])))
+    const mounted = volumes.flatMap(({ source }) => (source === undefined ? [] : resolvePath(workingDir, source)))
     const settings = [...copied, ...mounted].filter((path) => SETTINGS_FILE.test(path))
     const declaring = file.origins.filter(({ document }) => name in tree(document.tree['services']))
     const hasInlineSettings = command !== undefined || labels !== undefined || settings.length === 0

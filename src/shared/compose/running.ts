@@ -1,16 +1,17 @@
 /** The objects of a stack in the cluster. */
+import type { Mount } from '../api-types/containers.ts'
 import type { StackSpecs } from '../api-types/releases.ts'
 import type { VariableUsage } from '../api-types/stack-variables.ts'
+import type { ContainerSpec, ServiceSpec } from '../api-types/swarm.ts'
 import { FEATURE_LEVEL } from '../base/feature-level.ts'
-import { listed } from './merge.ts'
-import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
+import { containerOf } from './specs.ts'
 
 /** The objects have the format of the Engine API. */
 export interface RunningStack {
   /** The `Spec` of each service of the stack. */
-  readonly specs: readonly object[]
+  readonly specs: readonly ServiceSpec[]
   /** The specs of the stack's earlier releases. */
-  readonly earlierSpecs: readonly object[]
+  readonly earlierSpecs: readonly ServiceSpec[]
   /** The names of the stack's volumes. */
   readonly volumes: readonly string[]
   /** See `StackSpecs`. */
@@ -54,31 +55,31 @@ export const NOTHING_RUNS: RunningStack = {
 export interface RunningService {
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
-  /** Its `ContainerSpec`. */
-  readonly container: Tree
-  readonly mounts: readonly Tree[]
+  readonly container: ContainerSpec
+  readonly mounts: readonly Mount[]
   /** Its aliases, by the name of the network. */
   readonly aliases: ReadonlyMap<string, readonly string[]>
 }
 
-export function toRunningService(spec: object, { networks }: RunningStack): RunningService {
-  const { Name, Labels, TaskTemplate } = tree(spec)
-  const { ContainerSpec, Networks } = tree(TaskTemplate)
-  const attachments = listed(Networks).map(tree)
-  const networkOf = ({ Target }: Tree): string =>
-    networks.find(({ Id }) => Id === Target)?.Name ?? parseText(Target) ?? ''
+export function toRunningService(spec: ServiceSpec, { networks }: RunningStack): RunningService {
+  const container = containerOf(spec)
+  const attachments = spec.TaskTemplate?.Networks ?? []
   return {
-    name: String(Name),
-    labels: parseLabels(Labels),
-    container: tree(ContainerSpec),
-    mounts: listed(tree(ContainerSpec)['Mounts']).map(tree),
-    aliases: new Map(attachments.map((each) => [networkOf(each), parseList(each['Aliases']) ?? []])),
+    name: spec.Name ?? '',
+    labels: spec.Labels ?? {},
+    container,
+    mounts: container.Mounts ?? [],
+    aliases: new Map(attachments.map(({ Target, Aliases }) => [findNetworkName(networks, Target), Aliases ?? []])),
   }
 }
 
+/** A running spec refers to a network by its id. Returns the target itself if no network has that id. */
+export const findNetworkName = (networks: RunningStack['networks'], target = ''): string =>
+  networks.find(({ Id }) => Id === target)?.Name ?? target
+
 /** Returns the names of the secrets that the services use, each also without the suffix of its version. */
 export function listUsedSecrets(services: Iterable<RunningService>): ReadonlySet<string> {
-  const references = [...services].flatMap(({ container }) => listed(container['Secrets']))
-  const names = references.map((reference) => String(tree(reference)['SecretName']))
+  const references = [...services].flatMap(({ container }) => container.Secrets ?? [])
+  const names = references.flatMap(({ SecretName }) => SecretName ?? [])
   return new Set(names.flatMap((name) => [name, name.replace(/_v\d+$/, '')]))
 }

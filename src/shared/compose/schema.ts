@@ -1,46 +1,97 @@
 /**
- * Checks the keys and types of a compose file, as far as stacks and the client use them.
+ * The keys of a Compose file, and the typed project that they are parsed into. HACKING.md shows how to add a key.
  *
- * This is a small table instead of a JSON schema, so that an error fits in one line and names the place.
+ * The project has the keys of the file, but each value has only one form. Short forms are expanded, durations are in
+ * nanoseconds, and sizes are in bytes. Parsing refuses only malformed values. Whether a cluster can honour a value is
+ * decided later, and only for the services that are deployed.
+ *
+ * This is a table instead of a JSON schema, so that an error fits in one line and names the place.
  */
-import { closest, distance } from 'fastest-levenshtein'
+import type { Mount } from '../api-types/containers.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { formatPlace, type Path } from './interpolate.ts'
+import { errorAt } from './errors.ts'
+import type { Path } from './interpolate.ts'
+import { parseHosts, parsePairs } from './merge.ts'
+import {
+  any,
+  bool,
+  either,
+  findProblem,
+  list,
+  map,
+  normalised,
+  nothing,
+  number,
+  object,
+  oneOf,
+  readBy,
+  scalar,
+  text,
+  type Fields,
+  type Parsed,
+  type Shape,
+} from './shapes.ts'
+import {
+  parseLink,
+  parseShortDevice,
+  parseShortPort,
+  parseShortVolume,
+  PORT_DEFAULTS,
+  type ServicePort,
+} from './short-syntax.ts'
+import { PATCH_KEY } from './spec-patch.ts'
+import { parseBytes, parseCpus, parseDuration, parseLabels, parseMode, tree, type Tree } from './values.ts'
 
-export type ComposeShape =
-  | { readonly is: 'text' | 'number' | 'bool' | 'scalar' | 'nothing' | 'any' }
-  | { readonly is: 'list'; readonly of: ComposeShape }
-  | { readonly is: 'map'; readonly of: ComposeShape }
-  | { readonly is: 'object'; readonly keys: Readonly<Record<string, ComposeShape>> }
-  | { readonly is: 'either'; readonly of: readonly ComposeShape[]; readonly description: string }
+// ----------------------------------------------------------------------------------------------- values
 
-const text: ComposeShape = { is: 'text' }
-const number: ComposeShape = { is: 'number' }
-const bool: ComposeShape = { is: 'bool' }
-const scalar: ComposeShape = { is: 'scalar' }
-const nothing: ComposeShape = { is: 'nothing' }
-const any: ComposeShape = { is: 'any' }
-const list = (of: ComposeShape): ComposeShape => ({ is: 'list', of })
-const map = (of: ComposeShape): ComposeShape => ({ is: 'map', of })
-const object = (keys: Readonly<Record<string, ComposeShape>>): ComposeShape => ({ is: 'object', keys })
-const either = (description: string, ...of: ComposeShape[]): ComposeShape => ({ is: 'either', of, description })
+const toList = <T>(item: T): readonly T[] => [item]
 
-const strings = either('a string or a list of strings', text, list(scalar))
+const strings = either('a string or a list of strings', normalised(text, toList), list(scalar))
 const listOrMap = either('a map or a list', map(scalar), list(scalar))
-const size = either('a number or a size such as 64m', number, text)
-const duration = either('a duration with a unit, such as 10s or 1m30s', text)
-const externalShape = either('true or a map with a name', bool, object({ name: text }))
+/** A name without a value is null, and stands for the variable of that name. */
+const variables = readBy(listOrMap, parsePairs)
+/** A name without a value has the empty string. */
+const labels = readBy(listOrMap, parseLabels)
+const options = readBy(map(scalar), parseLabels)
+const writtenSize = either('a number or a size such as 64m', number, text)
+const size = readBy(writtenSize, parseBytes)
+const duration = readBy(either('a duration with a unit, such as 10s or 1m30s', text), parseDuration)
+const cpus = normalised(scalar, parseCpus)
+/** Entries of the form `host:address`. */
+const hosts = readBy(either('a map or a list', map(strings), list(text)), parseHosts)
+/** A string is not split into words here, because the cluster splits it again when one of its variables changes. */
+const command = either('a string, a list or null', text, list(scalar))
 
-const deviceRequests = list(
-  object({ driver: text, count: scalar, device_ids: list(scalar), capabilities: list(text), options: listOrMap }),
-)
+/** An object for which a string may stand, as `build: .` stands for `build: { context: . }`. */
+function shortOrLong<T>(description: string, long: Shape<T>, expand: (short: string) => NoInfer<T>): Shape<T> {
+  return either(description, normalised(text, expand), long)
+}
+
+/** An object that may be left empty, as in `volumes: { data: }`. */
+const emptyOr = <T>(shape: Shape<T>): Shape<T> => readBy(either('nothing or a map', nothing, shape), shape.read)
+
+// ----------------------------------------------------------------------------------------------- deploy
+
+const requestedDevices = object({
+  driver: text,
+  count: scalar,
+  device_ids: list(scalar),
+  capabilities: list(text),
+  options: labels,
+})
+export type RequestedDevices = Parsed<typeof requestedDevices>
+
 const resource = object({
-  cpus: scalar,
+  cpus,
   memory: size,
   pids: number,
-  devices: deviceRequests,
-  generic_resources: list(object({ discrete_resource_spec: object({ kind: text, value: scalar }) })),
+  devices: list(requestedDevices),
+  generic_resources: list(
+    object({ discrete_resource_spec: object({ kind: text, value: normalised(scalar, Number) }) }),
+  ),
 })
+export type ComposeResources = Parsed<typeof resource>
+
 const updateConfig = object({
   parallelism: number,
   delay: duration,
@@ -54,7 +105,7 @@ const deploy = object({
   mode: text,
   endpoint_mode: text,
   replicas: number,
-  labels: listOrMap,
+  labels,
   update_config: updateConfig,
   rollback_config: updateConfig,
   resources: object({ limits: resource, reservations: resource }),
@@ -65,85 +116,156 @@ const deploy = object({
     max_replicas_per_node: number,
   }),
 })
+export type ComposeDeploy = Parsed<typeof deploy>
 
-const port = either(
-  'a port or a map in the long syntax',
-  scalar,
-  object({
-    name: text,
-    mode: text,
-    target: number,
-    published: scalar,
-    protocol: text,
-    host_ip: text,
-    app_protocol: text,
-  }),
+// ----------------------------------------------------------------------------------- parts of a service
+
+const longPort = object({
+  name: text,
+  mode: text,
+  target: number,
+  published: scalar,
+  protocol: text,
+  host_ip: text,
+  app_protocol: text,
+})
+
+function expandPort(port: string | Parsed<typeof longPort>, place: string): readonly ServicePort[] {
+  if (typeof port === 'string') return parseShortPort(port, place)
+  const { name, target, published, host_ip, mode = PORT_DEFAULTS.mode, protocol = PORT_DEFAULTS.protocol } = port
+  if (target === undefined) throw errorAt(place, `${place}: target is required`)
+  const common = { name, mode, host_ip, target, protocol }
+  if (!published) return [{ ...common, published: undefined }]
+  if (!/^\d+(-\d+)?$/.test(published))
+    throw errorAt(place, `${place}: published must be a port or a range, not ${JSON.stringify(published)}`)
+  return parseShortPort(`${published}:${target}`, place).map((each) => ({ ...common, published: each.published }))
+}
+
+const ports = normalised(
+  list(either('a port or a map in the long syntax', scalar, longPort)),
+  (entries, place): readonly ServicePort[] => entries.flatMap((entry) => expandPort(entry, place)),
 )
-const fileReference = either(
-  'a name or a map in the long syntax',
-  text,
-  object({ source: text, target: text, uid: scalar, gid: scalar, mode: scalar }),
+
+const longFileReference = normalised(
+  object({ source: text, target: text, uid: scalar, gid: scalar, mode: readBy(scalar, parseMode) }),
+  (reference) => ({ ...reference, source: reference.source ?? '' }),
 )
-const volume = either(
+const fileReference = shortOrLong('a name or a map in the long syntax', longFileReference, (source) => ({ source }))
+/** An entry of `secrets` or `configs`, in a service or a build. */
+export type FileReference = Parsed<typeof fileReference>
+
+const VOLUME_KEYS = {
+  type: text,
+  source: text,
+  target: text,
+  read_only: bool,
+  consistency: text,
+  bind: object({ propagation: text, create_host_path: bool, selinux: text, recursive: text }),
+  volume: object({ nocopy: bool, subpath: text, labels }),
+  tmpfs: object({ size, mode: readBy(number, parseMode) }),
+  image: object({ subpath: text }),
+  cluster: any,
+}
+
+export type VolumeSeed = NonNullable<NonNullable<Mount['VolumeOptions']>['Seed']>
+
+/** An entry of a service's `volumes`. */
+export interface ServiceVolume extends Fields<typeof VOLUME_KEYS> {
+  readonly type: string
+  readonly target: string
+  /** Compose creates the missing source of a bind mount that is written in the short form. */
+  readonly isShortForm?: boolean
+  /** No file has this key. `project-paths.ts` sets it for a volume that stands for a directory of the project. */
+  readonly seed?: VolumeSeed | undefined
+}
+
+const serviceVolume = shortOrLong<ServiceVolume>(
   'a volume or a map in the long syntax',
-  text,
-  object({
-    type: text,
-    source: text,
-    target: text,
-    read_only: bool,
-    consistency: text,
-    bind: object({ propagation: text, create_host_path: bool, selinux: text, recursive: text }),
-    volume: object({ nocopy: bool, subpath: text, labels: listOrMap }),
-    tmpfs: object({ size, mode: number }),
-    image: object({ subpath: text }),
-    cluster: any,
+  normalised(object(VOLUME_KEYS), ({ type = 'volume', target = '', ...rest }) => ({ type, target, ...rest })),
+  (short) => ({ ...parseShortVolume(short), isShortForm: true }),
+)
+
+/** Settings by name. A list of names gives each of them `defaults`. */
+function namesOrMap<T>(settings: Shape<T>, defaults: NoInfer<T>): Shape<ReadonlyMap<string, T>> {
+  const names = normalised(list(text), (all) => new Map(all.map((name) => [name, defaults])))
+  return either('a list of names or a map', names, map(settings))
+}
+
+const serviceNetwork = object({
+  aliases: list(text),
+  ipv4_address: text,
+  ipv6_address: text,
+  priority: number,
+  driver_opts: options,
+  mac_address: text,
+  interface_name: text,
+  gw_priority: number,
+  link_local_ips: list(text),
+})
+export type ServiceNetwork = Parsed<typeof serviceNetwork>
+
+const CONDITIONS = ['service_started', 'service_healthy', 'service_completed_successfully'] as const
+
+/** An entry of `depends_on`. */
+export interface ServiceDependency {
+  /** `in-order` stands for a `depends_on` that is a list of names. It only sets the order of deployment. */
+  readonly condition: 'in-order' | (typeof CONDITIONS)[number]
+  /** When false, the service is deployed even if the dependency is missing or fails. */
+  readonly required: boolean
+  /** Whether the service is to be restarted after the dependency was updated. */
+  readonly restart: boolean
+}
+
+export const SHORT_DEPENDENCY: ServiceDependency = { condition: 'in-order', required: true, restart: false }
+
+const dependency = normalised(
+  object({ condition: oneOf(CONDITIONS), restart: bool, required: bool }),
+  ({ condition = 'service_started', required = true, restart = false }): ServiceDependency => ({
+    condition,
+    required,
+    restart,
   }),
 )
-const serviceNetworks = either(
-  'a list of names or a map',
-  list(text),
-  map(
-    either(
-      'nothing or a map',
-      nothing,
-      object({
-        aliases: list(text),
-        ipv4_address: text,
-        ipv6_address: text,
-        priority: number,
-        driver_opts: map(scalar),
-        mac_address: text,
-        interface_name: text,
-        gw_priority: number,
-        link_local_ips: list(text),
-      }),
-    ),
-  ),
+
+const longEnvFile = normalised(
+  object({ path: text, required: bool, format: text }),
+  ({ path = '', required = true, format = '' }) => ({ path, required, format }),
 )
-const dependsOn = either(
-  'a list of names or a map',
-  list(text),
-  map(object({ condition: text, restart: bool, required: bool })),
+export type EnvFileEntry = Parsed<typeof longEnvFile>
+
+const toEnvFile = (path: string): EnvFileEntry => ({ path, required: true, format: '' })
+const envFiles = shortOrLong(
+  'a file or a list',
+  list(shortOrLong('a file or a map', longEnvFile, toEnvFile)),
+  (path) => [toEnvFile(path)],
 )
 
-const hosts = either('a map or a list', map(strings), list(text))
-const ulimits = map(either('a number or soft and hard', number, object({ soft: number, hard: number })))
-const command = either('a string, a list or null', text, list(scalar))
-const hook = { command, user: scalar, privileged: bool, working_dir: text, environment: listOrMap }
+const device = shortOrLong(
+  'a device or a map in the long syntax',
+  object({ source: text, target: text, permissions: text }),
+  parseShortDevice,
+)
+const healthTest = shortOrLong('a string or a list', list(text), (line) => ['CMD-SHELL', line])
+const singleLimit = normalised(number, (limit) => ({ soft: limit, hard: limit }))
+const ulimits = map(either('a number or soft and hard', singleLimit, object({ soft: number, hard: number })))
+const HOOK_KEYS = { command, user: scalar, privileged: bool, working_dir: text, environment: variables }
+const preStartStep = object({ ...HOOK_KEYS, image: text, per_replica: bool })
+export type PreStartStep = Parsed<typeof preStartStep>
 
-export const BUILD_KEYS: Readonly<Record<string, ComposeShape>> = {
+// --------------------------------------------------------------------------------------------- services
+
+const BUILD_KEYS = {
   context: text,
   dockerfile: text,
   dockerfile_inline: text,
-  args: listOrMap,
+  args: variables,
   target: text,
-  labels: listOrMap,
+  labels,
   secrets: list(fileReference),
   no_cache: bool,
   pull: bool,
   platforms: list(text),
-  additional_contexts: listOrMap,
+  additional_contexts: labels,
   cache_from: list(text),
   cache_to: list(text),
   entitlements: list(text),
@@ -155,29 +277,31 @@ export const BUILD_KEYS: Readonly<Record<string, ComposeShape>> = {
   provenance: scalar,
   sbom: scalar,
   shm_size: size,
-  ssh: listOrMap,
+  ssh: labels,
   tags: list(text),
   ulimits,
 }
+export type ComposeBuild = Fields<typeof BUILD_KEYS>
 
-export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
+/** An empty string, as from a variable that is not set, means that nothing is built. */
+const build = shortOrLong<ComposeBuild | undefined>('a directory or a map', object(BUILD_KEYS), (context) =>
+  context === '' ? undefined : { context },
+)
+
+const SERVICE_KEYS = {
   image: text,
   command,
   entrypoint: command,
-  environment: listOrMap,
-  env_file: either(
-    'a file or a list',
-    text,
-    list(either('a file or a map', text, object({ path: text, required: bool, format: text }))),
-  ),
-  ports: list(port),
+  environment: variables,
+  env_file: envFiles,
+  ports,
   expose: list(scalar),
-  volumes: list(volume),
-  networks: serviceNetworks,
-  labels: listOrMap,
+  volumes: list(serviceVolume),
+  networks: namesOrMap(emptyOr(serviceNetwork), {}),
+  labels,
   deploy,
   healthcheck: object({
-    test: either('a string or a list', text, list(text)),
+    test: healthTest,
     interval: duration,
     timeout: duration,
     retries: number,
@@ -197,7 +321,7 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   init: bool,
   stop_signal: text,
   stop_grace_period: duration,
-  sysctls: listOrMap,
+  sysctls: labels,
   ulimits,
   cap_add: list(text),
   cap_drop: list(text),
@@ -205,19 +329,17 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   dns_search: strings,
   dns_opt: list(text),
   extra_hosts: hosts,
-  logging: object({ driver: text, options: map(scalar) }),
+  logging: object({ driver: text, options }),
   tmpfs: strings,
   isolation: text,
   group_add: list(scalar),
   oom_score_adj: number,
-  depends_on: dependsOn,
+  depends_on: namesOrMap(dependency, SHORT_DEPENDENCY),
   restart: text,
   container_name: text,
-  build: either('a directory or a map', text, object(BUILD_KEYS)),
+  build,
   profiles: list(text),
-  devices: list(
-    either('a device or a map in the long syntax', text, object({ source: text, target: text, permissions: text })),
-  ),
+  devices: list(device),
   privileged: bool,
   shm_size: size,
   pid: text,
@@ -226,7 +348,7 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   cgroup_parent: text,
   cgroup: text,
   cgroupns_mode: text,
-  links: list(text),
+  links: list(normalised(text, parseLink)),
   external_links: list(text),
   network_mode: text,
   userns_mode: text,
@@ -238,29 +360,30 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   scale: number,
   runtime: text,
   extends: either('a service name or a map with file and service', text, object({ file: text, service: text })),
-  cpus: scalar,
+  cpus,
   cpu_shares: scalar,
   cpu_quota: scalar,
   cpu_period: scalar,
   cpuset: text,
   mem_limit: size,
   mem_reservation: size,
-  memswap_limit: size,
+  // This may be -1, which is not a size.
+  memswap_limit: readBy(writtenSize, String),
   mem_swappiness: number,
   pids_limit: number,
   oom_kill_disable: bool,
   blkio_config: any,
   device_cgroup_rules: list(text),
-  storage_opt: map(scalar),
-  annotations: listOrMap,
+  storage_opt: options,
+  annotations: labels,
   attach: bool,
   credential_spec: object({ config: text, file: text, registry: text }),
   develop: any,
-  gpus: either('"all" or a list', text, deviceRequests),
+  gpus: shortOrLong('"all" or a list', list(requestedDevices), (count) => [{ count }]),
   label_file: strings,
-  pre_start: list(object({ ...hook, image: text, per_replica: bool })),
-  post_start: list(object(hook)),
-  pre_stop: list(object(hook)),
+  pre_start: list(preStartStep),
+  post_start: list(object(HOOK_KEYS)),
+  pre_stop: list(object(HOOK_KEYS)),
   provider: any,
   volumes_from: list(text),
   volume_driver: text,
@@ -270,51 +393,60 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   cpu_rt_runtime: scalar,
   models: any,
   use_api_socket: bool,
+  [PATCH_KEY]: readBy(any, tree),
 }
+export type ComposeService = Fields<typeof SERVICE_KEYS>
+
+// ------------------------------------------------------------------------------------------ the project
+
+export type ResourceKind = 'networks' | 'volumes' | 'secrets' | 'configs'
+
+const NAME_KEYS = { name: text, external: either('true or a map with a name', bool, object({ name: text })) }
+
+/** The keys that give a network, volume, secret or config its name in the cluster. */
+export interface Declaration {
+  readonly name?: string | undefined
+  readonly external?: boolean | undefined
+}
+
+/** Converts the old form `external: { name: x }` to `external: true` with `name: x`. */
+function toDeclaration<T extends Fields<typeof NAME_KEYS>>(written: T): Omit<T, keyof Declaration> & Declaration {
+  const { name, external, ...rest } = written
+  if (typeof external === 'object') return { ...rest, name: external.name ?? name, external: true }
+  return { ...rest, name, external }
+}
+
+const DECLARATION_KEYS = { ...NAME_KEYS, driver: text, driver_opts: options, labels }
 
 const ipam = object({
   driver: text,
-  config: list(object({ subnet: text, ip_range: text, gateway: text, aux_addresses: map(text) })),
-  options: map(scalar),
+  config: list(object({ subnet: text, ip_range: text, gateway: text, aux_addresses: readBy(map(text), parseLabels) })),
+  options,
 })
-const network = object({
-  name: text,
-  driver: text,
-  driver_opts: map(scalar),
-  ipam,
-  external: externalShape,
-  internal: bool,
-  attachable: bool,
-  labels: listOrMap,
-  enable_ipv4: bool,
-  enable_ipv6: bool,
-})
-const fileObject = object({
-  name: text,
-  file: text,
-  content: text,
-  environment: text,
-  external: externalShape,
-  labels: listOrMap,
-  driver: text,
-  driver_opts: map(scalar),
-  template_driver: text,
-})
+const network = normalised(
+  object({ ...DECLARATION_KEYS, ipam, internal: bool, attachable: bool, enable_ipv4: bool, enable_ipv6: bool }),
+  toDeclaration,
+)
+export type ComposeNetwork = Parsed<typeof network>
 
-export const FILE_KEYS: Readonly<Record<string, ComposeShape>> = {
+const volume = normalised(object(DECLARATION_KEYS), toDeclaration)
+export type ComposeVolume = Parsed<typeof volume>
+
+const payload = normalised(
+  object({ ...DECLARATION_KEYS, file: text, content: text, environment: text, template_driver: text }),
+  toDeclaration,
+)
+/** A secret or a config. */
+export type ComposePayload = Parsed<typeof payload>
+
+export const FILE_KEYS = {
   version: scalar,
   name: text,
   services: map(object(SERVICE_KEYS)),
-  networks: map(either('nothing or a map', nothing, network)),
-  volumes: map(
-    either(
-      'nothing or a map',
-      nothing,
-      object({ name: text, driver: text, driver_opts: map(scalar), external: externalShape, labels: listOrMap }),
-    ),
-  ),
-  secrets: map(fileObject),
-  configs: map(fileObject),
+  networks: map(emptyOr(network)),
+  volumes: map(emptyOr(volume)),
+  secrets: map(payload),
+  configs: map(payload),
   include: list(
     either(
       'a file or a map in the long syntax',
@@ -325,90 +457,6 @@ export const FILE_KEYS: Readonly<Record<string, ComposeShape>> = {
   models: any,
 }
 
-interface Problem {
-  readonly path: Path
-  readonly message: string
-}
-
-/** Returns what is wrong with a value, or undefined when it is valid. */
-function problem(value: unknown, shape: ComposeShape, path: Path): Problem | undefined {
-  const must = (what: string): Problem => ({ path, message: `${formatPlace(path)} must be ${what}` })
-  switch (shape.is) {
-    case 'any':
-      return undefined
-    case 'nothing':
-      return value === null ? undefined : must('empty')
-    case 'text':
-      return typeof value === 'string' || value === null ? undefined : must('a string')
-    case 'scalar':
-      return value === null || ['string', 'number', 'boolean'].includes(typeof value)
-        ? undefined
-        : must('a string, number or boolean')
-    case 'bool':
-      return typeof value === 'boolean' || (typeof value === 'string' && /^(true|false|yes|no|on|off)$/i.test(value))
-        ? undefined
-        : must('true or false')
-    case 'number':
-      return typeof value === 'number' || (typeof value === 'string' && value !== '' && !Number.isNaN(Number(value)))
-        ? undefined
-        : must('a number')
-    case 'list':
-      if (!Array.isArray(value)) return must('a list')
-      return firstOf(value.map((each, index) => problem(each, shape.of, [...path, index])))
-    case 'map':
-      if (!isRecord(value)) return must('a map')
-      return firstOf(
-        Object.entries(value)
-          .filter(([key]) => !key.startsWith('x-'))
-          .map(([key, each]) => problem(each, shape.of, [...path, key])),
-      )
-    case 'object':
-      return objectProblem(value, shape.keys, path)
-    case 'either': {
-      const problems = shape.of.map((each) => problem(value, each, path))
-      if (problems.includes(undefined)) return undefined
-      // For a map, report the error inside it. That says more than "must be a string or a map".
-      const index = shape.of.findIndex(
-        (each) =>
-          (isRecord(value) && (each.is === 'object' || each.is === 'map')) ||
-          (Array.isArray(value) && each.is === 'list'),
-      )
-      return index < 0 ? must(shape.description) : problems[index]
-    }
-  }
-}
-
-/** A service has a hundred keys, among which nobody finds the one that was meant. */
-function suggestKeys(key: string, allowed: readonly string[]): string {
-  const meant = closest(key, allowed)
-  return allowed.length > 20 && distance(key, meant) <= 2 ? `did you mean ${meant}?` : `allowed: ${allowed.join(', ')}`
-}
-
-function objectProblem(value: unknown, keys: Readonly<Record<string, ComposeShape>>, path: Path): Problem | undefined {
-  if (!isRecord(value)) return { path, message: `${formatPlace(path)} must be a map` }
-  for (const [key, each] of Object.entries(value)) {
-    if (key.startsWith('x-')) continue
-    const shape = Object.hasOwn(keys, key) ? keys[key] : undefined
-    const inside = [...path, key]
-    if (shape === undefined)
-      return {
-        path: inside,
-        message: `${path.length === 0 ? '' : `${formatPlace(path)} `}Additional property ${key} is not allowed (${suggestKeys(key, Object.keys(keys))})`,
-      }
-    if (each === null) continue
-    const found = problem(each, shape, inside)
-    if (found !== undefined) return found
-  }
-  return undefined
-}
-
-const firstOf = (problems: readonly (Problem | undefined)[]): Problem | undefined =>
-  problems.find((each) => each !== undefined)
-
-export function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
-}
-
 /**
  * Checks a parsed compose file.
  *
@@ -416,6 +464,49 @@ export function isRecord(value: unknown): value is Record<string, unknown> {
  * @throws invalid-argument `compose-file` that names the file, the line, the key and what is allowed
  */
 export function checkShape(value: unknown, where: (path: Path) => string): void {
-  const found = objectProblem(value, FILE_KEYS, [])
+  const found = findProblem(value, object(FILE_KEYS), [])
   if (found !== undefined) throw invalidArgument('compose-file', `${where(found.path)}: ${found.message}`)
 }
+
+/** The objects of the merged Compose files, each by its key in the file. */
+export interface ComposeProject {
+  readonly name: string | undefined
+  /** Includes the services whose profiles are not active. */
+  readonly services: ReadonlyMap<string, ComposeService>
+  readonly networks: ReadonlyMap<string, ComposeNetwork>
+  readonly volumes: ReadonlyMap<string, ComposeVolume>
+  readonly secrets: ReadonlyMap<string, ComposePayload>
+  readonly configs: ReadonlyMap<string, ComposePayload>
+}
+
+/**
+ * Parses merged files, each of which has passed `checkShape`.
+ *
+ * @throws invalid-argument `compose-file` with the fact `place`, for a malformed value
+ */
+export function parseProject(merged: Tree): ComposeProject {
+  const none = new Map<string, never>()
+  const {
+    name,
+    services = none,
+    networks = none,
+    volumes = none,
+    secrets = none,
+    configs = none,
+  } = object(FILE_KEYS).read(merged, '')
+  return { name, services, networks, volumes, secrets, configs }
+}
+
+const serviceTemplates = object({
+  environment: variables,
+  command,
+  entrypoint: command,
+  healthcheck: object({ test: healthTest }),
+})
+export type TemplatedService = Parsed<typeof serviceTemplates>
+
+const templates = object({ services: map(serviceTemplates), secrets: map(payload), configs: map(payload) })
+export type TemplatedProject = Parsed<typeof templates>
+
+/** Parses only the keys whose variables the cluster can expand itself. These may still contain `${NAME}`. */
+export const parseTemplates = (merged: Tree): TemplatedProject => templates.read(merged, '')

@@ -3,7 +3,7 @@ import { formatBuiltImage } from '../releases/built-images.ts'
 import { OWNER_LABEL } from '../base/stack-labels.ts'
 import { formatDuration } from '../base/units.ts'
 import { IMAGE_LABEL, NAMESPACE_LABEL } from './names.ts'
-import { isRecord } from './schema.ts'
+import { isRecord } from './shapes.ts'
 import { tree, type Tree } from './values.ts'
 
 export interface SpecDifference {

@@ -1,7 +1,7 @@
 /**
  * The key `x-essaim` of a service: fields of the Engine API's ServiceSpec that override the values from the other keys.
  */
-import { isRecord } from './schema.ts'
+import { isRecord } from './shapes.ts'
 import { tree, type Tree } from './values.ts'
 
 export const PATCH_KEY = 'x-essaim'

@@ -2,25 +2,24 @@
  * Converts a compose file to the objects of a stack. Follows docker/cli, cli/compose/convert. `release.ts` first
  * rewrites the keys that only Docker Compose understands.
  */
+import type { NetworkCreateRequest } from '../api-types/networks.ts'
+import type { Driver, ServiceSpec } from '../api-types/swarm.ts'
 import { readBytes } from './files.ts'
 import { valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { hostPath } from './mounts.ts'
-import { isEnabled } from './profiles.ts'
+import { selectEnabled } from './profiles.ts'
 import { errorAt } from './errors.ts'
-import { serviceSpec } from './service.ts'
-import { parseBool, filled, given, parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
-import { nameOf, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './names.ts'
+import type { ComposeNetwork, ComposePayload, ComposeProject, ComposeService, ServiceDependency } from './schema.ts'
+import { toServiceSpec } from './service.ts'
+import { filled, given, mapValues, sortByName } from './values.ts'
+import { nameOf, NAMESPACE_LABEL, networksOf, type StackFile, type StackNetwork } from './names.ts'
 import { EnvFiles } from './variables/env-files.ts'
 
 /** An entry of `depends_on`. */
-export interface Dependency {
+export interface Dependency extends ServiceDependency {
   /** Name of the service in the swarm, which starts with the stack's name. */
   readonly service: string
-  /** `in-order` stands for a `depends_on` that is a list of names. It only sets the order of deployment. */
-  readonly condition: 'in-order' | 'service_started' | 'service_healthy' | 'service_completed_successfully'
-  /** When false, the service is deployed even if the dependency is missing or fails. */
-  readonly required: boolean
 }
 
 export interface Stack {
@@ -28,7 +27,7 @@ export interface Stack {
   readonly secrets: readonly StackFile[]
   readonly configs: readonly StackFile[]
   /** Service specs. They refer to secrets and configs by name. The ids are filled in once the objects exist. */
-  readonly services: readonly Record<string, unknown>[]
+  readonly services: readonly ServiceSpec[]
   /** Dependencies by the service's name in the swarm. Services without dependencies are omitted. */
   readonly dependencies: ReadonlyMap<string, readonly Dependency[]>
   /** Warnings about settings that do not do what their author expects. */
@@ -49,167 +48,116 @@ interface ConvertOptions {
  * @throws invalid-argument `compose-file` if the project is invalid, such as when a service uses an undefined network
  */
 export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
-  const { tree: compose, environment } = file
+  const { project, directory, environment } = file
+  const { namespace } = options
   const warnings: string[] = []
-  const secrets = new Map(
-    Object.entries(tree(compose['secrets'])).map(([key, value]) => [
-      key,
-      fileObject('secrets', key, tree(value), file, options),
-    ]),
-  )
-  const configs = new Map(
-    Object.entries(tree(compose['configs'])).map(([key, value]) => [
-      key,
-      fileObject('configs', key, tree(value), file, options),
-    ]),
-  )
-  const all = tree(compose['services'])
-  const services = Object.entries(all)
-    .filter(([, service]) => isEnabled(tree(service), environment))
-    .sort(([a], [b]) => (a < b ? -1 : 1))
-  const networks = stackNetworks(compose, services, options)
+  const secrets = mapValues(project.secrets, (secret, key) => toStackFile('secrets', key, secret, file, options))
+  const configs = mapValues(project.configs, (config, key) => toStackFile('configs', key, config, file, options))
+  const services = new Map(sortByName(selectEnabled(project, environment), ([name]) => name))
+  const networks = toUsedNetworks(project, services, namespace)
   const context = {
-    namespace: options.namespace,
+    namespace,
     envFiles: options.envFiles ?? new EnvFiles(file, new Map()),
-    directory: file.directory,
+    directory,
     networks,
     secrets,
     configs,
-    volumes: tree(compose['volumes']),
+    volumes: project.volumes,
     warn: (text: string) => void warnings.push(text),
   }
   return {
     networks: [...networks.values()],
     secrets: [...secrets.values()],
     configs: [...configs.values()],
-    services: services.map(([name, service]) => serviceSpec(name, tree(service), context)),
-    dependencies: new Map(
-      services.flatMap(([name, service]) => {
-        const found = parseDependencies(name, tree(service)['depends_on'], {
-          all,
-          enabled: new Set(services.map(([each]) => each)),
-          namespace: options.namespace,
-        })
-        return found.length === 0 ? [] : [[`${options.namespace}_${name}`, found] as const]
-      }),
-    ),
+    services: [...services].map(([name, service]) => toServiceSpec(name, service, context)),
+    dependencies: toDependencies(project, services, namespace),
     warnings,
   }
 }
 
-const CONDITIONS: readonly string[] = ['service_started', 'service_healthy', 'service_completed_successfully']
+type Services = ReadonlyMap<string, ComposeService>
 
-function parseDependencies(
-  name: string,
-  value: unknown,
-  {
-    all,
-    enabled,
-    namespace,
-  }: { readonly all: Tree; readonly enabled: ReadonlySet<string>; readonly namespace: string },
-): readonly Dependency[] {
-  const entries = Array.isArray(value)
-    ? value.map((each): [string, Tree | undefined] => [String(each), undefined])
-    : Object.entries(tree(value)).map(([key, each]): [string, Tree] => [key, tree(each)])
-  return entries.flatMap(([other, settings]) => {
-    const required = parseBool(settings?.['required']) !== false
-    if (!enabled.has(other)) {
-      if (!required) return []
-      const why =
-        other in all
-          ? `depends on "${other}", which is only in the profiles ${(parseList(tree(all[other])['profiles']) ?? []).join(', ')}`
-          : `depends on undefined service "${other}"`
-      throw errorAt(`services.${name}.depends_on`, `service "${name}" ${why}: invalid compose project`)
+function toDependencies(project: ComposeProject, enabled: Services, namespace: string): Stack['dependencies'] {
+  const byService = new Map<string, readonly Dependency[]>()
+  for (const [name, service] of enabled) {
+    const dependencies: Dependency[] = []
+    for (const [other, settings] of service.depends_on ?? []) {
+      if (enabled.has(other)) dependencies.push({ service: `${namespace}_${other}`, ...settings })
+      else if (settings.required) throw missingDependency(project, name, other)
     }
-    const condition = settings === undefined ? 'in-order' : (parseText(settings['condition']) ?? 'service_started')
-    if (condition !== 'in-order' && !CONDITIONS.includes(condition))
-      throw errorAt(
-        `services.${name}.depends_on`,
-        `services.${name}.depends_on.${other}.condition must be one of ${CONDITIONS.join(', ')}`,
-      )
-    return [{ service: `${namespace}_${other}`, condition: condition as Dependency['condition'], required }]
-  })
+    if (dependencies.length > 0) byService.set(`${namespace}_${name}`, dependencies)
+  }
+  return byService
 }
 
-/** Returns the networks that the services use. A service that names no network uses `default`. */
-function stackNetworks(
-  compose: Tree,
-  services: readonly (readonly [string, unknown])[],
-  { namespace }: ConvertOptions,
+function missingDependency({ services }: ComposeProject, name: string, missing: string): Error {
+  const profiles = services.get(missing)?.profiles
+  const problem = profiles
+    ? `depends on "${missing}", which is only in the profiles ${profiles.join(', ')}`
+    : `depends on undefined service "${missing}"`
+  return errorAt(`services.${name}.depends_on`, `service "${name}" ${problem}: invalid compose project`)
+}
+
+/** Returns the networks that the enabled services use, by their keys in the file. */
+function toUsedNetworks(
+  { networks }: ComposeProject,
+  enabled: Services,
+  namespace: string,
 ): ReadonlyMap<string, StackNetwork> {
-  const declared = tree(compose['networks'])
   const used = new Set<string>()
-  for (const [name, service] of services) {
-    const { networks } = tree(service)
-    const names = Array.isArray(networks) ? networks.map(String) : Object.keys(tree(networks))
-    if (names.length === 0) used.add('default')
-    for (const each of names) {
-      if (each !== 'default' && !(each in declared))
+  for (const [name, service] of enabled) {
+    for (const key of networksOf(service).keys()) {
+      if (key !== 'default' && !networks.has(key))
         throw errorAt(
           `services.${name}.networks`,
-          `service "${name}" refers to undefined network ${each}: invalid compose project`,
+          `service "${name}" refers to undefined network ${key}: invalid compose project`,
         )
-      used.add(each)
+      used.add(key)
     }
   }
-  return new Map([...used].sort().map((key) => [key, stackNetwork(key, tree(declared[key]), namespace)]))
+  return new Map([...used].sort().map((key) => [key, toStackNetwork(key, networks.get(key) ?? {}, namespace)]))
 }
 
-function stackNetwork(key: string, value: Tree, namespace: string): StackNetwork {
-  const { name, external } = nameOf('networks', key, value, namespace)
-  const ipam = tree(value['ipam'])
-  const configs = Array.isArray(ipam['config']) ? ipam['config'].map((each) => tree(each)) : undefined
-  return {
-    name,
-    external,
-    request: given({
-      Name: name,
-      Driver: parseText(value['driver']) ?? 'overlay',
-      Options: value['driver_opts'] === undefined ? undefined : parseLabels(value['driver_opts']),
-      Internal: parseBool(value['internal']) === true ? true : undefined,
-      Attachable: parseBool(value['attachable']) === true ? true : undefined,
-      EnableIPv6: parseBool(value['enable_ipv6']) === true ? true : undefined,
-      Labels: { ...parseLabels(value['labels']), [NAMESPACE_LABEL]: namespace },
-      IPAM: filled({
-        Driver: parseText(ipam['driver']),
-        Config: configs?.map((each) =>
-          given({
-            Subnet: each['subnet'],
-            IPRange: each['ip_range'],
-            Gateway: each['gateway'],
-            AuxiliaryAddresses: each['aux_addresses'],
-          }),
-        ),
-      }),
+function toStackNetwork(key: string, network: ComposeNetwork, namespace: string): StackNetwork {
+  const { name, external } = nameOf('networks', key, network, namespace)
+  const request: NetworkCreateRequest = given({
+    Name: name,
+    Driver: network.driver ?? 'overlay',
+    Options: network.driver_opts,
+    Internal: network.internal || undefined,
+    Attachable: network.attachable || undefined,
+    EnableIPv6: network.enable_ipv6 || undefined,
+    Labels: { ...network.labels, [NAMESPACE_LABEL]: namespace },
+    IPAM: filled({
+      Driver: network.ipam?.driver,
+      Config: network.ipam?.config?.map((pool) =>
+        given({
+          Subnet: pool.subnet,
+          IPRange: pool.ip_range,
+          Gateway: pool.gateway,
+          AuxiliaryAddresses: pool.aux_addresses,
+        }),
+      ),
     }),
-  }
+  })
+  return { name, external, request }
 }
 
-function fileObject(
+function toStackFile(
   kind: 'secrets' | 'configs',
   key: string,
-  value: Tree,
+  payload: ComposePayload,
   file: ComposeFile,
   options: ConvertOptions,
 ): StackFile {
-  const { name, external } = nameOf(kind, key, value, options.namespace)
-  const labels = { ...parseLabels(value['labels']), [NAMESPACE_LABEL]: options.namespace }
+  const { name, external } = nameOf(kind, key, payload, options.namespace)
+  const labels = { ...payload.labels, [NAMESPACE_LABEL]: options.namespace }
   if (external) return { name, external, labels }
-  const template = parseText(value['template_driver'])
-  const driver = filled({
-    Name: parseText(value['driver']),
-    Options: value['driver_opts'] === undefined ? undefined : parseLabels(value['driver_opts']),
-  })
+  const templating = payload.template_driver === undefined ? undefined : { Name: payload.template_driver }
+  const driver = filled<Driver>({ Name: payload.driver, Options: payload.driver_opts })
   const mayBeMissing = options.keepsMissingFiles === true || (kind === 'secrets' && options.keptSecrets?.has(name))
-  const data = driver === undefined ? readPayload(`${kind}.${key}`, value, file, mayBeMissing) : ''
-  return {
-    name,
-    external,
-    labels,
-    ...(data !== undefined && { data }),
-    ...(template !== undefined && { templating: { Name: template } }),
-    ...(driver !== undefined && { driver }),
-  }
+  const data = driver === undefined ? readPayload(`${kind}.${key}`, payload, file, mayBeMissing) : ''
+  return given({ name, external, labels, data, templating, driver })
 }
 
 /**
@@ -219,17 +167,17 @@ function fileObject(
  */
 export function readPayload(
   place: string,
-  { file, content, environment: variable }: Tree,
+  { file, content, environment: variable }: ComposePayload,
   { directory, environment }: ComposeFile,
   mayBeMissing = false,
 ): string | undefined {
-  if (typeof content === 'string') return toBase64(new TextEncoder().encode(content))
-  if (typeof variable === 'string') {
+  if (content !== undefined) return toBase64(new TextEncoder().encode(content))
+  if (variable !== undefined) {
     const found = valueOf(environment, variable)
     if (found === undefined) throw errorAt(place, `${place}: the environment variable ${variable} is not set`)
     return toBase64(new TextEncoder().encode(found))
   }
-  if (typeof file !== 'string') throw errorAt(place, `${place} needs one of file, content, environment or external`)
+  if (file === undefined) throw errorAt(place, `${place} needs one of file, content, environment or external`)
   const path = hostPath(file, directory)
   return mayBeMissing && directory.read(path) === undefined ? undefined : toBase64(readBytes(directory, path, place))
 }

@@ -2,13 +2,15 @@
  * Limits the variables of a delegated stack, which another deployer may have set. They may not choose a file, a
  * variable or an image repository of the caller, unless the caller's own variables give the same result.
  */
+import type { ServiceSpec } from '../api-types/swarm.ts'
 import { hasCode, invalidArgument } from '../base/errors.ts'
 import { canonical, repositoryOf } from '../syntax/image-reference.ts'
 import type { ComposeDocument } from './document.ts'
 import { formatPlace, interpolate, listNames, valueOf, type Environment, type Path } from './interpolate.ts'
 import { PATCH_KEY } from './spec-patch.ts'
 import { isEnabled } from './profiles.ts'
-import { parseText, tree, type Tree } from './values.ts'
+import { listImages } from './specs.ts'
+import { parseList, tree, type Tree } from './values.ts'
 
 export interface Delegation {
   /** The repositories of the images that the stack runs. Its variables may name these. */
@@ -38,11 +40,8 @@ export function unlessRequired<T>(expand: () => T): T | undefined {
 const toRepository = (image: string): string => canonical(repositoryOf(image))
 
 /** @param specs the stack's services, as the Engine API has them */
-export function toDelegation(specs: readonly unknown[]): Delegation {
-  const images = specs.flatMap(
-    (spec) => parseText(tree(tree(tree(spec)['TaskTemplate'])['ContainerSpec'])['Image']) ?? [],
-  )
-  return { repositories: images.map(toRepository) }
+export function toDelegation(specs: readonly ServiceSpec[]): Delegation {
+  return { repositories: listImages(specs).map(toRepository) }
 }
 
 /**
@@ -73,9 +72,11 @@ export function checkStoredValues(
  * @throws invalid-argument `stored-value`
  */
 export function checkStoredProfiles(project: Tree, { environment, own }: Environments): void {
-  for (const [name, service] of Object.entries(tree(project['services'])))
-    if (isEnabled(tree(service), environment) && !isEnabled(tree(service), own))
+  for (const [name, service] of Object.entries(tree(project['services']))) {
+    const profiles = parseList(tree(service)['profiles'])
+    if (isEnabled({ profiles }, environment) && !isEnabled({ profiles }, own))
       throw refuseStoredValue(`services.${name}.profiles`, 'one of your services', 'COMPOSE_PROFILES')
+  }
 }
 
 /** @param use completes "would choose …" */

@@ -3,11 +3,24 @@
  * with a suggested fix. A key that only tunes a container gets a warning.
  */
 import type { Conversion } from './conversion.ts'
-import { listed } from './merge.ts'
-import { parseBool, parseLabels, parseText, tree, type Tree } from './values.ts'
+import type {
+  ComposeBuild,
+  ComposeResources,
+  ComposeService,
+  PreStartStep,
+  ServiceDependency,
+  ServiceNetwork,
+  ServiceVolume,
+} from './schema.ts'
 
-/** Returns the advice for a value, or false if the value is fine. */
-type Refusal = string | ((value: string) => string | false)
+/** The rule for a key that is accepted with a warning. */
+const IGNORED = Symbol('ignored')
+
+/** A text refuses the key with that advice. A function returns the advice for a value, or false if it is fine. */
+type Rule<Value> = typeof IGNORED | string | ((value: Value) => string | false)
+
+/** The rules for one section of the file. A key without a rule is supported. */
+type Rules<Section> = { readonly [Key in keyof Section]?: Rule<NonNullable<Section[Key]>> }
 
 const REMOVE = 'remove this key'
 const USE_CPUS = 'a service is limited by its number of CPUs; write cpus: 0.5 or similar instead'
@@ -15,11 +28,11 @@ const ofOtherService = (value: string): string | false =>
   /^(service|container):/.test(value) &&
   `tasks can be on different nodes, so they cannot share a namespace; ${REMOVE}, and reach the service by its name`
 const unless =
-  (usual: RegExp, advice: string): Refusal =>
+  (usual: RegExp, advice: string): Rule<string> =>
   (value) =>
     !usual.test(value) && advice
 
-const REFUSED: Readonly<Record<string, Refusal>> = {
+const SERVICE: Rules<ComposeService> = {
   blkio_config: `a service has no limits for disks; ${REMOVE}`,
   cgroup: unless(/^private$/, `a task has its own cgroup namespace; ${REMOVE}`),
   cgroupns_mode: unless(/^private$/, `a task has its own cgroup namespace; ${REMOVE}`),
@@ -43,83 +56,116 @@ const REFUSED: Readonly<Record<string, Refusal>> = {
       ? 'write gpus: all instead'
       : !/^(runc|crun|io\.containerd\.runc\.v2)$/.test(value) && `the node chooses the runtime; ${REMOVE}`,
   storage_opt: `a task's file system has no options; ${REMOVE}`,
-  use_api_socket: unless(/^false$/, 'mount /var/run/docker.sock under volumes instead'),
+  use_api_socket: 'mount /var/run/docker.sock under volumes instead',
   userns_mode: unless(/^host$/, `the cluster chooses the user namespace; ${REMOVE}, and set user`),
   uts: `a task has its own host name; write hostname: "{{.Node.Hostname}}" instead`,
   volume_driver: 'set driver for each volume under the top-level volumes instead',
   volumes_from: 'tasks can be on different nodes; list the same named volumes under volumes of both services instead',
+
+  annotations: IGNORED,
+  cpu_count: IGNORED,
+  cpu_percent: IGNORED,
+  cpu_period: IGNORED,
+  cpu_rt_period: IGNORED,
+  cpu_rt_runtime: IGNORED,
+  cpu_shares: IGNORED,
+  domainname: IGNORED,
+  mem_swappiness: IGNORED,
+  memswap_limit: IGNORED,
+  oom_kill_disable: IGNORED,
+  pull_refresh_after: IGNORED,
 }
 
 const FIXED_ADDRESS = `each task gets its own address; ${REMOVE}, and reach the service by its name or a published port`
-const REFUSED_IN_NETWORK: Readonly<Record<string, Refusal>> = {
+const NETWORK: Rules<ServiceNetwork> = {
   ipv4_address: FIXED_ADDRESS,
   ipv6_address: FIXED_ADDRESS,
   link_local_ips: FIXED_ADDRESS,
   mac_address: FIXED_ADDRESS,
+
+  gw_priority: IGNORED,
+  interface_name: IGNORED,
+  priority: IGNORED,
 }
 
 const RESERVE = 'move it to deploy.resources.reservations'
-const REFUSED_IN_LIMITS = { devices: RESERVE, generic_resources: RESERVE }
-const REFUSED_IN_RESERVATIONS = { pids: 'move it to deploy.resources.limits' }
+const LIMITS: Rules<ComposeResources> = { devices: RESERVE, generic_resources: RESERVE }
+const RESERVATIONS: Rules<ComposeResources> = { pids: 'move it to deploy.resources.limits' }
 /** A label such as `essaim.volume.move` decides what happens to the data. */
-const REFUSED_IN_VOLUME = { labels: 'move them to the volume under the top-level volumes' }
-
-const PUSH_INSTEAD = `${REMOVE}, or push the image to a registry and replace build by image`
-const REFUSED_IN_BUILD: Readonly<Record<string, Refusal>> = {
-  entitlements: `a build gets no privileges; ${PUSH_INSTEAD}`,
-  network: unless(/^(default|none)$/, `a build has its own network; ${REMOVE}`),
-  no_cache_filter: 'write no_cache: true instead',
-  privileged: unless(/^false$/, `a build gets no privileges; ${PUSH_INSTEAD}`),
-  ssh: 'the cluster cannot reach your SSH agent; pass a key under secrets instead',
+const VOLUME_OPTIONS: Rules<NonNullable<ServiceVolume['volume']>> = {
+  labels: 'move them to the volume under the top-level volumes',
 }
 
-const IGNORED = `annotations cpu_count cpu_percent cpu_period cpu_rt_period cpu_rt_runtime cpu_shares domainname
-  mem_swappiness memswap_limit oom_kill_disable pull_refresh_after`.split(/\s+/)
-const IGNORED_IN_NETWORK = ['gw_priority', 'interface_name', 'priority']
-const IGNORED_IN_BUILD = ['cache_from', 'cache_to', 'isolation', 'provenance', 'sbom', 'tags', 'ulimits']
+const PUSH_INSTEAD = `${REMOVE}, or push the image to a registry and replace build by image`
+const BUILD: Rules<ComposeBuild> = {
+  entitlements: `a build gets no privileges; ${PUSH_INSTEAD}`,
+  network: unless(/^(default|none)$/, `a build has its own network; ${REMOVE}`),
+  no_cache_filter: (stages) => stages.some(Boolean) && 'write no_cache: true instead',
+  privileged: `a build gets no privileges; ${PUSH_INSTEAD}`,
+  ssh: 'the cluster cannot reach your SSH agent; pass a key under secrets instead',
+
+  cache_from: IGNORED,
+  cache_to: IGNORED,
+  isolation: IGNORED,
+  provenance: IGNORED,
+  sbom: IGNORED,
+  tags: IGNORED,
+  ulimits: IGNORED,
+}
+
+const DEPENDENCY: Rules<ServiceDependency> = { restart: IGNORED }
+
+const STEP: Rules<PreStartStep> = {
+  per_replica: `a step runs once for the whole service; ${REMOVE}, or move the command into the entrypoint`,
+}
 
 /** Labels that the cluster reads from a service only. Under `labels`, a backup would silently not happen. */
 export const SERVICE_LABEL = /^essaim\.(backup|scale|schedule|update|volume)(\.|$)/
 
-function check(
+/** A key that is false or empty asks for nothing, so no rule applies to it. */
+function isSet<Value>(value: Value): value is NonNullable<Value> {
+  if (value === undefined || value === null || value === false || value === '') return false
+  if (value instanceof Map) return value.size > 0
+  return typeof value !== 'object' || Object.keys(value).length > 0
+}
+
+function check<Section extends object>(
   { refuse, warn }: Conversion,
   place: string,
-  settings: Tree,
-  [refused, ignored]: readonly [Readonly<Record<string, Refusal>>, readonly string[]],
+  section: Section | undefined,
+  rules: NoInfer<Rules<Section>>,
 ): void {
-  for (const [key, value] of Object.entries(settings)) {
-    if (value === '' || listed(value).length === 0) continue
-    const refusal = refused[key]
-    const advice = typeof refusal === 'function' ? refusal(parseText(value) ?? '') : refusal
-    if (typeof advice === 'string') refuse(`${place}.${key}`, advice)
-    else if (ignored.includes(key)) warn(`${place}.${key}`, 'has no effect in a cluster')
+  if (section === undefined) return
+  for (const key in section) {
+    const value = section[key]
+    if (!isSet(value)) continue
+    const rule: Rule<typeof value> | undefined = rules[key]
+    const verdict = typeof rule === 'function' ? rule(value) : rule
+    if (verdict === IGNORED) warn(`${place}.${key}`, 'has no effect in a cluster')
+    else if (typeof verdict === 'string') refuse(`${place}.${key}`, verdict)
   }
 }
 
-export function checkService(conversion: Conversion, name: string, service: Tree): void {
+/** Records the refusals and warnings for a service, apart from its `build`. */
+export function checkService(conversion: Conversion, name: string, service: ComposeService): void {
   const place = `services.${name}`
-  check(conversion, place, service, [REFUSED, IGNORED])
-  for (const [network, settings] of Object.entries(tree(service['networks'])))
-    check(conversion, `${place}.networks.${network}`, tree(settings), [REFUSED_IN_NETWORK, IGNORED_IN_NETWORK])
-  const { limits, reservations } = tree(tree(service['deploy'])['resources'])
-  check(conversion, `${place}.deploy.resources.limits`, tree(limits), [REFUSED_IN_LIMITS, []])
-  check(conversion, `${place}.deploy.resources.reservations`, tree(reservations), [REFUSED_IN_RESERVATIONS, []])
-  for (const [index, mount] of listed(service['volumes']).entries())
-    check(conversion, `${place}.volumes[${index}].volume`, tree(tree(mount)['volume']), [REFUSED_IN_VOLUME, []])
-  for (const [index, step] of listed(service['pre_start']).entries()) {
-    if (parseBool(tree(step)['per_replica']) === true)
-      conversion.refuse(
-        `${place}.pre_start[${index}].per_replica`,
-        `a step runs once for the whole service; ${REMOVE}, or move the command into the entrypoint`,
-      )
-  }
-  const misplaced = Object.keys(parseLabels(service['labels'])).find(
-    (key) => SERVICE_LABEL.test(key) && !(key in parseLabels(tree(service['deploy'])['labels'])),
-  )
+  const { deploy = {}, volumes = [], pre_start: steps = [], labels = {} } = service
+  check(conversion, place, service, SERVICE)
+  for (const [network, settings] of service.networks ?? [])
+    check(conversion, `${place}.networks.${network}`, settings, NETWORK)
+  for (const [other, settings] of service.depends_on ?? [])
+    check(conversion, `${place}.depends_on.${other}`, settings, DEPENDENCY)
+  check(conversion, `${place}.deploy.resources.limits`, deploy.resources?.limits, LIMITS)
+  check(conversion, `${place}.deploy.resources.reservations`, deploy.resources?.reservations, RESERVATIONS)
+  for (const [index, mount] of volumes.entries())
+    check(conversion, `${place}.volumes[${index}].volume`, mount.volume, VOLUME_OPTIONS)
+  for (const [index, step] of steps.entries()) check(conversion, `${place}.pre_start[${index}]`, step, STEP)
+
+  const misplaced = Object.keys(labels).find((key) => SERVICE_LABEL.test(key) && deploy.labels?.[key] === undefined)
   if (misplaced !== undefined)
     conversion.refuse(`${place}.labels`, `${misplaced} has no effect on a container; move it to deploy.labels`)
 }
 
-export function checkBuild(conversion: Conversion, place: string, build: Tree): void {
-  check(conversion, place, build, [REFUSED_IN_BUILD, IGNORED_IN_BUILD])
+export function checkBuild(conversion: Conversion, place: string, build: ComposeBuild): void {
+  check(conversion, place, build, BUILD)
 }

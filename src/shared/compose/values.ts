@@ -1,4 +1,4 @@
-/** Converts values of compose files to Engine API values. */
+/** Parses single values of Compose files, and builds objects without undefined fields. */
 import { durationNs, sizeBytes } from '../base/units.ts'
 import { parsePairs, type Tree } from './merge.ts'
 import { errorAt } from './errors.ts'
@@ -11,45 +11,32 @@ export const tree = (value: unknown): Tree =>
 export const parseText = (value: unknown): string | undefined =>
   value === undefined || value === null ? undefined : String(value)
 
-export function parseBool(value: unknown): boolean | undefined {
-  if (value === undefined || value === null) return undefined
-  return typeof value === 'boolean' ? value : /^(true|yes|on)$/i.test(String(value))
-}
-
-export const parseNumber = (value: unknown): number | undefined =>
-  value === undefined || value === null ? undefined : Number(value)
-
 /**
  * Parses file permissions such as `0440`, given as a number or a string.
  *
  * @throws invalid-argument `compose-file` for a malformed value
  */
-export function parseMode(place: string, value: unknown): number | undefined {
-  if (typeof value !== 'string') return parseNumber(value)
-  if (!/^(0o)?[0-7]{1,5}$/.test(value))
-    throw errorAt(`${place}.mode`, `${place}.mode must be octal permissions such as 0440`)
+export function parseMode(value: unknown, place: string): number {
+  if (typeof value !== 'string') return Number(value)
+  if (!/^(0o)?[0-7]{1,5}$/.test(value)) throw errorAt(place, `${place} must be octal permissions such as 0440`)
   return parseInt(value.replace(/^0o/, ''), 8)
 }
 
-/** @throws invalid-argument `compose-file` for a malformed value */
-export function durationOf(place: string, value: unknown): number | undefined {
-  const text = parseText(value)
-  return text === undefined ? undefined : (durationNs(text) ?? refuse(place))
-}
+/** Returns nanoseconds. @throws invalid-argument `compose-file` for a malformed value */
+export const parseDuration = (value: unknown, place: string): number => durationNs(String(value)) ?? refuse(place)
 
 /** @throws invalid-argument `compose-file` for a malformed value */
-export function parseBytes(place: string, value: unknown): number | undefined {
-  const text = parseText(value)
-  return text === undefined ? undefined : (sizeBytes(text) ?? refuse(place))
-}
+export const parseBytes = (value: unknown, place: string): number => sizeBytes(String(value)) ?? refuse(place)
 
 function refuse(place: string): never {
   throw errorAt(place, `${place} is not valid: use a value such as 64m, 1.5g, 10s or 1m30s`)
 }
 
-export function nanoCpus(value: unknown): number | undefined {
-  const text = parseText(value)
-  return text === undefined ? undefined : Math.round(Number(text) * 1e9)
+/** @throws invalid-argument `compose-file` for a malformed value */
+export function parseCpus(text: string, place: string): number {
+  const cpus = Number(text)
+  if (!Number.isFinite(cpus)) throw errorAt(place, `${place} must be a number of CPUs, such as 0.5`)
+  return cpus
 }
 
 export function parseList(value: unknown): readonly string[] | undefined {
@@ -62,14 +49,36 @@ export function parseLabels(value: unknown): Record<string, string> {
   return Object.fromEntries(Object.entries(parsePairs(value)).map(([key, each]) => [key, each ?? '']))
 }
 
-/** Removes keys whose value is undefined. Returns undefined when no keys are left. */
-export function filled(entries: Record<string, unknown>): Record<string, unknown> | undefined {
-  const found = given(entries)
+/** `T`, whose optional fields may also be set to undefined. */
+export type Draft<T> = { readonly [Key in keyof T]: undefined extends T[Key] ? T[Key] | undefined : T[Key] }
+
+/**
+ * Removes the fields that are undefined. `T` is the type that the caller needs, and is never inferred from the
+ * argument, so that a misspelled field does not compile.
+ */
+export function given<T extends object = Tree>(fields: NoInfer<Draft<T>>): T {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as T
+}
+
+/** As `given`, but returns undefined if no field is left. */
+export function filled<T extends object = Tree>(fields: NoInfer<Draft<T>>): T | undefined {
+  const found = given<T>(fields)
   return Object.keys(found).length === 0 ? undefined : found
 }
 
-export function given(entries: Record<string, unknown>): Record<string, unknown> {
-  return Object.fromEntries(Object.entries(entries).filter(([, value]) => value !== undefined))
+export function mapValues<From, To>(
+  values: ReadonlyMap<string, From>,
+  change: (value: From, key: string) => To,
+): ReadonlyMap<string, To> {
+  return new Map([...values].map(([key, value]) => [key, change(value, key)]))
+}
+
+/** Sorts by code units, so that every client gets the same order. Items with the same name keep their order. */
+export function sortByName<T>(items: Iterable<T>, nameOf: (item: T) => string): readonly T[] {
+  return [...items].sort((a, b) => {
+    if (nameOf(a) === nameOf(b)) return 0
+    return nameOf(a) < nameOf(b) ? -1 : 1
+  })
 }
 
 export const isSame = (left: unknown, right: unknown): boolean => JSON.stringify(left) === JSON.stringify(right)

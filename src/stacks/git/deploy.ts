@@ -4,10 +4,10 @@ import { join } from 'node:path'
 import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
 import { PREVIEW_VARIABLES } from '../../shared/api-types/git.ts'
 import type { ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
+import { listImages } from '../../shared/compose/specs.ts'
 import { toChoiceFlags } from '../../shared/releases/choices.ts'
 import { EssaimError } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
-import { tree, parseText } from '../../shared/compose/values.ts'
 import { sendTree } from '../file-trees/transfer.ts'
 import { canonical } from '../../shared/syntax/image-reference.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
@@ -158,7 +158,7 @@ function toOptions({ id, previews }: GitSource, { stack, confirmed }: GitBranch,
 
 function withLogins({ registryAuth }: GitSource, request: ReleaseRequest): ReleaseRequest {
   const specs = request.Services.flatMap(({ Spec, PreStart = [], Build }) => (Build ? PreStart : [Spec, ...PreStart]))
-  const images = specs.flatMap((spec) => parseText(tree(tree(spec['TaskTemplate'])['ContainerSpec'])['Image']) ?? [])
+  const images = listImages(specs)
   const logins = images.flatMap((image) =>
     Object.entries(registryAuth).flatMap(([domain, login]) =>
       canonical(image).startsWith(`${domain}/`) ? [[image, login] as const] : [],

@@ -55,7 +55,7 @@ function service(lines: string, rest = ''): Record<string, unknown> {
       .map((line) => `    ${line}`)
       .join('\n')}\n${rest}`,
   ).services
-  return found ?? {}
+  return { ...found }
 }
 
 /** Returns the value at a path such as `TaskTemplate.ContainerSpec.Args`. */
@@ -554,7 +554,7 @@ describe('an error is reported with its file, its place and what is allowed', ()
     ],
     'permissions that are none': [
       'services: { web: { image: x, secrets: [{ source: t, mode: rw }] } }\nsecrets: { t: { external: true } }',
-      /services\.web\.secrets\.mode must be octal permissions such as 0440/,
+      /services\.web\.secrets\[0\]\.mode must be octal permissions such as 0440/,
     ],
     'options of another type of volume': [
       'services: { web: { image: x, volumes: [{ type: bind, source: /a, target: /b, tmpfs: { size: 1 } }] } }',

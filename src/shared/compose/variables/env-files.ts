@@ -11,10 +11,9 @@ import { errorAt } from '../errors.ts'
 import { readText, relative } from '../files.ts'
 import { escapeDollars, valueOf } from '../interpolate.ts'
 import type { ComposeFile } from '../load.ts'
-import { listed, parsePairs } from '../merge.ts'
+import { parsePairs } from '../merge.ts'
 import type { RunningService } from '../running.ts'
-import { isRecord } from '../schema.ts'
-import { parseBool, parseText, type Tree } from '../values.ts'
+import type { ComposeService, EnvFileEntry } from '../schema.ts'
 import { mergeEnvFiles, selectStored, type FilledEnvFile, type ServiceEnvironment } from './expand.ts'
 import { findReferences, withIndirectNames, type Reference } from './references.ts'
 
@@ -37,26 +36,20 @@ interface Deployed {
 export const toFileName = ({ directory }: ComposeFile, path: string): string =>
   relative(directory.workingDir, path).replace(/^\.\//, '')
 
-const listEntries = (service: Tree): readonly Tree[] =>
-  listed(service['env_file']).map((entry) => (isRecord(entry) ? entry : { path: entry }))
-
 /** Returns the absolute paths of all files from which the project may take variables. */
-export function listEnvPaths({ tree, directory, defaults }: ComposeFile): readonly string[] {
-  const entries = Object.values(tree['services'] ?? {})
-    .filter(isRecord)
-    .flatMap(listEntries)
-  return [
-    ...new Set([...defaults.keys(), ...entries.map(({ path }) => resolvePath(directory.workingDir, String(path)))]),
-  ]
+export function listEnvPaths({ project, directory, defaults }: ComposeFile): readonly string[] {
+  const entries = [...project.services.values()].flatMap((service) => service.env_file ?? [])
+  const paths = entries.map(({ path }) => resolvePath(directory.workingDir, path))
+  return [...new Set([...defaults.keys(), ...paths])]
 }
 
-function readEnvFile(project: ComposeFile, place: string, entry: Tree): EnvFile {
+function readEnvFile(project: ComposeFile, place: string, entry: EnvFileEntry): EnvFile {
   const { directory, environment } = project
-  const path = resolvePath(directory.workingDir, String(entry['path']))
+  const path = resolvePath(directory.workingDir, entry.path)
   const exists = directory.read(path) !== undefined
   const text = exists ? readText(directory, path) : ''
-  const about = { name: toFileName(project, path), path, exists, isRequired: parseBool(entry['required']) !== false }
-  const format = parseText(entry['format']) ?? ''
+  const about = { name: toFileName(project, path), path, exists, isRequired: entry.required }
+  const { format } = entry
   if (format === '') return { ...about, lines: parseEnvLines(text, path) }
   if (format !== 'raw') throw errorAt(place, `${place}: format must be raw or left out, not ${format}`)
   const pairs = Object.entries(parsePairs(parseRawEnvFile(text, environment)))
@@ -74,7 +67,7 @@ export class EnvFiles {
   readonly usage: VariableUsage
 
   /** @throws invalid-argument `compose-file` */
-  constructor(project: ComposeFile, services: ReadonlyMap<string, Tree>, deployed: Deployed = {}) {
+  constructor(project: ComposeFile, services: ReadonlyMap<string, ComposeService>, deployed: Deployed = {}) {
     this.#project = project
     this.byService = new Map([...services].map(([name, service]) => [name, this.#read(`services.${name}`, service)]))
     this.all = [...new Map([...this.byService.values()].flat().map((file) => [file.name, file])).values()]
@@ -90,8 +83,8 @@ export class EnvFiles {
     this.usage = { ...usage, Inherited: this.#listInherited(usage, deployed) }
   }
 
-  #read(place: string, service: Tree): readonly EnvFile[] {
-    return listEntries(service).map((entry) => readEnvFile(this.#project, `${place}.env_file`, entry))
+  #read(place: string, service: ComposeService): readonly EnvFile[] {
+    return (service.env_file ?? []).map((entry) => readEnvFile(this.#project, `${place}.env_file`, entry))
   }
 
   /** A missing file has the names that it had in the running release, so that a colleague needs no copy. */
@@ -123,7 +116,7 @@ export class EnvFiles {
     const readers = [...this.byService].filter(([, files]) => files.some(({ name }) => name === file))
     const environments = readers
       .flatMap(([key]) => running?.get(key) ?? [])
-      .map(({ container }) => new Map(Object.entries(parsePairs(container['Env']))))
+      .map(({ container }) => new Map(Object.entries(parsePairs(container.Env))))
     return Object.entries(this.#project.stackVariables)
       .filter(([key, value]) => environments.length > 0 && environments.every((each) => matches(each.get(key), value)))
       .map(([key]) => key)
@@ -145,14 +138,14 @@ export class EnvFiles {
    *
    * @throws invalid-argument `compose-file`
    */
-  readEnvironment(place: string, service: Tree, warn?: (text: string) => void): ServiceEnvironment {
+  readEnvironment(place: string, service: ComposeService, warn?: (text: string) => void): ServiceEnvironment {
     const files = this.#read(place, service)
     const missing = files.find((file) => file.isRequired && !file.exists && this.fill(file).stored.size === 0)
     if (missing !== undefined)
       throw errorAt(`${place}.env_file`, `${place}.env_file: open ${missing.path}: no such file or directory`, {
         envFile: missing.name,
       })
-    const all = [...this.merge(files, warn), ...Object.entries(parsePairs(service['environment']))]
+    const all = [...this.merge(files, warn), ...Object.entries(service.environment ?? {})]
     return new Map(all.map(([name, value]) => [name, value ?? valueOf(this.#project.environment, name) ?? null]))
   }
 

@@ -1,10 +1,18 @@
 /** A three-way merge of service specs, in the Engine API's form. */
+import type { Mount } from '../../api-types/containers.ts'
+import type {
+  ConfigReference,
+  NetworkAttachmentConfig,
+  PortConfig,
+  SecretReference,
+  ServiceSpec,
+} from '../../api-types/swarm.ts'
 import { listed } from '../merge.ts'
-import type { RunningStack } from '../running.ts'
-import { isRecord } from '../schema.ts'
+import { findNetworkName, type RunningStack } from '../running.ts'
+import { isRecord } from '../shapes.ts'
 import { withPatch } from '../spec-patch.ts'
+import { containerOf } from '../specs.ts'
 import { isSame, given, tree, type Tree } from '../values.ts'
-import { containerOf } from './templates.ts'
 
 interface Versions<T> {
   /** The result that the files give with the earlier values. */
@@ -15,12 +23,13 @@ interface Versions<T> {
   readonly current: T
 }
 
+/** Returns a value that is equal for two versions of the same entry of a list. */
 type Identify = (entry: unknown) => unknown
 
-const byTarget: Identify = (entry) => tree(entry)['Target']
-const byFile: Identify = (entry) => tree(tree(entry)['File'])['Name']
+const byTarget: Identify = (entry) => (entry as Mount | NetworkAttachmentConfig).Target
+const byFile: Identify = (entry) => (entry as SecretReference | ConfigReference).File?.Name
 const byPort: Identify = (entry) => {
-  const { HostIP = '', PublishedPort = 0, TargetPort, Protocol } = tree(entry)
+  const { HostIP = '', PublishedPort = 0, TargetPort, Protocol } = entry as PortConfig
   return JSON.stringify([HostIP, PublishedPort, TargetPort, Protocol])
 }
 
@@ -38,15 +47,16 @@ const LISTS: ReadonlyMap<string, Identify> = new Map([
 const REPLACED = ['UpdateConfig', 'RollbackConfig']
 
 /** Returns `current` with the changes from `before` to `after`. */
-export function mergeSpecs({ before, after, current }: Versions<Tree>, networks: RunningStack['networks']): Tree {
-  const names = new Map<unknown, string>(networks.map(({ Id, Name }) => [Id, Name]))
-  const Networks = listed(tree(current['TaskTemplate'])['Networks'])
-    .map(tree)
-    .map((each) => ({ ...each, Target: names.get(each['Target']) ?? each['Target'] }))
+export function mergeSpecs(
+  { before, after, current }: Versions<ServiceSpec>,
+  networks: RunningStack['networks'],
+): Tree {
+  const attachments = current.TaskTemplate?.Networks ?? []
+  const Networks = attachments.map((each) => ({ ...each, Target: findNetworkName(networks, each.Target) }))
   // The cluster has taken the platforms from the earlier image.
-  const hasNewImage = containerOf(before)['Image'] !== containerOf(after)['Image']
+  const hasNewImage = containerOf(before).Image !== containerOf(after).Image
   const TaskTemplate = { Networks, ...(hasNewImage && { Placement: { Platforms: null } }) }
-  return mergeMaps({ before, after, current: withPatch(current, { TaskTemplate }) })
+  return mergeMaps({ before: tree(before), after: tree(after), current: withPatch(current, { TaskTemplate }) })
 }
 
 function mergeMaps({ before, after, current }: Versions<Tree>): Tree {

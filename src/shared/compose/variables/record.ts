@@ -8,13 +8,13 @@ import type {
   VariableFile,
   VariableSources,
 } from '../../api-types/stack-variables.ts'
+import type { ServiceSpec } from '../../api-types/swarm.ts'
 import type { Conversion } from '../conversion.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
 import { formatPlace, listNames, listRequiredNames, valueOf } from '../interpolate.ts'
 import type { ComposeFile, Variables } from '../load.ts'
-import { parsePairs } from '../merge.ts'
 import { nameOf } from '../names.ts'
-import { parseText, tree, type Tree } from '../values.ts'
+import type { TemplatedProject } from '../schema.ts'
 import { toFileName, type EnvFile, type EnvFiles } from './env-files.ts'
 import { Expander, toGeneralVariables } from './expand.ts'
 import {
@@ -32,7 +32,7 @@ interface Recording extends Pick<Conversion, 'stack' | 'file' | 'services'> {
   /** Says whether the file at an absolute path is not in git. */
   readonly isLocal: (path: string) => boolean
   /** The specs of the services, by their names in the file. */
-  readonly specs: ReadonlyMap<string, Tree>
+  readonly specs: ReadonlyMap<string, ServiceSpec>
   readonly request: Pick<ReleaseRequest, 'Secrets' | 'Configs'>
 }
 
@@ -55,12 +55,12 @@ export function recordVariables(recording: Recording): RecordedVariables {
   const expander = new Expander(sources)
   const written = file.readTemplates(isTemplatePath)
   const select = (...uses: readonly VariableUse[]): Reference[] =>
-    references.filter(({ path }) => uses.includes(classifyUse(file.tree, path)))
+    references.filter(({ path }) => uses.includes(classifyUse(file.project, path)))
   const Settings = select('setting').length > 0 ? recordSettings(recording, select('setting', 'structure')) : undefined
   const fixed = Settings ? select('fixed', 'structure') : select('fixed', 'structure', 'setting')
   const Services = [...specs].map(([key, spec]) =>
     findTemplates({
-      written: tree(tree(written['services'])[key]),
+      written: written.services?.get(key) ?? {},
       spec,
       envFiles: envFiles.byService.get(key)?.map(({ name }) => name) ?? [],
       expander,
@@ -192,23 +192,23 @@ function listUsedLines({ envFiles, services, isLocal }: Recording, file: EnvFile
     const index = files.findLastIndex(({ name }) => name === file.name)
     if (index < 0) return []
     const later = files.slice(index + 1).flatMap(({ lines }) => lines.filter(({ Template }) => Template !== undefined))
-    return new Set([...Object.keys(parsePairs(services.get(key)?.['environment'])), ...later.map(({ Name }) => Name)])
+    return new Set([...Object.keys(services.get(key)?.environment ?? {}), ...later.map(({ Name }) => Name)])
   })
   const { stored } = envFiles.fill(file)
   const isUsed = (name: string): boolean => referenced.has(name) || replacedByService.some((names) => !names.has(name))
   return file.lines.filter(({ Name }) => !stored.has(Name) && isUsed(Name))
 }
 
-function findPayloads({ stack, request }: Recording, written: Tree): ReleaseVariables['Payloads'] {
+function findPayloads({ stack, request }: Recording, written: TemplatedProject): ReleaseVariables['Payloads'] {
   return (['secret', 'config'] as const).flatMap((Kind) =>
-    Object.entries(tree(written[`${Kind}s`])).flatMap(([key, value]): ReleaseVariables['Payloads'] => {
-      const { name: Name } = nameOf(`${Kind}s`, key, tree(value), stack)
+    [...(written[`${Kind}s`] ?? [])].flatMap(([key, payload]): ReleaseVariables['Payloads'] => {
+      const { name: Name } = nameOf(`${Kind}s`, key, payload, stack)
       const sent = Kind === 'secret' ? request.Secrets : request.Configs
       if (!sent.some((each) => each.Name === Name && each.Data !== undefined)) return []
-      const Template = parseText(tree(value)['content'])
+      const Template = payload.content
       if (Template !== undefined)
         return listNames(Template).length > 0 ? [{ Kind, Name, Content: { Name, Template } }] : []
-      const variable = parseText(tree(value)['environment'])
+      const variable = payload.environment
       return variable === undefined ? [] : [{ Kind, Name, Content: { Name: variable } }]
     }),
   )

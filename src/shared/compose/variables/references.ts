@@ -3,8 +3,7 @@ import { resolvePath } from '../../base/clean-path.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
 import { formatPlace, listNames, listRequiredNames, type Path } from '../interpolate.ts'
 import type { ComposeFile } from '../load.ts'
-import { listed, parsePairs } from '../merge.ts'
-import { parseText, tree, type Tree } from '../values.ts'
+import type { ComposePayload, ComposeProject, ComposeService } from '../schema.ts'
 
 export interface Reference {
   readonly name: string
@@ -31,24 +30,26 @@ export type VariableUse =
   /** The same, but converting the recorded files needs the earlier value. */
   | 'structure'
 
-export function classifyUse(whole: Tree, path: Path): VariableUse {
+export function classifyUse(project: ComposeProject, path: Path): VariableUse {
   if (isTemplatePath(path)) return 'template'
   const [kind = '', name = '', key = ''] = path.map(String)
-  const object = tree(tree(whole[kind])[name])
   if (kind === 'include' || kind === 'profiles') return 'structure'
   if (kind === 'secrets' || kind === 'configs') {
     if (key === 'external') return 'structure'
-    return object['external'] ? 'setting' : 'fixed'
+    return project[kind].get(name)?.external ? 'setting' : 'fixed'
   }
   if (kind !== 'services') return 'setting'
   if (key === 'build' || key === 'env_file') return 'fixed'
-  if (key === 'platform' && object['build']) return 'structure'
+  if (key === 'platform' && project.services.get(name)?.build) return 'structure'
   return ['extends', 'profiles', 'label_file'].includes(key) ? 'structure' : 'setting'
 }
 
 /** Returns the texts of a service's label files, by their absolute paths. */
-export function readLabelFiles({ directory }: ComposeFile, service: Tree): readonly (readonly [string, string])[] {
-  const paths = listed(service['label_file']).map((path) => resolvePath(directory.workingDir, String(path)))
+export function readLabelFiles(
+  { directory }: ComposeFile,
+  service: ComposeService,
+): readonly (readonly [string, string])[] {
+  const paths = (service.label_file ?? []).map((path) => resolvePath(directory.workingDir, path))
   return paths.map((path) => [path, new TextDecoder().decode(directory.read(path))])
 }
 
@@ -58,28 +59,26 @@ function findInText(path: Path, text: string): readonly Reference[] {
 }
 
 /** A name without a value takes the value of the variable with that name. */
-function findInPairs(path: Path, pairs: unknown): readonly Reference[] {
-  return Object.entries(parsePairs(pairs)).flatMap(([name, value]) =>
-    value === null ? { name, path, hasDefault: false } : [],
-  )
+function findInPairs(path: Path, pairs: ComposeService['environment'] = {}): readonly Reference[] {
+  return Object.entries(pairs).flatMap(([name, value]) => (value === null ? { name, path, hasDefault: false } : []))
 }
 
-function findInPayload(path: Path, payload: unknown): readonly Reference[] {
-  const name = parseText(tree(payload)['environment'])
+function findInPayload(path: Path, payload: ComposePayload | undefined): readonly Reference[] {
+  const name = payload?.environment
   return name === undefined ? [] : [{ name, path, hasDefault: false }]
 }
 
-function findInService(file: ComposeFile, name: string, service: Tree): readonly Reference[] {
+function findInService(file: ComposeFile, name: string, service: ComposeService): readonly Reference[] {
   const at = (key: string): Path => ['services', name, key]
-  const build = tree(service['build'])
-  const buildSecrets = listed(build['secrets']).map((entry) => String(tree(entry)['source'] ?? entry))
+  const { pre_start: steps = [], build } = service
+  const buildSecrets = (build?.secrets ?? []).map(({ source }) => file.project.secrets.get(source))
   return [
-    ...findInPairs(at('environment'), service['environment']),
-    ...listed(service['pre_start']).flatMap((step) => findInPairs(at('pre_start'), tree(step)['environment'])),
-    ...findInPairs(at('build'), build['args']),
-    ...buildSecrets.flatMap((key) => findInPayload(at('build'), tree(file.tree['secrets'])[key])),
+    ...findInPairs(at('environment'), service.environment),
+    ...steps.flatMap((step) => findInPairs(at('pre_start'), step.environment)),
+    ...findInPairs(at('build'), build?.args),
+    ...buildSecrets.flatMap((secret) => findInPayload(at('build'), secret)),
     ...readLabelFiles(file, service).flatMap(([, text]) => findInText(at('labels'), text)),
-    ...(service['profiles'] ? [{ name: 'COMPOSE_PROFILES', path: ['profiles'], hasDefault: true }] : []),
+    ...(service.profiles ? [{ name: 'COMPOSE_PROFILES', path: ['profiles'], hasDefault: true }] : []),
   ]
 }
 
@@ -89,13 +88,12 @@ export function findReferences(file: ComposeFile): readonly Reference[] {
   const templates = [...documents]
     .flatMap((each) => each.templates)
     .filter(({ path }) => !String(path[0]).startsWith('x-'))
-  const entriesOf = (kind: string) => Object.entries(tree(file.tree[kind]))
+  const { services, secrets, configs } = file.project
   return [
     ...templates.flatMap(({ path, text }) => findInText(path, text)),
-    ...entriesOf('services').flatMap(([name, service]) => findInService(file, name, tree(service))),
-    ...['secrets', 'configs'].flatMap((kind) =>
-      entriesOf(kind).flatMap(([key, payload]) => findInPayload([kind, key, 'content'], payload)),
-    ),
+    ...[...services].flatMap(([name, service]) => findInService(file, name, service)),
+    ...[...secrets].flatMap(([key, secret]) => findInPayload(['secrets', key, 'content'], secret)),
+    ...[...configs].flatMap(([key, config]) => findInPayload(['configs', key, 'content'], config)),
   ]
 }
 

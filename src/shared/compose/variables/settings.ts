@@ -8,17 +8,17 @@ import type { PendingSettings } from '../../api-types/stack-variables.ts'
 import { resolvePath } from '../../base/clean-path.ts'
 import { failedPrecondition } from '../../base/errors.ts'
 import { formatPlace, listNames } from '../interpolate.ts'
-import { loadComposeFiles, type ComposeFile, type Variables } from '../load.ts'
-import { listed, withoutPath } from '../merge.ts'
+import { mergeComposeFiles, parseMergedFiles, type ComposeFile, type Variables } from '../load.ts'
+import { withoutPath } from '../merge.ts'
 import { locate } from '../places.ts'
 import { toRelease, type ProjectRelease } from '../release.ts'
 import type { RunningStack } from '../running.ts'
 import { checkShape } from '../schema.ts'
 import { withPatch } from '../spec-patch.ts'
 import { isEnabled } from '../profiles.ts'
-import { isSame, given, tree, type Tree } from '../values.ts'
+import { containerOf } from '../specs.ts'
+import { given, isSame, parseList, tree, type Tree } from '../values.ts'
 import { mergeSpecs } from './merge-specs.ts'
-import { containerOf } from './templates.ts'
 
 export interface AppliedSettings {
   readonly request: ApplyRequest
@@ -47,14 +47,24 @@ export function toApplication(stack: string, pending: PendingSettings, running: 
     return isSame(earlier, service) ? [] : toChangedService(earlier, service, running)
   })
   const { Networks, Secrets, Configs, NewHostDirectories } = after.request
+  // A reference that the running service already had has an id.
+  const containers = Services.map(({ Spec }) => containerOf(Spec))
+  const newSecrets = containers.flatMap((each) => each.Secrets ?? []).filter(({ SecretID }) => !SecretID)
+  const newConfigs = containers.flatMap((each) => each.Configs ?? []).filter(({ ConfigID }) => !ConfigID)
   return {
     request: {
       ApplyVariables: true,
       SettingsDigest: pending.Digest,
       Services,
       Networks: listNew(before.request.Networks, Networks),
-      Secrets: selectNewFiles('Secret', Secrets, Services),
-      Configs: selectNewFiles('Config', Configs, Services),
+      Secrets: selectFiles(
+        Secrets,
+        newSecrets.map(({ SecretName }) => SecretName),
+      ),
+      Configs: selectFiles(
+        Configs,
+        newConfigs.map(({ ConfigName }) => ConfigName),
+      ),
       ...(NewHostDirectories && { NewHostDirectories }),
       DataChecks: listNew(before.checks, after.checks),
     },
@@ -71,7 +81,7 @@ function loadSettings({ Project, Names }: PendingSettings, environment: Variable
   const texts = new Map(Object.entries(Files).map(([name, text]) => [resolvePath(Folder, name), text]))
   const read = (path: string): Uint8Array => new TextEncoder().encode(texts.get(path) ?? '')
   const known = new Set(Names)
-  const file = loadComposeFiles(Named, {
+  const file = mergeComposeFiles(Named, {
     directory: { workingDir: Folder, home: '/', read },
     environment,
     stdin: Files['-'] ?? '',
@@ -86,14 +96,15 @@ function loadSettings({ Project, Names }: PendingSettings, environment: Variable
     configs: reduce('configs', withoutContent),
   }
   checkShape(settings, (path) => locate(file, formatPlace(path)))
-  return { ...file, tree: settings }
+  return parseMergedFiles({ ...file, tree: settings })
 }
 
 function toSettings(service: Tree, environment: Variables): Tree {
   const { profiles, image, pull_policy: policy } = service
   const build = service['build'] ? ANY_BUILD : undefined
   // Another service may run the image that a disabled one builds.
-  if (!isEnabled(service, environment)) return given({ profiles, image, pull_policy: policy, build })
+  if (!isEnabled({ profiles: parseList(profiles) }, environment))
+    return given({ profiles, image, pull_policy: policy, build })
   return given({ ...TEMPLATE_PATHS.reduce(withoutPath, service), build })
 }
 
@@ -110,24 +121,18 @@ function toChangedService(
       'needs-deployment',
       `with these values, ${String(Spec['Name'])} needs other files of the project; deploy the stack instead`,
     )
-  const current = specs.map(tree).find(({ Name }) => Name === Spec['Name'])
+  const current = specs.find(({ Name }) => Name === Spec['Name'])
   if (current === undefined) return []
   const merged = mergeSpecs({ before: before.Spec, after: Spec, current }, networks)
   const steps = PreStart.map((step) => {
-    const hasOwnImage = containerOf(step)['Image'] !== containerOf(Spec)['Image']
-    const ContainerSpec = { Image: containerOf(merged)['Image'] }
+    const hasOwnImage = containerOf(step).Image !== containerOf(Spec).Image
+    const ContainerSpec = { Image: containerOf(merged).Image }
     return hasOwnImage ? step : withPatch(step, { TaskTemplate: { ContainerSpec } })
   })
   return [{ Spec: merged, DependsOn, PreStart: steps }]
 }
 
-/** Returns the files that the services did not have. Without `Data`, each is the one that the cluster has. */
-function selectNewFiles(
-  kind: 'Secret' | 'Config',
-  files: readonly ReleaseFile[],
-  services: readonly ReleaseService[],
-): readonly ReleaseFile[] {
-  const references = services.flatMap(({ Spec }) => listed(containerOf(Spec)[`${kind}s`]).map(tree))
-  const names = new Set(references.filter((each) => !each[`${kind}ID`]).map((each) => each[`${kind}Name`]))
-  return files.filter(({ Name }) => names.has(Name)).map(({ Data: _empty, ...file }) => file)
+/** Returns the files with these names. Without `Data`, each stands for the one that the cluster has. */
+function selectFiles(files: readonly ReleaseFile[], names: readonly (string | undefined)[]): readonly ReleaseFile[] {
+  return files.filter(({ Name }) => names.includes(Name)).map(({ Data: _empty, ...file }) => file)
 }

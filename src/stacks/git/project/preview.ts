@@ -4,16 +4,17 @@
  * This makes an ordinary file work. It protects only hosts and memory: the leader checks the result against the
  * preview's grants.
  */
+import type { Mount } from '../../../shared/api-types/containers.ts'
 import { PREVIEW_HOST } from '../../../shared/api-types/git.ts'
 import type { ReleaseRequest, ReleaseService } from '../../../shared/api-types/releases.ts'
+import type { ResourceRequirements, ServiceSpec } from '../../../shared/api-types/swarm.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
+import type { ComposePayload } from '../../../shared/compose/schema.ts'
+import { containerOf, isJob } from '../../../shared/compose/specs.ts'
 import { fitKey } from '../../../shared/releases/fit-name.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
-import { referencesIn } from '../../../shared/compose/build-options.ts'
 import type { ComposeFile, Variables } from '../../../shared/compose/load.ts'
-import { listed } from '../../../shared/compose/merge.ts'
-import { nameOf } from '../../../shared/compose/names.ts'
-import { parseLabels, tree, type Tree } from '../../../shared/compose/values.ts'
+import { given, mapValues, parseLabels, type Tree } from '../../../shared/compose/values.ts'
 import { EXPENDABLE_SCORE } from '../../../shared/memory/index.ts'
 import type { PreviewOrder } from './contract.ts'
 import { labelsOf, PreviewHosts, sortAsInFile } from './hosts.ts'
@@ -54,21 +55,19 @@ const MAX_PAYLOAD_NAME_LENGTH = 64
 const toObjectName = (stack: string, key: string, maxLength?: number): string =>
   `${stack}_${fitKey(stack, key, maxLength)}`
 
-const mapValues = (values: unknown, change: (value: Tree, key: string) => Tree): Tree =>
-  Object.fromEntries(Object.entries(tree(values)).map(([key, value]) => [key, change(tree(value), key)]))
-
 /**
  * Gives the preview its own networks, volumes, secrets and configs, whatever their `name` and `external` say.
  *
  * @throws invalid-argument `compose-file` if the previews' variables lack the content of an external secret or config
  */
 export function toPreviewFile(file: ComposeFile, stack: string, owner: string): ComposeFile {
-  const toFiles = (kind: 'secrets' | 'configs'): Tree => {
-    const used = Object.values(tree(file.tree['services'])).flatMap((service) => referencesIn(tree(service)[kind]))
-    return mapValues(file.tree[kind], (value, key) => {
+  const { project } = file
+  const toFiles = (kind: 'secrets' | 'configs'): ReadonlyMap<string, ComposePayload> => {
+    const used = [...project.services.values()].flatMap((service) => service[kind] ?? [])
+    return mapValues(project[kind], (value, key) => {
       const { name: _n, external: _e, driver: _d, driver_opts: _o, ...own } = value
       const name = toObjectName(stack, key, MAX_PAYLOAD_NAME_LENGTH)
-      if (!nameOf(kind, key, value, owner).external) return { ...own, name }
+      if (!value.external) return { ...own, name }
       if (Object.hasOwn(file.stackVariables, key) || used.every(({ source }) => source !== key))
         return { environment: key, name }
       const command = `essaim stack env set --previews ${owner} ${key}=VALUE`
@@ -76,15 +75,12 @@ export function toPreviewFile(file: ComposeFile, stack: string, owner: string): 
     })
   }
   const own = {
-    networks: mapValues(file.tree['networks'], ({ internal }, key) => ({
-      name: toObjectName(stack, key),
-      ...(internal !== undefined && { internal }),
-    })),
-    volumes: mapValues(file.tree['volumes'], () => ({})),
+    networks: mapValues(project.networks, ({ internal }, key) => ({ name: toObjectName(stack, key), internal })),
+    volumes: mapValues(project.volumes, () => ({})),
     secrets: toFiles('secrets'),
     configs: toFiles('configs'),
   }
-  return { ...file, tree: { ...file.tree, ...own } }
+  return { ...file, project: { ...project, ...own } }
 }
 
 /** @throws invalid-argument `compose-file` */
@@ -110,42 +106,38 @@ export function toPreviewRequest(whole: ReleaseRequest, preview: Preview): Relea
   return { ...request, Services }
 }
 
-const isJob = (spec: Tree): boolean => Object.keys(tree(spec['Mode'])).some((mode) => mode.endsWith('Job'))
-const isStopped = (spec: Tree): boolean => tree(tree(spec['Mode'])['Replicated'])['Replicas'] === 0
+const isStopped = ({ Mode }: ServiceSpec): boolean => Mode?.Replicated?.Replicas === 0
 
 function runsOnlyBySchedule(service: ReleaseService): boolean {
-  const { Spec } = service
-  const ends =
-    isJob(Spec) || isStopped(Spec) || tree(tree(Spec['TaskTemplate'])['RestartPolicy'])['Condition'] === 'none'
+  const spec: ServiceSpec = service.Spec
+  const ends = isJob(spec) || isStopped(spec) || spec.TaskTemplate?.RestartPolicy?.Condition === 'none'
   return ends && Object.keys(labelsOf(service)).some((key) => SCHEDULE_LABEL.test(key))
 }
 
 function toPreviewSpec(
-  spec: Tree,
+  spec: ServiceSpec,
   { stack, sleepMs, memoryBytes }: Preview,
   hosts: PreviewHosts,
   directories: DirectoryVolumes,
 ): Tree {
-  const task = tree(spec['TaskTemplate'])
-  const { Ports, ...EndpointSpec } = tree(spec['EndpointSpec'])
-  const container = tree(task['ContainerSpec'])
-  const ports = listed(Ports).flatMap((port) =>
-    tree(port)['Protocol'] === 'udp' ? [] : Number(tree(port)['TargetPort']),
-  )
-  const labels = Object.entries(parseLabels(spec['Labels'])).filter(([key]) => !DROPPED_LABEL.test(key))
+  const task = spec.TaskTemplate
+  const { Ports, ...EndpointSpec } = spec.EndpointSpec ?? {}
+  const container = containerOf(spec)
+  const ports = (Ports ?? []).filter(({ Protocol }) => Protocol !== 'udp').map(({ TargetPort }) => Number(TargetPort))
+  const labels = Object.entries(parseLabels(spec.Labels)).filter(([key]) => !DROPPED_LABEL.test(key))
   const sleeps = !isJob(spec) && !isStopped(spec)
   const sleep = { 'essaim.scale.min': '0', 'essaim.scale.quiet': `${sleepMs}ms`, 'essaim.scale.with-stack': 'true' }
-  const Mounts = listed(container['Mounts']).flatMap((mount) => toOwnMount(stack, tree(mount), directories))
+  const Mounts = (container.Mounts ?? []).flatMap((mount) => toOwnMount(stack, mount, directories))
   // Fields that a health check lacks come from the image.
   const Healthcheck = {
     StartPeriod: START_PERIOD_NS,
-    ...tree(container['Healthcheck']),
+    ...container.Healthcheck,
     StartInterval: START_INTERVAL_NS,
   }
   return {
     ...spec,
     Labels: {
-      ...hosts.rewrite(String(spec['Name']), Object.fromEntries(labels), ports),
+      ...hosts.rewrite(spec.Name ?? '', Object.fromEntries(labels), ports),
       ...NO_BACKUP,
       ...(sleeps && sleep),
     },
@@ -153,15 +145,15 @@ function toPreviewSpec(
     EndpointSpec,
     TaskTemplate: {
       ...task,
-      Resources: toResources(tree(tree(task['Resources'])['Limits']), memoryBytes),
+      Resources: toResources(task?.Resources?.Limits, memoryBytes),
       ContainerSpec: { ...container, Mounts, Healthcheck, OomScoreAdj: EXPENDABLE_SCORE },
     },
-  }
+  } satisfies ServiceSpec
 }
 
 /** A preview reserves nothing, because production's tasks might then find no node. */
-function toResources(limits: Tree, maxBytes: number): Tree {
-  const requestedBytes = Number(limits['MemoryBytes'])
+function toResources(limits: ResourceRequirements['Limits'], maxBytes: number): ResourceRequirements {
+  const requestedBytes = Number(limits?.MemoryBytes)
   return { Limits: { ...limits, MemoryBytes: requestedBytes > 0 ? Math.min(requestedBytes, maxBytes) : maxBytes } }
 }
 
@@ -171,7 +163,7 @@ type DirectoryVolumes = ReadonlyMap<string, string>
 /** `/a-b` and `/a/b` have the same words, so the later one gets a number. */
 function nameDirectories(stack: string, services: readonly ReleaseService[]): DirectoryVolumes {
   const specs = services.flatMap(({ Spec, PreStart = [] }) => [Spec, ...PreStart])
-  const mounts = specs.flatMap((spec) => listed(tree(tree(spec['TaskTemplate'])['ContainerSpec'])['Mounts']).map(tree))
+  const mounts = specs.flatMap((spec) => containerOf(spec).Mounts ?? [])
   const sources = new Set(
     mounts.flatMap(({ Type, Source, ReadOnly }) => (Type === 'bind' && ReadOnly !== true ? String(Source) : [])),
   )
@@ -184,11 +176,11 @@ function nameDirectories(stack: string, services: readonly ReleaseService[]): Di
 }
 
 /** A writable directory of the node becomes an empty volume. A read-only one is left out. */
-function toOwnMount(stack: string, mount: Tree, directories: DirectoryVolumes): readonly Tree[] {
+function toOwnMount(stack: string, mount: Mount, directories: DirectoryVolumes): readonly Mount[] {
   const { Type, Source, Target, ReadOnly, VolumeOptions } = mount
   const Labels = { [STACK_LABEL]: stack, ...NO_BACKUP }
-  if (Type === 'volume' && Source) return [{ ...mount, VolumeOptions: { ...tree(VolumeOptions), Labels } }]
+  if (Type === 'volume' && Source) return [{ ...mount, VolumeOptions: { ...VolumeOptions, Labels } }]
   if (Type !== 'bind') return [mount]
   const name = directories.get(String(Source))
-  return ReadOnly === true ? [] : [{ Type: 'volume', Source: name, Target, VolumeOptions: { Labels } }]
+  return ReadOnly === true ? [] : [given({ Type: 'volume', Source: name, Target, VolumeOptions: { Labels } })]
 }

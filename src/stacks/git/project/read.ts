@@ -77,7 +77,7 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
     withContexts(request, (id) => trees.get(id) ?? ''),
     local,
   )
-  const services = Object.keys(Object(file.tree['services']) as object).map((name) => `${stack}_${name}`)
+  const services = [...file.project.services.keys()].map((name) => `${stack}_${name}`)
   const whole = preview ? toPreviewRequest(filled, { stack, services, ...preview }) : { ...filled, DataChecks: checks }
   const packed = serialize(objects)
   if (JSON.stringify(whole).length > MAX_REQUEST_LENGTH || packed.length > MAX_OBJECTS_BYTES)

@@ -5,7 +5,8 @@ import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
 import { toRelease } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS } from '../../../../src/shared/compose/running.ts'
-import { FILE_KEYS, type ComposeShape } from '../../../../src/shared/compose/schema.ts'
+import { FILE_KEYS } from '../../../../src/shared/compose/schema.ts'
+import type { ComposeShape } from '../../../../src/shared/compose/shapes.ts'
 
 /** Uses one object of each kind, under the name `x`. */
 const PROJECT = {
