@@ -14,6 +14,7 @@ const PURE = [
   'src/shared/syntax/template/*.ts',
   'src/monitoring/alerts/{ledger,messages,targets}.ts',
   'src/shared/problems/*.ts',
+  'src/shared/risks/**/*.ts',
   'src/shared/http-routes/**/*.ts',
   'src/manager/{constraint,placement}/*.ts',
   'src/manager/history/!(recorder).ts',
@@ -90,8 +91,9 @@ const PAGE = {
       {
         patterns: [
           {
-            regex: '\\.\\./(proto/|src/(?!shared/(api-types|base|causes|compose|releases|syntax)/))',
-            message: 'The page may import only api-types, base, causes, compose, releases and syntax from src/shared.',
+            regex: '\\.\\./(proto/|src/(?!shared/(api-types|base|causes|compose|releases|risks|syntax)/))',
+            message:
+              'The page may import only api-types, base, causes, compose, releases, risks and syntax from src/shared.',
           },
         ],
       },

@@ -5509,9 +5509,12 @@ components:
     ReleaseQuestion:
       type: object
       properties:
+        Risk:
+          description: What it means to a user, such as `data-loss`. Clients show the entries of one risk as one question.
+          type: string
         ID:
           type: string
-          description: "Its kind and its object, for programs. It accepts nothing: see `Token`."
+          description: "The exact effect and its object, for programs. It accepts nothing: see `Token`."
         Text:
           type: string
           description: Says what would happen, and why that may be wrong.

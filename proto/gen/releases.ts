@@ -145,6 +145,8 @@ export interface DesiredStack {
 export interface DesiredStack_Question {
   readonly id: string;
   readonly text: string;
+  /** A name from src/shared/risks/table.ts. */
+  readonly risk?: string | undefined;
 }
 
 export interface VariablesTarget {
@@ -1232,7 +1234,7 @@ export const DesiredStack = {
 };
 
 function createBaseDesiredStack_Question(): DesiredStack_Question {
-  return { id: "", text: "" };
+  return { id: "", text: "", risk: undefined };
 }
 
 export const DesiredStack_Question = {
@@ -1242,6 +1244,9 @@ export const DesiredStack_Question = {
     }
     if (message.text !== "") {
       writer.uint32(18).string(message.text);
+    }
+    if (message.risk !== undefined) {
+      writer.uint32(2802).string(message.risk);
     }
     return writer;
   },
@@ -1267,6 +1272,13 @@ export const DesiredStack_Question = {
 
           message.text = reader.string();
           continue;
+        case 350:
+          if (tag !== 2802) {
+            break;
+          }
+
+          message.risk = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1283,6 +1295,7 @@ export const DesiredStack_Question = {
     const message = createBaseDesiredStack_Question() as any;
     message.id = object.id ?? "";
     message.text = object.text ?? "";
+    message.risk = object.risk ?? undefined;
     return message;
   },
 };

@@ -49,7 +49,7 @@ export function desiredStackFromJson(stack: string, sent: Json.SentRelease, vers
     projectJson: sent.Project && JSON.stringify(sent.Project),
     commitSubject: toShortLine(sent.CommitSubject),
     commitAuthor: toShortLine(sent.CommitAuthor),
-    questions: (sent.Questions ?? []).map(({ ID, Text }) => ({ id: ID, text: Text })),
+    questions: (sent.Questions ?? []).map(({ ID, Risk, Text }) => ({ id: ID, risk: Risk, text: Text })),
     inputsJson: builds.length === 0 ? '' : JSON.stringify(inputs),
     secrets: Secrets.filter(hasData).map((file) => secretSpecFromJson(file, version)),
     configs: Configs.filter(hasData).map((file) => configSpecFromJson(file, version)),

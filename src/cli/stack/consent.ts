@@ -4,7 +4,7 @@ import {
   describeInvalidConsent,
   FIRST_DEPLOYMENT,
   isConsentToken,
-  LOCAL_VARIABLES,
+  isStandingConsent,
 } from '../../shared/releases/consent.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, OptionValues } from '../command.ts'
@@ -26,7 +26,7 @@ export async function askForConsent(cli: Cli, plan: ReleasePlan, options: Option
   if (token !== '') cli.stderr.write(toLines(Questions.map(({ Text }) => Text)))
 
   const tokens = token === '' ? given.filter(isConsentToken) : [token]
-  const consents = [...given.filter((each) => each === LOCAL_VARIABLES), ...tokens]
+  const consents = [...given.filter(isStandingConsent), ...tokens]
   const command = formatCommand(
     cli.argv,
     consents.flatMap((each) => ['--confirm', each]),

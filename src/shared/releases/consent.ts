@@ -4,10 +4,7 @@
 import { hash } from 'node:crypto'
 import { RELEASE_CHOICES } from './choices.ts'
 
-/**
- * The only risk that can be accepted by its id instead of a token. A CI job may write an env file with new values for
- * each deployment.
- */
+/** The standing consent for a CI job that writes an env file with new values for each deployment. */
 export const LOCAL_VARIABLES = 'local-variables'
 
 /** The id of the question about the differences from `docker stack deploy`. */
@@ -27,9 +24,14 @@ export function toConsentToken(subject: string, risks: readonly string[]): strin
 
 export const isConsentToken = (text: string): boolean => TOKEN.test(text)
 
+/** Returns whether a value of `--confirm` accepts one effect in every release. See `standingConsent` in ../risks. */
+export const isStandingConsent = (text: string): boolean => text === LOCAL_VARIABLES
+
 /** Returns undefined if all values are valid. */
 export function describeInvalidConsent(values: readonly string[]): string | undefined {
-  const invalid = values.find((each) => !isConsentToken(each) && ![LOCAL_VARIABLES, ...RELEASE_CHOICES].includes(each))
+  const invalid = values.find(
+    (each) => !isConsentToken(each) && !isStandingConsent(each) && !RELEASE_CHOICES.includes(each),
+  )
   if (invalid === undefined) return undefined
   return `--confirm ${invalid} is not valid: the option takes the token that a refusal prints`
 }

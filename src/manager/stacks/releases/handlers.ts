@@ -8,6 +8,7 @@ import { readDate } from '../../../shared/base/dates.ts'
 import { conflict, invalidArgument, notFound, permissionDenied } from '../../../shared/base/errors.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../shared/releases/choices.ts'
+import { requireAllowed } from '../../../shared/risks/index.ts'
 import { callerIdOf } from '../../control/as-user.ts'
 import { startImages, listContextNeeds } from '../images/index.ts'
 import { nsToMs } from '../../task-rules/task-life.ts'
@@ -229,9 +230,9 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   const write = (view: WriteView): number => {
     for (const prepare of planned.preparations) prepare(actorOf(writerOf(view)), view)
     // Another stack may have started a release since the plan.
-    const checkRoutes = watchRoutes(writerOf(view))
+    const listRouteEffects = watchRoutes(writerOf(view))
     const number = start(parts, view, planned, { ...request, deployerId: callerIdOf(call) })
-    checkRoutes()
+    listRouteEffects().forEach(requireAllowed)
     return number
   }
   // Use a single transaction, so that a refused release changes nothing.

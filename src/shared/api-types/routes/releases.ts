@@ -38,7 +38,9 @@ export type StackSpecs = Infer<typeof StackSpecs>
 
 /** A risk that needs the user's consent, such as starting an older database on newer files. */
 export const ReleaseQuestion = z.object({
-  /** Its kind and its object, for programs. It accepts nothing: see `Token`. */
+  /** What it means to a user, such as `data-loss`. Clients show the entries of one risk as one question. */
+  Risk: z.optional(TEXT),
+  /** The exact effect and its object, for programs. It accepts nothing: see `Token`. */
   ID: TEXT,
   /** Says what would happen, and why that may be wrong. */
   Text: TEXT,

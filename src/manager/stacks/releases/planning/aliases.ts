@@ -2,13 +2,14 @@
 import type { Service } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { CONFINED_LABEL, isPublicAlias, ownerOf } from '../../../../shared/base/stack-labels.ts'
+import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import type { ReadView } from '../../../store/index.ts'
 
 /**
- * Returns a warning for each alias that the service loses on a shared network.
+ * Returns an effect for each alias that the service loses on a shared network.
  * @param view contains the service as it will be after the release
  */
-export function listAliasWarnings(view: ReadView, before: Service): readonly string[] {
+export function listLostAliases(view: ReadView, before: Service): readonly ReleaseEffect[] {
   const spec = view.get('service', before.id)?.spec
   const [wasConfined, isConfined] = [before.spec, spec].map(
     (each) => CONFINED_LABEL in (each?.annotations?.labels ?? {}),
@@ -22,8 +23,5 @@ export function listAliasWarnings(view: ReadView, before: Service): readonly str
   return (spec?.task?.networks ?? [])
     .filter(({ target }) => isShared(target))
     .flatMap(({ aliases }) => aliases.filter((alias) => !isPublicAlias(stack, alias)))
-    .map(
-      (alias) =>
-        `other stacks will not resolve ${alias}, because an alias with "." or "_" works only inside a delegated stack; let them use ${nameOf(before)}`,
-    )
+    .map((alias) => ({ kind: 'private-alias', service: nameOf(before), alias }))
 }

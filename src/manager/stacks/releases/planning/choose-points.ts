@@ -159,11 +159,9 @@ function requireDatabase(
 }
 
 /** Asks if a database's volumes would be from different times. Its tables and its log may be in separate volumes. */
-function askAboutSplit({ writer, questions }: Draft, database: ReleaseService, points: readonly RestorePoint[]): void {
-  const volumes = listWrittenVolumes(writer.view, database)
+function askAboutSplit(draft: Draft, database: ReleaseService, points: readonly RestorePoint[]): void {
+  const volumes = listWrittenVolumes(draft.writer.view, database)
   const moments = new Set(volumes.map(({ id }) => points.find(({ volume }) => volume?.id === id)?.beforeRelease))
   if (moments.size < 2) return
-  const names = volumes.map(({ name }) => name).join(', ')
-  const Text = `the volumes ${names} would be from different times. The database ${database.name} may not start on them, or corrupt them`
-  questions.push({ ID: `split-volumes:${database.name}`, Text })
+  draft.report({ kind: 'split-volumes', service: database.name, volumes: volumes.map(({ name }) => name) })
 }

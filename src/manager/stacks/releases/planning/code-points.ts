@@ -40,7 +40,11 @@ export function planCodePoints(
     .filter((volume) => wantsPoint(draft, volume, listWriters(volume)))
   const room = Math.max(0, MAX_POINTS - declared.length)
   for (const { name } of volumes.slice(room))
-    draft.warnings.push(`volume ${name} gets no restore point, because a release makes at most ${MAX_POINTS}`)
+    draft.report({
+      kind: 'skipped-restore-point',
+      subject: `volume ${name}`,
+      reason: `a release makes at most ${MAX_POINTS}`,
+    })
   // Volumes with the same point id are captured together. Each group gets its own id, so that a busy database cannot
   // make other services' points fail.
   return groupVolumes(volumes.slice(0, room)).flatMap((group) => {
@@ -101,7 +105,7 @@ function planPoint(
   const { name } = volume
   const obstacle = findPointObstacle(draft.writer.view, volume, required ? Infinity : BEST_EFFORT_LIMITS.maxBytes)
   const failure = obstacle ? formatObstacle(obstacle) : ''
-  if (obstacle) draft.warnings.push(`volume ${name} gets no restore point, because ${failure}`)
+  if (obstacle) draft.report({ kind: 'skipped-restore-point', subject: `volume ${name}`, reason: failure })
   else
     draft.changes.push({
       Action: 'create',

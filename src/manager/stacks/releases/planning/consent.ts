@@ -2,18 +2,11 @@
 import { ReleaseOrigin, ReleaseState, type Release } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import type { ReleasePlan, ReleaseQuestion } from '../../../../shared/api-types/releases.ts'
-import { describeInvalidConsent, LOCAL_VARIABLES, toConsentToken } from '../../../../shared/releases/consent.ts'
+import { describeInvalidConsent, toConsentToken } from '../../../../shared/releases/consent.ts'
 import { conflict, failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
+import type { RiskQuestion } from '../../../../shared/risks/index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { listReleases } from '../model/records.ts'
-
-export interface Risk extends ReleaseQuestion {
-  /**
-   * The values that the token covers instead of the text. Set them if the text omits an affected object, or may differ
-   * on a retry.
-   */
-  readonly facts?: readonly (string | number)[]
-}
 
 export interface Consent {
   /** The token that the request lacks, or ''. */
@@ -25,10 +18,16 @@ export interface Consent {
 /** The error must fit into a header of 16 KiB, where encoding can triple its size. */
 const MAX_LISTED_BYTES = 4_000
 
-const toDigest = ({ ID, Text, facts }: Risk): string => toConsentToken(ID, [JSON.stringify(facts ?? Text)])
+const toDigest = ({ ID, Text, facts }: RiskQuestion): string => toConsentToken(ID, [JSON.stringify(facts ?? Text)])
 
-export function planConsent(view: ReadView, { stack, confirmed }: ReleaseRequest, risks: readonly Risk[]): Consent {
-  const open = risks.filter(({ ID }) => ID !== LOCAL_VARIABLES || !confirmed.includes(ID)).map(toDigest)
+export function planConsent(
+  view: ReadView,
+  { stack, confirmed }: ReleaseRequest,
+  risks: readonly RiskQuestion[],
+): Consent {
+  const hasStandingConsent = ({ standingConsent }: RiskQuestion): boolean =>
+    standingConsent !== undefined && confirmed.includes(standingConsent)
+  const open = risks.filter((risk) => !hasStandingConsent(risk)).map(toDigest)
   if (open.length === 0) return { missingToken: '', acceptedRisks: [] }
 
   const releases = listReleases(view, stack)

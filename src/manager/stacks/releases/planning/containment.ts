@@ -8,6 +8,7 @@ import {
   namesHostGateway,
 } from '../../../../shared/access/index.ts'
 import { ownerOf } from '../../../../shared/base/stack-labels.ts'
+import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { trackedMounts } from '../../../volumes/index.ts'
@@ -27,19 +28,20 @@ export function withoutNeedlessUserns(
 }
 
 /**
- * Returns warnings about exceptions to the stack's containment. Omits warnings that already applied before the release,
+ * Returns the exceptions to the stack's containment. Omits those that already applied before the release,
  * so that they do not repeat with every deployment.
  */
-export function listContainmentWarnings(
+export function listContainmentEffects(
   view: ReadView,
   existing: readonly Service[],
   planned: readonly ReleaseService[],
-): readonly string[] {
-  const known = new Set(existing.flatMap(({ spec }) => describeService(view, spec)))
+): readonly ReleaseEffect[] {
+  const before = existing.flatMap(({ spec }) => listExceptions(view, spec))
+  const known = new Set(before.map((effect) => JSON.stringify(effect)))
   return planned
     .filter(({ preStartOf }) => preStartOf === '')
-    .flatMap(({ spec }) => describeService(view, spec))
-    .filter((warning) => !known.has(warning))
+    .flatMap(({ spec }) => listExceptions(view, spec))
+    .filter((effect) => !known.has(JSON.stringify(effect)))
 }
 
 /** Returns the external volumes that no node has reported. Nodes never report those with a device or a plugin. */
@@ -49,19 +51,19 @@ function listUnknownVolumes(view: ReadView, task: TaskSpec | undefined): readonl
   return [...names].filter((name) => view.byName('volume', name).every(({ dataId }) => dataId === ''))
 }
 
-function describeService(view: ReadView, spec: ServiceSpec | undefined): readonly string[] {
+function listExceptions(view: ReadView, spec: ServiceSpec | undefined): readonly ReleaseEffect[] {
   const containment = findTaskContainment(view, spec)
   if (containment === undefined) return []
-  const name = nameOf({ spec })
-  const warnings: string[] = []
+  const service = nameOf({ spec })
+  const effects: ReleaseEffect[] = []
   const hostUse = findHostUse(view, spec?.task)
-  if (hostUse !== undefined) warnings.push(`${name} keeps the host's user ids, because it ${hostUse}`)
+  if (hostUse !== undefined) effects.push({ kind: 'host-user-ids', service, hostUse })
   for (const volume of containment.ownIds ? listUnknownVolumes(view, spec?.task) : [])
-    warnings.push(`${name} keeps the host's user ids if its external volume ${volume} has a device or a plugin`)
+    effects.push({ kind: 'possible-host-user-ids', service, volume })
   if (containment.blocksNodePorts && namesHostGateway(spec?.task)) {
-    const isPreview = view.byName('gitSource', containment.stack).length > 0
-    const grant = `; an admin can open the others with "essaim stack grant ${containment.stack} --reach node-ports"`
-    warnings.push(`${name} reaches only published ports at host-gateway${isPreview ? '' : grant}`)
+    const { stack } = containment
+    const isPreview = view.byName('gitSource', stack).length > 0
+    effects.push({ kind: 'blocked-node-ports', stack, service, isPreview })
   }
-  return warnings
+  return effects
 }

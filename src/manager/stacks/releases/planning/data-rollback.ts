@@ -103,14 +103,13 @@ export function planDataRollback(draft: Draft, target: Release, keep: readonly s
   for (const entry of listCurrentEntries(draft.writer)) {
     const others = listWrittenVolumes(view, entry).filter(({ id }) => volumes.every(({ volumeId }) => volumeId !== id))
     for (const volume of others) {
-      const reason = mayBeUnsaved(view, volume) ? `, because ${UNSAVED}` : ''
-      draft.warnings.push(`the data in ${volume.name} stays as it is now${reason}`)
+      const reason = mayBeUnsaved(view, volume) ? UNSAVED : undefined
+      draft.report({ kind: 'unrestored-data', source: volume.name, reason })
     }
-    draft.warnings.push(
-      ...listUnmanagedData(entry.spec).map(({ source }) => `the data in ${source} stays as it is now`),
-    )
+    for (const { source } of listUnmanagedData(entry.spec))
+      draft.report({ kind: 'unrestored-data', source, reason: undefined })
   }
-  draft.notes.push(...describeEarlierAttempts(view, target, code))
+  for (const text of describeEarlierAttempts(view, target, code)) draft.report({ kind: 'remaining-migration', text })
   return code
 }
 
@@ -207,8 +206,7 @@ export function toDataRollbackSteps(
     watched: false,
     needs: step.needs.filter(({ condition }) => condition === DependencyCondition.AFTER),
   }))
-  if (stopped.length > 0)
-    draft.warnings.push(`these services stop for the exchange: ${[...clients, ...databases].join(', ')}`)
+  if (stopped.length > 0) draft.report({ kind: 'stop-for-restore', services: [...clients, ...databases] })
   return [
     ...steps.filter(({ kind }) => kind === StepKind.DISTRIBUTE),
     newStep(StepKind.STAGE),

@@ -7,6 +7,7 @@ import { UPGRADE_DATABASE } from '../../../../shared/releases/database-upgrades.
 import { listDataMounts } from '../../../../shared/service-spec/data-mounts.ts'
 import { findServiceDatabase } from '../../../../shared/service-spec/databases.ts'
 import { isSlotVolume } from '../../../../shared/service-spec/slot-volumes.ts'
+import type { SeparationRemedy } from '../../../../shared/risks/effects/volumes.ts'
 import type { ReadView } from '../../../store/index.ts'
 import {
   describeLostDatabase,
@@ -27,7 +28,7 @@ import {
 import type { Draft } from './draft.ts'
 import { listReleases } from '../model/records.ts'
 import { runsOnce, sharesData } from '../model/specs.ts'
-import { planUpgrade } from '../running/upgrades.ts'
+import { planUpgrade } from './upgrades.ts'
 
 /** The request, and the stack's services before the planner changed the draft. */
 export interface DataFacts extends Pick<ReleaseRequest, 'confirmed' | 'emptyData' | 'target'> {
@@ -62,9 +63,7 @@ export function planData(
     return { ...entry, ...(leavesData && { leavesData }), ...(upgradedVolumeId && { upgradedVolumeId }) }
   })
   if (wantsUpgrade && planned.every((entry) => !('upgradedVolumeId' in entry)))
-    draft.warnings.push(
-      '--upgrade-database has no effect, because no service that has run PostgreSQL gets another image; after "stack rm", deploy the old version first',
-    )
+    draft.report({ kind: 'nothing-to-upgrade' })
   return planned
 }
 
@@ -76,26 +75,21 @@ interface Change {
 
 const changesDatabases = ({ target }: DataFacts): boolean => target?.$case === 'rollback' && target.value.olderDatabases
 
-function noteWayBack({ writer: { view, stack }, notes }: Draft, { name, wasDatabase }: ReleaseService): void {
+function noteWayBack(draft: Draft, { name, wasDatabase }: ReleaseService): void {
+  const { view, stack } = draft.writer
   const running = listReleases(view, stack).find(({ state }) => state === ReleaseState.COMPLETE)
   if (running === undefined) return
-  const command = `essaim stack rollback ${wasDatabase ? '--older-databases ' : ''}${stack} ${running.number}`
-  notes.push(`the files that ${name} leaves stay where they are; "${command}" returns to them`)
+  draft.report({ kind: 'left-files', stack, service: name, isDatabase: wasDatabase, runningRelease: running.number })
 }
 
 function askAboutImage(draft: Draft, services: readonly ReleaseService[], { name, spec }: Change): void {
   const old = services.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))?.before
   if (old === undefined || returnsToItsFiles(draft.writer.view, spec, old)) return
   const order = compareImages(spec, old)
-  const start = `${name} would start ${formatImage(spec)} on files that`
-  const risk = 'An older database may refuse such files, or corrupt them'
-  if (order === 'older') {
-    const Text = `${start} the newer ${formatImage(old)} has opened. ${risk}`
-    draft.questions.push({ ID: `older-database:${name}`, Text })
-  } else if (order === 'other-repository' || mayPinOlderVersion(spec, old)) {
-    const Text = `${start} ${formatImage(old)} has opened. Their names do not show which is newer. ${risk}`
-    draft.questions.push({ ID: `other-database:${name}`, Text })
-  }
+  const facts = { service: name, image: formatImage(spec), lastImage: formatImage(old) }
+  if (order === 'older') draft.report({ kind: 'older-database', ...facts })
+  else if (order === 'other-repository' || mayPinOlderVersion(spec, old))
+    draft.report({ kind: 'other-database', ...facts })
 }
 
 /**
@@ -132,44 +126,41 @@ function askAboutSeparation(
   const loss = change.isUpgrade ? undefined : describeLostDatabase(view, old, spec)
   // Without `--older-databases`, a rollback changes a database's files only by restoring them.
   if (loss !== undefined && draft.isRollback && !changesDatabases(facts)) return undefined
-  const mounts = listLeftMounts(view, old, spec, isEmpty)
+  const leftMounts = listLeftMounts(view, old, spec, isEmpty)
+  const hiddenPaths = listHiddenDirectories(view, old, spec, isEmpty)
   const directory = findLeftDirectory(view, old, spec, isEmpty)
-  const clauses = [
-    ...(loss === undefined ? [] : [`the database ${name} ${loss}`]),
-    ...(mounts.length === 0 ? [] : [`${name} would no longer have ${mounts.map(formatMount).join(', ')}`]),
-    ...listHiddenDirectories(view, old, spec, isEmpty).map(
-      (path) => `a new mount of ${name} would hide the files in ${path}`,
-    ),
-    ...(directory
-      ? [
-          `${name} could leave node ${hostnameOf(view, directory.nodeId)} and its files in ${directory.source}, unless a constraint keeps it there`,
-        ]
-      : []),
-  ]
-  if (clauses.length === 0) return undefined
-  const advice = loss !== undefined && mayBeUpgrade(view, old, spec) ? UPGRADE_ADVICE : adviseOldName(old, spec)
-  const Text = `${clauses.join('; ')}. The files stay there, but nothing copies them to the new place${draft.isRollback ? '' : advice}`
-  draft.questions.push({ ID: `other-data:${name}`, Text })
-  return loss === undefined && directory === undefined ? 'other-mounts' : 'place'
+  const leavesPlace = loss !== undefined || directory !== undefined
+  if (!leavesPlace && leftMounts.length === 0 && hiddenPaths.length === 0) return undefined
+
+  const needsUpgrade = loss !== undefined && mayBeUpgrade(view, old, spec)
+  const remedy = needsUpgrade ? UPGRADE_REMEDY : findVolumeRemedy(old, spec)
+  draft.report({
+    kind: 'other-data',
+    service: name,
+    databaseLoss: loss,
+    leftMounts,
+    hiddenPaths,
+    leftDirectory: directory && { node: hostnameOf(view, directory.nodeId), source: directory.source },
+    // A rollback reads no file that the user could correct.
+    remedy: draft.isRollback ? undefined : remedy,
+  })
+  return leavesPlace ? 'place' : 'other-mounts'
 }
 
-const UPGRADE_ADVICE =
-  '. To take the data to a new major version of PostgreSQL, do not confirm this, but add --upgrade-database'
+const UPGRADE_REMEDY: SeparationRemedy = { action: 'upgrade-database' }
 
-/** Returns advice on keeping the old volume if another volume takes over its mount path, and otherwise ''. */
-function adviseOldName(old: Service, spec: ServiceSpec): string {
+/** Returns how to keep an old volume, if another volume takes over its mount path. */
+function findVolumeRemedy(old: Service, spec: ServiceSpec): SeparationRemedy | undefined {
   const listVolumes = (each: ServiceSpec | undefined): readonly Mount[] =>
     listDataMounts(each?.task).filter(({ type }) => type === MountType.VOLUME)
   for (const { source, target } of listVolumes(old.spec)) {
     const successor = listVolumes(spec).find((mount) => mount.target === target && mount.source !== source)
-    if (successor && isSlotVolume(spec, successor))
-      return `. To keep them, mount a volume at ${target} that has the key "name: ${source}"`
-    if (successor) return `. To keep them, give the volume ${successor.source} the key "name: ${source}"`
+    if (successor === undefined) continue
+    if (isSlotVolume(spec, successor)) return { action: 'mount-volume', path: target, oldVolume: source }
+    return { action: 'name-volume', newVolume: successor.source, oldVolume: source }
   }
-  return ''
+  return undefined
 }
-
-const formatMount = ({ source, target }: Mount): string => `the files of ${source} in ${target}`
 
 const mayBeUpgrade = (view: ReadView, old: Service, spec: ServiceSpec): boolean =>
   imageOf(old.spec) !== imageOf(spec) && listPlaces(view, old).some(({ kind }) => kind === 'postgres')

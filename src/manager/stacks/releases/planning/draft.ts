@@ -1,12 +1,12 @@
-/** Collects the changes, warnings and questions of a plan while the planner works on a draft of the store. */
+/** Collects the changes and effects of a plan while the planner works on a draft of the store. */
 import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseChange, ReleasePlan } from '../../../../shared/api-types/releases.ts'
 import { naming } from '../../../../shared/base/errors.ts'
+import { requireAllowed, type ReleaseEffect } from '../../../../shared/risks/index.ts'
 import type { Actor } from '../../../control/as-user.ts'
 import type { SamplesByNode } from '../../../placement/index.ts'
 import type { WriteView } from '../../../store/index.ts'
 import { OverlapBudget } from '../../../task-rules/overlap-budget.ts'
-import type { Risk } from './consent.ts'
 import type { VariableRecord } from '../model/variable-record.ts'
 import { actorOf, type Writer } from '../model/writes.ts'
 
@@ -32,16 +32,13 @@ export class Draft {
   readonly untouched = new Set<string>()
   /** The restore points that `rollback --data` restores. */
   readonly restored: RestorePoint[] = []
-  /** Warnings that also stay in the release's history. */
-  readonly notes: string[] = []
   readonly changes: ReleaseChange[] = []
-  readonly warnings: string[] = []
   readonly hostDirectories: NonNullable<ReleasePlan['NewHostDirectories']>[number][] = []
-  readonly questions: Risk[] = []
   readonly preparations: Preparation[] = []
   /** As in `ReleaseContent`. */
   readonly created: Reference[] = []
   readonly obsolete: Reference[] = []
+  readonly #effects: ReleaseEffect[] = []
 
   constructor(writer: Writer, images: string[], kind: DraftKind, samples: SamplesByNode) {
     this.writer = writer
@@ -64,7 +61,21 @@ export class Draft {
     this.preparations.push(preparation)
   }
 
-  reportLeftover(kind: string, name: string): void {
-    if (this.kind === 'desired') this.warnings.push(`${kind} ${name} is not in the file; --prune removes it`)
+  get effects(): readonly ReleaseEffect[] {
+    return this.#effects
+  }
+
+  /**
+   * Adds effects to the plan. The table in src/shared/risks decides whether each becomes a question or a warning.
+   * @throws failed-precondition if the table refuses an effect, so that planning does not continue after it
+   */
+  report(...effects: readonly ReleaseEffect[]): void {
+    effects.forEach(requireAllowed)
+    this.#effects.push(...effects)
+  }
+
+  /** Reports an object of the stack that the Compose file no longer has. Only a deployment reads that file. */
+  reportLeftover(type: string, name: string): void {
+    if (this.kind === 'desired') this.report({ kind: 'leftover', type, name })
   }
 }

@@ -1,7 +1,6 @@
 /** The parts of a plan about data on nodes that the constraints of a service exclude. */
 import { Service, type ReleaseService, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { ADMIN } from '../../../../shared/access/index.ts'
-import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { describeLostReplicas } from '../../../replication/groups.ts'
 import { volumeKeys, type ReadView } from '../../../store/index.ts'
 import { listUntrustedVolumes } from '../../../volumes/binding.ts'
@@ -25,7 +24,7 @@ export function planExcludedNodes(draft: Draft, services: readonly ReleaseServic
     for (const untrusted of listUntrusted(view, name, spec)) askAboutVolume(draft, name, untrusted)
     for (const volume of view.byName('volume', volumeKeys.service(name))) {
       const warning = before && describeLostReplicas(view, volume, before)
-      if (warning !== undefined) draft.warnings.push(warning)
+      if (warning !== undefined) draft.report({ kind: 'lost-replicas', text: warning })
     }
   }
 }
@@ -43,11 +42,8 @@ function askAboutVolume(draft: Draft, serviceName: string, untrusted: UntrustedV
   const { stack, deployerId } = draft.writer
   const { id, name } = untrusted.volume
   const problem = formatUntrusted(untrusted, serviceName)
-  if (deployerId !== ADMIN) throw failedPrecondition('untrusted-volume', `${problem}; ${adviseOnUntrusted(untrusted)}`)
-  draft.questions.push({
-    ID: `trust-node:${name}`,
-    Text: `${problem}. ${serviceName} would use these files. To start without them, run "essaim volume rm --force ${id}"`,
-  })
+  if (deployerId !== ADMIN) draft.report({ kind: 'untrusted-volume', problem, advice: adviseOnUntrusted(untrusted) })
+  else draft.report({ kind: 'trust-node', service: serviceName, volume: name, volumeId: id, problem })
   draft.prepare(`volume ${name}`, (actor) => {
     const current = actor.view.get('volume', id)
     if (current !== undefined) actor.view.update('volume', withAcceptance(current, stack))

@@ -209,8 +209,7 @@ export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolea
         draft.obsolete.push({ kind, id: file.id })
         // Removing an old version is only cleanup, so the plan does not list it as a change.
         if (!isOldVersion) draft.changes.push({ Action: 'remove', Kind: kind, Name })
-      } else if (!isOldVersion)
-        draft.warnings.push(`${kind} ${Name} stays, because a service uses it or needs it for a rollback`)
+      } else if (!isOldVersion) draft.report({ kind: 'kept-file', type: kind, name: Name })
     }
   }
 }

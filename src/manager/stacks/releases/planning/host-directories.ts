@@ -2,7 +2,6 @@
 import { MountType, TaskState, type Node, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack, HostPath } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
-import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { HOST_DIRECTORIES_LABEL } from '../../../../shared/volumes/host-directories.ts'
 import { belongsOn, takesTasks } from '../../../placement/index.ts'
 import { containerOf } from '../../../service-state.ts'
@@ -29,13 +28,9 @@ interface Subject {
   readonly nodes: readonly Node[]
 }
 
-const SHARED_ADVICE = `if all nodes share these files, add ${HOST_DIRECTORIES_LABEL}=shared to deploy.labels`
-
 const overlap = (a: string, b: string): boolean => `${a}/`.startsWith(`${b}/`) || `${b}/`.startsWith(`${a}/`)
 const isOn = ({ holders }: HostPath, { id }: Node): boolean => holders.some(({ nodeId }) => nodeId === id)
-const listPaths = (directories: readonly HostPath[]): string => directories.map(({ path }) => path).join(', ')
-const refuse = ({ name }: Subject, problem: string): Error =>
-  failedPrecondition('host-directory', `service ${name}: ${problem}`)
+const listPaths = (directories: readonly HostPath[]): readonly string[] => directories.map(({ path }) => path)
 
 const listBinds = (spec: ServiceSpec | undefined) =>
   (containerOf(spec)?.mounts ?? []).filter(({ type }) => type === MountType.BIND)
@@ -109,9 +104,12 @@ class HomePlanner {
       for (const { path, isWritable } of subject.directories) if (isWritable) this.#placed.push([path, home])
       const constraints = this.#findRunning(subject)?.spec?.task?.placement?.constraints ?? []
       if (!namesNode(subject.spec) && !constraints.includes(toNodeConstraint(home)))
-        this.#draft.notes.push(
-          `${subject.name} stays on the node ${this.#nameOf(home)}, because of ${listPaths(subject.directories)}; ${SHARED_ADVICE}`,
-        )
+        this.#draft.report({
+          kind: 'tied-by-host-directory',
+          service: subject.name,
+          node: this.#nameOf(home),
+          paths: listPaths(subject.directories),
+        })
     }
     return this.#homes
   }
@@ -162,10 +160,7 @@ class HomePlanner {
     if (!isWriter && partner === undefined && directories.every(isEverywhere)) return undefined
     const [used, ...others] = this.#listUsedNodes(subject)
     if (others.length === 0) return used ?? partner?.[1] ?? this.#chooseByFiles(subject)
-    if (isWriter)
-      this.#draft.warnings.push(
-        `${name} writes to ${listPaths(directories)} on several nodes; give it a constraint for one of them, or, ${SHARED_ADVICE}`,
-      )
+    if (isWriter) this.#draft.report({ kind: 'scattered-host-directory', service: name, paths: listPaths(directories) })
     return undefined
   }
 
@@ -189,14 +184,15 @@ class HomePlanner {
     const silent = nodes.filter(
       ({ id }) => listFilled(best).length === 0 && present.some((each) => each.silentNodeIds.includes(id)),
     )
-    const doubts = [
-      ...rivals.map((node) => `${this.#nameOf(node)} has other files there`),
-      ...silent.map((node) => `${this.#nameOf(node)} has not said whether it has files there`),
-    ]
-    if (doubts.length > 0 && !this.#hasLeft(subject, best))
-      this.#draft.questions.push({
-        ID: `host-directory:${name}`,
-        Text: `${name} would use ${listPaths(present)} of the node ${this.#nameOf(best)}, but ${doubts.join(', and ')}. To choose another node, add a constraint`,
+    const isAmbiguous = rivals.length > 0 || silent.length > 0
+    if (isAmbiguous && !this.#hasLeft(subject, best))
+      this.#draft.report({
+        kind: 'ambiguous-host-directory',
+        service: name,
+        paths: listPaths(present),
+        node: this.#nameOf(best),
+        nodesWithOtherFiles: rivals.map((node) => this.#nameOf(node)),
+        silentNodes: silent.map((node) => this.#nameOf(node)),
       })
     return best
   }
@@ -233,7 +229,9 @@ class HomePlanner {
 
   /** Creates the directories that the node lacks, or says why the tasks cannot start. */
   #planMissing(subject: Subject, home: Node | undefined): void {
-    const { hostDirectories, warnings, notes, questions } = this.#draft
+    const draft = this.#draft
+    const { hostDirectories } = draft
+    const service = subject.name
     const kept = this.#listUsedNodes(subject).length > 0 ? this.#listKept(subject) : []
     for (const directory of subject.directories) {
       const { path, holders, silentNodeIds, createsItself } = directory
@@ -241,23 +239,20 @@ class HomePlanner {
       const isUnknown = home ? silentNodeIds.includes(home.id) && kept.includes(directory) : silentNodeIds.length > 0
       if (!isAbsent || isUnknown || hostDirectories.some(({ Path, NodeID }) => Path === path && NodeID === home?.id))
         continue
-      const where = home ? `the node ${this.#nameOf(home)} does not have ${path}` : `no node has ${path}`
       if (home === undefined || kept.includes(directory)) {
-        if (!createsItself) warnings.push(`new tasks of ${subject.name} cannot start, because ${where}`)
+        if (!createsItself)
+          draft.report({ kind: 'missing-host-directory', service, path, node: home && this.#nameOf(home) })
         continue
       }
+      const node = this.#nameOf(home)
       const obstacle = this.#findObstacle(subject, directory)
-      if (obstacle !== undefined) throw refuse(subject, `${where}, and ${obstacle}`)
+      if (obstacle !== undefined) draft.report({ kind: 'uncreatable-host-directory', service, path, node, obstacle })
       if (createsItself) continue
-      if (!directory.isWritable)
-        questions.push({
-          ID: `host-directory:${subject.name}:${path}`,
-          Text: `no node has ${path}, so ${subject.name} would read an empty directory. If it needs files, correct the path`,
-        })
+      if (!directory.isWritable) draft.report({ kind: 'empty-host-directory', service, path })
       const [, UID = '0', GID = '0'] =
         /^(\d{1,9})(?::(\d{1,9}))?(?::|$)/.exec(containerOf(subject.spec)?.user ?? '') ?? []
       hostDirectories.push({ NodeID: home.id, Path: path, UID: Number(UID), GID: Number(GID) })
-      notes.push(`${path} is created on the node ${this.#nameOf(home)}`)
+      draft.report({ kind: 'new-host-directory', path, node })
     }
   }
 

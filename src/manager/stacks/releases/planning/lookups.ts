@@ -10,12 +10,12 @@ import type { Draft } from './draft.ts'
  * @throws permission-denied `registry-refused`, failed-precondition `image-unavailable` if the new image may have been
  * the purpose of the release: the user has asked for it, nothing else changes, or the refused service itself changes
  */
-export function checkFailedLookups({ changes, warnings }: Draft, { failedLookups, confirmed }: ReleaseRequest): void {
-  const edited = changes.filter(isEdit).map(({ Name }) => Name)
+export function checkFailedLookups(draft: Draft, { failedLookups, confirmed }: ReleaseRequest): void {
+  const edited = draft.changes.filter(isEdit).map(({ Name }) => Name)
   const isOnlyForImages = confirmed.includes(PULL) || edited.length === 0
   for (const lookup of failedLookups) {
     if (isOnlyForImages || (lookup.isRefused && edited.includes(lookup.service))) throw toError(lookup)
-    warnings.push(`${lookup.service} keeps its version, which may be outdated: ${lookup.problem}`)
+    draft.report({ kind: 'failed-lookup', service: lookup.service, problem: lookup.problem })
   }
 }
 

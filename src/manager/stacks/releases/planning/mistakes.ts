@@ -2,10 +2,8 @@
 import { ReleaseOrigin, ReleaseState, type Service } from '../../../../../proto/gen/objects.ts'
 import type { OpenPorts, DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
-import { shortCommit } from '../../../../shared/api-types/git.ts'
 import type { ReleaseProject } from '../../../../shared/api-types/releases.ts'
 import { hostsOf, listNewRoutedPorts, parseRoutes } from '../../../../shared/http-routes/index.ts'
-import { FIRST_DEPLOYMENT } from '../../../../shared/releases/consent.ts'
 import { listServices } from '../../../stack-index.ts'
 import type { Draft } from './draft.ts'
 import { contentOf, listReleases } from '../model/records.ts'
@@ -48,37 +46,39 @@ export function askAboutMistakes(
  * Asks if the first deployment of a stack changes its running services. `docker stack deploy` ignores many keys, or
  * reads them differently, so the same file may now publish a route or change a password.
  */
-function askAboutFirstDeployment({ writer: { view, stack }, changes, questions }: Draft): void {
+function askAboutFirstDeployment(draft: Draft): void {
+  const { view, stack } = draft.writer
   // Recorded releases may have displaced the last deployment from the history, but they carry its variables.
   const wasDeployed = listReleases(view, stack).some(
     (release) => release.origin === ReleaseOrigin.DEPLOY || contentOf(view, release).variablesJson !== undefined,
   )
-  const changed = changes.filter(({ Kind, Fields = [] }) => ['service', 'job'].includes(Kind) && Fields.length > 0)
+  const changed = draft.changes.filter(
+    ({ Kind, Fields = [] }) => ['service', 'job'].includes(Kind) && Fields.length > 0,
+  )
   if (wasDeployed || changed.length === 0) return
-  const differences = changed.map(({ Name, Fields = [] }) => `${Name} (${Fields.map(({ Field }) => Field).join(', ')})`)
-  const Text = `${stack} has not been deployed with essaim before, which reads a file as Docker Compose does. This would change ${differences.join(', ')}`
-  questions.push({ ID: FIRST_DEPLOYMENT, Text })
+  const services = changed.map(({ Name, Fields = [] }) => ({ name: Name, fields: Fields.map(({ Field }) => Field) }))
+  draft.report({ kind: 'first-deployment', stack, services })
 }
 
-function askAboutDirectory({ writer: { view, stack }, questions }: Draft, project: ReleaseProject): void {
+function askAboutDirectory(draft: Draft, project: ReleaseProject): void {
+  const { view, stack } = draft.writer
   const complete = listReleases(view, stack).filter(({ state }) => state === ReleaseState.COMPLETE)
   const [json] = complete.flatMap((release) => contentOf(view, release).projectJson ?? [])
   const running = json === undefined ? project : (JSON.parse(json) as ReleaseProject)
   if (isOtherProject(running, project)) {
-    const Text = `${stack} was deployed from the directory ${running.Folder}, and this one seems to be another project, which would replace it`
-    questions.push({
-      ID: 'other-project',
-      Text,
-      facts: [project.Folder, ...listServices(view, stack).map(nameOf).sort()],
+    draft.report({
+      kind: 'other-project',
+      stack,
+      directory: project.Folder,
+      runningDirectory: running.Folder,
+      services: listServices(view, stack).map(nameOf),
     })
     return
   }
   const release = complete.find(({ commit }) => commit !== '')
   if (release === undefined || !project.LacksCommit) return
-  const subject =
-    release.commitSubject === undefined ? '' : ` ("${release.commitSubject}" by ${release.commitAuthor ?? ''})`
-  const Text = `${stack} runs the commit ${shortCommit(release.commit)}${subject}, which this checkout lacks. Its changes would be lost, so pull or merge it first`
-  questions.push({ ID: 'missing-commit', Text })
+  const { commit, commitSubject: subject, commitAuthor: author = '' } = release
+  draft.report({ kind: 'missing-commit', stack, commit, subject, author })
 }
 
 /**
@@ -109,10 +109,10 @@ export function listRoutes(of: Service): readonly Route[] {
   )
 }
 
-function askAboutDomains({ writer, questions }: Draft, before: readonly Route[], after: readonly Route[]): void {
+function askAboutDomains(draft: Draft, before: readonly Route[], after: readonly Route[]): void {
   const listHosts = (routes: readonly Route[]): ReadonlySet<string> => new Set(routes.flatMap(({ hosts }) => hosts))
   for (const host of listHosts(before).difference(listHosts(after)))
-    questions.push({ ID: `lost-domain:${host}`, Text: `${writer.stack} would no longer have a route for ${host}` })
+    draft.report({ kind: 'lost-domain', stack: draft.writer.stack, host })
 }
 
 /**
@@ -120,7 +120,7 @@ function askAboutDomains({ writer, questions }: Draft, before: readonly Route[],
  * renamed service keeps running beside its successor.
  */
 function askAboutOldServices(
-  { questions }: Draft,
+  draft: Draft,
   desired: DesiredStack,
   before: readonly Route[],
   after: readonly Route[],
@@ -130,24 +130,20 @@ function askAboutOldServices(
   const added = after.filter(({ service, key }) => !known.has(`${service} ${key}`))
   const successors = new Map(added.map(({ service, key }) => [key, service]))
   const shared = after.filter(({ service, key }) => !inFile.has(service) && successors.has(key))
-  for (const [old, key] of new Map(shared.map((route) => [route.service, route.key]))) {
-    const Text = `${old} is not in the file, but would keep running, and get visitors of ${successors.get(key) ?? ''}; --prune removes it`
-    questions.push({ ID: `old-service:${old}`, Text })
-  }
+  const successorByService = new Map(shared.map(({ service, key }) => [service, successors.get(key) ?? '']))
+  for (const [service, successor] of successorByService) draft.report({ kind: 'old-service', service, successor })
 }
 
 /**
  * Asks if a route would lead to a port on which the running tasks do not listen. The new port applies to those tasks
  * immediately, so visitors would get errors long before the release notices.
  */
-function askAboutPorts({ writer: { view }, questions }: Draft, before: Service, openPorts: readonly OpenPorts[]): void {
+function askAboutPorts(draft: Draft, before: Service, openPorts: readonly OpenPorts[]): void {
+  const { view } = draft.writer
   const open = openPorts.find(({ serviceId }) => serviceId === before.id)?.ports
   if (open === undefined) return
   const added = listNewRoutedPorts(before.spec, view.get('service', before.id)?.spec)
   const closed = added.find((port) => !open.includes(port))
   if (closed === undefined) return
-  const name = nameOf(before)
-  const fact = open.length === 0 ? 'accept no connections from outside' : `listen on port ${Math.min(...open)}`
-  const Text = `a route of ${name} would lead to port ${closed}, but its running tasks ${fact}. Visitors would get status 503 until a task opens port ${closed}`
-  questions.push({ ID: `closed-port:${name}`, Text })
+  draft.report({ kind: 'closed-port', service: nameOf(before), port: closed, openPorts: open })
 }

@@ -48,7 +48,7 @@ export function planUnusedNetworks(draft: Draft, desired: DesiredStack): void {
     if (stackOfSpec(network.spec) !== stack || names.includes(Name)) continue
     const isUsed = [...view.servicesUsing('network', network.id)].length > 0
     if (!desired.prune) draft.reportLeftover('network', Name)
-    else if (isUsed) draft.warnings.push(`network ${Name} stays, because a service uses it`)
+    else if (isUsed) draft.report({ kind: 'kept-network', network: Name })
     else {
       draft.obsolete.push({ kind: 'network', id: network.id })
       draft.changes.push({ Action: 'remove', Kind: 'network', Name })
@@ -74,7 +74,7 @@ function checkSettings(draft: Draft, desired: NetworkSpec, found: Network): void
   const name = nameOf(found)
   const { [OWNER_LABEL]: _, ...foundLabels } = found.spec?.annotations?.labels ?? {}
   const labels = mapDifferences('labels', desired.annotations?.labels ?? {}, foundLabels)
-  if (labels.length > 0) draft.warnings.push(`network ${name} keeps its labels: ${labels.join('; ')}`)
+  if (labels.length > 0) draft.report({ kind: 'kept-network-labels', network: name, differences: labels })
   const settings = [...listDifferences(desired, found), ...listIpamDifferences(desired, found)]
   if (settings.length === 0) return
   throw failedPrecondition(

@@ -17,14 +17,15 @@ import { containIfNew } from '../../../stack-settings.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { describeStranding } from '../../../volumes/index.ts'
 import { restoresData } from '../../../../shared/api-types/release-texts.ts'
+import { assessEffects, type RiskQuestion } from '../../../../shared/risks/index.ts'
 import { listServices } from '../../../stack-index.ts'
 import { planConsent } from './consent.ts'
-import { planCopyStep } from '../running/copies.ts'
+import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { askAboutMistakes } from './mistakes.ts'
 import { planCodePoints } from './code-points.ts'
-import { listAliasWarnings } from './aliases.ts'
-import { listContainmentWarnings } from './containment.ts'
+import { listLostAliases } from './aliases.ts'
+import { listContainmentEffects } from './containment.ts'
 import { toDataRollbackSteps } from './data-rollback.ts'
 import { planData } from './data.ts'
 import { planExcludedNodes } from './excluded-nodes.ts'
@@ -44,7 +45,7 @@ import { planRollback } from './rollback.ts'
 import { planTakeovers } from './takeovers.ts'
 import { planApplication } from './variables/apply.ts'
 import { askAboutManualChanges } from './variables/manual-changes.ts'
-import { planVariables, TOO_LARGE } from './variables/plan.ts'
+import { planVariables } from './variables/plan.ts'
 import { actorOf, type Writer } from '../model/writes.ts'
 
 /** These limits bound the time for which planning blocks the leader. */
@@ -87,9 +88,9 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   if (deployer !== undefined) actForStack({ user: deployer, facts: view, images: [] }, stack)
   if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')
   const draft = new Draft(writer, [...context.images], target.$case, context.samples)
-  draft.warnings.push(...request.warnings)
+  for (const text of request.warnings) draft.report({ kind: 'request-warning', text })
   if (request.confirmed.includes(SKIP_TRAFFIC_CHECK)) {
-    draft.notes.push(`--${SKIP_TRAFFIC_CHECK}: only the health of the tasks is checked, not their responses`)
+    draft.report({ kind: 'skipped-traffic-check' })
   }
   if (target.$case === 'variables') {
     const { changed: sent } = target.value
@@ -100,7 +101,6 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   if (target.$case === 'desired') {
     const desired = target.value
     containIfNew(view, stack)
-    draft.questions.push(...desired.questions.map(({ id, text }) => ({ ID: id, Text: text })))
     draft.dataFrom = desired.dataFrom
     planVariables(draft, desired)
     const homes = planHostDirectories(draft, desired, request.hostPaths)
@@ -115,7 +115,7 @@ function planStack(draft: Draft, request: ReleaseRequest, desired: DesiredStack,
   const { view, stack, number, deployerId } = draft.writer
   validate(draft, desired, draft.kind === 'desired')
   if (deployerId === '') planTakeovers(draft, desired)
-  const checkRoutes = watchRoutes(draft.writer)
+  const listRouteEffects = watchRoutes(draft.writer)
   planNetworks(draft, desired)
   const files = planFiles(draft, desired)
   planAdoptions(draft, desired)
@@ -134,14 +134,15 @@ function planStack(draft: Draft, request: ReleaseRequest, desired: DesiredStack,
   if (draft.kind === 'variables') askAboutManualChanges(draft, existing)
   askAboutStrandedVolumes(draft, services)
   planExcludedNodes(draft, services)
-  draft.warnings.push(...existing.flatMap((service) => listAliasWarnings(view, service)))
-  draft.warnings.push(...listContainmentWarnings(view, existing, services))
+  draft.report(...existing.flatMap((service) => listLostAliases(view, service)))
+  draft.report(...listContainmentEffects(view, existing, services))
   if (rollbackTo === 0) askAboutMistakes(draft, desired, existing, request.openPorts)
   const updated = steps.flatMap(({ kind, name }) =>
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
   )
-  draft.warnings.push(...checkRoutes(), ...routeWarnings(view, ...updated))
-  const { changes: Changes, created, obsolete, preparations, restored, notes } = draft
+  draft.report(...listRouteEffects())
+  for (const text of routeWarnings(view, ...updated)) draft.report({ kind: 'route-warning', text })
+  const { changes: Changes, created, obsolete, preparations, restored } = draft
   const content = withVariables(draft, {
     ...ReleaseContent.create(),
     ...{ services, networks: listNetworks(view, services), sources: desired.sources, created, obsolete },
@@ -156,10 +157,13 @@ function planStack(draft: Draft, request: ReleaseRequest, desired: DesiredStack,
       `the specs and files of a release may have ${MAX_CONTENT_BYTES >> 10} KiB; ${advice}`,
     )
   }
-  const { missingToken: Token, acceptedRisks } = planConsent(view, request, draft.questions)
-  const Questions = draft.questions.map(({ ID, Text }) => ({ ID, Text }))
-  const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, draft.questions]))
-  const shown = { Digest, Changes, Warnings: [...new Set([...draft.warnings, ...draft.notes])], Questions, Token }
+  const { questions: ownQuestions, warnings: Warnings, notes } = assessEffects(draft.effects)
+  const questions = [...listClientQuestions(desired), ...ownQuestions]
+  const { missingToken: Token, acceptedRisks } = planConsent(view, request, questions)
+  const Questions = questions.map(({ ID, Risk, Text }) => ({ ID, Text, ...(Risk !== undefined && { Risk }) }))
+  const asked = questions.map(({ ID, Text, facts }) => ({ ID, Text, facts }))
+  const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, asked]))
+  const shown = { Digest, Changes, Warnings, Questions, Token }
   return {
     number,
     rollbackTo,
@@ -178,6 +182,11 @@ function planStack(draft: Draft, request: ReleaseRequest, desired: DesiredStack,
   }
 }
 
+/** The client has already applied the table to the effects that only it can see. Version 0.4 names no risks. */
+function listClientQuestions({ questions }: DesiredStack): readonly RiskQuestion[] {
+  return questions.map(({ id, risk, text }) => ({ ID: id, ...(risk !== undefined && { Risk: risk }), Text: text }))
+}
+
 /**
  * The dashboard takes Dockerfiles from an earlier release, and its user cannot review them. In a delegated stack, such
  * a build could read the files that this user has uploaded.
@@ -192,11 +201,12 @@ function requireNoCopiedBuilds({ writer }: Draft, { inputsFrom }: DesiredStack, 
 /**
  * Adds the variable record to the content. If it does not fit, warns instead, so that the stack can still be deployed.
  */
-function withVariables({ variables, warnings }: Draft, content: ReleaseContent): ReleaseContent {
+function withVariables(draft: Draft, content: ReleaseContent): ReleaseContent {
+  const { variables } = draft
   if (variables === undefined) return content
   const whole = { ...content, variablesJson: JSON.stringify(variables) }
   if (sizeOf(whole) <= MAX_CONTENT_BYTES) return whole
-  warnings.push(TOO_LARGE)
+  draft.report({ kind: 'unrecorded-variables' })
   return content
 }
 
@@ -254,12 +264,11 @@ export function listNetworks(view: ReadView, services: readonly ReleaseService[]
  * Asks if new constraints move a service to where its volume cannot follow. The orchestrator would stop the task
  * anyway, so the service would be down.
  */
-function askAboutStrandedVolumes({ writer, questions }: Draft, services: readonly ReleaseService[]): void {
+function askAboutStrandedVolumes(draft: Draft, services: readonly ReleaseService[]): void {
   for (const { name, before, spec } of services) {
-    const cause = describeStranding(writer.view, before, writer.nowMs)
-    if (cause === undefined) continue
-    // The token must not cover the text: it may mention free disk space, which differs on a retry.
-    const facts = spec?.task?.placement?.constraints ?? []
-    questions.push({ ID: `stranded:${name}`, Text: `${name} would be down, because ${cause}`, facts })
+    const reason = describeStranding(draft.writer.view, before, draft.writer.nowMs)
+    if (reason === undefined) continue
+    const constraints = spec?.task?.placement?.constraints ?? []
+    draft.report({ kind: 'stranded', service: name, reason, constraints })
   }
 }

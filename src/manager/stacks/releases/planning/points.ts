@@ -1,7 +1,6 @@
 /** Decides which volumes get a restore point in a release, and tells the user which get none. */
 import { MountType, PointFailure, ReleasePoint, StepKind } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep, Volume } from '../../../../../proto/gen/objects.ts'
-import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import { findPointObstacle, isAwaited, POINTS_LABEL, type PointObstacle } from '../../../volumes/index.ts'
 import { isOtherServer } from '../model/databases.ts'
@@ -144,13 +143,9 @@ function reportUnmanaged(draft: Draft, risk: Risk): void {
   }
 }
 
-function reportNoPoint({ warnings }: Draft, policy: PointPolicy, subject: string, reason: string): void {
-  if (policy === 'required')
-    throw failedPrecondition(
-      'no-restore-point',
-      `the label ${POINTS_LABEL} requires a restore point of ${subject}, but ${reason}`,
-    )
-  warnings.push(`${subject} gets no restore point, because ${reason}`)
+function reportNoPoint(draft: Draft, policy: PointPolicy, subject: string, reason: string): void {
+  if (policy === 'required') draft.report({ kind: 'no-restore-point', subject, reason, label: POINTS_LABEL })
+  else draft.report({ kind: 'skipped-restore-point', subject, reason })
 }
 
 /** Adds the step that makes the points, if there are any to make. */

@@ -2,15 +2,13 @@
 import type { PortConfig, ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { describeExposure, type ExposedPort } from '../../../../shared/problems/index.ts'
+import { shortenOpenings } from '../../../../shared/risks/effects/access.ts'
 import { formatPort, isAccepted, listExposedPorts, listPublicPorts } from '../../../exposed-ports.ts'
 import { hasRoutes, isOnHostNetwork } from '../../../http-services.ts'
 import { listServices } from '../../../stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from './draft.ts'
 import { listRoutes } from './mistakes.ts'
-
-/** A range of ports can have thousands. */
-const MAX_LISTED = 20
 
 /**
  * Adds the openings to the plan's changes, and the questions. Returns the services with the ports that are accepted
@@ -36,7 +34,7 @@ export function planPorts(
 
   const exposed = listExposedPorts(view, services)
   const opened = exposed.filter(({ service, port }) => isNew(service, port))
-  for (const [name, own] of Map.groupBy(opened, ({ service }) => nameOf(service))) ask(draft, name, own)
+  for (const [name, own] of Map.groupBy(opened, ({ service }) => nameOf(service))) reportExposure(draft, name, own)
   const accepted = exposed.filter((port) => opened.includes(port) || existing.some((old) => isAccepted(old, port)))
   return entries.map((entry) => {
     const own = accepted.filter(({ service }) => nameOf(service) === entry.name)
@@ -78,20 +76,18 @@ function addOpenings({ changes }: Draft, service: Service, openings: readonly st
   const index = changes.findIndex(({ Kind, Name }) => ['service', 'job'].includes(Kind) && Name === nameOf(service))
   const change = changes[index]
   if (change === undefined || openings.length === 0) return
-  const Fields = shorten(openings).map((After) => ({ Field: 'opens', After }))
+  const Fields = shortenOpenings(openings).map((After) => ({ Field: 'opens', After }))
   changes[index] = { ...change, Fields: [...(change.Fields ?? []), ...Fields] }
 }
 
-const shorten = (items: readonly string[]): readonly string[] =>
-  items.length > MAX_LISTED ? [...items.slice(0, MAX_LISTED), `${items.length - MAX_LISTED} more`] : items
-
-function ask({ questions, isRollback }: Draft, service: string, ports: readonly ExposedPort[]): void {
+function reportExposure(draft: Draft, service: string, ports: readonly ExposedPort[]): void {
   const [first] = ports
   if (first === undefined) return
-  const names = ports.map(({ name }) => name)
-  const advice = isRollback
-    ? ''
-    : `. Services of the stack need no published port; for programs on the nodes, write ${first.safe}`
-  const Text = `publishing ${shorten(names).join(', ')} ${describeExposure(first)}${advice}`
-  questions.push({ ID: `exposed-port:${service}`, Text, facts: names })
+  draft.report({
+    kind: 'exposed-port',
+    service,
+    ports: ports.map(({ name }) => name),
+    consequence: describeExposure(first),
+    safeForm: draft.isRollback ? undefined : first.safe,
+  })
 }

@@ -34,19 +34,13 @@ export function listPossibleBackends(
  * returns with a new address, and nginx resolves a name only once.
  * @param changing the names of the services whose tasks the release stops
  */
-export function askAboutUsedServices(
-  { writer: { view, stack }, questions }: Draft,
-  pruned: readonly Service[],
-  changing: readonly string[],
-): void {
+export function askAboutUsedServices(draft: Draft, pruned: readonly Service[], changing: readonly string[]): void {
+  const { view, stack } = draft.writer
   if (pruned.length === 0) return
   for (const client of listServices(view, stack).filter((each) => !changing.includes(nameOf(each)))) {
     const tasks = [...view.tasks({ serviceId: client.id })].filter(isServing)
     const usedIds = new Set(tasks.flatMap(({ status }) => status?.links?.serviceIds ?? []))
     for (const name of pruned.filter(({ id }) => usedIds.has(id)).map(nameOf))
-      questions.push({
-        ID: `used-service:${name}`,
-        Text: `${name} would be removed, but ${nameOf(client)} connects to it, and does not change`,
-      })
+      draft.report({ kind: 'used-service', service: name, client: nameOf(client) })
   }
 }

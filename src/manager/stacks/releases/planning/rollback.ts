@@ -6,6 +6,7 @@ import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { isPlaceholder } from '../../../../shared/releases/built-images.ts'
 import { failedPrecondition, notFound } from '../../../../shared/base/errors.ts'
 import { ownerOf } from '../../../../shared/base/stack-labels.ts'
+import { describeUnreadableFiles } from '../../../../shared/risks/effects/databases.ts'
 import { loginFor } from '../../../control/services.ts'
 import { isSameService } from '../../../task-rules/same-spec.ts'
 import { isSetup } from '../../../task-rules/setup.ts'
@@ -51,7 +52,8 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const oldVariables = request.oldVariables === true
   const chosen = chooseTarget(draft, number, oldVariables)
   const target = request.data ? planDataRollback(draft, chosen, request.keep) : chosen
-  if (!request.data) draft.notes.push(...describeSchemaDifferences(view, target))
+  if (!request.data)
+    for (const text of describeSchemaDifferences(view, target)) draft.report({ kind: 'remaining-migration', text })
   const content = contentOf(view, target)
   const earlier = listRestored(draft, target)
   const { entries: restored, payloads } = planRollbackValues(draft, target, earlier, oldVariables)
@@ -119,28 +121,30 @@ function refuseSameCode(draft: Draft, target: Release, entries: readonly Entry[]
 }
 
 /** Asks before a rollback to an incomplete release, because users misread "rollback 5" as "undo release 5". */
-function askAboutIncomplete({ questions }: Draft, { number, state }: Release): void {
+function askAboutIncomplete(draft: Draft, { number, state }: Release): void {
   if (state === ReleaseState.COMPLETE) return
-  const what = `release ${number} ${state === ReleaseState.FAILED ? 'has failed' : 'has not completed'}`
-  const Text = `${what}. A rollback to it does not undo it, but deploys it again, and runs none of its migrations`
-  questions.push({ ID: 'incomplete-release', Text })
+  draft.report({ kind: 'incomplete-release', release: number, hasFailed: state === ReleaseState.FAILED })
 }
 
 /**
  * Asks if the rollback would return to an older release than the user probably expects. After a failure, users often
  * run `rollback` although the release has already rolled back automatically.
  */
-function askAboutSecondStep({ writer: { view, stack }, questions }: Draft, target: Release): void {
+function askAboutSecondStep(draft: Draft, target: Release): void {
+  const { view, stack } = draft.writer
   const [newest, ...earlier] = listReleases(view, stack)
   const running = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
   const hasRolledBack = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
   const hasOnlyNewValues = newest?.origin === ReleaseOrigin.VARIABLES
   if (!(hasRolledBack || hasOnlyNewValues) || running === undefined || running.number === target.number) return
-  const why = hasRolledBack
-    ? `has not completed, and ${stack} already runs release ${running.number} again`
-    : 'has changed only secrets, which only --old-variables takes back'
-  const Text = `release ${newest.number} ${why}. This rollback goes further back, to release ${target.number}`
-  questions.push({ ID: 'further-back', Text, facts: [target.number] })
+  draft.report({
+    kind: 'further-back',
+    stack,
+    newest: newest.number,
+    running: running.number,
+    target: target.number,
+    hasRolledBack,
+  })
 }
 
 /** With `oldVariables`, even the running release is a target, if the stack has stored other values since. */
@@ -225,13 +229,9 @@ function keepDatabaseFiles(draft: Draft, entries: readonly Entry[]): readonly En
     const service = findService(view, stack, entry.name)
     const loss = service && describeLostDatabase(view, service, entry.spec)
     if (service?.spec === undefined || loss === undefined) return entry
-    reportKept(draft, entry, `it ${loss}`)
+    draft.report({ kind: 'kept-database', service: entry.name, reason: `it ${loss}` })
     return { ...entry, spec: service.spec }
   })
-}
-
-function reportKept({ warnings }: Draft, { name }: Entry, risk: string): void {
-  warnings.push(`the database ${name} stays as it is: ${risk}; --older-databases changes it too`)
 }
 
 /**
@@ -261,14 +261,16 @@ function planDatabases(
     )
     if (last === undefined || !isOther(last) || compareImages(entry.spec, last) === 'newer') return entry
     if (returnsToItsFiles(view, entry.spec, last)) return entry
-    const risk = `${formatImage(entry.spec)} may not be able to read files that ${formatImage(last)} has opened`
+    const image = formatImage(entry.spec)
+    const lastImage = formatImage(last)
     if (olderDatabases) {
-      draft.questions.push({ ID: `older-database:${entry.name}`, Text: `${entry.name}: ${risk}, and may corrupt them` })
+      draft.report({ kind: 'rolled-back-database', service: entry.name, image, lastImage })
       return entry
     }
-    if (nameOf({ spec: last }) !== entry.name || !running.includes(last))
-      throw refuse(target, `${risk}; --older-databases starts ${entry.name} all the same`)
-    reportKept(draft, entry, risk)
+    const reason = describeUnreadableFiles(image, lastImage)
+    const canKeepRunning = nameOf({ spec: last }) === entry.name && running.includes(last)
+    if (!canKeepRunning) throw refuse(target, `${reason}; --older-databases starts ${entry.name} all the same`)
+    draft.report({ kind: 'kept-database', service: entry.name, reason })
     return { ...entry, spec: last }
   })
 }

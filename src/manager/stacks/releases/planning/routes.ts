@@ -2,9 +2,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import { Service } from '../../../../../proto/gen/objects.ts'
 import { maySee } from '../../../../shared/access/index.ts'
-import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { wantsRoutes } from '../../../../shared/http-routes/index.ts'
 import type { RouteConflict } from '../../../../shared/problems/index.ts'
+import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import { findRouteConflicts, SHARED_ROUTE_LABEL } from '../../../route-conflicts.ts'
 import { defineSelection, type ReadView } from '../../../store/index.ts'
 import { contentOf, findService, isDrivenByLeader } from '../model/records.ts'
@@ -14,28 +14,30 @@ const keyOf = ({ services }: RouteConflict): string => services.map(({ name, rul
 
 /**
  * Records the current route conflicts. They cause only warnings, so that an affected stack can still be deployed.
- * @returns a function to call after the changes. It returns the warnings, or throws failed-precondition
- * `route-conflict` for a new conflict
+ * @returns a function to call after the changes. It returns an effect for each conflict, old or new
  */
-export function watchRoutes(writer: Writer): () => readonly string[] {
+export function watchRoutes(writer: Writer): () => readonly ReleaseEffect[] {
   const { view, stack } = writer
   const find = (): readonly RouteConflict[] => findRouteConflicts(view, listComingRoutes(view), stack)
   const known = new Set(find().map(keyOf))
-  return () =>
-    find().flatMap((conflict) => {
-      const own = conflict.services.find((each) => each.stack === stack)
-      const other = conflict.services.find((each) => each !== own)
-      if (own === undefined || other === undefined || own.hasLost) return []
-      const rival = maySee(actorOf(writer).user, other.stack) ? `the service ${other.name}` : 'another stack'
-      const advice = `change its rule, or add the label ${SHARED_ROUTE_LABEL}=true if that is intended`
-      const text = `service ${own.name} and ${rival} compete for the requests of ${own.rule}; ${advice}`
-      // A deployer's route blocks an admin's release only if its host was granted by exact name.
-      const isOverruled = other.hasLost || (other.confined && own.host === '')
-      const grant = `; or take the host from that stack, with "essaim stack revoke ${other.stack} --domain ${other.host}"`
-      const remedy = other.confined && writer.deployerId === '' ? grant : ''
-      if (!isOverruled && !known.has(keyOf(conflict))) throw failedPrecondition('route-conflict', text + remedy)
-      return other.hasLost ? `service ${own.name} takes ${other.host} from ${rival}` : text
-    })
+  return () => find().flatMap((conflict) => toEffect(writer, conflict, known.has(keyOf(conflict))) ?? [])
+}
+
+function toEffect(writer: Writer, { services }: RouteConflict, existedBefore: boolean): ReleaseEffect | undefined {
+  const own = services.find(({ stack }) => stack === writer.stack)
+  const other = services.find((each) => each !== own)
+  if (own === undefined || other === undefined || own.hasLost) return undefined
+  const rival = maySee(actorOf(writer).user, other.stack) ? other.name : undefined
+  if (other.hasLost) return { kind: 'taken-host', service: own.name, host: other.host, rival }
+
+  const competition = { service: own.name, rule: own.rule, rival, label: SHARED_ROUTE_LABEL }
+  // A deployer's route blocks an admin's release only if its host was granted by exact name.
+  const isOverruled = other.confined && own.host === ''
+  if (isOverruled || existedBefore) return { kind: 'tolerated-route-conflict', ...competition }
+
+  const mayRevoke = other.confined && writer.deployerId === ''
+  const revocableGrant = mayRevoke ? { stack: other.stack, host: other.host } : undefined
+  return { kind: 'route-conflict', ...competition, revocableGrant }
 }
 
 const listDrivenByLeader = defineSelection('release', isDrivenByLeader)

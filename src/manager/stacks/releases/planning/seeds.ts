@@ -1,7 +1,6 @@
 /** Asks before a release writes the project's files over those of tasks. See docs/design/volumes.md#seeds. */
 import type { Mount_Seed as Seed, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import type { SeedChange } from '../../../../../proto/gen/releases.ts'
-import { SEED_DIRECTORY } from '../../../../shared/api-types/seeds.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { Draft } from './draft.ts'
 
@@ -32,33 +31,23 @@ export function planSeeds(
     const fitting = exact.length > 0 ? exact : ofVolume.filter(({ image }) => image === '')
     askAboutFiles(draft, volume, seed, fitting)
     if (ofVolume.some(({ isUnknown }) => isUnknown))
-      draft.warnings.push(
-        `a node has not said whether tasks have changed the files of ${seed.directory}; ${keeps(volume)}`,
-      )
+      draft.report({ kind: 'unchecked-files', volume, directory: seed.directory })
     for (const { name } of services.filter(({ isLeftover, spec }) => isLeftover && seedsOf(spec).has(volume)))
-      draft.warnings.push(
-        `each start of ${name} brings the earlier files of ${seed.directory} back; --prune removes it`,
-      )
+      draft.report({ kind: 'returning-files', service: name, directory: seed.directory })
   }
 }
-
-const keeps = (volume: string): string => `their versions are kept in ${SEED_DIRECTORY} of the volume ${volume}`
 
 function askAboutFiles(draft: Draft, volume: string, seed: Seed, changes: readonly SeedChange[]): void {
   const { directory, image, untracked } = seed
   const conflicts = formatPaths(changes.map(({ conflicts: paths, conflictCount }) => [paths, conflictCount]))
-  const verb = image === '' || changes.every(({ isExact }) => isExact) ? 'changes' : 'may change'
-  if (conflicts !== '')
-    draft.questions.push({
-      ID: `changed-files:${volume}`,
-      Text: `tasks have changed files of ${directory} that this release ${verb} too: ${conflicts}. The project's versions replace them, and ${keeps(volume)}`,
-    })
+  const isCertain = image === '' || changes.every(({ isExact }) => isExact)
+  if (conflicts !== '') draft.report({ kind: 'changed-files', volume, directory, files: conflicts, isCertain })
   const deleted = formatPaths(changes.map(({ deleted: paths, deletedCount }) => [paths, deletedCount]))
   if (deleted === '' || draft.isRollback) return
-  const Text = `${directory} lacks files that an earlier release has sent, so they are deleted from ${volume}: ${deleted}`
   // They may only be missing on this client.
-  if (image === '') draft.questions.push({ ID: `deleted-files:${volume}`, Text })
-  else if (untracked === 'ship' && changes.every(({ isExact }) => isExact)) draft.warnings.push(Text)
+  if (image === '') draft.report({ kind: 'deleted-files', volume, directory, files: deleted })
+  else if (untracked === 'ship' && changes.every(({ isExact }) => isExact))
+    draft.report({ kind: 'deleted-shipped-files', volume, directory, files: deleted })
 }
 
 /** Merges the lists of several nodes. Each has only its first paths, and their full number. */

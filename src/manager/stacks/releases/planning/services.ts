@@ -7,8 +7,9 @@ import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { findAdminsAccess, imagesIn, keepAdminSettings, nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseChange } from '../../../../shared/api-types/releases.ts'
 import { isPlaceholder } from '../../../../shared/releases/built-images.ts'
-import { failedPrecondition, invalidArgument, naming } from '../../../../shared/base/errors.ts'
+import { invalidArgument, naming } from '../../../../shared/base/errors.ts'
 import { COMPOSE_STARTS_LEVEL } from '../../../../shared/base/feature-level.ts'
+import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import { planBuilds, provenImages, withImages } from '../../images/index.ts'
 import { hasRoutes } from '../../../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../../../task-rules/same-spec.ts'
@@ -91,7 +92,7 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
   )
   const outcomes = tryAll(draft, sortServices(all, needs), builds, files)
   const written = chooseWritten(draft, desired, outcomes)
-  checkMovingJobs(written, movers)
+  checkMovingJobs(draft, written, movers)
   draft.changes.push(...written.flatMap(({ change }) => change ?? []))
   const replaced = written.filter(({ startsTasks }) => startsTasks).map(({ entry }) => entry.name)
   askAboutUsedServices(draft, needed, [...replaced, ...removed.map(nameOf)])
@@ -150,14 +151,13 @@ function listMovers(view: ReadView, all: readonly DesiredService[]): Movers {
  * Refuses to replace a service's tasks while a volume that it shares with a job must move. The service cannot wait for
  * that job, so its new version could start before the migration.
  */
-function checkMovingJobs(written: readonly Outcome[], movers: Movers): void {
+function checkMovingJobs(draft: Draft, written: readonly Outcome[], movers: Movers): void {
   for (const { entry, replacesTasks } of written) {
     const job = written.find(
       (other) => runsOnce(other.entry.spec) && movers.get(entry.name)?.includes(other.entry.name),
     )
     if (job === undefined || runsOnce(entry.spec) || !replacesTasks) continue
-    const problem = `${entry.name} and the job ${job.entry.name} share a volume that must move to another node`
-    throw failedPrecondition('move-with-job', `${problem}; deploy the new constraints first, without other changes`)
+    draft.report({ kind: 'move-with-job', service: entry.name, job: job.entry.name })
   }
 }
 
@@ -249,7 +249,7 @@ function checkMemory(draft: Draft, outcome: Outcome): Outcome {
   if (!replacesTasks || service === undefined || !isStartFirst(service)) return outcome
   const shortage = draft.memory.claim(service)
   if (shortage === undefined || entry.hasOrder) return outcome
-  draft.notes.push(shortage)
+  draft.report({ kind: 'memory-shortage', text: shortage })
   return { ...outcome, entry: { ...entry, lacksMemory: true } }
 }
 
@@ -275,7 +275,8 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
     mayExit: (view.cluster()?.featureLevel ?? 0) >= COMPOSE_STARTS_LEVEL ? sent.mayExit : undefined,
     wasDatabase: current !== undefined && runsDatabase(view, current),
   }
-  draft.warnings.push(...warnings, ...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
+  for (const text of warnings) draft.report({ kind: 'service-warning', text })
+  draft.report(...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
   const Kind = runsOnce(entry.spec) ? 'job' : 'service'
   const about = { Action: Kind === 'job' ? 'run' : current ? 'update' : 'create', Kind, Name: entry.name } as const
   if (current?.spec === undefined) {
@@ -285,7 +286,7 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
   const Fields = listFieldChanges(view, current.spec, entry.spec, listSecretValues(view, stack)).map((field) =>
     isPlaceholder(field.After ?? '') ? { ...field, After: '(a new build)' } : field,
   )
-  if (entry.wasDatabase) draft.warnings.push(...listIgnoredPasswords(entry.name, Fields))
+  if (entry.wasDatabase) draft.report(...listIgnoredPasswords(entry.name, Fields))
   const { Effect, ...effects } = describeEffect(view, current, service)
   const hasNewLogin = containerOf(current.spec)?.registryAuth !== containerOf(entry.spec)?.registryAuth
   const isSame = isSameService(current.spec, entry.spec)
@@ -297,12 +298,10 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
 /** The official images read these variables only when they create the database. */
 const FIRST_PASSWORD = /^environment\.((?:POSTGRES|MYSQL|MARIADB|MONGO_INITDB)_(?:ROOT_)?PASSWORD)$/
 
-const listIgnoredPasswords = (name: string, fields: readonly { readonly Field: string }[]): readonly string[] =>
+const listIgnoredPasswords = (name: string, fields: readonly { readonly Field: string }[]): readonly ReleaseEffect[] =>
   fields
     .flatMap(({ Field }) => FIRST_PASSWORD.exec(Field)?.[1] ?? [])
-    .map(
-      (variable) => `${name}: an existing database ignores a new ${variable}; change the password in the database too`,
-    )
+    .map((variable) => ({ kind: 'ignored-password', service: name, variable }))
 
 const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }
 
@@ -335,20 +334,18 @@ function describeEffect(view: ReadView, current: Service, next: Service) {
  * Warns about tasks that cannot be placed. This is not an error, because a node may join or get its label while the
  * release runs.
  */
-function checkPlacement(view: ReadView, { name, spec }: DesiredService): readonly string[] {
+function checkPlacement(view: ReadView, { name, spec }: DesiredService): readonly ReleaseEffect[] {
   const nodes = [...view.list('node')].filter((node) => belongsOn(spec.task, node))
-  if (nodes.length === 0) return [`no node meets the constraints of ${name}, so its tasks cannot start`]
+  if (nodes.length === 0) return [{ kind: 'no-suitable-node', service: name }]
   const paused =
     spec.mode?.mode?.$case === 'global'
       ? nodes.filter((node) => node.spec?.availability === NodeAvailability.PAUSE)
       : []
-  return paused.map(
-    (node) => `${name} gets no new task on the node ${node.description?.hostname ?? node.id} while that is paused`,
-  )
+  return paused.map((node) => ({ kind: 'paused-node', service: name, node: node.description?.hostname ?? node.id }))
 }
 
-/** Returns a warning for each local volume whose driver options change. */
-function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec): readonly string[] {
+/** Returns an effect for each local volume whose driver options change. */
+function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec): readonly ReleaseEffect[] {
   const optionsOf = (of: ServiceSpec | undefined) =>
     new Map(
       (containerOf(of)?.mounts ?? [])
@@ -361,7 +358,7 @@ function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec):
   const old = optionsOf(before)
   return [...optionsOf(spec)]
     .filter(([name, options]) => old.has(name) && !isDeepStrictEqual(old.get(name), options))
-    .map(([name]) => `volume ${name} has other driver_opts than before; nodes that already have it keep the old ones`)
+    .map(([volume]) => ({ kind: 'kept-driver-options', volume }))
 }
 
 /** Returns the services that get a step. Also removes the temporary `pre_start` jobs from the draft. */
@@ -378,9 +375,7 @@ function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: reado
     if (dataFrom !== '') return true
     const undone = missing.find(({ name }) => name === entry.name)
     if (undone !== undefined) {
-      draft.warnings.push(
-        `${entry.name} runs with the code of this release, because a restore has undone the run of ${formatRun(undone)}`,
-      )
+      draft.report({ kind: 'repeated-job', job: entry.name, undoneRun: formatRun(undone) })
       return true
     }
     if (entry.preStartOf !== '')
@@ -402,7 +397,7 @@ function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: reado
 function warnOfFailures(draft: Draft, service: Service): void {
   const { ready, desired } = observe(draft.writer.view, service)
   if (ready < desired && service.jobStatus === undefined)
-    draft.warnings.push(`service ${nameOf(service)} is unchanged, but only ${ready} of its ${desired} tasks run`)
+    draft.report({ kind: 'failing-service', service: nameOf(service), ready, desired })
 }
 
 const toWrite = ({ entry: { name }, current, startsTasks }: Outcome) => ({

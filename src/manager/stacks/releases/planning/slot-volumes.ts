@@ -45,8 +45,7 @@ export function planAdoptions(draft: Draft, { services }: DesiredStack): void {
         adoptVolumes({ view: whole, random, nowMs }, current.id, paths),
       )
     } else {
-      const Text = `${name} would lose its present files in ${paths.join(', ')}, because ${obstacle}`
-      draft.questions.push({ ID: `anonymous-data:${name}`, Text })
+      draft.report({ kind: 'anonymous-data', service: name, paths, reason: obstacle })
     }
   }
 }
@@ -63,16 +62,13 @@ export function planSlotVolumes(draft: Draft, entry: Entry): Entry {
   const volumes = known ?? predictVolumes(view, entry, current ?? findOriginal(draft, entry))
   const paths = choosePaths(view, current, entry.spec, volumes)
   if (!hasSlotVolumes(view)) {
-    const until = 'until the upgrade of the cluster is finished'
     if (paths.data.length > 0)
-      draft.warnings.push(`each new task of ${entry.name} gets an empty ${paths.data.join(' and ')}, ${until}`)
+      draft.report({ kind: 'anonymous-volumes-unsupported', service: entry.name, paths: paths.data })
     return { ...entry, imageVolumes: undefined, dockerfile: undefined }
   }
   reportChanges(draft, entry.spec, current, paths)
   if (volumes.length >= MAX_IMAGE_VOLUMES)
-    draft.warnings.push(
-      `${entry.name} keeps only ${MAX_IMAGE_VOLUMES} volumes of its image; each update empties any after ${volumes.at(-1)}, unless its file lists them`,
-    )
+    draft.report({ kind: 'too-many-image-volumes', service: entry.name, limit: MAX_IMAGE_VOLUMES, keptPaths: volumes })
   const image = imageOf(entry.spec)
   // Without a digest, the same name may mean another image in the next task.
   const imageVolumes = known && image.includes('@') ? { image, paths: known } : entry.imageVolumes
@@ -175,11 +171,7 @@ function askAboutHiddenFiles(draft: Draft, entry: Entry, current: Service | unde
   const asked = paths
     .filter((path) => !settled.has(path))
     .filter((path) => destinations.some((each) => mayWriteTo(each, path)) && hasVolumeAt(view, spec, path))
-  if (asked.length > 0) {
-    const problem = `${name} keeps its files in ${asked.join(', ')}, so it would not see what the new build copies there`
-    const fix = `To get the files of each build instead, add ${SCRATCH_LABEL}=${asked.join()} to deploy.labels`
-    draft.questions.push({ ID: `hidden-files:${name}`, Text: `${problem}. ${fix}` })
-  }
+  if (asked.length > 0) draft.report({ kind: 'hidden-files', service: name, paths: asked })
   const values = paths.filter((path) => asked.includes(path) || accepted.includes(path))
   return { ...entry, hidingPaths: values.length > 0 ? { values } : undefined }
 }

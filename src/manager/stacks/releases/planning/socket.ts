@@ -25,15 +25,10 @@ export function planSocket(draft: Draft, desired: DesiredStack, homes: readonly 
   const users = desired.services.filter((entry) => getsSocket(draft.writer, entry))
   if (users.length === 0) return desired
   const newUsers = users.filter((entry) => !listRunningBinds(draft.writer, entry).includes(ESSAIM_SOCKET))
-  for (const { name } of newUsers) {
-    const Text = `${name} would get Essaim's socket in place of Docker's. That makes it root on the cluster, also with :ro`
-    draft.questions.push({ ID: `socket:${name}`, Text })
-  }
+  for (const { name } of newUsers) draft.report({ kind: 'socket', service: name })
   const isPlaced = desired.services.some(({ spec }) => hasPlacement(spec))
   const node = isPlaced ? undefined : chooseNode(draft, desired, homes)
-  if (isPlaced)
-    for (const { name } of newUsers)
-      draft.warnings.push(`${name} sees only the containers of its own node, unless it reads services from a manager`)
+  if (isPlaced) for (const { name } of newUsers) draft.report({ kind: 'socket-of-one-node', service: name })
   const services = desired.services.map((entry) => {
     const spec = entry.spec && users.includes(entry) ? withSocket(entry.spec) : entry.spec
     return { ...entry, spec: spec && node ? withConstraint(spec, toNodeConstraint(node)) : spec }
@@ -78,11 +73,8 @@ function hasPlacement(spec: ServiceSpec | undefined): boolean {
  * Returns the stack's node, unless that is drained or gone. Otherwise prefers the node with most of its volumes, then
  * with most of its tasks, and then a manager. Returns undefined if no node suits all services.
  */
-function chooseNode(
-  { writer: { view, stack }, notes }: Draft,
-  { services }: DesiredStack,
-  homes: readonly Node[],
-): Node | undefined {
+function chooseNode(draft: Draft, { services }: DesiredStack, homes: readonly Node[]): Node | undefined {
+  const { view, stack } = draft.writer
   const running = listServices(view, stack)
   const suitable = [...view.list('node')].filter(
     (node) => services.every(({ spec }) => belongsOn(spec?.task, node)) && homes.every(({ id }) => id === node.id),
@@ -104,9 +96,6 @@ function chooseNode(
         Number(b.role === NodeRole.MANAGER) - Number(a.role === NodeRole.MANAGER) ||
         (a.id < b.id ? -1 : 1),
     )
-  if (best !== undefined)
-    notes.push(
-      `${stack} stays on the node ${best.description?.hostname ?? best.id}, because Docker's socket shows only the containers of one node; to move it, drain that node and deploy again`,
-    )
+  if (best !== undefined) draft.report({ kind: 'tied-by-socket', stack, node: best.description?.hostname ?? best.id })
   return best
 }

@@ -22,8 +22,7 @@ export function planTakeovers(draft: Draft, { services, networks }: DesiredStack
     if (!stack.startsWith(`${owner}_`) || !isDelegated(view, owner)) continue
     // Tasks refer to the network by id, so renaming it does not disturb them.
     const name = `${owner}_${id}`
-    const Text = `the network ${Name} of the stack ${owner} has the name that ${stack} needs. It would be renamed to ${name} immediately`
-    draft.questions.push({ ID: `take-from:${Name}`, Text })
+    draft.report({ kind: 'taken-network-name', stack, owner, network: Name, newName: name })
     draft.prepare(`network ${Name}`, (_actor, whole) => {
       const network = whole.get('network', id)
       const annotations = { name, labels: spec?.annotations?.labels ?? {} }
@@ -53,9 +52,9 @@ function takeFromServices(draft: Draft, desired: readonly ReleaseService[]): voi
     const hasName = desired.some(({ name }) => name === Name)
     const lost = new Set(spec?.endpoint?.ports.filter(isClaimed).map(({ publishedPort }) => publishedPort))
     if (owner === stack || !(hasName || lost.size > 0) || !isDelegated(view, owner)) continue
+    if (hasName) draft.report({ kind: 'taken-service-name', stack, owner, service: Name })
+    else draft.report({ kind: 'taken-port', stack, owner, service: Name, ports: [...lost] })
     const what = hasName ? 'name' : `port ${[...lost].join(', ')}`
-    const Text = `the service ${Name} of the stack ${owner} has the ${what} that ${stack} needs. It would ${hasName ? 'be removed' : 'lose it'} immediately, even if this release fails`
-    draft.questions.push({ ID: `take-from:${Name}`, Text })
     const change = { cause: `gave the ${what} to the stack ${stack}`, user: user || undefined, atMs: nowMs }
     draft.prepare(`service ${Name}`, (_actor, whole) => {
       const service = whole.get('service', id)

@@ -2,17 +2,10 @@
  * Upgrades the files of PostgreSQL before its service gets the new image. The node does the work, as an operation on
  * the volume (src/data/databases). The release commits it, in the transaction that writes the service.
  */
-import { OperationPhase, type ReleaseStep, type Service, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { OperationPhase, type ReleaseStep } from '../../../../../proto/gen/objects.ts'
 import type { Volume } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
-import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
-import { needsPeers } from '../../../../shared/service-spec/databases.ts'
-import { belongsOn } from '../../../placement/index.ts'
 import type { ReadView } from '../../../store/index.ts'
-import { hasSeveralTasks } from '../../../volumes/databases.ts'
-import { listPlaces } from '../../../volumes/index.ts'
-import { servicesUsing } from '../../../volumes/mounts.ts'
 import {
   abortOperation,
   commitOperation,
@@ -20,45 +13,9 @@ import {
   startOperation,
   volumesOfOperation,
 } from '../../../volumes/operations.ts'
-import { imageOf } from '../model/databases.ts'
-import type { Draft } from '../planning/draft.ts'
 import { keepUpgradedFiles } from './point-steps.ts'
-import { stackOfSpec } from '../model/records.ts'
 import type { Run } from '../run.ts'
 import { CONTINUE, failed, WROTE, type StepResult } from '../step-result.ts'
-
-/**
- * Returns the id of the volume to upgrade; undefined unless a PostgreSQL server gets another image.
- *
- * @throws failed-precondition `no-upgrade`
- */
-export function planUpgrade(draft: Draft, current: Service, next: ServiceSpec): string | undefined {
-  const { view } = draft.writer
-  const name = nameOf(current)
-  const place = listPlaces(view, current).find(({ kind }) => kind === 'postgres')
-  if (place === undefined || imageOf(current.spec) === imageOf(next)) return undefined
-  const volume = view.get('volume', place.volumeId)
-  const obstacle = volume
-    ? findObstacle(view, current, next, volume)
-    : `${place.source} is no volume that the cluster manages`
-  if (obstacle !== undefined) throw failedPrecondition('no-upgrade', `cannot upgrade the database ${name}: ${obstacle}`)
-  draft.warnings.push(
-    `if the new image of ${name} has a later version than PostgreSQL ${place.version}, the database is down while ` +
-      `all data of ${place.source} is dumped and restored; the old files are kept`,
-  )
-  return place.volumeId
-}
-
-function findObstacle(view: ReadView, current: Service, next: ServiceSpec, volume: Volume): string | undefined {
-  if (hasSeveralTasks(current) || [current.spec, next].some((spec) => needsPeers('postgres', spec?.task)))
-    return 'it has other servers as peers; use the procedure of its cluster software'
-  const node = view.get('node', volume.nodeId)
-  if (node === undefined || !belongsOn(next.task, node))
-    return `it would also leave node ${volume.hostname}; change its constraints in another release`
-  if (servicesUsing(view, volume).some(({ spec }) => stackOfSpec(spec) !== stackOfSpec(next)))
-    return `a service of another stack uses its volume ${volume.name}`
-  return undefined
-}
 
 /** Starts and follows the upgrade that a step needs. Returns undefined when its service may be written. */
 export function awaitUpgrade(run: Run, step: ReleaseStep): StepResult | undefined {

@@ -111,10 +111,7 @@ function planSettings(draft: Draft, record: VariableRecord, target: VariablesTar
   if (change === undefined || target.settingsDigest !== digestSettings(view, stack))
     throw conflict('variables-changed', `${stack} or its variables have changed meanwhile; apply them again`)
   const undone = change.names.filter((name) => record.undone?.[name] === hashValue(change.after.get(name) ?? ''))
-  if (undone.length > 0) {
-    const Text = `a rollback has returned to earlier values of ${formatNames(undone)}, and this would bring the newer ones back. To keep what runs, store its values with "essaim stack env set ${stack} NAME=value"`
-    draft.questions.push({ ID: 'undone-variables', Text, facts: undone.toSorted() })
-  }
+  if (undone.length > 0) draft.report({ kind: 'undone-variables', stack, names: undone })
   return change
 }
 
@@ -157,18 +154,13 @@ function listSubjects(
  */
 function chooseSpec(draft: Draft, subject: Subject, next: ServiceSpec): ServiceSpec {
   const { current, entry, hasNewSettings, isUndone } = subject
-  const undone = `a rollback or a restore has undone the release of the job ${entry.name}`
   if (hasNewSettings) {
-    if (isUndone && imageOf(next) === imageOf(current))
-      draft.questions.push({
-        ID: `undone-job:${entry.name}`,
-        Text: `${undone}, which would run again with the same image`,
-      })
+    if (isUndone && imageOf(next) === imageOf(current)) draft.report({ kind: 'undone-job', job: entry.name })
     return next
   }
   const differs = !isDeepStrictEqual(next, current)
   if (differs && !isUndone) return next
-  if (differs) draft.warnings.push(`${undone}, so it does not run, and keeps its values until the next deployment`)
+  if (differs) draft.report({ kind: 'skipped-undone-job', job: entry.name })
   draft.untouched.add(entry.name)
   return current
 }
@@ -204,18 +196,17 @@ function needsDeployment({ writer: { view, stack } }: Draft, why: string): Error
 function askAboutFixedUses(draft: Draft, record: VariableRecord, hasOtherChanges: boolean): void {
   const changed = listChangedUses(record, readStored(draft.writer.view, draft.writer.stack))
   if (changed.length === 0) return
-  const why = `only a deployment can change ${formatNames(changed.map(({ Name, Place }) => `${Name} in ${Place}`))}`
-  if (!hasOtherChanges) throw needsDeployment(draft, why)
-  draft.questions.push({
-    ID: 'partial-variables',
-    Text: `${why}. The earlier value would stay there, and in settings such as images and labels`,
-  })
+  const uses = changed.map(({ Name, Place }) => `${Name} in ${Place}`)
+  if (!hasOtherChanges) throw needsDeployment(draft, `only a deployment can change ${formatNames(uses)}`)
+  draft.report({ kind: 'partial-variables', uses })
 }
 
-function warnOfUnused({ writer, warnings }: Draft, record: VariableRecord, services: readonly Entry[]): void {
-  const { view, stack } = writer
+function warnOfUnused(draft: Draft, record: VariableRecord, services: readonly Entry[]): void {
+  const { view, stack } = draft.writer
   const deployed = new Set(record.Services.map(({ Name }) => Name))
   for (const { name } of services.filter((each) => !deployed.has(each.name)))
-    warnings.push(`${name} keeps its values, because it was not part of the last deployment`)
-  warnings.push(...describeUnused(record.Sources.Usage, Object.keys(readStored(view, stack)), stack))
+    draft.report({ kind: 'undeployed-service', service: name })
+  const storedKeys = Object.keys(readStored(view, stack))
+  for (const text of describeUnused(record.Sources.Usage, storedKeys, stack))
+    draft.report({ kind: 'unused-variables', text })
 }

@@ -4,11 +4,7 @@
  */
 import type { Release, ReleaseService, ServiceSpec } from '../../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../../shared/access/index.ts'
-import {
-  formatNames,
-  type VariableFile,
-  type VariableSources,
-} from '../../../../../shared/api-types/stack-variables.ts'
+import { type VariableFile, type VariableSources } from '../../../../../shared/api-types/stack-variables.ts'
 import { containerOf } from '../../../../service-state.ts'
 import { isSameTask } from '../../../../task-rules/same-spec.ts'
 import type { Draft } from '../draft.ts'
@@ -67,24 +63,20 @@ export function planRollbackValues(
   return { entries: kept, payloads }
 }
 
-function warnOfKeptValues({ warnings, restored }: Draft, { number }: Release, names: readonly string[]): void {
+function warnOfKeptValues(draft: Draft, { number }: Release, names: readonly string[]): void {
   if (names.length === 0) return
-  const advice = `--old-variables gives them those of release ${number}`
-  warnings.push(`these keep their current values: ${formatNames(names.toSorted())}; ${advice}`)
-  if (restored.length > 0) warnings.push('a restored database has the password that it had at that time')
+  draft.report({ kind: 'kept-variables', release: number, names })
+  if (draft.restored.length > 0) draft.report({ kind: 'restored-password' })
 }
 
 /**
  * Adds the values and jobs that the rollback undoes to the record. The next `stack env apply` then cannot bring back a
  * bad image or its migration without asking.
  */
-function withRollback({ writer, warnings }: Draft, target: Release, record: VariableRecord): VariableRecord {
-  const { view, stack } = writer
+function withRollback(draft: Draft, target: Release, record: VariableRecord): VariableRecord {
+  const { view, stack } = draft.writer
   const { names = [], after } = findSettingsChange(view, stack, record) ?? {}
-  if (names.length > 0)
-    warnings.push(
-      `images, ports, labels and other settings return to the earlier values of ${formatNames(names)}, but the next deployment brings the newer ones back; "essaim stack rollback --old-variables ${stack} ${target.number}" undoes them permanently`,
-    )
+  if (names.length > 0) draft.report({ kind: 'returning-settings', stack, release: target.number, names })
   const earlier = new Map(contentOf(view, target).services.map(({ name, spec }) => [name, spec]))
   const codeOf = (spec: ServiceSpec | undefined) => spec && withContainer(spec, { env: [], secrets: [] }).task
   const newerJobs = listServices(view, stack)
@@ -166,18 +158,12 @@ function withoutHiddenLines(files: readonly VariableFile[]): readonly VariableFi
   })
 }
 
-function warnOfOldValues(
-  { writer: { view, stack }, warnings }: Draft,
-  target: Release,
-  entries: readonly Entry[],
-): void {
+function warnOfOldValues(draft: Draft, target: Release, entries: readonly Entry[]): void {
+  const { view, stack } = draft.writer
   const returning = entries.flatMap(({ name, spec }) => {
     const current = new Set(containerOf(findService(view, stack, name)?.spec)?.env)
     return (containerOf(spec)?.env ?? []).filter((entry) => !current.has(entry))
   })
   const names = [...new Set(returning.map((entry) => entry.replace(/=.*/s, '')))]
-  if (names.length > 0)
-    warnings.push(
-      `release ${target.number} has no record of its variables, so these get their old values: ${formatNames(names)}`,
-    )
+  if (names.length > 0) draft.report({ kind: 'returning-variables', release: target.number, names })
 }

@@ -2,7 +2,6 @@
 import { ReleaseOrigin, ReleaseState, type Service, type ServiceSpec } from '../../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../../shared/access/index.ts'
 import type { ReleaseChange } from '../../../../../shared/api-types/releases.ts'
-import { formatNames } from '../../../../../shared/api-types/stack-variables.ts'
 import type { ReadView } from '../../../../store/index.ts'
 import { imageOf } from '../../model/databases.ts'
 import type { Draft } from '../draft.ts'
@@ -26,11 +25,11 @@ const listFields = ({ Name, Fields = [] }: ReleaseChange): readonly string[] =>
  * Asks if the plan changes a field that differs from the release which has last set it.
  * @param existing the services before the plan has changed them
  */
-export function askAboutManualChanges({ writer, changes, questions }: Draft, existing: readonly Service[]): void {
-  const { view, stack } = writer
+export function askAboutManualChanges(draft: Draft, existing: readonly Service[]): void {
+  const { view, stack } = draft.writer
   const baselines = listBaselines(view, stack)
   const findBaseline = (field: string) => baselines.find(({ fields }) => fields?.has(field) ?? true) ?? baselines.at(-1)
-  const manual = changes.flatMap((change) => {
+  const manual = draft.changes.flatMap((change) => {
     const current = existing.find((service) => nameOf(service) === change.Name)?.spec
     return [...Map.groupBy(listFields(change), findBaseline)].flatMap(([baseline, fields]) => {
       const released = baseline?.specs.get(change.Name)
@@ -40,8 +39,7 @@ export function askAboutManualChanges({ writer, changes, questions }: Draft, exi
       return fields.filter((field) => differing.has(field))
     })
   })
-  const Text = `the variables would undo these manual changes: ${formatNames(manual)}`
-  if (manual.length > 0) questions.push({ ID: 'manual-changes', Text, facts: manual })
+  if (manual.length > 0) draft.report({ kind: 'manual-changes', fields: manual })
 }
 
 /** An automatic image update changes only the digest. */

@@ -3,8 +3,6 @@ import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
 import { isDelegated, storesDelegation } from '../../../../../shared/access/index.ts'
 import {
   DOT_ENV,
-  formatFileKeys,
-  formatNames,
   listNamesInFiles,
   namesOf,
   parseKey,
@@ -17,7 +15,6 @@ import type {
   VariableSources,
   VariableUsage,
 } from '../../../../../shared/api-types/stack-variables.ts'
-import { LOCAL_VARIABLES } from '../../../../../shared/releases/consent.ts'
 import type { Draft } from '../draft.ts'
 import { MAX_CONTENT_BYTES } from '../../model/records.ts'
 import { listServices } from '../../../../stack-index.ts'
@@ -38,9 +35,6 @@ const STORED_NAMES = 1_000
 /** The client has these without anybody's choice. */
 const SHELL_DEFAULTS = ['COMPOSE_PROJECT_NAME', 'PWD']
 
-export const TOO_LARGE =
-  'the release is too large to record its variables, so a rollback to it brings their old values back'
-
 function isTooComplex({ Sources: { Usage, Stack, EnvFiles } }: ReleaseVariables): boolean {
   const lists = Object.values(Usage.EnvFiles)
   const listed = [...lists, ...Object.values(Usage.Inherited ?? {}), Usage.Ambiguous ?? []].flat()
@@ -54,7 +48,7 @@ export function planVariables(draft: Draft, { variablesJson }: DesiredStack): vo
   const { view, stack } = draft.writer
   const sent = withInheritedNames(JSON.parse(variablesJson) as ReleaseVariables)
   if (variablesJson.length > MAX_CONTENT_BYTES || isTooComplex(sent)) {
-    draft.warnings.push(TOO_LARGE)
+    draft.report({ kind: 'unrecorded-variables' })
     return
   }
   const record = {
@@ -81,19 +75,11 @@ function askAboutLocalValues(draft: Draft, record: VariableRecord, running: Vari
   const set = [...Object.keys(Local).filter((key) => Local[key] !== running?.Local[key]), ...inShell.set]
   const dropped = [...(running ? listDroppedLines(record.Sources, running.Sources, stored) : []), ...inShell.dropped]
   if (set.length + dropped.length === 0) return
-  const changes = [
-    set.length > 0 &&
-      `these ${running ? 'new or changed ' : ''}values come from this machine, and are not in git: ${formatFileKeys(set)}.`,
-    dropped.length > 0 &&
-      `these values of the running release are missing on this machine: ${formatFileKeys(dropped)}.`,
-  ]
-  const advice = `"essaim stack env set ${stack} NAME=value" replaces one, and --store-variables keeps those of files in the cluster`
-  const Text = [...changes, advice].filter(Boolean).join(' ')
+  const facts = { stack, changedKeys: set, missingKeys: dropped, hasRunningRecord: running !== undefined }
   // Without a record, the leader cannot tell which of these values the running services already have.
   const isComparable = running !== undefined || listServices(view, stack).length === 0
-  if (isComparable && hasVariables)
-    draft.questions.push({ ID: LOCAL_VARIABLES, Text, facts: [...set.toSorted(), '', ...dropped.toSorted()] })
-  else draft.warnings.push(Text)
+  if (isComparable && hasVariables) draft.report({ kind: 'local-variables', ...facts })
+  else draft.report({ kind: 'expected-local-variables', ...facts })
 }
 
 /** Returns the keys of the shell's values that differ from the running release's, except for the names of images. */
@@ -114,19 +100,13 @@ const readShell = ({ Sources, Settings }: VariableRecord): ReadonlyMap<string, s
   new Map(Object.entries({ ...Sources.Shell, ...Settings?.Sources.Shell }))
 
 /** Asks before the stack's variables reach other services, only because an env file has changed or is gone. */
-function askAboutMovedValues({ questions, writer }: Draft, next: VariableSources, running: VariableSources): void {
-  const { view, stack } = writer
+function askAboutMovedValues(draft: Draft, next: VariableSources, running: VariableSources): void {
+  const { view, stack } = draft.writer
   const stored = Object.keys(readStored(view, stack))
   const replaced = listReplaced(next, running, stored)
-  if (replaced.length > 0) {
-    const Text = `the env files now differ, so their own lines would replace these variables of the stack: ${formatFileKeys(replaced)}. To keep one, run "essaim stack env set ${stack} --for FILE NAME=value"`
-    questions.push({ ID: 'replaced-variables', Text, facts: replaced.toSorted() })
-  }
+  if (replaced.length > 0) draft.report({ kind: 'replaced-variables', stack, keys: replaced })
   const orphans = listOrphans(next, running, stored)
-  if (orphans.length > 0) {
-    const Text = `no env file lists these variables any more, so the services with ${DOT_ENV} would get them: ${formatNames(orphans)}. Remove them with "essaim stack env rm ${stack} NAME"`
-    questions.push({ ID: 'orphaned-variables', Text, facts: orphans.toSorted() })
-  }
+  if (orphans.length > 0) draft.report({ kind: 'orphaned-variables', stack, names: orphans })
 }
 
 /** Returns the keys of the lines that the stack's variables have replaced in the running release, but no longer do. */
@@ -182,8 +162,6 @@ function listEmptied({ Empty, Sources }: VariableRecord, running: VariableRecord
   return [...new Set(Empty).intersection(new Set(running.Filled)).union(new Set(lost))]
 }
 
-export function askAboutEmptyValues({ questions, writer }: Draft, names: readonly string[]): void {
-  if (names.length === 0) return
-  const Text = `these variables had a value, and would be empty: ${formatNames(names)}. Set them with "essaim stack env set ${writer.stack} NAME=value"`
-  questions.push({ ID: 'empty-variables', Text, facts: names.toSorted() })
+export function askAboutEmptyValues(draft: Draft, names: readonly string[]): void {
+  if (names.length > 0) draft.report({ kind: 'empty-variables', stack: draft.writer.stack, names })
 }

@@ -1,7 +1,7 @@
 /** Returns the stack's variables to the values of an earlier release, for `rollback --old-variables`. */
 import type { Release } from '../../../../../../proto/gen/objects.ts'
 import { isDelegated } from '../../../../../shared/access/index.ts'
-import { DOT_ENV, formatNames, namesOf, parseKey } from '../../../../../shared/api-types/stack-variables.ts'
+import { DOT_ENV, namesOf, parseKey } from '../../../../../shared/api-types/stack-variables.ts'
 import { selectKeys, selectUsed } from '../../../../../shared/api-types/stack-variables.ts'
 import type { VariableFile, VariableSources } from '../../../../../shared/api-types/stack-variables.ts'
 import { listReferences } from '../../../../../shared/compose/env-file.ts'
@@ -36,13 +36,9 @@ export function planOldValues(draft: Draft, record: VariableRecord): void {
 
   const released = kept.map(readValues)
   const lost = keys.filter((key) => Object.hasOwn(stored, key) && released.every((each) => each[key] !== stored[key]))
-  const Text = `no release has the stored values of ${formatNames(lost)}, so they would be lost`
-  if (lost.length > 0) draft.questions.push({ ID: 'lost-variables', Text, facts: lost })
+  if (lost.length > 0) draft.report({ kind: 'lost-variables', keys: lost })
   const unknown = listChangedUses(record, readStored(view, stack)).map(({ Name }) => Name)
-  if (unknown.length > 0)
-    draft.warnings.push(
-      `that release has not recorded ${formatNames(unknown)}; set the earlier values with "essaim stack env set ${stack} NAME=value"`,
-    )
+  if (unknown.length > 0) draft.report({ kind: 'unknown-old-variables', stack, names: unknown })
 }
 
 /** Returns a predicate that says whether `planOldValues` would change a variable for a release. */

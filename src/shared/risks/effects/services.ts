@@ -1,0 +1,52 @@
+/** Effects on a stack's services and their tasks, and on the objects that its file no longer has. */
+import { SKIP_TRAFFIC_CHECK } from '../../releases/choices.ts'
+import { defineEffect, defineQuotedEffect } from '../definition.ts'
+
+export const SERVICE_EFFECTS = {
+  'used-service': defineEffect<{ service: string; client: string }>({
+    risk: 'outage',
+    when: '`--prune` removes a server that an unchanged service uses',
+    id: ({ service }) => `used-service:${service}`,
+    describe: ({ service, client }) => `${service} would be removed, but ${client} connects to it, and does not change`,
+  }),
+
+  leftover: defineEffect<{ type: string; name: string }>({
+    risk: 'not-applied',
+    describe: ({ type, name }) => `${type} ${name} is not in the file; --prune removes it`,
+  }),
+
+  'kept-file': defineEffect<{ type: 'secret' | 'config'; name: string }>({
+    risk: 'not-applied',
+    describe: ({ type, name }) => `${type} ${name} stays, because a service uses it or needs it for a rollback`,
+  }),
+
+  'no-suitable-node': defineEffect<{ service: string }>({
+    risk: 'interruption',
+    describe: ({ service }) => `no node meets the constraints of ${service}, so its tasks cannot start`,
+  }),
+
+  'paused-node': defineEffect<{ service: string; node: string }>({
+    risk: 'not-applied',
+    describe: ({ service, node }) => `${service} gets no new task on the node ${node} while that is paused`,
+  }),
+
+  'failing-service': defineEffect<{ service: string; ready: number; desired: number }>({
+    risk: 'interruption',
+    describe: ({ service, ready, desired }) =>
+      `service ${service} is unchanged, but only ${ready} of its ${desired} tasks run`,
+  }),
+
+  'skipped-traffic-check': defineEffect<object>({
+    risk: 'less-careful-update',
+    describe: () => `--${SKIP_TRAFFIC_CHECK}: only the health of the tasks is checked, not their responses`,
+  }),
+
+  /** No node has the memory to run the old and the new task side by side. */
+  'memory-shortage': defineQuotedEffect('less-careful-update'),
+
+  /** A warning that `service create` or `service update` would give for the same spec. */
+  'service-warning': defineQuotedEffect('side-effect'),
+
+  /** essaimd has found something while it asked registries and nodes about the request, such as a newer image. */
+  'request-warning': defineQuotedEffect('not-applied'),
+}

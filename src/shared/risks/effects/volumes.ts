@@ -1,0 +1,171 @@
+/** Effects on volumes, their copies and their restore points. */
+import { defineEffect, defineQuotedEffect } from '../definition.ts'
+
+/** The ways in which one change separates a service from its data. At least one applies. */
+export interface DataSeparation {
+  readonly service: string
+  /** Continues the words "the database NAME". */
+  readonly databaseLoss: string | undefined
+  readonly leftMounts: readonly { readonly source: string; readonly target: string }[]
+  /** The directories with files that a new mount would cover. */
+  readonly hiddenPaths: readonly string[]
+  /** A host directory whose node the service may leave. */
+  readonly leftDirectory: { readonly node: string; readonly source: string } | undefined
+  readonly remedy: SeparationRemedy | undefined
+}
+
+/** How the user can keep the data. */
+export type SeparationRemedy =
+  | { readonly action: 'upgrade-database' }
+  | { readonly action: 'mount-volume'; readonly path: string; readonly oldVolume: string }
+  | { readonly action: 'name-volume'; readonly newVolume: string; readonly oldVolume: string }
+
+function describeSeparation(separation: DataSeparation): string {
+  const { service, databaseLoss, leftMounts, hiddenPaths, leftDirectory, remedy } = separation
+  const losses: string[] = []
+  if (databaseLoss !== undefined) losses.push(`the database ${service} ${databaseLoss}`)
+  if (leftMounts.length > 0) {
+    const files = leftMounts.map(({ source, target }) => `the files of ${source} in ${target}`)
+    losses.push(`${service} would no longer have ${files.join(', ')}`)
+  }
+  for (const path of hiddenPaths) losses.push(`a new mount of ${service} would hide the files in ${path}`)
+  if (leftDirectory !== undefined) {
+    const { node, source } = leftDirectory
+    losses.push(`${service} could leave node ${node} and its files in ${source}, unless a constraint keeps it there`)
+  }
+  const problem = `${losses.join('; ')}. The files stay there, but nothing copies them to the new place`
+  return remedy === undefined ? problem : `${problem}. ${describeRemedy(remedy)}`
+}
+
+function describeRemedy(remedy: SeparationRemedy): string {
+  switch (remedy.action) {
+    case 'upgrade-database':
+      return 'To take the data to a new major version of PostgreSQL, do not confirm this, but add --upgrade-database'
+    case 'mount-volume':
+      return `To keep them, mount a volume at ${remedy.path} that has the key "name: ${remedy.oldVolume}"`
+    case 'name-volume':
+      return `To keep them, give the volume ${remedy.newVolume} the key "name: ${remedy.oldVolume}"`
+  }
+}
+
+export const VOLUME_EFFECTS = {
+  'other-data': defineEffect<DataSeparation>({
+    risk: 'wrong-files',
+    when: 'an edit [leaves the data of a service behind](databases.md#when-an-edit-would-leave-the-data-behind)',
+    id: ({ service }) => `other-data:${service}`,
+    describe: describeSeparation,
+  }),
+
+  'left-files': defineEffect<{ stack: string; service: string; isDatabase: boolean; runningRelease: number }>({
+    risk: 'remaining-data',
+    describe: ({ stack, service, isDatabase, runningRelease }) => {
+      const command = `essaim stack rollback ${isDatabase ? '--older-databases ' : ''}${stack} ${runningRelease}`
+      return `the files that ${service} leaves stay where they are; "${command}" returns to them`
+    },
+  }),
+
+  'anonymous-data': defineEffect<{ service: string; paths: readonly string[]; reason: string }>({
+    risk: 'data-loss',
+    when: "the files in a running task's anonymous volume cannot be kept",
+    id: ({ service }) => `anonymous-data:${service}`,
+    describe: ({ service, paths, reason }) =>
+      `${service} would lose its present files in ${paths.join(', ')}, because ${reason}`,
+  }),
+
+  'anonymous-volumes-unsupported': defineEffect<{ service: string; paths: readonly string[] }>({
+    risk: 'weaker-protection',
+    describe: ({ service, paths }) =>
+      `each new task of ${service} gets an empty ${paths.join(' and ')}, ` +
+      'until the upgrade of the cluster is finished',
+  }),
+
+  'too-many-image-volumes': defineEffect<{ service: string; limit: number; keptPaths: readonly string[] }>({
+    risk: 'weaker-protection',
+    describe: ({ service, limit, keptPaths }) =>
+      `${service} keeps only ${limit} volumes of its image; ` +
+      `each update empties any after ${keptPaths.at(-1)}, unless its file lists them`,
+  }),
+
+  /** Consent does not cover the reason: it may mention free disk space, which differs on a retry. */
+  stranded: defineEffect<{ service: string; reason: string; constraints: readonly string[] }>({
+    risk: 'outage',
+    when: 'a service moves to a node where its volume cannot follow',
+    id: ({ service }) => `stranded:${service}`,
+    consentCovers: ({ constraints }) => constraints,
+    describe: ({ service, reason }) => `${service} would be down, because ${reason}`,
+  }),
+
+  'move-with-job': defineEffect<{ service: string; job: string }>({
+    risk: 'unsafe-start',
+    when: 'a service changes while a volume that it shares with a job must move',
+    describe: ({ service, job }) =>
+      `${service} and the job ${job} share a volume that must move to another node; ` +
+      'deploy the new constraints first, without other changes',
+  }),
+
+  /** New constraints exclude nodes that have replicas of a volume. */
+  'lost-replicas': defineQuotedEffect('weaker-protection'),
+
+  'kept-driver-options': defineEffect<{ volume: string }>({
+    risk: 'not-applied',
+    describe: ({ volume }) =>
+      `volume ${volume} has other driver_opts than before; nodes that already have it keep the old ones`,
+  }),
+
+  'replace-data': defineEffect<{
+    stack: string
+    source: string
+    volumes: readonly string[]
+    volumeIds: readonly string[]
+  }>({
+    risk: 'data-loss',
+    when: '`--data-from` replaces existing volumes',
+    id: ({ stack }) => `replace-data:${stack}`,
+    consentCovers: ({ source, volumeIds }) => [source, ...volumeIds.toSorted()],
+    describe: ({ stack, source, volumes }) =>
+      `the data of ${stack} in ${volumes.toSorted().join(', ')} would be replaced by a copy of ${source}'s`,
+  }),
+
+  'shared-data': defineEffect<{ stack: string; source: string; places: readonly string[] }>({
+    risk: 'data-loss',
+    when: "a [staging copy](#make-a-staging-copy) writes to the original's data",
+    id: ({ source }) => `shared-data:${source}`,
+    describe: ({ stack, source, places }) =>
+      `${stack} would write to ${places.join(' and ')}, as ${source} does. That is the real data, not a copy`,
+  }),
+
+  'uncopied-volume': defineEffect<{ volume: string; source: string }>({
+    risk: 'not-applied',
+    describe: ({ volume, source }) =>
+      `volume ${volume} gets no copy, because ${source} has no such volume that the cluster manages`,
+  }),
+
+  /** `subject` is a volume or a host directory, such as "volume shop_db". */
+  'skipped-restore-point': defineEffect<{ subject: string; reason: string }>({
+    risk: 'weaker-protection',
+    describe: ({ subject, reason }) => `${subject} gets no restore point, because ${reason}`,
+  }),
+
+  'no-restore-point': defineEffect<{ subject: string; reason: string; label: string }>({
+    risk: 'unsafe-start',
+    when: 'a label requires a [restore point](undo.md#which-releases-make-a-restore-point) that cannot be made',
+    describe: ({ subject, reason, label }) =>
+      `the label ${label} requires a restore point of ${subject}, but ${reason}`,
+  }),
+
+  'unrestored-data': defineEffect<{ source: string; reason: string | undefined }>({
+    risk: 'not-applied',
+    describe: ({ source, reason }) => {
+      const because = reason === undefined ? '' : `, because ${reason}`
+      return `the data in ${source} stays as it is now${because}`
+    },
+  }),
+
+  'stop-for-restore': defineEffect<{ services: readonly string[] }>({
+    risk: 'interruption',
+    describe: ({ services }) => `these services stop for the exchange: ${services.join(', ')}`,
+  }),
+
+  /** A rollback leaves data that another version of the code has migrated. */
+  'remaining-migration': defineQuotedEffect('remaining-data'),
+}
