@@ -1,16 +1,14 @@
 /** Stores the grants of stacks, and which stacks are delegated. `src/shared/access` says what follows from that. */
 import type { ApiSettings, StoredUser, UserSpec } from '../../proto/gen/objects.ts'
 import { findAccount, hasOwnGrants, hasStackLimits, listKnownStacks, listMisfits } from '../shared/access/index.ts'
-import { storesDelegation, withoutOwnGrants } from '../shared/access/index.ts'
+import { deriveAccount, withoutOwnGrants } from '../shared/access/index.ts'
 import type { WriteView } from './store/contract.ts'
 
 /** Stores the account of a stack, or removes it if it says nothing. Its spec must have passed `validateUserSpec`. */
 export function putStackAccount(view: WriteView, account: StoredUser): void {
-  // An account that `findAccount` has derived from an earlier build's store has both marks.
-  const next = storesDelegation(view) ? account : { ...account, delegated: undefined, undecided: undefined }
-  const stored = view.get('user', next.id)
-  if (!isEmpty(next)) view[stored ? 'update' : 'create']('user', { ...next, meta: stored?.meta })
-  else if (stored !== undefined) view.remove('user', next.id)
+  const stored = view.get('user', account.id)
+  if (!isEmpty(account)) view[stored ? 'update' : 'create']('user', { ...account, meta: stored?.meta })
+  else if (stored !== undefined) view.remove('user', account.id)
   announceUsers(view)
 }
 
@@ -34,18 +32,13 @@ export function markDelegated(view: WriteView, stack: string): void {
   if (account.delegated !== true) putStackAccount(view, { ...account, delegated: true })
 }
 
-/**
- * Moves the grants of users to their stacks. Call it in the transaction that reaches `DELEGATION_LEVEL`.
- * @param raiseLevel stores the new level, after the old accounts were read
- */
-export function moveGrantsToStacks(view: WriteView, raiseLevel: () => void): void {
-  const accounts = listKnownStacks(view)
-    .filter((stack) => stack !== '')
-    .map((stack) => findAccount(view, stack))
-    .filter(({ delegated }) => delegated)
-    .map((account) => ({ ...account, undecided: listMisfits(view, account).length > 0 || undefined }))
-  raiseLevel()
-  for (const account of accounts) putStackAccount(view, account)
+/** Moves the grants of users to their stacks. Call it in the transaction that reaches `DELEGATION_LEVEL`. */
+export function moveGrantsToStacks(view: WriteView): void {
+  const accounts = listKnownStacks(view).flatMap((stack) => deriveAccount(view, stack) ?? [])
+  for (const account of accounts) {
+    const exceedsGrants = listMisfits(view, account).length > 0
+    putStackAccount(view, { ...account, undecided: exceedsGrants || undefined })
+  }
   for (const user of [...view.list('user')].filter(hasOwnGrants)) view.update('user', withoutOwnGrants(user))
   announceUsers(view)
 }

@@ -25,7 +25,6 @@ import { findOpenPorts } from './open-ports.ts'
 import { listPointWarnings } from './point-warnings.ts'
 import { pinAll, rethrowFor, type ReleaseCaller, type ReleaseImageDeps } from './release-images.ts'
 import { findSeedChanges, type SeedChangeDeps } from './seed-changes.ts'
-import { findStackAccount } from './stack-accounts.ts'
 import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
 
 export interface ReleaseRouteDeps extends ReleaseImageDeps, Pick<ServiceRouteDeps, 'localNetworkName'> {
@@ -207,7 +206,7 @@ async function requireLimitedVariables(
   if (Variables === undefined || LimitsVariables === true || (user !== undefined && !hasRole(user, 'admin'))) return
   const stored = { ...Variables.Sources.Stack, ...Variables.Settings?.Sources.Stack }
   if (Object.keys(stored).length === 0 && !Variables.Fixed.some(({ IsStored }) => IsStored)) return
-  if ((await findStackAccount(control, stack, signal))?.delegated !== true) return
+  if ((await control.getStackAccount({ reference: stack }, signal)).delegated !== true) return
   const problem = `${stack} is delegated, so its variables could make this client send your own files`
   throw failedPrecondition('client-too-old', `${problem}; deploy again with essaim 0.4 or later`)
 }

@@ -24,7 +24,6 @@ import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { ApiRoute } from '../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
-import { findStackAccount } from './stack-accounts.ts'
 import { parseInstant } from './system.ts'
 
 export interface UserRouteDeps {
@@ -104,7 +103,7 @@ async function list(ctx: RouteCall<'GET /users'>, deps: UserRouteDeps): Promise<
 async function inspect(ctx: RouteCall<'GET /users/{id}'>, deps: UserRouteDeps): Promise<UserJson> {
   const reference = ctx.params.id
   const stack = reference.startsWith(STACK_ACCOUNT) ? reference.slice(STACK_ACCOUNT.length) : undefined
-  const account = stack === undefined ? undefined : await findStackAccount(deps.control, stack, ctx.signal)
+  const account = stack === undefined ? undefined : await deps.control.getStackAccount({ reference: stack }, ctx.signal)
   if (account !== undefined) return userToJson(account)
   const { users } = await readAccess(ctx, deps)
   const get = () => users.find((each) => nameOf(each) === reference || each.id === reference)

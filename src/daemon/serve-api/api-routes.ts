@@ -15,7 +15,6 @@ import { pluginRoutes } from '../../api/routes/plugins.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
 import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
-import { findStackAccount } from '../../api/routes/stack-accounts.ts'
 import { stackGitRoutes } from '../../api/routes/stack-git.ts'
 import { containmentRoutes } from '../../api/routes/containment.ts'
 import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
@@ -166,7 +165,7 @@ export function createAdminDeps(
     clusterLogs,
     async pinImages(ctx, spec, current) {
       const stack = ownerOf(spec.annotations?.labels)
-      const account = stack === '' ? undefined : await findStackAccount(control, stack, ctx.signal)
+      const account = stack === '' ? undefined : await control.getStackAccount({ reference: stack }, ctx.signal)
       if (account?.delegated === true) {
         const { UserImages } = await import('../users/images.ts')
         const images = new UserImages(parts.images, otherNodes(parts))

@@ -17,7 +17,6 @@ import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
 import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
-import { findStackAccount } from '../../api/routes/stack-accounts.ts'
 import { stackGitRoutes } from '../../api/routes/stack-git.ts'
 import { containmentRoutes } from '../../api/routes/containment.ts'
 import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
@@ -116,8 +115,7 @@ export function createUserDeps(
     clusterLogs,
     async pinImages(ctx, spec, current) {
       const stack = chooseStack({ user }, spec.annotations, current && { spec: current })
-      // An older leader has no accounts to show, and then the user's own grants count.
-      const account = (await findStackAccount(control, stack, ctx.signal)) ?? user
+      const account = (await control.getStackAccount({ reference: stack }, ctx.signal))
       return await userImages.pin(
         { user: inStack(user, account), account, control, ctx, proven: images },
         spec,

@@ -9,8 +9,7 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import type { ProblemList, ProblemsRequest, SecretValues } from '../../../proto/gen/status.ts'
-import { findAccount, formatOptions, grantsOf, listKnownStacks, listMisfits } from '../../shared/access/index.ts'
-import { storesDelegation } from '../../shared/access/index.ts'
+import { findAccount, formatOptions, grantsOf, listMisfits } from '../../shared/access/index.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { alreadyExists, notFound, resourceExhausted } from '../../shared/base/errors.ts'
@@ -175,9 +174,9 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
 
 function listUndecidedStacks(view: ReadView): readonly UndecidedStack[] {
   const marked = [...view.list('user')].filter(({ undecided }) => undecided).flatMap((each) => grantsOf(each, 'Stacks'))
-  return (storesDelegation(view) ? marked : listKnownStacks(view)).flatMap((stack) => {
+  return marked.flatMap((stack) => {
     const account = findAccount(view, stack)
-    const misfits = stack !== '' && account.undecided === true ? listMisfits(view, account) : []
+    const misfits = listMisfits(view, account)
     if (misfits.length === 0) return []
     const services = [...new Set(misfits.map(({ service }) => service))]
     const isGrantable = misfits.every(({ obstacle }) => obstacle === undefined)

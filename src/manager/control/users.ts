@@ -3,14 +3,13 @@ import { createHmac } from 'node:crypto'
 import { isIP } from 'node:net'
 import type { AccessRequest, AccessState, GetRequest, RemovedAccess } from '../../../proto/gen/control.ts'
 import type { Empty, PutUserRequest, RemoveAccessRequest, UpdateApiRequest } from '../../../proto/gen/control.ts'
-import { ApiSettings, StoredUser, UserSpec, type Task } from '../../../proto/gen/objects.ts'
+import { ApiSettings, StoredUser, type Task, type UserSpec } from '../../../proto/gen/objects.ts'
 import type { ReleaseReply } from '../../../proto/gen/releases.ts'
-import { describeCredential, findAccount, findDeployer, grantsOf, hasOwnGrants } from '../../shared/access/index.ts'
+import { describeCredential, findAccount, findDeployer, grantsOf } from '../../shared/access/index.ts'
 import { isDelegated, isStackAccount, listMisfits, mayDeploy, nameOf } from '../../shared/access/index.ts'
 import { refusal, validateUserSpec } from '../../shared/access/index.ts'
 import { STACK_ACCOUNT } from '../../shared/api-types/users.ts'
 import { failedPrecondition, notImplemented } from '../../shared/base/errors.ts'
-import { DELEGATION_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { createRoot } from '../ca/authority.ts'
 import { LARGE_TRANSACTION, type ReadView, type WriteView } from '../store/index.ts'
@@ -76,8 +75,6 @@ export function userHandlers(parts: ControlParts) {
 /** Creates or updates a user. A deployer's stacks become delegated. */
 async function putUser(parts: ControlParts, { reference, version, spec }: PutUserRequest): Promise<StoredUser> {
   const { store, random } = parts
-  // Until the upgrade has moved them, another user could change which of those grants a stack gets.
-  if (store.view((view) => [...view.list('user')].some(hasOwnGrants))) store.view(requireDelegationLevel)
   validateUserSpec(spec)
   const name = nameOf({ spec })
   const created = { ...StoredUser.create({ id: newClusterObjectId(random) }), spec }
@@ -112,9 +109,6 @@ const refuseGitAdmin = (stack: string): Error =>
     `cannot delegate ${stack}, whose commits have an admin's permissions; first run "essaim stack update --git-admin=false ${stack}"`,
   )
 
-const requireDelegationLevel = (view: ReadView): void =>
-  requireLevel(view.cluster()?.featureLevel ?? 0, DELEGATION_LEVEL, 'users and the grants that they had can be changed')
-
 async function grantToStack(parts: ControlParts, { reference, version, spec }: PutUserRequest): Promise<StoredUser> {
   validateUserSpec(spec)
   const id = nameOf({ spec })
@@ -130,20 +124,11 @@ async function grantToStack(parts: ControlParts, { reference, version, spec }: P
     if (differs) requireChangeable(view, stack)
     const undecided = before.undecided === true && listMisfits(view, { ...before, spec }).length > 0
     putStackAccount(view, { ...before, spec, undecided: undecided || undefined })
-    // Before the upgrade is finished, the grants and limits of the stack's deployers may override the change.
-    if (formatPermissions(findAccount(view, stack).spec) !== formatPermissions(spec)) requireDelegationLevel(view)
     if (differs) markOutdatedServices(view, stack)
   })
   await updateOutdatedServices(parts.store, stack)
   await moveOffManagers(parts, stack)
   return parts.store.view((view) => ({ ...findAccount(view, stack), delegated: isDelegated(view, stack) }))
-}
-
-function formatPermissions(
-  { grants, memoryBytes, nanoCpus, tasks, imageBytes, workersOnly } = UserSpec.create(),
-): string {
-  const values = Object.entries(grants).flatMap(([name, list]) => list.values.map((value) => `${name} ${value}`))
-  return [...values.sort(), memoryBytes, nanoCpus, tasks, imageBytes, workersOnly === true].join()
 }
 
 const formatReach = (spec: UserSpec | undefined): string => spec?.grants['Reach']?.values.join() ?? ''

@@ -5,9 +5,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
 import { StackVariables } from '../../../proto/gen/objects.ts'
-import { storesDelegation } from '../../shared/access/index.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
-import type { CallContext } from '../rpc/contract.ts'
 import type { WriteView } from '../store/index.ts'
 import type { ControlParts } from './parts.ts'
 
@@ -26,33 +24,31 @@ export function variableHandlers({ store }: ControlParts) {
     },
 
     /** Makes all changes or none. @throws not-found `no-such-variable` */
-    async updateStackVariables(request: StackVariablesRequest, call: CallContext): Promise<Empty> {
-      await store.update((view) => writeVariables(view, request, call.caller.kind === 'user'))
+    async updateStackVariables(request: StackVariablesRequest): Promise<Empty> {
+      await store.update((view) => writeVariables(view, request))
       return {}
     },
   }
 }
 
 /**
- * @param isUntrusted true if a deployer may have chosen the values
  * @throws invalid-argument `stack-name`, `bad-variable`; not-found `no-such-variable`
  */
-export function writeVariables(view: WriteView, request: StackVariablesRequest, isUntrusted: boolean): void {
+export function writeVariables(view: WriteView, request: StackVariablesRequest): void {
   validate(request)
   const [source] = view.byName('gitSource', request.stack)
   if (source !== undefined)
     throw invalidArgument('stack-name', `${request.stack} is a preview; use "stack env set --previews ${source.id}"`)
   const current = view.get('stackVariables', request.stack)
   const changed = apply(current ?? StackVariables.create({ id: request.stack }), request)
-  const marked = isUntrusted ? markForUndo(changed, request) : changed
-  const next = storesDelegation(view) ? { ...changed, changedByDeployers: [] } : marked
+  const next = { ...changed, changedByDeployers: [] }
   // A new version would invalidate the token of a script that sets the same values again.
   if (isDeepStrictEqual(next, current)) return
   if (StackVariables.encode(next).finish().length > MAX_BYTES)
     throw invalidArgument('bad-variable', 'the variables of a stack may have 256 KiB in all; put files into secrets')
   if (Object.keys(next.values).length > Math.max(MAX_VARIABLES, Object.keys(current?.values ?? {}).length))
     throw invalidArgument('bad-variable', `a stack may have ${MAX_VARIABLES} variables`)
-  if (Object.keys(next.values).length + next.changedByDeployers.length > 0)
+  if (Object.keys(next.values).length > 0)
     view[current ? 'update' : 'create']('stackVariables', next)
   else if (current) view.remove('stackVariables', current.id)
 }
@@ -76,9 +72,4 @@ function apply(current: StackVariables, { stack, set, remove }: StackVariablesRe
   if (missing !== undefined) throw notFound('no-such-variable', `stack ${stack} has no variable ${missing}`)
   for (const name of remove) values.delete(name)
   return { ...current, values: { ...Object.fromEntries(values), ...set } }
-}
-
-/** After `swarm upgrade --undo`, version 0.3 would otherwise take a deployer's values for an admin's. */
-function markForUndo(next: StackVariables, { set, remove }: StackVariablesRequest): StackVariables {
-  return { ...next, changedByDeployers: [...new Set([...next.changedByDeployers, ...remove, ...Object.keys(set)])] }
 }

@@ -173,8 +173,7 @@ function concernsRoles({ kind, type, object, previous }: Change): boolean {
 function raiseLevel(view: WriteView, level: number): void {
   const cluster = view.cluster()
   if (cluster === undefined || cluster.featureLevel >= level || holdsLevel(cluster)) return
-  const raise = (): void => view.update('cluster', { ...cluster, featureLevel: level })
-  if (cluster.featureLevel < DELEGATION_LEVEL && level >= DELEGATION_LEVEL) moveGrantsToStacks(view, raise)
-  else raise()
+  view.update('cluster', { ...cluster, featureLevel: level })
+  if (cluster.featureLevel < DELEGATION_LEVEL && level >= DELEGATION_LEVEL) moveGrantsToStacks(view)
   if (cluster.featureLevel < DATABASES_LEVEL && level >= DATABASES_LEVEL) keepExistingSharing(view)
 }

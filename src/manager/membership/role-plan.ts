@@ -1,6 +1,6 @@
 /** Plans the steps that bring roles and Raft membership to the desired state. Pure. */
 import { isOpen } from '../../shared/api-types/maintenance.ts'
-import { FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
+import { DELEGATION_LEVEL, FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
 import { NodeRole, NodeState, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 import { memberOfNode, removalKeepsQuorum } from './safeguards.ts'
@@ -104,5 +104,7 @@ export function planFeatureLevel(
 
 /** Returns true while an upgrade can be undone. The managers must write nothing that the old build cannot read. */
 export function holdsLevel(cluster: Cluster | undefined): boolean {
-  return cluster?.maintenance?.upgrade !== undefined && isOpen(cluster.maintenance.state)
+  // A restored backup may have an open upgrade from a build that can no longer run. Its store must be converted now.
+  if (cluster === undefined || cluster.featureLevel < DELEGATION_LEVEL) return false
+  return cluster.maintenance?.upgrade !== undefined && isOpen(cluster.maintenance.state)
 }

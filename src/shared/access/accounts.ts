@@ -1,8 +1,6 @@
 /** A stack's grants and limits are stored in its account: a user without keys that may deploy only this stack. */
 import { StoredUser } from '../../../proto/gen/objects.ts'
 import { STACK_ACCOUNT, type GrantName } from '../api-types/users.ts'
-import { DELEGATION_LEVEL } from '../base/feature-level.ts'
-import { hasDeployersTraces, withSharedGrants } from './upgrade.ts'
 import { grantsOf, mayDeploy, type WholeStore } from './users.ts'
 
 interface Users {
@@ -11,7 +9,8 @@ interface Users {
 
 export const stackAccountId = (stack: string): string => STACK_ACCOUNT + stack
 
-function findStoredAccount(users: Users, stack: string): StoredUser {
+/** Returns a stack's account. A stack without a stored account gets a default account. */
+export function findAccount(users: Users, stack: string): StoredUser {
   const id = stackAccountId(stack)
   const spec = { annotations: { name: id }, role: 'deployer', grants: { Stacks: { values: [stack] } } }
   return users.get('user', id) ?? StoredUser.create({ id, spec })
@@ -19,21 +18,9 @@ function findStoredAccount(users: Users, stack: string): StoredUser {
 
 /** Returns the user or stack account with this id. A stack without a stored account gets a default account. */
 export function findDeployer(users: Users, id: string): StoredUser | undefined {
-  if (id.startsWith(STACK_ACCOUNT)) return findStoredAccount(users, id.slice(STACK_ACCOUNT.length))
+  if (id.startsWith(STACK_ACCOUNT)) return findAccount(users, id.slice(STACK_ACCOUNT.length))
   const stored = users.get('user', id)
   return stored && withPreviews(users, stored)
-}
-
-export const storesDelegation = (facts: Pick<WholeStore, 'cluster'>): boolean =>
-  (facts.cluster()?.featureLevel ?? DELEGATION_LEVEL) >= DELEGATION_LEVEL
-
-/** Returns a stack's account. Below `DELEGATION_LEVEL`, this is the account that the upgrade will store. */
-export function findAccount(facts: WholeStore, stack: string): StoredUser {
-  const account = findStoredAccount(facts, stack)
-  if (storesDelegation(facts) || Object.hasOwn(account.previews, stack)) return account
-  const deployers = listDeployers(facts, stack)
-  if (deployers.length === 0 && !hasDeployersTraces(facts, stack)) return account
-  return { ...withSharedGrants(facts, account, deployers), delegated: true, undecided: true }
 }
 
 export const listDeployers = (facts: WholeStore, stack: string): readonly StoredUser[] =>

@@ -5,7 +5,7 @@
 import { MountType, type Annotations, type ContainerSpec, type Mount } from '../../../proto/gen/objects.ts'
 import type { Network, NetworkAttachmentConfig, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { CONFINED_LABEL, GRANTED_LABEL, OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
-import { findAccount, storesDelegation } from './accounts.ts'
+import { findAccount } from './accounts.ts'
 import { findPrefix } from './names.ts'
 import { refusal } from './refusals.ts'
 import { keepsTasks } from './services.ts'
@@ -132,7 +132,7 @@ function withoutShortName(config: NetworkAttachmentConfig, stack: string, name: 
  * Adds the labels with which the node checks the real mounts. The stack's own volumes must have no other owner and no
  * device. A granted directory or volume must not amount to root.
  */
-export function claimMounts({ user, facts }: Deployer, serviceName: string, container: ContainerSpec): ContainerSpec {
+export function claimMounts({ user }: Deployer, serviceName: string, container: ContainerSpec): ContainerSpec {
   const isGranted = (mount: Mount): boolean => isGrantedMount(user, mount)
   const mounts = container.mounts.map((mount) => {
     const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, serviceName))
@@ -140,8 +140,7 @@ export function claimMounts({ user, facts }: Deployer, serviceName: string, cont
     const volume = mount.volume ?? { noCopy: false, labels: {}, driverName: '', driverOptions: {}, subpath: '' }
     return { ...mount, volume: { ...volume, labels: { ...volume.labels, [OWNER_LABEL]: owner } } }
   })
-  // Version 0.3 would refuse this label after an undone upgrade.
-  const granted = storesDelegation(facts) && mounts.some(isGranted) && { [GRANTED_LABEL]: '' }
+  const granted = mounts.some(isGranted) && { [GRANTED_LABEL]: '' }
   return { ...container, mounts, labels: { ...container.labels, ...granted } }
 }
 

@@ -1,6 +1,7 @@
 /** Gives a caller the permissions of a delegated stack, and finds the services that exceed them. */
 import { UpdateState, type Service, type ServiceSpec, type StoredUser } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../base/errors.ts'
+import { DELEGATION_LEVEL } from '../base/feature-level.ts'
 import { findAccount, isDelegated } from './accounts.ts'
 import { confineService } from './claims.ts'
 import { authorizeHostGateway } from './containment.ts'
@@ -23,6 +24,9 @@ interface Misfit {
 export function actForStack(caller: Deployer, stack: string, field = ''): Deployer {
   const { user, facts, isAdmin } = caller
   if (!mayDeploy(user, stack)) throw refusal(user, field, `change the stack ${stack}`, ['Stacks', stack])
+  // The stacks of an old backup lack their limits until the leader has converted them, just after its start.
+  if (isAdmin !== true && (facts.cluster()?.featureLevel ?? DELEGATION_LEVEL) < DELEGATION_LEVEL)
+    throw refusal(user, '', `change the stack ${stack} yet`, { advice: 'the cluster is being restored; try again' })
   const account = findAccount(facts, stack)
   const [misfit] = account.undecided === true && isAdmin !== true ? listMisfits(facts, account) : []
   if (misfit === undefined) return { ...caller, user: account }

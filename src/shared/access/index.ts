@@ -13,7 +13,7 @@
  * and labels that the cluster acts on. docs/design/access.md explains the rules.
  */
 export { findAccount, findDeployer, followsAsDeployer, inStack, isDelegated, listDeployers } from './accounts.ts'
-export { listStackAccounts, stackAccountId, storesDelegation, withGrantsOf, withPreviews } from './accounts.ts'
+export { listStackAccounts, stackAccountId, withGrantsOf, withPreviews } from './accounts.ts'
 export { authorizeAdminChange, authorizeChange, authorizeVariables, type StoreWrite } from './changes.ts'
 export { chooseStack, claimObject, claimService } from './claims.ts'
 export { findBuildContainment, findHostUse, findTaskContainment, isContained, namesHostGateway } from './containment.ts'
@@ -36,7 +36,7 @@ export { findPrefix, listKnownStacks } from './names.ts'
 export { keepAdminSettings } from './services.ts'
 export { isScaling, withConstraintOf } from './specs.ts'
 export { containerIn, imagesIn, authorizeShell, authorizeVolumeSource } from './tasks.ts'
-export { hasOwnGrants, withoutOwnGrants } from './upgrade.ts'
+export { deriveAccount, hasOwnGrants, withoutOwnGrants } from './upgrade.ts'
 export {
   ADMIN,
   grantsOf,

@@ -6,7 +6,6 @@ import { Mount, MountType, ServiceSpec, type Annotations, TaskState } from '../.
 import type { ContainerSpec, Network, StoredUser, Task, TaskSpec, Volume } from '../../../proto/gen/objects.ts'
 import { CONFINED_LABEL, GRANTED_LABEL, OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findAdminField } from '../service-spec/index.ts'
-import { storesDelegation } from './accounts.ts'
 import { authorizeHostGateway } from './containment.ts'
 import { findPrefix, authorizeLabels, authorizeName } from './names.ts'
 import { refusal, reportMissing } from './refusals.ts'
@@ -78,14 +77,14 @@ export const isGrantedMount = (account: StoredUser, { type, source }: Mount): bo
 
 /** Returns a granted mount of a task from before the delegation. It may be a link to a system directory. */
 export function findUncheckedMount(
-  { user, facts }: Deployer,
+  { user }: Deployer,
   task: TaskSpec | undefined,
   service: Annotations | undefined,
 ): Mount | undefined {
   const { mounts = [], labels = {} } = containerIn(task) ?? {}
   // Version 0.3 has confined the services that deployers had already.
   const isChecked = GRANTED_LABEL in labels || CONFINED_LABEL in (service?.labels ?? {})
-  return isChecked || !storesDelegation(facts) ? undefined : mounts.find((mount) => isGrantedMount(user, mount))
+  return isChecked ? undefined : mounts.find((mount) => isGrantedMount(user, mount))
 }
 
 /**

@@ -1,15 +1,25 @@
 /**
- * Reads a store of version 0.3, in which users had grants of their own and nothing recorded that a stack is delegated.
- * Backups of that version need this too.
+ * Converts a store of version 0.3, in which users had grants of their own and nothing recorded that a stack is delegated.
+ * Such a store comes from a restored backup, or from an old disk.
  */
 import { StoredUser, UserSpec } from '../../../proto/gen/objects.ts'
 import { STACK_GRANT_NAMES, USER_GRANT_NAMES } from '../api-types/users.ts'
 import { CONFINED_LABEL } from '../base/stack-labels.ts'
+import { findAccount, listDeployers } from './accounts.ts'
 import { DEFAULT_TASKS, grantsOf, hasStackLimits, isGrantable, isStackAccount, stackOwning } from './users.ts'
 import type { WholeStore } from './users.ts'
 
+/** Returns the account that a stack gets, or undefined if the stack is a preview or stays admin-only. */
+export function deriveAccount(facts: WholeStore, stack: string): StoredUser | undefined {
+  const account = findAccount(facts, stack)
+  if (stack === '' || Object.hasOwn(account.previews, stack)) return undefined
+  const deployers = listDeployers(facts, stack)
+  if (deployers.length === 0 && !hasDeployersTraces(facts, stack)) return undefined
+  return { ...withSharedGrants(facts, account, deployers), delegated: true }
+}
+
 /** Returns whether the stack has anything that a deployer or a commit has written, even if that user is gone. */
-export function hasDeployersTraces(facts: WholeStore, stack: string): boolean {
+function hasDeployersTraces(facts: WholeStore, stack: string): boolean {
   const listOwned = <K extends 'service' | 'secret' | 'config'>(kind: K) =>
     [...facts.list(kind)].filter((object) => stackOwning(object) === stack)
   const source = facts.get('gitSource', stack)
@@ -29,7 +39,7 @@ export function hasDeployersTraces(facts: WholeStore, stack: string): boolean {
  * Gives a stack's account the grants that all of its deployers have, and the lowest of their limits. So nobody gains a
  * permission. Grants that amount to root are dropped.
  */
-export function withSharedGrants(facts: WholeStore, account: StoredUser, deployers: readonly StoredUser[]): StoredUser {
+function withSharedGrants(facts: WholeStore, account: StoredUser, deployers: readonly StoredUser[]): StoredUser {
   const { spec = UserSpec.create() } = account
   const [stack = ''] = grantsOf(account, 'Stacks')
   // Commits and previews have only the account's grants.

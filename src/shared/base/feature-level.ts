@@ -22,7 +22,7 @@ export const REPLICAS_LEVEL = 11
 /** Below this level, database servers could share their files. A restored backup of a cluster may have such a level. */
 export const DATABASES_LEVEL = 7
 
-/** Needed to store that a stack is delegated. Below it, users may still have grants of their own. */
+/** Below this level, users had grants of their own. A restored backup of a cluster may have such a level. */
 export const DELEGATION_LEVEL = 10
 
 /** Needed for slot volumes. An earlier build would create an empty volume instead of adopting the anonymous one. */

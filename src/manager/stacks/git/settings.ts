@@ -1,7 +1,6 @@
 /** Applies a user's change to the settings of a repository. */
 import { X509Certificate } from 'node:crypto'
 import { GitSource, PreviewSettings, type StoredUser } from '../../../../proto/gen/objects.ts'
-import { storesDelegation } from '../../../shared/access/index.ts'
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import { invalidArgument, unlessMalformed } from '../../../shared/base/errors.ts'
 import { Glob } from '../../../shared/base/glob.ts'
@@ -60,7 +59,6 @@ export function applySettings(context: SettingsContext, current: GitSource, upda
     ...source,
     ...(needsWebhook && { webhookId: newClusterObjectId(random), webhookToken: newClusterObjectId(random) }),
     files,
-    projectDeployerId: storesDelegation(view) ? undefined : (user?.id ?? current.projectDeployerId),
     adminRights: update.AdminRights ?? source.adminRights,
     previews: update.Previews ? toPreviews(context, source, update.Previews) : source.previews,
   }

@@ -1,4 +1,4 @@
-/** The upgrade from version 0.3, in which users had grants of their own. A restored backup takes the same steps. */
+/** A restored backup of version 0.3, in which users had grants of their own. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
@@ -20,15 +20,14 @@ function addOldUser(view: WriteView, name: string, lists: Lists, limits = {}): v
   view.create('user', StoredUser.create({ id: name, spec }))
 }
 
-/** Calls `check` before and after the upgrade. Both must give the same answers. */
+/** Calls `check` after the conversion of the store. */
 async function checkUpgrade(prepare: (view: WriteView) => void, check: (view: WriteView) => void): Promise<void> {
   const cluster = await startCluster()
   try {
     await cluster.store.update((view) => {
       setLevel(view, DELEGATION_LEVEL - 1)
       prepare(view)
-      check(view)
-      moveGrantsToStacks(view, () => setLevel(view, DELEGATION_LEVEL))
+      moveGrantsToStacks(view)
       check(view)
       assert.ok([...view.list('user')].every(({ id, spec }) => id.startsWith('stack:') || !spec?.grants['Ports']))
     })
@@ -80,9 +79,8 @@ test('a stack that exceeds its grants keeps running, and only admins change it u
   await scene.deploy({ services: { web: { port: 8080 }, agent: { directory: '/etc' } } })
   const starts = scene.starts.length
   await scene.write((view) => {
-    setLevel(view, DELEGATION_LEVEL - 1)
     addOldUser(view, 'ann', {})
-    moveGrantsToStacks(view, () => setLevel(view, DELEGATION_LEVEL))
+    moveGrantsToStacks(view)
   })
   await scene.run(60_000)
   assert.equal(scene.starts.length, starts)

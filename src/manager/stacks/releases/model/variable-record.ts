@@ -13,7 +13,7 @@ import { contentOf, listReleases } from './records.ts'
 
 /** The stored form of `ReleaseVariables`. `Local` and `Fixed` contain hashes instead of values. */
 export interface VariableRecord extends ReleaseVariables {
-  /** Version 0.3 needs this after `swarm upgrade --undo`. For that version, `?` stands for any deployer. */
+  /** Only in the records of version 0.3. Nothing reads it. */
   readonly authors?: readonly string[]
   /** The jobs that still have a later release's spec, because a rollback does not change jobs. */
   readonly newerJobs?: readonly string[]

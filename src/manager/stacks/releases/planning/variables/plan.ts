@@ -1,6 +1,5 @@
 /** Records the variables of a deployment, and asks about them. */
 import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
-import { isDelegated, storesDelegation } from '../../../../../shared/access/index.ts'
 import {
   DOT_ENV,
   listNamesInFiles,
@@ -55,7 +54,6 @@ export function planVariables(draft: Draft, { variablesJson }: DesiredStack): vo
     ...sent,
     Local: Object.fromEntries(Object.entries(sent.Local).map(([key, value]) => [key, hashValue(value)])),
     Fixed: sent.Fixed.map((use) => (use.Value === undefined ? use : { ...use, Value: hashValue(use.Value) })),
-    ...(!storesDelegation(view) && { authors: isDelegated(view, stack) ? ['?'] : [] }),
   }
   const running = readRecord(findRunningContent(view, stack))
   askAboutLocalValues(draft, record, running)

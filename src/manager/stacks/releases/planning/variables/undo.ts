@@ -1,6 +1,5 @@
 /** Returns the stack's variables to the values of an earlier release, for `rollback --old-variables`. */
 import type { Release } from '../../../../../../proto/gen/objects.ts'
-import { isDelegated } from '../../../../../shared/access/index.ts'
 import { DOT_ENV, namesOf, parseKey } from '../../../../../shared/api-types/stack-variables.ts'
 import { selectKeys, selectUsed } from '../../../../../shared/api-types/stack-variables.ts'
 import type { VariableFile, VariableSources } from '../../../../../shared/api-types/stack-variables.ts'
@@ -30,9 +29,8 @@ export function planOldValues(draft: Draft, record: VariableRecord): void {
   const keys = [...Object.keys(set), ...remove].sort()
   for (const Name of keys)
     draft.changes.push({ Action: Object.hasOwn(set, Name) ? 'update' : 'remove', Kind: 'variable', Name })
-  const isUntrusted = isDelegated(view, stack)
   if (keys.length > 0)
-    draft.prepare('variables', (actor) => writeVariables(actor.view, { stack, set, remove }, isUntrusted))
+    draft.prepare('variables', (actor) => writeVariables(actor.view, { stack, set, remove }))
 
   const released = kept.map(readValues)
   const lost = keys.filter((key) => Object.hasOwn(stored, key) && released.every((each) => each[key] !== stored[key]))
