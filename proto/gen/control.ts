@@ -81,6 +81,7 @@ import {
   TaskSpec,
   UserSession,
   UserSpec,
+  UserSpec_Grant,
   Volume,
 } from "./objects.ts";
 import { ReleaseReply, ReleaseRequest, ReleaseSelector } from "./releases.ts";
@@ -553,7 +554,11 @@ export interface PutUserRequest {
   /** Empty for a new user. */
   readonly reference: string;
   readonly version: number;
-  readonly spec: UserSpec | undefined;
+  readonly spec:
+    | UserSpec
+    | undefined;
+  /** The entries of `StoredUser.unreviewed` that the admin has granted again. */
+  readonly reviewed?: UserSpec_Grant | undefined;
 }
 
 /** The user of a request, and what it has shown: the fingerprint of a key, or the hash of a token or of a link's code. */
@@ -4990,7 +4995,7 @@ export const UpdateApiRequest_Names = {
 };
 
 function createBasePutUserRequest(): PutUserRequest {
-  return { reference: "", version: 0, spec: undefined };
+  return { reference: "", version: 0, spec: undefined, reviewed: undefined };
 }
 
 export const PutUserRequest = {
@@ -5003,6 +5008,9 @@ export const PutUserRequest = {
     }
     if (message.spec !== undefined) {
       UserSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.reviewed !== undefined) {
+      UserSpec_Grant.encode(message.reviewed, writer.uint32(2642).fork()).ldelim();
     }
     return writer;
   },
@@ -5035,6 +5043,13 @@ export const PutUserRequest = {
 
           message.spec = UserSpec.decode(reader, reader.uint32());
           continue;
+        case 330:
+          if (tag !== 2642) {
+            break;
+          }
+
+          message.reviewed = UserSpec_Grant.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5052,6 +5067,9 @@ export const PutUserRequest = {
     message.reference = object.reference ?? "";
     message.version = object.version ?? 0;
     message.spec = (object.spec !== undefined && object.spec !== null) ? UserSpec.fromPartial(object.spec) : undefined;
+    message.reviewed = (object.reviewed !== undefined && object.reviewed !== null)
+      ? UserSpec_Grant.fromPartial(object.reviewed)
+      : undefined;
     return message;
   },
 };

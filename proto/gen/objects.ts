@@ -2993,7 +2993,11 @@ export interface StoredUser {
     | boolean
     | undefined;
   /** For the account of a stack: it exceeded its grants at the upgrade. Only admins change it while that is so. */
-  readonly undecided?: boolean | undefined;
+  readonly undecided?:
+    | boolean
+    | undefined;
+  /** For the account of a stack: wide grants that version 0.4 may have added by itself, such as `Volumes=media`. */
+  readonly unreviewed?: UserSpec_Grant | undefined;
   readonly spec:
     | UserSpec
     | undefined;
@@ -23203,6 +23207,7 @@ function createBaseStoredUser(): StoredUser {
     previews: {},
     delegated: undefined,
     undecided: undefined,
+    unreviewed: undefined,
     spec: undefined,
     certificates: [],
     sessions: [],
@@ -23226,6 +23231,9 @@ export const StoredUser = {
     }
     if (message.undecided !== undefined) {
       writer.uint32(2328).bool(message.undecided);
+    }
+    if (message.unreviewed !== undefined) {
+      UserSpec_Grant.encode(message.unreviewed, writer.uint32(2642).fork()).ldelim();
     }
     if (message.spec !== undefined) {
       UserSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
@@ -23287,6 +23295,13 @@ export const StoredUser = {
 
           message.undecided = reader.bool();
           continue;
+        case 330:
+          if (tag !== 2642) {
+            break;
+          }
+
+          message.unreviewed = UserSpec_Grant.decode(reader, reader.uint32());
+          continue;
         case 3:
           if (tag !== 26) {
             break;
@@ -23339,6 +23354,9 @@ export const StoredUser = {
     }, {});
     message.delegated = object.delegated ?? undefined;
     message.undecided = object.undecided ?? undefined;
+    message.unreviewed = (object.unreviewed !== undefined && object.unreviewed !== null)
+      ? UserSpec_Grant.fromPartial(object.unreviewed)
+      : undefined;
     message.spec = (object.spec !== undefined && object.spec !== null) ? UserSpec.fromPartial(object.spec) : undefined;
     message.certificates = object.certificates?.map((e) => StoredUser_Certificate.fromPartial(e)) || [];
     message.sessions = object.sessions?.map((e) => UserSession.fromPartial(e)) || [];

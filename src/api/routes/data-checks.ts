@@ -61,7 +61,9 @@ function readChecks({ user }: Caller, sent: readonly DataCheck[]): readonly Data
   const mayLookAt = (kind: DataCheck['Kind'], name: string): boolean =>
     user === undefined ||
     hasRole(user, 'admin') ||
-    grantsOf(user, kind === 'volume' ? 'Volumes' : 'HostFolders').includes(name) ||
+    grantsOf(user, kind === 'volume' ? 'Volumes' : 'HostFolders').some((grant) =>
+      [name, `${name}:ro`].includes(grant),
+    ) ||
     findPrefix(grantsOf(user, 'Stacks'), name) !== undefined
   return sent.filter(({ Kind, Name }) => (Kind === 'volume' || Name.startsWith('/')) && mayLookAt(Kind, Name))
 }

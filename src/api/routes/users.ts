@@ -1,12 +1,19 @@
 /** The routes `/api`, `/users`, `/whoami` and `/audit`, which Docker does not have. */
-import type { ApiCertificateRequest, RemoveAccessRequest, UserCaller } from '../../../proto/gen/control.ts'
+import type {
+  ApiCertificateRequest,
+  PutUserRequest,
+  RemoveAccessRequest,
+  UserCaller,
+} from '../../../proto/gen/control.ts'
 import { ApiSettings, UserSpec, type StoredUser } from '../../../proto/gen/objects.ts'
 import {
   DEFAULT_KEY_LIFE_MS,
   DEFAULT_RENEWABLE_MS,
   findDeployer,
+  grantsOf,
   hasRole,
   isStackAccount,
+  mayDeploy,
   nameOf,
   refusal,
 } from '../../shared/access/index.ts'
@@ -49,7 +56,11 @@ export function userRoutes(deps: UserRouteDeps): readonly ApiRoute[] {
     ownRoute('POST /users/create', (ctx) => put(ctx, deps, { reference: '', version: 0 })),
     ownRoute('GET /users/{id}', (ctx) => inspect(ctx, deps)),
     ownRoute('POST /users/{id}/update', (ctx) =>
-      put(ctx, deps, { reference: ctx.params.id, version: ctx.query.version }),
+      put(ctx, deps, {
+        reference: ctx.params.id,
+        version: ctx.query.version,
+        reviewed: { values: ctx.query.reviewed ?? [] },
+      }),
     ),
     ownRoute('POST /users/{id}/certificate', (ctx) => certify(ctx, deps)),
     ownRoute('DELETE /users/{id}', (ctx) => remove(ctx, deps)),
@@ -115,7 +126,7 @@ async function inspect(ctx: RouteCall<'GET /users/{id}'>, deps: UserRouteDeps): 
 async function put(
   ctx: RouteCall<'POST /users/create'>,
   deps: UserRouteDeps,
-  { reference, version }: { readonly reference: string; readonly version: number },
+  request: Omit<PutUserRequest, 'spec'>,
 ): Promise<UserJson> {
   const { Name, Role, Grants = {}, Limits = {} } = ctx.body
   const grants = GRANT_NAMES.flatMap((name) =>
@@ -132,11 +143,25 @@ async function put(
     workersOnly: Limits.WorkersOnly || undefined,
   })
   const { users } = await readAccess(ctx, deps)
-  const user = await deps.control.putUser({ reference, version, spec }, ctx.signal)
+  const user = await deps.control.putUser({ ...request, spec }, ctx.signal)
   await deps.settle()
   const before = users.find(({ id }) => id === user.id)
-  const Handover = isStackAccount(user) ? [] : await deps.describeHandover(before, user, ctx.signal)
+  const contents = isStackAccount(user) ? [] : await deps.describeHandover(before, user, ctx.signal)
+  const Handover = [...contents, ...describeDelegations(users, user)]
   return { ...userToJson(user), ...(Handover.length > 0 && { Handover }) }
+}
+
+/**
+ * Returns a sentence for each stack that has become delegated with this user.
+ * @param earlier the users and accounts from before the change
+ */
+function describeDelegations(earlier: readonly StoredUser[], user: StoredUser): readonly string[] {
+  if (isStackAccount(user)) return []
+  const wasDelegated = (stack: string): boolean =>
+    earlier.some(({ id, delegated }) => id === STACK_ACCOUNT + stack && delegated === true)
+  return grantsOf(user, 'Stacks')
+    .filter((stack) => mayDeploy(user, stack) && !wasDelegated(stack))
+    .map((stack) => `${stack} is now delegated. This is permanent: it must always fit its grants, also for admins.`)
 }
 
 export const callerOf = ({ user, proof = '' }: Caller): UserCaller | undefined => user && { userId: user.id, proof }

@@ -150,10 +150,17 @@ export async function redeployPreviews(cli: Cli, stack: string, options: OptionV
 
 const UNTIL_RESUMED = 'until an admin runs "essaim backup resume", because the cluster was restored'
 
+function describeDelegation(stack: string, granted: string): string {
+  return toLines([
+    `${stack} is now delegated: it must fit its grants, also for admins. This is permanent once a commit is released.`,
+    ...(granted === '' ? [] : [`It may use: ${granted}`]),
+  ])
+}
+
 /** Changes the settings, and waits for the release that this causes. */
 async function change(cli: Cli, stack: string, body: StackGitUpdate, options: OptionValues): Promise<number> {
   let git = await cli.client().call('POST /stacks/{name}/git', { params: stackParams(stack), body })
-  if (git.Granted !== undefined) cli.stderr.write(toLines([`${stack} is now delegated, and may use: ${git.Granted}`]))
+  if (git.Granted !== undefined) cli.stderr.write(describeDelegation(stack, git.Granted))
   const deploys = isDue(git, stack) && options['detach'] !== true
   if (deploys && git.Paused === true)
     throw failedPrecondition('automation-paused', `the settings are stored, but nothing is deployed ${UNTIL_RESUMED}`)

@@ -6,7 +6,7 @@ import {
   STACK_GRANT_NAMES,
   type UserSpecJson,
 } from '../../shared/api-types/users.ts'
-import type { UserJson } from '../../shared/api-types/users.ts'
+import type { GrantName, UserJson } from '../../shared/api-types/users.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { sizeBytes } from '../../shared/base/units.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
@@ -69,12 +69,13 @@ export async function updateGrants(
   suffixes: { readonly add?: string; readonly remove?: string },
 ): Promise<UserJson> {
   const { Spec, Version } = await cli.client().call('GET /users/{id}', { params: { id: name } })
+  const listGiven = (grant: GrantName, suffix: string | undefined): readonly string[] =>
+    suffix === undefined ? [] : (listOf(options, GRANTS[grant].flag + suffix) ?? [])
   const changed = GRANT_NAMES.map((grant) => {
     const { flag } = GRANTS[grant]
     const old = Spec.Grants[grant] ?? []
-    const [added = [], removed = []] = [suffixes.add, suffixes.remove].map((suffix) =>
-      suffix === undefined ? [] : listOf(options, flag + suffix),
-    )
+    const added = listGiven(grant, suffixes.add)
+    const removed = listGiven(grant, suffixes.remove)
     const unknown = removed.find((value) => !old.includes(value))
     if (unknown !== undefined)
       throw badOption(`--${flag}${suffixes.remove ?? ''}`, unknown, `one that it has: ${old.join(', ') || 'none'}`)
@@ -84,7 +85,12 @@ export async function updateGrants(
   const Grants = { ...Spec.Grants, ...Object.fromEntries(changed) }
   const Limits = { ...Spec.Limits, ...parseLimits(options, Spec.Limits) }
   const body = { Name: Spec.Name, Role: new Flags(options).text('role') ?? Spec.Role, Grants, Limits }
-  return cli.client().call('POST /users/{id}/update', { params: { id: name }, body, query: { version: Version.Index } })
+  const reviewed = STACK_GRANT_NAMES.flatMap((grant) => {
+    const repeated = listGiven(grant, suffixes.add).filter((value) => Spec.Grants[grant]?.includes(value))
+    return repeated.map((value) => `${grant}=${value}`)
+  })
+  const query = { version: Version.Index, reviewed }
+  return cli.client().call('POST /users/{id}/update', { params: { id: name }, body, query })
 }
 
 export function formatGrants({ Spec: { Grants, Limits } }: UserJson, kinds = GRANT_NAMES): readonly string[] {

@@ -115,7 +115,7 @@ export function createUserDeps(
     clusterLogs,
     async pinImages(ctx, spec, current) {
       const stack = chooseStack({ user }, spec.annotations, current && { spec: current })
-      const account = (await control.getStackAccount({ reference: stack }, ctx.signal))
+      const account = await control.getStackAccount({ reference: stack }, ctx.signal)
       return await userImages.pin(
         { user: inStack(user, account), account, control, ctx, proven: images },
         spec,

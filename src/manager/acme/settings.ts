@@ -3,6 +3,8 @@ import { isIP } from 'node:net'
 import type { AcmeSettings } from '../../../proto/gen/objects.ts'
 import { parseCertificates } from '../../shared/base/certificate-chain.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
+import { listGrants } from '../../shared/access/index.ts'
+import { requireSafeDnsCommand } from '../dns-command.ts'
 import type { ReadView } from '../store/contract.ts'
 import { isPlugin, parseVariables } from './acme-sh.ts'
 import { parseTsigKey } from './tsig.ts'
@@ -75,6 +77,7 @@ function validateDns(view: ReadView, { challenge, dnsProvider, dnsSecret, dnsRes
   check(['', 'http', 'dns'].includes(challenge), 'challenge', '"http" or "dns"')
   check(challenge !== 'dns' || known, 'dns-provider', 'given together with --challenge dns')
   check(dnsResolver === '' || isServerAddress(dnsResolver), 'dns-resolver', 'an IP address with an optional port')
+  requireSafeDnsCommand(dnsProvider, [...view.list('user')].flatMap(listGrants))
   const credential = credentialIn(view, dnsSecret)
   if (protocol === 'rfc2136:') parseTsigKey(credential)
   if (!isPlugin(dnsProvider)) return

@@ -93,7 +93,7 @@ export interface Actor {
  * @throws permission-denied if the user was removed, or is no deployer
  */
 export function actAs(view: WriteView, userId: string, images: readonly string[]): Actor {
-  if (userId === ADMIN) return actAsAdmin(view)
+  if (userId === ADMIN) return actAsAdmin(view, images)
   const deployer = toDeployer(view, { kind: 'user', userId, images })
   return {
     user: deployer.user,
@@ -103,9 +103,9 @@ export function actAs(view: WriteView, userId: string, images: readonly string[]
   }
 }
 
-const actAsAdmin = (view: WriteView): Actor => ({
+const actAsAdmin = (view: WriteView, images: readonly string[]): Actor => ({
   user: undefined,
-  view: guardedView(view),
+  view: guardedView(view, images),
   claimService: (spec, reference) => claimForAdmin(view, 'updateService', { spec, reference }).spec ?? spec,
   claimObject: (spec) => spec,
 })
@@ -147,12 +147,12 @@ const ONLY_READS_AND_WRITES = {
 const guardedStore = (store: Store): Store => ({
   clock: store.clock,
   view: (read) => store.view(read),
-  update: (write, signal) => store.update((view) => write(guardedView(view)), signal),
+  update: (write, signal) => store.update((view) => write(guardedView(view, [])), signal),
   ...ONLY_READS_AND_WRITES,
 })
 
 /** Shows the whole store, and checks each write to a delegated stack. */
-const guardedView = (view: WriteView): WriteView => ({
+const guardedView = (view: WriteView, images: readonly string[]): WriteView => ({
   index: view.index,
   get: (kind, id) => view.get(kind, id),
   count: (kind) => view.count(kind),
@@ -160,7 +160,7 @@ const guardedView = (view: WriteView): WriteView => ({
   byName: (kind, name) => view.byName(kind, name),
   byIdPrefix: (kind, prefix, limit) => view.byIdPrefix(kind, prefix, limit),
   cluster: () => view.cluster(),
-  ...toCheckedWrites(view, (write) => authorizeAdminChange(view, write)),
+  ...toCheckedWrites(view, (write) => authorizeAdminChange(view, write, images)),
 })
 
 /** Returns the methods that write, and the complete lists in which handlers look for conflicts. */

@@ -1,46 +1,72 @@
 /** Delegates a stack. See docs/design/access.md. */
 import { UserSpec, type StoredUser } from '../../../proto/gen/objects.ts'
 import { findAccount, formatOptions, grantsOf, imagesIn, isDelegated } from '../../shared/access/index.ts'
-import { isGrantable, listMisfits, validateUserSpec, type MissingGrant } from '../../shared/access/index.ts'
+import { isGrantable, listServiceMisfits, listTaskMisfits, listWideGrants } from '../../shared/access/index.ts'
+import { validateUserSpec, type Grant, type Misfit } from '../../shared/access/index.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
-import { repositoryOf } from '../../shared/syntax/image-reference.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { canonical, repositoryOf } from '../../shared/syntax/image-reference.ts'
+import { requireSafeDnsCommand } from '../dns-command.ts'
 import { putStackAccount } from '../stack-accounts.ts'
 import { listOwned } from '../stack-index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { requireChangeable } from './containment.ts'
 
-type Grant = Pick<MissingGrant, 'grant' | 'value'>
-
 /**
- * Grants an admin-only stack what it already uses. Call this before a deployer or a repository gets the stack.
- * @returns the new grants, as options of `essaim stack grant`
- * @throws failed-precondition `admin-only`; conflict `release-in-progress`
+ * Checks that a stack can get a new writer, which is a deployer or a repository. An admin-only stack is granted what it
+ * already uses. It is refused if it needs a wide grant, because only an admin's own command may add one.
+ * @returns the new grants as options of `essaim stack grant`, or undefined if the stack was already delegated
+ * @throws failed-precondition `admin-only`, `needs-grants`, `granted-command`; conflict `release-in-progress`
  */
-export function prepareDelegation(view: WriteView, stack: string): string {
-  const wasDelegated = isDelegated(view, stack)
-  // The services of a running release need not fit the grants, and some are not stored yet.
-  if (!wasDelegated) requireChangeable(view, stack)
-  return wasDelegated ? '' : grantUses(view, stack)
+export function prepareDelegation(view: WriteView, stack: string): string | undefined {
+  const granted = isDelegated(view, stack) ? undefined : grantUses(view, stack)
+  const [misfit] = listTaskMisfits(view, findAccount(view, stack))
+  if (misfit === undefined) return granted
+  const tasks = `"essaim service ps ${misfit.service}"`
+  throw failedPrecondition(
+    'admin-only',
+    `cannot delegate ${stack} until a task of ${misfit.service} has stopped or was replaced (see ${tasks}): ${describeMisfit(stack, misfit)}`,
+  )
+}
+
+function describeMisfit(stack: string, { obstacle, missing }: Misfit): string {
+  return (
+    obstacle ?? `it may not ${missing[0]?.action ?? ''} without "essaim stack grant ${stack} ${formatOptions(missing)}"`
+  )
 }
 
 function grantUses(view: WriteView, stack: string): string {
+  // The services of a running release need not fit the grants, and some are not stored yet.
+  requireChangeable(view, stack)
   const before = findAccount(view, stack)
   // A grant could remove an obstacle, such as a volume with a device. Only an admin's own command may decide that.
-  const grantable = listMisfits(view, before).filter(({ obstacle }) => obstacle === undefined)
-  const used = [...grantable.flatMap(({ missing }) => missing), ...listImages(view, stack)]
+  const grantable = listServiceMisfits(view, before).filter(({ obstacle }) => obstacle === undefined)
+  const used = [...grantable.flatMap(({ missing }) => missing), ...listImageGrants(view, stack)]
   const added = used.filter(({ grant, value }) => !grantsOf(before, grant).includes(value))
   const account = withGrants(before, added)
-  const [misfit] = listMisfits(view, account)
-  if (misfit !== undefined) {
-    const problem = misfit.obstacle ?? `it may not ${misfit.missing[0]?.action ?? ''}`
+  const [misfit] = listServiceMisfits(view, account)
+  if (misfit !== undefined)
     throw failedPrecondition(
       'admin-only',
-      `cannot delegate ${stack}, because of its service ${misfit.service}: ${problem}`,
+      `cannot delegate ${stack}, because of its service ${misfit.service}: ${describeMisfit(stack, misfit)}`,
     )
-  }
+  refuseWideGrants(view, stack, added)
   validateUserSpec(account.spec)
+  requireSafeDnsCommand(view.cluster()?.http?.acme?.dnsProvider, added)
   if (added.length > 0) putStackAccount(view, account)
   return formatOptions(added)
+}
+
+function refuseWideGrants(view: ReadView, stack: string, added: readonly Grant[]): void {
+  const wide = listWideGrants(view, findAccount(view, stack), added)
+  if (wide.length === 0) return
+  const options = formatOptions(wide)
+  const lines = [
+    `cannot delegate ${stack} without your decision. With the grants that it needs, everybody who deploys it could:`,
+    ...wide.map(({ allows }) => `- ${allows}`),
+    `To allow that, run "essaim stack grant ${stack} ${options}", and repeat this command`,
+  ]
+  throw failedPrecondition('needs-grants', lines.join('\n'), { facts: { options } })
 }
 
 function withGrants(account: StoredUser, added: readonly Grant[]): StoredUser {
@@ -52,15 +78,30 @@ function withGrants(account: StoredUser, added: readonly Grant[]): StoredUser {
   return { ...account, spec: { ...spec, grants: { ...spec.grants, ...Object.fromEntries(lists) } } }
 }
 
-/** Lists the images that the services run or were built on. The leader cannot tell which of them are public. */
-function listImages(view: ReadView, stack: string): readonly Grant[] {
+/**
+ * Returns the grants for the stack's images. The leader cannot tell which of them are public, and need none.
+ *
+ * Such a grant covers all tags of a name. So it is left out if another stack uses a tag that this one does not. The
+ * services keep their versions without it, and new versions then need the registry's permission.
+ */
+function listImageGrants(view: ReadView, stack: string): readonly Grant[] {
+  const own = listImages(view, stack)
+  const allStacks = new Set([...view.list('service')].map(({ spec }) => ownerOf(spec?.annotations?.labels)))
+  const foreign = [...allStacks].flatMap((each) => listImages(view, each)).filter((image) => !own.includes(image))
+  const sharedNames = new Set(foreign.map((image) => canonical(repositoryOf(image))))
+  return own
+    .map(repositoryOf)
+    .filter((name) => !sharedNames.has(canonical(name)))
+    .filter((name) => !/^[^/]+\.invalid\//.test(name) && isGrantable('Images', name))
+    .map((value) => ({ grant: 'Images', value }))
+}
+
+/** Lists the images that a stack's services run or were built on, without their digests. */
+function listImages(view: ReadView, stack: string): readonly string[] {
   const running = listOwned(view, 'service', stack).flatMap(({ spec }) => imagesIn(spec?.task))
   const bases = view
     .byName('releaseImages', stack)
     .filter(({ builds }) => builds.some(({ image }) => running.includes(image)))
     .flatMap(({ builds }) => builds.flatMap((build) => Object.values(build.bases)))
-  return [...running, ...bases]
-    .map(repositoryOf)
-    .filter((value) => !/^[^/]+\.invalid\//.test(value) && isGrantable('Images', value))
-    .map((value) => ({ grant: 'Images', value }))
+  return [...running, ...bases].map((image) => image.replace(/@.*/, ''))
 }

@@ -3,10 +3,9 @@
  * of that name. Pure.
  */
 import type { Volume } from '../../../proto/gen/objects.ts'
-import { findAccount, formatOptions, grantsOf, isContained, nameOf } from '../../shared/access/index.ts'
+import { findAccount, formatOptions, isContained, listGrants, nameOf } from '../../shared/access/index.ts'
 import { stackOfVariables } from '../../shared/api-types/git.ts'
 import { formatNames } from '../../shared/api-types/stack-variables.ts'
-import { STACK_GRANT_NAMES } from '../../shared/api-types/users.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { isNewStack } from '../stack-settings.ts'
 import type { ReadView } from '../store/index.ts'
@@ -14,7 +13,7 @@ import type { ReadView } from '../store/index.ts'
 /** Returns phrases such as `variables: KEY`. They contain no values. */
 export function listStackContents(view: ReadView, stack: string): readonly string[] {
   const phrases = toPhrases(listNames(view, stack))
-  const grants = formatGrants(view, stack)
+  const grants = formatOptions(listGrants(findAccount(view, stack)))
   if (grants !== '') phrases.push(`the grants of the stack: ${grants}`)
   if (view.byName('release', stack).length > 0) phrases.push('earlier releases, with their environments and images')
   if (view.get('gitSource', stack)?.url) phrases.push('the repository that it follows')
@@ -44,11 +43,4 @@ function listNames(view: ReadView, stack: string) {
     volumes: listOwnVolumes(view.list('volume')),
     backups: listOwnVolumes(repositories.flatMap(({ volume }) => volume ?? [])),
   }
-}
-
-function formatGrants(view: ReadView, stack: string): string {
-  const account = findAccount(view, stack)
-  return formatOptions(
-    STACK_GRANT_NAMES.flatMap((grant) => grantsOf(account, grant).map((value) => ({ grant, value }))),
-  )
 }

@@ -31,6 +31,7 @@ import {
 import { certificateStates } from '../acme/index.ts'
 import { lacksProtection } from '../containment-change.ts'
 import { isAccepted, listExposedPorts } from '../exposed-ports.ts'
+import { listUnreviewedGrants } from '../grant-reviews.ts'
 import { findDeployerDomains } from '../http-services.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
 import { shouldRun, newestFirst } from '../task-rules/task-life.ts'
@@ -153,6 +154,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     exposedServices: listExposedServices(view, services),
     exposedPorts: listUnacceptedPorts(view),
     undecidedStacks: listUndecidedStacks(view),
+    unreviewedGrants: listUnreviewedGrants(view),
     networks: [...view.list('network')],
     volumes: [...view.list('volume')],
     splitVolumes: listSplitVolumes(view),

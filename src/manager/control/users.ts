@@ -7,11 +7,14 @@ import { ApiSettings, StoredUser, type Task, type UserSpec } from '../../../prot
 import type { ReleaseReply } from '../../../proto/gen/releases.ts'
 import { describeCredential, findAccount, findDeployer, grantsOf } from '../../shared/access/index.ts'
 import { isDelegated, isStackAccount, listMisfits, mayDeploy, nameOf } from '../../shared/access/index.ts'
-import { refusal, validateUserSpec } from '../../shared/access/index.ts'
+import { isNarrowGrant, listGrants, refusal, validateUserSpec } from '../../shared/access/index.ts'
 import { STACK_ACCOUNT } from '../../shared/api-types/users.ts'
 import { failedPrecondition, notImplemented } from '../../shared/base/errors.ts'
+import { NARROW_GRANTS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { createRoot } from '../ca/authority.ts'
+import { requireSafeDnsCommand } from '../dns-command.ts'
+import { withoutReviewed } from '../grant-reviews.ts'
 import { LARGE_TRANSACTION, type ReadView, type WriteView } from '../store/index.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { markOutdatedServices, updateOutdatedServices } from '../containment-change.ts'
@@ -81,22 +84,23 @@ async function putUser(parts: ControlParts, { reference, version, spec }: PutUse
   const stacks = grantsOf(created, 'Stacks').filter((stack) => mayDeploy(created, stack))
   const write = (view: WriteView): void => {
     changeSettings(view)
-    for (const stack of stacks) {
+    const current = reference === '' ? undefined : findUser(view, reference)
+    const newStacks = stacks.filter((stack) => current === undefined || !mayDeploy(current, stack))
+    for (const stack of newStacks) {
       if (!isDelegated(view, stack) && view.get('gitSource', stack)?.adminRights === true) throw refuseGitAdmin(stack)
       prepareDelegation(view, stack)
       markDelegated(view, stack)
     }
-    if (reference === '') {
+    if (current === undefined) {
       if (view.byName('user', name).length > 0) throw nameTaken('user', `user ${name} already exists`)
       if (view.count('user') >= MAX_USERS) throw badField('Name', `a swarm can have ${MAX_USERS} users`)
       view.create('user', created)
       return
     }
-    const user = findUser(view, reference)
-    requireSpecSeen(user.meta, version)
-    if (nameOf(user) !== name) throw badField('Name', 'users cannot be renamed')
-    view.update('user', { ...user, spec })
-    if (user.spec?.role === 'admin' && spec.role !== 'admin') endLinksOf(view, user.id)
+    requireSpecSeen(current.meta, version)
+    if (nameOf(current) !== name) throw badField('Name', 'users cannot be renamed')
+    view.update('user', { ...current, spec })
+    if (current.spec?.role === 'admin' && spec.role !== 'admin') endLinksOf(view, current.id)
   }
   await store.update(write, undefined, LARGE_TRANSACTION)
   for (const stack of stacks) await moveOffManagers(parts, stack)
@@ -109,7 +113,8 @@ const refuseGitAdmin = (stack: string): Error =>
     `cannot delegate ${stack}, whose commits have an admin's permissions; first run "essaim stack update --git-admin=false ${stack}"`,
   )
 
-async function grantToStack(parts: ControlParts, { reference, version, spec }: PutUserRequest): Promise<StoredUser> {
+async function grantToStack(parts: ControlParts, request: PutUserRequest): Promise<StoredUser> {
+  const { reference, version, spec, reviewed } = request
   validateUserSpec(spec)
   const id = nameOf({ spec })
   if (reference !== id) throw badField('Name', `names that start with "${STACK_ACCOUNT}" are for the grants of stacks`)
@@ -122,8 +127,13 @@ async function grantToStack(parts: ControlParts, { reference, version, spec }: P
     if (before.meta !== undefined || version !== 0) requireSpecSeen(before.meta, version)
     const differs = formatReach(before.spec) !== formatReach(spec)
     if (differs) requireChangeable(view, stack)
+    const grants = listGrants({ ...before, spec })
+    if (grants.some(isNarrowGrant))
+      requireLevel(view.cluster()?.featureLevel ?? 0, NARROW_GRANTS_LEVEL, 'a grant can have ":ro" or an address')
+    requireSafeDnsCommand(view.cluster()?.http?.acme?.dnsProvider, grants)
     const undecided = before.undecided === true && listMisfits(view, { ...before, spec }).length > 0
-    putStackAccount(view, { ...before, spec, undecided: undecided || undefined })
+    const account = { ...before, spec, undecided: undecided || undefined }
+    putStackAccount(view, withoutReviewed(account, reviewed?.values ?? []))
     if (differs) markOutdatedServices(view, stack)
   })
   await updateOutdatedServices(parts.store, stack)

@@ -48,8 +48,7 @@ export function writeVariables(view: WriteView, request: StackVariablesRequest):
     throw invalidArgument('bad-variable', 'the variables of a stack may have 256 KiB in all; put files into secrets')
   if (Object.keys(next.values).length > Math.max(MAX_VARIABLES, Object.keys(current?.values ?? {}).length))
     throw invalidArgument('bad-variable', `a stack may have ${MAX_VARIABLES} variables`)
-  if (Object.keys(next.values).length > 0)
-    view[current ? 'update' : 'create']('stackVariables', next)
+  if (Object.keys(next.values).length > 0) view[current ? 'update' : 'create']('stackVariables', next)
   else if (current) view.remove('stackVariables', current.id)
 }
 

@@ -4,7 +4,12 @@
  */
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { DATABASES_LEVEL, DELEGATION_LEVEL, FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
+import {
+  DATABASES_LEVEL,
+  DELEGATION_LEVEL,
+  FEATURE_LEVEL,
+  NARROW_GRANTS_LEVEL,
+} from '../../shared/base/feature-level.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../raft/contract.ts'
@@ -14,6 +19,7 @@ import type { Change, LeaderLoop, Store, WriteView } from '../store/contract.ts'
 import { holdsLevel, planFeatureLevel, planHandover, planRoles, type RoleStep } from './role-plan.ts'
 import { writeRole } from './roles.ts'
 import { keepExistingSharing } from '../volumes/index.ts'
+import { beginGrantReviews } from '../grant-reviews.ts'
 import { moveGrantsToStacks } from '../stack-accounts.ts'
 import { LARGE_TRANSACTION } from '../store/limits.ts'
 
@@ -175,5 +181,6 @@ function raiseLevel(view: WriteView, level: number): void {
   if (cluster === undefined || cluster.featureLevel >= level || holdsLevel(cluster)) return
   view.update('cluster', { ...cluster, featureLevel: level })
   if (cluster.featureLevel < DELEGATION_LEVEL && level >= DELEGATION_LEVEL) moveGrantsToStacks(view)
+  if (cluster.featureLevel < NARROW_GRANTS_LEVEL && level >= NARROW_GRANTS_LEVEL) beginGrantReviews(view)
   if (cluster.featureLevel < DATABASES_LEVEL && level >= DATABASES_LEVEL) keepExistingSharing(view)
 }

@@ -35,16 +35,21 @@ export function authorizeChange(deployer: Deployer, write: StoreWrite): void {
 
 /**
  * Checks that an admin's write to a delegated stack fits the stack's grants. Other writes need no check.
+ * @param images see `Deployer`
  * @throws permission-denied `not-granted`
  */
-export function authorizeAdminChange(facts: WholeStore, { kind, before, after }: StoreWrite): void {
+export function authorizeAdminChange(
+  facts: WholeStore,
+  { kind, before, after }: StoreWrite,
+  images: readonly string[],
+): void {
   if (after === undefined || !isStackKind(kind)) return
   // An object that enters a stack is new to it.
   const isMoved = before !== undefined && stackOwning(before) !== stackOwning(after)
   const writes = [{ kind, before, after }, ...(isMoved ? [{ kind, before: undefined, after }] : [])]
   for (const write of writes) {
     const admin = findAdminsAccess(facts, stackOwning(write.before ?? after))
-    if (admin !== undefined) authorizeStackObject(admin, write)
+    if (admin !== undefined) authorizeStackObject({ ...admin, images }, write)
   }
 }
 

@@ -7,6 +7,7 @@ import type { Network, NetworkAttachmentConfig, Service, ServiceSpec } from '../
 import { CONFINED_LABEL, GRANTED_LABEL, OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { findAccount } from './accounts.ts'
 import { findPrefix } from './names.ts'
+import { findVolumeAccess } from './narrow-grants.ts'
 import { refusal } from './refusals.ts'
 import { keepsTasks } from './services.ts'
 import { lacksConstraint, withConstraintOf } from './specs.ts'
@@ -135,9 +136,13 @@ function withoutShortName(config: NetworkAttachmentConfig, stack: string, name: 
 export function claimMounts({ user }: Deployer, serviceName: string, container: ContainerSpec): ContainerSpec {
   const isGranted = (mount: Mount): boolean => isGrantedMount(user, mount)
   const mounts = container.mounts.map((mount) => {
-    const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, serviceName))
-    if (mount.type !== MountType.VOLUME || isGranted(mount) || owner === undefined) return mount
+    if (mount.type !== MountType.VOLUME) return mount
     const volume = mount.volume ?? { noCopy: false, labels: {}, driverName: '', driverOptions: {}, subpath: '' }
+    // The node would fill an empty volume with the image's files, even for a read-only mount.
+    const mayOnlyRead = isGranted(mount) && findVolumeAccess(user, mount.source) === 'read'
+    if (mayOnlyRead) return { ...mount, volume: { ...volume, noCopy: true } }
+    const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, serviceName))
+    if (isGranted(mount) || owner === undefined) return mount
     return { ...mount, volume: { ...volume, labels: { ...volume.labels, [OWNER_LABEL]: owner } } }
   })
   const granted = mounts.some(isGranted) && { [GRANTED_LABEL]: '' }

@@ -1,16 +1,19 @@
 /** Gives a caller the permissions of a delegated stack, and finds the services that exceed them. */
-import { UpdateState, type Service, type ServiceSpec, type StoredUser } from '../../../proto/gen/objects.ts'
+import { TaskState, UpdateState } from '../../../proto/gen/objects.ts'
+import type { Service, ServiceSpec, StoredUser, Task } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../base/errors.ts'
 import { DELEGATION_LEVEL } from '../base/feature-level.ts'
+import { ownerOf } from '../base/stack-labels.ts'
 import { findAccount, isDelegated } from './accounts.ts'
-import { confineService } from './claims.ts'
+import { claimMounts, confineService } from './claims.ts'
 import { authorizeHostGateway } from './containment.ts'
 import { refusal } from './refusals.ts'
 import { authorizeSpec } from './services.ts'
+import { authorizeShell, containerIn } from './tasks.ts'
 import { mayDeploy, nameOf, stackOwning, type Deployer, type MissingGrant, type WholeStore } from './users.ts'
 
-/** A service that exceeds the grants of its stack. */
-interface Misfit {
+/** A service that exceeds the grants of its stack, with its spec or with one of its tasks. */
+export interface Misfit {
   readonly service: string
   readonly missing: readonly MissingGrant[]
   /** The refusal of a setting that no grant allows. */
@@ -39,27 +42,76 @@ export function findAdminsAccess(facts: WholeStore, stack: string): Deployer | u
   return isDelegated(facts, stack) ? { user: findAccount(facts, stack), facts, images: [], isAdmin: true } : undefined
 }
 
+/** Checks the services of the account's stack, and their live tasks. */
+export const listMisfits = (facts: WholeStore, account: StoredUser): readonly Misfit[] => [
+  ...listServiceMisfits(facts, account),
+  ...listTaskMisfits(facts, account),
+]
+
 /** Checks each service of the account's stack as its next write would, except for images and limits. */
-export function listMisfits(facts: WholeStore, account: StoredUser): readonly Misfit[] {
+export function listServiceMisfits(facts: WholeStore, account: StoredUser): readonly Misfit[] {
   const services = [...facts.list('service')].filter((service) => mayDeploy(account, stackOwning(service)))
   return services.flatMap((service) => {
     // An update that fails returns to the previous spec without a check.
     const isUpdating = service.updateStatus?.state === UpdateState.UPDATING
     const specs = isUpdating ? [service.spec, service.previousSpec] : [service.spec]
-    return specs.flatMap((spec) => (spec && findMisfit(facts, account, { ...service, spec })) ?? [])
+    return specs
+      .filter((spec) => spec !== undefined)
+      .flatMap(
+        (spec) => findMisfit(facts, account, nameOf(service), (admin) => authorizeVersion(admin, service, spec)) ?? [],
+      )
   })
 }
 
-function findMisfit(facts: WholeStore, user: StoredUser, service: Service & { spec: ServiceSpec }): Misfit | undefined {
+function authorizeVersion(deployer: Deployer, service: Service, spec: ServiceSpec): void {
+  const stored = { ...service, spec }
+  authorizeHostGateway(deployer, spec)
+  const confined = confineService(deployer, spec, stored, (id) => deployer.facts.get('network', id))
+  authorizeSpec(deployer, stored, { ...service, spec: confined })
+}
+
+/**
+ * Checks each task of the account's stack that has not ended. After a paused update or a removal, such a task has a spec
+ * that no service has, and a deployer can still reach it through the stack's volumes and networks.
+ */
+export function listTaskMisfits(facts: WholeStore, account: StoredUser): readonly Misfit[] {
+  const tasks = [...facts.list('task')].filter(
+    (task) => isLive(task) && mayDeploy(account, ownerOf(task.serviceAnnotations?.labels)),
+  )
+  // Replicas have equal specs, so it is enough to check one of them.
+  const distinct = new Map(tasks.map((task) => [JSON.stringify([task.serviceAnnotations, task.spec]), task]))
+  return [...distinct.values()].flatMap((task) => {
+    const service = task.serviceAnnotations?.name ?? ''
+    return findMisfit(facts, account, service, (admin) => authorizeTask(admin, task)) ?? []
+  })
+}
+
+function isLive({ status, desiredState, nodeId }: Task): boolean {
+  const hasEnded = (status?.state ?? TaskState.NEW) > TaskState.RUNNING
+  const neverStarts = nodeId === '' && desiredState > TaskState.COMPLETE
+  return !hasEnded && !neverStarts
+}
+
+function authorizeTask(deployer: Deployer, { spec, serviceAnnotations }: Task): void {
+  const container = containerIn(spec)
+  if (spec === undefined || container === undefined) return
+  const value = claimMounts(deployer, serviceAnnotations?.name ?? '', container)
+  authorizeShell(deployer, { serviceAnnotations, spec: { ...spec, runtime: { $case: 'container', value } } })
+}
+
+/** Runs a check with an admin's access, and collects its refusals. Returns undefined if there are none. */
+function findMisfit(
+  facts: WholeStore,
+  account: StoredUser,
+  service: string,
+  authorize: (admin: Deployer) => void,
+): Misfit | undefined {
   const missing: MissingGrant[] = []
-  const deployer = { user, facts, images: [], isAdmin: true, missing }
   try {
-    authorizeHostGateway(deployer, service.spec)
-    const spec = confineService(deployer, service.spec, service, (id) => facts.get('network', id))
-    authorizeSpec(deployer, service, { ...service, spec })
+    authorize({ user: account, facts, images: [], isAdmin: true, missing })
   } catch (error) {
     if (!hasCode(error, 'not-granted')) throw error
-    return { service: nameOf(service), missing, obstacle: error.message }
+    return { service, missing, obstacle: error.message }
   }
-  return missing.length === 0 ? undefined : { service: nameOf(service), missing, obstacle: undefined }
+  return missing.length === 0 ? undefined : { service, missing, obstacle: undefined }
 }

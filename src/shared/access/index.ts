@@ -19,7 +19,14 @@ export { chooseStack, claimObject, claimService } from './claims.ts'
 export { findBuildContainment, findHostUse, findTaskContainment, isContained, namesHostGateway } from './containment.ts'
 export { credentialOfKey, DEFAULT_KEY_LIFE_MS, describeCredential, isLasting, listCredentials } from './credentials.ts'
 export { DEFAULT_RENEWABLE_MS, isInForce, toKeyId, withoutCredentials, type HeldCredential } from './credentials.ts'
-export { actForStack, findAdminsAccess, listMisfits } from './delegation.ts'
+export {
+  actForStack,
+  findAdminsAccess,
+  listMisfits,
+  listServiceMisfits,
+  listTaskMisfits,
+  type Misfit,
+} from './delegation.ts'
 export { isSharedImage, authorizeRegistry, loadedName, loadedPrefix } from './images.ts'
 export { adviseGrant, formatOptions, PREVIEW_GRANTS, refusal } from './refusals.ts'
 export {
@@ -33,6 +40,7 @@ export { listGrantedHosts } from './routes.ts'
 export { claimOneOff, authorizeEntry, authorizeOneOff, requireEntryPermissions } from './entry.ts'
 export { checkResourceLimits, checkSpecSize, checkVolumeLimit } from './limits.ts'
 export { findPrefix, listKnownStacks } from './names.ts'
+export { isNarrowGrant } from './narrow-grants.ts'
 export { keepAdminSettings } from './services.ts'
 export { isScaling, withConstraintOf } from './specs.ts'
 export { containerIn, imagesIn, authorizeShell, authorizeVolumeSource } from './tasks.ts'
@@ -45,6 +53,7 @@ export {
   isGrantable,
   isStackAccount,
   limitsOf,
+  listGrants,
   mayDeploy,
   maySee,
   nameOf,
@@ -52,5 +61,6 @@ export {
   validateUserSpec,
   visibleStacks,
 } from './users.ts'
-export type { WholeStore, Deployer, MissingGrant } from './users.ts'
+export type { WholeStore, Deployer, Grant } from './users.ts'
 export { harmlessLabels, toVisible, toVisibleEvent } from './visible.ts'
+export { listWideGrants, toGrantKey } from './wide-grants.ts'

@@ -2,12 +2,12 @@
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { GRANTS, type GrantName } from '../api-types/users.ts'
 import { permissionDenied, type EssaimError } from '../base/errors.ts'
-import { grantsOf, isGrantable, isStackAccount, nameOf, type Deployer, type MissingGrant } from './users.ts'
+import { grantsOf, isGrantable, isStackAccount, nameOf, type Deployer, type Grant } from './users.ts'
 
-type Grant = readonly [grant: GrantName, value: string]
+type GrantPair = readonly [grant: GrantName, value: string]
 
 /** How to resolve a refusal: a grant, options of `essaim stack grant`, or other advice. */
-type Remedy = Grant | { readonly option: string } | { readonly advice: string }
+type Remedy = GrantPair | { readonly option: string } | { readonly advice: string }
 
 /** The only grants that a preview inherits from its stack. None of them gives access to the stack's data. */
 export const PREVIEW_GRANTS: readonly string[] = ['Registries', 'Images', 'Middlewares']
@@ -30,13 +30,18 @@ export function refusal(user: StoredUser, field: string, action: string, remedy?
  * Refuses an action for which the stack lacks a grant, or adds that grant to `deployer.missing`.
  * @throws permission-denied `not-granted`
  */
-export function reportMissing({ user, missing }: Deployer, field: string, action: string, [grant, value]: Grant): void {
+export function reportMissing(
+  { user, missing }: Deployer,
+  field: string,
+  action: string,
+  [grant, value]: GrantPair,
+): void {
   if (missing === undefined || !canGet(user, [grant, value])) throw refusal(user, field, action, [grant, value])
   missing.push({ grant, value, field, action })
 }
 
 /** Returns the options of `essaim stack grant`, such as `--port 8080 --domain shop.example.org`. */
-export function formatOptions(grants: readonly Pick<MissingGrant, 'grant' | 'value'>[]): string {
+export function formatOptions(grants: readonly Grant[]): string {
   const quote = (value: string): string => (/^[\w:./-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`)
   return [...new Set(grants.map(({ grant, value }) => `--${GRANTS[grant].flag} ${quote(value)}`))].join(' ')
 }
@@ -54,7 +59,7 @@ const parentOf = ({ previews }: StoredUser, preview: string): string | undefined
 
 const isPreview = (user: StoredUser): boolean => parentOf(user, stackOf(user)) !== undefined
 
-const canGet = (user: StoredUser, [grant, value]: Grant): boolean =>
+const canGet = (user: StoredUser, [grant, value]: GrantPair): boolean =>
   grant !== 'Stacks' && isGrantable(grant, value) && (!isPreview(user) || PREVIEW_GRANTS.includes(grant))
 
 function findOptions(user: StoredUser, remedy: Remedy): string | undefined {

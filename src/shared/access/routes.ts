@@ -31,13 +31,15 @@ function parsedLabels(service: Service): Labels {
   return labels
 }
 
-const declarationsOf = (service: Service) => parseRoutes(nameOf(service), parsedLabels(service), [1])
+export const declarationsOf = (service: Service) => parseRoutes(nameOf(service), parsedLabels(service), [1])
 
 const listHosts = ({ routers }: Declarations): readonly string[] =>
   routers.flatMap(({ terms }) => terms.flatMap((term) => hostOf(term) ?? []))
 
 const covers = (wildcard: string, host: string): boolean =>
   wildcard.startsWith('*.') && host.endsWith(wildcard.slice(1))
+
+export const overlaps = (a: string, b: string): boolean => a === b || covers(a, b) || covers(b, a)
 
 /**
  * Authorises the hosts, certificates and middlewares in a service's routing labels.
@@ -67,10 +69,7 @@ export function authorizeRoutes(
   // conflict, so it must not block the next deployment.
   const kept = new Set(before && CONFINED_LABEL in labelsOf(before) ? listHosts(declarationsOf(before)) : [])
   const isTaken = (host: string): boolean =>
-    !kept.has(host) &&
-    (taken ??= listHostsOfOthers(deployer, imported)).some(
-      (other) => other === host || covers(host, other) || covers(other, host),
-    )
+    !kept.has(host) && (taken ??= listHostsOfOthers(deployer)).some((other) => overlaps(host, other))
   for (const router of readings.flatMap(({ routers, unreadable }) => [...routers, ...unreadable]))
     authorizeRouter(deployer, router, isTaken)
   if (new Set(readings.flatMap(certificateRequests).flat()).size > MAX_CERTIFICATE_NAMES) {
@@ -111,7 +110,9 @@ function authorizeRouter(deployer: Deployer, router: Router, isTaken: (host: str
   }
 }
 
-function listHostsOfOthers({ user, facts }: Deployer, imported: ReturnType<typeof importedService>): readonly string[] {
+/** Lists the hosts and wildcards that other stacks, plain containers and the imported configuration route. */
+export function listHostsOfOthers({ user, facts }: Pick<Deployer, 'user' | 'facts'>): readonly string[] {
+  const imported = importedService(facts.cluster()?.http?.imported ?? {})
   const services = [...facts.list('service')].filter((service) => !mayDeploy(user, stackOwning(service)))
   const declared = [
     ...sourcesOfServices([imported]).map(({ declarations }) => declarations),

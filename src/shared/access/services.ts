@@ -1,10 +1,12 @@
 /** Checks that a service fits the grants and limits of its stack. Each `deployer` here is the stack's account. */
-import { ReleaseState, TaskState, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { MountType, ReleaseState, TaskState, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL } from '../api-types/migration-labels.ts'
 import { CONFINED_LABEL } from '../base/stack-labels.ts'
+import { isPlaceholder } from '../releases/built-images.ts'
 import { checkFileSize, checkLogSize, checkResourceLimits, checkSpecSize } from './limits.ts'
 import { checkVolumeCount, volumesOf } from './limits.ts'
 import { authorizeLabels } from './names.ts'
+import { coversPort, isGrantedVolume, parsePortGrant, toPortGrant } from './narrow-grants.ts'
 import { formatOptions, refusal, reportMissing } from './refusals.ts'
 import { authorizeRoutes } from './routes.ts'
 import { hasSameTasks, isScaling, lacksConstraint } from './specs.ts'
@@ -48,7 +50,7 @@ export function authorizeService(deployer: Deployer, before: Service | undefined
   authorizeSpec({ ...deployer, missing }, before, after)
   if (missing[0]) throw refusal(deployer.user, missing[0].field, missing[0].action, { option: formatOptions(missing) })
   authorizeAwaitedPorts(deployer, stackOwning(after), before?.spec, spec)
-  if (deployer.isAdmin !== true) authorizeImages(deployer, before, after)
+  authorizeImages(deployer, before, after)
 }
 
 /**
@@ -71,16 +73,29 @@ export function authorizeSpec(deployer: Deployer, before: Service | undefined, a
   authorizeRoutes(deployer, stack, before, after)
 }
 
-/** Accepts the images that essaimd has verified, and those that the service has had. */
-function authorizeImages({ user, facts, images }: Deployer, before: Service | undefined, after: Service): void {
+/** Accepts the images that essaimd has verified or the release builds, and those that the service has had. */
+function authorizeImages(deployer: Deployer, before: Service | undefined, after: Service): void {
+  const { user, facts, images, isAdmin } = deployer
+  const pinned = isAdmin === true ? listPinnedImages(after) : []
   const versions = facts.get('serviceVersions', after.id)?.versions ?? []
   const earlier = [before?.spec, before?.previousSpec, ...versions.map((version) => version.spec)]
-  const known = [...images, ...earlier.flatMap((each) => imagesIn(each?.task))]
+  const known = [...images, ...pinned, ...earlier.flatMap((each) => imagesIn(each?.task))]
   const unproven = imagesIn(after.spec?.task).find((image) => !known.includes(image))
   if (unproven !== undefined)
     throw refusal(user, 'TaskTemplate.ContainerSpec.Image', `use ${unproven}`, {
       advice: 'name an image that it may read',
     })
+}
+
+/**
+ * Lists the images of an admin's request that essaimd has verified. Unlike a deployer's call, it carries no such list:
+ * essaimd verifies these two fields as the stack's account, and sends no request if that fails. An image in any other
+ * field, such as a seed, is unverified.
+ */
+function listPinnedImages({ spec }: Service): readonly string[] {
+  const { image = '', mounts = [] } = containerIn(spec?.task) ?? {}
+  const mounted = mounts.filter(({ type }) => type === MountType.IMAGE).map(({ source }) => source)
+  return [image, ...mounted].filter((each) => !isPlaceholder(each))
 }
 
 /**
@@ -149,7 +164,7 @@ function authorizeDump(deployer: Deployer, serviceId: string, { annotations, tas
   // The command also runs in the earlier tasks, as long as an update has not replaced them.
   for (const { spec, serviceAnnotations, desiredState } of facts.tasks({ serviceId }))
     if (desiredState <= TaskState.RUNNING) requireCheckedMounts(deployer, spec, serviceAnnotations)
-  const shared = containerIn(task)?.mounts.find(({ source }) => grantsOf(user, 'Volumes').includes(source))
+  const shared = containerIn(task)?.mounts.find((mount) => isGrantedVolume(user, mount))
   if (shared !== undefined)
     throw refusal(user, 'Labels', `name a dump command for a service with the shared volume ${shared.source}`)
 }
@@ -164,17 +179,18 @@ const CLUSTER_PORTS = [80, 443, 2376, 2377, 2378, 4789, 4790, 7946]
  */
 function authorizePorts(deployer: Deployer, before: ServiceSpec | undefined, { endpoint }: ServiceSpec): void {
   const { user, facts } = deployer
-  const grants = grantsOf(user, 'Ports')
-  const ranges = grants.map((range) => range.split('-').map(Number))
+  const grants = grantsOf(user, 'Ports').map(parsePortGrant)
   const { api, http, dataPathPort = 0 } = facts.cluster() ?? {}
   const chosen = [api?.port, http?.httpPort, http?.httpsPort, dataPathPort, dataPathPort && dataPathPort + 1]
   const published = new Set(before?.endpoint?.ports.map(({ publishedPort }) => publishedPort))
   const reserved = [...CLUSTER_PORTS, ...chosen].filter((port = 0) => !published.has(port))
-  for (const { publishedPort: port } of endpoint?.ports ?? []) {
-    const isInRange = ranges.some(([first = 0, last = first]) => port >= first && port <= last)
-    if (reserved.includes(port) ? grants.includes(String(port)) : isInRange) continue
+  for (const config of endpoint?.ports ?? []) {
+    const { publishedPort: port } = config
+    const usable = reserved.includes(port) ? grants.filter(({ first, last }) => first === last) : grants
+    if (usable.some((grant) => coversPort(grant, config))) continue
     if (port === 0) throw refusal(user, 'EndpointSpec.Ports', 'publish a random port', { advice: 'name the port' })
-    reportMissing(deployer, 'EndpointSpec.Ports', `publish the port ${port}`, ['Ports', String(port)])
+    const needed = toPortGrant(facts, config)
+    reportMissing(deployer, 'EndpointSpec.Ports', `publish the port ${needed}`, ['Ports', needed])
   }
 }
 

@@ -8,6 +8,7 @@ import { CONFINED_LABEL, GRANTED_LABEL, OWNER_LABEL, ownerOf } from '../base/sta
 import { findAdminField } from '../service-spec/index.ts'
 import { authorizeHostGateway } from './containment.ts'
 import { findPrefix, authorizeLabels, authorizeName } from './names.ts'
+import { findVolumeAccess, isGrantedVolume, toVolumeGrant } from './narrow-grants.ts'
 import { refusal, reportMissing } from './refusals.ts'
 import { grantsOf, mayDeploy, mayUse, nameOf, stackOwning, type Deployer } from './users.ts'
 import { imagesOfMount } from '../service-spec/mounts.ts'
@@ -72,8 +73,8 @@ export function authorizeTaskSpec(deployer: Deployer, task: TaskSpec, service: A
 }
 
 /** Returns whether a mount leads outside the stack, so that its node must check where it really leads. */
-export const isGrantedMount = (account: StoredUser, { type, source }: Mount): boolean =>
-  type === MountType.BIND || grantsOf(account, 'Volumes').includes(source)
+export const isGrantedMount = (account: StoredUser, mount: Mount): boolean =>
+  mount.type === MountType.BIND || isGrantedVolume(account, mount)
 
 /** Returns a granted mount of a task from before the delegation. It may be a link to a system directory. */
 export function findUncheckedMount(
@@ -215,16 +216,18 @@ export function authorizeVolumeSource(deployer: Deployer, { name, labels }: Volu
  * Authorises a volume mount. The node checks the owner again, because the managers do not know every volume (see
  * `claims.ts`).
  */
-function authorizeVolumeMount(deployer: Deployer, { source, volume }: Mount, serviceName: string): void {
-  const { user } = deployer
+function authorizeVolumeMount(deployer: Deployer, mount: Mount, serviceName: string): void {
+  const { user, facts } = deployer
+  const { source, volume } = mount
   const { driverName = '', driverOptions = {}, labels = {} } = volume ?? {}
   const allowed = VOLUME_OPTIONS.get(driverName || 'local')
   if (allowed === undefined || Object.keys(driverOptions).some((option) => !allowed.includes(option)))
     throw refusal(user, `${MOUNTS}[].VolumeOptions.DriverConfig`, 'use this driver or these options for a volume')
-  const isGranted = grantsOf(user, 'Volumes').includes(source)
+  const isGranted = isGrantedVolume(user, mount)
   const pattern = source === '' || isGranted ? undefined : toPattern(deployer, MOUNTS, source, serviceName)
   const stack = pattern === undefined ? ownerOf(labels) : findPrefix(grantsOf(user, 'Stacks'), pattern)
-  const report = (): void => reportMissing(deployer, MOUNTS, `mount the volume ${source}`, ['Volumes', source])
+  const action = `${findVolumeAccess(user, source) === 'read' ? 'write to' : 'mount'} the volume ${source}`
+  const report = (): void => reportMissing(deployer, MOUNTS, action, ['Volumes', toVolumeGrant(facts, mount)])
   if (stack === undefined || (stack !== '' && !mayDeploy(user, stack))) {
     report()
     return
@@ -247,15 +250,16 @@ function isKnownVolume(deployer: Deployer, source: string, pattern: string): boo
  * @throws permission-denied `not-granted`
  */
 export function authorizeDeviceVolumes({ user, facts, isAdmin }: Deployer, serviceName: string, task: TaskSpec): void {
-  for (const { type, source } of containerIn(task)?.mounts ?? []) {
-    if (type !== MountType.VOLUME || grantsOf(user, 'Volumes').includes(source)) continue
+  for (const mount of containerIn(task)?.mounts ?? []) {
+    const { type, source } = mount
+    if (type !== MountType.VOLUME || isGrantedVolume(user, mount)) continue
     const pattern = withServiceName(source, serviceName).replaceAll(HARMLESS_PLACEHOLDER, '*')
     // Only an admin may learn about volumes without the stack's prefix, which need a grant anyway.
     if (isAdmin !== true && findPrefix(grantsOf(user, 'Stacks'), pattern) === undefined) continue
     for (const { description } of facts.list('node')) {
       if (!description?.deviceVolumes?.values.some((name) => matches(pattern, name))) continue
       const action = `use the volume ${source}, which has a device or a plugin on node ${description.hostname}`
-      throw refusal(user, MOUNTS, action, ['Volumes', source])
+      throw refusal(user, MOUNTS, action, ['Volumes', toVolumeGrant(facts, mount)])
     }
   }
 }
@@ -269,12 +273,16 @@ export function authorizeDeviceVolumes({ user, facts, isAdmin }: Deployer, servi
  */
 export function authorizeMountedVolumes({ user, facts }: Deployer, task: Task, mounts: readonly Mount[]): void {
   const volumes = task.volumeIds.flatMap((id) => facts.get('volume', id) ?? [])
-  for (const { type, source, volume } of mounts) {
+  for (const mount of mounts) {
+    const { type, source, volume } = mount
     const isCheckedByNode = OWNER_LABEL in (volume?.labels ?? {})
     const isNew = source === '' || source.includes('.Task.ID')
-    if (type !== MountType.VOLUME || isCheckedByNode || isNew || grantsOf(user, 'Volumes').includes(source)) continue
+    if (type !== MountType.VOLUME || isCheckedByNode || isNew || isGrantedVolume(user, mount)) continue
     if (!volumes.some((each) => isMountedAs(task, source, each)))
-      throw refusal(user, MOUNTS, `use the volume ${source}, which may have a device or a plugin`, ['Volumes', source])
+      throw refusal(user, MOUNTS, `use the volume ${source}, which may have a device or a plugin`, [
+        'Volumes',
+        toVolumeGrant(facts, mount),
+      ])
   }
 }
 

@@ -17,7 +17,7 @@ import type {
 } from '../../../proto/gen/objects.ts'
 import { UserSpec, type Cluster, type StoredUser } from '../../../proto/gen/objects.ts'
 import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_ACCOUNT, USER_GRANT_NAMES } from '../api-types/users.ts'
-import type { GrantName, UserRole } from '../api-types/users.ts'
+import { STACK_GRANT_NAMES, type GrantName, type UserRole } from '../api-types/users.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { amountsToRoot } from '../volumes/root-paths.ts'
@@ -25,6 +25,7 @@ import { amountsToRoot } from '../volumes/root-paths.ts'
 interface Kinds {
   readonly node: Node
   readonly service: Service
+  readonly task: Task
   readonly serviceVersions: ServiceVersions
   readonly network: Network
   readonly secret: Secret
@@ -49,10 +50,14 @@ export interface WholeStore {
 /** Stands for all admins where a deployer's id is expected. */
 export const ADMIN = ''
 
-/** A grant that a service needs and its stack lacks. */
-export interface MissingGrant {
+/** One value of a kind of grant, such as `8080` of `Ports`. */
+export interface Grant {
   readonly grant: GrantName
   readonly value: string
+}
+
+/** A grant that a service needs and its stack lacks. */
+export interface MissingGrant extends Grant {
   readonly field: string
   /** Completes the sentence "stack shop may not …". */
   readonly action: string
@@ -88,6 +93,10 @@ export function hasRole(user: StoredUser, needed: UserRole): boolean {
 export function grantsOf(user: StoredUser, grant: GrantName): readonly string[] {
   return user.spec?.grants[grant]?.values ?? []
 }
+
+/** Lists the grants of a stack's account. */
+export const listGrants = (account: StoredUser): readonly Grant[] =>
+  STACK_GRANT_NAMES.flatMap((grant) => grantsOf(account, grant).map((value) => ({ grant, value })))
 
 export function mayDeploy(user: StoredUser, stack: string): boolean {
   return hasRole(user, 'deployer') && grantsOf(user, 'Stacks').includes(stack)
@@ -139,11 +148,14 @@ const GRANT_FORMS: Readonly<Record<GrantName, readonly [RegExp, string]>> = {
   Stacks: STACKS,
   ViewedStacks: STACKS,
   Domains: [/^(\*\.)?[a-z\d][a-z\d.-]*$/, 'host names in lower case, such as shop.example.org or *.example.org'],
-  Ports: [/^[1-9]\d{0,4}(-[1-9]\d{0,4})?$/, 'ports or ranges, such as 8080 or 9000-9010'],
+  Ports: [
+    /^((\d{1,3}\.){3}\d{1,3}(\/\d\d?)?:)?[1-9]\d{0,4}(-[1-9]\d{0,4})?$/,
+    'ports or ranges, such as 8080, 9000-9010 or 127.0.0.1:5432',
+  ],
   Networks: NAME,
   Secrets: NAME,
   Configs: NAME,
-  Volumes: NAME,
+  Volumes: [/^[a-zA-Z\d][\w.-]*(:ro)?$/, 'names, such as media or media:ro'],
   Middlewares: [/^[a-z\d][a-z\d_-]*$/, 'names in lower case, without a provider such as @file'],
   HostFolders: [
     /^(\/(?!\.\.?(\/|:|$))[^/:{}\0]+)+(:ro)?$/,

@@ -25,6 +25,9 @@ export const DATABASES_LEVEL = 7
 /** Below this level, users had grants of their own. A restored backup of a cluster may have such a level. */
 export const DELEGATION_LEVEL = 10
 
+/** Needed to grant a volume read-only or a port on one address, and to store which grants need a review. */
+export const NARROW_GRANTS_LEVEL = 11
+
 /** Needed for slot volumes. An earlier build would create an empty volume instead of adopting the anonymous one. */
 export const SLOT_VOLUMES_LEVEL = 10
 

@@ -35,6 +35,7 @@ export interface StatusFacts extends ProblemsRequest {
   /** Those that nobody has accepted. */
   readonly exposedPorts?: readonly ExposedPort[]
   readonly undecidedStacks?: readonly UndecidedStack[]
+  readonly unreviewedGrants?: readonly UnreviewedGrant[]
   readonly networks: readonly Network[]
   readonly volumes: readonly Volume[]
   /** Groups of volumes that a stack uses under one name on several nodes, probably by accident. */
@@ -73,12 +74,21 @@ export interface ExposedPort {
   readonly router: string | undefined
 }
 
-/** A delegated stack that has exceeded its grants since the upgrade from version 0.3. */
+/** A delegated stack that has exceeded its grants since an upgrade. */
 export interface UndecidedStack {
   readonly stack: string
   readonly services: readonly string[]
   /** The options of `essaim stack grant` that would make it fit, or '' if it needs more than grants allow. */
   readonly options: string
+}
+
+/** A wide grant that version 0.4 may have added without asking an admin. */
+export interface UnreviewedGrant {
+  readonly stack: string
+  /** The option of `essaim stack grant`, such as `--volume media`. */
+  readonly option: string
+  /** Completes the sentence "The grant lets the stack …". */
+  readonly allows: string
 }
 
 /** A key or a passkey. */

@@ -14,7 +14,7 @@ import { findContainmentProblems } from './containment.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
-import { toGrantsProblem } from './grants.ts'
+import { toGrantsProblem, toReviewProblem } from './grants.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
 import { findKeyProblems, findRootProblems } from './keys.ts'
 import { findMaintenanceProblem } from './maintenance.ts'
@@ -31,7 +31,15 @@ import { findVolumeProblems } from './volumes.ts'
 export { findBackupProblems } from './backups.ts'
 export { withOwnCondition } from './conditions.ts'
 export type { BackupFacts, StatusFacts, CheckedService, CrowdedService, ShadowedData, UncoveredData } from './facts.ts'
-export type { Competitor, ExposedPort, GitFacts, MissingBuilder, RouteConflict, UndecidedStack } from './facts.ts'
+export type {
+  Competitor,
+  ExposedPort,
+  GitFacts,
+  MissingBuilder,
+  RouteConflict,
+  UndecidedStack,
+  UnreviewedGrant,
+} from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
 export { describeMaintenance, describeOpen } from './maintenance.ts'
@@ -55,6 +63,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findContainmentProblems(facts),
     ...findPortProblems(facts),
     ...(facts.undecidedStacks ?? []).map(toGrantsProblem),
+    ...(facts.unreviewedGrants ?? []).map(toReviewProblem),
     ...findReleaseProblems(facts),
     ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),
     ...findBuilderProblems(facts),

@@ -118,7 +118,10 @@ function EditGrants({ account }: { readonly account: UserJson | undefined }) {
       <Field label="Domains" hint="Such as shop.example.org or *.example.org, with commas between.">
         <input {...bind('Domains')} />
       </Field>
-      <Field label="Ports" hint="Such as 8080 or 9000-9010. The command also grants networks, directories and limits.">
+      <Field
+        label="Ports"
+        hint="Such as 8080, 9000-9010 or 127.0.0.1:5432. The command also grants networks, directories and limits."
+      >
         <input {...bind('Ports')} />
       </Field>
     </ActionDialog>

@@ -178,7 +178,7 @@ function EditUser(props: { readonly user: UserJson | undefined; readonly onSaved
           hint={
             role === 'viewer'
               ? 'Leave it empty for all stacks.'
-              : 'Names, with commas between. Each becomes delegated, and is granted what it already uses.'
+              : 'Names, with commas between. Each becomes delegated permanently, and is granted what it alone uses.'
           }
         >
           <input required={role === 'deployer'} {...bind('stacks')} />

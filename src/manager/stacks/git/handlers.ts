@@ -4,7 +4,7 @@ import type { Empty } from '../../../../proto/gen/control.ts'
 import type { GitRequest, GitResult, GitSourceChange } from '../../../../proto/gen/git.ts'
 import { GitSource, type GitBranch, type StoredUser } from '../../../../proto/gen/objects.ts'
 import type { ReleaseReply } from '../../../../proto/gen/releases.ts'
-import { actForStack, findAccount, findDeployer } from '../../../shared/access/index.ts'
+import { actForStack, findAccount, followsAsDeployer, findDeployer } from '../../../shared/access/index.ts'
 import { listDeployers, maySee, mayDeploy } from '../../../shared/access/index.ts'
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
@@ -39,12 +39,12 @@ export interface GitHandlerParts {
 const MAX_SETTINGS_BYTES = 64 << 10
 
 export function gitHandlers({ store, clock, random }: GitHandlerParts) {
-  const show = (stack: string, call: CallContext, granted = ''): ReleaseReply =>
+  const show = (stack: string, call: CallContext, granted?: string): ReleaseReply =>
     store.view((view) => {
       const user = userOf(view, call)
       const source = findSource(view, user, stack)
       const git = toGitJson(view, source, user === undefined || mayDeploy(user, source.id))
-      return { json: JSON.stringify({ ...git, ...(granted !== '' && { Granted: granted }) }) }
+      return { json: JSON.stringify({ ...git, ...(granted !== undefined && { Granted: granted }) }) }
     })
   return {
     /**
@@ -137,22 +137,23 @@ function requireDeployer(view: ReadView, user: StoredUser | undefined, stack: st
  * Delegates the stack if its commits have no admin permissions, and returns its new grants. An admin can undo that with
  * `--git-admin` until the first commit is released.
  */
-function delegate(view: WriteView, { id, adminRights }: GitSource, change: StackGitUpdate): string {
+function delegate(view: WriteView, { id, url, adminRights }: GitSource, change: StackGitUpdate): string | undefined {
   if (change.AdminRights === true && (findAccount(view, id).delegated === true || listDeployers(view, id).length > 0))
     throw failedPrecondition(
       'admin-only',
       `--git-admin needs an admin-only stack, but ${id} is delegated, which is permanent; deploy a new stack with "--data-from ${id}" from a checkout, and connect that`,
     )
-  return adminRights ? '' : prepareDelegation(view, id)
+  const keepsWriters = followsAsDeployer(view, id) && view.get('gitSource', id)?.url === url
+  return adminRights || keepsWriters ? undefined : prepareDelegation(view, id)
 }
 
-/** Returns the grants that the stack gets with the change, as options of `essaim stack grant`. */
+/** If the change delegates the stack, returns the grants that it gets, as options of `essaim stack grant`. */
 function update(
   view: WriteView,
   { random, user }: { readonly random: Random; readonly user: StoredUser | undefined },
   stack: string,
   change: StackGitUpdate,
-): string {
+): string | undefined {
   const [ofPreview] = view.byName('gitSource', stack)
   const current = ofPreview ?? view.get('gitSource', stack) ?? GitSource.create({ id: stack })
   requireDeployer(view, user, current.id)

@@ -47,7 +47,7 @@ export const parseHostKey = (line: string): string | undefined => HOST_KEY.exec(
  * @throws invalid-argument `bad-repository`, `bad-pattern`; permission-denied `not-granted`
  */
 export function applySettings(context: SettingsContext, current: GitSource, update: StackGitUpdate): GitSource {
-  const { view, user, random } = context
+  const { user, random } = context
   if (user !== undefined) authorizeUpdate(user, current, update)
   requireKnownAddresses(user, current, update)
   const source = withCredentials(withAddresses(context, current, update), update)

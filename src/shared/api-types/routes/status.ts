@@ -34,6 +34,7 @@ export const ProblemKind = z.enum([
   'port-blocked',
   'port-exposed',
   'exceeds-grants',
+  'unreviewed-grant',
   'route-conflict',
   'proxy',
   'proxy-limit',

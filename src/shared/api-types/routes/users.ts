@@ -150,6 +150,8 @@ export const USER_ROUTES = {
     query: z.object({
       /** The `Version.Index` that the client has read. */
       version: INTEGER.check(z.minimum(0)),
+      /** Grants that the admin has named, such as `Volumes=media`. The status no longer asks for their review. */
+      reviewed: z.optional(TEXTS),
     }),
     body: UserSpecJson,
     reply: UserJson,

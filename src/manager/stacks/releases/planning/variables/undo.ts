@@ -29,8 +29,7 @@ export function planOldValues(draft: Draft, record: VariableRecord): void {
   const keys = [...Object.keys(set), ...remove].sort()
   for (const Name of keys)
     draft.changes.push({ Action: Object.hasOwn(set, Name) ? 'update' : 'remove', Kind: 'variable', Name })
-  if (keys.length > 0)
-    draft.prepare('variables', (actor) => writeVariables(actor.view, { stack, set, remove }))
+  if (keys.length > 0) draft.prepare('variables', (actor) => writeVariables(actor.view, { stack, set, remove }))
 
   const released = kept.map(readValues)
   const lost = keys.filter((key) => Object.hasOwn(stored, key) && released.every((each) => each[key] !== stored[key]))
