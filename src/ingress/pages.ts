@@ -1,10 +1,12 @@
 /**
  * Requests the home page of a host with its scripts and styles, so that a release can verify a site without visitors.
  *
- * The requests go straight to the backend of their route. So they pass no login or limit, call no other service, and
- * are not logged.
+ * The requests go straight to the backend of their route. So no login or limit stops them, they call no other service,
+ * and they are not logged. A visitor may have written the page's links, so none is followed past a login or a list of
+ * addresses that the home page lacks.
  */
 import type { IncomingMessage } from 'node:http'
+import { isDeepStrictEqual } from 'node:util'
 import type { VisitedPage } from '../../proto/gen/control.ts'
 import type { Route } from '../shared/http-routes/index.ts'
 import type { Haproxy, Probe } from './haproxy/index.ts'
@@ -29,9 +31,11 @@ const MAX_PATH_LENGTH = 200
 const CLIENT = '192.0.2.1'
 /** With these, the task alone does not show what a visitor gets. */
 const OPAQUE_MIDDLEWARES = ['forwardAuth', 'redirect', 'replacePath', 'stripPattern']
+/** These decide who may send a request. */
+const GUARD_MIDDLEWARES = ['basicAuth', 'allowClients', 'allowHosts']
 
 type Outcome =
-  | { readonly kind: 'response'; readonly serviceId: string; readonly response: IncomingMessage }
+  | { readonly kind: 'response'; readonly route: Route; readonly serviceId: string; readonly response: IncomingMessage }
   | { readonly kind: 'unrouted' | 'skipped' }
 
 /** Leaves out the pages that are late, and those for which no task of the stack can be asked. */
@@ -43,25 +47,27 @@ export async function visitPages(visit: PageVisit, urls: readonly string[]): Pro
 
 async function visitPage(visit: PageVisit, home: string): Promise<VisitedPage | undefined> {
   let url = new URL(home)
+  let homeRoute: Route | undefined
   for (let redirects = 0; ; redirects += 1) {
-    const outcome = await get(visit, url, 'text/html,*/*')
+    const outcome = await get(visit, url, 'text/html,*/*', homeRoute)
     if (outcome.kind !== 'response') return undefined
     const { serviceId, response } = outcome
+    homeRoute ??= outcome.route
     const { statusCode: status = 0, headers } = response
     const html = status === 200 && isHtml(response) ? await readStart(response) : ''
     response.destroy()
     const next = status >= 300 && status < 400 && headers.location ? URL.parse(headers.location, url.href) : null
     if (next === null || !isOnHost(next, url) || redirects === MAX_REDIRECTS)
-      return { url: home, serviceId, status, missing: await listMissing(visit, listAssets(html, url)) }
+      return { url: home, serviceId, status, missing: await listMissing(visit, listAssets(html, url), homeRoute) }
     url = next
   }
 }
 
 /** Requests one file at a time, because a small server may have only one worker. */
-async function listMissing(visit: PageVisit, assets: readonly URL[]): Promise<readonly string[]> {
+async function listMissing(visit: PageVisit, assets: readonly URL[], homeRoute: Route): Promise<readonly string[]> {
   const missing: string[] = []
   for (const url of assets.slice(0, MAX_ASSETS)) {
-    const outcome = await get(visit, url, '*/*')
+    const outcome = await get(visit, url, '*/*', homeRoute)
     if (outcome.kind === 'response') outcome.response.destroy()
     if (isMissing(outcome)) missing.push(url.pathname.slice(0, MAX_PATH_LENGTH))
   }
@@ -86,7 +92,13 @@ async function readStart(response: IncomingMessage): Promise<string> {
   return text
 }
 
-async function get({ haproxy, stack, hasTasks, signal }: PageVisit, url: URL, accept: string): Promise<Outcome> {
+/** @param homeRoute undefined for the request of the home page itself */
+async function get(
+  { haproxy, stack, hasTasks, signal }: PageVisit,
+  url: URL,
+  accept: string,
+  homeRoute: Route | undefined,
+): Promise<Outcome> {
   const scheme = url.protocol === 'https:' ? 'https' : 'http'
   const headers = {
     host: url.host,
@@ -106,7 +118,20 @@ async function get({ haproxy, stack, hasTasks, signal }: PageVisit, url: URL, ac
   const isOwn = route.targets.every((each) => each.kind === 'service' && each.stack === stack)
   const isOpaque = route.middlewares.some(({ kind }) => OPAQUE_MIDDLEWARES.includes(kind))
   if (target === undefined || !isOwn || isOpaque || !hasTasks(route)) return { kind: 'skipped' }
-  return { kind: 'response', serviceId: target.id, response: await haproxy.send(route, rewrite(probe, route), signal) }
+  if (homeRoute !== undefined && hasFurtherGuard(route, homeRoute)) return { kind: 'skipped' }
+  return {
+    kind: 'response',
+    route,
+    serviceId: target.id,
+    response: await haproxy.send(route, rewrite(probe, route), signal),
+  }
+}
+
+function hasFurtherGuard(route: Route, homeRoute: Route): boolean {
+  // The proxy refuses all requests of a broken route, whose login may be the part that is missing.
+  if (route.problem !== '') return true
+  const guards = route.middlewares.filter(({ kind }) => GUARD_MIDDLEWARES.includes(kind))
+  return guards.some((guard) => !homeRoute.middlewares.some((ofHome) => isDeepStrictEqual(ofHome, guard)))
 }
 
 /** Changes the request as the route's middlewares would. */

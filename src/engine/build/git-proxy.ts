@@ -17,6 +17,7 @@ import { request as secureRequest } from 'node:https'
 import { BlockList, connect, isIP, type AddressInfo } from 'node:net'
 import { addAbortSignal, pipeline, type Duplex } from 'node:stream'
 import { unavailable } from '../../shared/base/errors.ts'
+import { trustSystemAuthorities } from '../../shared/base/internet.ts'
 import { bareHost, DownloadPolicy, type LoopbackAccess } from '../../runtime/registry/index.ts'
 
 /** git opens a few connections at the same time. Further ones are closed. */
@@ -151,6 +152,7 @@ function basicLogin(user: string, password: string): string {
 function requestThrough(proxy: URL, options: RequestOptions & { readonly headers: object }): ClientRequest {
   const login = proxy.username === '' ? {} : { 'proxy-authorization': basicLogin(proxy.username, proxy.password) }
   const headers = Object.assign(login, options.headers)
+  if (proxy.protocol === 'https:') trustSystemAuthorities()
   return (proxy.protocol === 'https:' ? secureRequest : request)(proxy.origin, { ...options, headers, agent: false })
 }
 

@@ -3,6 +3,7 @@ import { closeSync } from 'node:fs'
 import http, { type IncomingMessage } from 'node:http'
 import https, { type RequestOptions } from 'node:https'
 import { failedPrecondition, messageOf, systemErrorCode, unavailable } from '../../shared/base/errors.ts'
+import { trustSystemAuthorities } from '../../shared/base/internet.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
 import { OPEN_PATH, openInRoot, withRoot } from '../../runtime/tree/index.ts'
 import { object, parseJson, text, type Shape } from './shape.ts'
@@ -66,6 +67,7 @@ async function post(
   const options = { method: 'POST', path: `/${method}`, headers, agent: false, signal }
   if ('url' in address) {
     const protocol = address.url.protocol === 'https:' ? https : http
+    if (protocol === https) trustSystemAuthorities()
     return await send(protocol.request(address.url, { ...options, ...address.tls }), body)
   }
   // Connect through a descriptor that is opened inside `root`. This also avoids the limit of 107 bytes for socket

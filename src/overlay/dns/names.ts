@@ -6,7 +6,7 @@
  *
  * A deployer may choose any alias on a network of its own, and an admin may add other stacks to that network later. So
  * for those stacks, its aliases and hostnames come last, and cannot stand for a domain or for the full name of a
- * service.
+ * service. Nor can they, or the names derived from its services, stand for a replica of another stack: `shop-eu-db-1`.
  */
 import { isPublicAlias } from '../../shared/base/stack-labels.ts'
 import { isIpv6Text } from '../../shared/ipam/ipv6.ts'
@@ -31,6 +31,8 @@ export class NameTable {
   readonly #networks = new Map<string, NetworkNames>()
   readonly #stacksOfTasks = new Map<string, string | undefined>()
   readonly #confinedTasks = new Set<string>()
+  /** The stacks with services on this node's networks, the longest name first. */
+  readonly #stacks: readonly string[]
 
   /**
    * @param newVips VIPs that the kernel does not translate yet. Their names have no address
@@ -42,6 +44,8 @@ export class NameTable {
       this.#stacksOfTasks.set(taskId, stack)
       if (confined) this.#confinedTasks.add(taskId)
     }
+    const stacks = new Set(cluster?.services.flatMap(({ stack }) => stack || []))
+    this.#stacks = [...stacks].sort((left, right) => right.length - left.length)
     const servicesByNetwork = Map.groupBy(cluster?.services ?? [], ({ networkId }) => networkId)
     const members = model.sandboxes.flatMap((sandbox) => this.#toMembers(sandbox))
     const membersByNetwork = Map.groupBy(members, ({ endpoint }) => endpoint.networkId)
@@ -76,6 +80,16 @@ export class NameTable {
     return this.#networks.values().some((network) => network.hasName(name))
   }
 
+  /**
+   * Returns the stack that owns a name of the form `STACK-SERVICE-NUMBER`. As for the names of services, that is the one
+   * with the longest matching prefix: `shop-eu-db-1` belongs to `shop-eu`, even if `shop` has a service `eu-db`.
+   */
+  #findReplicaStack(name: string): string | undefined {
+    const [, stackAndService] = /^(.+)-\d+$/.exec(name) ?? []
+    if (stackAndService === undefined) return undefined
+    return this.#stacks.find((stack) => stackAndService.startsWith(`${stack.toLowerCase()}-`))
+  }
+
   /** Returns the entry for a plain name or `<name>.<network>`, as a client in this stack sees it on these networks. */
   #entry(networkIds: readonly string[], name: string, stack: string | undefined): NameEntry | undefined {
     const all = networkIds.flatMap((id) => {
@@ -84,7 +98,10 @@ export class NameTable {
       const bare = name.endsWith(`.${network.name}`) ? name.slice(0, -network.name.length - 1) : name
       const claimed = network.claims.has(name) ? name : bare
       const claims = (network.claims.get(claimed) ?? []).map((claim) => ({ ...claim, network }))
-      return claims.filter((claim) => claim.stack === stack || isOpenToOthers(claim, claimed))
+      const owner = this.#findReplicaStack(claimed)
+      const isImpostor = (claim: NameClaim): boolean =>
+        claim.confined === true && owner !== undefined && claim.stack !== owner
+      return claims.filter((claim) => claim.stack === stack || (isOpenToOthers(claim, claimed) && !isImpostor(claim)))
     })
     const own = stack ? all.filter((claim) => claim.stack === stack) : []
     const candidates = [own, all.filter(({ confined }) => !confined)].find((each) => each.length > 0) ?? all

@@ -15,13 +15,14 @@ export function allowSlowHandshakes(): void {
 let isSystemTrusted = false
 
 /**
- * Adds the system's certificate authorities to those of Node.js. Call this before a TLS connection to a server outside
- * the cluster. The first call takes about 70 ms and 3 MB, which a node without such connections saves.
+ * Replaces the certificate authorities that are built into Node.js with the system's, so that the system's updates can
+ * withdraw one. Those of `NODE_EXTRA_CA_CERTS` stay. A node calls this before a TLS connection to a server outside the
+ * cluster. The first call takes about 70 ms and 3 MB, which a node without such connections saves.
  */
 export function trustSystemAuthorities(): void {
   if (isSystemTrusted) return
   // The client loads this module only when it needs TLS.
   const { getCACertificates, setDefaultCACertificates } = process.getBuiltinModule('node:tls')
-  setDefaultCACertificates([...getCACertificates('default'), ...getCACertificates('system')])
+  setDefaultCACertificates([...getCACertificates('system'), ...getCACertificates('extra')])
   isSystemTrusted = true
 }

@@ -3,6 +3,7 @@ import http from 'node:http'
 import https from 'node:https'
 import { pipeline } from 'node:stream'
 import type { BackupTarget } from '../../../../proto/gen/objects.ts'
+import { trustSystemAuthorities } from '../../../shared/base/internet.ts'
 import { TARGET_SILENCE_MS, type RestServer } from './contract.ts'
 
 export function connectRestServer(
@@ -10,6 +11,7 @@ export function connectRestServer(
   { user, password, caPem }: BackupTarget,
 ): RestServer {
   const protocol = address.origin.startsWith('https:') ? https : http
+  if (protocol === https) trustSystemAuthorities()
   const agent = new protocol.Agent({ keepAlive: true, ...(caPem !== '' && { ca: caPem }) })
   const options = { agent, timeout: TARGET_SILENCE_MS, ...(user !== '' && { auth: `${user}:${password}` }) }
   return {

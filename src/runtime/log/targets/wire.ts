@@ -5,6 +5,7 @@ import { readFile } from 'node:fs/promises'
 import { connect, isIPv6, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import type { Clock } from '../../../shared/base/clock.ts'
+import { trustSystemAuthorities } from '../../../shared/base/internet.ts'
 import type { ServerAddress } from '../options.ts'
 import { DatagramSocket } from './datagrams.ts'
 
@@ -39,6 +40,7 @@ export async function openWire(address: ServerAddress, clock: Clock, tls: TlsPat
     case 'tcp':
       return openStream(connect({ host: address.host, port: address.port }), 'connect')
     case 'tcp+tls': {
+      trustSystemAuthorities()
       const [ca, cert, key] = await Promise.all(
         [tls.ca, tls.certificate, tls.key].map(async (path) => (path === undefined ? undefined : await readFile(path))),
       )
