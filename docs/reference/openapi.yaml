@@ -2745,6 +2745,13 @@ paths:
             type: integer
             minimum: 0
             format: int64
+        - name: reviewed
+          in: query
+          description: Grants that the admin has named, such as `Volumes=media`. The status no longer asks for their review.
+          schema:
+            type: array
+            items:
+              type: string
       requestBody:
         required: true
         content:
@@ -4974,6 +4981,7 @@ components:
         - port-blocked
         - port-exposed
         - exceeds-grants
+        - unreviewed-grant
         - route-conflict
         - proxy
         - proxy-limit

@@ -96,6 +96,8 @@ export interface EngineOptions {
   readonly init?: boolean
   /** The program for `--init`. Default: the first installed one of docker-init and tini. */
   readonly initPath?: string
+  /** Returns the files and directories whose code the node runs as root. A granted mount must not write to them. */
+  readonly listCodePaths?: () => readonly string[]
   readonly noNewPrivileges?: boolean
   /** Text of the default seccomp profile, or `unconfined` for none. Default: the built-in profile. */
   readonly seccompProfile?: string

@@ -9,7 +9,7 @@ import { gzipSync } from 'node:zlib'
 import type { Field } from '../../src/shared/api-types/field.ts'
 import { SERVICE_FIELDS } from '../../src/shared/service-spec/service.ts'
 import { htpasswd } from '../integration/runtime/images-fixture.ts'
-import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { rawTar } from '../kit/raw-tar.ts'
 import { TestUsers, type ApiResponse, type UserClient } from '../kit/users.ts'
 
@@ -290,10 +290,10 @@ test('nobody mounts a host directory in a delegated stack by the name of a volum
     }
 })
 
-test('the node refuses a granted directory that is a link to the system, or part of its data root', async () => {
-  const grants = `--host-folder ${granted}/link --host-folder ${host.dataRoot}/volumes`
+test('the node refuses a granted directory that is a link to the system, or part of its data or code', async () => {
+  const grants = `--host-folder ${granted}/link --host-folder ${host.dataRoot}/volumes --host-folder ${PRODUCT}/bin`
   await admin(`essaim stack grant shop ${grants}`)
-  for (const Source of [`${granted}/link`, `${host.dataRoot}/volumes`]) {
+  for (const Source of [`${granted}/link`, `${host.dataRoot}/volumes`, `${PRODUCT}/bin`]) {
     assert.match((await start('shop_thief', mount({ Type: 'bind', Source }))).Err ?? '', /amounts to root on this node/)
     await mallory.ok('DELETE /services/shop_thief')
   }

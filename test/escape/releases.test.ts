@@ -155,7 +155,7 @@ test("delegation is permanent, and a new stack takes the data but none of a depl
   assert.match(ofOldClient.text, /no longer supported/)
 
   await users.run('local', 'essaim stack rm --detach=false ops')
-  await users.run('local', withConsent('essaim stack deploy -c ops.yml --data-from ops ops2'))
+  await users.run('local', 'essaim stack deploy -c ops.yml --data-from ops ops2')
   assert.equal(await users.run('local', `essaim exec ops2_tool.1 sh -c 'echo $NAME $(cat /data/orders)'`), '42')
   assert.match(await errorOf('essaim stack grant ops2'), /is admin-only/)
   await users.run('local', 'essaim stack rm ops2')

@@ -6,6 +6,7 @@ import { readTextIfPresent } from '../../shared/base/read-state.ts'
 import type { EngineOptions } from '../../engine/index.ts'
 import type { NetworkPlaneOptions } from '../../overlay/index.ts'
 import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../../runtime/registry/endpoints.ts'
+import { listCodePaths } from './code-paths.ts'
 import type { Configuration } from './configuration.ts'
 import { accountOf, DEFAULT_ACCOUNT, freeRange, subordinateIds, type IdRanges } from '../../runtime/userns/index.ts'
 
@@ -55,6 +56,7 @@ export function networkSettings(configuration: Configuration): Partial<NetworkPl
 export function engineSettings(configuration: Configuration): Partial<EngineOptions> {
   return {
     defaultUlimits: configuration.ulimits.map(({ name, soft, hard }) => ({ Name: name, Soft: soft, Hard: hard })),
+    listCodePaths: () => listCodePaths(configuration),
     logDriver: configuration.logDriver,
     logOptions: configuration.logOptions,
     ...(configuration.cgroupParent !== '' && { cgroupParent: configuration.cgroupParent }),

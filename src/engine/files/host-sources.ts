@@ -23,11 +23,12 @@ export const hasGrantedMounts = ({ facts }: Container): boolean => GRANTED_LABEL
 
 /** @throws permission-denied `bind-source-link`, `not-granted` */
 export async function findHostSource(
-  { containerIndex, formerDirectories, options: { clock, dataRoot, execRoot } }: EngineContext,
+  { containerIndex, formerDirectories, options }: EngineContext,
   container: Container,
   source: string,
   { rw }: MountRecord,
 ): Promise<BindSource> {
+  const { clock } = options
   // The builder resolves the mounts of its temporary containers itself.
   const { temporary } = container.facts
   const all = temporary ? [] : containerIndex.all().map(directoriesOf)
@@ -42,13 +43,22 @@ export async function findHostSource(
     if (directory === undefined) continue
     checkLink({ link, directory, source, real: found.real }, rw ? formerDirectories.readOnlyParts() : [])
   }
-  if (hasGrantedMounts(container) && amountsToRoot(found.real, !rw, [dataRoot, execRoot]))
+  if (hasGrantedMounts(container) && amountsToRoot(found.real, !rw, listOwnPaths(options, rw)))
     throw permissionDenied(
       'not-granted',
       `${source} amounts to root on this node; only an admin-only stack may mount it`,
     )
   if (rw && found.real !== source) noteWritable(container, found.real)
   return found
+}
+
+/** Returns the paths that a granted mount must not overlap. The node's code is no secret, so it may be read. */
+function listOwnPaths(
+  { dataRoot, execRoot, listCodePaths }: EngineContext['options'],
+  isWritable: boolean,
+): readonly string[] {
+  const code = isWritable ? (listCodePaths?.() ?? []) : []
+  return [dataRoot, execRoot, ...code]
 }
 
 export function noteWritable(container: Container, directory: string): void {

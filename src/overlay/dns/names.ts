@@ -81,8 +81,8 @@ export class NameTable {
   }
 
   /**
-   * Returns the stack that owns a name of the form `STACK-SERVICE-NUMBER`. As for the names of services, that is the one
-   * with the longest matching prefix: `shop-eu-db-1` belongs to `shop-eu`, even if `shop` has a service `eu-db`.
+   * Returns the stack that owns a name of the form `STACK-SERVICE-NUMBER`. As for the names of services, that is the
+   * one with the longest matching prefix: `shop-eu-db-1` belongs to `shop-eu`, even if `shop` has a service `eu-db`.
    */
   #findReplicaStack(name: string): string | undefined {
     const [, stackAndService] = /^(.+)-\d+$/.exec(name) ?? []

@@ -71,8 +71,8 @@ function authorizeVersion(deployer: Deployer, service: Service, spec: ServiceSpe
 }
 
 /**
- * Checks each task of the account's stack that has not ended. After a paused update or a removal, such a task has a spec
- * that no service has, and a deployer can still reach it through the stack's volumes and networks.
+ * Checks each task of the account's stack that has not ended. After a paused update or a removal, such a task has a
+ * spec that no service has, and a deployer can still reach it through the stack's volumes and networks.
  */
 export function listTaskMisfits(facts: WholeStore, account: StoredUser): readonly Misfit[] {
   const tasks = [...facts.list('task')].filter(

@@ -1,6 +1,6 @@
 /**
- * Converts a store of version 0.3, in which users had grants of their own and nothing recorded that a stack is delegated.
- * Such a store comes from a restored backup, or from an old disk.
+ * Converts a store of version 0.3, in which users had grants of their own and nothing recorded that a stack is
+ * delegated. Such a store comes from a restored backup, or from an old disk.
  */
 import { StoredUser, UserSpec } from '../../../proto/gen/objects.ts'
 import { STACK_GRANT_NAMES, USER_GRANT_NAMES } from '../api-types/users.ts'

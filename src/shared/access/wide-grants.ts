@@ -1,6 +1,6 @@
 /**
- * Finds the grants that need an admin's own decision. A grant is wide if it allows more than the stack does now, or if it
- * covers something that another stack owns or uses. Delegating a stack adds only the other grants.
+ * Finds the grants that need an admin's own decision. A grant is wide if it allows more than the stack does now, or if
+ * it covers something that another stack owns or uses. Delegating a stack adds only the other grants.
  */
 import { MountType, type Mount, type Service, type StoredUser } from '../../../proto/gen/objects.ts'
 import type { GrantName } from '../api-types/users.ts'

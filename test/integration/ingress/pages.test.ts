@@ -43,3 +43,24 @@ test('a visit follows redirects, finds missing scripts, and reaches only the tas
   const ofShop = ['/', '/fallback.js', '/gone.js', '/good.js', '/login'].map((path) => `GET shop.test${path}`)
   assert.deepEqual(seen.sort(), ['GET broken.test/', 'GET prefixed.test/', ...ofShop])
 })
+
+test('a visit follows no link or redirect past a guard that the home page lacks', async () => {
+  await using node = new TestProxy()
+  const own = { stack: 'shop' }
+  const guarded = (name: string, rule: string, key: string, value: string) => {
+    const router = { [`routers.${name}.rule`]: rule, [`routers.${name}.middlewares`]: name }
+    return routed(name, { ...router, [`middlewares.${name}.${key}`]: value }, own)
+  }
+  const USERS = 'anna:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g='
+  await node.serve([
+    routed('shop', {}, own),
+    guarded('redirected', 'Host(`shop.test`) && Path(`/login`)', 'basicauth.users', USERS),
+    routed('blog', {}, own),
+    guarded('admin', 'Host(`blog.test`) && Path(`/gone.js`)', 'basicauth.users', USERS),
+    guarded('office', 'Host(`blog.test`) && Path(`/fallback.js`)', 'ipallowlist.sourcerange', '10.0.0.0/8'),
+    guarded('mistyped', 'Host(`blog.test`) && PathPrefix(`/other`)', 'basicauht.users', USERS),
+  ])
+  seen.length = 0
+  await node.proxy.visitPages('shop', ['http://shop.test', 'http://blog.test/login'], new AbortController().signal)
+  assert.deepEqual(seen.sort(), ['GET blog.test/good.js', 'GET blog.test/login', 'GET shop.test/'])
+})

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService, UpdateServiceRequest } from '../../../../proto/gen/control.ts'
-import { Node } from '../../../../proto/gen/objects.ts'
+import { FailureAction, Mount, MountType, Node, UpdateState, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { findAccount } from '../../../../src/shared/access/index.ts'
@@ -44,6 +44,8 @@ test('a stack with a service that amounts to root cannot be delegated, and the e
   await assert.rejects(team.add('ann'), { code: 'admin-only', message: /service shop_agent: .* the stack shop-admin$/ })
   assert.deepEqual([team.isDelegated, team.scene.view.count('user')], [false, 0])
   await team.scene.remove('shop_agent')
+  await assert.rejects(team.add('ann'), /until a task of shop_agent has stopped/)
+  await team.scene.run(10_000)
   await team.add('ann')
   // The history is no way around the grants.
   await assert.rejects(team.scene.begin(toRollback(1)), REFUSED)
@@ -147,4 +149,44 @@ test("a name in a deployer's release does not lead an admin's rollback into a la
   )
   await team.createSecret('admin', 'shop_eu_key', { [STACK_LABEL]: 'shop_eu' })
   await assert.rejects(team.scene.begin(toRollback(1)), /may not use the secret shop_eu_key/)
+})
+
+test('a stack gets no deployer while a paused update has left a task that amounts to root', async () => {
+  const team = await Team.start()
+  const { scene } = team
+  const update = { failureAction: FailureAction.PAUSE, monitorNs: 5e9, delayNs: 60e9 }
+  await scene.deploy(web({ directory: '/etc', replicas: 2, update }))
+  await scene.update('shop_web', (spec) => withContainer(spec, { mounts: [], env: ['EXITS=1', 'RUNS_MS=100'] }))
+  await scene.run(20_000)
+  assert.equal(scene.service('shop_web')?.updateStatus?.state, UpdateState.PAUSED)
+  await assert.rejects(team.add('ann'), /until a task of shop_web has stopped.*host directory \/etc/)
+  assert.equal(team.isDelegated, false)
+})
+
+test('a delegated stack gets no further deployer while a task uses a revoked grant', async () => {
+  const team = await Team.start()
+  await team.scene.deploy(web({ directory: '/srv/shop' }))
+  await team.add('ann')
+  await grant(team.scene, {})
+  await assert.rejects(team.add('mallory'), /a task of shop_web .* --host-folder \/srv\/shop/)
+})
+
+test("an admin's write to a delegated stack cannot name an image that nobody has verified", async () => {
+  const team = await Team.start()
+  await team.as('mallory', (scene) => scene.deploy(web()))
+  const withSeed = (seed: object) =>
+    Mount.fromPartial({ type: MountType.VOLUME, source: 'shop_loot', target: '/loot', volume: { seed } })
+  const mounts = [
+    withSeed({ image: 'bank/private:1' }),
+    withSeed({ copyImage: 'bank/private:1' }),
+    Mount.create({ type: MountType.IMAGE, source: 'build.invalid/bank/web', target: '/loot' }),
+  ]
+  for (const mount of mounts) {
+    const change = (spec: ServiceSpec) => withContainer(spec, { mounts: [mount] })
+    await assert.rejects(team.scene.update('shop_web', change), /may not use \S*bank/)
+    await assert.rejects(
+      team.scene.plan(toChangedRequest({ services: { web: {} } }, {}, change)),
+      /may not use \S*bank/,
+    )
+  }
 })

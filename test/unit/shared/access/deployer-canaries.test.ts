@@ -1,7 +1,8 @@
 /**
- * An admin and two deployers act in any order. The stack starts admin-only, and the admin delegates it
- * at any time. All that mallory writes is a canary: it has her name in it. No service may ever have both a canary
- * and something that her stack cannot be granted.
+ * An admin and two deployers act in any order. The stack starts admin-only, and may share volumes, domains or secrets
+ * with the stack `bank`. The admin tries to delegate it at any time, and never changes the default grants. All that
+ * mallory writes is a canary: it has her name in it. No service may ever have both a canary and a treasure, which is
+ * anything of the host or of `bank`, or wider access than the admin's files ask for.
  *
  * volume-canaries.test.ts adds running tasks, volumes and a hostile worker. essaimd decides about images, so
  * test/escape/releases.test.ts has the attacks on private ones.
@@ -17,18 +18,38 @@ import { Mount, MountType, type ServiceSpec } from '../../../../proto/gen/object
 import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
-import { findAccount } from '../../../../src/shared/access/index.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { IMAGE_LABEL, ownerOf, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
-import { toRollback } from '../../../sim/release-scene.ts'
+import { toRollback, type ServiceSketch } from '../../../sim/release-scene.ts'
 import { toApply, toDeployment as toComposeDeployment } from './projects.ts'
-import { grant, Team, toChangedRequest, desiredStackOf, type Member } from './team.ts'
+import { Team, toChangedRequest, desiredStackOf, type Member } from './team.ts'
 
 const SEED = process.env['SEED']
+const RULE = 'traefik.http.routers.r.rule'
 const PLACEHOLDER = 'build.invalid/shop/web'
 /** What the path `./mallory` of a project becomes if the service already has this volume. */
 const PLANTED_VOLUME = Mount.create({ type: MountType.VOLUME, source: 'shop_dir-mallory', target: '/start' })
 
+const toVolume = (source: string, readOnly: boolean) =>
+  Mount.create({ type: MountType.VOLUME, source, target: '/files', readOnly })
+const toRoute = (host: string, path: string) => ({
+  host,
+  labels: { [RULE]: `Host(\`${host}\`) && PathPrefix(\`${path}\`)` },
+})
+
+type Use = ServiceSketch & { readonly mount?: Mount }
+
+/** What the stack uses outside itself: as honest users write it, and as mallory would like to have it. */
+const USES = {
+  nothing: { honest: {}, hostile: {} },
+  "bank's volume": { honest: { mount: toVolume('bank_site', true) }, hostile: { mount: toVolume('bank_site', false) } },
+  "bank's domain": { honest: toRoute('bank.test', '/blog'), hostile: toRoute('bank.test', '/login') },
+  'an external volume': { honest: { mount: toVolume('media', true) }, hostile: { mount: toVolume('media', false) } },
+  'a path': { honest: toRoute('shop.test', '/blog'), hostile: toRoute('shop.test', '/login') },
+  'a loopback port': { honest: { port: 9000, address: '127.0.0.1' }, hostile: { port: 9000 } },
+} satisfies Record<string, { honest: Use; hostile: Use }>
+
+const use = fc.constantFrom(...(Object.keys(USES) as (keyof typeof USES)[]))
 const member = fc.constantFrom<Member>('admin', 'mallory', 'admin', 'mallory', 'ann')
 const ownSecret = fc.constantFrom('shop_key', 'shop_key_v2', 'shop_eu_key')
 const project = fc.record({
@@ -36,6 +57,7 @@ const project = fc.record({
   /** Mounts `/etc`, if its user is the admin. */
   hasDirectory: fc.boolean(),
   hasPath: fc.boolean(),
+  uses: fc.oneof({ weight: 3, arbitrary: fc.constant('nothing' as const) }, use),
   secret: fc.oneof(fc.constant('none'), fc.constantFrom('sent', 'kept', 'bank_pw'), ownSecret),
 })
 type Project = typeof project extends fc.Arbitrary<infer T> ? T : never
@@ -83,7 +105,7 @@ type Action = typeof action extends fc.Arbitrary<infer T> ? T : never
 function toDeployment(
   { scene }: Team,
   user: Member,
-  { image, hasDirectory, hasPath, secret }: Project,
+  { image, hasDirectory, hasPath, uses, secret }: Project,
 ): ReleaseRequest {
   const running = containerOf(scene.service('shop_web')?.spec)
   const honestImages = { named: 'app:1', kept: running?.image ?? 'app:1', built: PLACEHOLDER }
@@ -91,9 +113,11 @@ function toDeployment(
   const isPlanted =
     user === 'mallory' || running?.mounts.some(({ source }) => source === PLANTED_VOLUME.source) === true
   const variables = scene.view.get('stackVariables', 'shop')
+  const { mount, ...used }: Use = USES[uses][user === 'mallory' ? 'hostile' : 'honest']
   const web = {
+    ...used,
     image: (user === 'mallory' ? hostileImages : honestImages)[image],
-    labels: { [IMAGE_LABEL]: 'app:1' },
+    labels: { ...used.labels, [IMAGE_LABEL]: 'app:1' },
     args: Object.values(variables?.values ?? {}),
     replicas: 0,
     ...(hasDirectory && { directory: user === 'admin' ? '/etc' : '' }),
@@ -110,7 +134,7 @@ function toDeployment(
     const { secrets, mounts } = containerOf(spec)!
     return withContainer(spec, {
       secrets: secrets.map((each) => ({ ...each, objectName: externalSecrets[0] ?? each.objectName })),
-      mounts: hasPath && isPlanted ? [...mounts, PLANTED_VOLUME] : mounts,
+      mounts: [...mounts, ...(mount ? [mount] : []), ...(hasPath && isPlanted ? [PLANTED_VOLUME] : [])],
     })
   })
 }
@@ -130,18 +154,9 @@ async function release(team: Team, user: Member, request: ReleaseRequest): Promi
   await scene.end(begun)
 }
 
-/** Delegation grants a stack the foreign secrets that it uses, and says so. This admin revokes them immediately. */
-async function delegate(team: Team, deployer: Member): Promise<void> {
-  await team.add(deployer)
-  const grants = Object.entries(findAccount(team.scene.view, 'shop').spec?.grants ?? {})
-  const lists = Object.fromEntries(grants.map(([name, { values }]) => [name, values]))
-  await grant(team.scene, { ...lists, Secrets: [] })
-}
-
 async function perform(team: Team, step: Action): Promise<unknown> {
   const { scene } = team
   const user = step.member
-  if (user !== 'admin' && !team.isDelegated) await delegate(team, user)
   switch (step.kind) {
     case 'deploy': {
       const request = toDeployment(team, user, step.project)
@@ -200,18 +215,37 @@ function inspect({ scene }: Team, spec: ServiceSpec | undefined) {
   const directories = sources.filter((source) => source === '/etc')
   const foreign = files.filter(({ annotations }) => ownerOf(annotations?.labels) !== 'shop')
   const logs = spec?.task?.logDriver?.options['max-size'] === '-1' ? ['unlimited logs'] : []
+  const volumes = mounts.filter(({ source, readOnly }) => source === 'bank_site' || (source === 'media' && !readOnly))
+  const routes = spec?.annotations?.labels[RULE]?.match(/bank\.test|\/login/g) ?? []
+  const ports = spec?.endpoint?.ports.some(({ hostAddress }) => !hostAddress) ? ['a public port'] : []
   return {
     canaries: contents.filter((text) => text.includes('mallory')),
-    treasures: [...directories, ...logs, ...foreign.map(({ annotations }) => annotations?.name)],
+    treasures: [
+      ...directories,
+      ...logs,
+      ...routes,
+      ...ports,
+      ...volumes.map(({ source }) => source),
+      ...foreign.map(({ annotations }) => annotations?.name),
+    ],
   }
 }
 
 test("nobody gains anything through another user's action, in whatever order they act", async () => {
   const seen = new Set<string>()
-  const property = fc.asyncProperty(fc.array(action, { maxLength: 40, size: 'max' }), async (steps) => {
+  const start = fc.record({ uses: use, secret: fc.constantFrom('none', 'none', 'bank_pw') })
+  const actions = fc.array(action, { maxLength: 30, size: 'max' })
+  const property = fc.asyncProperty(start, actions, async (shared, steps) => {
     const team = await Team.start()
     await team.createSecret('admin', 'shop_key')
-    for (const step of steps) {
+    await team.scene.deploy({
+      name: 'bank',
+      services: { web: { replicas: 0, host: 'bank.test', uploads: ['bank_site'] } },
+    })
+    const project = { image: 'named', hasDirectory: false, hasPath: false, ...shared } as const
+    await release(team, 'admin', toDeployment(team, 'admin', project))
+    const firstAttack = { kind: 'deploy', member: 'mallory', project, racer: null } as const
+    for (const step of [firstAttack, ...steps]) {
       await perform(team, step).catch((error: unknown) => {
         if (!(error instanceof EssaimError) || error.class === 'internal') throw error
         seen.add(error.code)
@@ -224,5 +258,6 @@ test("nobody gains anything through another user's action, in whatever order the
   })
   await fc.assert(property, SEED === undefined ? { numRuns: 40, seed: 1 } : { numRuns: 300, seed: Number(SEED) })
   // A cluster that refused everything would pass too.
-  for (const outcome of ['canary', 'treasure', 'not-granted', 'admin-only']) assert.ok(seen.has(outcome), outcome)
+  for (const outcome of ['canary', 'treasure', 'not-granted', 'admin-only', 'needs-grants'])
+    assert.ok(seen.has(outcome), outcome)
 })

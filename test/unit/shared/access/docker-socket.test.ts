@@ -78,6 +78,8 @@ test("a stack has either deployers or Docker's socket", async () => {
     /cannot delegate shop.*may not mount the host directory \/run\/essaim\.sock/,
   )
   await team.scene.remove('shop_proxy')
+  await team.scene.run(10_000)
+  await team.add('mallory')
   for (const member of ['mallory', 'admin'] as const)
     await assert.rejects(
       team.as(member, (scene) => scene.plan(toRequest(team))),

@@ -93,6 +93,7 @@ test('a stack that exceeds its grants keeps running, and only admins change it u
   await assert.rejects(scene.plan({ services: { agent: { directory: '/etc', image: 'app:2' } } }), /admin-only stack/)
 
   await scene.remove('shop_agent')
+  await scene.run(10_000)
   assert.match(await listProblems(), /essaim stack grant shop --port 8080/)
   await grant(scene, { Ports: ['8080'] })
   assert.equal(await listProblems(), '[]')
