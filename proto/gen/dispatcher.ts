@@ -128,6 +128,7 @@ export interface DispatcherFrame {
     | { readonly $case: "certificate"; readonly value: CertificateNotice }
     | { readonly $case: "measured"; readonly value: MeasuredServices }
     | { readonly $case: "mayKill"; readonly value: boolean }
+    | { readonly $case: "featureLevel"; readonly value: number }
     | undefined;
 }
 
@@ -1179,6 +1180,9 @@ export const DispatcherFrame = {
       case "mayKill":
         writer.uint32(168).bool(message.frame.value);
         break;
+      case "featureLevel":
+        writer.uint32(2560).int64(message.frame.value);
+        break;
     }
     return writer;
   },
@@ -1253,6 +1257,13 @@ export const DispatcherFrame = {
 
           message.frame = { $case: "mayKill", value: reader.bool() };
           continue;
+        case 320:
+          if (tag !== 2560) {
+            break;
+          }
+
+          message.frame = { $case: "featureLevel", value: safeInteger(reader.int64() as unknown as number) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1295,6 +1306,9 @@ export const DispatcherFrame = {
     }
     if (object.frame?.$case === "mayKill" && object.frame?.value !== undefined && object.frame?.value !== null) {
       message.frame = { $case: "mayKill", value: object.frame.value };
+    }
+    if (object.frame?.$case === "featureLevel" && object.frame?.value !== undefined && object.frame?.value !== null) {
+      message.frame = { $case: "featureLevel", value: object.frame.value };
     }
     return message;
   },

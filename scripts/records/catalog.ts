@@ -28,6 +28,7 @@ export const RECORDS: Readonly<Record<string, string>> = {
   replicas: 'data/replication/holdings.ts StateFile',
   rootfs: 'runtime/layers/snapshots.ts SnapshotRecord',
   seed: 'runtime/volume/seed-record.ts SeedRecord',
+  'seed-copy': 'shared/api-types/copies.ts CopyAttributes',
   spare: 'shared/base/checked-file.ts FileVersion',
   swarm: 'daemon/node/record.ts SwarmRecord',
   'tree-member': 'stacks/file-trees/format.ts TreeMember',

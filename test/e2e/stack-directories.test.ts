@@ -46,7 +46,10 @@ test('releases and rollbacks write what has changed in the project, and ask if a
   assert.equal(await readConfig(), 'a:1 b:task old/c:1 old/upload:task')
   await assert.rejects(inProject('shop', { 'config/b': '3' }, DEPLOY), /tasks have changed .* changes too: b\./)
   await inProject('shop', {}, withConsent(DEPLOY))
-  assert.equal(await inTask('shop_web', 'cat /etc/app/b /etc/app/.essaim/replaced-*/b'), '3task')
+  assert.equal(
+    await scene.run(`essaim exec --user 0 shop_web sh -c 'cat /etc/app/b /etc/app/.essaim/replaced-*/b'`),
+    '3task',
+  )
 
   await inTask('shop_web', 'echo task >/etc/app/a')
   await assert.rejects(scene.run('essaim stack rollback shop 1'), /changes too: a\./)

@@ -1,12 +1,16 @@
 /** Reads the files of a project that a release needs, and sends those that the cluster lacks. */
 import { existsSync, realpathSync } from 'node:fs'
+import { ATTRIBUTES_FILE, type CopyAttributes } from '../../shared/api-types/copies.ts'
 import type { ReleaseBuild, ReleaseRequest } from '../../shared/api-types/releases.ts'
+import { COPY_ATTRIBUTES_LEVEL, FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
+import { collectCopyAttributes } from '../../stacks/file-trees/copy-attributes.ts'
 import { LocalTrees, type Visitor } from '../../stacks/file-trees/local.ts'
 import { addProjectPath, withSeedFiles, type ProjectPath } from '../../stacks/file-trees/project.ts'
 import { sendTree } from '../../stacks/file-trees/transfer.ts'
 import type { EngineClient } from '../client.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import type { Upload } from '../../shared/compose/release.ts'
+import { describeCopyOwners } from './copy-owners.ts'
 import { toLocalPath } from './directory.ts'
 import { FileWarnings } from './file-warnings.ts'
 
@@ -15,6 +19,14 @@ const NO_LOGIN = Buffer.from('{}').toString('base64url')
 export class ProjectFiles {
   readonly #local = new LocalTrees()
   readonly #trees = new Set<string>()
+  /** By the digests of their trees. */
+  readonly #copies = new Map<string, CopyAttributes>()
+  readonly #featureLevel: number
+
+  /** @param featureLevel of the cluster */
+  constructor(featureLevel = FEATURE_LEVEL) {
+    this.#featureLevel = featureLevel
+  }
 
   /**
    * Reads the files, and returns the digest of their tree. It sends nothing.
@@ -23,9 +35,24 @@ export class ProjectFiles {
    */
   async add(projectPath: ProjectPath, visit?: Visitor): Promise<string> {
     const toReal = (path: string) => (existsSync(toLocalPath(path)) ? realpathSync(toLocalPath(path)) : undefined)
-    const tree = await addProjectPath(this.#local, projectPath, toReal, visit)
+    const files = await addProjectPath(this.#local, projectPath, toReal, visit)
+    const tree = projectPath.kind === 'copy' ? this.#addAttributes(files, projectPath) : files
     this.#trees.add(tree)
     return tree
+  }
+
+  /** Returns the digest of a tree that also has the owners, modes and times of the copied files. */
+  #addAttributes(files: string, { path }: ProjectPath): string {
+    if (this.#featureLevel < COPY_ATTRIBUTES_LEVEL) return files
+    const attributes = collectCopyAttributes(this.#local, realpathSync(toLocalPath(path)), files)
+    const tree = this.#local.addGeneratedFile(files, ATTRIBUTES_FILE, Buffer.from(JSON.stringify(attributes)))
+    this.#copies.set(tree, attributes)
+    return tree
+  }
+
+  /** Says who will own the copied files. @param request its `Context` fields must have their digests */
+  describeCopies(request: ReleaseRequest): readonly string[] {
+    return describeCopyOwners(request, this.#copies)
   }
 
   /** Adds the uploads of a project. Returns their digests by id, and warnings about their files. @throws as `add` */

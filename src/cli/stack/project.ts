@@ -77,10 +77,11 @@ export async function readProject(
     : loaded
   const { request, uploads, checks, warnings: fileWarnings } = toRelease(file, input)
   cli.stderr.write(toLines(fileWarnings))
-  const files = new ProjectFiles()
+  const files = new ProjectFiles(known.running.featureLevel)
   const { digests, warnings } = await files.addAll(uploads)
   cli.stderr.write(toLines(warnings))
   const filled = files.withSeedFiles(withContexts(request, (id) => digests.get(id) ?? ''))
+  cli.stderr.write(toLines(files.describeCopies(filled)))
   return {
     request: {
       ...(options['withRegistryAuth'] === true ? withLogins(cli, filled) : filled),

@@ -3,6 +3,7 @@ import { VolumesService } from '../../../proto/gen/volumes.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { attemptEach } from '../../shared/base/each.ts'
 import { hasClass, hasCode } from '../../shared/base/errors.ts'
+import { RANDOM_RECORD_NAME_LEVEL } from '../../shared/base/feature-level.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { DiskCleanup } from '../../shared/disk/contract.ts'
@@ -103,7 +104,13 @@ export function createDirectoryResponder(
       ? await runFileJob('describeFiles', { target, paths }, { clock, signal, mayHang: mayHang(target) })
       : []
   })
-  return {}
+  return {
+    workerFeature: () => ({
+      received(frame) {
+        if (frame.$case === 'featureLevel') volumes.mayRenameSeedRecords = frame.value >= RANDOM_RECORD_NAME_LEVEL
+      },
+    }),
+  }
 }
 
 interface MoveNeeds extends Pick<MoveComponents, 'peers' | 'makeRoom'> {

@@ -262,6 +262,9 @@ class ManagerDispatcher implements Dispatcher {
   }
 
   #clusterCommitted(cluster: Cluster, previous: Cluster | undefined): void {
+    if (cluster.featureLevel !== previous?.featureLevel)
+      for (const session of this.#sessions.values())
+        session.send({ $case: 'featureLevel', value: cluster.featureLevel })
     // A rotation has ended. The certificates of all nodes already lead to the new root.
     if (trustRoot(cluster) === trustRoot(previous)) return
     for (const session of this.#sessions.values()) {
@@ -357,6 +360,7 @@ class ManagerDispatcher implements Dispatcher {
     const measured = this.#measured.message
     if (measured.serviceIds.length > 0) session.send({ $case: 'measured', value: measured })
     session.send({ $case: 'mayKill', value: this.#mayKill })
+    session.send({ $case: 'featureLevel', value: store.view((view) => view.cluster()?.featureLevel ?? 0) })
     this.#outbox.opened(session)
     this.logs.opened(nodeId, session.channel.send)
     logger.debug({ nodeId, sessionId: session.id }, 'agent session opened')

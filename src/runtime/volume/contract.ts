@@ -157,7 +157,7 @@ export interface VolumeService {
    */
   copyUp(request: CopyUpRequest): Promise<void>
   /** Gives a mounted volume a version of its project's files. @throws see `writeSeed` */
-  seed(name: string, request: Omit<SeedRequest, 'target'>): Promise<void>
+  seed(name: string, request: Omit<SeedRequest, 'target' | 'mayRenameRecord'>): Promise<void>
 
   onEvent(listener: (event: VolumeEvent) => void): () => void
 }

@@ -3,7 +3,7 @@
  * stays true through moves, restores and copies. Tasks can change it, like all other files there.
  */
 import { hash, createHash } from 'node:crypto'
-import { closeSync, fchownSync, fstatSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs'
+import { closeSync, fstatSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs'
 import {
   DIRECTORY_ENTRY,
   FOREIGN_ENTRY,
@@ -18,7 +18,8 @@ import {
 import { hasCode, systemErrorCode } from '../../shared/base/errors.ts'
 import { OPEN_PATH, openContent, openFileInRoot, openInRoot, readAt, readLink } from '../tree/index.ts'
 import { PATH_MAX, removeEntry, RESOLVE_NO_SYMLINKS, sealTree, toBytes, within } from '../tree/index.ts'
-import { openEntry } from '../tree/index.ts'
+import { openDirectoryAt, openEntry } from '../tree/index.ts'
+import { findRecordName } from './seed-directory.ts'
 
 export interface SeedVersion {
   /** '' for a version without files, or a mix of two versions. */
@@ -33,8 +34,6 @@ export interface SeedRecord {
   readonly pending?: FilePairs
 }
 
-const RECORD = 'files.json'
-const NEW_RECORD = 'files.json.new'
 /** As many as a stack keeps releases. */
 const MAX_VERSIONS = 10
 /** The versions must fit into a reply to a manager. Older ones are left out, and a larger record counts as missing. */
@@ -70,7 +69,10 @@ function isRecord(value: unknown): value is SeedRecord {
 export async function readRecord(volume: number): Promise<SeedRecord> {
   using opened = new DisposableStack()
   try {
-    const fd = opened.adopt(openFileInRoot(volume, `${SEED_DIRECTORY}/${RECORD}`, RESOLVE_NO_SYMLINKS), closeSync)
+    const directory = openDirectoryAt(volume, SEED_DIRECTORY)
+    if (directory === undefined) return NO_RECORD
+    const name = await findRecordName(opened.adopt(directory, closeSync))
+    const fd = opened.adopt(openFileInRoot(directory, name, RESOLVE_NO_SYMLINKS), closeSync)
     const { size } = fstatSync(fd)
     if (size > MAX_RECORD_BYTES) return NO_RECORD
     const content = Buffer.alloc(size)
@@ -88,19 +90,19 @@ export async function readRecord(volume: number): Promise<SeedRecord> {
 export async function writeRecord(directory: number, { versions, ...rest }: SeedRecord): Promise<void> {
   const [current, ...earlier] = versions.slice(0, MAX_VERSIONS)
   while (JSON.stringify(earlier).length > MAX_EARLIER_BYTES) earlier.pop()
-  await removeEntry(directory, NEW_RECORD)
+  const name = await findRecordName(directory)
+  const temporary = `${name}.new`
+  await removeEntry(directory, temporary)
   using opened = new DisposableStack()
-  const fd = opened.adopt(openSync(within(directory, NEW_RECORD), 'wx', 0o600), closeSync)
-  const { uid, gid } = fstatSync(directory)
+  const fd = opened.adopt(openSync(within(directory, temporary), 'wx', 0o600), closeSync)
   writeFileSync(fd, JSON.stringify({ ...rest, versions: current ? [current, ...earlier] : [] }))
-  fchownSync(fd, uid, gid)
   fsyncSync(fd)
   try {
-    renameSync(within(directory, NEW_RECORD), within(directory, RECORD))
+    renameSync(within(directory, temporary), within(directory, name))
   } catch (error) {
     if (systemErrorCode(error) !== 'EISDIR') throw error
-    await removeEntry(directory, RECORD)
-    renameSync(within(directory, NEW_RECORD), within(directory, RECORD))
+    await removeEntry(directory, name)
+    renameSync(within(directory, temporary), within(directory, name))
   }
   fsyncSync(opened.adopt(openContent(directory), closeSync))
 }

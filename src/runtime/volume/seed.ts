@@ -9,6 +9,7 @@ import { randomUUID } from 'node:crypto'
 import { closeSync, fchmodSync, fchownSync, fstatSync, fsyncSync, lchownSync, lstatSync, mkdirSync } from 'node:fs'
 import { openSync, renameSync, rmdirSync, symlinkSync, unlinkSync } from 'node:fs'
 import { posix } from 'node:path'
+import type { CopyAttributes } from '../../shared/api-types/copies.ts'
 import {
   DIRECTORY_ENTRY,
   FOREIGN_ENTRY,
@@ -23,6 +24,8 @@ import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import { copyContent, entriesBelow, ON_PATH, OPEN_DIRECTORY, openContent, openDirectoryAt } from '../tree/index.ts'
 import { openEntry, openInRoot, readLink, removeEntry, RESOLVE_NO_SYMLINKS, sealTree } from '../tree/index.ts'
 import { toBytes, toText, within, type Owner } from '../tree/index.ts'
+import { finishCopy } from './seed-copy.ts'
+import { protectSeedDirectory } from './seed-directory.ts'
 import { FileDescriber, isSeedPath, readRecord, writeRecord, type SeedRecord } from './seed-record.ts'
 
 export interface SeedRequest {
@@ -34,8 +37,10 @@ export interface SeedRequest {
   readonly subpath?: string | undefined
   /** The task's user, if the task may write. If the mounted directory is root's, the user gets it with its files. */
   readonly writer?: Owner | undefined
-  /** The volume was filled with a copy, so the files that are not in the record are the project's too. */
-  readonly isCopy?: boolean
+  /** Of the copy that fills a new volume. If it is personal, the writer also gets the files that are not recorded. */
+  readonly copy?: CopyAttributes | undefined
+  /** No version that needs the record's fixed name can come back. */
+  readonly mayRenameRecord?: boolean
 }
 
 /** In the record's directory: the file that is being written. */
@@ -47,8 +52,9 @@ const INCOMING = 'incoming'
  * @throws invalid-argument `bad-seed`; the system's error
  */
 export async function writeSeed(request: SeedRequest): Promise<string | undefined> {
-  const { source, subpath = '', writer, isCopy = false } = request
+  const { source, subpath = '', writer, copy, mayRenameRecord = false } = request
   using volume = sealTree(request.target, 'write')
+  if (copy !== undefined) await finishCopy(volume.fd, copy)
   const record = await readRecord(volume.fd)
   const [current] = record.versions
   let files: FileList = new Map(current?.files)
@@ -60,12 +66,14 @@ export async function writeSeed(request: SeedRequest): Promise<string | undefine
     keptIn = await update.apply(record, { image: source?.image ?? '', files, fd: image?.fd })
   }
   const prefix = posix.join(subpath, './').replace(/^\.\/$/, '')
-  const isOfProject = (path: string): boolean => isCopy || files.has(prefix + path) || !isSeedPath(prefix + path)
+  const isOfProject = (path: string): boolean =>
+    copy?.isPersonal === true ? prefix + path !== SEED_DIRECTORY : files.has(prefix + path)
   using opened = new DisposableStack()
   // A task may have put a link there. The mount then decides whether it may be followed.
   const mounted = unlessErrno(['ENOTDIR', 'ELOOP'], () => openDirectories(volume.fd, subpath))
   if (mounted !== undefined) opened.adopt(mounted, closeSync)
   if (mounted !== undefined && writer !== undefined) await giveAway(mounted, writer, isOfProject)
+  await protectSeedDirectory(volume.fd, { mayRenameRecord })
   return keptIn
 }
 
@@ -89,7 +97,7 @@ async function listFiles(image: number): Promise<FileList> {
 async function giveAway(directory: number, { uid, gid }: Owner, isGiven: (path: string) => boolean): Promise<void> {
   if (uid === 0 || fstatSync(directory).uid !== 0) return
   for await (const { path, fd, stats } of entriesBelow(directory, '', (_stats, path) => isGiven(toText(path))))
-    if (stats.uid === 0 && !stats.isSymbolicLink() && isGiven(toText(path))) ON_PATH.chown(fd, uid, gid)
+    if (stats.uid === 0 && isGiven(toText(path))) ON_PATH.chown(fd, uid, gid)
   ON_PATH.chown(directory, uid, gid)
 }
 

@@ -37,6 +37,12 @@ export const COMPOSE_STARTS_LEVEL = 10
 /** Needed for the seeds of volumes, which an earlier build would drop. Its tasks would start without their files. */
 export const SEEDS_LEVEL = 10
 
+/** Needed for the attributes of a copied directory. An earlier build would leave their file in the volume. */
+export const COPY_ATTRIBUTES_LEVEL = 11
+
+/** Needed for the random name of a seed's record, which an earlier build would not find. */
+export const RANDOM_RECORD_NAME_LEVEL = 11
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

@@ -49,7 +49,7 @@ const READ_BYTES = 1 << 20
 /** Files are read synchronously, which is several times faster for small ones. Ctrl-C must still work. */
 const ENTRIES_PER_BATCH = 500
 
-/** By digest: the list of a directory, or the place of a file. */
+/** By digest: the list of a directory, the content of a generated file, or the place of a file. */
 export type LocalObjects = Map<string, Buffer | { readonly path: string; readonly size: number }>
 
 export class LocalTrees implements ObjectSource {
@@ -76,6 +76,21 @@ export class LocalTrees implements ObjectSource {
     const entry = await this.#entryOf({ ...options, root: path, bytes: 0, entries: 0 }, '', name)
     if (entry?.Type !== 'file') throw invalidArgument('unreadable-file', `${path} is neither a file nor a directory`)
     return this.#addEntries([entry])
+  }
+
+  /** Returns the digest of a tree that has one more file, which is not on the disk. @param tree undefined if empty */
+  addGeneratedFile(tree: string | undefined, Name: string, content: Buffer): string {
+    const Digest = `sha256:${hash('sha256', content)}`
+    this.#objects.set(Digest, content)
+    const others = tree === undefined ? [] : this.listDirectory(tree)
+    return this.#addEntries([...others, { Name, Type: 'file', Mode: 0o644, Digest, Size: content.length }])
+  }
+
+  /** Returns the content of a file that `addGeneratedFile` has added to a tree. */
+  readGeneratedFile(tree: string, name: string): Buffer | undefined {
+    const member = this.listDirectory(tree).find(({ Name }) => Name === name)
+    const object = member?.Type === 'file' ? this.#objects.get(member.Digest) : undefined
+    return Buffer.isBuffer(object) ? object : undefined
   }
 
   open(digest: string): TreeObject | undefined {

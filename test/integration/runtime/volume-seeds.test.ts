@@ -37,6 +37,11 @@ function read(directory: string, prefix = ''): Files {
   )
 }
 
+function describeFile(path: string): string {
+  const { uid, gid, mode } = fs.lstatSync(path)
+  return `${uid}:${gid} ${(mode & 0o7777).toString(8)}`
+}
+
 const toSource = (files: Files) => ({ image: JSON.stringify(files), directory: write(files) })
 const seed = (target: string, files: Files, more: Partial<SeedRequest> = {}): Promise<string | undefined> =>
   writeSeed({ target, source: toSource(files), ...more })
@@ -80,17 +85,59 @@ test("no link of a task is followed, also not in the place of the record, and no
     { '.essaim/files.json': `->${outside}/victim`, '.essaim/files.json.new': `->${outside}/victim` },
     { '.essaim/incoming': `->${outside}/victim`, part: `->${outside}` },
     { '.essaim/files.json': record },
+    { [`.essaim/files-${'0'.repeat(36)}.json`]: `->${outside}` },
   ]
   for (const attack of ATTACKS) {
     const volume = write({})
     await seed(volume, { 'a/victim': '1', 'gone/victim': 'host', file: '1' })
     write(attack, volume)
-    const more = { subpath: 'part/sub', writer: { uid: 1000, gid: 1000 } }
+    const more = { subpath: 'part/sub', writer: { uid: 1000, gid: 1000 }, mayRenameRecord: true }
     await seed(volume, { 'a/victim': '2', 'a/sub/victim': '2', file: '2' }, more)
     assert.deepEqual(read(outside), { victim: 'host', 'files.json': 'host', 'sub/victim': 'host' })
     assert.equal(fs.statSync(join(outside, 'sub')).uid, 0)
     assert.deepEqual([read(volume)['a/victim'], read(volume)['file']], ['2', '2'])
   }
+})
+
+test("the record gets a random name once that is allowed, and stays root's", async () => {
+  const volume = write({})
+  const directory = join(volume, '.essaim')
+  const writer = { uid: 1000, gid: 1000 }
+  await seed(volume, { edited: '1' }, { writer })
+  assert.deepEqual(fs.readdirSync(directory), ['files.json'])
+  write({ edited: 'task' }, volume)
+  for (const version of ['1', '2']) {
+    spawnSync('sh', ['-c', 'chown -R 1000 . && chmod -R 777 .essaim'], { cwd: volume })
+    await seed(volume, { edited: '1', version }, { writer, mayRenameRecord: version === '1' })
+    const name = fs.readdirSync(directory).join()
+    assert.match(name, /^files-[\w-]{36}\.json$/)
+    assert.deepEqual([describeFile(directory), describeFile(join(directory, name))], ['0:0 755', '0:0 600'])
+    assert.deepEqual(read(volume), { edited: 'task', version })
+  }
+})
+
+test('a copy gets its owners, modes and times once, without setuid bits, and no link is followed', async () => {
+  const outside = write({ victim: 'host' })
+  const target = write({ '.essaim': 'attributes', 'bin/tool': '1', link: `->${outside}` })
+  const paths = ['.', 'bin', 'bin/tool', 'link']
+  const files = [...paths, 'link/victim', 'gone'].map((path) => ({
+    path,
+    uid: 33,
+    gid: 4,
+    mode: 0o6750,
+    modifiedMs: 5,
+  }))
+  const request = { target, copy: { files, isPersonal: false }, writer: { uid: 7, gid: 7 } }
+  await writeSeed(request)
+  const described = paths.map((path) => describeFile(join(target, path)))
+  assert.deepEqual(described, ['33:4 2750', '33:4 2750', '33:4 750', '33:4 777'])
+  for (const path of paths.slice(1)) assert.equal(fs.lstatSync(join(target, path)).mtimeMs, 5)
+  assert.deepEqual([describeFile(outside), describeFile(join(outside, 'victim'))], ['0:0 700', '0:0 644'])
+  assert.deepEqual(fs.readdirSync(target), ['bin', 'link'])
+
+  fs.chownSync(join(target, 'bin/tool'), 0, 0)
+  await writeSeed(request)
+  assert.equal(describeFile(join(target, 'bin/tool')), '0:0 750')
 })
 
 /** Paths that are files in one version, and directories in another. */
