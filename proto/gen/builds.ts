@@ -83,6 +83,7 @@ export interface BuildStep_ParentsEntry {
 
 export interface DeliveryStep {
   readonly images: readonly DeliveryStep_Image[];
+  readonly comparisons: readonly ImageComparison[];
 }
 
 export interface DeliveryStep_Image {
@@ -94,6 +95,25 @@ export interface DeliveryStep_Image {
   readonly count: number;
 }
 
+/** A directory of a service's image that a slot volume covers. */
+export interface ImageComparison {
+  readonly service: string;
+  readonly path: string;
+  /** The running image, and the one of the release. */
+  readonly before: string;
+  readonly after: string;
+  /** The nodes that may have both. */
+  readonly nodeIds: readonly string[];
+}
+
+/** A comparison that has found differences. */
+export interface HiddenFiles {
+  readonly service: string;
+  readonly path: string;
+  /** Some of the files, relative to the path. */
+  readonly examples: readonly string[];
+}
+
 export interface ImageResult {
   readonly releaseId: string;
   readonly key: string;
@@ -103,6 +123,8 @@ export interface ImageResult {
     | { readonly $case: "delivered"; readonly value: boolean }
     | { readonly $case: "noSpace"; readonly value: string }
     | undefined;
+  /** Only with `delivered`. */
+  readonly hiddenFiles: readonly HiddenFiles[];
 }
 
 export interface KeptImages {
@@ -733,13 +755,16 @@ export const BuildStep_ParentsEntry = {
 };
 
 function createBaseDeliveryStep(): DeliveryStep {
-  return { images: [] };
+  return { images: [], comparisons: [] };
 }
 
 export const DeliveryStep = {
   encode(message: DeliveryStep, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     for (const v of message.images) {
       DeliveryStep_Image.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    for (const v of message.comparisons) {
+      ImageComparison.encode(v!, writer.uint32(2562).fork()).ldelim();
     }
     return writer;
   },
@@ -758,6 +783,13 @@ export const DeliveryStep = {
 
           message.images.push(DeliveryStep_Image.decode(reader, reader.uint32()));
           continue;
+        case 320:
+          if (tag !== 2562) {
+            break;
+          }
+
+          message.comparisons.push(ImageComparison.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -773,6 +805,7 @@ export const DeliveryStep = {
   fromPartial(object: DeepPartial<DeliveryStep>): DeliveryStep {
     const message = createBaseDeliveryStep() as any;
     message.images = object.images?.map((e) => DeliveryStep_Image.fromPartial(e)) || [];
+    message.comparisons = object.comparisons?.map((e) => ImageComparison.fromPartial(e)) || [];
     return message;
   },
 };
@@ -855,8 +888,164 @@ export const DeliveryStep_Image = {
   },
 };
 
+function createBaseImageComparison(): ImageComparison {
+  return { service: "", path: "", before: "", after: "", nodeIds: [] };
+}
+
+export const ImageComparison = {
+  encode(message: ImageComparison, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.service !== "") {
+      writer.uint32(10).string(message.service);
+    }
+    if (message.path !== "") {
+      writer.uint32(18).string(message.path);
+    }
+    if (message.before !== "") {
+      writer.uint32(26).string(message.before);
+    }
+    if (message.after !== "") {
+      writer.uint32(34).string(message.after);
+    }
+    for (const v of message.nodeIds) {
+      writer.uint32(42).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ImageComparison {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseImageComparison() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.service = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.path = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.before = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.after = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.nodeIds.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ImageComparison>): ImageComparison {
+    return ImageComparison.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ImageComparison>): ImageComparison {
+    const message = createBaseImageComparison() as any;
+    message.service = object.service ?? "";
+    message.path = object.path ?? "";
+    message.before = object.before ?? "";
+    message.after = object.after ?? "";
+    message.nodeIds = object.nodeIds?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseHiddenFiles(): HiddenFiles {
+  return { service: "", path: "", examples: [] };
+}
+
+export const HiddenFiles = {
+  encode(message: HiddenFiles, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.service !== "") {
+      writer.uint32(10).string(message.service);
+    }
+    if (message.path !== "") {
+      writer.uint32(18).string(message.path);
+    }
+    for (const v of message.examples) {
+      writer.uint32(26).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HiddenFiles {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHiddenFiles() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.service = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.path = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.examples.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HiddenFiles>): HiddenFiles {
+    return HiddenFiles.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HiddenFiles>): HiddenFiles {
+    const message = createBaseHiddenFiles() as any;
+    message.service = object.service ?? "";
+    message.path = object.path ?? "";
+    message.examples = object.examples?.map((e) => e) || [];
+    return message;
+  },
+};
+
 function createBaseImageResult(): ImageResult {
-  return { releaseId: "", key: "", result: undefined };
+  return { releaseId: "", key: "", result: undefined, hiddenFiles: [] };
 }
 
 export const ImageResult = {
@@ -880,6 +1069,9 @@ export const ImageResult = {
       case "noSpace":
         writer.uint32(730).string(message.result.value);
         break;
+    }
+    for (const v of message.hiddenFiles) {
+      HiddenFiles.encode(v!, writer.uint32(2562).fork()).ldelim();
     }
     return writer;
   },
@@ -933,6 +1125,13 @@ export const ImageResult = {
 
           message.result = { $case: "noSpace", value: reader.string() };
           continue;
+        case 320:
+          if (tag !== 2562) {
+            break;
+          }
+
+          message.hiddenFiles.push(HiddenFiles.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -961,6 +1160,7 @@ export const ImageResult = {
     if (object.result?.$case === "noSpace" && object.result?.value !== undefined && object.result?.value !== null) {
       message.result = { $case: "noSpace", value: object.result.value };
     }
+    message.hiddenFiles = object.hiddenFiles?.map((e) => HiddenFiles.fromPartial(e)) || [];
     return message;
   },
 };

@@ -1265,7 +1265,7 @@ export interface ReleaseService {
   readonly dockerfile?:
     | ReleaseService_DockerfilePaths
     | undefined;
-  /** The user has accepted that these slot volumes hide the files of new builds. */
+  /** Only version 0.4 uses this: the user has accepted that these slot volumes hide the files of new builds. */
   readonly hidingPaths?: ContainerPaths | undefined;
 }
 
@@ -1277,6 +1277,7 @@ export interface ReleaseService_ImageVolumes {
 
 export interface ReleaseService_DockerfilePaths {
   readonly volumes: readonly string[];
+  /** Only version 0.4 uses this. */
   readonly destinations: readonly string[];
 }
 

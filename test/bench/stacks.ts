@@ -78,7 +78,11 @@ async function confirmDeliveries({ local }: ManagerProcess, signal: AbortSignal)
   for await (const { works } of serverStream(local, ControlService.watchImageWork, {}, signal)) {
     const open = works.filter(({ key }) => !confirmed.has(key))
     for (const { key } of open) confirmed.add(key)
-    await Promise.all(open.map((work) => callUnary(local, ControlService.recordImageResult, { ...work, result }, CALL)))
+    await Promise.all(
+      open.map((work) =>
+        callUnary(local, ControlService.recordImageResult, { ...work, hiddenFiles: [], result }, CALL),
+      ),
+    )
   }
 }
 

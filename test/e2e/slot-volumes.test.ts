@@ -35,8 +35,8 @@ before(async () => {
   await m1.docker('commit', '--change', 'VOLUME /uploads /tmp', await m1.docker('create', 'demo:1'), 'blog:1')
   await users.run('local', 'essaim api enable')
   await users.add('dev', '--role deployer --stack shop', '--image blog')
-  users.write('Dockerfile', 'FROM blog:1\nCOPY theme /theme\nVOLUME /theme')
-  await users.run('local', 'mkdir theme; echo one >theme/style')
+  users.write('Dockerfile', 'FROM blog:1\nCOPY start /\nCOPY theme /theme\nVOLUME /theme')
+  await users.run('local', 'mkdir theme; echo one | tee start theme/same >theme/style')
 })
 after(async () => {
   users[Symbol.dispose]()
@@ -91,14 +91,14 @@ test('the exported file has anonymous volumes, and its deployment changes nothin
   assert.doesNotMatch(await users.run('local', 'cat exported.yaml'), /Task\.Slot/)
 })
 
-test('a release asks once if a volume would hide the files of a new build', async () => {
+test('a release names the changes of a build that a volume hides, and only those', async () => {
   await shell('shop_built', 'echo kept >/uploads/file')
+  await users.run('local', 'echo two >start')
+  assert.doesNotMatch(await deploy(toCompose(2)), /does\s+not\s+see/)
   await users.run('local', 'echo two >theme/style')
-  const { stderr } = await users.try('dev', 'essaim stack deploy shop')
-  assert.match(stderr.replaceAll(/\s+/g, ' '), /shop_built keeps its files in \/theme, so it would not see/)
-  await deploy(toCompose(2), /--confirm \S+/.exec(stderr)?.[0].replace(/["'.]+$/, ''))
-  await users.run('local', 'echo three >theme/style')
-  await replacing('shop_built', () => deploy(toCompose(2)))
+  const output = (await deploy(toCompose(2))).replaceAll(/\s+/g, ' ')
+  assert.match(output, /shop_built does not see what this build changes in \/theme, such as style, because/)
+  assert.doesNotMatch(output, /changes in \/uploads/)
   assert.equal(await shell('shop_built', 'cat /theme/style /uploads/file | xargs'), 'one kept')
 })
 

@@ -60,7 +60,6 @@ export interface ServiceSketch {
   readonly anonymous?: readonly string[]
   /** What essaimd has read in its image. */
   readonly imageVolumes?: readonly string[]
-  readonly dockerfile?: ReleaseService['dockerfile']
   readonly secret?: string
   readonly config?: string
   /** Default: `default`. */
@@ -152,7 +151,6 @@ function toEntries(stack: string, name: string, sketch: ServiceSketch): readonly
       condition: DependencyCondition[condition],
     })),
     imageVolumes: sketch.imageVolumes && { image: sketch.image ?? 'app:1', paths: sketch.imageVolumes },
-    dockerfile: sketch.dockerfile,
     mayExit: sketch.mayExit,
     hasOrder: sketch.update?.order !== undefined,
     hasRollbackOrder: sketch.rollback?.order !== undefined,

@@ -6,9 +6,6 @@ import { parseDockerfile, predictPaths } from '../../shared/dockerfile/index.ts'
 import { toImageVolumes } from '../../shared/service-spec/slot-volumes.ts'
 import type { ImageConfigLookup } from './route-ports.ts'
 
-/** The list is stored with the release. A Dockerfile with more destinations counts as writing everywhere. */
-const MAX_DESTINATIONS_LENGTH = 2_000
-
 /**
  * Adds `imageVolumes` or `dockerfile` to the entry. Adds nothing if the image cannot be read, or already runs: the
  * leader knows its volumes then, and registries limit the requests of one client.
@@ -31,9 +28,8 @@ export async function withImageVolumes(lookup: ImageConfigLookup, service: Relea
 /** Returns undefined for a Dockerfile with a mistake, which its build reports. */
 function readDockerfile(build: BuildSpec): ReleaseService['dockerfile'] {
   try {
-    const { volumes, destinations } = predictPaths(parseDockerfile(build.dockerfile), build)
-    const fits = destinations.join().length <= MAX_DESTINATIONS_LENGTH
-    return { volumes: toImageVolumes(volumes), destinations: fits ? destinations : ['/'] }
+    const { volumes } = predictPaths(parseDockerfile(build.dockerfile), build)
+    return { volumes: toImageVolumes(volumes), destinations: [] }
   } catch (error) {
     if (hasClass(error, 'invalid-argument')) return undefined
     throw error

@@ -20,7 +20,7 @@ import type { SwarmNode } from '../node/swarm.ts'
 import { otherNodes } from '../serve-api/api-routes.ts'
 import { createImageNames } from '../users/image-names.ts'
 
-interface ReleaseImageNeeds extends Pick<ImageComponents, 'control' | 'builder' | 'images'> {
+interface ReleaseImageNeeds extends Pick<ImageComponents, 'control' | 'builder' | 'images' | 'snapshots'> {
   readonly peers: PeerLayer
   readonly swarm: SwarmNode
   readonly plane: NetworkPlane
@@ -123,6 +123,7 @@ function serveCalls(peers: PeerLayer, load: Load): void {
   peers.onCall('build.log', async ({ key, offset }) => (await load()).logs.readOwn(key, offset).toString('base64'))
   peers.onCall('build.copy-log', async ({ key }, { signal }) => (await load()).logs.copy(key, signal).then(done))
   peers.onCall('images.find', async ({ reference }) => (await load()).images.find(reference))
+  peers.onCall('images.compare', async (request, { signal }) => (await load()).compareImages(request, signal))
   peers.onCall('images.fetch', async (source, { signal }) => (await load()).images.fetch(source, signal).then(done))
   peers.onCall('images.list', async () => (await load()).images.list())
   peers.onStream('images.keep', async (_, context) => (await load()).images.keep(context))

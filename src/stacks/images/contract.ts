@@ -6,6 +6,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import type { Builder } from '../../engine/build/index.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
+import type { SnapshotService } from '../../runtime/layers/contract.ts'
 import type { BlobSource } from '../../runtime/registry/index.ts'
 
 /** Finds images by their names, with the permissions of an admin or of a deployer. It works on managers. */
@@ -39,6 +40,7 @@ export interface ImageComponents {
   readonly peers: Peers
   readonly builder: Builder
   readonly images: ImageService
+  readonly snapshots: Pick<SnapshotService, 'prepareRootfs' | 'mountLayers' | 'remove'>
   readonly names: ImageNames
   nodeId(): string
   blobSources(nodeIds: readonly string[], ticket: string): readonly BlobSource[]

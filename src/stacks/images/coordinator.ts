@@ -3,7 +3,7 @@
  * running attempts, so the next leader continues from the store.
  */
 import assert from 'node:assert/strict'
-import type { BuildStep, ImageResult, ImageWork } from '../../../proto/gen/builds.ts'
+import type { BuildStep, HiddenFiles, ImageResult, ImageWork } from '../../../proto/gen/builds.ts'
 import type { ImageBuild } from '../../../proto/gen/objects.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { SHIPPED_DOCKERFILE, isBasePlaceholder } from '../../shared/releases/built-images.ts'
@@ -12,6 +12,7 @@ import { canceled, EssaimError, hasCode, messageOf } from '../../shared/base/err
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { ImageParts } from './parts.ts'
 import { deliver } from './delivery.ts'
+import { findHiddenFiles } from './hidden-files.ts'
 import { buildOnNode } from './remote-build.ts'
 
 /** After this many failures of nodes in one step, the release fails. A build may be the cause of the crashes. */
@@ -44,10 +45,14 @@ interface Attempts {
   readonly failedNodeIds: Set<string>
 }
 
-type StepResult = NonNullable<ImageResult['result']>
+interface StepResult {
+  readonly kind: 'result'
+  readonly result: NonNullable<ImageResult['result']>
+  readonly hiddenFiles?: readonly HiddenFiles[]
+}
 
 type Outcome =
-  | { readonly kind: 'result'; readonly result: StepResult }
+  | StepResult
   /** The store has no further step, for example because the release was cancelled. */
   | { readonly kind: 'ended' }
 
@@ -93,7 +98,7 @@ export class ImageCoordinator {
     for (let isFirstStep = true; ; isFirstStep = false) {
       const outcome = await this.#takeStep(work, { isFirstStep, reasons: [], failedNodeIds: new Set() }, signal)
       if (outcome.kind === 'ended') return
-      await this.#record(work, outcome.result, signal)
+      await this.#record(work, outcome, signal)
       if (outcome.result.$case !== 'built') return
     }
   }
@@ -138,7 +143,8 @@ export class ImageCoordinator {
       if (step === undefined) return { kind: 'ended' }
       if (step.$case === 'delivery') {
         await deliver(this.#parts, step.value, signal)
-        return { kind: 'result', result: { $case: 'delivered', value: true } }
+        const hiddenFiles = await findHiddenFiles(this.#parts, step.value, signal)
+        return { kind: 'result', result: { $case: 'delivered', value: true }, hiddenFiles }
       }
       build = step.value
       // An earlier leader has written the start of the log.
@@ -171,11 +177,15 @@ export class ImageCoordinator {
   }
 
   /** Repeats the call until it succeeds, or the signal aborts. */
-  async #record({ releaseId, key }: ImageWork, result: StepResult, signal: AbortSignal): Promise<void> {
+  async #record(
+    { releaseId, key }: ImageWork,
+    { result, hiddenFiles = [] }: StepResult,
+    signal: AbortSignal,
+  ): Promise<void> {
     const { control, clock, logger } = this.#parts
     for (;;) {
       try {
-        await control.recordImageResult({ releaseId, key, result }, signal)
+        await control.recordImageResult({ releaseId, key, result, hiddenFiles }, signal)
         return
       } catch (error) {
         signal.throwIfAborted()

@@ -113,7 +113,11 @@ export function chooseSources(asked: readonly string[], responses: ReadonlyMap<s
  *
  * @throws failed-precondition `image-unavailable` if no node can get an image
  */
-export async function deliver(parts: ImageParts, { images }: DeliveryStep, signal: AbortSignal): Promise<void> {
+export async function deliver(
+  parts: ImageParts,
+  { images }: Pick<DeliveryStep, 'images'>,
+  signal: AbortSignal,
+): Promise<void> {
   const delivery = new Delivery(parts, signal)
   const usesByImage = Map.groupBy(images, ({ reference }) => reference)
   await Promise.all([...usesByImage].map(([reference, uses]) => delivery.deliverImage(reference, uses)))

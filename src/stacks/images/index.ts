@@ -20,6 +20,7 @@ import type { ImageComponents } from './contract.ts'
 import type { ImageParts } from './parts.ts'
 import { ImageCoordinator } from './coordinator.ts'
 import { ProjectTrees } from './files.ts'
+import { compareImages } from './hidden-files.ts'
 import { Keeper } from './keeper.ts'
 import { BuildLogs } from './logs.ts'
 import { NodeBuilds } from './node-builds.ts'
@@ -45,6 +46,7 @@ export function createReleaseImages(components: ImageComponents) {
     trees,
     builds: new NodeBuilds(parts),
     images: new HeldImages(parts),
+    compareImages: compareImages.bind(undefined, parts),
     coordinator: new ImageCoordinator(parts),
     keeper: new Keeper(parts),
   }

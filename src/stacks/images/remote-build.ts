@@ -80,7 +80,7 @@ const listSources = ({ contexts }: BuildSpec, ...kinds: readonly string[]): read
 async function record({ control }: ImageParts, build: RemoteBuild, known: Partial<ImageBuild>): Promise<void> {
   const { releaseId, workKey, key, signal } = build
   const result = { $case: 'built', value: { ...ImageBuild.create({ key }), ...known } } as const
-  await control.recordImageResult({ releaseId, key: workKey, result }, signal)
+  await control.recordImageResult({ releaseId, key: workKey, result, hiddenFiles: [] }, signal)
 }
 
 /**

@@ -4,6 +4,7 @@ import { ReleaseImages, type ImageBuild, type Release, type ServiceSpec } from '
 import { imagesIn, nameOf } from '../../../shared/access/index.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
+import { listComparisons } from './hidden-files.ts'
 import { withBuiltImages } from './images.ts'
 import { isUsable, nodesForService } from './nodes.ts'
 
@@ -28,8 +29,11 @@ export function startImages(
 /** Lists the images that the release brings to a service for the first time. */
 export function planDelivery(view: ReadView, releaseId: string): DeliveryStep {
   const services = view.get('releaseContent', releaseId)?.services ?? []
-  const specs = services.flatMap(({ spec }) => spec ?? [])
-  return { images: specs.flatMap((spec) => listNewImages(view, withBuiltImages(view, releaseId, spec))) }
+  const specs = services.flatMap(({ spec }) => (spec ? withBuiltImages(view, releaseId, spec) : []))
+  return {
+    images: specs.flatMap((spec) => listNewImages(view, spec)),
+    comparisons: specs.flatMap((spec) => listComparisons(view, spec)),
+  }
 }
 
 function listNewImages(view: ReadView, spec: ServiceSpec): DeliveryStep['images'] {

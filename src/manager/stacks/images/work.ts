@@ -26,6 +26,7 @@ import { listAddressesOf } from '../../node-addresses.ts'
 import { defineSelection, type ReadView, type WriteView } from '../../store/index.ts'
 import { chooseBuildNode, type BuildPlace } from './builders.ts'
 import { planDelivery } from './delivery.ts'
+import { noteHiddenFiles } from './hidden-files.ts'
 import { endImages, imagesOfStack, listParents } from './images.ts'
 import { architectureOf, listKeepingManagers, listKeepingWorkers } from './nodes.ts'
 
@@ -135,7 +136,7 @@ function requirePermissions(view: ReadView, { id, stack }: ReleaseImages): Store
 }
 
 /** Stores the result of a build or delivery. Does nothing if the work has already ended. */
-export function recordResult(view: WriteView, { result, ...work }: ImageResult): void {
+export function recordResult(view: WriteView, { result, hiddenFiles, ...work }: ImageResult): void {
   const images = findOpenImages(view, work)
   if (images === undefined || result === undefined) return
   switch (result.$case) {
@@ -144,6 +145,7 @@ export function recordResult(view: WriteView, { result, ...work }: ImageResult):
       break
     case 'delivered':
       view.update('releaseImages', { ...images, ended: true })
+      noteHiddenFiles(view, images.id, hiddenFiles)
       break
     case 'noSpace':
       endImages(view, images.id, result.value, true)

@@ -104,6 +104,10 @@ export const MISSING_FILES = z.object({ missing: listOf(DIGEST) })
 
 const HELD_IMAGE = z.object({ architecture: z.string(), os: z.string(), isPulled: z.boolean() })
 
+/** The limits of the reply to `images.compare`. */
+export const MAX_EXAMPLES = 3
+export const MAX_EXAMPLE_LENGTH = 100
+
 export const BUILD_CALLS = {
   'files.has': { callers: MANAGERS, request: TREE, reply: z.boolean() },
   /** The node sends its tree to another one. */
@@ -126,6 +130,12 @@ export const BUILD_CALLS = {
     callers: MANAGERS,
     request: z.object({ reference: z.string() }),
     reply: z.object({ image: z.optional(HELD_IMAGE) }),
+  },
+  /** The reply names some of the files below the path that differ between two images of the node. */
+  'images.compare': {
+    callers: MANAGERS,
+    request: z.object({ before: z.string(), after: z.string(), path: z.string() }),
+    reply: listOf(z.string().check(z.maxLength(MAX_EXAMPLE_LENGTH)), MAX_EXAMPLES),
   },
   'images.fetch': { callers: MANAGERS, request: FETCH_ORDER, reply: NOTHING },
   'images.list': {

@@ -1,6 +1,5 @@
-/** Effects on the files that come from a project's directory or from its builds. */
+/** Effects on the files that come from a project's directory. */
 import { SEED_DIRECTORY } from '../../api-types/seeds.ts'
-import { SCRATCH_LABEL } from '../../api-types/slot-volumes.ts'
 import { defineEffect } from '../definition.ts'
 
 const describeKeptVersions = (volume: string): string =>
@@ -44,14 +43,5 @@ export const PROJECT_FILE_EFFECTS = {
     risk: 'side-effect',
     describe: ({ service, directory }) =>
       `each start of ${service} brings the earlier files of ${directory} back; --prune removes it`,
-  }),
-
-  'hidden-files': defineEffect<{ service: string; paths: readonly string[] }>({
-    risk: 'wrong-files',
-    when: 'a [volume without a name](../reference/compose.md#volumes-without-a-name) hides the files of a new build',
-    id: ({ service }) => `hidden-files:${service}`,
-    describe: ({ service, paths }) =>
-      `${service} keeps its files in ${paths.join(', ')}, so it would not see what the new build copies there. ` +
-      `To get the files of each build instead, add ${SCRATCH_LABEL}=${paths.join()} to deploy.labels`,
   }),
 }

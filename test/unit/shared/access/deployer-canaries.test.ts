@@ -148,8 +148,12 @@ async function release(team: Team, user: Member, request: ReleaseRequest): Promi
   if (build !== undefined) {
     const work = await scene.ask<ImageWork>(ControlService.getImageWork, { releaseId, key: '', failedNodeIds: [] })
     const value = { ...build, image: `${PLACEHOLDER}:${user}`, architecture: 'amd64' }
-    await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'built', value } })
-    await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'delivered', value: true } })
+    await scene.ask(ControlService.recordImageResult, { ...work, hiddenFiles: [], result: { $case: 'built', value } })
+    await scene.ask(ControlService.recordImageResult, {
+      ...work,
+      hiddenFiles: [],
+      result: { $case: 'delivered', value: true },
+    })
   }
   await scene.end(begun)
 }

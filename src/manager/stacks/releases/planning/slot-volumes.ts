@@ -4,7 +4,7 @@ import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { DATA_LABEL, SCRATCH_LABEL, SLOT_PLACEHOLDER } from '../../../../shared/api-types/slot-volumes.ts'
 import { toSlotVolumeSource } from '../../../../shared/api-types/slot-volumes.ts'
-import { keepSlotVolumes, listLabelledPaths, listSlotPaths } from '../../../../shared/service-spec/slot-volumes.ts'
+import { keepSlotVolumes, listSlotPaths } from '../../../../shared/service-spec/slot-volumes.ts'
 import {
   MAX_IMAGE_VOLUMES,
   withSlotVolumes,
@@ -22,9 +22,6 @@ import type { Run } from '../run.ts'
 import { replicasOf } from '../model/specs.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
-
-/** A project's code hardly ever has files in such a directory. */
-const USERS_FILES = /\/(data|db|uploads|storage|media|logs?)$/
 
 /**
  * Adopts the anonymous volumes of the running tasks when the release is stored. So an unchanged service keeps running,
@@ -72,7 +69,7 @@ export function planSlotVolumes(draft: Draft, entry: Entry): Entry {
   const image = imageOf(entry.spec)
   // Without a digest, the same name may mean another image in the next task.
   const imageVolumes = known && image.includes('@') ? { image, paths: known } : entry.imageVolumes
-  return askAboutHiddenFiles(draft, { ...entry, spec: withSlotVolumes(entry.spec, paths.data), imageVolumes }, current)
+  return { ...entry, spec: withSlotVolumes(entry.spec, paths.data), imageVolumes }
 }
 
 function findKnownVolumes(view: ReadView, entry: Entry, current: Service | undefined): readonly string[] | undefined {
@@ -152,32 +149,4 @@ function hasVolumeAt(view: ReadView, spec: ServiceSpec, path: string): boolean {
   const service = nameOf({ spec })
   const prefix = toSlotVolumeSource(service, path).replace(SLOT_PLACEHOLDER, '')
   return view.byName('volume', volumeKeys.service(service)).some(({ name }) => name.startsWith(prefix))
-}
-
-/**
- * Asks once if a new build copies files to where a slot volume has those of an earlier build. Only an empty volume gets
- * an image's files. A release is stored only with consent, so its entry records the answer.
- */
-function askAboutHiddenFiles(draft: Draft, entry: Entry, current: Service | undefined): Entry {
-  const { view, stack } = draft.writer
-  const { name, spec, dockerfile } = entry
-  const entries = listEarlierEntries(view, stack, name)
-  const accepted = entries.flatMap(({ hidingPaths }) => hidingPaths?.values ?? [])
-  const lastSpec = current?.spec ?? entries.find((each) => each.spec !== undefined)?.spec
-  const isNewBuild = draft.kind === 'desired' && imageOf(spec) !== imageOf(lastSpec)
-  const destinations = isNewBuild ? (dockerfile?.destinations ?? []) : []
-  const paths = listSlotPaths(spec)
-  const settled = new Set([...accepted, ...listLabelledPaths(spec, DATA_LABEL)])
-  const asked = paths
-    .filter((path) => !settled.has(path))
-    .filter((path) => destinations.some((each) => mayWriteTo(each, path)) && hasVolumeAt(view, spec, path))
-  if (asked.length > 0) draft.report({ kind: 'hidden-files', service: name, paths: asked })
-  const values = paths.filter((path) => asked.includes(path) || accepted.includes(path))
-  return { ...entry, hidingPaths: values.length > 0 ? { values } : undefined }
-}
-
-const isWithin = (path: string, directory: string): boolean => `${path}/`.startsWith(directory.replace(/\/?$/, '/'))
-
-function mayWriteTo(destination: string, path: string): boolean {
-  return isWithin(destination, path) || (isWithin(path, destination) && !USERS_FILES.test(path))
 }

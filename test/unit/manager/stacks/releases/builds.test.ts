@@ -58,8 +58,12 @@ async function deploy(
     // It has no digest, because the simulated managers have no key to sign tickets.
     const image = `${NAME}:${release.Number}`
     const value = { ...findBuild(), image, architecture: 'amd64', bases: { node: `node-of-${caller.kind}` } }
-    await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'built', value } })
-    await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'delivered', value: true } })
+    await scene.ask(ControlService.recordImageResult, { ...work, hiddenFiles: [], result: { $case: 'built', value } })
+    await scene.ask(ControlService.recordImageResult, {
+      ...work,
+      hiddenFiles: [],
+      result: { $case: 'delivered', value: true },
+    })
   }
   assert.equal((await scene.end(release)).State, 'complete')
   return findBuild()

@@ -245,21 +245,6 @@ test('a service with a replicated volume gets no volume that would end its failo
   assert.match(await describe({ 'essaim.volume.data': '/notes' }), /"keeps \/notes"/)
 })
 
-test('a new build that copies into a volume is asked about once, also after the stack was removed', async () => {
-  const scene = await start()
-  const build = (tag: number, destinations: readonly string[]): StackSketch =>
-    web({ image: `built:${tag}`, dockerfile: { volumes: ['/app/public', '/app/uploads'], destinations } })
-  await deploy(scene, build(1, ['/app']))
-  await scene.accept(build(1, ['/app']))
-  await scene.accept(build(2, ['/app/src', '/app/publications']))
-  await scene.accept(build(2, ['/app/uploads/logo.png']), 'hidden-files:shop_web')
-  await scene.remove('shop_web')
-  const request = await scene.accept(build(2, ['/app']), 'hidden-files:shop_web')
-  assert.match((await scene.plan(request)).Questions[0]?.Text ?? '', /its files in \/app\/public, so/)
-  await deploy(scene, request)
-  await scene.accept(build(3, ['/app']))
-})
-
 test('a slot volume beside a named one is neither the one to dump, nor a sign of a clustered database', async () => {
   const scene = await start()
   const labels = { 'essaim.backup.dump': 'dump', 'essaim.backup.restore': 'restore' }
