@@ -10,6 +10,7 @@ import {
 } from '../../proto/gen/objects.ts'
 import { isOpen } from '../shared/api-types/maintenance.ts'
 import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
+import { isPreview } from './previews.ts'
 import type { ReadView } from './store/contract.ts'
 
 /**
@@ -45,7 +46,7 @@ export function isBeingReleased(view: ReadView, { spec }: Service): boolean {
 }
 
 export function isOfPreview(view: ReadView, { serviceAnnotations }: Pick<Task, 'serviceAnnotations'>): boolean {
-  return view.byName('gitSource', ownerOf(serviceAnnotations?.labels)).length > 0
+  return isPreview(view, ownerOf(serviceAnnotations?.labels))
 }
 
 /** Returns true while git, image updates and schedules wait, because the cluster was restored from a backup. */

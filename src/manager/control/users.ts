@@ -15,6 +15,7 @@ import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { createRoot } from '../ca/authority.ts'
 import { requireSafeDnsCommand } from '../dns-command.ts'
 import { withoutReviewed } from '../grant-reviews.ts'
+import { findPreviewSource } from '../previews.ts'
 import { LARGE_TRANSACTION, type ReadView, type WriteView } from '../store/index.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { markOutdatedServices, updateOutdatedServices } from '../containment-change.ts'
@@ -120,7 +121,7 @@ async function grantToStack(parts: ControlParts, request: PutUserRequest): Promi
   if (reference !== id) throw badField('Name', `names that start with "${STACK_ACCOUNT}" are for the grants of stacks`)
   const stack = id.slice(STACK_ACCOUNT.length)
   await parts.store.update((view) => {
-    const [source] = view.byName('gitSource', stack)
+    const source = findPreviewSource(view, stack)
     if (source)
       throw badField('Name', `${stack} is a preview; it has the registries, images and limits of ${source.id}`)
     const before = findAccount(view, stack)

@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
 import { StackVariables } from '../../../proto/gen/objects.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { findPreviewSource } from '../previews.ts'
 import type { WriteView } from '../store/index.ts'
 import type { ControlParts } from './parts.ts'
 
@@ -36,7 +37,7 @@ export function variableHandlers({ store }: ControlParts) {
  */
 export function writeVariables(view: WriteView, request: StackVariablesRequest): void {
   validate(request)
-  const [source] = view.byName('gitSource', request.stack)
+  const source = findPreviewSource(view, request.stack)
   if (source !== undefined)
     throw invalidArgument('stack-name', `${request.stack} is a preview; use "stack env set --previews ${source.id}"`)
   const current = view.get('stackVariables', request.stack)

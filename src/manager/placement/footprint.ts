@@ -6,6 +6,7 @@
  */
 import type { Estimate_Amounts as Amounts, Service, TaskSpec } from '../../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import { findPreviewSource } from '../previews.ts'
 import type { ReadView } from '../store/index.ts'
 
 const MIB = 2 ** 20
@@ -82,6 +83,6 @@ export function findEstimate(view: ReadView, serviceId: string): Amounts | undef
 function findParentService(view: ReadView, service: Service | undefined): Service | undefined {
   const { name = '', labels = {} } = service?.spec?.annotations ?? {}
   const stack = labels[STACK_LABEL] ?? ''
-  const [source] = view.byName('gitSource', stack)
+  const source = findPreviewSource(view, stack)
   return source && view.byName('service', source.id + name.slice(stack.length))[0]
 }

@@ -18,6 +18,7 @@ import {
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { findServiceDatabase, needsPeers } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
+import { isPreview } from '../previews.ts'
 import type { ReadView } from '../store/index.ts'
 import { hasSeveralTasks, runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'
@@ -43,7 +44,7 @@ export function computeOrigin(view: ReadView, volume: Volume): DataOrigin | unde
   const stack = findStack(volume, services)
   const releases = view.byName('release', stack)
   const complete = releases.filter(({ state }) => state === ReleaseState.COMPLETE)
-  const disposable = view.byName('gitSource', ownerOf(volume.labels)).length > 0
+  const disposable = isPreview(view, ownerOf(volume.labels))
   const isDeployed = releases.some(({ periodicPoints }) => periodicPoints)
   const mayPause = services.every((service) => mayPauseUnasked(view, service, stack))
   return {

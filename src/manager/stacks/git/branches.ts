@@ -23,7 +23,7 @@ const MAX_PREVIEW_NAME_LENGTH = 45
 const MAX_WARNINGS = 3
 const MAX_WARNING_LENGTH = 300
 
-export const isPreview = ({ id }: GitSource, { stack }: GitBranch): boolean => stack !== id && stack !== ''
+export const isPreviewBranch = ({ id }: GitSource, { stack }: GitBranch): boolean => stack !== id && stack !== ''
 
 /** Returns true if the branch has a new commit, but no preview yet. */
 export const isWaiting = ({ stack, head, commit }: GitBranch): boolean => stack === '' && head !== commit
@@ -45,7 +45,7 @@ function withBranch(source: GitSource, name: string, fields: Partial<GitBranch>)
 
 function withPreviews(view: ReadView, source: GitSource): GitSource {
   const branches = listKeptBranches(source)
-  const previews = branches.filter((each) => isPreview(source, each) && !each.removing)
+  const previews = branches.filter((each) => isPreviewBranch(source, each) && !each.removing)
   const freePlaces = Math.max(0, (source.previews?.limit ?? 0) - previews.length)
   const waiting = sortByPreference(branches.filter(isWaiting), [({ pushed }) => pushed])
   for (const branch of waiting.slice(0, freePlaces)) {
@@ -67,7 +67,7 @@ function listKeptBranches(source: GitSource): GitBranch[] {
   }
   return source.branches.flatMap((branch) => {
     if (shouldKeep(branch)) return [branch]
-    if (!isPreview(source, branch)) return []
+    if (!isPreviewBranch(source, branch)) return []
     // Free the branch name, because the stack itself may follow that branch now. Git forbids `:` in names, so the new
     // name cannot collide.
     return [{ ...branch, name: `:${branch.stack}`, head: '', removing: true, error: '', warnings: [] }]
@@ -108,7 +108,7 @@ function listTakenHosts(view: ReadView): ReadonlySet<string> {
   const routers = sourcesOfServices(declaredHttpServices(view)).flatMap(({ declarations }) => declarations.routers)
   const ofPreviews = [...view.list('gitSource')].flatMap((source) =>
     source.branches
-      .filter((branch) => isPreview(source, branch) && !branch.removing)
+      .filter((branch) => isPreviewBranch(source, branch) && !branch.removing)
       .map(({ label }) => toHost(source.previews, label)),
   )
   return new Set([...routers.flatMap(({ terms }) => hostsOf(terms)), ...ofPreviews])

@@ -10,7 +10,7 @@ import { replicasOf, runsOnce, withContainer } from '../releases/model/specs.ts'
 import { containerOf, isAutomationPaused } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { listServices } from '../../stack-index.ts'
-import { isPreview } from './branches.ts'
+import { isPreviewBranch } from './branches.ts'
 import { formatFingerprint } from './deploy-key.ts'
 
 /** Shown to viewers instead of the real error, which quotes git and the repository's server. */
@@ -73,7 +73,7 @@ function stateOf(view: ReadView, source: GitSource, branch: GitBranch): Followed
   if (stack === '') return head === commit ? 'expired' : 'waiting'
   if (head !== commit && (outcome !== 'running' || commit === '')) return 'pending'
   const isGood = outcome === 'complete' || outcome === 'unchanged'
-  return isGood && isPreview(source, branch) && isAsleep(listServices(view, stack)) ? 'sleeping' : outcome
+  return isGood && isPreviewBranch(source, branch) && isAsleep(listServices(view, stack)) ? 'sleeping' : outcome
 }
 
 const isAsleep = (services: readonly Service[]): boolean =>
@@ -125,6 +125,6 @@ export function listGitFacts(view: ReadView): readonly GitFacts[] {
     error: source.error,
     branch: source.branches.find(({ stack }) => stack === source.id),
     drift: findDrift(view, source),
-    previews: source.branches.flatMap((branch) => (isPreview(source, branch) ? branch.stack : [])),
+    previews: source.branches.flatMap((branch) => (isPreviewBranch(source, branch) ? branch.stack : [])),
   }))
 }

@@ -20,10 +20,11 @@ import { untilAborted } from '../../../shared/base/lifecycle.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { toChoiceFlags } from '../../../shared/releases/choices.ts'
 import { prepareDelegation } from '../../control/delegation.ts'
+import { findPreviewSource } from '../../previews.ts'
 import type { CallContext, MessageSink } from '../../rpc/contract.ts'
 import { isAutomationPaused } from '../../service-state.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
-import { isPreview, recordResult, writeSource } from './branches.ts'
+import { isPreviewBranch, recordResult, writeSource } from './branches.ts'
 import { toGitJson } from './describe.ts'
 import { applySettings } from './settings.ts'
 
@@ -124,7 +125,7 @@ const noRepository = (stack: string): Error => notFound('no-repository', `stack 
 
 /** Finds the source of a stack or preview. A source that the user may not see is reported as missing. */
 function findSource(view: ReadView, user: StoredUser | undefined, stack: string): GitSource {
-  const source = view.get('gitSource', stack) ?? view.byName('gitSource', stack)[0]
+  const source = view.get('gitSource', stack) ?? findPreviewSource(view, stack)
   if (source === undefined || source.url === '' || !maySee(user, source.id)) throw noRepository(stack)
   return source
 }
@@ -154,7 +155,7 @@ function update(
   stack: string,
   change: StackGitUpdate,
 ): string | undefined {
-  const [ofPreview] = view.byName('gitSource', stack)
+  const ofPreview = findPreviewSource(view, stack)
   const current = ofPreview ?? view.get('gitSource', stack) ?? GitSource.create({ id: stack })
   requireDeployer(view, user, current.id)
   if (ofPreview && Object.keys(change).some((key) => key !== 'Redeploy' && key !== 'Confirmed'))
@@ -189,7 +190,7 @@ function update(
 function isOutdated(branch: GitBranch, before: GitSource, after: GitSource): boolean {
   if (branch.stack === '' || branch.removing) return false
   if (before.url !== after.url || !isDeepStrictEqual(before.files, after.files)) return true
-  if (!isPreview(after, branch)) return before.adminRights !== after.adminRights
+  if (!isPreviewBranch(after, branch)) return before.adminRights !== after.adminRights
   return (['domain', 'sleepMs', 'memoryBytes'] as const).some((key) => before.previews?.[key] !== after.previews?.[key])
 }
 

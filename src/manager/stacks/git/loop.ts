@@ -9,7 +9,7 @@ import { RoundLoop, type Cleanup } from '../../round-loop.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import { findReleaseCause } from '../../../shared/causes/releases.ts'
 import { listServices } from '../../stack-index.ts'
-import { isPreview, isWaiting, writeSource } from './branches.ts'
+import { isPreviewBranch, isWaiting, writeSource } from './branches.ts'
 import { removeSome } from './previews.ts'
 
 interface GitLoopComponents {
@@ -42,7 +42,7 @@ export class GitLoop extends RoundLoop {
     const { store, clock } = this.#components
     const sources = store.view((view) => [...view.list('gitSource')])
     const busy = sources.filter((source) =>
-      source.branches.some((branch) => branch.outcome === 'running' || isPreview(source, branch)),
+      source.branches.some((branch) => branch.outcome === 'running' || isPreviewBranch(source, branch)),
     )
     for (const { branches, previews } of busy) {
       if (branches.some(({ removing }) => removing)) this.wakeWithin(REMOVAL_PERIOD_MS)
@@ -131,7 +131,7 @@ const needsPlace = (branch: GitBranch): boolean => isWaiting(branch) && branch.p
  */
 function findExpired(view: ReadView, source: GitSource, nowMs: number): readonly GitBranch[] {
   const unused = source.branches
-    .filter((branch) => isPreview(source, branch) && !branch.removing)
+    .filter((branch) => isPreviewBranch(source, branch) && !branch.removing)
     .map((branch) => ({ branch, sinceMs: findLastUse(view, branch) }))
     .filter(({ sinceMs }) => sinceMs < Infinity)
     .sort((a, b) => a.sinceMs - b.sinceMs)

@@ -13,6 +13,7 @@ import { sortByPreference } from '../../../shared/base/preference.ts'
 import type { MissingBuilder } from '../../../shared/problems/index.ts'
 import { imageArchitecture } from '../../../shared/syntax/architecture.ts'
 import { memoryForTasks } from '../../placement/index.ts'
+import { findPreviewSource } from '../../previews.ts'
 import type { ReadView } from '../../store/index.ts'
 import { imagesOfStack } from './images.ts'
 import { architectureOf, isManager, isUsable, nodesForService } from './nodes.ts'
@@ -44,7 +45,7 @@ interface Builders {
 const hasLabel = (node: Node, label: string): boolean => node.spec?.annotations?.labels[label] === 'true'
 
 /** Returns the stack whose builder label applies. A preview uses the builders of its parent stack. */
-const findLabelledStack = (view: ReadView, stack: string): string => view.byName('gitSource', stack)[0]?.id ?? stack
+const findLabelledStack = (view: ReadView, stack: string): string => findPreviewSource(view, stack)?.id ?? stack
 
 function listBuilders(view: ReadView, { stack, workersOnly }: BuildPermissions): Builders {
   const nodes = [...view.list('node')].filter((node) => !(workersOnly && isManager(node)))

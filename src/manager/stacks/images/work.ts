@@ -23,6 +23,7 @@ import { toUploadScope } from '../../../shared/releases/built-images.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../shared/base/feature-level.ts'
 import { listAddressesOf } from '../../node-addresses.ts'
+import { isPreview } from '../../previews.ts'
 import { defineSelection, type ReadView, type WriteView } from '../../store/index.ts'
 import { chooseBuildNode, type BuildPlace } from './builders.ts'
 import { planDelivery } from './delivery.ts'
@@ -90,7 +91,7 @@ function assignBuild(
     isOfAdmin: deployerId === ADMIN,
     containment,
     nodeAddresses: containment?.blocksNodePorts === true ? [...view.list('node')].flatMap(listAddressesOf) : [],
-    isPreview: view.byName('gitSource', stack).length > 0,
+    isPreview: isPreview(view, stack),
     uploadScope: toUploadScope(stack, uploaderId),
     parents: Object.fromEntries(listParents(spec, images.builds).map(({ name, image }) => [name, image])),
     hasBegun: images.builds.some(({ nodeId }) => nodeId !== ''),

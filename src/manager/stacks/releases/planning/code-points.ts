@@ -6,6 +6,7 @@ import { imagesIn } from '../../../../shared/access/index.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import { MAX_COPIED_POINT_BYTES } from '../../../../shared/volumes/volume-limits.ts'
 import { groupVolumes } from '../../../backup/coverage.ts'
+import { isPreview } from '../../../previews.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { findPointObstacle, POINTS_LABEL } from '../../../volumes/index.ts'
@@ -28,8 +29,7 @@ export function planCodePoints(
   declared: readonly ReleasePoint[],
 ): readonly ReleasePoint[] {
   const { view, stack, number, random } = draft.writer
-  const isPreview = view.byName('gitSource', stack).length > 0
-  if (draft.isRollback || isPreview) return []
+  if (draft.isRollback || isPreview(view, stack)) return []
   if (!hasNewCode(view, changes)) return []
   const written = new Map(
     changes.services.flatMap((entry) => listWrittenVolumes(view, entry)).map((volume) => [volume.id, volume]),

@@ -9,6 +9,7 @@ import {
 } from '../../../../shared/access/index.ts'
 import { ownerOf } from '../../../../shared/base/stack-labels.ts'
 import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
+import { isPreview } from '../../../previews.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { trackedMounts } from '../../../volumes/index.ts'
@@ -62,8 +63,7 @@ function listExceptions(view: ReadView, spec: ServiceSpec | undefined): readonly
     effects.push({ kind: 'possible-host-user-ids', service, volume })
   if (containment.blocksNodePorts && namesHostGateway(spec?.task)) {
     const { stack } = containment
-    const isPreview = view.byName('gitSource', stack).length > 0
-    effects.push({ kind: 'blocked-node-ports', stack, service, isPreview })
+    effects.push({ kind: 'blocked-node-ports', stack, service, isPreview: isPreview(view, stack) })
   }
   return effects
 }

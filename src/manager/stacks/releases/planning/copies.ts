@@ -19,6 +19,7 @@ import { invalidArgument } from '../../../../shared/base/errors.ts'
 import { findSharedWrites, listUncopied, planCopies } from '../../../backup/index.ts'
 import type { ReleaseChange } from '../../../../shared/api-types/releases.ts'
 import type { VolumeCopyPlan } from '../../../backup/copies.ts'
+import { findPreviewSource } from '../../../previews.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { runsDatabase } from '../../../volumes/index.ts'
 import { servicesUsing } from '../../../volumes/mounts.ts'
@@ -34,7 +35,7 @@ import { actorOf, type Writer } from '../model/writes.ts'
 export function findCopies(writer: Writer, from: string, services: readonly ReleaseService[]) {
   const actor = actorOf(writer).user
   // A preview needs no permission for the source stack that an admin has configured.
-  const isChosen = writer.view.byName('gitSource', writer.stack)[0]?.previews?.dataFrom === from
+  const isChosen = findPreviewSource(writer.view, writer.stack)?.previews?.dataFrom === from
   const user = actor && isChosen && isStackAccount(actor) ? undefined : actor
   if (user && !mayDeploy(user, from)) throw refusal(user, 'DataFrom', `read the data of ${from}`, ['Stacks', from])
   if (from === writer.stack) throw invalidArgument('bad-release', 'DataFrom must name another stack')

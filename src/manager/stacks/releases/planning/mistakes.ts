@@ -4,6 +4,7 @@ import type { OpenPorts, DesiredStack } from '../../../../../proto/gen/releases.
 import { nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseProject } from '../../../../shared/api-types/releases.ts'
 import { hostsOf, listNewRoutedPorts, parseRoutes } from '../../../../shared/http-routes/index.ts'
+import { isPreview } from '../../../previews.ts'
 import { listServices } from '../../../stack-index.ts'
 import type { Draft } from './draft.ts'
 import { contentOf, listReleases } from '../model/records.ts'
@@ -31,8 +32,7 @@ export function askAboutMistakes(
   openPorts: readonly OpenPorts[],
 ): void {
   const { view, stack } = draft.writer
-  const isPreview = view.byName('gitSource', stack).length > 0
-  if (isPreview || existing.length === 0) return
+  if (isPreview(view, stack) || existing.length === 0) return
   if (desired.projectJson !== undefined) askAboutDirectory(draft, JSON.parse(desired.projectJson) as ReleaseProject)
   if (desired.sources.length > 0) askAboutFirstDeployment(draft)
   const before = existing.flatMap(listRoutes)

@@ -2,6 +2,7 @@
 import { MountType, PointFailure, ReleasePoint, StepKind } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep, Volume } from '../../../../../proto/gen/objects.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
+import { isPreview } from '../../../previews.ts'
 import { findPointObstacle, isAwaited, POINTS_LABEL, type PointObstacle } from '../../../volumes/index.ts'
 import { isOtherServer } from '../model/databases.ts'
 import type { Draft } from './draft.ts'
@@ -41,7 +42,7 @@ type PointPolicy = 'off' | 'auto' | 'required'
 export function planPoints(draft: Draft, changes: Changes): readonly ReleasePoint[] {
   const { view, stack, number, random } = draft.writer
   // A preview's data is disposable.
-  if (view.byName('gitSource', stack).length > 0) return []
+  if (isPreview(view, stack)) return []
   const risks = listRisks(draft, changes)
   if (risks.length === 0) return []
   const sharedId = `release-${number}-${newClusterObjectId(random).slice(0, 8)}`

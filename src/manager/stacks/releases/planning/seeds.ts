@@ -1,6 +1,7 @@
 /** Asks before a release writes the project's files over those of tasks. See docs/design/volumes.md#seeds. */
 import type { Mount_Seed as Seed, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import type { SeedChange } from '../../../../../proto/gen/releases.ts'
+import { isPreview } from '../../../previews.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { Draft } from './draft.ts'
 
@@ -19,7 +20,7 @@ export function planSeeds(
 ): void {
   const { view, stack } = draft.writer
   // The data of a preview is disposable.
-  if (view.byName('gitSource', stack).length > 0) return
+  if (isPreview(view, stack)) return
   const released = services.filter(({ name, isLeftover }) => !isLeftover && !draft.untouched.has(name))
   for (const [volume, seed] of new Map(released.flatMap(({ spec }) => [...seedsOf(spec)]))) {
     const earlier = existing.flatMap(({ spec }) => seedsOf(spec).get(volume) ?? [])

@@ -7,6 +7,7 @@ import { imagesIn, nameOf } from '../../../../../shared/access/index.ts'
 import { describeUnused, formatNames } from '../../../../../shared/api-types/stack-variables.ts'
 import { conflict, failedPrecondition, invalidArgument } from '../../../../../shared/base/errors.ts'
 import { withAnonymousVolumes } from '../../../../../shared/service-spec/slot-volumes.ts'
+import { isPreview } from '../../../../previews.ts'
 import { containerOf } from '../../../../service-state.ts'
 import { listMissingRuns, listStackVolumes } from '../../../../volumes/index.ts'
 import { imageOf } from '../../model/databases.ts'
@@ -184,7 +185,7 @@ function listSteps(sent: DesiredStack, services: readonly Entry[]): readonly Ent
 }
 
 function needsDeployment({ writer: { view, stack } }: Draft, why: string): Error {
-  const followsGit = Boolean(view.get('gitSource', stack)?.url) || view.byName('gitSource', stack).length > 0
+  const followsGit = Boolean(view.get('gitSource', stack)?.url) || isPreview(view, stack)
   const command = followsGit ? 'stack update --redeploy' : 'stack deploy'
   return failedPrecondition('needs-deployment', `${why}; run "essaim ${command} ${stack}"`)
 }
