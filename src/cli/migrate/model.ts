@@ -1,8 +1,8 @@
 /** The types for Docker's state and for the plan of a migration. See docs/design/migration.md. */
 import type { ContainerInspect, ContainerSummary, Mount, RestartPolicy } from '../../shared/api-types/containers.ts'
+import type { NetworkCreateRequest } from '../../shared/api-types/networks.ts'
 import type { ContainerSpec, SecretSpec, ServiceSpec } from '../../shared/api-types/swarm.ts'
 import type { Volume } from '../../shared/api-types/volumes.ts'
-import type { Tree } from '../../shared/compose/values.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
 
 type Labels = Readonly<Record<string, string>>
@@ -79,7 +79,7 @@ export interface OldContainer {
 
 export interface OldNetwork {
   /** The request that creates it in the new cluster. */
-  readonly request: Tree
+  readonly request: NetworkCreateRequest
   readonly differences: readonly MoveDifference[]
 }
 
@@ -138,7 +138,7 @@ export interface MigrationPlan {
   /** These stop. Traefik and jobs are among them, but get no new service. */
   readonly leaving: readonly OldService[]
   readonly services: readonly NewService[]
-  readonly networks: readonly Tree[]
+  readonly networks: readonly NetworkCreateRequest[]
   readonly files: readonly OldFile[]
   readonly data: readonly DataItem[]
   /** The new node for each old one, by its id. */

@@ -2,18 +2,20 @@
  * Describes a stack as a project for Docker Compose on one machine. The project's directory has archives, which
  * `load.sh` gives to Docker. Volumes are external and images are never pulled, so nothing starts without that step.
  */
+import type { Mount } from '../api-types/containers.ts'
 import type { NetworkResource } from '../api-types/networks.ts'
 import { ARCHIVED_CONTENT, type ExportedService, type StackExport } from '../api-types/stack-export.ts'
+import type { ServiceSpec } from '../api-types/swarm.ts'
 import { ESSAIM_SOCKET } from '../base/engine-sockets.ts'
 import { toPlainText } from '../base/safe-text.ts'
 import { BUILT_PREFIX, digestIn } from '../releases/built-images.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
-import { compact } from './export-service.ts'
-import { convertStack, formatComposeFile } from './export.ts'
+import type { WrittenService } from './export-service.ts'
+import { convertStack, formatComposeFile, type WrittenDeclaration } from './export.ts'
 import { formatLoadScript, type ProjectArchives } from './export-script.ts'
-import { listed } from './merge.ts'
 import { routingOf } from './routes.ts'
-import { given, parseText, tree, type Tree } from './values.ts'
+import { containerOf, withMounts } from './specs.ts'
+import { compact, given, type Tree } from './values.ts'
 
 interface ExportedFile {
   /** Relative to the project's directory, with slashes. */
@@ -33,10 +35,9 @@ export interface ExportedProject {
 const PROFILE = 'jobs'
 const RESTARTS: Readonly<Record<string, string>> = { none: 'no', 'on-failure': 'on-failure' }
 
-const containerOf = (spec: unknown): Tree => tree(tree(tree(spec)['TaskTemplate'])['ContainerSpec'])
-const mountsOf = ({ Spec }: ExportedService): readonly Tree[] => listed(containerOf(Spec)['Mounts']).map(tree)
-const imageOf = ({ Spec }: ExportedService): string => String(containerOf(Spec)['Image'])
-const subpathOf = (mount: Tree): string => parseText(tree(mount['ImageOptions'])['Subpath']) ?? ''
+const mountsOf = ({ Spec }: ExportedService): readonly Mount[] => containerOf(Spec).Mounts ?? []
+const imageOf = ({ Spec }: ExportedService): string => containerOf(Spec).Image ?? ''
+const subpathOf = (mount: Mount): string => mount.ImageOptions?.Subpath ?? ''
 
 /** Returns the archives that the project needs. Their paths contain nothing that a deployer or a worker has chosen. */
 export function listArchives({ Services, Volumes }: StackExport): ProjectArchives {
@@ -49,7 +50,7 @@ export function listArchives({ Services, Volumes }: StackExport): ProjectArchive
   })
   const mounted = Services.flatMap(mountsOf)
     .filter(({ Type }) => Type === 'image')
-    .map((mount) => ({ image: String(mount['Source']), subpath: subpathOf(mount) }))
+    .map((mount) => ({ image: mount.Source ?? '', subpath: subpathOf(mount) }))
   return {
     volumes: [...Map.groupBy(volumes, ({ NodeID }) => NodeID).values()].map((ofNode, index) => ({
       path: `volumes/${index + 1}.tar.gz`,
@@ -85,7 +86,7 @@ export function formatProject(
   const specs = exported.Services.map((service) => withLocalMounts(service, archives))
   const { top, services } = convertStack(stack, specs, networks)
   const members = services.flatMap(({ key, spec, service }) =>
-    exported.Services.filter(({ Name }) => Name === spec['Name']).map((source) => ({ key, keys: service, source })),
+    exported.Services.filter(({ Name }) => Name === spec.Name).map((source) => ({ key, keys: service, source })),
   )
   const secrets = toFiles('secrets', top.secrets, exported.Secrets, members)
   const configs = toFiles('configs', top.configs, exported.Configs, members)
@@ -114,39 +115,39 @@ export function formatProject(
   return { files, notes }
 }
 
-function withLocalMounts(service: ExportedService, archives: ProjectArchives): Tree {
-  const Mounts = mountsOf(service).map((mount) => toLocalMount(mount, service, archives))
-  const task = tree(service.Spec['TaskTemplate'])
-  return { ...service.Spec, TaskTemplate: { ...task, ContainerSpec: { ...containerOf(service.Spec), Mounts } } }
+function withLocalMounts(service: ExportedService, archives: ProjectArchives): ServiceSpec {
+  const mounts = mountsOf(service).map((mount) => toLocalMount(mount, service, archives))
+  return withMounts(service.Spec, mounts)
 }
 
-function toLocalMount(mount: Tree, { Volumes }: ExportedService, archives: ProjectArchives): Tree {
-  const { Type, Source, Target } = mount
+function toLocalMount(mount: Mount, { Volumes }: ExportedService, archives: ProjectArchives): Mount {
+  const { Type, Source, Target = '' } = mount
   if (Type === 'bind' && Source === ESSAIM_SOCKET) return { ...mount, Source: '/var/run/docker.sock' }
   // The directory stays behind. By default, Compose would create an empty one, and start the service on it.
-  if (Type === 'bind') return { ...mount, BindOptions: { ...tree(mount['BindOptions']), CreateMountpoint: false } }
+  if (Type === 'bind') return { ...mount, BindOptions: { ...mount.BindOptions, CreateMountpoint: false } }
   const files = archives.mounts.find(({ image, subpath }) => image === Source && subpath === subpathOf(mount))
   if (Type === 'image' && files)
     return { Type: 'bind', Source: `./${files.directory}/${ARCHIVED_CONTENT}`, Target, ReadOnly: true }
-  const { NoCopy, Subpath, DriverConfig, ...rest } = tree(mount['VolumeOptions'])
-  const volume = archives.volumes.flatMap(({ volumes }) => volumes).find(({ ID }) => ID === Volumes[String(Target)])
+  const { DriverConfig, ...options } = mount.VolumeOptions ?? {}
+  const { NoCopy, Subpath } = options
+  const volume = archives.volumes.flatMap(({ volumes }) => volumes).find(({ ID }) => ID === Volumes[Target])
   // Without labels and a driver, a volume is declared as external.
-  if (volume) return { ...mount, Source: volume.dockerName, VolumeOptions: { NoCopy, Subpath } }
-  return tree(DriverConfig)['Name'] === 'replicated' ? { ...mount, VolumeOptions: { ...rest, NoCopy, Subpath } } : mount
+  if (volume) return { ...mount, Source: volume.dockerName, VolumeOptions: given({ NoCopy, Subpath }) }
+  return DriverConfig?.Name === 'replicated' ? { ...mount, VolumeOptions: options } : mount
 }
 
 interface Member {
   /** Its name in the Compose file. */
   readonly key: string
   /** As `essaim stack export` prints them. */
-  readonly keys: Tree
+  readonly keys: WrittenService
   readonly source: ExportedService
 }
 
 /** Each service gets one container, because replicas would share their volumes and compete for their ports. */
-function toService({ keys, source }: Member, members: readonly Member[], { images }: ProjectArchives): Tree {
+function toService({ keys, source }: Member, members: readonly Member[], { images }: ProjectArchives): WrittenService {
   const { deploy, networks: _, ...rest } = keys
-  const { labels, resources, restart_policy: policy } = tree(deploy)
+  const { labels, resources, restart_policy: policy } = deploy ?? {}
   const tag = images.find(({ image }) => image === imageOf(source))?.tag
   const needed = source.DependsOn.flatMap(({ Service, Healthy }) => {
     const other = members.find((each) => each.source.Name === Service && each.source.IsServer)
@@ -156,27 +157,28 @@ function toService({ keys, source }: Member, members: readonly Member[], { image
     ...rest,
     ...(tag !== undefined && { image: tag, pull_policy: 'never' }),
     // Traefik reads the labels of containers.
-    labels: compact({ ...tree(keys['labels']), ...Object.fromEntries(routingOf(labels)) }),
+    labels: compact({ ...keys.labels, ...Object.fromEntries(routingOf(labels)) }),
     deploy: compact({ resources }),
     depends_on: compact(Object.fromEntries(needed)),
-    restart: source.IsServer ? (RESTARTS[String(tree(policy)['condition'])] ?? 'unless-stopped') : undefined,
+    restart: source.IsServer ? (RESTARTS[String(policy?.condition)] ?? 'unless-stopped') : undefined,
     profiles: source.IsServer ? undefined : [PROFILE],
   })
 }
 
-type Declarations = Readonly<Record<string, Tree>>
+type Declarations = Readonly<Record<string, WrittenDeclaration>>
 
 /** Returns `host` or `none` for Docker's own networks. A stack's network may have the same key, and must not count. */
-function findNetworkMode(key: string, { external, name = key }: Tree = {}): string | undefined {
+function findNetworkMode(key: string, { external, name = key }: WrittenDeclaration = {}): string | undefined {
   return external === true ? ['host', 'none'].find((mode) => mode === name) : undefined
 }
 
-function toNetworkKeys({ keys: { networks = ['default'] }, source }: Member, declared: Declarations): Tree {
-  const joined = Array.isArray(networks) ? networks.map(String) : Object.keys(tree(networks))
+function toNetworkKeys({ keys: { networks = ['default'] }, source }: Member, declared: Declarations): WrittenService {
+  const joined = Array.isArray(networks) ? networks : Object.keys(networks)
+  const settings = Array.isArray(networks) ? {} : networks
   const mode = joined.map((key) => findNetworkMode(key, declared[key])).find(Boolean)
   if (mode !== undefined) return { network_mode: mode }
   // In a cluster, the full name also resolves, such as `shop_db`.
-  const listAliases = (key: string) => [...listed(tree(tree(networks)[key])['aliases']), source.Name]
+  const listAliases = (key: string) => [...(settings[key]?.aliases ?? []), source.Name]
   return { networks: Object.fromEntries(joined.map((key) => [key, { aliases: listAliases(key) }])) }
 }
 
@@ -193,13 +195,13 @@ function toFiles(
   data: Readonly<Record<string, string>>,
   members: readonly Member[],
 ) {
-  const references = members.flatMap(({ keys }) => listed(keys[kind]).map(tree))
+  const references = members.flatMap(({ keys }) => keys[kind] ?? []).filter((each) => typeof each !== 'string')
   const isExecutable = (key: string): boolean =>
-    references.some(({ source, mode }) => source === key && (Number(mode) & 0o111) !== 0)
+    references.some(({ source, mode = 0 }) => source === key && (mode & 0o111) !== 0)
   const files = Object.entries(declared).map(([key, { name }]) => ({
     key,
     path: `${kind}/${key}`,
-    content: data[parseText(name) ?? key] ?? '',
+    content: data[name ?? key] ?? '',
     encoding: 'base64' as const,
     mode: isExecutable(key) ? 0o755 : 0o644,
   }))
@@ -216,11 +218,11 @@ function listNotes(exported: StackExport, members: readonly Member[], archives: 
   return [
     ...members.flatMap(({ key, source }) => source.LeftOut.map((place) => `${key}: ${place} is NOT exported.`)),
     ...note(
-      where(({ keys }) => routingOf(tree(keys['deploy'])['labels']).length > 0),
+      where(({ keys }) => routingOf(keys.deploy?.labels).length > 0),
       'Docker has no HTTP ingress. Add a Traefik service, which reads the labels, or publish a port.',
     ),
     ...note(
-      where(({ keys }) => Number(tree(keys['deploy'])['replicas']) > 1 || tree(keys['deploy'])['mode'] === 'global'),
+      where(({ keys }) => Number(keys.deploy?.replicas) > 1 || keys.deploy?.mode === 'global'),
       'runs as one container.',
     ),
     ...note(
@@ -236,7 +238,7 @@ function listNotes(exported: StackExport, members: readonly Member[], archives: 
       'no manager has the image, so Docker pulls it.',
     ),
     ...note(
-      where(({ source }) => mountsOf(source).some(({ VolumeOptions }) => Boolean(tree(VolumeOptions)['Subpath']))),
+      where(({ source }) => mountsOf(source).some(({ VolumeOptions }) => Boolean(VolumeOptions?.Subpath))),
       'mounts a subpath of a volume, which needs Docker 26.',
     ),
     ...note(

@@ -1,117 +1,159 @@
 /** Converts a ServiceSpec of the Engine API to the keys of a Compose file: the reverse of `service.ts`. */
+import type { HealthConfig, Mount } from '../api-types/containers.ts'
+import type {
+  ContainerSpec,
+  FileTarget,
+  NetworkAttachmentConfig,
+  Nullable,
+  PortConfig,
+  ResourceRequirements,
+  ServiceMode,
+  ServiceSpec,
+  UpdateConfig,
+} from '../api-types/swarm.ts'
 import { formatDuration } from '../base/units.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
-import { listed, parsePairs } from './merge.ts'
+import { parsePairs } from './merge.ts'
 import { IMAGE_LABEL, NAMESPACE_LABEL } from './names.ts'
 import { routingOf } from './routes.ts'
-import { isRecord } from './shapes.ts'
+import type {
+  ComposeDeploy,
+  ComposeResources,
+  ComposeService,
+  FileReference,
+  RequestedDevices,
+  ServiceNetwork,
+  ServiceVolume,
+} from './schema.ts'
+import type { ServicePort } from './short-syntax.ts'
+import { containerOf } from './specs.ts'
 import { escapeTemplate } from './variables/expand.ts'
 import { SERVICE_LABEL } from './unsupported.ts'
-import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
+import { compact } from './values.ts'
+
+/** A section as it is written in a file. It has the keys of the parsed section, but its values may have any form. */
+export type Written<Section> = { readonly [Key in keyof NonNullable<Section>]?: unknown }
+
+type Labels = Readonly<Record<string, string>>
+
+/** The keys that `export-project.ts` adapts have exact types. */
+export interface WrittenService extends Written<ComposeService> {
+  readonly labels?: Labels
+  readonly networks?: string[] | Readonly<Record<string, WrittenAttachment | null>>
+  readonly secrets?: readonly WrittenReference[]
+  readonly configs?: readonly WrittenReference[]
+  readonly deploy?: WrittenDeploy
+}
+
+interface WrittenAttachment extends Written<ServiceNetwork> {
+  readonly aliases?: readonly string[]
+}
+
+type WrittenReference = string | FileReference
+
+interface WrittenDeploy extends Written<ComposeDeploy> {
+  readonly placement?: Written<ComposeDeploy['placement']>
+  readonly resources?: Written<ComposeDeploy['resources']>
+  readonly restart_policy?: Written<ComposeDeploy['restart_policy']>
+}
 
 /** Each function declares an object at the top of the file, and returns its key there. */
 export interface ExportDeclarations {
   network(name: string): string
-  /** @param options the `VolumeOptions` of a mount */
-  volume(name: string, options: Tree): string
+  volume(name: string, options: Mount['VolumeOptions']): string
   file(kind: 'secrets' | 'configs', name: string): string
 }
 
-/** Removes the keys without a value, and those with an empty list or map. Returns undefined if none is left. */
-export function compact(entries: Tree): Tree | undefined {
-  const isEmpty = (value: unknown): boolean =>
-    value === undefined || value === null || (typeof value === 'object' && Object.keys(value).length === 0)
-  const kept = Object.entries(entries).filter(([, value]) => !isEmpty(value))
-  return kept.length === 0 ? undefined : Object.fromEntries(kept)
-}
-
 /** The file's labels do not have those that the converter adds. */
-export const ownLabels = (labels: unknown): Tree =>
-  Object.fromEntries(Object.entries(tree(labels)).filter(([key]) => key !== NAMESPACE_LABEL && key !== IMAGE_LABEL))
+export const ownLabels = (labels: Nullable<Labels>): Labels =>
+  Object.fromEntries(Object.entries(labels ?? {}).filter(([key]) => key !== NAMESPACE_LABEL && key !== IMAGE_LABEL))
 
-const trees = (value: unknown): readonly Tree[] => listed(value).map(tree)
-const duration = (ns: unknown): string | undefined => (typeof ns === 'number' ? formatDuration(ns) : undefined)
-const cpus = (nanoCpus: unknown): string | undefined => (nanoCpus ? String(Number(nanoCpus) / 1e9) : undefined)
-const size = (bytes: unknown): unknown => (Number(bytes) % 2 ** 20 === 0 ? `${Number(bytes) / 2 ** 20}M` : bytes)
-const unless = (usual: unknown, value: unknown): unknown => (value === usual ? undefined : value)
+const MIB = 2 ** 20
+
+const duration = (ns: Nullable<number>): string | undefined => (typeof ns === 'number' ? formatDuration(ns) : undefined)
+const cpus = (nanoCpus: number | undefined): string | undefined => (nanoCpus ? String(nanoCpus / 1e9) : undefined)
+const size = (bytes: number | undefined): string | number | undefined =>
+  bytes !== undefined && bytes % MIB === 0 ? `${bytes / MIB}M` : bytes
+
+/** Leaves out a value that is the default. */
+const unless = <T>(usual: T, value: T): T | undefined => (value === usual ? undefined : value)
 
 /** @param name of the service in the file. Its networks are given by their names */
-export function toComposeService(name: string, spec: Tree, declare: ExportDeclarations): Tree {
-  const task = tree(spec['TaskTemplate'])
-  const container = tree(task['ContainerSpec'])
-  const image = String(container['Image'])
-  const written = parseLabels(spec['Labels'])[IMAGE_LABEL]
+export function toComposeService(name: string, spec: ServiceSpec, declare: ExportDeclarations): WrittenService {
+  const { Networks, LogDriver } = spec.TaskTemplate ?? {}
+  const container = containerOf(spec)
+  const writtenImage = spec.Labels?.[IMAGE_LABEL]
+  const runsWrittenImage = writtenImage !== undefined && taggedImage(writtenImage) === container.Image
   return {
-    image: written !== undefined && taggedImage(written) === image ? written : image,
-    ...toProcess(container, spec['Labels']),
-    ...compact({
-      ports: trees(tree(spec['EndpointSpec'])['Ports']).map(toPort),
-      networks: toNetworks(name, trees(task['Networks']), declare),
-      volumes: trees(container['Mounts']).map((mount) => toMount(mount, declare)),
-      secrets: trees(container['Secrets']).map((each) => toReference('secrets', each, declare)),
-      configs: trees(container['Configs']).map((each) => toReference('configs', each, declare)),
-      healthcheck: toHealthCheck(tree(container['Healthcheck'])),
-      logging: compact({ driver: tree(task['LogDriver'])['Name'], options: tree(task['LogDriver'])['Options'] }),
-      deploy: toDeploy(spec, task),
+    image: runsWrittenImage ? writtenImage : container.Image,
+    ...toProcess(container, spec.Labels),
+    ...compact<WrittenService>({
+      ports: spec.EndpointSpec?.Ports?.map(toPort),
+      networks: toNetworks(name, Networks ?? [], declare),
+      volumes: container.Mounts?.map((mount) => toMount(mount, declare)),
+      secrets: container.Secrets?.map(({ SecretName = '', File }) =>
+        toReference(declare.file('secrets', SecretName), File),
+      ),
+      configs: container.Configs?.map(({ ConfigName = '', File }) =>
+        toReference(declare.file('configs', ConfigName), File),
+      ),
+      healthcheck: toHealthCheck(container.Healthcheck ?? {}),
+      logging: compact<Written<ComposeService['logging']>>({ driver: LogDriver?.Name, options: LogDriver?.Options }),
+      deploy: toDeploy(spec),
     }),
   }
 }
 
-function toProcess(container: Tree, serviceLabels: unknown): Tree | undefined {
-  const dns = tree(container['DNSConfig'])
+function toProcess(container: ContainerSpec, serviceLabels: Nullable<Labels>): WrittenService | undefined {
+  const dns = container.DNSConfig ?? {}
   // Under `labels`, these would be refused, or be copied to the service.
-  const routing = routingOf(serviceLabels).length > 0 ? [] : routingOf(container['Labels']).map(([key]) => key)
-  const labels = Object.entries(ownLabels(container['Labels'])).filter(
+  const routing = routingOf(serviceLabels).length > 0 ? [] : routingOf(container.Labels).map(([key]) => key)
+  const labels = Object.entries(ownLabels(container.Labels)).filter(
     ([key]) => !SERVICE_LABEL.test(key) && !routing.includes(key),
   )
-  const variables = Object.entries(parsePairs(container['Env']))
+  const variables = Object.entries(parsePairs(container.Env))
   return compact({
-    entrypoint: container['Command'],
-    command: container['Args'],
+    entrypoint: container.Command,
+    command: container.Args,
     // A deployment would take a variable without a value from the admin's shell. Here, `compact` drops it.
     environment: compact(Object.fromEntries(variables.map(([key, value]) => [key, value && unescapeTemplate(value)]))),
     labels: Object.fromEntries(labels),
-    ...Object.fromEntries(Object.entries(PLAIN_KEYS).map(([key, field]) => [key, container[field]])),
-    stop_grace_period: duration(container['StopGracePeriod']),
-    shm_size: size(container['ShmSize']),
-    dns: dns['Nameservers'],
-    dns_search: dns['Search'],
-    dns_opt: dns['Options'],
-    extra_hosts: (parseList(container['Hosts']) ?? []).flatMap((line) => {
+    hostname: container.Hostname,
+    working_dir: container.Dir,
+    user: container.User,
+    group_add: container.Groups,
+    stop_signal: container.StopSignal,
+    tty: container.TTY,
+    stdin_open: container.OpenStdin,
+    read_only: container.ReadOnly,
+    init: container.Init,
+    sysctls: container.Sysctls,
+    cap_add: container.CapabilityAdd,
+    cap_drop: container.CapabilityDrop,
+    oom_score_adj: container.OomScoreAdj,
+    privileged: container.Privileged,
+    pid: container.PidMode,
+    ipc: container.IpcMode,
+    userns_mode: container.UsernsMode,
+    security_opt: container.SecurityOpt,
+    stop_grace_period: duration(container.StopGracePeriod),
+    shm_size: size(container.ShmSize),
+    dns: dns.Nameservers,
+    dns_search: dns.Search,
+    dns_opt: dns.Options,
+    extra_hosts: container.Hosts?.flatMap((line) => {
       const [address = '', ...names] = line.trim().split(/\s+/)
       return names.map((host) => `${host}:${address}`)
     }),
     ulimits: Object.fromEntries(
-      trees(container['Ulimits']).map(({ Name, Soft, Hard }) => [String(Name), { soft: Soft, hard: Hard }]),
+      (container.Ulimits ?? []).map(({ Name = '', Soft, Hard }) => [Name, { soft: Soft, hard: Hard }]),
     ),
-    devices: trees(container['Devices']).map((device) => ({
-      source: device['PathOnHost'],
-      target: device['PathInContainer'],
-      permissions: device['CgroupPermissions'],
+    devices: container.Devices?.map((device) => ({
+      source: device.PathOnHost,
+      target: device.PathInContainer,
+      permissions: device.CgroupPermissions,
     })),
   })
-}
-
-/** The keys whose value is copied from a field of the container. */
-const PLAIN_KEYS = {
-  hostname: 'Hostname',
-  working_dir: 'Dir',
-  user: 'User',
-  group_add: 'Groups',
-  stop_signal: 'StopSignal',
-  tty: 'TTY',
-  stdin_open: 'OpenStdin',
-  read_only: 'ReadOnly',
-  init: 'Init',
-  sysctls: 'Sysctls',
-  cap_add: 'CapabilityAdd',
-  cap_drop: 'CapabilityDrop',
-  oom_score_adj: 'OomScoreAdj',
-  privileged: 'Privileged',
-  pid: 'PidMode',
-  ipc: 'IpcMode',
-  userns_mode: 'UsernsMode',
-  security_opt: 'SecurityOpt',
 }
 
 function unescapeTemplate(value: string): string {
@@ -119,56 +161,84 @@ function unescapeTemplate(value: string): string {
   return escapeTemplate(plain) === value ? plain : value
 }
 
-function toPort({ Name, TargetPort, PublishedPort, Protocol, PublishMode, HostIP }: Tree): unknown {
+function toPort({
+  Name,
+  TargetPort,
+  PublishedPort,
+  Protocol,
+  PublishMode,
+  HostIP,
+}: PortConfig): string | Written<ServicePort> | undefined {
   const protocol = unless('tcp', Protocol)
-  const more = compact({ name: Name, mode: unless('ingress', PublishMode), host_ip: HostIP })
+  const more = compact<Written<ServicePort>>({ name: Name, mode: unless('ingress', PublishMode), host_ip: HostIP })
   if (more !== undefined || !PublishedPort)
     return compact({ target: TargetPort, published: PublishedPort, protocol, ...more })
-  return `${Number(PublishedPort)}:${Number(TargetPort)}${protocol === undefined ? '' : `/${String(Protocol)}`}`
+  return `${PublishedPort}:${Number(TargetPort)}${protocol === undefined ? '' : `/${protocol}`}`
 }
 
-function toNetworks(name: string, attachments: readonly Tree[], declare: ExportDeclarations): unknown {
+function toNetworks(
+  name: string,
+  attachments: readonly NetworkAttachmentConfig[],
+  declare: ExportDeclarations,
+): WrittenService['networks'] {
   // Without any network, the service would get the stack's default one.
-  const entries = (attachments.length === 0 ? [{ Target: 'none' }] : attachments).map(
-    ({ Target, Aliases, DriverOpts }: Tree) => {
-      const aliases = (parseList(Aliases) ?? []).filter((alias) => alias !== name)
-      return [declare.network(String(Target)), compact({ aliases, driver_opts: DriverOpts }) ?? null] as const
-    },
-  )
+  const joined = attachments.length === 0 ? [{ Target: 'none' }] : attachments
+  const entries = joined.map(({ Target = '', Aliases, DriverOpts }: NetworkAttachmentConfig) => {
+    const aliases = Aliases?.filter((alias) => alias !== name)
+    const settings = compact<WrittenAttachment>({ aliases, driver_opts: DriverOpts })
+    return [declare.network(Target), settings ?? null] as const
+  })
   if (entries.some(([, settings]) => settings !== null)) return Object.fromEntries(entries)
   const keys = entries.map(([key]) => key)
   return keys.join() === 'default' ? undefined : keys
 }
 
-function toMount(mount: Tree, declare: ExportDeclarations): unknown {
-  const { Type: type, Source, Target: target, ReadOnly, Consistency } = mount
-  const bind = tree(mount['BindOptions'])
-  const volume = tree(mount['VolumeOptions'])
-  const tmpfs = tree(mount['TmpfsOptions'])
-  const source = type === 'volume' && Source ? declare.volume(String(Source), volume) : parseText(Source)
-  const recursive = Object.entries(RECURSIVE).find(([, field]) => bind[field] === true)?.[0]
-  const options = compact(
-    tree(
-      {
-        bind: { propagation: bind['Propagation'], create_host_path: bind['CreateMountpoint'], recursive },
-        volume: { nocopy: volume['NoCopy'], subpath: volume['Subpath'] },
-        tmpfs: { size: size(tmpfs['SizeBytes']), mode: tmpfs['Mode'] },
-        image: { subpath: tree(mount['ImageOptions'])['Subpath'] },
-      }[String(type)],
-    ),
-  )
-  const short = `${source ?? ''}:${String(target)}`
-  if ((type === 'bind' || type === 'volume') && !options && !Consistency && /^[/\w][^:]*:[^:]+$/.test(short))
-    return ReadOnly === true ? `${short}:ro` : short
-  return compact({ type, source, target, read_only: ReadOnly, consistency: Consistency, [String(type)]: options })
+/** Uses the short form where that can express the mount. */
+function toMount(mount: Mount, declare: ExportDeclarations): string | Written<ServiceVolume> | undefined {
+  const { Type: type, Source, Target: target = '', ReadOnly, Consistency } = mount
+  const source = type === 'volume' && Source ? declare.volume(Source, mount.VolumeOptions) : Source
+  const options = compact<Written<ServiceVolume>>(toMountOptions(mount))
+  const short = `${source ?? ''}:${target}`
+  const hasShortForm = (type === 'bind' || type === 'volume') && /^[/\w][^:]*:[^:]+$/.test(short)
+  if (hasShortForm && !options && !Consistency) return ReadOnly === true ? `${short}:ro` : short
+  return compact({ type, source, target, read_only: ReadOnly, consistency: Consistency, ...options })
 }
 
-const RECURSIVE = { disabled: 'NonRecursive', writable: 'ReadOnlyNonRecursive', readonly: 'ReadOnlyForceRecursive' }
+type MountOptions = {
+  readonly [Type in 'bind' | 'volume' | 'tmpfs' | 'image']?: Written<ServiceVolume[Type]> | undefined
+}
 
-function toReference(kind: 'secrets' | 'configs', reference: Tree, declare: ExportDeclarations): unknown {
-  const source = declare.file(kind, String(reference['SecretName'] ?? reference['ConfigName']))
-  const { Name, UID, GID, Mode } = tree(reference['File'])
-  const settings = compact({
+function toMountOptions(mount: Mount): MountOptions {
+  const { BindOptions: bind, VolumeOptions: volume, TmpfsOptions: tmpfs, ImageOptions: image } = mount
+  switch (mount.Type) {
+    case 'bind':
+      return {
+        bind: compact({
+          propagation: bind?.Propagation,
+          create_host_path: bind?.CreateMountpoint,
+          recursive: toRecursive(bind),
+        }),
+      }
+    case 'volume':
+      return { volume: compact({ nocopy: volume?.NoCopy, subpath: volume?.Subpath }) }
+    case 'tmpfs':
+      return { tmpfs: compact({ size: size(tmpfs?.SizeBytes), mode: tmpfs?.Mode }) }
+    case 'image':
+      return { image: compact({ subpath: image?.Subpath }) }
+    default:
+      return {}
+  }
+}
+
+function toRecursive(bind: Mount['BindOptions']): string | undefined {
+  if (bind?.NonRecursive) return 'disabled'
+  if (bind?.ReadOnlyNonRecursive) return 'writable'
+  return bind?.ReadOnlyForceRecursive ? 'readonly' : undefined
+}
+
+function toReference(source: string, file: Nullable<FileTarget>): WrittenReference {
+  const { Name, UID, GID, Mode } = file ?? {}
+  const settings = compact<Omit<FileReference, 'source'>>({
     target: unless(source, Name),
     uid: unless('0', UID),
     gid: unless('0', GID),
@@ -177,7 +247,8 @@ function toReference(kind: 'secrets' | 'configs', reference: Tree, declare: Expo
   return settings ? { source, ...settings } : source
 }
 
-function toHealthCheck({ Test, Interval, Timeout, StartPeriod, StartInterval, Retries }: Tree): Tree | undefined {
+function toHealthCheck(check: HealthConfig): Written<ComposeService['healthcheck']> | undefined {
+  const { Test, Interval, Timeout, StartPeriod, StartInterval, Retries } = check
   return compact({
     test: Test,
     interval: duration(Interval),
@@ -188,58 +259,71 @@ function toHealthCheck({ Test, Interval, Timeout, StartPeriod, StartInterval, Re
   })
 }
 
-const MODES = { Replicated: undefined, Global: 'global', ReplicatedJob: 'replicated-job', GlobalJob: 'global-job' }
+/** Returns undefined for the default, which is `replicated`. */
+function toModeName(mode: ServiceMode): string | undefined {
+  if (mode.Global) return 'global'
+  if (mode.ReplicatedJob) return 'replicated-job'
+  return mode.GlobalJob ? 'global-job' : undefined
+}
 
-function toDeploy(spec: Tree, task: Tree): Tree | undefined {
-  const mode = tree(spec['Mode'])
-  const placement = tree(task['Placement'])
-  const restart = tree(task['RestartPolicy'])
-  const { Limits, Reservations } = tree(task['Resources'])
+function toDeploy(spec: ServiceSpec): WrittenDeploy | undefined {
+  const mode = spec.Mode ?? {}
+  const placement = spec.TaskTemplate?.Placement ?? {}
+  const restart = spec.TaskTemplate?.RestartPolicy ?? {}
+  const { Limits, Reservations } = spec.TaskTemplate?.Resources ?? {}
   return compact({
-    mode: Object.entries(MODES).find(([field]) => field in mode)?.[1],
-    replicas: unless(1, tree(mode['Replicated'])['Replicas']) ?? tree(mode['ReplicatedJob'])['TotalCompletions'],
-    endpoint_mode: unless('vip', tree(spec['EndpointSpec'])['Mode']),
-    labels: ownLabels(spec['Labels']),
+    mode: toModeName(mode),
+    replicas: unless(1, mode.Replicated?.Replicas) ?? mode.ReplicatedJob?.TotalCompletions,
+    endpoint_mode: unless('vip', spec.EndpointSpec?.Mode),
+    labels: ownLabels(spec.Labels),
     placement: compact({
-      constraints: placement['Constraints'],
-      preferences: trees(placement['Preferences']).map(({ Spread }) => ({ spread: tree(Spread)['SpreadDescriptor'] })),
-      max_replicas_per_node: placement['MaxReplicas'],
+      constraints: placement.Constraints,
+      preferences: placement.Preferences?.map(({ Spread }) => ({ spread: Spread?.SpreadDescriptor })),
+      max_replicas_per_node: placement.MaxReplicas,
     }),
-    resources: compact({ limits: toResources(tree(Limits)), reservations: toResources(tree(Reservations)) }),
+    resources: compact({ limits: toResources(Limits ?? {}), reservations: toResources(Reservations ?? {}) }),
     restart_policy: compact({
-      condition: restart['Condition'],
-      delay: duration(restart['Delay']),
-      max_attempts: unless(0, restart['MaxAttempts']),
-      window: duration(restart['Window']),
+      condition: restart.Condition,
+      delay: duration(restart.Delay),
+      max_attempts: unless(0, restart.MaxAttempts),
+      window: duration(restart.Window),
     }),
-    update_config: toUpdate(spec['UpdateConfig']),
-    rollback_config: toUpdate(spec['RollbackConfig']),
+    update_config: toUpdate(spec.UpdateConfig),
+    rollback_config: toUpdate(spec.RollbackConfig),
   })
 }
 
-function toResources({ NanoCPUs, MemoryBytes, Pids, GenericResources, Devices }: Tree): Tree | undefined {
+type Amounts = NonNullable<ResourceRequirements['Limits'] & ResourceRequirements['Reservations']>
+
+function toResources(amounts: Amounts): Written<ComposeResources> | undefined {
+  const { NanoCPUs, MemoryBytes, Pids, GenericResources, Devices } = amounts
   return compact({
     cpus: cpus(NanoCPUs),
     memory: size(MemoryBytes),
     pids: Pids,
-    generic_resources: trees(GenericResources)
-      .map(({ DiscreteResourceSpec }) => tree(DiscreteResourceSpec))
-      .map(({ Kind, Value }) => ({ discrete_resource_spec: { kind: Kind, value: Value } })),
-    devices: trees(Devices).map(({ Driver, Count, DeviceIDs, Capabilities }) =>
-      compact({ driver: Driver, count: Count, device_ids: DeviceIDs, capabilities: listed(Capabilities).flat() }),
+    generic_resources: GenericResources?.map(({ DiscreteResourceSpec: spec }) => ({
+      discrete_resource_spec: { kind: spec?.Kind, value: spec?.Value },
+    })),
+    devices: Devices?.map(({ Driver, Count, DeviceIDs, Capabilities }) =>
+      compact<Written<RequestedDevices>>({
+        driver: Driver,
+        count: Count,
+        device_ids: DeviceIDs,
+        capabilities: Capabilities?.flat(),
+      }),
     ),
   })
 }
 
-function toUpdate(config: unknown): Tree | undefined {
-  if (!isRecord(config)) return undefined
+function toUpdate(config: Nullable<UpdateConfig>): Written<ComposeDeploy['update_config']> | undefined {
+  if (!config) return undefined
   return compact({
-    parallelism: config['Parallelism'],
-    delay: duration(config['Delay']),
+    parallelism: config.Parallelism,
+    delay: duration(config.Delay),
     // Written out, this default would keep a failed release from rolling back.
-    failure_action: unless('pause', config['FailureAction']),
-    monitor: duration(config['Monitor']),
-    max_failure_ratio: unless(0, config['MaxFailureRatio']),
-    order: config['Order'],
+    failure_action: unless('pause', config.FailureAction),
+    monitor: duration(config.Monitor),
+    max_failure_ratio: unless(0, config.MaxFailureRatio),
+    order: config.Order,
   })
 }

@@ -3,21 +3,31 @@
  * that. Settings that Compose's keys cannot express go under `x-essaim`, which other programs ignore.
  */
 import { Document, visit } from 'yaml'
-import type { NetworkResource } from '../api-types/networks.ts'
+import type { Mount } from '../api-types/containers.ts'
+import type { NetworkCreateRequest, NetworkResource } from '../api-types/networks.ts'
 import { toSlotVolumeSource } from '../api-types/slot-volumes.ts'
+import type { ServiceSpec } from '../api-types/swarm.ts'
 import { BUILT_PREFIX } from '../releases/built-images.ts'
-import { compact, ownLabels, toComposeService, type ExportDeclarations } from './export-service.ts'
+import {
+  ownLabels,
+  toComposeService,
+  type ExportDeclarations,
+  type Written,
+  type WrittenService,
+} from './export-service.ts'
 import { interpolateTree } from './interpolate.ts'
 import { toComposeFile } from './load.ts'
-import { listed, withoutDuplicates } from './merge.ts'
+import { withoutDuplicates } from './merge.ts'
 import { NAMESPACE_LABEL } from './names.ts'
-import { parseProject } from './schema.ts'
+import { findNetworkName } from './running.ts'
+import { parseProject, type ComposeNetwork, type ResourceKind } from './schema.ts'
 import { compareSpecs } from './spec-changes.ts'
 import { routes } from './routes.ts'
 import { isRecord } from './shapes.ts'
-import { PATCH_KEY, withPatch } from './spec-patch.ts'
+import { PATCH_KEY } from './spec-patch.ts'
+import { containerOf, isJob, withMounts } from './specs.ts'
 import { toStack } from './stack.ts'
-import { given, mapValues, parseLabels, tree, type Tree } from './values.ts'
+import { compact, given, mapValues, parseLabels, sortByName, type Tree } from './values.ts'
 
 /** Without a profile, each deployment would run a job again. */
 const JOB_PROFILE = 'jobs'
@@ -32,28 +42,37 @@ const YAML_STYLE = {
 /** Docker's parser refuses these, or takes them for line breaks, after which a deployer's text would be new keys. */
 const MISREAD = /[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]/g
 
+/** A network, volume, secret or config at the top of the file. A network has all the keys that the others use. */
+export interface WrittenDeclaration extends Written<ComposeNetwork> {
+  readonly name?: string
+}
+
+type Declarations = Record<ResourceKind, Record<string, WrittenDeclaration>>
+
 /**
  * Returns the keys of each service, and the declarations at the top of the file.
  *
  * @param specs of the stack's services, as the Engine API shows them
  */
-export function convertStack(stack: string, specs: readonly object[], networks: readonly NetworkResource[]) {
-  const top: Record<Kind, Record<string, Tree>> = { networks: {}, volumes: {}, secrets: {}, configs: {} }
+export function convertStack(stack: string, specs: readonly ServiceSpec[], networks: readonly NetworkResource[]) {
+  const top: Declarations = { networks: {}, volumes: {}, secrets: {}, configs: {} }
   const declare = createDeclarations(stack, networks, top)
   const keys = new Set<string>()
-  const services = specs
-    .map((spec) => withAnonymousVolumes(withoutDefaults(tree(spec), networks)))
-    .sort((a, b) => (String(a['Name']) < String(b['Name']) ? -1 : 1))
-    .map((spec) => {
-      const key = toKey(stack, String(spec['Name']), (each) => keys.has(each))
-      keys.add(key)
-      return { key, spec, service: toComposeService(key, spec, declare) }
-    })
+  const services = sortByName(specs, ({ Name = '' }) => Name).map((running) => {
+    const spec = withAnonymousVolumes(withoutDefaults(running, networks))
+    const key = toKey(stack, spec.Name ?? '', (each) => keys.has(each))
+    keys.add(key)
+    return { key, spec, service: toComposeService(key, spec, declare) }
+  })
   return { top, services }
 }
 
 /** Returns the text of the file. The parameters are those of `convertStack`. */
-export function formatStack(stack: string, specs: readonly object[], networks: readonly NetworkResource[]): string {
+export function formatStack(
+  stack: string,
+  specs: readonly ServiceSpec[],
+  networks: readonly NetworkResource[],
+): string {
   const { top, services } = convertStack(stack, specs, networks)
   const entries = services.map(({ key, spec, service }) => {
     const project = parseProject({ ...top, services: { [key]: withoutDuplicates(service) } })
@@ -64,10 +83,8 @@ export function formatStack(stack: string, specs: readonly object[], networks: r
     }))
     const file = toComposeFile({ ...project, services: routed })
     const patch = findPatch(spec, toStack(file, { namespace: stack }).services[0], toComparable)
-    return [
-      key,
-      given({ ...service, profiles: runsOnce(spec) ? [JOB_PROFILE] : undefined, [PATCH_KEY]: patch }),
-    ] as const
+    const profiles = runsOnce(spec) ? [JOB_PROFILE] : undefined
+    return [key, given<WrittenService>({ ...service, profiles, [PATCH_KEY]: patch })] as const
   })
   const notes = [`The stack ${stack}, as it runs. Its variables may contain passwords.`, ...listNotes(entries, top)]
   return formatComposeFile({ services: Object.fromEntries(entries), ...compact(top) }, notes)
@@ -89,19 +106,14 @@ export function formatComposeFile(file: Tree, comments: readonly string[]): stri
 const toEscape = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
 
 /** Writes slot volumes as Compose knows them. A deployment gives them the same names again. */
-function withAnonymousVolumes(spec: Tree): Tree {
-  const task = tree(spec['TaskTemplate'])
-  const container = tree(task['ContainerSpec'])
-  if (container['Mounts'] === undefined) return spec
-  const Mounts = listed(container['Mounts']).map((mount) => {
-    const { Type, Source, Target, VolumeOptions } = tree(mount)
-    if (Source !== toSlotVolumeSource(String(spec['Name']), String(Target))) return mount
-    return { Type, Target, ...(tree(VolumeOptions)['NoCopy'] === true && { VolumeOptions: { NoCopy: true } }) }
+function withAnonymousVolumes(spec: ServiceSpec): ServiceSpec {
+  const mounts = containerOf(spec).Mounts?.map((mount): Mount => {
+    const { Type, Source, Target = '', VolumeOptions } = mount
+    if (Source !== toSlotVolumeSource(spec.Name ?? '', Target)) return mount
+    return given({ Type, Target, VolumeOptions: VolumeOptions?.NoCopy ? { NoCopy: true } : undefined })
   })
-  return { ...spec, TaskTemplate: { ...task, ContainerSpec: { ...container, Mounts } } }
+  return mounts === undefined ? spec : withMounts(spec, mounts)
 }
-
-type Kind = 'networks' | 'volumes' | 'secrets' | 'configs'
 
 function toKey(stack: string, name: string, isTaken: (key: string) => boolean): string {
   const short = name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name
@@ -113,11 +125,11 @@ function toKey(stack: string, name: string, isTaken: (key: string) => boolean): 
 function createDeclarations(
   stack: string,
   networks: readonly NetworkResource[],
-  top: Record<Kind, Record<string, Tree>>,
+  top: Declarations,
 ): ExportDeclarations {
   const keys = new Map<string, string>()
   /** @param settings undefined for an object that the file does not create */
-  const add = (kind: Kind, name: string, settings: Tree | undefined): string => {
+  const add = (kind: ResourceKind, name: string, settings: WrittenDeclaration | undefined): string => {
     const key = keys.get(`${kind} ${name}`) ?? toKey(stack, name, (each) => Object.hasOwn(top[kind], each))
     if (keys.has(`${kind} ${name}`)) return key
     keys.set(`${kind} ${name}`, key)
@@ -125,15 +137,15 @@ function createDeclarations(
     top[kind][key] = compact({ name: name === usual ? undefined : name, ...(settings ?? { external: true }) }) ?? {}
     return key
   }
-  const isOwn = (labels: unknown): boolean => parseLabels(labels)[NAMESPACE_LABEL] === stack
+  const isOwn = (labels: ServiceSpec['Labels']): boolean => labels?.[NAMESPACE_LABEL] === stack
   return {
     network(name) {
       const found = networks.find(({ Name, Labels }) => Name === name && isOwn(Labels))
       return add('networks', name, found && toNetwork(toNetworkRequest(found)))
     },
-    volume(name, { Labels, DriverConfig }) {
-      const { Name: driver, Options: options } = tree(DriverConfig)
-      const settings = { driver, driver_opts: options, labels: ownLabels(Labels) }
+    volume(name, options) {
+      const { Labels, DriverConfig } = options ?? {}
+      const settings = { driver: DriverConfig?.Name, driver_opts: DriverConfig?.Options, labels: ownLabels(Labels) }
       return add('volumes', name, isOwn(Labels) || DriverConfig ? settings : undefined)
     },
     file: (kind, name) => add(kind, name, undefined),
@@ -144,19 +156,20 @@ function createDeclarations(
 const CHOSEN_BY_CLUSTER = /^10\.\d+\.\d+\.0\/24$|:/
 
 /** Returns the request that creates such a network, without the values that its cluster has allocated for it. */
-export function toNetworkRequest(network: NetworkResource): Tree {
+export function toNetworkRequest(network: NetworkResource): NetworkCreateRequest {
   const { Name, Driver, Internal, Attachable, EnableIPv6, Labels, Options, IPAM } = network
-  const options = Object.entries(tree(Options)).filter(([key]) => !key.endsWith('.vxlanid_list'))
-  const configs = listed(tree(IPAM)['Config']).filter((each) => !CHOSEN_BY_CLUSTER.test(String(tree(each)['Subnet'])))
+  const options = Object.entries(parseLabels(Options)).filter(([key]) => !key.endsWith('.vxlanid_list'))
+  const configs = (IPAM.Config ?? []).filter(({ Subnet = '' }) => !CHOSEN_BY_CLUSTER.test(Subnet))
   return {
     ...{ Name, Driver, Internal, Attachable, EnableIPv6, Labels },
     Options: Object.fromEntries(options),
-    IPAM: { Driver: tree(IPAM)['Driver'], Config: configs },
+    IPAM: given({ Driver: IPAM.Driver, Config: configs }),
   }
 }
 
-function toNetwork({ Driver, Options, Internal, Attachable, EnableIPv6, Labels, IPAM }: Tree): Tree {
-  const { Driver: ipamDriver, Config: configs } = tree(IPAM)
+function toNetwork(request: NetworkCreateRequest): WrittenDeclaration {
+  const { Driver, Options, Internal, Attachable, EnableIPv6, Labels, IPAM } = request
+  const { Driver: ipamDriver, Config: configs } = IPAM ?? {}
   return {
     driver: Driver === 'overlay' ? undefined : Driver,
     driver_opts: Options,
@@ -166,37 +179,33 @@ function toNetwork({ Driver, Options, Internal, Attachable, EnableIPv6, Labels, 
     labels: ownLabels(Labels),
     ipam: compact({
       driver: ipamDriver === 'default' ? undefined : ipamDriver,
-      config: listed(configs)
-        .map(tree)
-        .map(({ Subnet, IPRange, Gateway }) => ({ subnet: Subnet, ip_range: IPRange, gateway: Gateway }))
-        .map(compact),
+      config: configs?.map(({ Subnet, IPRange, Gateway }) =>
+        compact({ subnet: Subnet, ip_range: IPRange, gateway: Gateway }),
+      ),
     }),
   }
 }
 
 /** Removes the defaults that the cluster fills in, and names the networks. */
-function withoutDefaults(spec: Tree, networks: readonly NetworkResource[]): Tree {
-  const task = tree(spec['TaskTemplate'])
-  const container = tree(task['ContainerSpec'])
-  const withoutIds = (list: unknown): readonly Tree[] =>
-    listed(list).map((each) => given({ ...tree(each), SecretID: undefined, ConfigID: undefined }))
-  const update = (key: string): Tree =>
-    tree(spec[key])['FailureAction'] === 'pause' ? { [key]: { FailureAction: null } } : {}
-  return withPatch(spec, {
-    ...update('UpdateConfig'),
-    ...update('RollbackConfig'),
-    ...(tree(spec['EndpointSpec'])['Mode'] === 'vip' && { EndpointSpec: { Mode: null } }),
+function withoutDefaults(spec: ServiceSpec, networks: readonly NetworkResource[]): ServiceSpec {
+  const { Runtime: _runtime, ForceUpdate: _forceUpdate, Networks, ...task } = spec.TaskTemplate ?? {}
+  const { Isolation: _isolation, Secrets, Configs, ...container } = containerOf(spec)
+  const withoutPause = (config: ServiceSpec['UpdateConfig']): ServiceSpec['UpdateConfig'] =>
+    config?.FailureAction === 'pause' ? given({ ...config, FailureAction: undefined }) : config
+  const endpoint = spec.EndpointSpec
+  return given({
+    ...spec,
+    UpdateConfig: withoutPause(spec.UpdateConfig),
+    RollbackConfig: withoutPause(spec.RollbackConfig),
+    EndpointSpec: endpoint?.Mode === 'vip' ? given({ ...endpoint, Mode: undefined }) : endpoint,
     TaskTemplate: {
-      Runtime: null,
-      ForceUpdate: null,
+      ...task,
       ContainerSpec: {
-        Isolation: null,
-        Secrets: withoutIds(container['Secrets']),
-        Configs: withoutIds(container['Configs']),
+        ...container,
+        Secrets: (Secrets ?? []).map(({ SecretID: _id, ...reference }) => reference),
+        Configs: (Configs ?? []).map(({ ConfigID: _id, ...reference }) => reference),
       },
-      Networks: listed(task['Networks'])
-        .map(tree)
-        .map((each) => ({ ...each, Target: networks.find(({ Id }) => Id === each['Target'])?.Name ?? each['Target'] })),
+      Networks: (Networks ?? []).map((each) => ({ ...each, Target: findNetworkName(networks, each.Target) })),
     },
   })
 }
@@ -220,11 +229,10 @@ function findPatch(desired: unknown, found: unknown, toSpec: (value: unknown) =>
   )
 }
 
-const runsOnce = ({ Mode, Labels }: Tree): boolean =>
-  Object.keys(tree(Mode)).some((mode) => mode.endsWith('Job')) && !('essaim.schedule' in tree(Labels))
+const runsOnce = (spec: ServiceSpec): boolean => isJob(spec) && spec.Labels?.['essaim.schedule'] === undefined
 
-function listNotes(services: readonly (readonly [string, Tree])[], top: Record<Kind, Tree>): readonly string[] {
-  const note = (applies: (service: Tree) => unknown, text: string): readonly string[] => {
+function listNotes(services: readonly (readonly [string, WrittenService])[], top: Declarations): readonly string[] {
+  const note = (applies: (service: WrittenService) => unknown, text: string): readonly string[] => {
     const names = services.flatMap(([name, service]) => (applies(service) ? name : []))
     return names.length === 0 ? [] : [`${names.join(', ')}: ${text}`]
   }

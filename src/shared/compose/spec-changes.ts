@@ -1,10 +1,12 @@
 /** Compares two specs of a service, as the Engine API shows them, and names the differences for people. */
+import type { Mount } from '../api-types/containers.ts'
+import type { ConfigReference, NetworkAttachmentConfig, PortConfig, SecretReference } from '../api-types/swarm.ts'
 import { formatBuiltImage } from '../releases/built-images.ts'
 import { OWNER_LABEL } from '../base/stack-labels.ts'
 import { formatDuration } from '../base/units.ts'
 import { IMAGE_LABEL, NAMESPACE_LABEL } from './names.ts'
 import { isRecord } from './shapes.ts'
-import { tree, type Tree } from './values.ts'
+import { tree } from './values.ts'
 
 export interface SpecDifference {
   /** The key of the Compose file if it has a common one, and otherwise the field of the API. */
@@ -93,13 +95,16 @@ function flatten(value: unknown, path: string, networks: ReadonlyMap<string, str
   return new Map(text === undefined ? [] : [[path, text]])
 }
 
+/** An item of any of the lists whose order does not count. Only the path tells which kind it is. */
+type ListItem = Mount & SecretReference & ConfigReference & NetworkAttachmentConfig & PortConfig
+
 /** Names the items of a list whose order does not count. Returns undefined for a list that is one value. */
 function listEntries(
   path: string,
   items: readonly unknown[],
   networks: ReadonlyMap<string, string>,
 ): readonly (readonly [string, unknown])[] | undefined {
-  const named = (toEntry: (item: Tree) => readonly [unknown, unknown]): (readonly [string, unknown])[] =>
+  const named = (toEntry: (item: ListItem) => readonly [unknown, unknown]): (readonly [string, unknown])[] =>
     items.map((item) => toEntry(tree(item))).map(([key, value]) => [String(key), value])
   switch (path.replace(CONTAINER, '')) {
     case 'Env':
@@ -109,12 +114,12 @@ function listEntries(
     case 'Secrets':
     case 'Configs':
       return named(({ File, SecretName, ConfigName }) => {
-        const { Name, UID, GID, Mode } = tree(File)
+        const { Name, UID, GID, Mode } = File ?? {}
         return [Name, `${String(SecretName ?? ConfigName)} (${String(UID)}:${String(GID)} ${Number(Mode).toString(8)})`]
       })
     case 'TaskTemplate.Networks':
       return named(({ Target, Aliases, DriverOpts }) => {
-        const aliases = Array.isArray(Aliases) ? Aliases.map(String).sort().join(', ') : ''
+        const aliases = (Aliases ?? []).toSorted().join(', ')
         const text = `${aliases && `as ${aliases}`} ${DriverOpts ? JSON.stringify(DriverOpts) : ''}`.trim()
         return [networks.get(String(Target)) ?? Target, text || 'attached']
       })

@@ -66,6 +66,14 @@ export function filled<T extends object = Tree>(fields: NoInfer<Draft<T>>): T | 
   return Object.keys(found).length === 0 ? undefined : found
 }
 
+/** As `filled`, but also removes the fields that are null, an empty list or an empty object. */
+export function compact<T extends object = Tree>(fields: NoInfer<Draft<T>>): T | undefined {
+  const isEmpty = (value: unknown): boolean =>
+    value === undefined || value === null || (typeof value === 'object' && Object.keys(value).length === 0)
+  const kept = Object.entries(fields).filter(([, value]) => !isEmpty(value))
+  return kept.length === 0 ? undefined : (Object.fromEntries(kept) as T)
+}
+
 export function mapValues<From, To>(
   values: ReadonlyMap<string, From>,
   change: (value: From, key: string) => To,

@@ -77,7 +77,7 @@ export async function findRefusal(
   const body: ReleaseRequest = {
     Services: services.map(({ spec }) => ({ Spec: { ...spec, Labels: { ...spec.Labels, ...serviceLabels } } })),
     Networks: networks.map((request) => ({
-      Name: String(request['Name']),
+      Name: request.Name ?? '',
       External: false,
       Request: { ...request, Labels },
     })),

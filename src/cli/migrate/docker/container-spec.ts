@@ -9,15 +9,20 @@ import type {
   Mount,
   MountPoint,
 } from '../../../shared/api-types/containers.ts'
-import type { ImageInspect } from '../../../shared/api-types/images.ts'
-import type { ServiceSpec } from '../../../shared/api-types/swarm.ts'
+import type { ImageConfig, ImageInspect } from '../../../shared/api-types/images.ts'
+import type {
+  ContainerSpec,
+  NetworkAttachmentConfig,
+  ResourceRequirements,
+  ServiceSpec,
+  TaskSpec,
+} from '../../../shared/api-types/swarm.ts'
 import { shortId } from '../../../shared/base/ids.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../../shared/base/stack-labels.ts'
-import { compact } from '../../../shared/compose/export-service.ts'
 import { shortTmpfs } from '../../../shared/compose/mounts.ts'
 import { NODE_NETWORKS } from '../../../shared/compose/names.ts'
 import { findPortLabel, routingOf } from '../../../shared/compose/routes.ts'
-import { isSame, parseList, tree, type Tree } from '../../../shared/compose/values.ts'
+import { compact, isSame, type Draft } from '../../../shared/compose/values.ts'
 import { capabilities } from '../../../shared/syntax/capabilities.ts'
 import { hostEntry } from '../../../shared/syntax/entries.ts'
 import { taggedImage } from '../../../shared/syntax/image-reference.ts'
@@ -42,8 +47,8 @@ export function toServiceSpec(identity: Identity, container: ContainerInspect, i
   const { Name: policy, MaximumRetryCount: attempts } = host.RestartPolicy
   const { Type: logDriver, Config: logOptions } = host.LogConfig
   const hasDefaultLog = logDriver === 'json-file' && Object.keys(logOptions ?? {}).length === 0
-  const task = {
-    ContainerSpec: compact({ ...toProcess(container, tree(image.Config), stack), ...toConfinement(container, stack) }),
+  const task: TaskSpec = {
+    ContainerSpec: compact({ ...toProcess(container, image.Config ?? {}, stack), ...toConfinement(container, stack) }),
     Resources: toResources(host),
     RestartPolicy: policy === 'on-failure' ? { Condition: policy, MaxAttempts: attempts } : undefined,
     LogDriver: hasDefaultLog ? undefined : { Name: logDriver, Options: logOptions },
@@ -67,7 +72,7 @@ function toRouteLabels({ project, service }: Identity, config: ContainerConfig):
   return Object.fromEntries([...routing, ...portLabel])
 }
 
-function toResources(host: HostConfig): Tree {
+function toResources(host: HostConfig): ResourceRequirements {
   const quotaCpus = Math.max(host.CpuQuota, 0) / (host.CpuPeriod || DEFAULT_CPU_PERIOD_US)
   const NanoCPUs = host.NanoCpus || Math.round(quotaCpus * 1e9)
   return {
@@ -77,13 +82,17 @@ function toResources(host: HostConfig): Tree {
 }
 
 /** Leaves out the settings that the container inherits from its image, so that a newer image can change them. */
-function toProcess({ Id, Config }: ContainerInspect, image: Tree, stack: Tree): Tree {
-  const unlessInherited = (field: keyof ContainerConfig): unknown =>
+function toProcess(
+  { Id, Config }: ContainerInspect,
+  image: ImageConfig,
+  stack: Readonly<Record<string, string>>,
+): Draft<ContainerSpec> {
+  const unlessInherited = <Field extends keyof ContainerConfig & keyof ImageConfig>(field: Field) =>
     isSame(Config[field] ?? '', image[field] ?? '') ? undefined : Config[field]
   const labels = Object.entries(Config.Labels).filter(
-    ([key, value]) => !key.startsWith('com.docker.compose.') && tree(image['Labels'])[key] !== value,
+    ([key, value]) => !key.startsWith('com.docker.compose.') && image.Labels?.[key] !== value,
   )
-  const variables = (parseList(Config.Env) ?? []).filter((line) => !parseList(image['Env'])?.includes(line))
+  const variables = (Config.Env ?? []).filter((line) => !image.Env?.includes(line))
   return {
     Image: taggedImage(Config.Image),
     ...toCommand(Config, image),
@@ -103,14 +112,14 @@ function toProcess({ Id, Config }: ContainerInspect, image: Tree, stack: Tree): 
 /** A service would expand `{{` in its variables. */
 const escapeTemplates = (text: string): string => text.replaceAll(/\{\{+/g, '{{"$&"}}')
 
-function toCommand({ Entrypoint, Cmd }: ContainerConfig, image: Tree): Tree {
-  const inheritsEntrypoint = isSame(Entrypoint ?? [], image['Entrypoint'] ?? [])
-  if (inheritsEntrypoint) return isSame(Cmd ?? [], image['Cmd'] ?? []) ? {} : { Args: Cmd }
+function toCommand({ Entrypoint, Cmd }: ContainerConfig, image: ImageConfig): ContainerSpec {
+  const inheritsEntrypoint = isSame(Entrypoint ?? [], image.Entrypoint ?? [])
+  if (inheritsEntrypoint) return isSame(Cmd ?? [], image.Cmd ?? []) ? {} : { Args: Cmd }
   // A service has no empty entrypoint, so the command takes its place.
   return Entrypoint?.some(Boolean) ? { Command: Entrypoint, Args: Cmd } : { Command: Cmd }
 }
 
-function toConfinement(container: ContainerInspect, stack: Readonly<Record<string, string>>): Tree {
+function toConfinement(container: ContainerInspect, stack: Readonly<Record<string, string>>): Draft<ContainerSpec> {
   const host = container.HostConfig
   const { CapAdd, CapDrop } = capabilities(host.CapAdd ?? [], host.CapDrop ?? [])
   const tmpfs = Object.entries(host.Tmpfs ?? {}).map(([path, options]) => shortTmpfs('tmpfs', `${path}:${options}`))
@@ -165,7 +174,7 @@ function toMount(
 function toNetworks(
   { name, service, links }: Identity,
   { Id, Name, NetworkSettings }: ContainerInspect,
-): readonly Tree[] {
+): readonly NetworkAttachmentConfig[] {
   return Object.entries(NetworkSettings.Networks).map(([Target, { Aliases }]) => {
     if (NODE_NETWORKS.includes(Target)) return { Target }
     const linked = links.filter(({ network }) => network === Target).map(({ alias }) => alias)

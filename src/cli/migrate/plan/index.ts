@@ -1,10 +1,10 @@
 /** Decides what moves, where it goes, and what stands in the way. Pure. */
+import type { NetworkCreateRequest } from '../../../shared/api-types/networks.ts'
 import type { ServiceSpec } from '../../../shared/api-types/swarm.ts'
 import { describeInvalidConsent, toConsentToken } from '../../../shared/releases/consent.ts'
 import { notFound } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { NODE_NETWORKS } from '../../../shared/compose/names.ts'
-import type { Tree } from '../../../shared/compose/values.ts'
 import { belongsTo, containerOf, hasRoutes, isTraefik, networksOf, type MoveDifference } from '../model.ts'
 import type { OldFile, OldService, MigrationPlan } from '../model.ts'
 import { checkAccess } from './access.ts'
@@ -130,7 +130,7 @@ function checkNeighbours({ survey, leaving, moved, note, refuse }: Planning): vo
   }
 }
 
-function planNetworks(planning: Planning, specs: readonly ServiceSpec[]): readonly Tree[] {
+function planNetworks(planning: Planning, specs: readonly ServiceSpec[]): readonly NetworkCreateRequest[] {
   const { survey, destination, note, ask, refuse } = planning
   const names = [...new Set(specs.flatMap(networksOf))].filter((name) => !NODE_NETWORKS.includes(name))
   return names.flatMap((name) => {
@@ -139,11 +139,11 @@ function planNetworks(planning: Planning, specs: readonly ServiceSpec[]): readon
     const existing = destination.networks.find(({ Name }) => Name === name)
     if (existing !== undefined) {
       if (existing.isUsed) note(`the network ${name} is shared with services that the new cluster has already`)
-      if (request?.['Internal'] === true && !existing.isInternal)
+      if (request?.Internal === true && !existing.isInternal)
         ask(`the network ${name} is internal in Docker, but not in the new cluster`)
       return []
     }
-    if (request?.['Driver'] === 'overlay' || request?.['Driver'] === 'bridge') return [{ ...request, Scope: 'swarm' }]
+    if (request?.Driver === 'overlay' || request?.Driver === 'bridge') return [{ ...request, Scope: 'swarm' }]
     refuse(`the network ${name} depends on the settings of its machines; create it in the new cluster first`)
     return []
   })

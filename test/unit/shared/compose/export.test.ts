@@ -20,7 +20,7 @@ const NETWORKS = [
   { Name: 'other_default', Labels: {} },
   { Name: 'default', Labels: {} },
   { Name: 'host', Labels: {} },
-].map((each) => ({ ...each, Id: each.Name, Driver: 'overlay' })) as unknown as NetworkResource[]
+].map((each) => ({ IPAM: {}, ...each, Id: each.Name, Driver: 'overlay' })) as unknown as NetworkResource[]
 
 const some = <T extends Record<string, fc.Arbitrary<unknown>>>(model: T, ...required: (keyof T & string)[]) =>
   fc.record(model, { requiredKeys: required, noNullPrototype: true })
