@@ -4,11 +4,14 @@
  */
 import type { HealthConfig } from '../api-types/containers.ts'
 import type {
+  ConfigReference,
   ContainerSpec,
   FileTarget,
   NetworkAttachmentConfig,
   PortConfig,
   Privileges,
+  SecretReference,
+  ServiceDevice,
   ServiceSpec,
 } from '../api-types/swarm.ts'
 import { capabilities } from '../syntax/capabilities.ts'
@@ -94,8 +97,8 @@ function toContainerSpec(
     Privileges: toPrivileges(service),
     Ulimits: toUlimits(service),
     OomScoreAdj: service.oom_score_adj,
-    Secrets: secrets?.map(({ name, target }) => ({ SecretName: name, File: target })),
-    Configs: configs?.map(({ name, target }) => ({ ConfigName: name, File: target })),
+    Secrets: secrets?.map(({ name, target }): SecretReference => ({ SecretName: name, File: target })),
+    Configs: configs?.map(({ name, target }): ConfigReference => ({ ConfigName: name, File: target })),
     // Fields that Docker's swarm mode does not have.
     Privileged: service.privileged,
     ShmSize: service.shm_size,
@@ -112,7 +115,7 @@ const toWords = (command: ComposeService['command']): readonly string[] | undefi
 
 function toDevices({ devices = [] }: ComposeService): ContainerSpec['Devices'] {
   if (devices.length === 0) return undefined
-  return devices.map(({ source = '', target = source, permissions = 'rwm' }) => ({
+  return devices.map(({ source = '', target = source, permissions = 'rwm' }): ServiceDevice => ({
     PathOnHost: source,
     PathInContainer: target,
     CgroupPermissions: permissions,
@@ -191,7 +194,8 @@ function resolveFiles(
   const files = references.map(({ source, target = source, uid = '0', gid = '0', mode = 0o444 }) => {
     const name = declared.get(source)?.name
     if (name === undefined) throw errorAt(place, `${place}: undefined ${kind} "${source}": invalid compose project`)
-    return { name, target: { Name: target, UID: uid, GID: gid, Mode: mode } }
+    const file: FileTarget = { Name: target, UID: uid, GID: gid, Mode: mode }
+    return { name, target: file }
   })
   return sortByName(files, ({ name }) => name)
 }

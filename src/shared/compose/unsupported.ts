@@ -7,7 +7,9 @@ import type {
   ComposeBuild,
   ComposeResources,
   ComposeService,
+  FileReference,
   PreStartStep,
+  RequestedDevices,
   ServiceDependency,
   ServiceNetwork,
   ServiceVolume,
@@ -16,8 +18,9 @@ import type {
 /** The rule for a key that is accepted with a warning. */
 const IGNORED = Symbol('ignored')
 
-/** A text refuses the key with that advice. A function returns the advice for a value, or false if it is fine. */
-type Rule<Value> = typeof IGNORED | string | ((value: Value) => string | false)
+/** A text refuses the key with that advice. False accepts it. */
+type Verdict = typeof IGNORED | string | false
+type Rule<Value> = Verdict | ((value: Value) => Verdict)
 
 /** The rules for one section of the file. A key without a rule is supported. */
 type Rules<Section> = { readonly [Key in keyof Section]?: Rule<NonNullable<Section[Key]>> }
@@ -91,6 +94,7 @@ const NETWORK: Rules<ServiceNetwork> = {
 const RESERVE = 'move it to deploy.resources.reservations'
 const LIMITS: Rules<ComposeResources> = { devices: RESERVE, generic_resources: RESERVE }
 const RESERVATIONS: Rules<ComposeResources> = { pids: 'move it to deploy.resources.limits' }
+const VOLUME: Rules<ServiceVolume> = { cluster: IGNORED }
 /** A label such as `essaim.volume.move` decides what happens to the data. */
 const VOLUME_OPTIONS: Rules<NonNullable<ServiceVolume['volume']>> = {
   labels: 'move them to the volume under the top-level volumes',
@@ -114,6 +118,10 @@ const BUILD: Rules<ComposeBuild> = {
 }
 
 const DEPENDENCY: Rules<ServiceDependency> = { restart: IGNORED }
+
+const BUILD_SECRET: Rules<FileReference> = { uid: IGNORED, gid: IGNORED, mode: IGNORED }
+
+const GPU: Rules<RequestedDevices> = { capabilities: (names) => names.some((name) => name !== 'gpu') && IGNORED }
 
 const STEP: Rules<PreStartStep> = {
   per_replica: `a step runs once for the whole service; ${REMOVE}, or move the command into the entrypoint`,
@@ -149,7 +157,7 @@ function check<Section extends object>(
 /** Records the refusals and warnings for a service, apart from its `build`. */
 export function checkService(conversion: Conversion, name: string, service: ComposeService): void {
   const place = `services.${name}`
-  const { deploy = {}, volumes = [], pre_start: steps = [], labels = {} } = service
+  const { deploy = {}, volumes = [], gpus = [], pre_start: steps = [], labels = {} } = service
   check(conversion, place, service, SERVICE)
   for (const [network, settings] of service.networks ?? [])
     check(conversion, `${place}.networks.${network}`, settings, NETWORK)
@@ -157,8 +165,11 @@ export function checkService(conversion: Conversion, name: string, service: Comp
     check(conversion, `${place}.depends_on.${other}`, settings, DEPENDENCY)
   check(conversion, `${place}.deploy.resources.limits`, deploy.resources?.limits, LIMITS)
   check(conversion, `${place}.deploy.resources.reservations`, deploy.resources?.reservations, RESERVATIONS)
-  for (const [index, mount] of volumes.entries())
+  for (const [index, mount] of volumes.entries()) {
+    check(conversion, `${place}.volumes[${index}]`, mount, VOLUME)
     check(conversion, `${place}.volumes[${index}].volume`, mount.volume, VOLUME_OPTIONS)
+  }
+  for (const [index, request] of gpus.entries()) check(conversion, `${place}.gpus[${index}]`, request, GPU)
   for (const [index, step] of steps.entries()) check(conversion, `${place}.pre_start[${index}]`, step, STEP)
 
   const misplaced = Object.keys(labels).find((key) => SERVICE_LABEL.test(key) && deploy.labels?.[key] === undefined)
@@ -168,4 +179,6 @@ export function checkService(conversion: Conversion, name: string, service: Comp
 
 export function checkBuild(conversion: Conversion, place: string, build: ComposeBuild): void {
   check(conversion, place, build, BUILD)
+  for (const [index, secret] of (build.secrets ?? []).entries())
+    check(conversion, `${place}.secrets[${index}]`, secret, BUILD_SECRET)
 }
