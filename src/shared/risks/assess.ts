@@ -66,6 +66,11 @@ function toQuestion(effect: ReleaseEffect): RiskQuestion {
   }
 }
 
+/** Leaves out the fields that only the check of the consent needs. */
+export function toApiQuestion({ ID, Risk, Text }: RiskQuestion): ReleaseQuestion {
+  return Risk === undefined ? { ID, Text } : { ID, Risk, Text }
+}
+
 /**
  * Checks that the table does not refuse the effect.
  * @throws failed-precondition, with the effect's id as its code

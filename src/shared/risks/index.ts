@@ -4,6 +4,13 @@
  * Planners report effects: facts about what a release deletes, replaces, exposes or interrupts. Each effect is defined
  * in effects/, with its text and the risk that it belongs to. `table.ts` decides how Essaim responds to each risk.
  */
-export { assessEffects, EFFECTS, requireAllowed, type ReleaseEffect, type RiskQuestion } from './assess.ts'
+export {
+  assessEffects,
+  EFFECTS,
+  requireAllowed,
+  toApiQuestion,
+  type ReleaseEffect,
+  type RiskQuestion,
+} from './assess.ts'
 export { groupByRisk } from './group.ts'
 export { RISKS, type RiskResponse } from './table.ts'

@@ -20,6 +20,7 @@ const MAX_LISTED_BYTES = 4_000
 
 const toDigest = ({ ID, Text, facts }: RiskQuestion): string => toConsentToken(ID, [JSON.stringify(facts ?? Text)])
 
+/** Finds out whether the request accepts all of these risks, by a token or by standing consents. */
 export function planConsent(
   view: ReadView,
   { stack, confirmed }: ReleaseRequest,
@@ -40,9 +41,10 @@ export function planConsent(
   const attempts = releases
     .filter(({ number }) => number > (lastComplete?.number ?? 0))
     .map(({ acceptedRisks }) => acceptedRisks)
-  const accepted = [open, risks.map(toDigest), ...attempts].find(
-    (digests) => confirmed.includes(toToken(digests)) && new Set(open).isSubsetOf(new Set(digests)),
-  )
+  // A user may add a standing consent after the refusal, so the token for all risks is valid too.
+  const candidates = [open, risks.map(toDigest), ...attempts]
+  const coversOpenRisks = (digests: readonly string[]): boolean => new Set(open).isSubsetOf(new Set(digests))
+  const accepted = candidates.find((digests) => confirmed.includes(toToken(digests)) && coversOpenRisks(digests))
   if (accepted === undefined) return { missingToken: toToken(open), acceptedRisks: [] }
   return { missingToken: '', acceptedRisks: accepted }
 }

@@ -50,7 +50,8 @@ export function planData(
     const { leavesData: _consent, upgradedVolumeId: _upgrade, ...entry } = stored
     const { name, spec, before } = entry
     const current = facts.existing.find((service) => nameOf(service) === name)
-    if (spec === undefined || (current !== undefined && before === undefined)) return entry
+    const isUnchanged = current !== undefined && before === undefined
+    if (spec === undefined || isUnchanged) return entry
     const upgradedVolumeId = wantsUpgrade && current ? planUpgrade(draft, current, spec) : undefined
     const change = { name, spec, isUpgrade: upgradedVolumeId !== undefined }
     if (!draft.isRollback) askAboutImage(draft, services, change)

@@ -1,5 +1,11 @@
 /** Chooses the node of each service with host directories. See docs/design/data-guards.md#host-directories. */
-import { MountType, TaskState, type Node, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import {
+  MountType,
+  TaskState,
+  type Node,
+  type ReleaseService,
+  type ServiceSpec,
+} from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack, HostPath } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { HOST_DIRECTORIES_LABEL } from '../../../../shared/volumes/host-directories.ts'
@@ -8,6 +14,7 @@ import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
 import { mayRun, stateOf } from '../../../task-rules/task-life.ts'
 import { cleanSource, hostnameOf, isSpread, listPlaces, listStackVolumes, MOVE_LABEL } from '../../../volumes/index.ts'
+import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from './draft.ts'
 import { toNodeConstraint, withConstraint } from '../model/specs.ts'
 
@@ -20,6 +27,7 @@ interface Directory extends HostPath {
   readonly createsItself: boolean
 }
 
+/** A service that mounts host directories. */
 interface Subject {
   readonly name: string
   readonly spec: ServiceSpec
@@ -36,22 +44,14 @@ const listBinds = (spec: ServiceSpec | undefined) =>
   (containerOf(spec)?.mounts ?? []).filter(({ type }) => type === MountType.BIND)
 
 /**
- * Also adds the directories that must be created to the draft.
+ * Returns the node of each service that needs one, and adds the directories that must be created to the draft.
  *
  * @throws failed-precondition `host-directory`
  */
 export function planHostDirectories(draft: Draft, { services }: DesiredStack, paths: readonly HostPath[]): Homes {
   const { view } = draft.writer
   if (paths.length === 0) return new Map()
-  const subjects = services.flatMap(({ name, spec, preStartOf }) => {
-    if (preStartOf !== '') return []
-    const directories = listBinds(spec).flatMap(({ source, readOnly, bind }) => {
-      const found = paths.find(({ path }) => path === cleanSource(source))
-      return found ? { ...found, isWritable: !readOnly, createsItself: bind?.createMountpoint === true } : []
-    })
-    const nodes = [...view.list('node')].filter((node) => belongsOn(spec?.task, node))
-    return spec && directories.length > 0 && nodes.length > 0 ? { name, spec, directories, nodes } : []
-  })
+  const subjects = services.flatMap((entry) => toSubject(view, entry, paths) ?? [])
   const homes = new HomePlanner(draft).plan(subjects)
   // A step of `pre_start` has the mounts of its service.
   return new Map(
@@ -60,6 +60,21 @@ export function planHostDirectories(draft: Draft, { services }: DesiredStack, pa
       return home ? [[name, home] as const] : []
     }),
   )
+}
+
+/** Returns undefined if there is nothing to choose for the service. */
+function toSubject(
+  view: ReadView,
+  { name, spec, preStartOf }: ReleaseService,
+  paths: readonly HostPath[],
+): Subject | undefined {
+  if (spec === undefined || preStartOf !== '') return undefined
+  const directories = listBinds(spec).flatMap(({ source, readOnly, bind }) => {
+    const found = paths.find(({ path }) => path === cleanSource(source))
+    return found ? { ...found, isWritable: !readOnly, createsItself: bind?.createMountpoint === true } : []
+  })
+  const nodes = [...view.list('node')].filter((node) => belongsOn(spec.task, node))
+  return directories.length > 0 && nodes.length > 0 ? { name, spec, directories, nodes } : undefined
 }
 
 /** Adds a constraint to each service that does not name its node yet. */
@@ -81,27 +96,46 @@ function mayRunAnywhere(spec: ServiceSpec): boolean {
   return isSpread(spec) || labels[HOST_DIRECTORIES_LABEL] === 'shared' || labels[MOVE_LABEL] === 'cache'
 }
 
+/** Sorts by descending scores. The first score that differs decides, and items with equal scores keep their order. */
+function sortByScores<T>(items: readonly T[], listScores: (item: T) => readonly (number | boolean)[]): readonly T[] {
+  const scored = items.map((item) => ({ item, scores: listScores(item).map(Number) }))
+  scored.sort((a, b) => {
+    const differences = b.scores.map((score, index) => score - (a.scores[index] ?? 0))
+    return differences.find((difference) => difference !== 0) ?? 0
+  })
+  return scored.map(({ item }) => item)
+}
+
+/** Returns the owner of a new directory. Only the image can resolve a user's or group's name, so that means root. */
+function parseOwner(spec: ServiceSpec): { readonly UID: number; readonly GID: number } {
+  const user = containerOf(spec)?.user ?? ''
+  const [, uid = '0', gid = '0'] = /^(\d{1,9})(?::(\d{1,9}))?(?::|$)/.exec(user) ?? []
+  return { UID: Number(uid), GID: Number(gid) }
+}
+
 class HomePlanner {
   readonly #draft: Draft
   readonly #homes = new Map<string, Node>()
   /** The writable directories of the services that have their node. */
-  readonly #placed: (readonly [path: string, node: Node])[] = []
+  readonly #placed: { readonly path: string; readonly node: Node }[] = []
 
   constructor(draft: Draft) {
     this.#draft = draft
   }
 
-  /** Services that run with their directories come first, and readers last, because later ones follow earlier ones. */
   plan(subjects: readonly Subject[]): Homes {
-    const rank = (subject: Subject): number =>
-      2 * Number(!subject.directories.some(({ isWritable }) => isWritable)) +
-      Number(this.#listUsedNodes(subject).length === 0)
-    for (const subject of subjects.toSorted((a, b) => rank(a) - rank(b))) {
+    // A service follows an earlier one that writes to its directory, so those with the least choice come first.
+    const ordered = sortByScores(subjects, (subject) => {
+      const isWriter = subject.directories.some(({ isWritable }) => isWritable)
+      const hasUsedNode = this.#listUsedNodes(subject).length > 0
+      return [isWriter, hasUsedNode]
+    })
+    for (const subject of ordered) {
       const home = mayRunAnywhere(subject.spec) ? undefined : this.#choose(subject)
       this.#planMissing(subject, home)
       if (home === undefined) continue
       this.#homes.set(subject.name, home)
-      for (const { path, isWritable } of subject.directories) if (isWritable) this.#placed.push([path, home])
+      for (const { path, isWritable } of subject.directories) if (isWritable) this.#placed.push({ path, node: home })
       const constraints = this.#findRunning(subject)?.spec?.task?.placement?.constraints ?? []
       if (!namesNode(subject.spec) && !constraints.includes(toNodeConstraint(home)))
         this.#draft.report({
@@ -152,18 +186,19 @@ class HomePlanner {
   #choose(subject: Subject): Node | undefined {
     const { name, directories, nodes } = subject
     const partner = this.#placed.find(
-      ([path, node]) => nodes.includes(node) && directories.some((each) => overlap(each.path, path)),
+      ({ path, node }) => nodes.includes(node) && directories.some((each) => overlap(each.path, path)),
     )
     const isEverywhere = (each: Directory): boolean =>
       nodes.every((node) => isOn(each, node) || each.silentNodeIds.includes(node.id))
     const isWriter = directories.some(({ isWritable }) => isWritable)
     if (!isWriter && partner === undefined && directories.every(isEverywhere)) return undefined
     const [used, ...others] = this.#listUsedNodes(subject)
-    if (others.length === 0) return used ?? partner?.[1] ?? this.#chooseByFiles(subject)
+    if (others.length === 0) return used ?? partner?.node ?? this.#chooseByFiles(subject)
     if (isWriter) this.#draft.report({ kind: 'scattered-host-directory', service: name, paths: listPaths(directories) })
     return undefined
   }
 
+  /** Chooses the node that has files in the most directories, and reports if another node may have the right ones. */
   #chooseByFiles(subject: Subject): Node | undefined {
     const { name, directories, nodes } = subject
     const present = directories.filter(({ holders }) => holders.length > 0)
@@ -172,9 +207,8 @@ class HomePlanner {
       present.flatMap((each) =>
         each.holders.filter(({ nodeId, hasFiles }) => each.isWritable && hasFiles && nodeId === id),
       )
-    const [best, ...rest] = this.#rank(subject, holders.length > 0 ? holders : nodes).toSorted(
-      (a, b) => listFilled(b).length - listFilled(a).length,
-    )
+    const candidates = this.#rank(subject, holders.length > 0 ? holders : nodes)
+    const [best, ...rest] = sortByScores(candidates, (node) => [listFilled(node).length])
     if (best === undefined || nodes.length === 1) return best
     const identityOn = (node: Node): string =>
       listFilled(node)
@@ -210,21 +244,15 @@ class HomePlanner {
     const sources = containerOf(subject.spec)?.mounts.map(({ source }) => source) ?? []
     const volumes = listStackVolumes(view, stack)
     const tasks = listServices(view, stack).flatMap(({ id }) => [...view.tasks({ serviceId: id })].filter(mayRun))
-    const score = (node: Node): readonly number[] => [
-      Number(this.#hasLeft(subject, node)),
-      Number(takesTasks(node)),
-      volumes.filter(({ nodeId, name }) => nodeId === node.id && sources.includes(name)).length,
-      Number([...this.#homes.values()].includes(node)),
-      [...volumes, ...tasks].filter(({ nodeId }) => nodeId === node.id).length,
-      node.description?.resources?.memoryBytes ?? 0,
-    ]
-    const scores = new Map(nodes.map((node) => [node, score(node)]))
-    const compare = (a: Node, b: Node): number | undefined =>
-      scores
-        .get(b)
-        ?.map((value, at) => value - (scores.get(a)?.[at] ?? 0))
-        .find((difference) => difference !== 0)
-    return nodes.toSorted((a, b) => compare(a, b) ?? (a.id < b.id ? -1 : 1))
+    const byId = nodes.toSorted((a, b) => (a.id < b.id ? -1 : 1))
+    return sortByScores(byId, (node) => {
+      const hasEarlierFiles = this.#hasLeft(subject, node)
+      const ownVolumeCount = volumes.filter(({ nodeId, name }) => nodeId === node.id && sources.includes(name)).length
+      const isHomeOfOthers = [...this.#homes.values()].includes(node)
+      const stackObjectCount = [...volumes, ...tasks].filter(({ nodeId }) => nodeId === node.id).length
+      const memoryBytes = node.description?.resources?.memoryBytes ?? 0
+      return [hasEarlierFiles, takesTasks(node), ownVolumeCount, isHomeOfOthers, stackObjectCount, memoryBytes]
+    })
   }
 
   /** Creates the directories that the node lacks, or says why the tasks cannot start. */
@@ -237,8 +265,9 @@ class HomePlanner {
       const { path, holders, silentNodeIds, createsItself } = directory
       const isAbsent = home ? !isOn(directory, home) : holders.length === 0
       const isUnknown = home ? silentNodeIds.includes(home.id) && kept.includes(directory) : silentNodeIds.length > 0
-      if (!isAbsent || isUnknown || hostDirectories.some(({ Path, NodeID }) => Path === path && NodeID === home?.id))
-        continue
+      const isPlanned = hostDirectories.some(({ Path, NodeID }) => Path === path && NodeID === home?.id)
+      if (!isAbsent || isUnknown || isPlanned) continue
+      // An empty directory must not take the place of one that the running service has lost.
       if (home === undefined || kept.includes(directory)) {
         if (!createsItself)
           draft.report({ kind: 'missing-host-directory', service, path, node: home && this.#nameOf(home) })
@@ -249,9 +278,7 @@ class HomePlanner {
       if (obstacle !== undefined) draft.report({ kind: 'uncreatable-host-directory', service, path, node, obstacle })
       if (createsItself) continue
       if (!directory.isWritable) draft.report({ kind: 'empty-host-directory', service, path })
-      const [, UID = '0', GID = '0'] =
-        /^(\d{1,9})(?::(\d{1,9}))?(?::|$)/.exec(containerOf(subject.spec)?.user ?? '') ?? []
-      hostDirectories.push({ NodeID: home.id, Path: path, UID: Number(UID), GID: Number(GID) })
+      hostDirectories.push({ NodeID: home.id, Path: path, ...parseOwner(subject.spec) })
       draft.report({ kind: 'new-host-directory', path, node })
     }
   }

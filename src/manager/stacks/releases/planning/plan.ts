@@ -5,11 +5,10 @@
 import { hash } from 'node:crypto'
 import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../../../../../proto/gen/objects.ts'
 import type { Release, ReleaseService, ReleaseStep } from '../../../../../proto/gen/objects.ts'
-import { DesiredStack, type ReleaseRequest } from '../../../../../proto/gen/releases.ts'
-import { actForStack, checkSpecSize, isDelegated, nameOf } from '../../../../shared/access/index.ts'
-import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../../../shared/api-types/releases.ts'
-import { failedPrecondition, invalidArgument, naming } from '../../../../shared/base/errors.ts'
-import { STACK_LABEL } from '../../../../shared/base/stack-labels.ts'
+import type { DesiredStack, HostPath, ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import { actForStack, ADMIN, isDelegated } from '../../../../shared/access/index.ts'
+import { type ReleasePlan } from '../../../../shared/api-types/releases.ts'
+import { failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../../shared/releases/choices.ts'
 import { routeWarnings } from '../../../control/http.ts'
 import type { SamplesByNode } from '../../../placement/index.ts'
@@ -17,7 +16,7 @@ import { containIfNew } from '../../../stack-settings.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { describeStranding } from '../../../volumes/index.ts'
 import { restoresData } from '../../../../shared/api-types/release-texts.ts'
-import { assessEffects, type RiskQuestion } from '../../../../shared/risks/index.ts'
+import { assessEffects, toApiQuestion, type RiskQuestion } from '../../../../shared/risks/index.ts'
 import { listServices } from '../../../stack-index.ts'
 import { planConsent } from './consent.ts'
 import { planCopyStep } from './copies.ts'
@@ -40,17 +39,14 @@ import { planSeeds } from './seeds.ts'
 import { planServices, type ServicePlan } from './services.ts'
 import { planAdoptions } from './slot-volumes.ts'
 import { planSocket } from './socket.ts'
-import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } from '../model/records.ts'
+import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf } from '../model/records.ts'
 import { planRollback } from './rollback.ts'
 import { planTakeovers } from './takeovers.ts'
 import { planApplication } from './variables/apply.ts'
 import { askAboutManualChanges } from './variables/manual-changes.ts'
 import { planVariables } from './variables/plan.ts'
 import { actorOf, type Writer } from '../model/writes.ts'
-
-/** These limits bound the time for which planning blocks the leader. */
-const MAX_FILES = 500
-const MAX_DEPENDENCIES = 2_000
+import { validateStack } from './validate.ts'
 
 export interface PlannedRelease extends Pick<
   Release,
@@ -89,97 +85,153 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')
   const draft = new Draft(writer, [...context.images], target.$case, context.samples)
   for (const text of request.warnings) draft.report({ kind: 'request-warning', text })
-  if (request.confirmed.includes(SKIP_TRAFFIC_CHECK)) {
-    draft.report({ kind: 'skipped-traffic-check' })
-  }
-  if (target.$case === 'variables') {
-    const { changed: sent } = target.value
-    validate(draft, sent ?? DesiredStack.create(), true)
-    const changed = sent && withHomes(sent, planHostDirectories(draft, sent, request.hostPaths))
-    return planStack(draft, request, planApplication(draft, { ...target.value, changed }), 0)
-  }
-  if (target.$case === 'desired') {
-    const desired = target.value
-    containIfNew(view, stack)
-    draft.dataFrom = desired.dataFrom
-    planVariables(draft, desired)
-    const homes = planHostDirectories(draft, desired, request.hostPaths)
-    return planStack(draft, request, withHomes(planSocket(draft, desired, [...homes.values()]), homes), 0)
-  }
-  const rollback = planRollback(draft, target.value)
-  draft.images.push(...rollback.images)
-  return planStack(draft, request, rollback.desired, rollback.target.number)
+  if (request.confirmed.includes(SKIP_TRAFFIC_CHECK)) draft.report({ kind: 'skipped-traffic-check' })
+
+  const goal = findGoal(draft, target, request.hostPaths)
+  validateStack(writer, goal.desired, { isFromClient: draft.kind === 'desired' })
+  const changes = planChanges(draft, request, goal.desired)
+  return finishPlan(draft, request, goal, changes)
 }
 
-function planStack(draft: Draft, request: ReleaseRequest, desired: DesiredStack, rollbackTo: number): PlannedRelease {
-  const { view, stack, number, deployerId } = draft.writer
-  validate(draft, desired, draft.kind === 'desired')
-  if (deployerId === '') planTakeovers(draft, desired)
+/** The state that a release must reach. */
+interface Goal {
+  readonly desired: DesiredStack
+  /** The number of the release that a rollback returns to; otherwise 0. */
+  readonly rollbackTo: number
+}
+
+/** Turns each kind of request into a whole stack, so that the rest of the plan treats all kinds alike. */
+function findGoal(draft: Draft, target: NonNullable<ReleaseRequest['target']>, hostPaths: readonly HostPath[]): Goal {
+  switch (target.$case) {
+    case 'desired': {
+      const sent = target.value
+      containIfNew(draft.writer.view, draft.writer.stack)
+      draft.dataFrom = sent.dataFrom
+      planVariables(draft, sent)
+      const homes = planHostDirectories(draft, sent, hostPaths)
+      const withSocket = planSocket(draft, sent, [...homes.values()])
+      return { desired: withHomes(withSocket, homes), rollbackTo: 0 }
+    }
+    case 'variables': {
+      // The client sends services only if a variable changes their settings, such as an image or a port.
+      const sent = target.value.changed
+      if (sent !== undefined) validateStack(draft.writer, sent, { isFromClient: true })
+      const changed = sent && withHomes(sent, planHostDirectories(draft, sent, hostPaths))
+      return { desired: planApplication(draft, { ...target.value, changed }), rollbackTo: 0 }
+    }
+    case 'rollback': {
+      const rollback = planRollback(draft, target.value)
+      draft.images.push(...rollback.images)
+      return { desired: rollback.desired, rollbackTo: rollback.target.number }
+    }
+  }
+}
+
+type StackPlan = ServicePlan & Pick<Release, 'points'>
+
+/** Makes all changes on the draft, and reports their effects. Each planner sees the writes of the earlier ones. */
+function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStack): StackPlan {
+  const { view, stack, deployerId } = draft.writer
+
+  // First, the names, ports, networks, secrets, configs and volumes that the services need.
+  if (deployerId === ADMIN) planTakeovers(draft, desired)
   const listRouteEffects = watchRoutes(draft.writer)
   planNetworks(draft, desired)
   const files = planFiles(draft, desired)
   planAdoptions(draft, desired)
+
+  // After `planServices`, the view has the new services, and only `existing` has the old ones.
   const existing = listServices(view, stack)
   const planned = planServices(draft, desired, files)
   const { builds } = planned
   checkFailedLookups(draft, request)
   requireNoCopiedBuilds(draft, desired, builds)
-  const services = planPorts(draft, existing, planData(draft, { ...request, existing }, planned.services))
+
+  // These two record in each service what the user's consent will allow.
+  const withDataConsent = planData(draft, { ...request, existing }, planned.services)
+  const services = planPorts(draft, existing, withDataConsent)
+
   const { steps, points } = planDataSteps(draft, desired, planned)
   if (draft.kind === 'desired') {
     planUnusedFiles(draft, files, desired.prune)
     planUnusedNetworks(draft, desired)
   }
+
+  // The steps are complete. The rest compares the stack before and after them.
   planSeeds(draft, request.seedChanges, services, existing)
   if (draft.kind === 'variables') askAboutManualChanges(draft, existing)
   askAboutStrandedVolumes(draft, services)
   planExcludedNodes(draft, services)
   draft.report(...existing.flatMap((service) => listLostAliases(view, service)))
   draft.report(...listContainmentEffects(view, existing, services))
-  if (rollbackTo === 0) askAboutMistakes(draft, desired, existing, request.openPorts)
-  const updated = steps.flatMap(({ kind, name }) =>
-    kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
-  )
+  if (!draft.isRollback) askAboutMistakes(draft, desired, existing, request.openPorts)
   draft.report(...listRouteEffects())
-  for (const text of routeWarnings(view, ...updated)) draft.report({ kind: 'route-warning', text })
-  const { changes: Changes, created, obsolete, preparations, restored } = draft
-  const content = withVariables(draft, {
-    ...ReleaseContent.create(),
-    ...{ services, networks: listNetworks(view, services), sources: desired.sources, created, obsolete },
-    changesJson: JSON.stringify(Changes),
-    inputsJson: desired.inputsJson,
-    projectJson: desired.projectJson,
-  })
-  if (sizeOf(content) > MAX_CONTENT_BYTES) {
-    const advice = 'put large values into configs, or divide the stack'
-    throw invalidArgument(
-      'release-too-large',
-      `the specs and files of a release may have ${MAX_CONTENT_BYTES >> 10} KiB; ${advice}`,
-    )
-  }
-  const { questions: ownQuestions, warnings: Warnings, notes } = assessEffects(draft.effects)
-  const questions = [...listClientQuestions(desired), ...ownQuestions]
-  const { missingToken: Token, acceptedRisks } = planConsent(view, request, questions)
-  const Questions = questions.map(({ ID, Risk, Text }) => ({ ID, Text, ...(Risk !== undefined && { Risk }) }))
-  const asked = questions.map(({ ID, Text, facts }) => ({ ID, Text, facts }))
-  const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, asked]))
-  const shown = { Digest, Changes, Warnings, Questions, Token }
+  reportRouteWarnings(draft, steps)
+  return { services, steps, builds, points }
+}
+
+function reportRouteWarnings(draft: Draft, steps: readonly ReleaseStep[]): void {
+  const { view, stack } = draft.writer
+  const updates = steps.filter(({ kind }) => kind === StepKind.UPDATE)
+  const serviceIds = updates.flatMap(({ name }) => findService(view, stack, name)?.id ?? [])
+  for (const text of routeWarnings(view, ...serviceIds)) draft.report({ kind: 'route-warning', text })
+}
+
+/** Applies the table of risks to the draft's effects, and returns what is shown and what is stored. */
+function finishPlan(
+  draft: Draft,
+  request: ReleaseRequest,
+  { desired, rollbackTo }: Goal,
+  plan: StackPlan,
+): PlannedRelease {
+  const { view, number } = draft.writer
+  // This may report one more effect, so it comes before the assessment.
+  const content = toContent(draft, desired, plan.services)
+  const assessment = assessEffects(draft.effects)
+  const questions = [...listClientQuestions(desired), ...assessment.questions]
+  const consent = planConsent(view, request, questions)
+  const reviewed = [rollbackTo, draft.changes, questions.map(({ ID, Text, facts }) => ({ ID, Text, facts }))]
   return {
     number,
     rollbackTo,
     commit: desired.commit,
     commitSubject: desired.commitSubject,
     commitAuthor: desired.commitAuthor,
-    shown: draft.hostDirectories.length === 0 ? shown : { ...shown, NewHostDirectories: draft.hostDirectories },
-    acceptedRisks,
-    preparations,
-    builds,
+    shown: {
+      Digest: hash('sha256', JSON.stringify(reviewed)),
+      Changes: draft.changes,
+      Warnings: assessment.warnings,
+      Questions: questions.map(toApiQuestion),
+      Token: consent.missingToken,
+      ...(draft.hostDirectories.length > 0 && { NewHostDirectories: draft.hostDirectories }),
+    },
+    acceptedRisks: consent.acceptedRisks,
+    preparations: draft.preparations,
+    builds: plan.builds,
     content,
-    steps,
-    points,
-    restored,
-    notes,
+    steps: plan.steps,
+    points: plan.points,
+    restored: draft.restored,
+    notes: assessment.notes,
   }
+}
+
+/** @throws invalid-argument `release-too-large` */
+function toContent(draft: Draft, desired: DesiredStack, services: readonly ReleaseService[]): ReleaseContent {
+  const content = withVariables(draft, {
+    ...ReleaseContent.create(),
+    services,
+    networks: listNetworks(draft.writer.view, services),
+    sources: desired.sources,
+    created: draft.created,
+    obsolete: draft.obsolete,
+    changesJson: JSON.stringify(draft.changes),
+    inputsJson: desired.inputsJson,
+    projectJson: desired.projectJson,
+  })
+  if (sizeOf(content) <= MAX_CONTENT_BYTES) return content
+  const limit = `the specs and files of a release may have ${MAX_CONTENT_BYTES / 1024} KiB`
+  throw invalidArgument('release-too-large', `${limit}; put large values into configs, or divide the stack`)
 }
 
 /** The client has already applied the table to the effects that only it can see. Version 0.4 names no risks. */
@@ -225,39 +277,15 @@ function planDataSteps(
   return { steps: withPointStep(steps, points), points }
 }
 
-/**
- * Checks the size, names and stack labels of a request.
- * @param isSent false if the leader built the request from stored specs
- */
-function validate({ writer }: Draft, desired: DesiredStack, isSent: boolean): void {
-  const { services, networks, secrets, configs } = desired
-  const { stack, view } = writer
-  const { externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs } = desired
-  // A rollback names a file once for each service that uses it.
-  const named = isSent ? [externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs].flat() : []
-  const bad = (message: string): Error => invalidArgument('bad-release', message)
-  if (services.length > MAX_RELEASE_SERVICES) throw bad(`a release may have ${MAX_RELEASE_SERVICES} services`)
-  if (networks.length + secrets.length + configs.length + named.length > MAX_FILES)
-    throw bad(`a release may have ${MAX_FILES} networks, secrets and configs`)
-  if (services.flatMap(({ dependsOn }) => dependsOn).length > MAX_DEPENDENCIES)
-    throw bad(`the services of a release may have ${MAX_DEPENDENCIES} dependencies in all`)
-  const { user } = actorOf(writer)
-  for (const { name, spec } of isSent ? services : [])
-    if (user && spec) naming(`service ${name}`, () => checkSpecSize({ user, facts: view, images: [] }, spec))
-  const lists = { service: services.map(({ spec }) => spec), network: networks, secret: secrets, config: configs }
-  for (const [kind, specs] of Object.entries(lists)) {
-    const names = specs.map((spec) => nameOf({ spec }))
-    const twice = names.find((name, index) => kind === 'service' && names.indexOf(name) !== index)
-    if (twice !== undefined) throw bad(`the release has two services with the name ${twice}`)
-    const foreign = specs.find((spec) => stackOfSpec(spec) !== stack)
-    if (foreign) throw bad(`${kind} ${nameOf({ spec: foreign })} must have the label ${STACK_LABEL}=${stack}`)
-  }
-}
-
 /** Returns the specs of the networks that the services use, by id. */
 export function listNetworks(view: ReadView, services: readonly ReleaseService[]): Record<string, NetworkSpec> {
   const ids = services.flatMap(({ spec }) => spec?.task?.networks.map(({ target }) => target) ?? [])
-  return Object.fromEntries(ids.flatMap((id) => [view.get('network', id)?.spec ?? []].flat().map((spec) => [id, spec])))
+  const specs: Record<string, NetworkSpec> = {}
+  for (const id of ids) {
+    const spec = view.get('network', id)?.spec
+    if (spec !== undefined) specs[id] = spec
+  }
+  return specs
 }
 
 /**

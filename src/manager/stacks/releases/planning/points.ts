@@ -25,7 +25,7 @@ export interface Changes {
 }
 
 /** A service whose data the release puts at risk. */
-interface Risk {
+interface DataAtRisk {
   readonly entry: ReleaseService
   /** True if the service is a database that gets another image. False if the risk comes from migrations. */
   readonly hasNewImage: boolean
@@ -43,7 +43,7 @@ export function planPoints(draft: Draft, changes: Changes): readonly ReleasePoin
   const { view, stack, number, random } = draft.writer
   // A preview's data is disposable.
   if (isPreview(view, stack)) return []
-  const risks = listRisks(draft, changes)
+  const risks = listDataAtRisk(draft, changes)
   if (risks.length === 0) return []
   const sharedId = `release-${number}-${newClusterObjectId(random).slice(0, 8)}`
   const points = new Map<string, ReleasePoint>()
@@ -68,7 +68,7 @@ export function planPoints(draft: Draft, changes: Changes): readonly ReleasePoin
  * Lists the services whose data is at risk. Databases with a new image come first, because they are updated before the
  * migrations run.
  */
-function listRisks({ writer: { view } }: Draft, { services, steps }: Changes): readonly Risk[] {
+function listDataAtRisk({ writer: { view } }: Draft, { services, steps }: Changes): readonly DataAtRisk[] {
   const stepOf = ({ name }: ReleaseService) => steps.find((step) => step.name === name && isWrite(step))
   const migrations = services.filter((entry) => stepOf(entry)?.kind === StepKind.JOB && isAwaited(entry, services))
   const renewed = services
@@ -81,7 +81,7 @@ function listRisks({ writer: { view } }: Draft, { services, steps }: Changes): r
   ]
 }
 
-function findPolicy({ isRollback }: Draft, { causes }: Risk, writers: readonly ReleaseService[]): PointPolicy {
+function findPolicy({ isRollback }: Draft, { causes }: DataAtRisk, writers: readonly ReleaseService[]): PointPolicy {
   const labelOf = ({ spec }: ReleaseService) => spec?.annotations?.labels[POINTS_LABEL]
   if ([...causes, ...writers].map(labelOf).includes('required')) return isRollback ? 'auto' : 'required'
   const isOff = (entry: ReleaseService): boolean => labelOf(entry) === 'off'
@@ -98,7 +98,7 @@ interface Terms {
  * Plans one volume's point. Returns undefined if the user has turned points off, so that this volume does not block a
  * data rollback of the other volumes.
  */
-function planPoint(draft: Draft, risk: Risk, volume: Volume, terms: Terms): ReleasePoint | undefined {
+function planPoint(draft: Draft, risk: DataAtRisk, volume: Volume, terms: Terms): ReleasePoint | undefined {
   const { entry, hasNewImage } = risk
   const subject = `volume ${volume.name}`
   if (terms.policy === 'off') {
@@ -119,7 +119,7 @@ function planPoint(draft: Draft, risk: Risk, volume: Volume, terms: Terms): Rele
 }
 
 /** Returns why the volume can get no point, or ''. */
-function findObstacle({ writer }: Draft, { entry }: Risk, volume: Volume, { policy, isFull }: Terms): string {
+function findObstacle({ writer }: Draft, { entry }: DataAtRisk, volume: Volume, { policy, isFull }: Terms): string {
   const { view, stack, deployerId } = writer
   if (isFull) return `a release makes at most ${MAX_POINTS}`
   // A point pauses every container that uses the volume.
@@ -135,7 +135,7 @@ export function formatObstacle({ cause, reason }: PointObstacle): string {
   return isLimit ? `${reason}; the label ${POINTS_LABEL}=required raises this limit` : reason
 }
 
-function reportUnmanaged(draft: Draft, risk: Risk): void {
+function reportUnmanaged(draft: Draft, risk: DataAtRisk): void {
   const policy = findPolicy(draft, risk, [risk.entry])
   if (policy === 'off') return
   for (const { type, source } of listUnmanagedData(risk.entry.spec)) {

@@ -29,7 +29,7 @@ import { specLeftBy, stackOfSpec } from '../model/records.ts'
 import { isSetupAfter } from '../model/setup-steps.ts'
 import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from '../model/specs.ts'
 import { planRollbackValues } from './variables/keep.ts'
-import { listFiles } from './variables/payloads.ts'
+import { listFiles, type NewPayloads } from './variables/payloads.ts'
 import { createValueCheck } from './variables/undo.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
@@ -54,43 +54,60 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const target = request.data ? planDataRollback(draft, chosen, request.keep) : chosen
   if (!request.data)
     for (const text of describeSchemaDifferences(view, target)) draft.report({ kind: 'remaining-migration', text })
-  const content = contentOf(view, target)
+
   const earlier = listRestored(draft, target)
   const { entries: restored, payloads } = planRollbackValues(draft, target, earlier, oldVariables)
-  if (!request.data && !oldVariables && differs(draft, earlier) && !differs(draft, restored))
+  const restoresOnlyCode = !request.data && !oldVariables
+  // The target differs from what runs, but no longer once it has the current values of the variables.
+  if (restoresOnlyCode && differs(draft, earlier) && !differs(draft, restored))
     throw refuseSameCode(draft, target, earlier)
-  const entries = planDatabases(
-    draft,
-    target,
-    request.olderDatabases ? restored : keepDatabaseFiles(draft, restored),
-    request,
-  )
+
+  const withCurrentFiles = request.olderDatabases ? restored : keepDatabaseFiles(draft, restored)
+  const entries = planDatabases(draft, target, withCurrentFiles, request)
   askAboutIncomplete(draft, target)
   if (number === 0) askAboutSecondStep(draft, target)
+
   const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
-  if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
-  if (images.some((image) => isDeletedForSpace(view, stack, image) && !hasImageBackup(view, image)))
-    throw refuse(target, 'no node that responds has its images any more; deploy the files of that release instead')
+  requireImages(view, target, images)
   for (const { name, spec } of entries) {
     requireConfigs(draft, target, spec)
     if (runsOnce(spec) || isAtRest(view, findService(view, stack, name), spec)) draft.untouched.add(name)
   }
+  return { target, images, desired: toDesiredStack(draft, target, entries, payloads) }
+}
+
+function requireImages(view: ReadView, target: Release, images: readonly string[]): void {
+  if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
+  const isLost = (image: string): boolean =>
+    isDeletedForSpace(view, target.stack, image) && !hasImageBackup(view, image)
+  if (images.some(isLost))
+    throw refuse(target, 'no node that responds has its images any more; deploy the files of that release instead')
+}
+
+/** Returns the request that deploys exactly these services, and recreates the networks that were removed since. */
+function toDesiredStack(draft: Draft, target: Release, entries: readonly Entry[], payloads: NewPayloads): DesiredStack {
+  const { view, stack } = draft.writer
+  const content = contentOf(view, target)
   const services = entries.map((entry) => ({
     ...entry,
     spec: withNetworkNames(draft, content, entry.spec),
     dependsOn: entry.dependsOn.filter(({ service }) => entries.some(({ name }) => name === service)),
   }))
-  const names = new Set(services.flatMap(({ spec }) => spec.task?.networks.map(({ target }) => target) ?? []))
-  const isMissing = (name: string): boolean => names.has(name) && view.byName('network', name).length === 0
+  const usedNetworks = new Set(services.flatMap(({ spec }) => spec.task?.networks.map(({ target }) => target) ?? []))
+  const isMissing = (name: string): boolean => usedNetworks.has(name) && view.byName('network', name).length === 0
   const networks = Object.values(content.networks).filter(
     (spec) => stackOfSpec(spec) === stack && isMissing(nameOf({ spec })),
   )
-  const files = listFiles(
-    services.map(({ spec }) => spec),
-    payloads,
-  )
-  const about = { ...describeProject(target, content), projectJson: content.projectJson, prune: true }
-  return { target, images, desired: { ...DesiredStack.create(), services, networks, ...files, ...about } }
+  const specs = services.map(({ spec }) => spec)
+  return {
+    ...DesiredStack.create(),
+    services,
+    networks,
+    ...listFiles(specs, payloads),
+    ...describeProject(target, content),
+    projectJson: content.projectJson,
+    prune: true,
+  }
 }
 
 /** Returns the source files, build inputs and commit that a new release with the same code inherits. */
@@ -165,6 +182,7 @@ function chooseTarget(draft: Draft, number: number, oldVariables: boolean): Rele
   throw notFound('release-not-found', `stack ${stack} has no release ${number}; it has ${kept.join(', ')}`)
 }
 
+/** Returns whether these services differ from those that run. Jobs and autoscaled replica counts do not count. */
 function differs(draft: Draft, entries: readonly Entry[]): boolean {
   const { view, stack } = draft.writer
   const desired = entries.filter(({ spec }) => !runsOnce(spec))
@@ -288,6 +306,7 @@ function requireConfigs({ writer: { view } }: Draft, target: Release, spec: Serv
   }
 }
 
+/** Refers to networks by name instead of by id, because a network may have been recreated since. */
 export function withNetworkNames({ writer }: Draft, content: ReleaseContent, spec: ServiceSpec): ServiceSpec {
   const networks = (spec.task?.networks ?? []).map((config) => {
     const known = writer.view.get('network', config.target)?.spec ?? content.networks[config.target]

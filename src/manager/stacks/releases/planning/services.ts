@@ -1,54 +1,36 @@
 /** Plans the changes of a stack's services, by making them on the draft in the order of the release. */
-import { isDeepStrictEqual } from 'node:util'
-import { MountType, NodeAvailability, PublishMode, ReleaseService, StepKind } from '../../../../../proto/gen/objects.ts'
-import type { ImageBuild, ReleaseDependency } from '../../../../../proto/gen/objects.ts'
-import type { ReleaseStep, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { PublishMode, ReleaseService, StepKind } from '../../../../../proto/gen/objects.ts'
+import type { ImageBuild } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { findAdminsAccess, imagesIn, keepAdminSettings, nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseChange } from '../../../../shared/api-types/releases.ts'
 import { isPlaceholder } from '../../../../shared/releases/built-images.ts'
-import { invalidArgument, naming } from '../../../../shared/base/errors.ts'
+import { naming } from '../../../../shared/base/errors.ts'
 import { COMPOSE_STARTS_LEVEL } from '../../../../shared/base/feature-level.ts'
-import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import { planBuilds, provenImages, withImages } from '../../images/index.ts'
 import { hasRoutes } from '../../../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../../../task-rules/same-spec.ts'
 import { isSetup } from '../../../task-rules/setup.ts'
 import { isPaused, isStartFirst } from '../../../task-rules/update-status.ts'
-import { belongsOn } from '../../../placement/index.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
-import {
-  formatRun,
-  isAwaited,
-  listDisplaced,
-  listMissingRuns,
-  listStackVolumes,
-  runsDatabase,
-} from '../../../volumes/index.ts'
+import { formatRun, isAwaited, listMissingRuns, listStackVolumes, runsDatabase } from '../../../volumes/index.ts'
 import { listServices } from '../../../stack-index.ts'
 import { isDeployment } from '../model/data-history.ts'
 import type { Draft } from './draft.ts'
 import { observe } from '../model/observe.ts'
-import { after, listDeclaredNeeds, sortByNeeds, toWriteSteps, withJointStarts, withRemovals } from '../model/order.ts'
+import { toWriteSteps, withJointStarts, withRemovals } from '../model/order.ts'
 import { withoutNeedlessUserns } from './containment.ts'
 import { withFiles, type ChosenFiles } from './files.ts'
 import { collectGrants } from './grants.ts'
-import { askAboutUsedServices, listPossibleBackends } from './prunes.ts'
+import { askAboutUsedServices } from './prunes.ts'
 import { planSlotVolumes } from './slot-volumes.ts'
 import { findService, listReleases, newStep, releaseId } from '../model/records.ts'
-import {
-  isScheduled,
-  listFieldChanges,
-  listSecretValues,
-  replicasOf,
-  runsOnce,
-  sharesData,
-  sharesPort,
-} from '../model/specs.ts'
+import { isScheduled, listFieldChanges, listSecretValues, replicasOf, runsOnce } from '../model/specs.ts'
 import { becomesJob, deployService, dropService, readTraits } from '../model/writes.ts'
-
-type DesiredService = ReleaseService & { readonly spec: ServiceSpec }
+import { planOrder, sortServices, type DesiredService, type Movers, type ServiceOrder } from './service-order.ts'
+import { checkPlacement, listChangedVolumes, listIgnoredPasswords, warnOfFailures } from './service-effects.ts'
 
 /** A service as the release would write it. */
 interface Outcome {
@@ -75,77 +57,83 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
   const { view, stack } = draft.writer
   const all = desired.services.flatMap(({ spec, ...rest }): DesiredService[] => (spec ? [{ ...rest, spec }] : []))
   const existing = listServices(view, stack)
-  const others = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
-  const removed = desired.prune ? others : []
-  const movers = listMovers(view, all)
-  const succeeds = createSuccessorCheck(view, existing, movers)
-  // A renamed service must give up its ports and its files before its successor starts.
-  const first = removed.filter((old) => all.some((each) => succeeds(each, old)))
-  const last = removed.filter((service) => !first.includes(service))
-  const needed = listPossibleBackends(view, existing, last)
-  const needs = listNeeds(all, existing)
-  for (const service of first) remove(draft, service)
-  const builds = planBuilds(
-    draft.writer,
-    desired.builds,
-    all.map(({ spec }) => withFiles(spec, files)),
-  )
-  const outcomes = tryAll(draft, sortServices(all, needs), builds, files)
+  const notInFile = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
+  const pruned = desired.prune ? notInFile : []
+  const order = planOrder(view, all, existing, pruned)
+
+  // The draft changes in the same order as the cluster will, so that it finds the same conflicts.
+  for (const service of order.predecessors) remove(draft, service)
+  const specs = all.map(({ spec }) => withFiles(spec, files))
+  const builds = planBuilds(draft.writer, desired.builds, specs)
+  const outcomes = tryAll(draft, sortServices(all, order.needs), builds, files)
   const written = chooseWritten(draft, desired, outcomes)
-  checkMovingJobs(draft, written, movers)
+  checkMovingJobs(draft, written, order.movers)
   draft.changes.push(...written.flatMap(({ change }) => change ?? []))
-  const replaced = written.filter(({ startsTasks }) => startsTasks).map(({ entry }) => entry.name)
-  askAboutUsedServices(draft, needed, [...replaced, ...removed.map(nameOf)])
-  for (const service of last) remove(draft, service)
-  if (!desired.prune) for (const service of others) draft.reportLeftover('service', nameOf(service))
-  const watched = written.filter(({ entry, startsTasks }) => startsTasks || runsOnce(entry.spec))
-  const unbuilt = desired.builds.filter(({ name }) =>
-    written.some(({ entry }) => imagesIn(entry.spec.task).includes(name)),
-  )
-  // A job can break the routes of unchanged services, for example by dropping a column.
-  const isRouted = existing.some((service) => hasRoutes(service, view))
-  const needsWatch = needed.length > 0 || watched.some(({ entry }) => isRouted || !runsOnce(entry.spec))
-  const entries = outcomes.map(({ entry }) => entry)
-  const writes = toWriteSteps(written.map(toWrite), entries, needs)
+
+  const restarted = written.filter(({ startsTasks }) => startsTasks).map(({ entry }) => entry.name)
+  askAboutUsedServices(draft, order.removedBeforeWatch, [...restarted, ...pruned.map(nameOf)])
+  for (const service of notInFile) {
+    if (!desired.prune) draft.reportLeftover('service', nameOf(service))
+    else if (!order.predecessors.includes(service)) remove(draft, service)
+  }
+
+  const hadRoutes = existing.some((service) => hasRoutes(service, view))
   return {
     builds,
     services: [
       ...outcomes.flatMap((outcome) => toEntry(outcome, written.includes(outcome))),
-      ...others.map((other) =>
-        ReleaseService.create({
-          name: nameOf(other),
-          hasOrder: true,
-          ...readTraits(other),
-          ...(desired.prune ? { before: other.spec } : { spec: other.spec, isLeftover: true }),
-        }),
-      ),
+      ...notInFile.map((service) => toDroppedEntry(service, desired.prune)),
     ],
     steps: [
-      ...[...new Set(unbuilt.map(({ service }) => service))].map((name) => newStep(StepKind.BUILD, name)),
-      ...(watched.length + desired.builds.length > 0 ? [newStep(StepKind.DISTRIBUTE)] : []),
-      ...withRemovals(withJointStarts(writes, [...movers.values()]), first, (step, old) =>
-        all.some((each) => each.name === step.name && succeeds(each, old)),
-      ),
-      ...needed.map(toRemoval),
-      ...(needsWatch ? [newStep(StepKind.WATCH)] : []),
-      ...last.filter((service) => !needed.includes(service)).map(toRemoval),
+      ...toImageSteps(desired, written),
+      ...toServiceSteps(outcomes, written, order),
+      ...toFinalSteps(written, order, hadRoutes),
     ],
   }
 }
 
-const toRemoval = (service: Service): ReleaseStep => newStep(StepKind.REMOVE, nameOf(service))
-
-/** For each service whose volumes must move: all services that use these volumes. */
-type Movers = ReadonlyMap<string, readonly string[]>
-
-function listMovers(view: ReadView, all: readonly DesiredService[]): Movers {
-  return new Map(
-    all.flatMap(({ name, spec }) => {
-      const groups = listDisplaced(view, view.byName('service', name)[0]?.spec, spec)
-      return groups.length === 0 ? [] : [[name, groups.flatMap(({ services }) => services.map(nameOf))]]
-    }),
-  )
+/** Returns the steps that build the missing images, and bring all images to the nodes. */
+function toImageSteps({ builds }: DesiredStack, written: readonly Outcome[]): readonly ReleaseStep[] {
+  // A spec keeps a build's name as its image only if no earlier release has made that build.
+  const images = new Set(written.flatMap(({ entry }) => imagesIn(entry.spec.task)))
+  const servicesToBuild = new Set(builds.filter(({ name }) => images.has(name)).map(({ service }) => service))
+  const buildSteps = [...servicesToBuild].map((name) => newStep(StepKind.BUILD, name))
+  const needsImages = builds.length > 0 || written.some(({ entry, startsTasks }) => startsTasks || runsOnce(entry.spec))
+  return needsImages ? [...buildSteps, newStep(StepKind.DISTRIBUTE)] : buildSteps
 }
+
+/** Returns the steps that run the jobs, update the services, and remove the services that these replace. */
+function toServiceSteps(
+  outcomes: readonly Outcome[],
+  written: readonly Outcome[],
+  order: ServiceOrder,
+): readonly ReleaseStep[] {
+  const entries = outcomes.map(({ entry }) => entry)
+  const writes = toWriteSteps(written.map(toWrite), entries, order.needs)
+  const withMoves = withJointStarts(writes, [...order.movers.values()])
+  return withRemovals(withMoves, order.predecessors, (step, old) => order.isSuccessor(step.name, old))
+}
+
+/** Returns the steps that watch the new tasks, and remove the remaining pruned services. */
+function toFinalSteps(written: readonly Outcome[], order: ServiceOrder, hadRoutes: boolean): readonly ReleaseStep[] {
+  const startsServer = written.some(({ entry, startsTasks }) => startsTasks && !runsOnce(entry.spec))
+  // A job can break the routes of unchanged services, for example by dropping a column.
+  const jobMayBreakRoutes = hadRoutes && written.some(({ entry }) => runsOnce(entry.spec))
+  const needsWatch = startsServer || jobMayBreakRoutes || order.removedBeforeWatch.length > 0
+  return [
+    ...order.removedBeforeWatch.map(toRemoval),
+    ...(needsWatch ? [newStep(StepKind.WATCH)] : []),
+    ...order.removedAfterWatch.map(toRemoval),
+  ]
+}
+
+/** Returns the entry of a service that the file no longer has. */
+function toDroppedEntry(service: Service, isPruned: boolean): ReleaseService {
+  const specs = isPruned ? { before: service.spec } : { spec: service.spec, isLeftover: true }
+  return ReleaseService.create({ name: nameOf(service), hasOrder: true, ...readTraits(service), ...specs })
+}
+
+const toRemoval = (service: Service): ReleaseStep => newStep(StepKind.REMOVE, nameOf(service))
 
 /**
  * Refuses to replace a service's tasks while a volume that it shares with a job must move. The service cannot wait for
@@ -161,67 +149,13 @@ function checkMovingJobs(draft: Draft, written: readonly Outcome[], movers: Move
   }
 }
 
-/**
- * Returns a predicate that says whether a service must wait for the removal of an old service. That is the case if it
- * takes over a port or files, or if both share a volume that must move. A database that an earlier deployment renamed
- * also still waits for its predecessor's files.
- */
-function createSuccessorCheck(view: ReadView, existing: readonly Service[], movers: Movers) {
-  const databases = new Set(existing.filter((service) => runsDatabase(view, service)).map(nameOf))
-  return ({ name, spec }: DesiredService, old: Service): boolean => {
-    const before = existing.find((service) => nameOf(service) === name)?.spec
-    if (movers.get(name)?.includes(nameOf(old))) return true
-    if (databases.has(name) && databases.has(nameOf(old)) && sharesData(old.spec, spec)) return true
-    return [sharesPort, sharesData].some((shares) => shares(old.spec, spec) && !shares(old.spec, before))
-  }
-}
-
 function remove(draft: Draft, service: Service): void {
   const Name = nameOf(service)
   naming(`service ${Name}`, () => dropService(draft.writer, service))
   draft.changes.push({ Action: 'remove', Kind: 'service', Name, Effect: 'stops its tasks; its volumes stay' })
 }
 
-type Needs = ReadonlyMap<string, readonly ReleaseDependency[]>
-
-/**
- * Returns each service's dependencies: the declared ones, and any service whose port it takes over.
- * @throws invalid-argument `compose-file`
- */
-function listNeeds(all: readonly DesiredService[], existing: readonly Service[]): Needs {
-  const declared = listDeclaredNeeds(all)
-  const givesUpPort = (service: Service, taker: ServiceSpec): boolean =>
-    sharesPort(service.spec, taker) &&
-    all.some(({ name, spec }) => name === nameOf(service) && !sharesPort(spec, taker))
-  return new Map(
-    all.map(({ name, spec }) => {
-      const own = declared.get(name) ?? []
-      const unknown = own.find(({ service }) => !declared.has(service))
-      if (unknown)
-        throw invalidArgument('compose-file', `service ${name} depends on undefined service ${unknown.service}`)
-      const holders = existing.filter((service) => givesUpPort(service, spec)).map(nameOf)
-      // Two services that swap ports should fail with a port conflict, not with a dependency cycle.
-      const isSwap = (holder: string): boolean =>
-        all.some(
-          (other) =>
-            other.name === holder &&
-            existing.some((each) => nameOf(each) === name && sharesPort(each.spec, other.spec)),
-        )
-      return [name, [...own, ...holders.filter((holder) => !isSwap(holder)).map(after)]]
-    }),
-  )
-}
-
-/** Sorts the services in dependency order, with migrations as early as possible. */
-function sortServices(all: readonly DesiredService[], needs: Needs): readonly DesiredService[] {
-  const migrations = all.filter((each) => runsOnce(each.spec) && isAwaited(each, all))
-  const names = sortByNeeds(
-    [...migrations, ...all].map(({ name }) => name),
-    (name) => needs.get(name) ?? [],
-  )
-  return names.flatMap((name) => all.find((each) => each.name === name) ?? [])
-}
-
+/** Writes each service to the draft, which validates and authorises it. */
 function tryAll(
   draft: Draft,
   all: readonly DesiredService[],
@@ -235,10 +169,8 @@ function tryAll(
     const spec = withFiles(withImages(entry.spec, builds), files)
     // In a rollback, the entry still has `lacksMemory` from the earlier release.
     const sent = planSlotVolumes(draft, { ...entry, spec, lacksMemory: undefined })
-    return checkMemory(
-      draft,
-      naming(`service ${entry.name}`, () => tryOne(draft, sent, images)),
-    )
+    const outcome = naming(`service ${entry.name}`, () => tryOne(draft, sent, images))
+    return checkMemory(draft, outcome)
   })
 }
 
@@ -277,8 +209,15 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
   }
   for (const text of warnings) draft.report({ kind: 'service-warning', text })
   draft.report(...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
+  return toOutcome(draft, entry, current, service)
+}
+
+/** Compares a service before and after its write to the draft. */
+function toOutcome(draft: Draft, entry: DesiredService, current: Service | undefined, service: Service): Outcome {
+  const { view, stack } = draft.writer
   const Kind = runsOnce(entry.spec) ? 'job' : 'service'
-  const about = { Action: Kind === 'job' ? 'run' : current ? 'update' : 'create', Kind, Name: entry.name } as const
+  const serviceAction = current === undefined ? 'create' : 'update'
+  const about = { Action: Kind === 'job' ? 'run' : serviceAction, Kind, Name: entry.name } as const
   if (current?.spec === undefined) {
     const startsTasks = !isScheduled(service)
     return { entry, current, differs: true, replacesTasks: startsTasks, startsTasks, change: about }
@@ -287,79 +226,53 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
     isPlaceholder(field.After ?? '') ? { ...field, After: '(a new build)' } : field,
   )
   if (entry.wasDatabase) draft.report(...listIgnoredPasswords(entry.name, Fields))
-  const { Effect, ...effects } = describeEffect(view, current, service)
+  const { Effect, ...impact } = findImpact(view, current, service)
   const hasNewLogin = containerOf(current.spec)?.registryAuth !== containerOf(entry.spec)?.registryAuth
   const isSame = isSameService(current.spec, entry.spec)
-  const isShown = Kind === 'job' || effects.startsTasks || (!isSame && Fields.length > 0)
+  const isShown = Kind === 'job' || impact.startsTasks || (!isSame && Fields.length > 0)
   const change = isShown ? { ...about, Effect, Fields } : undefined
-  return { entry, current, differs: !isSame || hasNewLogin || effects.startsTasks, ...effects, change }
+  return { entry, current, differs: !isSame || hasNewLogin || impact.startsTasks, ...impact, change }
 }
-
-/** The official images read these variables only when they create the database. */
-const FIRST_PASSWORD = /^environment\.((?:POSTGRES|MYSQL|MARIADB|MONGO_INITDB)_(?:ROOT_)?PASSWORD)$/
-
-const listIgnoredPasswords = (name: string, fields: readonly { readonly Field: string }[]): readonly ReleaseEffect[] =>
-  fields
-    .flatMap(({ Field }) => FIRST_PASSWORD.exec(Field)?.[1] ?? [])
-    .map((variable) => ({ kind: 'ignored-password', service: name, variable }))
 
 const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }
 
-function describeEffect(view: ReadView, current: Service, next: Service) {
-  const effect = (Effect: string, replacesTasks: boolean, startsTasks = replacesTasks) => ({
-    Effect,
-    replacesTasks,
-    startsTasks,
-  })
+/** What the change of a service does to its tasks. */
+interface TaskImpact extends Pick<Outcome, 'replacesTasks' | 'startsTasks'> {
+  /** As the plan shows it. */
+  readonly Effect: string
+}
+
+const replacing = (Effect: string): TaskImpact => ({ Effect, replacesTasks: true, startsTasks: true })
+const starting = (Effect: string): TaskImpact => ({ Effect, replacesTasks: false, startsTasks: true })
+const keeping = (Effect: string): TaskImpact => ({ Effect, replacesTasks: false, startsTasks: false })
+
+function findImpact(view: ReadView, current: Service, next: Service): TaskImpact {
   const before = current.spec?.task
   const desired = next.spec?.task
-  const isOther =
-    !isSameTask(before && { ...before, placement: desired?.placement }, desired) ||
-    !isSameEndpoint(current.spec?.endpoint, next.spec?.endpoint)
-  if (next.spec && becomesJob(current.spec, next.spec)) return effect('replaces the service by a job', true)
-  if (runsOnce(next.spec)) return effect('runs the job again', isOther)
-  if (isScheduled(next)) return effect('applies from its next run', false)
-  if (next.setup?.isDone === true) return effect('it is done, and does not run again', false)
-  if (isSetup(current) && !isSetup(next)) return effect('runs as a server', true)
+  // A new placement alone replaces only the tasks that it excludes.
+  const beforeWithNewPlacement = before && { ...before, placement: desired?.placement }
+  const needsNewTasks =
+    !isSameTask(beforeWithNewPlacement, desired) || !isSameEndpoint(current.spec?.endpoint, next.spec?.endpoint)
+
+  if (next.spec && becomesJob(current.spec, next.spec)) return replacing('replaces the service by a job')
+  if (runsOnce(next.spec)) return needsNewTasks ? replacing('runs the job again') : keeping('runs the job again')
+  if (isScheduled(next)) return keeping('applies from its next run')
+  if (next.setup?.isDone === true) return keeping('it is done, and does not run again')
+  if (isSetup(current) && !isSetup(next)) return replacing('runs as a server')
+
+  // A first route puts the tasks on the ingress network, unless a published port has already done that.
   const isInMesh = next.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.INGRESS) === true
   const joinsIngress = hasRoutes(next, view) && current.endpoint?.routed !== true && !isInMesh
-  if (isOther || joinsIngress) return effect('replaces its tasks', true)
-  if (isPaused(current) || observe(view, current).outdated > 0) return effect('continues its unfinished update', true)
-  if (!isSameTask(before, desired)) return effect('moves the tasks that no longer fit their nodes', false, true)
-  const [from = 0, to = 0] = [current, next].map((each) => each.scaling?.replicas ?? replicasOf(each.spec))
-  return from === to ? effect('its tasks keep running', false) : effect('adds or removes tasks', false, to > from)
+  if (needsNewTasks || joinsIngress) return replacing('replaces its tasks')
+  if (isPaused(current) || observe(view, current).outdated > 0) return replacing('continues its unfinished update')
+  if (!isSameTask(before, desired)) return starting('moves the tasks that no longer fit their nodes')
+
+  const addedReplicas = countReplicas(next) - countReplicas(current)
+  if (addedReplicas === 0) return keeping('its tasks keep running')
+  return addedReplicas > 0 ? starting('adds or removes tasks') : keeping('adds or removes tasks')
 }
 
-/**
- * Warns about tasks that cannot be placed. This is not an error, because a node may join or get its label while the
- * release runs.
- */
-function checkPlacement(view: ReadView, { name, spec }: DesiredService): readonly ReleaseEffect[] {
-  const nodes = [...view.list('node')].filter((node) => belongsOn(spec.task, node))
-  if (nodes.length === 0) return [{ kind: 'no-suitable-node', service: name }]
-  const paused =
-    spec.mode?.mode?.$case === 'global'
-      ? nodes.filter((node) => node.spec?.availability === NodeAvailability.PAUSE)
-      : []
-  return paused.map((node) => ({ kind: 'paused-node', service: name, node: node.description?.hostname ?? node.id }))
-}
-
-/** Returns an effect for each local volume whose driver options change. */
-function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec): readonly ReleaseEffect[] {
-  const optionsOf = (of: ServiceSpec | undefined) =>
-    new Map(
-      (containerOf(of)?.mounts ?? [])
-        .filter(
-          ({ type, source, volume }) =>
-            type === MountType.VOLUME && source !== '' && (volume?.driverName || 'local') === 'local',
-        )
-        .map(({ source, volume }) => [source, { ...volume?.driverOptions }]),
-    )
-  const old = optionsOf(before)
-  return [...optionsOf(spec)]
-    .filter(([name, options]) => old.has(name) && !isDeepStrictEqual(old.get(name), options))
-    .map(([volume]) => ({ kind: 'kept-driver-options', volume }))
-}
+const countReplicas = ({ scaling, spec }: Service): number => scaling?.replicas ?? replicasOf(spec) ?? 0
 
 /** Returns the services that get a step. Also removes the temporary `pre_start` jobs from the draft. */
 function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: readonly Outcome[]): readonly Outcome[] {
@@ -369,7 +282,7 @@ function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: reado
   // Rollbacks run no jobs, so the last deployment determines which migrations the data should have.
   const deployed = listReleases(view, stack).find((release) => isDeployment(view, release))
   const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume, deployed?.number))
-  const runs = ({ entry, current, change }: Outcome): boolean => {
+  const mustRun = ({ entry, current, change }: Outcome): boolean => {
     if (draft.isRollback || draft.untouched.has(entry.name)) return false
     // The other stack's data may have an older schema.
     if (dataFrom !== '') return true
@@ -381,10 +294,11 @@ function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: reado
     if (entry.preStartOf !== '')
       return outcomes.some((each) => each.entry.name === entry.preStartOf && each.replacesTasks)
     if (isNewCode || current === undefined || !isAwaited(entry, all)) return true
+    // Without new code, a migration runs only if its last run has not completed, or if it has changed itself.
     const { ready, desired } = observe(view, current)
     return ready < desired || (change?.Fields ?? []).length > 0
   }
-  const written = outcomes.filter((each) => (runsOnce(each.entry.spec) ? runs(each) : each.differs))
+  const written = outcomes.filter((each) => (runsOnce(each.entry.spec) ? mustRun(each) : each.differs))
   for (const { entry, current } of outcomes) {
     const temporary = entry.preStartOf === '' ? undefined : findService(view, stack, entry.name)
     if (temporary) view.remove('service', temporary.id)
@@ -392,12 +306,6 @@ function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: reado
       warnOfFailures(draft, current)
   }
   return written
-}
-
-function warnOfFailures(draft: Draft, service: Service): void {
-  const { ready, desired } = observe(draft.writer.view, service)
-  if (ready < desired && service.jobStatus === undefined)
-    draft.report({ kind: 'failing-service', service: nameOf(service), ready, desired })
 }
 
 const toWrite = ({ entry: { name }, current, startsTasks }: Outcome) => ({

@@ -51,7 +51,8 @@ function takeFromServices(draft: Draft, desired: readonly ReleaseService[]): voi
     const owner = ownerOf(spec?.annotations?.labels)
     const hasName = desired.some(({ name }) => name === Name)
     const lost = new Set(spec?.endpoint?.ports.filter(isClaimed).map(({ publishedPort }) => publishedPort))
-    if (owner === stack || !(hasName || lost.size > 0) || !isDelegated(view, owner)) continue
+    const isInTheWay = hasName || lost.size > 0
+    if (owner === stack || !isInTheWay || !isDelegated(view, owner)) continue
     if (hasName) draft.report({ kind: 'taken-service-name', stack, owner, service: Name })
     else draft.report({ kind: 'taken-port', stack, owner, service: Name, ports: [...lost] })
     const what = hasName ? 'name' : `port ${[...lost].join(', ')}`

@@ -1,0 +1,60 @@
+/** Finds the settings of a service that will not work as its file suggests. */
+import { isDeepStrictEqual } from 'node:util'
+import { MountType, NodeAvailability } from '../../../../../proto/gen/objects.ts'
+import type { Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../../shared/access/index.ts'
+import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
+import { belongsOn } from '../../../placement/index.ts'
+import { containerOf } from '../../../service-state.ts'
+import type { ReadView } from '../../../store/index.ts'
+import type { Draft } from './draft.ts'
+import { observe } from '../model/observe.ts'
+import type { DesiredService } from './service-order.ts'
+
+/** The official images read these variables only when they create the database. */
+const FIRST_PASSWORD = /^environment\.((?:POSTGRES|MYSQL|MARIADB|MONGO_INITDB)_(?:ROOT_)?PASSWORD)$/
+
+export const listIgnoredPasswords = (
+  name: string,
+  fields: readonly { readonly Field: string }[],
+): readonly ReleaseEffect[] =>
+  fields
+    .flatMap(({ Field }) => FIRST_PASSWORD.exec(Field)?.[1] ?? [])
+    .map((variable) => ({ kind: 'ignored-password', service: name, variable }))
+
+/**
+ * Warns about tasks that cannot be placed. This is not an error, because a node may join or get its label while the
+ * release runs.
+ */
+export function checkPlacement(view: ReadView, { name, spec }: DesiredService): readonly ReleaseEffect[] {
+  const nodes = [...view.list('node')].filter((node) => belongsOn(spec.task, node))
+  if (nodes.length === 0) return [{ kind: 'no-suitable-node', service: name }]
+  const paused =
+    spec.mode?.mode?.$case === 'global'
+      ? nodes.filter((node) => node.spec?.availability === NodeAvailability.PAUSE)
+      : []
+  return paused.map((node) => ({ kind: 'paused-node', service: name, node: node.description?.hostname ?? node.id }))
+}
+
+/** Returns an effect for each local volume whose driver options change. */
+export function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec): readonly ReleaseEffect[] {
+  const oldOptions = readDriverOptions(before)
+  return [...readDriverOptions(spec)]
+    .filter(([volume, options]) => oldOptions.has(volume) && !isDeepStrictEqual(oldOptions.get(volume), options))
+    .map(([volume]) => ({ kind: 'kept-driver-options', volume }))
+}
+
+/** Returns the options of the service's local volumes, by the names of the volumes. */
+function readDriverOptions(spec: ServiceSpec | undefined): ReadonlyMap<string, object> {
+  const mounts = containerOf(spec)?.mounts ?? []
+  const named = mounts.filter(({ type, source }) => type === MountType.VOLUME && source !== '')
+  const local = named.filter(({ volume }) => (volume?.driverName || 'local') === 'local')
+  return new Map(local.map(({ source, volume }) => [source, { ...volume?.driverOptions }]))
+}
+
+/** Reports an unchanged service that lacks tasks, because the release will complete without repairing it. */
+export function warnOfFailures(draft: Draft, service: Service): void {
+  const { ready, desired } = observe(draft.writer.view, service)
+  if (ready < desired && service.jobStatus === undefined)
+    draft.report({ kind: 'failing-service', service: nameOf(service), ready, desired })
+}

@@ -1,0 +1,65 @@
+/** Checks the size, names and labels of a requested stack. The control API checks each object later. */
+import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
+import { checkSpecSize, nameOf } from '../../../../shared/access/index.ts'
+import { MAX_RELEASE_SERVICES } from '../../../../shared/api-types/releases.ts'
+import { invalidArgument, naming } from '../../../../shared/base/errors.ts'
+import { STACK_LABEL } from '../../../../shared/base/stack-labels.ts'
+import { stackOfSpec } from '../model/records.ts'
+import { actorOf, type Writer } from '../model/writes.ts'
+
+/** These limits bound the time for which planning blocks the leader. */
+const MAX_FILES = 500
+const MAX_DEPENDENCIES = 2_000
+
+interface Origin {
+  /** False if the leader has built the stack from stored specs. */
+  readonly isFromClient: boolean
+}
+
+const badRelease = (message: string): Error => invalidArgument('bad-release', message)
+
+/** @throws invalid-argument `bad-release`; the errors of `checkSpecSize` */
+export function validateStack(writer: Writer, desired: DesiredStack, origin: Origin): void {
+  checkCounts(desired, origin)
+  if (origin.isFromClient) checkSpecSizes(writer, desired)
+  checkServiceNames(desired)
+  checkStackLabels(writer.stack, desired)
+}
+
+function checkCounts(desired: DesiredStack, { isFromClient }: Origin): void {
+  const { services, networks, secrets, configs } = desired
+  if (services.length > MAX_RELEASE_SERVICES) throw badRelease(`a release may have ${MAX_RELEASE_SERVICES} services`)
+
+  const { externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs } = desired
+  const references = [externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs].flat()
+  // A rollback names a file once for each service that uses it, so its references do not count.
+  const objectCount = networks.length + secrets.length + configs.length + (isFromClient ? references.length : 0)
+  if (objectCount > MAX_FILES) throw badRelease(`a release may have ${MAX_FILES} networks, secrets and configs`)
+
+  const dependencies = services.flatMap(({ dependsOn }) => dependsOn)
+  if (dependencies.length > MAX_DEPENDENCIES)
+    throw badRelease(`the services of a release may have ${MAX_DEPENDENCIES} dependencies in all`)
+}
+
+function checkSpecSizes(writer: Writer, { services }: DesiredStack): void {
+  const { user } = actorOf(writer)
+  if (user === undefined) return
+  const deployer = { user, facts: writer.view, images: [] }
+  for (const { name, spec } of services) {
+    if (spec !== undefined) naming(`service ${name}`, () => checkSpecSize(deployer, spec))
+  }
+}
+
+function checkServiceNames({ services }: DesiredStack): void {
+  const names = services.map(({ spec }) => nameOf({ spec }))
+  const repeated = names.find((name, index) => names.indexOf(name) !== index)
+  if (repeated !== undefined) throw badRelease(`the release has two services with the name ${repeated}`)
+}
+
+function checkStackLabels(stack: string, { services, networks, secrets, configs }: DesiredStack): void {
+  const specsByKind = { service: services.map(({ spec }) => spec), network: networks, secret: secrets, config: configs }
+  for (const [kind, specs] of Object.entries(specsByKind)) {
+    const foreign = specs.find((spec) => stackOfSpec(spec) !== stack)
+    if (foreign) throw badRelease(`${kind} ${nameOf({ spec: foreign })} must have the label ${STACK_LABEL}=${stack}`)
+  }
+}
