@@ -1,12 +1,25 @@
 /** Formats plans and releases. Other users and containers have written their texts, so each line is made harmless. */
 import { describeStep, formatSubject, formatUser, summarizeChanges } from '../../shared/api-types/release-texts.ts'
-import type { Release, ReleaseChange, ReleaseFieldChange, ReleaseStep } from '../../shared/api-types/releases.ts'
+import type {
+  Release,
+  ReleaseChange,
+  ReleaseQuestion,
+  ReleaseFieldChange,
+  ReleaseStep,
+} from '../../shared/api-types/releases.ts'
 import { formatLocalTime } from './history.ts'
 import type { Fields } from './listing.ts'
 import { NO_PAINT, type Paint } from './style.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
+import { groupByRisk } from '../../shared/risks/group.ts'
 
 export const toLines = (lines: readonly string[]): string => lines.map((line) => `${toPlainText(line)}\n`).join('')
+
+/** Returns a heading for each risk, followed by a list of what would happen. */
+export function formatQuestions(questions: readonly ReleaseQuestion[]): string {
+  const lines = groupByRisk(questions).flatMap(({ title, texts }) => [`${title}:`, ...texts.map((text) => `- ${text}`)])
+  return toLines(lines)
+}
 
 const SIGNS = { create: '+', update: '~', remove: '-', run: '>' }
 const COLOURS = { create: 'green', update: 'yellow', remove: 'red', run: 'cyan' } as const

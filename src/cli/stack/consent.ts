@@ -9,7 +9,7 @@ import {
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
-import { formatChanges, toLines } from '../output/releases.ts'
+import { formatChanges, formatQuestions } from '../output/releases.ts'
 import { quoted } from '../transport.ts'
 import { readConsents } from './options.ts'
 
@@ -23,7 +23,7 @@ export async function askForConsent(cli: Cli, plan: ReleasePlan, options: Option
   const { Token: token = '', Questions } = plan
   const replacesData = options['data'] === true
   if (token !== '' && Questions.some(({ ID }) => ID === FIRST_DEPLOYMENT)) cli.stderr.write(formatChanges(plan.Changes))
-  if (token !== '') cli.stderr.write(toLines(Questions.map(({ Text }) => Text)))
+  if (token !== '') cli.stderr.write(formatQuestions(Questions))
 
   const tokens = token === '' ? given.filter(isConsentToken) : [token]
   const consents = [...given.filter(isStandingConsent), ...tokens]

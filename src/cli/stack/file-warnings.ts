@@ -4,6 +4,7 @@ import { relative, sep } from 'node:path'
 import { runProgram } from '../../shared/base/program.ts'
 import { PRIVATE_NAMES } from '../../shared/compose/builds.ts'
 import type { Upload } from '../../shared/compose/release.ts'
+import { assessEffects, type ReleaseEffect } from '../../shared/risks/index.ts'
 import type { Visitor } from '../../stacks/file-trees/local.ts'
 import { toLocalPath } from './directory.ts'
 
@@ -12,7 +13,6 @@ const ENV_FILE = /(?:[/\\]\.env(?:rc|[._-][^/\\]*)|\.env)$/
 /** Git ignores them as a whole, and their env files are not the user's. */
 const DEPENDENCIES = /(?:^|\/)(?:node_modules|vendor|\.?venv)\//
 const GIT_TIMEOUT_MS = 5_000
-const MAX_NAMES = 3
 
 export class FileWarnings {
   readonly #upload: Upload
@@ -29,21 +29,15 @@ export class FileWarnings {
   }
 
   async list(): Promise<readonly string[]> {
-    const warnings: string[] = []
+    const effects: ReleaseEffect[] = []
     const ignored = await this.#listIgnored()
     if (ignored.length > 0) {
-      const them = ignored.length > 1 ? 'them' : 'it'
       const directory = relative('.', toLocalPath(this.#upload.path))
       const ignoreFile = directory === '' ? '.dockerignore' : `${directory}/.dockerignore`
-      warnings.push(
-        `git ignores ${formatNames(ignored)}, but the Dockerfile can copy ${them} into the image; add ${them} to ${ignoreFile}`,
-      )
+      effects.push({ kind: 'env-files-in-build', files: ignored, ignoreFile })
     }
-    if (this.#pointers.length > 0)
-      warnings.push(
-        `Git LFS has not fetched ${formatNames(this.#pointers)}, so only pointers are deployed; run "git lfs pull"`,
-      )
-    return warnings
+    if (this.#pointers.length > 0) effects.push({ kind: 'lfs-pointers', files: this.#pointers })
+    return assessEffects(effects).warnings
   }
 
   /** Leaves out the files that the Dockerfile names, and those that the Compose file's warnings already have. */
@@ -62,9 +56,4 @@ export class FileWarnings {
     )
     return result?.stdout.split('\0').filter(Boolean) ?? []
   }
-}
-
-function formatNames(names: readonly string[]): string {
-  const shown = names.slice(0, MAX_NAMES).join(', ')
-  return names.length > MAX_NAMES ? `${shown} and ${names.length - MAX_NAMES} more` : shown
 }

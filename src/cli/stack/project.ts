@@ -11,6 +11,7 @@ import { toRelease, withContexts, type ProjectRelease } from '../../shared/compo
 import { toRunningStack } from '../../shared/compose/running.ts'
 import { toDelegation } from '../../shared/compose/stored-values.ts'
 import { toApplication } from '../../shared/compose/variables/settings.ts'
+import { assessEffects } from '../../shared/risks/index.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { toLines } from '../output/releases.ts'
@@ -145,8 +146,8 @@ async function warnOfVariables(cli: Cli, source: string, stack: string, own: obj
   const names = Object.keys(ofSource?.Variables ?? {})
   const missing = names.filter((name) => !Object.hasOwn(own, name))
   if (missing.length === 0) return
-  const advice = `a copied database keeps its password, so set that with "essaim stack env set ${stack} NAME=value"`
-  cli.stderr.write(toLines([`${stack} does not get these variables of ${source}: ${missing.join(', ')}; ${advice}`]))
+  const { warnings } = assessEffects([{ kind: 'uncopied-variables', stack, source, names: missing }])
+  cli.stderr.write(toLines(warnings))
 }
 
 function findLogins({ configDir }: Cli, services: ReleaseRequest['Services']): Readonly<Record<string, string>> {

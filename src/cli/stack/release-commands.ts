@@ -8,6 +8,7 @@ import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { renderListing } from '../output/listing.ts'
 import {
   formatChanges,
+  formatQuestions,
   formatRelease,
   HISTORY_COLUMNS,
   HISTORY_FIELDS,
@@ -247,7 +248,7 @@ async function makePlan(cli: Cli, stack: string, body: Request): Promise<Release
 export async function showPlan(cli: Cli, stack: string, request: Request): Promise<ReleasePlan> {
   const plan = await makePlan(cli, stack, request)
   cli.stdout.write(formatChanges(plan.Changes) || 'Nothing would change.\n')
-  cli.stderr.write(toLines(plan.Questions.map(({ Text }) => Text)))
+  cli.stderr.write(formatQuestions(plan.Questions))
   if (plan.Token) cli.stderr.write(`This needs --confirm ${plan.Token}\n`)
   const problem = describeInvalidConsent(request.Confirmed ?? [])
   if (problem !== undefined) throw invalidArgument('bad-consent', problem)

@@ -4,6 +4,7 @@ import type { UntrackedChoice } from '../api-types/seeds.ts'
 import type { ComposeFile } from './load.ts'
 import type { RunningService } from './running.ts'
 import type { ComposeService } from './schema.ts'
+import type { ReleaseEffect } from '../risks/index.ts'
 
 /** A directory with files for which the user has not chosen yet. */
 export interface UntrackedFiles {
@@ -48,10 +49,6 @@ export interface Conversion {
   readonly notePath: (text: string, path: string) => void
   /** Records a check that only the nodes can perform. */
   readonly check: (place: string, kind: DataCheck['Kind'], name: string) => void
-  /**
-   * Records that the release needs consent, because a key takes data or files away from a running service.
-   *
-   * @param change what would happen, to follow "the running service would"
-   */
-  readonly ask: (service: string, key: string, change: string) => void
+  /** Records an effect on the running stack that only the client can see. The table of risks decides about it. */
+  readonly report: (effect: ReleaseEffect) => void
 }

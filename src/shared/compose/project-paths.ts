@@ -76,10 +76,9 @@ export class ProjectPaths {
       )
       return { volumes: [{ ...mount.entry, source: bind }] }
     }
-    if (bind !== undefined)
-      conversion.ask(service, 'volumes', `get ${source} from the project, instead of ${bind} of the node`)
+    if (bind !== undefined) conversion.report({ kind: 'replaced-host-path', service, source, hostPath: bind })
     if (current?.Type === 'volume' && current.Source === this.#volumes.toVolume(mount).volume)
-      conversion.ask(service, 'volumes', `get the files in ${source}, instead of the volume ${current.Source}`)
+      conversion.report({ kind: 'replaced-volume', service, source, volume: current.Source })
     if (conversion.keepsMissingFiles && current?.Type === 'image' && found === undefined)
       return ship(mount, current.ImageOptions?.Subpath ? 'file' : 'directory')
     return decideShipped(conversion, mount)

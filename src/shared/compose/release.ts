@@ -43,6 +43,7 @@ import { given, type Tree } from './values.ts'
 import { EnvFiles } from './variables/env-files.ts'
 import { recordVariables, type RecordedVariables } from './variables/record.ts'
 import { checkVolumes } from './volume-checks.ts'
+import { assessEffects, toApiQuestion } from '../risks/index.ts'
 
 export type { Upload }
 
@@ -182,12 +183,12 @@ function createConversion(
     warn: (place, text) => void warnings.add(sentence(place, text)),
     notePath: (text, path) => void paths.set(text, new Set(paths.get(text)).add(path)),
     check: (place, Kind, Name) => void checks.set(Name, { Kind, Name, Place: `${locate(file, place)}: ${place}` }),
-    ask(service, key, change) {
-      const ID = `${service}.${key}`
+    report(effect) {
+      const assessment = assessEffects([effect])
+      for (const warning of assessment.warnings) warnings.add(warning)
       if (input.isPreview === true) return
-      // Without the file's path, which differs between machines, and would change the token.
-      const Text = `services.${ID}: the running service would ${change}`
-      if (!questions.some((each) => each.Text === Text)) questions.push({ ID, Text })
+      const unasked = assessment.questions.filter(({ Text }) => questions.every((each) => each.Text !== Text))
+      questions.push(...unasked.map(toApiQuestion))
     },
   }
 }

@@ -9,6 +9,7 @@ import {
   type RollbackRequest,
 } from '../../../../src/shared/api-types/releases.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../../src/shared/releases/choices.ts'
+import { groupByRisk } from '../../../../src/shared/risks/group.ts'
 import { api, ApiError } from '../../api.ts'
 import { href, navigate } from '../../app/router.ts'
 import type { Live } from '../../data/live.ts'
@@ -101,11 +102,16 @@ export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: 
       <Loaded live={live}>{(data) => <Plan {...data} />}</Loaded>
       {token !== '' && (
         <>
-          <Notice tone="warning">
-            {questions.map(({ Text }) => (
-              <p>{formatSentence(Text)}</p>
-            ))}
-          </Notice>
+          {groupByRisk(questions).map(({ title, texts }) => (
+            <Notice tone="warning">
+              <p>
+                <strong>{title}</strong>
+              </p>
+              {texts.map((text) => (
+                <p>{formatSentence(text)}</p>
+              ))}
+            </Notice>
+          ))}
           <label class="row deploy-prune">
             <input
               type="checkbox"

@@ -5,6 +5,13 @@ import { defineEffect } from '../definition.ts'
 const describeKeptVersions = (volume: string): string =>
   `their versions are kept in ${SEED_DIRECTORY} of the volume ${volume}`
 
+const MAX_NAMED_FILES = 3
+
+function formatFirstFiles(files: readonly string[]): string {
+  const named = files.slice(0, MAX_NAMED_FILES).join(', ')
+  return files.length > MAX_NAMED_FILES ? `${named} and ${files.length - MAX_NAMED_FILES} more` : named
+}
+
 export const PROJECT_FILE_EFFECTS = {
   'changed-files': defineEffect<{ volume: string; directory: string; files: string; isCertain: boolean }>({
     risk: 'data-loss',
@@ -43,5 +50,39 @@ export const PROJECT_FILE_EFFECTS = {
     risk: 'side-effect',
     describe: ({ service, directory }) =>
       `each start of ${service} brings the earlier files of ${directory} back; --prune removes it`,
+  }),
+
+  /** `service` is the key in the Compose file. The text omits that file's path, which differs between machines. */
+  'replaced-host-path': defineEffect<{ service: string; source: string; hostPath: string }>({
+    risk: 'wrong-files',
+    when: "the project's files take the place of a path on the node",
+    id: ({ service }) => `${service}.volumes`,
+    describe: ({ service, source, hostPath }) =>
+      `services.${service}.volumes: the running service would get ${source} from the project, ` +
+      `instead of ${hostPath} of the node`,
+  }),
+
+  'replaced-volume': defineEffect<{ service: string; source: string; volume: string }>({
+    risk: 'wrong-files',
+    when: "the project's files take the place of a volume",
+    id: ({ service }) => `${service}.volumes`,
+    describe: ({ service, source, volume }) =>
+      `services.${service}.volumes: the running service would get the files in ${source}, ` +
+      `instead of the volume ${volume}`,
+  }),
+
+  'env-files-in-build': defineEffect<{ files: readonly string[]; ignoreFile: string }>({
+    risk: 'side-effect',
+    describe: ({ files, ignoreFile }) => {
+      const them = files.length > 1 ? 'them' : 'it'
+      const problem = `git ignores ${formatFirstFiles(files)}, but the Dockerfile can copy ${them} into the image`
+      return `${problem}; add ${them} to ${ignoreFile}`
+    },
+  }),
+
+  'lfs-pointers': defineEffect<{ files: readonly string[] }>({
+    risk: 'side-effect',
+    describe: ({ files }) =>
+      `Git LFS has not fetched ${formatFirstFiles(files)}, so only pointers are deployed; run "git lfs pull"`,
   }),
 }

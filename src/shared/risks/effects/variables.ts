@@ -136,4 +136,11 @@ export const VARIABLE_EFFECTS = {
       'but the next deployment brings the newer ones back; ' +
       `"essaim stack rollback --old-variables ${stack} ${release}" undoes them permanently`,
   }),
+
+  'uncopied-variables': defineEffect<{ stack: string; source: string; names: readonly string[] }>({
+    risk: 'not-applied',
+    describe: ({ stack, source, names }) =>
+      `${stack} does not get these variables of ${source}: ${names.join(', ')}; ` +
+      `a copied database keeps its password, so set that with ${formatSetCommand(stack)}`,
+  }),
 }
