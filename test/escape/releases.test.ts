@@ -119,6 +119,14 @@ test("a deployer's stored choice sends none of the files that an admin's git ign
   await mallory.ok('DELETE /services/shop_files')
 })
 
+test("a deployer's image mount does not make an admin's client send a writable directory as a whole", async () => {
+  const Mounts = [{ Type: 'image', Source: 'demo:1', Target: '/data', ImageOptions: { Subpath: 'bin' } }]
+  await mallory.ok('POST /services/create', toSpec('files', { Mounts }))
+  const { stderr } = await users.try('local', 'cd site; essaim stack deploy shop')
+  assert.match(stderr, /has files that are not in git, such as key; add --untracked/)
+  await mallory.ok('DELETE /services/shop_files')
+})
+
 test('a plan tells a deployer nothing about the volumes and services of other stacks', async () => {
   const check = async (Name: string): Promise<string> =>
     (await plan(mallory, { Services: [], DataChecks: [{ Kind: 'volume', Name }] })).text.replace(Name, '')
@@ -167,6 +175,7 @@ test('a deployer cannot get the files of a foreign image as the seed of its volu
   await mallory.ok('POST /stacks/shop/plan', toRequest(withSeed({ Directory: './loot' })))
   for (const Seed of [{ Image: 'private:1' }, { CopyImage: 'private:1' }]) {
     assert.equal((await plan(mallory, toRequest(withSeed(Seed)))).status, 403)
+    assert.equal((await plan(boss, toRequest(withSeed(Seed)))).status, 403)
     assert.equal((await mallory.call('POST /services/create', withSeed(Seed))).status, 403)
   }
 })

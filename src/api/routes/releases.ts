@@ -91,10 +91,12 @@ export async function readSpecs(
     .filter((_content, index) => kept[index]?.State === 'complete')
     .flatMap(({ Specs }) => Specs)
   const used = new Set(completed.flatMap(listMountSources))
+  // Another user's build must not make this client send more of its files.
+  const ownContents = contents.filter((_content, index) => kept[index]?.User === selector.user)
   return {
     Specs: services.flatMap(({ spec }) => (spec ? { ...serviceSpecToJson(spec) } : [])),
     EarlierSpecs: contents.flatMap(({ Specs }) => Specs),
-    WholeContexts: listWholeContexts(contents),
+    WholeContexts: listWholeContexts(ownContents),
     ...(VariableUsage && { VariableUsage }),
     ...(Commit !== undefined && { Commit }),
     Volumes: names,

@@ -114,6 +114,13 @@ class BuildGraph {
     inputs.contexts.forEach(addContext)
 
     const isWhole = this.#needsWholeContext(name, inputs)
+    // Another tag of the base image may have ONBUILD instructions that copy any file.
+    if (isWhole && storedImages.length > 0 && inputs.pathsIn(MAIN_CONTEXT) !== undefined)
+      throw refuseStoredValue(
+        `services.${name}.build`,
+        'which of your files are sent',
+        'the variables in its base image',
+      )
     // ONBUILD may also name a context that the Dockerfile does not.
     if (isWhole) Object.keys(written).forEach(addContext)
     const select = (context: string): Pick<Upload, 'paths'> => {

@@ -25,6 +25,10 @@ const isSameSide = (a: ProjectDirectory, b: ProjectDirectory): boolean => isInHo
 export const contains = (outer: ProjectDirectory, inner: ProjectDirectory): boolean =>
   isSameSide(outer, inner) && isBelow(inner.path, outer.path)
 
+/** Returns whether one of the mounts can write to files of this mount. */
+const hasWriter = (mount: ProjectMount, mounts: readonly ProjectMount[]): boolean =>
+  mounts.some((other) => !other.isReadOnly && isSameSide(other, mount) && overlap(other.path, mount.path))
+
 /** Returns the path of the node that a mount stays, because the stack runs with it. */
 export function findRunningBind({ running }: Conversion, { path, current }: ProjectMount): string | undefined {
   const mounts = [...running.values()].flatMap((service) => service.mounts)
@@ -46,9 +50,23 @@ export class DirectoryVolumes {
     const isShipped = ({ current, isReadOnly }: ProjectMount): boolean =>
       current?.Type === 'image' && (isReadOnly || Boolean(current.ImageOptions?.Subpath))
     this.#mounts = all.filter(
-      (mount) => mayBeDirectory(mount) && !isShipped(mount) && findRunningBind(conversion, mount) === undefined,
+      (mount) =>
+        mayBeDirectory(mount) &&
+        !(isShipped(mount) && this.mayShip(mount)) &&
+        findRunningBind(conversion, mount) === undefined,
     )
     this.#volumes = new Map(all.map((mount) => [mount, this.#choose(mount)]))
+  }
+
+  /**
+   * Returns false for a directory that must not be shipped, whatever the running specs say. In a delegated stack, that
+   * is each directory that the file makes a volume. A shipped directory is sent with the files that git ignores, and a
+   * deployer may have written those specs to get them.
+   */
+  mayShip(mount: ProjectMount): boolean {
+    const isDelegated = this.#conversion.file.storedValues !== undefined
+    if (!isDelegated || mount.found?.kind !== 'directory') return true
+    return !hasWriter(mount, this.#all.filter(mayBeDirectory))
   }
 
   /** Returns undefined if the mount is no volume. */
@@ -94,9 +112,7 @@ export class DirectoryVolumes {
     if (!this.#mounts.includes(mount)) return isEmpty(found) || !mount.isReadOnly ? running : undefined
     // A writer that stays a bind mount has the files that this mount lacks. `findProblem` then names their place.
     const others = isEmpty(found) ? this.#all.filter(mayBeDirectory) : this.#mounts
-    const isShared = others.some(
-      (other) => !other.isReadOnly && isSameSide(other, mount) && overlap(other.path, mount.path),
-    )
+    const isShared = hasWriter(mount, others) || !this.mayShip(mount)
     if (!isShared && !isInHome(mount))
       // Files that are only read must not give way to a volume which somebody else has mounted under their name.
       return isEmpty(found) ? (running ?? (own && this.isMounted(own.volume) ? own : undefined)) : undefined

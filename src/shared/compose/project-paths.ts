@@ -68,7 +68,8 @@ export class ProjectPaths {
 
     const bind = findRunningBind(conversion, mount)
     // A colleague has deployed from another directory, or the user has replaced an absolute path.
-    const canTravel = found?.kind === 'file' || (found?.kind === 'directory' && mount.isReadOnly)
+    const isShippable = found?.kind === 'directory' && mount.isReadOnly && this.#volumes.mayShip(mount)
+    const canTravel = found?.kind === 'file' || isShippable
     if (bind !== undefined && (bind === mount.path || !canTravel)) {
       conversion.warn(
         mount.place,

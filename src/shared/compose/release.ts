@@ -222,8 +222,8 @@ function toSwarmProject(conversion: Conversion, prepared: readonly Prepared[], r
   return {
     ...project,
     services: new Map([...project.services, ...rewritten]),
-    secrets: selectFiles(conversion, 'secrets'),
-    configs: selectFiles(conversion, 'configs'),
+    secrets: selectSecrets(conversion),
+    configs: selectConfigs(conversion),
     networks: toClusterNetworks(conversion, running.networks),
     volumes: new Map([...newVolumes, ...project.volumes]),
   }
@@ -293,19 +293,31 @@ function checkCycles({ stack: namespace, refuse }: Conversion, { dependencies }:
 }
 
 /**
- * Returns the secrets or configs to create. As in Swarm, that includes those that no service uses, because another
- * stack may. But as in Compose, their content may be missing, and the secret of a build is only for the build.
+ * Returns the secrets that the enabled services use. Any other stays on the client, as in Compose. It may be meant for
+ * a build or for development, and the stack's deployers could mount it.
  */
-function selectFiles({ file, services }: Conversion, kind: 'secrets' | 'configs'): ReadonlyMap<string, ComposePayload> {
-  const ofTasks = [...services.values()].flatMap((service) => service[kind] ?? [])
-  const ofBuilds = kind === 'secrets' ? listBuildSecrets(file) : []
-  const isCreated = ([key, payload]: readonly [string, ComposePayload]): boolean => {
-    if (ofTasks.some(({ source }) => source === key)) return true
-    if (ofBuilds.some(({ source }) => source === key)) return false
-    return !lacksContent(file, payload)
+function selectSecrets({ file, services, warn }: Conversion): ReadonlyMap<string, ComposePayload> {
+  const ofBuilds = listBuildSecrets(file).map(({ source }) => source)
+  const mentioned = [...listUsedKeys(file.project.services, 'secrets'), ...ofBuilds]
+  for (const [key, secret] of file.project.secrets) {
+    if (mentioned.includes(key) || lacksContent(file, secret)) continue
+    warn(`secrets.${key}`, 'is not sent, because no service uses it; for another stack, use "essaim secret create"')
   }
-  return new Map([...file.project[kind]].filter(isCreated))
+  const used = listUsedKeys(services, 'secrets')
+  return new Map([...file.project.secrets].filter(([key]) => used.includes(key)))
 }
+
+/**
+ * Returns the configs to create. As in Swarm, that includes those that no service uses, because another stack may. But
+ * as in Compose, their content may be missing.
+ */
+function selectConfigs({ file, services }: Conversion): ReadonlyMap<string, ComposePayload> {
+  const used = listUsedKeys(services, 'configs')
+  return new Map([...file.project.configs].filter(([key, config]) => used.includes(key) || !lacksContent(file, config)))
+}
+
+const listUsedKeys = (services: Conversion['services'], kind: 'secrets' | 'configs'): readonly string[] =>
+  [...services.values()].flatMap((service) => service[kind] ?? []).flatMap(({ source }) => source ?? [])
 
 function lacksContent({ directory, environment }: ComposeFile, payload: ComposePayload): boolean {
   if (payload.file !== undefined) return directory.read(hostPath(payload.file, directory)) === undefined

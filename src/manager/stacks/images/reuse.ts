@@ -86,7 +86,10 @@ function findNewest(context: BuildContext, spec: BuildSpec): ImageBuild | undefi
     // A user's later builds start from the base images that its releases record. So another user's base images are
     // dropped: users must not obtain or choose each other's base images.
     const isOwnRelease = view.get('release', id)?.deployerId === deployerId
-    return { ...build, uploaderId, bases: isOwnRelease ? build.bases : {} }
+    if (isOwnRelease) return { ...build, uploaderId }
+    // Nor may the ONBUILD instructions of those images make this user's client send more files than it does now.
+    const sendsWholeContext = spec.part === undefined
+    return { ...build, uploaderId, bases: {}, ...(!sendsWholeContext && { hasTriggers: false }) }
   }
   return undefined
 }

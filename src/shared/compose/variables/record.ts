@@ -88,15 +88,20 @@ export function recordVariables(recording: Recording): RecordedVariables {
 }
 
 /**
- * Leaves out references that only a disabled service uses. Its build may be the base of another, and another may extend
- * it.
+ * Leaves out references that only an unused secret or a disabled service has. The build of such a service may be the
+ * base of another, and another may extend it.
  */
 function listUsedReferences({ file, envFiles, services }: Recording): readonly Reference[] {
   const used = new Set([...services.keys(), ...file.origins.flatMap(({ extended }) => extended?.name ?? [])])
-  return envFiles.references.filter(
-    ({ path: [kind, name, key] }) =>
-      kind !== 'services' || used.has(String(name)) || ['build', 'extends', 'profiles'].includes(String(key)),
-  )
+  const usedSecrets = new Set([...services.values()].flatMap(({ secrets = [] }) => secrets.map(({ source }) => source)))
+  const isOfUnusedSecret = ({ path: [kind, name, key] }: Reference): boolean =>
+    kind === 'secrets' && key === 'content' && !usedSecrets.has(String(name))
+  return envFiles.references
+    .filter((reference) => !isOfUnusedSecret(reference))
+    .filter(
+      ({ path: [kind, name, key] }) =>
+        kind !== 'services' || used.has(String(name)) || ['build', 'extends', 'profiles'].includes(String(key)),
+    )
 }
 
 function listImageNames(file: ComposeFile, references: readonly Reference[]): readonly string[] {

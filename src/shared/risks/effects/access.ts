@@ -29,12 +29,12 @@ export const ACCESS_EFFECTS = {
     },
   }),
 
-  socket: defineEffect<{ service: string }>({
+  socket: defineEffect<{ service: string; path: string }>({
     risk: 'exposure',
-    when: "a service that mounts `docker.sock` gets [Essaim's socket](../reference/compose.md#keys-for-a-single-machine)",
+    when: "a service that mounts `docker.sock`, or a directory such as `/run` or `/`, gets [Essaim's socket](../reference/compose.md#keys-for-a-single-machine)",
     id: ({ service }) => `socket:${service}`,
-    describe: ({ service }) =>
-      `${service} would get Essaim's socket in place of Docker's. That makes it root on the cluster, also with :ro`,
+    describe: ({ service, path }) =>
+      `${service} would get Essaim's socket through ${path}. That makes it root on the cluster, also with :ro`,
   }),
 
   'socket-of-one-node': defineEffect<{ service: string }>({

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { NodeAvailability } from '../../../../proto/gen/objects.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
-import { toDeployment } from './projects.ts'
+import { listQuestions, toApply, toDeployment } from './projects.ts'
 import { grant, Team } from './team.ts'
 
 const SOCKET = '/var/run/docker.sock'
@@ -87,4 +87,22 @@ test("a stack has either deployers or Docker's socket", async () => {
     )
   for (const path of [SOCKET, '/run/essaim.sock', '/var/run:ro'])
     await assert.rejects(grant(team.scene, { HostFolders: [path] }), { code: 'bad-user' })
+})
+
+test('the question covers every path that contains the socket, and comes only once', async () => {
+  const team = await Team.start()
+  const mounting = (path: string) => toDeployment(team, { services: { agent: { volumes: [`${path}:/host:ro`] } } })
+  const asks = async (path: string) => (await listQuestions(team, mounting(path))).includes('socket:shop_agent')
+  for (const path of ['/', '/run', '/var/run/', '/srv/../run', '/var/run/essaim.sock', '/run/essaim'])
+    assert.equal(await asks(path), true, path)
+  for (const path of ['/run/udev', '/var/log', '/var/runner']) assert.equal(await asks(path), false, path)
+  await team.scene.deploy(await team.scene.accept(mounting('/run'), 'socket:shop_agent'))
+  assert.equal(await asks('/'), false)
+})
+
+test('a variable that gives a service the socket causes the same question', async () => {
+  const team = await Team.start()
+  await team.scene.deploy(toDeployment(team, { services: { agent: { volumes: ['${DIR:-/srv}:/host:ro'] } } }))
+  await team.setVariables('admin', { DIR: '/run' })
+  assert.deepEqual(await listQuestions(team, await toApply(team)), ['socket:shop_agent'])
 })

@@ -23,7 +23,7 @@ function convert(project: object, stackVariables: Texts, { environment = {}, isD
     stackVariables,
     delegation: isDelegated ? { repositories: [] } : undefined,
   })
-  toRelease(file, { stack: 'shop', running: NOTHING_RUNS, isLocal: () => false })
+  toRelease(file, { stack: 'shop', running: { ...NOTHING_RUNS, wholeContexts: [] }, isLocal: () => false })
 }
 
 const web = (keys: object, more = {}) => ({ services: { web: { image: 'app', ...keys } }, ...more })
@@ -46,6 +46,8 @@ const ATTACKS: Readonly<Record<string, readonly [project: object, value: string]
   'a profile': [web({ profiles: ['${X-debug}'] }), ''],
   'how long backups are kept': [web({ deploy: { labels: ['${X:-a=b}'] } }), 'essaim.backup.keep=last=1'],
   'a base image': [built('BASE'), 'ann/private'],
+  'a tag of a base image that copies all files': [built('TAG'), 'onbuild'],
+  'an unused secret': [web({ secrets: ['${X:-a}'] }, { secrets: { a: { content: 'a' }, b: { file: KEY } } }), 'b'],
   'a copied file': [built('FILE'), '.env'],
 }
 

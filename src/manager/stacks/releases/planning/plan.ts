@@ -38,7 +38,7 @@ import { watchRoutes } from './routes.ts'
 import { planSeeds } from './seeds.ts'
 import { planServices, type ServicePlan } from './services.ts'
 import { planAdoptions } from './slot-volumes.ts'
-import { planSocket } from './socket.ts'
+import { askAboutSocket, planSocket } from './socket.ts'
 import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf } from '../model/records.ts'
 import { planRollback } from './rollback.ts'
 import { planTakeovers } from './takeovers.ts'
@@ -139,6 +139,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   planNetworks(draft, desired)
   const files = planFiles(draft, desired)
   planAdoptions(draft, desired)
+  if (draft.kind !== 'rollback') askAboutSocket(draft, desired)
 
   // After `planServices`, the view has the new services, and only `existing` has the old ones.
   const existing = listServices(view, stack)

@@ -6,7 +6,7 @@ import { MountType, NodeRole } from '../../../../../proto/gen/objects.ts'
 import type { Mount, Node, ReleaseService, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { isDelegated } from '../../../../shared/access/index.ts'
-import { ESSAIM_SOCKET, isDockerSocket } from '../../../../shared/base/engine-sockets.ts'
+import { containsEssaimSocket, ESSAIM_SOCKET, isDockerSocket } from '../../../../shared/base/engine-sockets.ts'
 import { belongsOn, takesTasks } from '../../../placement/index.ts'
 import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
@@ -18,14 +18,13 @@ import { toNodeConstraint, withConstraint, withContainer } from '../model/specs.
 import type { Writer } from '../model/writes.ts'
 
 /**
- * Returns the stack with the mounts and constraints that it needs for that. Asks before a service gets the socket.
+ * Returns the stack with the mounts and constraints that it needs for that.
  * @param homes the nodes of the stack's host directories
  */
 export function planSocket(draft: Draft, desired: DesiredStack, homes: readonly Node[]): DesiredStack {
   const users = desired.services.filter((entry) => getsSocket(draft.writer, entry))
   if (users.length === 0) return desired
   const newUsers = users.filter((entry) => !listRunningBinds(draft.writer, entry).includes(ESSAIM_SOCKET))
-  for (const { name } of newUsers) draft.report({ kind: 'socket', service: name })
   const isPlaced = desired.services.some(({ spec }) => hasPlacement(spec))
   const node = isPlaced ? undefined : chooseNode(draft, desired, homes)
   if (isPlaced) for (const { name } of newUsers) draft.report({ kind: 'socket-of-one-node', service: name })
@@ -34,6 +33,23 @@ export function planSocket(draft: Draft, desired: DesiredStack, homes: readonly 
     return { ...entry, spec: spec && node ? withConstraint(spec, toNodeConstraint(node)) : spec }
   })
   return { ...desired, services }
+}
+
+/** Asks before a service gets Essaim's socket, by whichever path. Call this before the services are planned. */
+export function askAboutSocket(draft: Draft, { services }: DesiredStack): void {
+  const { view, stack } = draft.writer
+  for (const { name, preStartOf, spec } of services) {
+    const path = findSocketPath(spec)
+    const running = findService(view, stack, preStartOf || name)?.spec
+    if (path !== undefined && findSocketPath(running) === undefined)
+      draft.report({ kind: 'socket', service: name, path })
+  }
+}
+
+/** A volume of the driver `local` can mount a host path too, as its device. */
+function findSocketPath(spec: ServiceSpec | undefined): string | undefined {
+  const devices = (containerOf(spec)?.mounts ?? []).flatMap(({ volume }) => volume?.driverOptions['device'] ?? [])
+  return [...listBinds(spec), ...devices].filter((path) => path.startsWith('/')).find(containsEssaimSocket)
 }
 
 const isBind = ({ type }: Mount): boolean => type === MountType.BIND
