@@ -354,6 +354,17 @@ export interface ServiceEndpoint {
     | undefined;
   /** When a task of the service resolves these names to its own address. Absent if it never does. */
   readonly ownName?: OwnName | undefined;
+  readonly slotAddresses: readonly SlotAddress[];
+}
+
+/** An address that outlasts the tasks of a replica with data. Connections to it are refused while it leads nowhere. */
+export interface SlotAddress {
+  /** CIDR. */
+  readonly address: string;
+  /** The service's names resolve to it instead of the virtual IP. */
+  readonly isName: boolean;
+  /** It works as a virtual IP while its replica is absent or stops. */
+  readonly leadsToService: boolean;
 }
 
 /** A task on one network. */
@@ -371,6 +382,10 @@ export interface TaskEndpoint {
   readonly serving: boolean;
   /** Its process runs, but is not ready. Names and ports lead to it while no task of its service is serving. */
   readonly isRunning?:
+    | boolean
+    | undefined;
+  /** Only for a task with data: its container does not run at present. */
+  readonly isIdle?:
     | boolean
     | undefined;
   /** The container's hostname and short id, as far as they are known. */
@@ -3045,6 +3060,7 @@ function createBaseServiceEndpoint(): ServiceEndpoint {
     stack: "",
     confined: undefined,
     ownName: undefined,
+    slotAddresses: [],
   };
 }
 
@@ -3079,6 +3095,9 @@ export const ServiceEndpoint = {
     }
     if (message.ownName !== undefined) {
       writer.uint32(1680).int32(message.ownName);
+    }
+    for (const v of message.slotAddresses) {
+      SlotAddress.encode(v!, writer.uint32(2962).fork()).ldelim();
     }
     return writer;
   },
@@ -3160,6 +3179,13 @@ export const ServiceEndpoint = {
 
           message.ownName = reader.int32() as any;
           continue;
+        case 370:
+          if (tag !== 2962) {
+            break;
+          }
+
+          message.slotAddresses.push(SlotAddress.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -3184,6 +3210,74 @@ export const ServiceEndpoint = {
     message.stack = object.stack ?? "";
     message.confined = object.confined ?? undefined;
     message.ownName = object.ownName ?? undefined;
+    message.slotAddresses = object.slotAddresses?.map((e) => SlotAddress.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseSlotAddress(): SlotAddress {
+  return { address: "", isName: false, leadsToService: false };
+}
+
+export const SlotAddress = {
+  encode(message: SlotAddress, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.address !== "") {
+      writer.uint32(10).string(message.address);
+    }
+    if (message.isName !== false) {
+      writer.uint32(16).bool(message.isName);
+    }
+    if (message.leadsToService !== false) {
+      writer.uint32(24).bool(message.leadsToService);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): SlotAddress {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseSlotAddress() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.address = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.isName = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.leadsToService = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<SlotAddress>): SlotAddress {
+    return SlotAddress.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<SlotAddress>): SlotAddress {
+    const message = createBaseSlotAddress() as any;
+    message.address = object.address ?? "";
+    message.isName = object.isName ?? false;
+    message.leadsToService = object.leadsToService ?? false;
     return message;
   },
 };
@@ -3199,6 +3293,7 @@ function createBaseTaskEndpoint(): TaskEndpoint {
     aliases: [],
     serving: false,
     isRunning: undefined,
+    isIdle: undefined,
     hostnames: [],
     stack: "",
     confined: undefined,
@@ -3236,6 +3331,9 @@ export const TaskEndpoint = {
     }
     if (message.isRunning !== undefined) {
       writer.uint32(2880).bool(message.isRunning);
+    }
+    if (message.isIdle !== undefined) {
+      writer.uint32(2960).bool(message.isIdle);
     }
     for (const v of message.hostnames) {
       writer.uint32(74).string(v!);
@@ -3328,6 +3426,13 @@ export const TaskEndpoint = {
 
           message.isRunning = reader.bool();
           continue;
+        case 370:
+          if (tag !== 2960) {
+            break;
+          }
+
+          message.isIdle = reader.bool();
+          continue;
         case 9:
           if (tag !== 74) {
             break;
@@ -3393,6 +3498,7 @@ export const TaskEndpoint = {
     message.aliases = object.aliases?.map((e) => e) || [];
     message.serving = object.serving ?? false;
     message.isRunning = object.isRunning ?? undefined;
+    message.isIdle = object.isIdle ?? undefined;
     message.hostnames = object.hostnames?.map((e) => e) || [];
     message.stack = object.stack ?? "";
     message.confined = object.confined ?? undefined;

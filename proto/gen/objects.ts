@@ -774,6 +774,31 @@ export interface Endpoint_VirtualIp {
   readonly address: string;
 }
 
+/** The addresses that belong to a service's replicas with data. See docs/design/identity.md. */
+export interface SlotIdentities {
+  /** A slot stays when the service is scaled down. */
+  readonly slots: readonly SlotIdentity[];
+  /** The slot that has last been the only replica, or "". */
+  readonly namedKey: string;
+  /** Addresses that a slot with `was_named` had to give up, oldest first. */
+  readonly retired: readonly Endpoint_VirtualIp[];
+}
+
+export interface SlotIdentity {
+  /** The number of the slot, or the id of its node in a global service. */
+  readonly key: string;
+  readonly addresses: readonly Endpoint_VirtualIp[];
+  /** It has been the only replica, so clients may have cached these addresses for the service's name. */
+  readonly wasNamed: boolean;
+}
+
+/** The hostname under which a replica wrote its data before it had an identity: on Docker, or in an earlier version. */
+export interface InheritedHostname {
+  /** `SERVICE.SLOT`. In a global service, SLOT is the id of the node that first had the data. */
+  readonly replica: string;
+  readonly hostname: string;
+}
+
 export interface UpdateConfig {
   /** 0: all at the same time. */
   readonly parallelism: number;
@@ -952,6 +977,10 @@ export interface Service {
   /** Its tasks run where its named volumes are, as in Compose. A release sets this for the services of a new stack. */
   readonly joinsVolumes?:
     | boolean
+    | undefined;
+  /** Absent unless it has had replicas with data. Only the allocator writes it. From feature level 11. */
+  readonly identities?:
+    | SlotIdentities
     | undefined;
   /** The exposed ports that a user has accepted in a release, separated by spaces (src/manager/exposed-ports.ts). */
   readonly acceptedPorts?:
@@ -1733,6 +1762,14 @@ export interface Task {
   readonly awaitedSockets?: number | undefined;
   readonly handover?:
     | Handover
+    | undefined;
+  /** The hostname of a replica with data, unless its spec sets one. Written when it is assigned. */
+  readonly hostname?:
+    | string
+    | undefined;
+  /** It has its slot's addresses, but another task has the right to use them. It neither starts nor has endpoints. */
+  readonly addressesWithheld?:
+    | boolean
     | undefined;
   /** The database that its slot has had. Written when it is assigned. Its node rejects a server that would not find one. */
   readonly earlierDatabase?:
@@ -2827,7 +2864,11 @@ export interface Cluster {
     | Maintenance
     | undefined;
   /** Set from a restore of the cluster until `essaim backup resume`. Git, image updates and schedules wait meanwhile. */
-  readonly automationPaused?: boolean | undefined;
+  readonly automationPaused?:
+    | boolean
+    | undefined;
+  /** Here they outlast their stacks, and are part of every backup. From feature level 11. */
+  readonly inherited?: Cluster_Inherited | undefined;
 }
 
 export interface Cluster_BlacklistedCertificatesEntry {
@@ -2838,6 +2879,10 @@ export interface Cluster_BlacklistedCertificatesEntry {
 export interface Cluster_DemotedNodesEntry {
   readonly key: string;
   readonly value: number;
+}
+
+export interface Cluster_Inherited {
+  readonly hostnames: readonly InheritedHostname[];
 }
 
 export interface PackageRepository {
@@ -6587,6 +6632,196 @@ export const Endpoint_VirtualIp = {
   },
 };
 
+function createBaseSlotIdentities(): SlotIdentities {
+  return { slots: [], namedKey: "", retired: [] };
+}
+
+export const SlotIdentities = {
+  encode(message: SlotIdentities, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.slots) {
+      SlotIdentity.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.namedKey !== "") {
+      writer.uint32(18).string(message.namedKey);
+    }
+    for (const v of message.retired) {
+      Endpoint_VirtualIp.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): SlotIdentities {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseSlotIdentities() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.slots.push(SlotIdentity.decode(reader, reader.uint32()));
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.namedKey = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.retired.push(Endpoint_VirtualIp.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<SlotIdentities>): SlotIdentities {
+    return SlotIdentities.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<SlotIdentities>): SlotIdentities {
+    const message = createBaseSlotIdentities() as any;
+    message.slots = object.slots?.map((e) => SlotIdentity.fromPartial(e)) || [];
+    message.namedKey = object.namedKey ?? "";
+    message.retired = object.retired?.map((e) => Endpoint_VirtualIp.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseSlotIdentity(): SlotIdentity {
+  return { key: "", addresses: [], wasNamed: false };
+}
+
+export const SlotIdentity = {
+  encode(message: SlotIdentity, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    for (const v of message.addresses) {
+      Endpoint_VirtualIp.encode(v!, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.wasNamed !== false) {
+      writer.uint32(24).bool(message.wasNamed);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): SlotIdentity {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseSlotIdentity() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.addresses.push(Endpoint_VirtualIp.decode(reader, reader.uint32()));
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.wasNamed = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<SlotIdentity>): SlotIdentity {
+    return SlotIdentity.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<SlotIdentity>): SlotIdentity {
+    const message = createBaseSlotIdentity() as any;
+    message.key = object.key ?? "";
+    message.addresses = object.addresses?.map((e) => Endpoint_VirtualIp.fromPartial(e)) || [];
+    message.wasNamed = object.wasNamed ?? false;
+    return message;
+  },
+};
+
+function createBaseInheritedHostname(): InheritedHostname {
+  return { replica: "", hostname: "" };
+}
+
+export const InheritedHostname = {
+  encode(message: InheritedHostname, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.replica !== "") {
+      writer.uint32(10).string(message.replica);
+    }
+    if (message.hostname !== "") {
+      writer.uint32(18).string(message.hostname);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): InheritedHostname {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseInheritedHostname() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.replica = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.hostname = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<InheritedHostname>): InheritedHostname {
+    return InheritedHostname.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<InheritedHostname>): InheritedHostname {
+    const message = createBaseInheritedHostname() as any;
+    message.replica = object.replica ?? "";
+    message.hostname = object.hostname ?? "";
+    return message;
+  },
+};
+
 function createBaseUpdateConfig(): UpdateConfig {
   return { parallelism: 0, delayNs: 0, failureAction: 0, monitorNs: undefined, maxFailureRatio: 0, order: 0 };
 }
@@ -7672,6 +7907,7 @@ function createBaseService(): Service {
     suspended: undefined,
     earlierLinks: undefined,
     joinsVolumes: undefined,
+    identities: undefined,
     acceptedPorts: undefined,
     data: undefined,
   };
@@ -7738,6 +7974,9 @@ export const Service = {
     }
     if (message.joinsVolumes !== undefined) {
       writer.uint32(1040).bool(message.joinsVolumes);
+    }
+    if (message.identities !== undefined) {
+      SlotIdentities.encode(message.identities, writer.uint32(2962).fork()).ldelim();
     }
     if (message.acceptedPorts !== undefined) {
       writer.uint32(1522).string(message.acceptedPorts);
@@ -7895,6 +8134,13 @@ export const Service = {
 
           message.joinsVolumes = reader.bool();
           continue;
+        case 370:
+          if (tag !== 2962) {
+            break;
+          }
+
+          message.identities = SlotIdentities.decode(reader, reader.uint32());
+          continue;
         case 190:
           if (tag !== 1522) {
             break;
@@ -7963,6 +8209,9 @@ export const Service = {
       ? TaskLinks.fromPartial(object.earlierLinks)
       : undefined;
     message.joinsVolumes = object.joinsVolumes ?? undefined;
+    message.identities = (object.identities !== undefined && object.identities !== null)
+      ? SlotIdentities.fromPartial(object.identities)
+      : undefined;
     message.acceptedPorts = object.acceptedPorts ?? undefined;
     message.data = (object.data !== undefined && object.data !== null)
       ? Service_Data.fromPartial(object.data)
@@ -13233,6 +13482,8 @@ function createBaseTask(): Task {
     isFinishedSetup: undefined,
     awaitedSockets: undefined,
     handover: undefined,
+    hostname: undefined,
+    addressesWithheld: undefined,
     earlierDatabase: undefined,
     containment: undefined,
     isPreview: undefined,
@@ -13341,6 +13592,12 @@ export const Task = {
     }
     if (message.handover !== undefined) {
       Handover.encode(message.handover, writer.uint32(1290).fork()).ldelim();
+    }
+    if (message.hostname !== undefined) {
+      writer.uint32(2962).string(message.hostname);
+    }
+    if (message.addressesWithheld !== undefined) {
+      writer.uint32(2968).bool(message.addressesWithheld);
     }
     if (message.earlierDatabase !== undefined) {
       DataPlace.encode(message.earlierDatabase, writer.uint32(642).fork()).ldelim();
@@ -13600,6 +13857,20 @@ export const Task = {
 
           message.handover = Handover.decode(reader, reader.uint32());
           continue;
+        case 370:
+          if (tag !== 2962) {
+            break;
+          }
+
+          message.hostname = reader.string();
+          continue;
+        case 371:
+          if (tag !== 2968) {
+            break;
+          }
+
+          message.addressesWithheld = reader.bool();
+          continue;
         case 80:
           if (tag !== 642) {
             break;
@@ -13719,6 +13990,8 @@ export const Task = {
     message.handover = (object.handover !== undefined && object.handover !== null)
       ? Handover.fromPartial(object.handover)
       : undefined;
+    message.hostname = object.hostname ?? undefined;
+    message.addressesWithheld = object.addressesWithheld ?? undefined;
     message.earlierDatabase = (object.earlierDatabase !== undefined && object.earlierDatabase !== null)
       ? DataPlace.fromPartial(object.earlierDatabase)
       : undefined;
@@ -21661,6 +21934,7 @@ function createBaseCluster(): Cluster {
     alerts: undefined,
     maintenance: undefined,
     automationPaused: undefined,
+    inherited: undefined,
   };
 }
 
@@ -21719,6 +21993,9 @@ export const Cluster = {
     }
     if (message.automationPaused !== undefined) {
       writer.uint32(560).bool(message.automationPaused);
+    }
+    if (message.inherited !== undefined) {
+      Cluster_Inherited.encode(message.inherited, writer.uint32(2962).fork()).ldelim();
     }
     return writer;
   },
@@ -21862,6 +22139,13 @@ export const Cluster = {
 
           message.automationPaused = reader.bool();
           continue;
+        case 370:
+          if (tag !== 2962) {
+            break;
+          }
+
+          message.inherited = Cluster_Inherited.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -21921,6 +22205,9 @@ export const Cluster = {
       ? Maintenance.fromPartial(object.maintenance)
       : undefined;
     message.automationPaused = object.automationPaused ?? undefined;
+    message.inherited = (object.inherited !== undefined && object.inherited !== null)
+      ? Cluster_Inherited.fromPartial(object.inherited)
+      : undefined;
     return message;
   },
 };
@@ -22033,6 +22320,51 @@ export const Cluster_DemotedNodesEntry = {
     const message = createBaseCluster_DemotedNodesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? 0;
+    return message;
+  },
+};
+
+function createBaseCluster_Inherited(): Cluster_Inherited {
+  return { hostnames: [] };
+}
+
+export const Cluster_Inherited = {
+  encode(message: Cluster_Inherited, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.hostnames) {
+      InheritedHostname.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Cluster_Inherited {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCluster_Inherited() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.hostnames.push(InheritedHostname.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Cluster_Inherited>): Cluster_Inherited {
+    return Cluster_Inherited.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Cluster_Inherited>): Cluster_Inherited {
+    const message = createBaseCluster_Inherited() as any;
+    message.hostnames = object.hostnames?.map((e) => InheritedHostname.fromPartial(e)) || [];
     return message;
   },
 };

@@ -1,5 +1,6 @@
 /** Holds all containers of the node. They are found by id, the beginning of an id, or name. */
 import { alreadyExists, conflict, invalidArgument, notFound } from '../shared/base/errors.ts'
+import { isShortId } from '../shared/base/ids.ts'
 import type { Container } from './container.ts'
 import { imageIdsOf } from './files/image-mounts.ts'
 
@@ -30,7 +31,12 @@ export class ContainerIndex {
       if (match) throw invalidArgument('ambiguous-reference', `multiple IDs found with provided prefix: ${reference}`)
       match = container
     }
-    return match
+    return match ?? this.findByAlias(reference)
+  }
+
+  /** Returns the running container with this `TaskExtras.idAlias`. */
+  findByAlias(alias: string): Container | undefined {
+    return isShortId(alias) ? this.#byId.values().find((container) => container.hasIdAlias(alias)) : undefined
   }
 
   /** Reserves a name for a new container. @throws invalid-argument `bad-container-name`; conflict `name-in-use` */

@@ -71,6 +71,12 @@ export class Container {
     if (record.progress.status !== 'running') this.#ended.resolve()
   }
 
+  /** See `TaskExtras.idAlias`. The earlier containers of a slot have the same alias, but only one of them runs. */
+  hasIdAlias(reference: string): boolean {
+    const { facts, progress } = this.record
+    return facts.task?.idAlias === reference && ['running', 'paused'].includes(progress.status)
+  }
+
   get id(): string {
     return this.record.facts.id
   }

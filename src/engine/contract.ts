@@ -145,6 +145,8 @@ export interface TaskExtras {
   /** Set if the tasks of its stack share a limit of process ids. A preview also gets less CPU. */
   readonly confinement?: 'stack' | 'preview' | undefined
   readonly memory?: ExpectedMemory | undefined
+  /** Finds the running container as its short id does. Programs inspect themselves by their hostname. */
+  readonly idAlias?: string | undefined
   /** Its health check also runs before its first interval is over, so that it gets requests sooner. */
   readonly probesEarly?: boolean | undefined
   /** A later task may take over its files, so its record must survive a power failure. */
@@ -198,6 +200,8 @@ export interface CreateOptions {
 
 /** The part of `inspect` that is available without any lookup. */
 export type BriefInspect = Pick<ContainerInspect, 'Id' | 'State' | 'Config'> & {
+  /** `TaskExtras.addresses`, as the container was created with them. */
+  readonly addresses?: Readonly<Record<string, string>> | undefined
   /** The kind of database server that the last start has recognised. */
   readonly database?: string | undefined
   readonly memoryKill?: KillFacts | undefined

@@ -91,6 +91,8 @@ export interface ContainerFacts {
     readonly stack?: string | undefined
     readonly addresses: Readonly<Record<string, string>>
     /** See `TaskExtras`. */
+    readonly idAlias?: string | undefined
+    /** See `TaskExtras`. */
     readonly sharesDatabase?: boolean | undefined
     readonly keepsFiles?: boolean | undefined
     /** The container whose writable layer and anonymous volumes it has taken over. */

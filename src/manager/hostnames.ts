@@ -17,7 +17,10 @@ const HOSTNAME_LIMIT = 64
 export function hostnamesOf(task: Task, node: Node | undefined): readonly string[] {
   if (task.desiredState < TaskState.RUNNING) return []
   const containerId = task.status?.container?.containerId ?? ''
-  const names = [hostnameOf(task, node), /^[0-9a-f]{64}$/.test(containerId) ? shortId(containerId) : '']
+  const names = [
+    task.hostname ?? hostnameOf(task, node),
+    /^[0-9a-f]{64}$/.test(containerId) ? shortId(containerId) : '',
+  ]
   return names.filter((name) => name !== '' && name.length <= HOSTNAME_LIMIT)
 }
 

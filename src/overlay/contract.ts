@@ -215,6 +215,16 @@ export interface ClusterPort {
   readonly hostAddress?: string
 }
 
+/** An address that outlasts the tasks of a replica with data. Connections to it are refused while it leads nowhere. */
+export interface SlotAddress {
+  /** Without prefix length. */
+  readonly address: string
+  /** Whether the service's names resolve to it instead of the VIP. */
+  readonly isName: boolean
+  /** Whether it works as a VIP while its replica is absent or stops. */
+  readonly leadsToService: boolean
+}
+
 /** Complete state of the cluster's networks for this node. The agent builds it from its assignments. */
 export interface ClusterNetworkState {
   /**
@@ -261,6 +271,7 @@ export interface ClusterNetworkState {
     /** Address without prefix length; absent in dnsrr mode. */
     readonly virtualAddress?: string
     readonly mode: 'vip' | 'dnsrr'
+    readonly slotAddresses?: readonly SlotAddress[]
     /** Ports published through the mesh. Only set in the service's entry for the ingress network. */
     readonly ports: readonly ClusterPort[]
   }[]
@@ -282,6 +293,10 @@ export interface ClusterNetworkState {
     readonly confined?: boolean | undefined
     /** Whether the endpoint receives traffic for the service. Otherwise only its own names and address lead to it. */
     readonly serving: boolean
+    /** Whether its process runs without being ready: it is starting, or unhealthy. */
+    readonly isRunning?: boolean | undefined
+    /** Whether its container is known not to run. */
+    readonly isIdle?: boolean | undefined
     /**
      * Set when the endpoint's node does not respond. Connections that still wait for their first response are moved to
      * other endpoints.

@@ -24,6 +24,7 @@ export type AppImage =
   | 'rails'
   | 'etcd'
   | 'redis'
+  | 'rabbitmq'
   | 'prometheus'
   | 'node-exporter'
   | 'sshd'

@@ -122,6 +122,20 @@ test("a change of the database's driver loses no request", async (t) => {
   await runWithoutLoss(t, 'essaim volume update --driver replicated guestbook_db')
 })
 
+test('nginx keeps reaching php with uploads at the address that it has cached, and loses no request', async (t) => {
+  const editPhp = (line: string) => project.edit('compose.yaml', (text) => text.replace('  php:\n', `$&    ${line}\n`))
+  project.edit('compose.yaml', (text) => `${text}  uploads:\n`)
+  editPhp("volumes: ['uploads:/uploads']")
+  await runWithoutLoss(t, DEPLOY)
+  // From here on, nginx has the address of the replica instead of the virtual IP.
+  await run('essaim service update --force guestbook_nginx')
+  await runWithoutLoss(t, `touch public/upload.php; ${DEPLOY}`)
+  await runWithoutLoss(t, 'essaim service scale guestbook_php=2; essaim service scale guestbook_php=1')
+  editPhp('deploy: { update_config: { order: start-first } }')
+  await runWithoutLoss(t, `touch public/download.php; ${DEPLOY}`)
+  await runWithoutLoss(t, 'essaim stack rollback guestbook')
+})
+
 test('a drain names what still depends on the machine', async () => {
   await run(`essaim api enable; essaim user add ana --role admin; essaim backup enable --to ${users.directory}/backups`)
   assert.match(await run('essaim backup now guestbook'), /guestbook_db.*: backed up/)

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { messageOf } from '../../src/shared/base/errors.ts'
 import { addressOn } from '../kit/service-tasks.ts'
+import { AddressWatch } from './addresses.ts'
 import { checkOwners } from './leaks.ts'
 import type { Machine } from './machine.ts'
 import { operate, unlockManagers } from './operator.ts'
@@ -35,6 +36,7 @@ async function tasksOn(machine: Machine): Promise<readonly string[]> {
 /** Checks each machine until the signal aborts. A machine may refuse to respond, but no response may be wrong. */
 export async function watch(world: World, signal: AbortSignal): Promise<void> {
   const tasks = new Map<Machine, readonly string[]>()
+  const addresses = new AddressWatch(world)
   const watchMachine = async (machine: Machine): Promise<void> => {
     for (let turn = world.machines.indexOf(machine); !signal.aborted; turn += 1) {
       await delay(WATCH_PERIOD_MS)
@@ -42,6 +44,7 @@ export async function watch(world: World, signal: AbortSignal): Promise<void> {
       tasks.set(machine, await tasksOn(machine).catch(() => []))
       assertDistinct([...tasks.values()].flat(), 'a task has two containers')
       await world.data.probe(machine)
+      await addresses.check(machine)
       // The managers take turns, because reading the whole cluster is most of the work that a run causes at rest.
       if (turn % world.setting.managerCount !== 0) continue
       const checkFacts = world.ledger.expect()

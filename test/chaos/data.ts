@@ -3,6 +3,7 @@
  * file. Only a failover may lose files, and only those of the time that it has reported.
  */
 import assert from 'node:assert/strict'
+import { HOSTNAMES_LABEL } from '../../src/shared/api-types/migration-labels.ts'
 import type { SwarmVolume } from '../../src/shared/api-types/volumes.ts'
 import { eventually } from '../kit/cluster.ts'
 import { replicated } from '../kit/replicated.ts'
@@ -26,6 +27,8 @@ export type DriverName = keyof typeof DRIVERS
 export const toDataFlags = (driver: DriverName): readonly string[] => [
   `--mount=source=${DATA.volume},target=/data,${DRIVERS[driver].mount}`,
   '--no-healthcheck',
+  // As a service from Compose, it keeps its address from task to task.
+  `--label=${HOSTNAMES_LABEL}=`,
   `--entrypoint=sh -c '${SCRIPT}'`,
 ]
 
@@ -114,6 +117,12 @@ export class DataLedger {
       assert(new Set(writers).size === writers.length, `two containers wrote at the same time: ${writers.join(', ')}`)
       this.#acknowledged.push({ file, container, atMs })
     }
+  }
+
+  /** Returns true if one of the containers has lost its lease in a failover, which cuts it off from the network. */
+  async hasFenced(containerIds: readonly string[]): Promise<boolean> {
+    await this.#askManagers()
+    return this.failovers.some(({ containers }) => containerIds.some((id) => containers.has(id)))
   }
 
   #askManagers(): Promise<SwarmVolume> {

@@ -18,6 +18,7 @@ interface ListedService {
 
 export interface ListedContainer {
   readonly Id: string
+  readonly NetworkSettings: { readonly Networks: Readonly<Record<string, { readonly IPAddress: string }>> }
   readonly State: string
   readonly Labels: Readonly<Record<string, string>>
 }

@@ -1,6 +1,6 @@
 /**
  * Runs generated projects and histories with Docker Compose on dockerd, and with Essaim. It compares files, responses,
- * names, restarts and the runs of one-shot services. A difference fails the test, unless docs/reference/compose.md
+ * identities, restarts and the runs of one-shot services. A difference fails the test, unless docs/reference/compose.md
  * lists it. ESSAIM_TEST_SEED is the seed of the first round, ROUNDS their number, and HISTORIES the size of each.
  */
 // Needs: dockerd docker-registry git

@@ -3,6 +3,8 @@ import { sameValue } from './same-value.ts'
 import { NodeState, TaskState, type Node, type Task } from '../../proto/gen/objects.ts'
 import type { Commit, ObjectKind, ReadView } from '../../src/manager/store/index.ts'
 import { isEnded } from '../../src/manager/allocator/tasks.ts'
+import { listKeptAddresses } from '../../src/manager/identity/index.ts'
+import { mayRun } from '../../src/manager/task-rules/task-life.ts'
 import type { RaftConfiguration } from '../../src/manager/raft/core/index.ts'
 import type { SimManager } from './cluster-manager.ts'
 import type { SimWorker } from './cluster-worker.ts'
@@ -150,11 +152,18 @@ export class ClusterCheckers {
     for (const service of view.list('service')) {
       for (const vip of service.endpoint?.virtualIps ?? [])
         if (vip.address !== '') address(vip.networkId, vip.address, `service ${service.id}`)
+      for (const { networkId, address: cidr } of listKeptAddresses(service)) {
+        const stranger = [...view.tasks({ networkId })].find(
+          (task) => task.serviceId !== service.id && mayRun(task) && addressesOf(task).includes(cidr),
+        )
+        if (stranger) this.found(`address ${cidr} of service ${service.id} was given to task ${stranger.id}`)
+      }
       for (const port of service.endpoint?.ports ?? []) {
         if (port.publishedPort !== 0) take(`port ${port.publishedPort}/${port.protocol}`, `service ${service.id}`)
       }
     }
     for (const task of view.list('task')) {
+      if (task.addressesWithheld === true) continue
       if (isEnded(task) || (task.status?.state ?? 0) > TaskState.RUNNING) continue
       for (const network of task.networks)
         for (const cidr of network.addresses) address(network.networkId, cidr, `task ${task.id}`)
@@ -176,6 +185,19 @@ export class ClusterCheckers {
     if (known === undefined) this.found(`task ${taskId} is started on ${worker.nodeId} and was never committed`)
     else if (known.nodeId !== worker.nodeId)
       this.found(`task ${taskId} of ${known.nodeId} is started on ${worker.nodeId}`)
+  }
+
+  /** Checks that no other container runs with an address of a task that starts, even on a node that is cut off. */
+  aloneAtAddresses(worker: SimWorker, taskId: string, workers: readonly SimWorker[]): void {
+    const own = addressesOf(worker.startedTasks.get(taskId))
+    for (const other of workers) {
+      // A recovered cluster may not know all the containers that still run.
+      for (const otherId of other.running().filter((id) => id !== taskId && this.#startedOn.has(id))) {
+        const shared = addressesOf(other.startedTasks.get(otherId)).find((address) => own.includes(address))
+        if (shared !== undefined)
+          this.found(`${shared} leads to ${taskId} on ${worker.nodeId} and to ${otherId} on ${other.nodeId}`)
+      }
+    }
   }
 
   /**
@@ -224,6 +246,9 @@ export class ClusterCheckers {
     return missing === undefined ? undefined : `task ${missing[0]} does not run on ${missing[1]}`
   }
 }
+
+const addressesOf = (task: Task | undefined): readonly string[] =>
+  task?.networks.flatMap(({ addresses }) => addresses) ?? []
 
 function sameChanges(a: Commit['changes'], b: Commit['changes']): boolean {
   return (

@@ -81,7 +81,10 @@ export class ClusterScene<Worker extends SimWorker = SimWorker> {
       onFatal: (manager, error) =>
         this.checkers.found(`manager ${manager.member.nodeId} failed: ${String(error.stack)}`),
       tamper: assignmentsTamper(plant),
-      onStart: (worker, taskId) => this.checkers.started(worker, taskId),
+      onStart: (worker, taskId) => {
+        this.checkers.started(worker, taskId)
+        this.checkers.aloneAtAddresses(worker, taskId, this.workers)
+      },
       onStop: (worker, taskId) => this.checkers.stopped(worker, taskId),
       onSeen: (worker, index) => {
         if (plant === undefined) this.checkers.seen(worker, index)

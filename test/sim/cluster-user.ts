@@ -3,7 +3,8 @@
  * results.
  */
 import { ControlService, type ServiceReply } from '../../proto/gen/control.ts'
-import { ServiceSpec, FailureAction, type Service } from '../../proto/gen/objects.ts'
+import { ServiceSpec, FailureAction, MountType, type Service } from '../../proto/gen/objects.ts'
+import { HOSTNAMES_LABEL } from '../../src/shared/api-types/migration-labels.ts'
 import { hasCode } from '../../src/shared/base/errors.ts'
 import { sleep, type Clock } from '../../src/shared/base/clock.ts'
 import type { Random } from '../../src/shared/base/random.ts'
@@ -98,10 +99,16 @@ export class ClusterUser {
 
   #spec(name: string, replicas: number): ServiceSpec {
     const publishes = this.#random.below(2) === 0
+    // One service of each user comes from Compose. Its replicas keep their addresses, and can run on any node.
+    const hasData = name.endsWith('2')
+    const mounts = hasData ? [{ type: MountType.BIND, source: '/mnt/share', target: '/data' }] : []
     return ServiceSpec.fromPartial({
-      annotations: { name },
+      annotations: { name, labels: hasData ? { [HOSTNAMES_LABEL]: '' } : {} },
       task: {
-        runtime: { $case: 'container', value: { image: `app:${this.#random.below(4)}`, stopGracePeriodNs: 1e9 } },
+        runtime: {
+          $case: 'container',
+          value: { image: `app:${this.#random.below(4)}`, stopGracePeriodNs: 1e9, mounts },
+        },
         networks: this.#random.below(2) === 0 ? [{ target: 'back' }] : [],
         restart: { delayNs: 5e8 },
       },

@@ -55,6 +55,8 @@ export class SimWorker {
   /** With an address, the leader chooses the node for builds and for copies of images. */
   peerAddress = ''
   readonly #around: WorkerContext
+  /** The tasks as they were at their last start. */
+  readonly startedTasks = new Map<string, Task>()
   readonly #kept = new Map<string, Uint8Array>()
 
   constructor(around: WorkerContext, nodeId: string) {
@@ -148,6 +150,7 @@ export class SimWorker {
             guard(() =>
               sleep(clock, 10 + random.below(100), signal).then(() =>
                 guard(() => {
+                  this.startedTasks.set(id, task())
                   onStart(this, id)
                   return base.start(signal)
                 }),

@@ -1,10 +1,11 @@
 /**
  * One run of a cluster whose services have volumes. It has the faults of the cluster simulation, and a user who drains,
- * moves, cancels, scales, updates and deploys again. Every container writes, and three rules are checked at each start:
+ * moves, cancels, scales, updates and deploys again. Every container writes, and four rules are checked at each start:
  *
  * 1. A slot that has had data never starts on an empty or older volume.
  * 2. Two containers of one slot never run at the same time.
  * 3. Two database servers never run on the same files.
+ * 4. A replica that behaves as in Compose keeps its hostname, and its address for as long as its service exists.
  */
 import { ControlService } from '../../proto/gen/control.ts'
 import {
@@ -14,9 +15,11 @@ import {
   OperationPhase,
   ServiceSpec,
   UpdateOrder,
+  type Task,
   type Volume,
 } from '../../proto/gen/objects.ts'
 import type { ReadView } from '../../src/manager/store/index.ts'
+import { HOSTNAMES_LABEL } from '../../src/shared/api-types/migration-labels.ts'
 import { ClusterCheckers } from './cluster-checkers.ts'
 import { ClusterFaults } from './cluster-faults.ts'
 import type { Method } from './cluster-manager.ts'
@@ -31,6 +34,7 @@ interface SimService {
   /** For a database server: how many of its replicas can run in the end. Its update order is random. */
   readonly servers?: number
   readonly isRemote?: boolean
+  readonly isFromCompose?: boolean
 }
 
 /**
@@ -38,8 +42,8 @@ interface SimService {
  * database, and so do the replicas of `remote`, on any nodes.
  */
 const SERVICES: Readonly<Record<string, SimService>> = {
-  db: { sources: ['db-{{.Task.Slot}}'], mostReplicas: 3 },
-  shop: { sources: ['orders', 'uploads'], mostReplicas: 1 },
+  db: { sources: ['db-{{.Task.Slot}}'], mostReplicas: 3, isFromCompose: true },
+  shop: { sources: ['orders', 'uploads'], mostReplicas: 1, isFromCompose: true },
   web: { sources: ['uploads'], mostReplicas: 1 },
   cache: { sources: ['cache'], mostReplicas: 3 },
   pg: { sources: ['rows'], mostReplicas: 2, servers: 1 },
@@ -63,6 +67,7 @@ class VolumesRun implements DataObserver {
   readonly scene: ClusterScene<VolumeWorker>
   /** The number of the last write, by `service.slot/volume`. */
   readonly #written = new Map<string, number>()
+  readonly #lastTask = new Map<string, Task>()
   readonly #lastWorker = new Map<string, VolumeWorker>()
 
   constructor(seed: number) {
@@ -97,7 +102,20 @@ class VolumesRun implements DataObserver {
     if (writer.database !== undefined) this.#count('serversStarted')
     if ((this.#lastWorker.get(slot) ?? worker) !== worker) this.#count('tasksMoved')
     this.#lastWorker.set(slot, worker)
+    this.#checkIdentity(slot, worker.startedTasks.get(taskId))
     this.#write(writer)
+  }
+
+  #checkIdentity(slot: string, task: Task | undefined): void {
+    if (task === undefined || SERVICES[task.serviceAnnotations?.name ?? '']?.isFromCompose !== true) return
+    const last = this.#lastTask.get(slot) ?? task
+    this.#lastTask.set(slot, task)
+    if (task.hostname === undefined || task.hostname !== last.hostname)
+      this.checkers.found(`rule 4: ${slot} starts as ${task.hostname}, and was ${last.hostname}`)
+    const [before, after] = [last, task].map(({ networks }) => networks[0]?.addresses[0])
+    if (last.serviceId === task.serviceId && before !== after)
+      this.checkers.found(`rule 4: ${slot} starts at ${after}, and was at ${before}`)
+    if (last.id !== task.id) this.#count('identitiesKept')
   }
 
   #write({ slot, volumes }: Writer): void {
@@ -192,7 +210,7 @@ class VolumesRun implements DataObserver {
   /** Creates or updates a service. Some updates keep its tasks off one node. */
   #deploy(name: string, replicas: number, mayConstrain = true): Promise<boolean> {
     const { random, workers } = this.scene
-    const { sources = [], servers, isRemote = false } = SERVICES[name] ?? {}
+    const { sources = [], servers, isRemote = false, isFromCompose = false } = SERVICES[name] ?? {}
     const mounts = sources.map((source) => ({
       type: MountType.VOLUME,
       source,
@@ -204,7 +222,7 @@ class VolumesRun implements DataObserver {
     const constraints =
       mayConstrain && random.below(4) === 0 ? [`node.id!=${this.scene.pick(workers)?.nodeId ?? ''}`] : []
     const spec = ServiceSpec.fromPartial({
-      annotations: { name },
+      annotations: { name, labels: isFromCompose ? { [HOSTNAMES_LABEL]: '' } : {} },
       task: {
         runtime: { $case: 'container', value: { image: `${image ?? ''}:${random.below(2)}`, mounts } },
         networks: [{ target: 'back' }],

@@ -275,6 +275,7 @@ async function build(
               task: {
                 taskId: options.task.taskId,
                 serviceId: options.task.serviceId,
+                idAlias: options.task.idAlias,
                 stack: options.task.stack,
                 sharesDatabase: options.task.sharesDatabase,
                 keepsFiles: options.task.keepsFiles,

@@ -28,7 +28,9 @@ export function createContainerQueries({ context, execs, health, memory, get }: 
     counts: () => countByState(context),
 
     async inspect(reference, options = {}) {
-      const container = get(reference)
+      // An inherited alias is also the short id of the slot's first container. A program that inspects itself means the
+      // running one. Calls that change a container prefer the id, so that removing the old one never hits the new one.
+      const container = context.containerIndex.findByAlias(reference) ?? get(reference)
       return inspectContainer(
         context,
         container,

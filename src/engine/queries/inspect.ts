@@ -74,7 +74,15 @@ export function briefInspect(container: Container): BriefInspect {
   const { id, facts, progress } = container
   const database = progress.database ? findKeptDatabase(progress.database) : undefined
   const { eviction: memoryKill, stoppedByUser: wasStopped } = progress
-  return { Id: id, State: toState(container), Config: facts.config, database, memoryKill, wasStopped }
+  return {
+    Id: id,
+    State: toState(container),
+    Config: facts.config,
+    addresses: facts.task?.addresses,
+    database,
+    memoryKill,
+    wasStopped,
+  }
 }
 
 export function inspectContainer(

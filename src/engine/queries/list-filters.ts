@@ -46,7 +46,7 @@ function testFor(context: EngineContext, key: string, values: readonly string[])
       values.some((value) => holds(container, value))
   switch (key) {
     case 'id':
-      return any((container, value) => container.id.startsWith(value))
+      return any((container, value) => container.id.startsWith(value) || container.hasIdAlias(value))
     case 'name':
       return any(
         (container, value) =>

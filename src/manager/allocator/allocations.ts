@@ -2,9 +2,10 @@
  * The allocator's in-memory record of used addresses, ports and numbers. Every new leader rebuilds it from the store.
  *
  * Pure. Addresses belong to an owner (`task:…`, `service:…`, `node:…`). An owner's addresses are always replaced
- * together, so that the record follows the store object by object.
+ * together, so that the record follows the store object by object. A slot's address has several owners: its service and
+ * its tasks. It becomes free with the last of them.
  */
-import type { Network, PortConfig } from '../../../proto/gen/objects.ts'
+import type { Network, NetworkAttachment, PortConfig } from '../../../proto/gen/objects.ts'
 import {
   AddressSpace,
   addressPart,
@@ -52,6 +53,8 @@ export class Allocations {
   /** The address spaces of a network, one per subnet. */
   readonly #spaces = new Map<string, readonly AddressSpace[]>()
   readonly #holdings = new Map<AllocationOwner, readonly Holding[]>()
+  /** Number of owners of each address, by `holdingKey`. */
+  readonly #ownerCounts = new Map<string, number>()
   /** Number of used addresses per network. */
   readonly #heldIn = new Map<string, number>()
   /** Subnets (CIDR) of removed networks on which tasks still have addresses, because they have not stopped yet. */
@@ -132,8 +135,9 @@ export class Allocations {
     return { result: 'outside', address }
   }
 
-  /** Frees an address that was assigned but never passed to `hold`. An address from a plugin is kept for its owner. */
+  /** Frees an assigned address, unless an owner holds it. An address from a plugin is kept for its owner. */
   release({ networkId, address }: Holding): void {
+    if (this.#ownerCounts.has(holdingKey({ networkId, address }))) return
     for (const space of this.#spaces.get(networkId) ?? []) {
       if (prefixLengthPart(address, space.subnet.prefixLength) === space.subnet.prefixLength)
         space.release(addressPart(address))
@@ -147,17 +151,21 @@ export class Allocations {
   /** Sets the addresses of an owner and frees its others. Returns the networks in which an address became free. */
   hold(owner: AllocationOwner, holdings: readonly Holding[]): readonly string[] {
     this.#external.hold(owner, holdings)
-    const freed = this.held(owner).filter((old) => !holdings.some((kept) => sameHolding(old, kept)))
-    for (const holding of freed) this.release(holding)
     for (const { networkId, address } of holdings) this.#take(networkId, address)
     for (const holding of holdings) this.#count(holding, 1)
     for (const holding of this.held(owner)) this.#count(holding, -1)
+    const freed = this.held(owner).filter((old) => !this.#ownerCounts.has(holdingKey(old)))
+    for (const holding of freed) this.release(holding)
     if (holdings.length > 0) this.#holdings.set(owner, holdings)
     else this.#holdings.delete(owner)
     return freed.map(({ networkId }) => networkId)
   }
 
   #count({ networkId, address }: Holding, change: number): void {
+    const key = holdingKey({ networkId, address })
+    const owners = (this.#ownerCounts.get(key) ?? 0) + change
+    if (owners > 0) this.#ownerCounts.set(key, owners)
+    else this.#ownerCounts.delete(key)
     const count = (this.#heldIn.get(networkId) ?? 0) + change
     if (count > 0) this.#heldIn.set(networkId, count)
     else {
@@ -210,6 +218,12 @@ function portKey(port: PortConfig): string {
   return `${port.protocol}/${port.publishedPort}`
 }
 
-function sameHolding(left: Holding, right: Holding): boolean {
-  return left.networkId === right.networkId && left.address === right.address
+const holdingKey = ({ networkId, address }: Holding): string => `${networkId} ${address}`
+
+export function includesHolding(holdings: readonly Holding[], { networkId, address }: Holding): boolean {
+  return holdings.some((each) => each.networkId === networkId && each.address === address)
+}
+
+export function holdingsOf(attachments: readonly NetworkAttachment[]): readonly Holding[] {
+  return attachments.flatMap(({ networkId, addresses }) => addresses.map((address) => ({ networkId, address })))
 }

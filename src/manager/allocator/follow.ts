@@ -3,16 +3,17 @@ import { isDeepStrictEqual } from 'node:util'
 import {
   PublishMode,
   TaskState,
-  type Cluster,
   type Endpoint,
   type Network,
   type Node,
   type Service,
   type Task,
+  type Volume,
 } from '../../../proto/gen/objects.ts'
 import { loginHostsOf } from '../http-services.ts'
+import { listKeptAddresses } from '../identity/index.ts'
 import type { Change, ReadView } from '../store/contract.ts'
-import { Allocations, type AllocationOwner, type Holding } from './allocations.ts'
+import { Allocations, holdingsOf, type AllocationOwner } from './allocations.ts'
 import { Ordinals } from './nodes.ts'
 import { isAllocated } from './networks.ts'
 import type { PluginNetworks } from './plugin-networks.ts'
@@ -27,6 +28,8 @@ export class Follower {
   readonly services = new Set<string>()
   readonly nodes = new Set<string>()
   readonly tasks = new Set<string>()
+  /** Ids of the services whose slots to check in the next round. */
+  readonly slots = new Set<string>()
   /** Why a service has no addresses, by service id. */
   readonly serviceErrors = new Map<string, string>()
   /** Tasks that wait for an address or for their service, by the id of that network or service. */
@@ -37,6 +40,7 @@ export class Follower {
   readonly #failedNetworks = new Set<string>()
   readonly #nodeIds = new Set<string>()
   readonly #serviceIds = new Set<string>()
+  readonly #servicesWithSlots = new Set<string>()
   /** Tasks marked as ORPHANED, by node. Their addresses become free when the node is removed. */
   readonly #orphans = new Map<string, Set<string>>()
 
@@ -72,13 +76,15 @@ export class Follower {
         if (changesLogins(change as Change<'service'>)) this.#checkAllServices()
         return
       case 'task':
+        this.#checkSlotsOf(change.object as Task)
         if (removed) this.#removeTask(change.object as Task)
         else this.#setTask(change.object as Task)
         return
       case 'cluster':
-        // Services with routes join or leave the ingress network.
-        if (!isDeepStrictEqual((change.object as Cluster).http, (change.previous as Cluster | undefined)?.http))
-          this.#checkAllServices()
+        if (concernsAllServices(change as Change<'cluster'>)) this.#checkAllServices()
+        return
+      case 'volume':
+        if ((change.object as Volume).nodeId !== (change.previous as Volume | undefined)?.nodeId) this.#checkAllSlots()
         return
       default:
     }
@@ -111,6 +117,14 @@ export class Follower {
 
   #checkAllServices(): void {
     for (const id of this.#serviceIds) this.services.add(id)
+  }
+
+  #checkSlotsOf({ serviceId }: Task): void {
+    if (this.#servicesWithSlots.has(serviceId)) this.slots.add(serviceId)
+  }
+
+  #checkAllSlots(): void {
+    for (const id of this.#servicesWithSlots) this.slots.add(id)
   }
 
   #forgetBlocked(taskId: string): void {
@@ -165,6 +179,7 @@ export class Follower {
     this.#freed(this.allocations.hold(`node:${nodeId}`, []))
     for (const taskId of this.#orphans.get(nodeId) ?? []) this.#freed(this.allocations.hold(`task:${taskId}`, []))
     this.#orphans.delete(nodeId)
+    this.#checkAllSlots()
   }
 
   /** Returns true if the task no longer runs: its node reported that, or the node was removed. */
@@ -174,7 +189,9 @@ export class Follower {
 
   #setService(service: Service, previous?: Service): void {
     this.allocations.holdPorts(service.id, ingressPorts(previous?.endpoint), ingressPorts(service.endpoint))
-    this.#freed(this.allocations.hold(`service:${service.id}`, service.endpoint?.virtualIps ?? []))
+    const addresses = [...(service.endpoint?.virtualIps ?? []), ...listKeptAddresses(service)]
+    this.#freed(this.allocations.hold(`service:${service.id}`, addresses))
+    if (service.identities !== undefined) this.#servicesWithSlots.add(service.id)
     this.services.add(service.id)
     this.#serviceIds.add(service.id)
     this.#unblock(service.id, Number.POSITIVE_INFINITY)
@@ -183,6 +200,7 @@ export class Follower {
   #removeService(service: Service): void {
     this.services.delete(service.id)
     this.#serviceIds.delete(service.id)
+    this.#servicesWithSlots.delete(service.id)
     this.serviceErrors.delete(service.id)
     this.plugins.cancel(`service:${service.id}`)
     this.allocations.holdPorts(service.id, ingressPorts(service.endpoint), [])
@@ -251,8 +269,9 @@ function isOrphaned(task: Task): boolean {
   return task.status?.state === TaskState.ORPHANED
 }
 
-function holdingsOf(attachments: Node['attachments']): readonly Holding[] {
-  return attachments.flatMap(({ networkId, addresses }) => addresses.map((address) => ({ networkId, address })))
+/** Services with routes join or leave the ingress network, and a new feature level may give replicas an identity. */
+function concernsAllServices({ object, previous }: Change<'cluster'>): boolean {
+  return !isDeepStrictEqual(object.http, previous?.http) || object.featureLevel !== previous?.featureLevel
 }
 
 function ingressPorts(endpoint: Endpoint | undefined): Endpoint['ports'] {

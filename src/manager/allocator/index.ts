@@ -7,6 +7,8 @@
  * tasks in the store until then. If an allocation fails, the task's status says why, and it is retried when something
  * becomes free. The allocator's record (allocations.ts) depends only on the replicated objects.
  *
+ * The addresses of a replica with data belong to its slot, and pass from each of its tasks to the next (slots.ts).
+ *
  * A network with an IPAM plugin gets its subnets and addresses from the plugin (plugin-network.ts). No transaction
  * waits for a plugin.
  *

@@ -11,7 +11,15 @@ import { Follower } from './follow.ts'
 import { IpamQueries } from './ipam-queries.ts'
 import { isAllocated, predefinedNetworks } from './networks.ts'
 import { PluginNetworks } from './plugin-networks.ts'
-import { knowsLocalSubnets, writeNetworks, writeNodes, writeServices, writeTasks, type Taken } from './round.ts'
+import {
+  knowsLocalSubnets,
+  writeNetworks,
+  writeNodes,
+  writeServices,
+  writeSlots,
+  writeTasks,
+  type Taken,
+} from './round.ts'
 
 export interface AllocatorComponents {
   readonly store: Store
@@ -98,6 +106,9 @@ class AllocatorLoop extends RoundLoop {
     )
     await this.#each(this.#follower.tasks, TASKS_PER_ROUND, signal, (view, ids, taken) =>
       writeTasks(view, ids, this.#follower, this.#clock.wallMs(), taken),
+    )
+    await this.#each(this.#follower.slots, MAX_TRANSACTION_CHANGES, signal, (view, ids, taken) =>
+      writeSlots(view, ids, this.#follower, taken),
     )
   }
 

@@ -1,12 +1,14 @@
 /** Allocates and writes objects within a store transaction. */
-import { StoredTaskCause, TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { StoredTaskCause, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { findLoginServices } from '../http-services.ts'
+import { keepsIdentity } from '../identity/index.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import type { Holding } from './allocations.ts'
 import type { Follower } from './follow.ts'
 import { allocateNetwork, isAllocated } from './networks.ts'
 import { allocateNode } from './nodes.ts'
 import { allocateService } from './services.ts'
+import { ServiceSlots } from './slots.ts'
 import { allocateTask } from './tasks.ts'
 
 /** Addresses that a transaction has taken. They are freed if the transaction fails. */
@@ -51,6 +53,7 @@ export function writeServices(view: WriteView, ids: readonly string[], follower:
   for (const id of ids) {
     const service = view.get('service', id)
     if (service === undefined) continue
+    if (hasSlots(view, service)) follower.slots.add(id)
     const outcome = allocateService(service, view, follower.allocations, logins.has(id))
     if (outcome.kind === 'failed') {
       follower.failService(id, outcome.reason)
@@ -71,6 +74,23 @@ export function writeServices(view: WriteView, ids: readonly string[], follower:
   }
 }
 
+const hasSlots = (view: ReadView, service: Service): boolean =>
+  service.identities !== undefined || keepsIdentity(view, service)
+
+function openSlots(view: WriteView, serviceId: string, follower: Follower, taken: Taken): ServiceSlots | undefined {
+  const service = view.get('service', serviceId)
+  return service && hasSlots(view, service) ? new ServiceSlots(view, service, follower.allocations, taken) : undefined
+}
+
+/** Records the addresses of these services' replicas with data, and passes them on to the tasks that wait for them. */
+export function writeSlots(view: WriteView, serviceIds: readonly string[], follower: Follower, taken: Taken): void {
+  for (const id of serviceIds) {
+    const slots = openSlots(view, id, follower, taken)
+    slots?.settleAll()
+    if (slots?.failure !== undefined) follower.failService(id, slots.failure)
+  }
+}
+
 /** Allocates tasks. If that fails, the task's status says why, and the task waits for a change that may help. */
 export function writeTasks(
   view: WriteView,
@@ -87,10 +107,16 @@ export function writeTasks(
       task.desiredState > TaskState.COMPLETE
     )
       continue
-    const outcome = allocateTask(task, view, follower.allocations, follower.serviceErrors.get(task.serviceId), nowMs)
+    const slots = openSlots(view, task.serviceId, follower, taken)
+    const outcome = allocateTask(task, view, follower.allocations, {
+      serviceError: follower.serviceErrors.get(task.serviceId),
+      slotAddresses: slots?.addressesFor(task) ?? [],
+      nowMs,
+    })
     if (outcome.kind === 'allocated') {
       taken.push(...outcome.holdings)
       view.update('task', outcome.task)
+      slots?.settle(outcome.task)
       continue
     }
     follower.block(id, outcome.networkId ?? task.serviceId)

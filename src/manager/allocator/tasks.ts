@@ -22,12 +22,19 @@ export function isEnded(task: Task): boolean {
   return state > TaskState.RUNNING && state !== TaskState.ORPHANED
 }
 
+interface TaskCircumstances {
+  /** Why the task's service has no addresses. */
+  readonly serviceError: string | undefined
+  /** The addresses that the task takes over from its slot. They are withheld from it at first. */
+  readonly slotAddresses: readonly Holding[]
+  readonly nowMs: number
+}
+
 export function allocateTask(
   task: Task,
   view: ReadView,
   allocations: Allocations,
-  serviceError: string | undefined,
-  nowMs: number,
+  { serviceError, slotAddresses, nowMs }: TaskCircumstances,
 ): TaskOutcome {
   const service = task.serviceId === '' ? undefined : view.get('service', task.serviceId)
   if (service !== undefined && !isServiceAllocated(service, view)) {
@@ -36,6 +43,11 @@ export function allocateTask(
   const attachments: NetworkAttachment[] = []
   const holdings: Holding[] = []
   for (const config of networkConfigs(task, service, view)) {
+    const kept = slotAddresses.find(({ networkId }) => networkId === config.target)
+    if (kept !== undefined) {
+      attachments.push(toAttachment(config, [kept.address]))
+      continue
+    }
     const outcome = attach(task, config, view, allocations)
     if ('reason' in outcome) {
       for (const holding of holdings) allocations.release(holding)
@@ -44,7 +56,8 @@ export function allocateTask(
     attachments.push(outcome)
     holdings.push(...outcome.addresses.map((address) => ({ networkId: config.target, address })))
   }
-  return { kind: 'allocated', holdings, task: allocated(task, service, attachments, nowMs) }
+  const next = allocated(task, service, attachments, nowMs)
+  return { kind: 'allocated', holdings, task: slotAddresses.length > 0 ? { ...next, addressesWithheld: true } : next }
 }
 
 function allocated(
@@ -90,10 +103,13 @@ function attach(
   allocations: Allocations,
 ): NetworkAttachment | { readonly reason: string; readonly networkId?: string } {
   const network = view.get('network', config.target)
-  const base = { networkId: config.target, aliases: config.aliases, driverOptions: config.driverOptions }
-  if (network?.nodeLocal === true) return { ...base, addresses: [] }
+  if (network?.nodeLocal === true) return toAttachment(config, [])
   if (network === undefined || !isAllocated(network) || awaitsPlugin(network))
     return { reason: whyNotReady(network, config.target), networkId: config.target }
   const assigned = allocations.assign(network, `task:${task.id}`, config.addresses[0])
-  return 'reason' in assigned ? { ...assigned, networkId: network.id } : { ...base, addresses: [assigned.address] }
+  return 'reason' in assigned ? { ...assigned, networkId: network.id } : toAttachment(config, [assigned.address])
+}
+
+function toAttachment(config: NetworkAttachmentConfig, addresses: readonly string[]): NetworkAttachment {
+  return { networkId: config.target, aliases: config.aliases, driverOptions: config.driverOptions, addresses }
 }

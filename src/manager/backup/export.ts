@@ -6,6 +6,7 @@ import type { ExportedService, StackExport } from '../../shared/api-types/stack-
 import { failedPrecondition, notFound } from '../../shared/base/errors.ts'
 import { ownerOf, stackOf } from '../../shared/base/stack-labels.ts'
 import { SERVICE } from '../../shared/service-spec/service.ts'
+import { withReplicaHostname } from '../identity/index.ts'
 import { containerOf, isJobMode } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { isSetup } from '../task-rules/setup.ts'
@@ -85,9 +86,10 @@ function describeService(
     const [first] = listMounted(users, service, mount)
     return first ? [[mount.target, first.id] as const] : []
   })
+  const task = withReplicaHostname(view, service, view.get('volume', firstVolumes[0]?.[1] ?? ''))
   return {
     Name: nameOf(service),
-    Spec: spec ? (SERVICE.write(spec) as Record<string, unknown>) : {},
+    Spec: spec ? (SERVICE.write({ ...spec, task }) as Record<string, unknown>) : {},
     IsServer: !isJobMode(spec) && !isSetup(service) && !isOff,
     DependsOn: (inRelease?.dependsOn ?? []).map(({ service: Service, condition, optional }) => ({
       Service,

@@ -1,19 +1,24 @@
 /** Describes a service to a node that runs a temporary container of it, for a restore or a test. Pure. */
 import type { DumpReader } from '../../../proto/gen/backup.ts'
-import { Task } from '../../../proto/gen/objects.ts'
+import { Task, type Volume } from '../../../proto/gen/objects.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
+import { withReplicaHostname } from '../identity/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import type { MountingService } from './coverage.ts'
 
-/** @param ids replace a task's ids in templates */
+/**
+ * @param ids replace a task's ids in templates
+ * @param volume identifies the replica whose hostname the reader gets
+ */
 export function toReader(
   view: ReadView,
   { service, slots, policy }: MountingService,
   ids: Pick<Task, 'id' | 'nodeId'>,
+  volume: Volume | undefined,
 ): DumpReader {
   const { secrets = [], configs = [] } = containerOf(service.spec) ?? {}
-  const spec = service.spec?.task
+  const spec = withReplicaHostname(view, service, volume)
   const serviceAnnotations = service.spec?.annotations
   const containment = findTaskContainment(view, service.spec)
   return {

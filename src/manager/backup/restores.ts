@@ -369,7 +369,7 @@ export function findDumpReader(view: ReadView, volume: Volume): DumpReader | und
   const original = storedRepository(view, kind.value.repository).volume ?? volume
   const dumper = findDumper(usersOf(view, volume)) ?? findDumper(usersOf(view, original))
   const { id = '', nodeId = '' } = volume.operation ?? {}
-  return dumper && toReader(view, dumper, { id, nodeId })
+  return dumper && toReader(view, dumper, { id, nodeId }, volume)
 }
 
 export function planRecovery(view: ReadView): RecoveryPlan {

@@ -55,7 +55,7 @@ function toTested(
   // A scratch volume is mounted as a whole.
   if (policy.dump === undefined && mounts.some(({ volume }) => volume?.subpath)) return undefined
   return {
-    reader: toReader(view, user, { id: node.id, nodeId: node.nodeId }),
+    reader: toReader(view, user, { id: node.id, nodeId: node.nodeId }, volumes[0]),
     database,
     dataDirectories: server?.directories ?? DATABASES.find((each) => each.kind === kind)?.directories ?? [],
     volumes: Object.fromEntries(

@@ -5,19 +5,28 @@
  * Labels of the service list the additions. A spec without such a label was written without knowing them, so it gets
  * them back. `service update` keeps labels, so a user who removes an addition that way gives it up. Pure.
  */
-import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { MountType, Placement, type Mount, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import {
   ADDED_CONSTRAINTS_LABEL,
   ADDED_VOLUMES_LABEL,
   formatAddedVolume,
+  HOSTNAMES_LABEL,
   toAdditionLabels,
 } from '../../shared/api-types/migration-labels.ts'
+import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
 import { containerOf } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
 
 interface KeptAdditions {
   readonly spec: ServiceSpec
   /** One for each addition, with the command that gives it up. */
   readonly warnings: readonly string[]
+}
+
+/** Returns the traits of a new service if it was a service of a Compose project. */
+export function findMigratedTraits(view: ReadView, spec: ServiceSpec): Pick<Service, 'behavesAsInCompose'> {
+  const isFromCompose = spec.annotations?.labels[HOSTNAMES_LABEL] !== undefined
+  return isFromCompose && (view.cluster()?.featureLevel ?? 0) >= REPLICAS_LEVEL ? { behavesAsInCompose: true } : {}
 }
 
 /** Returns `next` with the additions of `current` that it would drop unknowingly. */

@@ -22,6 +22,7 @@ import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
 import { badField, inUse, requireFreeName } from './refusals.ts'
 import { isNodeLocal, validateNetworkSpec } from './validate/network.ts'
+import { listKeptAddresses } from '../identity/index.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'driver', 'scope', 'type']
 /** A plugin's error is copied into the status of each waiting task, so it is cut. */
@@ -115,12 +116,14 @@ function usageOf(view: ReadView, id: string): NetworkUsage {
     if (virtualAddress === '' && own.length === 0) return []
     return { name: spec?.annotations?.name ?? '', virtualAddress, ports: endpoint?.ports ?? [], tasks: own }
   })
+  const kept = [...view.list('service')].flatMap(listKeptAddresses)
   const addresses = [
     ...[...view.list('node')].flatMap((node) => here(node.attachments)),
     ...services.flatMap(({ virtualAddress }) => virtualAddress || []),
     ...tasks.flatMap((task) => here(task.networks)),
+    ...kept.filter(({ networkId }) => networkId === id).map(({ address }) => address),
   ]
-  return { addresses, services }
+  return { addresses: [...new Set(addresses)], services }
 }
 
 function networkMatches({ id, spec }: Network, filters: ListFilters): boolean {

@@ -37,7 +37,7 @@ import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { checkBackupLabels } from '../backup/index.ts'
 import { withInheritedPlaces } from '../volumes/index.ts'
-import { keepMigratedData } from './migrated-data.ts'
+import { findMigratedTraits, keepMigratedData } from './migrated-data.ts'
 import type { ControlParts } from './parts.ts'
 import { ListFilters } from './filters.ts'
 import { checkPorts, checkReferences, resolveNetworks } from './dependencies.ts'
@@ -158,7 +158,11 @@ export function addService(
   const name = accepted.annotations?.name ?? ''
   const taken = `name conflicts with an existing object: service ${name} already exists`
   requireFreeName(view, 'service', accepted.annotations, taken)
-  const service = withInheritedPlaces(view, { ...newService(id, accepted, change.atMs), ...traits })
+  const service = withInheritedPlaces(view, {
+    ...newService(id, accepted, change.atMs),
+    ...findMigratedTraits(view, accepted),
+    ...traits,
+  })
   requireIngress(view, service)
   checkHttpPorts(view, service)
   const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]

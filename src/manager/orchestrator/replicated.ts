@@ -83,7 +83,8 @@ function scaleDown(
   if (slotState.removals.length === 0) {
     const slots = slotState.occupied as ReadonlySet<number>
     // Scaling up fills the lowest slots. So the highest must go first, or the service would return with other data.
-    slotState.removals = keepsData(context.service)
+    const hasData = keepsData(context.service) || context.service.identities !== undefined
+    slotState.removals = hasData
       ? [...slots].sort((left, right) => left - right)
       : removalOrder(slots, (slot) => slotState.places.get(slot)).toReversed()
   }

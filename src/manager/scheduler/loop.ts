@@ -5,6 +5,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
+import { chooseHostname } from '../identity/index.ts'
 import { findEstimate, NO_SAMPLES, takesTasks } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { WriteView } from '../store/contract.ts'
@@ -215,7 +216,9 @@ function writeAssignment(view: WriteView, assignment: Assignment, nowMs: number,
   const node = view.get('node', assignment.nodeId)
   const volumeIds = node ? claimVolumes(view, task, node, newId) : []
   const earlierDatabase = findEarlierDatabase(view, task)
-  view.update('task', { ...assigned(task, assignment, nowMs), volumeIds, ...(earlierDatabase && { earlierDatabase }) })
+  const placed = { ...assigned(task, assignment, nowMs), volumeIds, ...(earlierDatabase && { earlierDatabase }) }
+  const hostname = chooseHostname(view, placed)
+  view.update('task', hostname === undefined ? placed : { ...placed, hostname })
   return true
 }
 

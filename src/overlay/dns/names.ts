@@ -90,8 +90,17 @@ export class NameTable {
     return this.#stacks.find((stack) => stackAndService.startsWith(`${stack.toLowerCase()}-`))
   }
 
-  /** Returns the entry for a plain name or `<name>.<network>`, as a client in this stack sees it on these networks. */
-  #entry(networkIds: readonly string[], name: string, stack: string | undefined): NameEntry | undefined {
+  /**
+   * Returns the entry for a plain name or `<name>.<network>`, as a client in this stack sees it on these networks.
+   *
+   * @param omittedId a service whose claim counts, but whose addresses are left out
+   */
+  #entry(
+    networkIds: readonly string[],
+    name: string,
+    stack: string | undefined,
+    omittedId = '',
+  ): NameEntry | undefined {
     const all = networkIds.flatMap((id) => {
       const network = this.#networks.get(id)
       if (network === undefined) return []
@@ -108,7 +117,7 @@ export class NameTable {
     const [best] = candidates.toSorted((left, right) => left.rank - right.rank)
     if (best === undefined) return undefined
     const equal = candidates.filter(({ rank, network }) => rank === best.rank && network === best.network)
-    const addresses = [...new Set(equal.flatMap((claim) => claim.addresses))]
+    const addresses = [...new Set(equal.flatMap((claim) => (claim.serviceId === omittedId ? [] : claim.addresses)))]
     return {
       addresses: addresses.filter((address) => !isIpv6Text(address)),
       addresses6: addresses.flatMap((address) =>
@@ -129,19 +138,21 @@ export class NameTable {
       if (found !== undefined) return found
     }
     const networkIds = endpoints.map(({ networkId }) => networkId)
-    return this.#ownEntry(sandbox, name) ?? this.#entry(networkIds, name, stack)
+    return this.#ownEntry(sandbox, name, stack) ?? this.#entry(networkIds, name, stack)
   }
 
-  /** Returns the task's own address, if the name stands for that. */
-  #ownEntry({ taskId, endpoints }: SandboxRecord, name: string): NameEntry | undefined {
+  /** Returns the task's own address, if the name stands for that, and those of the peers that share the name. */
+  #ownEntry({ taskId, endpoints }: SandboxRecord, name: string, stack: string | undefined): NameEntry | undefined {
     const named = endpoints.filter(
-      ({ networkId, ingress }) => !ingress && this.#networks.get(networkId)?.ownNames.get(taskId)?.includes(name),
+      ({ networkId, ingress }) => !ingress && this.#networks.get(networkId)?.ownNames.get(taskId)?.names.includes(name),
     )
     // Published ports and routes lead to the address with the default route, so a server must bind to that.
     const own = gatewayEndpoint(named) ?? named[0]
     if (own === undefined) return undefined
-    const partner = this.#networks.get(own.networkId)?.partnerOf(own.address)
-    return { addresses: [own.address], addresses6: partner === undefined ? [] : [partner], ttlS: BRIEF_TTL_S }
+    const network = this.#networks.get(own.networkId)
+    const peers = this.#entry([own.networkId], name, stack, network?.ownNames.get(taskId)?.replacedServiceId)
+    const addresses = [...new Set([own.address, ...(peers?.addresses ?? [])])]
+    return { addresses, addresses6: addresses.flatMap((each) => network?.partnerOf(each) ?? []), ttlS: BRIEF_TTL_S }
   }
 
   /** Returns the name `<name>.<network>` for an address on one of the sandbox's networks. */

@@ -18,11 +18,20 @@ export interface NameClaim {
   readonly rank: (typeof Rank)[keyof typeof Rank]
   /** Name of the stack or Compose project, if any. */
   readonly stack: string | undefined
+  /** Set if the claim is for a name of this service. */
+  readonly serviceId?: string
   /** Whether a deployer has made the claim. */
   readonly confined?: boolean | undefined
   /** IPv4 and IPv6 addresses, except those that `partnerOf` computes. */
   readonly addresses: readonly string[]
   readonly ttlS: number
+}
+
+/** The names of its service that a task resolves to itself. */
+interface OwnNames {
+  readonly names: readonly string[]
+  /** The service whose addresses the task's own address replaces. Undefined if the task also sees its peers. */
+  readonly replacedServiceId: string | undefined
 }
 
 /** An interface of one of this node's containers. */
@@ -47,8 +56,8 @@ export class NetworkNames {
   readonly claims = new Map<string, NameClaim[]>()
   /** Names for PTR responses, by address. */
   readonly pointers = new Map<string, string>()
-  /** The names of their services that tasks on this node resolve to themselves, by task id. */
-  readonly ownNames = new Map<string, readonly string[]>()
+  /** By the ids of the tasks on this node. */
+  readonly ownNames = new Map<string, OwnNames>()
   readonly #pair: SubnetPair | undefined
 
   constructor(sources: NameSources) {
@@ -71,7 +80,11 @@ export class NetworkNames {
       const service = servicesById.get(serviceId)
       if (service?.ownName === undefined || (service.ownName === 'until-serving' && serving)) continue
       const names = [service.name, ...service.aliases].map((name) => name.toLowerCase())
-      this.ownNames.set(taskId, [...names, ...names.map((name) => `${name}.${this.name}`)])
+      const seesPeers = service.mode === 'dnsrr' && service.ownName === 'until-serving'
+      this.ownNames.set(taskId, {
+        names: [...names, ...names.map((name) => `${name}.${this.name}`)],
+        replacedServiceId: seesPeers ? undefined : serviceId,
+      })
     }
   }
 
@@ -116,10 +129,13 @@ export class NetworkNames {
     const { endpoints, newVips } = this.sources
     const { serviceId, stack, confined, virtualAddress: vip } = service
     const addresses = backendsOf(endpoints).get(serviceId) ?? []
-    const tasks = { rank: Rank.NAME, stack, confined, addresses, ttlS: BRIEF_TTL_S }
+    const tasks = { rank: Rank.NAME, serviceId, stack, confined, addresses, ttlS: BRIEF_TTL_S }
     const names = [service.name, ...service.aliases]
     if (service.mode === 'vip' && vip !== undefined) {
-      this.#put(names, { ...tasks, addresses: newVips.includes(vip) ? [] : [vip], ttlS: STABLE_TTL_S })
+      const replica = service.slotAddresses?.find(({ isName }) => isName)
+      // The replica's address has the brief time to live, because the name returns to the VIP when the service grows.
+      if (replica !== undefined) this.#put(names, { ...tasks, addresses: [replica.address] })
+      else this.#put(names, { ...tasks, addresses: newVips.includes(vip) ? [] : [vip], ttlS: STABLE_TTL_S })
       this.#putPointer(vip, service.name)
     } else this.#put(names, tasks)
     const namesOfTasks = names.map((name) => `tasks.${name}`)

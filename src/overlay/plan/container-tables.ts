@@ -12,9 +12,10 @@ import {
   hasBalancing,
   type Balancing,
   type ContainerRulesInput,
+  type RulesVip,
 } from '../rules/container.ts'
 import { IPV4, IPV6 } from '../rules/words.ts'
-import { neighbourLimitOf, type Model, type SandboxRecord } from './model.ts'
+import { endpointAddresses, neighbourLimitOf, type Model, type SandboxRecord } from './model.ts'
 import { listDeadAddresses6, rulesIngress } from './rules-input.ts'
 import { isSameData } from './same-data.ts'
 import { VipTable } from './vips.ts'
@@ -59,7 +60,10 @@ export class ContainerTablePlanner {
     const ingress = rulesIngress(model, record)
     const own = { dns: record.resolver, ingress, neighbourTableSize: neighbourLimitOf(model, record, 'ip') }
     const own6 = { dns: undefined, ingress: undefined, neighbourTableSize: neighbourLimitOf(model, record, 'ip6') }
-    return { ip: unlessEmpty({ own, balancing: shared.ip }), ip6: unlessEmpty({ own: own6, balancing: shared.ip6 }) }
+    return {
+      ip: unlessEmpty({ own, balancing: withoutOwnAddresses(shared.ip, record) }),
+      ip6: unlessEmpty({ own: own6, balancing: withoutOwnAddresses(shared.ip6, record) }),
+    }
   }
 
   /** Returns the changes from one state of a container's tables to another. */
@@ -106,6 +110,13 @@ export class ContainerTablePlanner {
     this.#shared.set(key, desired)
     return desired
   }
+}
+
+/** A container always reaches itself, also before the managers know that it runs, and while it stops. */
+function withoutOwnAddresses(balancing: Balancing, { endpoints }: SandboxRecord): Balancing {
+  const isOwn = ({ address, isSlotAddress }: RulesVip): boolean =>
+    isSlotAddress === true && endpoints.flatMap(endpointAddresses).includes(address)
+  return balancing.vips.some(isOwn) ? { ...balancing, vips: balancing.vips.filter((vip) => !isOwn(vip)) } : balancing
 }
 
 const isBalancing = (table: Table): boolean => hasBalancing(table.own, table.balancing)

@@ -124,6 +124,8 @@ export function desiredLinks(model: Model): HostLinks {
       ports.set(endpoint.hostInterface, bridge)
       if (network.driver !== 'overlay') continue
       const { macAddress } = endpoint
+      // After a failover, the address belongs to a task on another node, while the fenced container still exists here.
+      if (forwards.has({ link: tunnelName(network.vni ?? 0), macAddress })) continue
       forwards.add({ link: endpoint.hostInterface, macAddress })
       neighbours.add({ link: bridge, address: endpoint.address, macAddress })
       if (endpoint.ipv6 !== undefined) neighbours.add({ link: bridge, address: endpoint.ipv6.address, macAddress })

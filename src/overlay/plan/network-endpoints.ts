@@ -58,3 +58,12 @@ export function backendsOf(endpoints: Endpoints = []): Backends {
   knownBackends.set(endpoints, backends)
   return backends
 }
+
+const knownAddresses = new WeakMap<Endpoints, ReadonlyMap<string, Endpoints[number]>>()
+
+/** Returns a network's endpoints by their addresses, without prefix lengths. */
+export function endpointsByAddress(endpoints: Endpoints): ReadonlyMap<string, Endpoints[number]> {
+  const byAddress = knownAddresses.get(endpoints) ?? new Map(endpoints.map((each) => [addressPart(each.address), each]))
+  knownAddresses.set(endpoints, byAddress)
+  return byAddress
+}

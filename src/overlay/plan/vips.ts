@@ -4,7 +4,7 @@ import { pairedAddress, pairOf, type SubnetPair } from '../../shared/ipam/ipv6.t
 import { balanceRules } from '../rules/balance.ts'
 import type { RulesVip } from '../rules/container.ts'
 import { RecordSet } from './record-set.ts'
-import { backendsOf, endpointsByNetwork } from './network-endpoints.ts'
+import { backendsOf, endpointsByAddress, endpointsByNetwork, type Endpoints } from './network-endpoints.ts'
 import { isSameData } from './same-data.ts'
 
 /** VIPs for IPv4, and for IPv6 where the network has it. */
@@ -13,8 +13,14 @@ interface Vips {
   readonly vips6: readonly RulesVip[]
 }
 
-interface VipRules {
+/** An address whose new connections go to one of the backends. Without backends, they are refused. */
+interface Target extends Omit<RulesVip, 'chain'> {
+  readonly networkId: string
   readonly backends: readonly string[]
+}
+
+interface VipRules {
+  readonly target: Target
   readonly vip: RulesVip
   readonly vip6: RulesVip | undefined
 }
@@ -59,14 +65,11 @@ export class VipTable {
     )
     const found = new Map<string, VipRules[]>()
     const rules: RulesByVip = new RecordSet(['networkId', 'virtualAddress'])
-    for (const { mode, virtualAddress, serviceId, networkId } of cluster.services) {
-      if (mode !== 'vip' || virtualAddress === undefined || virtualAddress === '') continue
-      const list = backendsOf(endpoints.get(networkId)).get(serviceId) ?? []
+    const targets = cluster.services.flatMap((service) => listTargets(service, endpoints.get(service.networkId)))
+    for (const target of targets) {
+      const { networkId, address: virtualAddress } = target
       const before = this.#rules.get({ networkId, virtualAddress })?.known
-      const known =
-        before !== undefined && isSameData(before.backends, list)
-          ? before
-          : vipRules(virtualAddress, list, pairs.get(networkId))
+      const known = before && isSameData(before.target, target) ? before : vipRules(target, pairs.get(networkId))
       rules.add({ networkId, virtualAddress, known })
       const others = found.get(networkId)
       if (others === undefined) found.set(networkId, [known])
@@ -87,13 +90,29 @@ export class VipTable {
   }
 }
 
-function vipRules(address: string, backends: readonly string[], pair: SubnetPair | undefined): VipRules {
-  const vip = { address, chain: { rules: balanceRules(backends) } }
-  if (pair === undefined) return { backends, vip, vip6: undefined }
-  const paired = (each: string): string => pairedAddress(pair.subnet, pair.subnet6, each) ?? each
-  return {
-    backends,
-    vip,
-    vip6: { address: paired(address), chain: { rules: balanceRules(backends.map(paired)) } },
+/** Returns the service's VIP, and the addresses of its slots at which no replica takes new connections. */
+function listTargets(service: ClusterNetworkState['services'][number], endpoints: Endpoints = []): readonly Target[] {
+  const { mode, virtualAddress = '', serviceId, networkId, slotAddresses = [] } = service
+  const backends = backendsOf(endpoints).get(serviceId) ?? []
+  const targets: Target[] = []
+  if (mode === 'vip' && virtualAddress !== '') targets.push({ networkId, address: virtualAddress, backends })
+  for (const { address, leadsToService } of slotAddresses) {
+    const replica = endpointsByAddress(endpoints).get(address)
+    // A replica that is not ready may need the calls of its peers to become so.
+    if (replica?.serving === true || replica?.isRunning === true) continue
+    const substitutes = leadsToService ? backends : []
+    const isVacant = replica === undefined || replica.isIdle === true
+    if (isVacant || substitutes.length > 0)
+      targets.push({ networkId, address, backends: substitutes, isSlotAddress: true })
   }
+  return targets
+}
+
+function vipRules(target: Target, pair: SubnetPair | undefined): VipRules {
+  const { address, backends, isSlotAddress } = target
+  const vip = { address, chain: { rules: balanceRules(backends) }, ...(isSlotAddress && { isSlotAddress }) }
+  if (pair === undefined) return { target, vip, vip6: undefined }
+  const paired = (each: string): string => pairedAddress(pair.subnet, pair.subnet6, each) ?? each
+  const vip6 = { ...vip, address: paired(address), chain: { rules: balanceRules(backends.map(paired)) } }
+  return { target, vip, vip6 }
 }

@@ -13,6 +13,8 @@ export interface RulesVip {
    * VIP are rejected.
    */
   readonly chain: RuleChain
+  /** Set for the address of a slot. A container may have it too, so only new connections are diverted or rejected. */
+  readonly isSlotAddress?: boolean
 }
 
 export interface RulesIngress {
@@ -103,6 +105,13 @@ export function containerRuleset6(input: Omit<ContainerRulesInput, 'dns' | 'ingr
   return builder.build()
 }
 
+/** Returns the verdict for a packet to the address that NAT has not translated. */
+function toVerdict({ chain, isSlotAddress }: RulesVip): string {
+  const hasBackends = chain.rules.length > 0
+  if (isSlotAddress !== true) return untranslatedVerdict(hasBackends)
+  return hasBackends ? 'accept' : 'goto e_reset_new'
+}
+
 /** Cached rules by list of VIPs. Hundreds of containers can share a list. */
 const balancingOf = new WeakMap<readonly RulesVip[], RulesetBuilder>()
 
@@ -119,8 +128,9 @@ function balancing(vips: readonly RulesVip[], { family, address }: FamilyWords):
   builder.map(
     'e_vip_addresses',
     `type ${address} : verdict`,
-    vips.map((vip) => [vip.address, untranslatedVerdict(vip.chain.rules.length > 0)]),
+    vips.map((vip) => [vip.address, toVerdict(vip)]),
   )
+  if (vips.some(({ isSlotAddress }) => isSlotAddress)) builder.chain('e_reset_new', ['ct state new goto e_reset'])
   for (const vip of served) builder.sharedChain(vipChainName(vip.address), vip.chain)
   balancingOf.set(vips, builder)
   return builder

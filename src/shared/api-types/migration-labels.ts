@@ -7,6 +7,11 @@ export const ADDED_CONSTRAINTS_LABEL = 'essaim.migration.constraints'
  * each as `formatAddedVolume` writes it.
  */
 export const ADDED_VOLUMES_LABEL = 'essaim.migration.volumes'
+/**
+ * On each service of a Compose project: the hostnames of its containers, in the order of their slots. A service that is
+ * created with this label behaves as in Compose.
+ */
+export const HOSTNAMES_LABEL = 'essaim.migration.hostnames'
 /** On the config of a journal: the stacks whose old tasks may have stopped, while the new ones may not serve yet. */
 export const UNFINISHED_LABEL = 'essaim.migration.unfinished'
 

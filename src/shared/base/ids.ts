@@ -58,3 +58,6 @@ export function newLocalId(random: Random = systemRandom): string {
 export function shortId(id: string): string {
   return id.slice(0, 12)
 }
+
+/** Returns true for the short form of a container's id, which is also its default hostname. */
+export const isShortId = (text: string): boolean => /^[0-9a-f]{12}$/.test(text)

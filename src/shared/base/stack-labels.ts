@@ -45,3 +45,6 @@ export const DIRECTORY_VOLUME_WORD = 'dir'
 
 /** On a service: the container's ports that are meant to be public, separated by commas. */
 export const PUBLIC_PORTS_LABEL = 'essaim.public-ports'
+
+/** Has the value `vip` on a service whose file asks for that mode. A spec cannot tell this from the default. */
+export const ENDPOINT_MODE_LABEL = 'essaim.endpoint-mode'

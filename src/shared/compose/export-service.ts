@@ -11,6 +11,7 @@ import type {
   ServiceSpec,
   UpdateConfig,
 } from '../api-types/swarm.ts'
+import { ENDPOINT_MODE_LABEL } from '../base/stack-labels.ts'
 import { formatDuration } from '../base/units.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
 import { parsePairs } from './merge.ts'
@@ -66,7 +67,9 @@ export interface ExportDeclarations {
 
 /** The file's labels do not have those that the converter adds. */
 export const ownLabels = (labels: Nullable<Labels>): Labels =>
-  Object.fromEntries(Object.entries(labels ?? {}).filter(([key]) => key !== NAMESPACE_LABEL && key !== IMAGE_LABEL))
+  Object.fromEntries(
+    Object.entries(labels ?? {}).filter(([key]) => ![NAMESPACE_LABEL, IMAGE_LABEL, ENDPOINT_MODE_LABEL].includes(key)),
+  )
 
 const MIB = 2 ** 20
 
@@ -274,7 +277,7 @@ function toDeploy(spec: ServiceSpec): WrittenDeploy | undefined {
   return compact({
     mode: toModeName(mode),
     replicas: unless(1, mode.Replicated?.Replicas) ?? mode.ReplicatedJob?.TotalCompletions,
-    endpoint_mode: unless('vip', spec.EndpointSpec?.Mode),
+    endpoint_mode: unless('vip', spec.EndpointSpec?.Mode) ?? spec.Labels?.[ENDPOINT_MODE_LABEL],
     labels: ownLabels(spec.Labels),
     placement: compact({
       constraints: placement.Constraints,

@@ -14,6 +14,7 @@ import type {
   ServiceDevice,
   ServiceSpec,
 } from '../api-types/swarm.ts'
+import { ENDPOINT_MODE_LABEL } from '../base/stack-labels.ts'
 import { capabilities } from '../syntax/capabilities.ts'
 import { hostEntry } from '../syntax/entries.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
@@ -44,7 +45,12 @@ export function toServiceSpec(name: string, service: ComposeService, context: Se
   for (const text of listSurprises(service)) context.warn(`service ${name}: ${text}`)
   return given({
     Name: `${context.namespace}_${name}`,
-    Labels: { ...deploy.labels, [NAMESPACE_LABEL]: context.namespace, [IMAGE_LABEL]: image },
+    Labels: {
+      ...deploy.labels,
+      ...(deploy.endpoint_mode === 'vip' && { [ENDPOINT_MODE_LABEL]: 'vip' }),
+      [NAMESPACE_LABEL]: context.namespace,
+      [IMAGE_LABEL]: image,
+    },
     TaskTemplate: given({
       ContainerSpec: toContainerSpec(place, image, service, context),
       LogDriver: filled({ Name: logging?.driver, Options: logging?.options }),

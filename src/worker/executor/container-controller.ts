@@ -193,8 +193,13 @@ class ContainerController {
   }
 
   async prepare(signal: AbortSignal): Promise<void> {
-    if ((await this.#inspectBriefly()) !== undefined) return
+    const existing = await this.#inspectBriefly()
     const task = this.#task()
+    if (existing !== undefined) {
+      if (!hasOutdatedAddresses(existing, task)) return
+      await removeContainer(this.#components.engine, existing.Id)
+      this.#id = undefined
+    }
     const dependencies = await this.#fetch(task, signal)
     await this.#components.creations(async () => {
       signal.throwIfAborted()
@@ -256,6 +261,7 @@ class ContainerController {
         serviceId: task.serviceId,
         stack: ownerOf(task.serviceAnnotations?.labels),
         addresses: clusterAddresses(task),
+        idAlias: task.hostname,
         sharesDatabase: task.sharesDatabase ?? true,
         confinement: toConfinement(task),
         memory: toExpectedMemory(task),
@@ -592,6 +598,12 @@ class ContainerController {
 /** The managers decide that, by further rules. */
 function mayBeSetup({ startsAsInCompose, spec, desiredState }: Task): boolean {
   return startsAsInCompose === true && spec?.restart === undefined && desiredState === TaskState.RUNNING
+}
+
+/** A prepared task gets new addresses if its predecessor's node cannot confirm that the old ones are free. */
+function hasOutdatedAddresses({ State, addresses }: BriefInspect, task: Task): boolean {
+  if (addresses === undefined || !State.StartedAt.startsWith(NEVER_STARTED)) return false
+  return [...clusterAddresses(task)].some(([networkId, address]) => addresses[networkId] !== address)
 }
 
 export async function removeContainer(engine: Pick<ContainerEngine, 'remove'>, id: string): Promise<void> {

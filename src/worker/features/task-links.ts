@@ -102,9 +102,11 @@ class LinkObserver {
     const { unreported } = this.#observationOf(runner)
     if (unreported.size === 0) return
     const stack = stackOf(runner.task.serviceAnnotations?.labels)
+    const wasLookedUp = ({ address }: { readonly address: string }): boolean => unreported.has(addressPart(address))
     const owners = [
       ...services.values().filter(({ virtualAddress }) => unreported.has(addressPart(virtualAddress))),
-      ...endpoints.values().filter(({ address }) => unreported.has(addressPart(address))),
+      ...services.values().filter(({ slotAddresses }) => slotAddresses.some(wasLookedUp)),
+      ...endpoints.values().filter(wasLookedUp),
     ]
     const others = owners.filter((owner) => owner.stack === stack && owner.serviceId !== runner.task.serviceId)
     runner.addLinks({ serviceIds: others.map(({ serviceId }) => serviceId) })

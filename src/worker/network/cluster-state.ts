@@ -63,6 +63,9 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
       mode: service.mode === ResolutionMode.DNSRR ? 'dnsrr' : 'vip',
       ...(service.virtualAddress === '' ? {} : { virtualAddress: withoutPrefixLength(service.virtualAddress) }),
       ports: service.ports.map(meshPort),
+      ...(service.slotAddresses.length > 0 && {
+        slotAddresses: service.slotAddresses.map((each) => ({ ...each, address: withoutPrefixLength(each.address) })),
+      }),
     })),
     endpoints: [...items.endpoints.values()],
   }

@@ -28,6 +28,7 @@ const AS_IN_COMPOSE = [
   'a command that would need a shell',
   'what has no effect',
   'the network of the host',
+  'a virtual address',
 ]
 
 let api: ManagerApi

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { eventually, type TestCluster } from '../cluster.ts'
 import { Checkout, listPaths } from './checkout.ts'
-import { LAYER_PATH, type Project, type Server, type Step } from './generate.ts'
+import { hasData, LAYER_PATH, type Project, type Server, type Step } from './generate.ts'
 import type { Internet } from './internet.ts'
 import type { Side } from './sides.ts'
 
@@ -27,6 +27,8 @@ export class Deployment {
   readonly #checkout: Checkout
   /** A random id of each server's last start. */
   readonly #starts = new Map<string, string>()
+  readonly #hostnames = new Map<string, string>()
+  readonly #addresses = new Map<string, string>()
   readonly #runs = new Map<string, number>()
   #questions: readonly string[] = []
   #writes = 0
@@ -53,6 +55,7 @@ export class Deployment {
         return this.#deploy()
       case 'redeployment':
         await this.#side.remove(project, directory)
+        this.#addresses.clear()
         return this.#deploy()
       case 'crash':
         // The delay lets the response leave first.
@@ -71,7 +74,8 @@ export class Deployment {
     const view: Record<string, Facts> = { [this.#project.name]: { questions: this.#questions.join('\n') } }
     for (const server of this.#project.servers) {
       const { start = '', ...facts } = await this.#waitFor(server.name, () => this.#readFacts(server))
-      view[server.name] = { ...facts, restarted: String(start !== this.#starts.get(server.name)) }
+      const identity = await this.#readIdentity(server)
+      view[server.name] = { ...facts, ...identity, restarted: String(start !== this.#starts.get(server.name)) }
       this.#starts.set(server.name, start)
     }
     for (const name of this.#project.oneShots) {
@@ -99,6 +103,24 @@ export class Deployment {
       const name = `written-${this.#writes}-by-${server.name}`
       const script = `for path in ${listAllPaths(server).join(' ')}; do echo data >$path/${name}; done`
       await this.#waitFor(server.name, () => this.#run(server.name, script))
+    }
+  }
+
+  /** Docker gives a container any free address, so addresses are not compared. Essaim must keep its own promise. */
+  async #readIdentity(server: Server): Promise<Facts> {
+    const { name } = server
+    const own = await this.#waitFor(name, () => this.#run(name, 'busybox hostname; busybox hostname -i'))
+    const [hostname = '', address = ''] = own.split(/\s+/)
+    const lastHostname = this.#hostnames.get(name) ?? hostname
+    if (this.#side.name === 'essaim' && hasData(server))
+      assert.deepEqual([hostname, address], [lastHostname, this.#addresses.get(name) ?? address], `identity of ${name}`)
+    this.#hostnames.set(name, hostname)
+    this.#addresses.set(name, address)
+    const client = this.#project.servers.find((other) => other !== server) ?? server
+    const answer = await this.#waitFor(client.name, () => this.#run(client.name, `busybox nslookup -type=a ${name}.`))
+    return {
+      'new hostname': String(hostname !== lastHostname),
+      'name is its address': String(answer.split(/\s+/).includes(address)),
     }
   }
 

@@ -1,7 +1,15 @@
 /** Compares what a user sees on the two sides, and tells the intended differences from the others. */
 import { listPaths } from './checkout.ts'
 import type { View } from './deployment.ts'
-import { LAYER_PATH, STORAGE_PATHS, TRACKED_STORAGE, type Server, type Step, type Storage } from './generate.ts'
+import {
+  hasData,
+  LAYER_PATH,
+  STORAGE_PATHS,
+  TRACKED_STORAGE,
+  type Server,
+  type Step,
+  type Storage,
+} from './generate.ts'
 
 export interface Difference {
   readonly service: string
@@ -13,7 +21,7 @@ export interface Difference {
 }
 
 /** These facts describe a step. The others describe a state, so their differences last. */
-const FACTS_OF_STEPS = ['restarted', 'runs', 'questions']
+const FACTS_OF_STEPS = ['restarted', 'new hostname', 'runs', 'questions']
 
 export function compareViews(compose: View, essaim: View): readonly Difference[] {
   return Object.keys(compose).flatMap((service) =>
@@ -52,15 +60,13 @@ const isOnlyInEssaim = ({ compose }: Situation): boolean => compose === undefine
 const isLostFrom = (situation: Situation, ...paths: readonly string[]): boolean =>
   situation.essaim === undefined && isFileIn(situation, paths)
 
-const followsTag = ({ server }: Situation): boolean =>
-  server?.isBuilt === false &&
-  server.storage.every((each) => each === 'scratch volume' || each === 'read-only directory')
+const followsTag = ({ server }: Situation): boolean => server?.isBuilt === false && !hasData(server)
 
 /** Returns true if Essaim has replaced a task, and so lost files outside volumes, while Compose has done nothing. */
 const isReplacement = (situation: Situation): boolean =>
   situation.restarted.essaim &&
   !situation.restarted.compose &&
-  (situation.fact === 'restarted' || isLostFrom(situation, LAYER_PATH, SCRATCH_PATH))
+  (['restarted', 'new hostname'].includes(situation.fact) || isLostFrom(situation, LAYER_PATH, SCRATCH_PATH))
 
 /** The rows of "Intended differences" in docs/reference/compose.md, by their first cell. */
 export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean>> = {
@@ -70,11 +76,15 @@ export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean
     isEdit(situation, 'tag') &&
     situation.server?.isBuilt === true &&
     !situation.restarted.essaim &&
-    (['image', 'restarted'].includes(situation.fact) ||
+    (['image', 'restarted', 'new hostname'].includes(situation.fact) ||
       (isOnlyInEssaim(situation) && isFileIn(situation, [LAYER_PATH]))),
   'A mounted file of the project has changed': (situation) =>
     isEdit(situation, 'project files') && hasStorage(situation, ...TRACKED_STORAGE) && isReplacement(situation),
   'A node is drained': (situation) => situation.step.kind === 'drain' && isReplacement(situation),
+  'A replica with data is replaced': ({ fact, server, essaim }) =>
+    fact === 'new hostname' && essaim === 'false' && server !== undefined && hasData(server),
+  'A service without data is looked up': ({ fact, server, essaim }) =>
+    fact === 'name is its address' && essaim === 'false' && server !== undefined && !hasData(server),
   'A service has changed': (situation) =>
     situation.step.kind === 'edit' && situation.restarted.compose && isLostFrom(situation, SCRATCH_PATH),
   'The project is removed': (situation) =>

@@ -37,6 +37,9 @@ export interface Server {
   readonly containerName: string | undefined
 }
 
+export const hasData = ({ storage }: Server): boolean =>
+  storage.some((each) => each !== 'scratch volume' && each !== 'read-only directory')
+
 /**
  * A service that exits with status 0. The first server waits for a `migration`. Nothing waits for the others, and
  * `import` outlasts its release.

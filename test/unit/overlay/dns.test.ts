@@ -587,3 +587,28 @@ describe("a service's own name", () => {
       assert.ok(table.lookup(task, 'tasks.web')?.addresses.includes('10.2.0.7'))
     })
 })
+
+describe('the addresses of replicas', () => {
+  const task = { ...sandbox('web.2.t2', endpoint('mesh', '10.2.0.8')), taskId: 't2' }
+  const cluster = model.cluster!
+  const web = cluster.services.find(({ name }) => name === 'web')!
+  const createTable = (...services: typeof cluster.services): NameTable =>
+    new NameTable({ ...model, sandboxes: [bob, task], cluster: { ...cluster, services } })
+
+  it("a service's name is the address of its only replica with data, even while that is absent", () => {
+    const table = createTable({ ...web, slotAddresses: [{ address: '10.2.0.50', isName: true, leadsToService: true }] })
+    assert.deepEqual(table.lookup(bob, 'www')?.addresses, ['10.2.0.50'])
+  })
+
+  it('a task that starts sees itself and its peers under dnsrr', () => {
+    const table = createTable({ ...web, mode: 'dnsrr', ownName: 'until-serving' })
+    assert.deepEqual(table.lookup(task, 'web')?.addresses, ['10.2.0.8', '10.2.0.7'])
+  })
+
+  it('a task sees itself and the other services under a shared alias', () => {
+    const other = { ...web, serviceId: 'other', name: 'other', virtualAddress: '10.2.0.201' }
+    const table = createTable({ ...web, ownName: 'always' }, other)
+    assert.deepEqual(table.lookup(task, 'www')?.addresses, ['10.2.0.8', '10.2.0.201'])
+    assert.deepEqual(table.lookup(task, 'web')?.addresses, ['10.2.0.8'])
+  })
+})

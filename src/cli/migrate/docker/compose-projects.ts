@@ -1,6 +1,7 @@
 /** Reads the Compose projects of Docker's first host from their containers. */
 import type { ContainerInspect, ContainerSummary } from '../../../shared/api-types/containers.ts'
 import type { ImageInspect } from '../../../shared/api-types/images.ts'
+import { HOSTNAMES_LABEL } from '../../../shared/api-types/migration-labels.ts'
 import type { EngineClient } from '../../client.ts'
 import { findContainer } from '../calls.ts'
 import {
@@ -32,11 +33,14 @@ export async function readComposeServices({ first, firstId }: DockerSource): Pro
     const image = await first.json<ImageInspect>('GET', `/images/${sample.Image}/json`)
     const { [COMPOSE_PROJECT]: project = '', [COMPOSE_SERVICE]: service = '' } = sample.Config.Labels
     const identity = { name, project, service, replicas: started.length, links: links.filter(({ to }) => to === name) }
-    const tasks = toTasks(started.length > 0 ? started : [sample], firstId)
+    const sources = started.length > 0 ? started : [sample]
+    const tasks = toTasks(sources, firstId)
+    const spec = toServiceSpec(identity, sample, image)
+    const hostnames = sources.map(({ Config }) => Config.Hostname)
     services.push({
       name,
       stack: project,
-      spec: toServiceSpec(identity, sample, image),
+      spec: { ...spec, Labels: { ...spec.Labels, [HOSTNAMES_LABEL]: hostnames.join() } },
       tasks,
       original: {
         kind: 'compose',

@@ -18,6 +18,7 @@ import {
   HandoverPhase,
   Network,
   NodeState,
+  ProcessPhase,
   PublishMode,
   ResolutionMode,
   Secret,
@@ -34,6 +35,7 @@ import { CONFINED_LABEL } from '../../../shared/http-routes/index.ts'
 import { Prefix } from '../../../shared/ipam/index.ts'
 import { containerName } from '../../../shared/service-spec/templates.ts'
 import { hostnamesOf } from '../../hostnames.ts'
+import { describeSlotAddresses, withHostname } from '../../identity/index.ts'
 import { imagesOfMount } from '../../../shared/service-spec/mounts.ts'
 import { hasProcess } from '../../../shared/service-spec/process.ts'
 import { ESTIMATE_MARGIN, findEstimate } from '../../placement/index.ts'
@@ -93,6 +95,7 @@ export function concernsAgent(before: Task, after: Task): boolean {
     before.desiredState !== after.desiredState ||
     before.annotations?.name !== after.annotations?.name ||
     before.draining !== after.draining ||
+    before.addressesWithheld !== after.addressesWithheld ||
     before.isMoveCandidate !== after.isMoveCandidate ||
     before.needsConfirmation !== after.needsConfirmation ||
     !isDeepStrictEqual(before.supervision, after.supervision) ||
@@ -108,10 +111,23 @@ export function concernsAgent(before: Task, after: Task): boolean {
 export function withDerivedFacts(view: ReadView, task: Task): Task {
   const estimate = findEstimate(view, task.serviceId)
   return {
-    ...task,
+    ...withIdentity(task),
     ...(isOfPreview(view, task) && { isPreview: true }),
     ...(estimate && { expectedMemoryBytes: Math.round(estimate.memoryBytes / ESTIMATE_MARGIN) }),
   }
+}
+
+/** Expresses the task's identity in its spec and its desired state, so that workers of earlier versions obey it too. */
+function withIdentity(task: Task): Task {
+  const mustWait = task.addressesWithheld === true && task.desiredState === TaskState.RUNNING
+  const desiredState = mustWait ? TaskState.READY : task.desiredState
+  return { ...task, desiredState, spec: withHostname(task.spec, task.hostname) }
+}
+
+/** Only tasks with data are reported as idle, because the others have no use for one more change of their endpoints. */
+function isIdle(task: Task): boolean {
+  const hasData = task.exclusive || task.volumeIds.length > 0
+  return hasData && (stateOf(task) < TaskState.STARTING || task.status?.process?.phase === ProcessPhase.DOWN)
 }
 
 const markConfined = (labels: Readonly<Record<string, string>> = {}) =>
@@ -124,7 +140,7 @@ export function toEndpoint(
   node: Node | undefined,
   ingress: boolean,
 ): TaskEndpoint | undefined {
-  if (!isLive(task)) return undefined
+  if (!isLive(task) || (task.addressesWithheld === true && !ingress)) return undefined
   const attachment = task.networks.find((candidate) => candidate.networkId === networkId)
   const address = attachment?.addresses[0]
   if (attachment === undefined || address === undefined) return undefined
@@ -145,6 +161,7 @@ export function toEndpoint(
     ...(takesTraffic && !isReady && { isRunning: true }),
     ...(ingress && task.draining && task.drainTo === TaskState.SHUTDOWN && { isReplaced: true }),
     ...(ingress && { version: toVersion(task) }),
+    ...(!ingress && isIdle(task) && { isIdle: true }),
     hostnames: hostnamesOf(task, node),
     stack: stackOf((task.serviceAnnotations ?? task.annotations)?.labels),
     ...markConfined(task.serviceAnnotations?.labels),
@@ -203,6 +220,7 @@ export function toServiceEndpoint(service: Service, networkId: string, ingress: 
     virtualAddress: mode === ResolutionMode.VIP ? (virtual?.address ?? '') : '',
     mode,
     ports,
+    slotAddresses: describeSlotAddresses(service, networkId),
     stack: stackOf(service.spec?.annotations?.labels),
     ...markConfined(service.spec?.annotations?.labels),
     ...(service.behavesAsInCompose === true && { ownName: chooseOwnName(service) }),
@@ -240,6 +258,7 @@ export function sameEndpoint(a: TaskEndpoint | undefined, b: TaskEndpoint | unde
     a.isRunning === b.isRunning &&
     a.isReplaced === b.isReplaced &&
     a.address === b.address &&
+    a.isIdle === b.isIdle &&
     a.nodeId === b.nodeId &&
     a.name === b.name &&
     a.aliases.join() === b.aliases.join() &&
@@ -257,6 +276,7 @@ export function sameService(a: ServiceEndpoint | undefined, b: ServiceEndpoint |
     a.stack === b.stack &&
     a.confined === b.confined &&
     a.ownName === b.ownName &&
+    isDeepStrictEqual(a.slotAddresses, b.slotAddresses) &&
     a.aliases.join() === b.aliases.join() &&
     portsText(a.ports) === portsText(b.ports)
   )
