@@ -5350,6 +5350,8 @@ components:
             type: boolean
         VariableUsage:
           $ref: "#/components/schemas/VariableUsage"
+        Untracked:
+          $ref: "#/components/schemas/UntrackedSources"
       required:
         - Sources
         - Specs
@@ -5509,6 +5511,11 @@ components:
         LacksCommit:
           type: boolean
           description: Whether the checkout lacks the `Commit` of `GET /stacks/{name}`.
+        IsInGit:
+          description: Whether the directory is in a git repository, even if that has no commit.
+          type: boolean
+        Untracked:
+          $ref: "#/components/schemas/UntrackedSources"
       required:
         - Folder
         - Marks
@@ -5912,8 +5919,9 @@ components:
           type: integer
           format: int64
         SeedFiles:
-          description: The files that each volume gets as the `Image` of its seed, as `FileList` in src/shared/api-types/seeds.ts.
-            Without them, the plan asks about every file that a task has changed.
+          description: "The files that each volume gets as the `Image` of its seed: a `FileList`, and the JSON of its
+            `SeedManifest`, as in src/shared/api-types/seeds.ts. Without them, the plan asks about every file that
+            production could lose."
           type: array
           items:
             type: object
@@ -5928,6 +5936,8 @@ components:
                   type: array
                   items:
                     type: string
+              Manifest:
+                type: string
             required:
               - Volume
               - Files
@@ -6448,6 +6458,9 @@ components:
         Commit:
           description: That of the newest complete release that has one.
           type: string
+        Untracked:
+          description: That of the newest complete release from a project's directory.
+          $ref: "#/components/schemas/UntrackedSources"
       required:
         - Specs
         - EarlierSpecs
@@ -6664,6 +6677,33 @@ components:
         - Step
         - Result
         - Detail
+    UntrackedSources:
+      type: object
+      properties:
+        Secrets:
+          type: array
+          items:
+            type: string
+          description: The names of secrets, without the suffix of a version.
+        Directories:
+          type: array
+          items:
+            type: object
+            properties:
+              Name:
+                type: string
+              Files:
+                type: array
+                items:
+                  type: string
+            required:
+              - Name
+              - Files
+          description: Read-only directories, such as `./keys`, each with the first of these files.
+      required:
+        - Secrets
+        - Directories
+      description: What a release has taken from files that git does not track, apart from those that volumes get.
     UploadedContext:
       type: object
       properties:

@@ -71,13 +71,25 @@ export interface SeedChange {
   /** The first of the paths that tasks have changed too. */
   readonly conflicts: readonly string[];
   readonly conflictCount: number;
-  /** The first of the files that the version no longer has. */
+  /** The first of the files that are deleted. */
   readonly deleted: readonly string[];
   readonly deletedCount: number;
-  /** False if the version's files are not known. It then counts as a version without files. */
+  /** False if the version's files are not known. It then counts as one that changes all files. */
   readonly isExact: boolean;
   /** The node has not responded. */
   readonly isUnknown: boolean;
+  readonly written: readonly string[];
+  readonly writtenCount: number;
+  /** The first of the files that git does not track, and whose content the volume would lose. */
+  readonly replaced: readonly string[];
+  readonly replacedCount: number;
+  /** The first of the files that stay, although the version lacks them. */
+  readonly kept: readonly string[];
+  readonly keptCount: number;
+  /** The image that the volume has now, if the version would change nothing there. */
+  readonly equivalentImage: string;
+  /** The version has no files. */
+  readonly isEmpty: boolean;
 }
 
 /** A service should follow its tag, but its spec has the running version, because the registry has not named another. */
@@ -565,6 +577,14 @@ function createBaseSeedChange(): SeedChange {
     deletedCount: 0,
     isExact: false,
     isUnknown: false,
+    written: [],
+    writtenCount: 0,
+    replaced: [],
+    replacedCount: 0,
+    kept: [],
+    keptCount: 0,
+    equivalentImage: "",
+    isEmpty: false,
   };
 }
 
@@ -593,6 +613,30 @@ export const SeedChange = {
     }
     if (message.isUnknown !== false) {
       writer.uint32(64).bool(message.isUnknown);
+    }
+    for (const v of message.written) {
+      writer.uint32(2482).string(v!);
+    }
+    if (message.writtenCount !== 0) {
+      writer.uint32(2488).uint32(message.writtenCount);
+    }
+    for (const v of message.replaced) {
+      writer.uint32(2498).string(v!);
+    }
+    if (message.replacedCount !== 0) {
+      writer.uint32(2504).uint32(message.replacedCount);
+    }
+    for (const v of message.kept) {
+      writer.uint32(2514).string(v!);
+    }
+    if (message.keptCount !== 0) {
+      writer.uint32(2520).uint32(message.keptCount);
+    }
+    if (message.equivalentImage !== "") {
+      writer.uint32(2530).string(message.equivalentImage);
+    }
+    if (message.isEmpty !== false) {
+      writer.uint32(2536).bool(message.isEmpty);
     }
     return writer;
   },
@@ -660,6 +704,62 @@ export const SeedChange = {
 
           message.isUnknown = reader.bool();
           continue;
+        case 310:
+          if (tag !== 2482) {
+            break;
+          }
+
+          message.written.push(reader.string());
+          continue;
+        case 311:
+          if (tag !== 2488) {
+            break;
+          }
+
+          message.writtenCount = reader.uint32();
+          continue;
+        case 312:
+          if (tag !== 2498) {
+            break;
+          }
+
+          message.replaced.push(reader.string());
+          continue;
+        case 313:
+          if (tag !== 2504) {
+            break;
+          }
+
+          message.replacedCount = reader.uint32();
+          continue;
+        case 314:
+          if (tag !== 2514) {
+            break;
+          }
+
+          message.kept.push(reader.string());
+          continue;
+        case 315:
+          if (tag !== 2520) {
+            break;
+          }
+
+          message.keptCount = reader.uint32();
+          continue;
+        case 316:
+          if (tag !== 2530) {
+            break;
+          }
+
+          message.equivalentImage = reader.string();
+          continue;
+        case 317:
+          if (tag !== 2536) {
+            break;
+          }
+
+          message.isEmpty = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -682,6 +782,14 @@ export const SeedChange = {
     message.deletedCount = object.deletedCount ?? 0;
     message.isExact = object.isExact ?? false;
     message.isUnknown = object.isUnknown ?? false;
+    message.written = object.written?.map((e) => e) || [];
+    message.writtenCount = object.writtenCount ?? 0;
+    message.replaced = object.replaced?.map((e) => e) || [];
+    message.replacedCount = object.replacedCount ?? 0;
+    message.kept = object.kept?.map((e) => e) || [];
+    message.keptCount = object.keptCount ?? 0;
+    message.equivalentImage = object.equivalentImage ?? "";
+    message.isEmpty = object.isEmpty ?? false;
     return message;
   },
 };

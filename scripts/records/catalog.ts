@@ -29,6 +29,7 @@ export const RECORDS: Readonly<Record<string, string>> = {
   rootfs: 'runtime/layers/snapshots.ts SnapshotRecord',
   seed: 'runtime/volume/seed-record.ts SeedRecord',
   'seed-copy': 'shared/api-types/copies.ts CopyAttributes',
+  'seed-manifest': 'shared/api-types/seeds.ts SeedManifest',
   spare: 'shared/base/checked-file.ts FileVersion',
   swarm: 'daemon/node/record.ts SwarmRecord',
   'tree-member': 'stacks/file-trees/format.ts TreeMember',

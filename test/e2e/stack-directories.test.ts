@@ -44,7 +44,7 @@ test('releases and rollbacks write what has changed in the project, and ask if a
 
   await scene.run('essaim stack rollback shop')
   assert.equal(await readConfig(), 'a:1 b:task old/c:1 old/upload:task')
-  await assert.rejects(inProject('shop', { 'config/b': '3' }, DEPLOY), /tasks have changed .* changes too: b\./)
+  await assert.rejects(inProject('shop', { 'config/b': '3' }, DEPLOY), /production has its own .* changes too: b\./)
   await inProject('shop', {}, withConsent(DEPLOY))
   assert.equal(
     await scene.run(`essaim exec --user 0 shop_web sh -c 'cat /etc/app/b /etc/app/.essaim/replaced-*/b'`),

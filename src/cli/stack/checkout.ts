@@ -1,14 +1,12 @@
 /** Says what the project's directory is, so that the cluster can notice the wrong one. It also works without git. */
-import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
-import { runProgram } from '../../shared/base/program.ts'
+import type { ReleaseProject, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { basename, dirname } from '../../shared/compose/files.ts'
 import type { ComposeFile } from '../../shared/compose/load.ts'
-import { listMountedDirectories } from '../../shared/compose/project-mounts.ts'
 import { routingOf } from '../../shared/compose/routes.ts'
+import { listSecretPaths } from '../../shared/compose/untracked-sources.ts'
 import { listEnvPaths } from '../../shared/compose/variables/env-files.ts'
-import { toLocalPath } from './directory.ts'
+import { findTop, runGit, toGitFailure } from './repositories.ts'
 
-const GIT_TIMEOUT_MS = 5_000
 /** So many newer commits are searched for a rewritten one. */
 const MAX_SEARCHED_COMMITS = 1_000
 /** They are stored with each release. Further ones are left out. */
@@ -17,62 +15,41 @@ const MAX_MARKS = 200
 const COMMON_FILE = /^(\.|dockerfile|readme|license)|\.ya?ml$/i
 
 /** Returns undefined if git fails, or is not installed. */
-async function runGit(directory: string, ...args: readonly string[]): Promise<string | undefined> {
-  // A downloaded directory may have a `.git/config` that names programs: as its monitor, for signatures, or to fetch
-  // objects.
-  const safe = [
-    '-c',
-    'core.fsmonitor=false',
-    '-c',
-    'log.showSignature=false',
-    '--no-optional-locks',
-    '--literal-pathspecs',
-  ]
-  const options = { timeoutMs: GIT_TIMEOUT_MS, env: { ...process.env, GIT_ALLOW_PROTOCOL: '', GIT_NO_LAZY_FETCH: '1' } }
-  const result = await runProgram('git', ['-C', toLocalPath(directory), ...safe, ...args], options).catch(
-    () => undefined,
-  )
-  return result?.stdout.trim()
+async function askGit(directory: string, ...args: readonly string[]): Promise<string | undefined> {
+  const { exitCode, stdout } = await runGit(directory, ...args)
+  return exitCode === 0 ? stdout.trim() : undefined
 }
 
-/** Returns the paths of the project's env files that are not in git. */
+/**
+ * Returns the paths of the project's env files and secrets that are not in git. If git fails, that is all of them, so
+ * the release asks before any of them changes a value.
+ */
 export async function findLocalFiles(file: ComposeFile): Promise<ReadonlySet<string>> {
   const local = new Set<string>()
-  for (const path of listEnvPaths(file)) {
-    const tracked = await runGit(dirname(path), 'ls-files', '--', basename(path))
+  for (const path of [...listEnvPaths(file), ...listSecretPaths(file).values()]) {
+    const tracked = await askGit(dirname(path), 'ls-files', '--', basename(path))
     if (!tracked) local.add(path)
   }
   return local
 }
 
+type Checkout = Pick<ReleaseRequest, 'Commit' | 'CommitSubject' | 'CommitAuthor'> & { readonly Project: ReleaseProject }
+
 /**
- * Returns `ReleaseInput.isTracked` for the directories that the project mounts. Each is asked by itself, because it may
- * be in another repository. Without git, nothing is tracked.
+ * @param runningCommit as the cluster names it. Any deployer can have chosen that text
+ * @throws failed-precondition `git-failed`
  */
-export async function findTrackedFiles(file: ComposeFile): Promise<(path: string) => boolean> {
-  const tracked = new Set<string>()
-  for (const directory of listMountedDirectories(file)) {
-    const listing = (await runGit(directory, 'ls-files', '-z', '--recurse-submodules')) ?? ''
-    for (const name of listing.normalize().split('\0').filter(Boolean))
-      for (let path = `${directory.normalize()}/${name}`; path !== '/' && !tracked.has(path); path = dirname(path))
-        tracked.add(path)
-  }
-  // On macOS, git and the file system may write an accent in different ways.
-  return (path) => tracked.has(path.normalize())
-}
-
-type Checkout = Pick<ReleaseRequest, 'Commit' | 'CommitSubject' | 'CommitAuthor' | 'Project'>
-
-/** @param runningCommit as the cluster names it. Any deployer can have chosen that text */
 export async function describeCheckout(file: ComposeFile, runningCommit = ''): Promise<Checkout> {
   const { workingDir } = file.directory
-  const project = { Folder: basename(workingDir), Marks: listMarks(file), LacksCommit: false }
-  const head = await runGit(workingDir, 'log', '-1', '--format=%H%n%an%n%s')
+  const IsInGit = findTop(workingDir) !== undefined
+  const project = { Folder: basename(workingDir), Marks: listMarks(file), LacksCommit: false, IsInGit }
+  const head = await askGit(workingDir, 'log', '-1', '--format=%H%n%an%n%s')
+  if (head === undefined && IsInGit && runningCommit !== '') await requireWorkingGit(workingDir)
   if (head === undefined) return { Project: project }
   const [commit = '', CommitAuthor = '', CommitSubject = ''] = head.split('\n')
   const [, running = commit] = /^([\da-f]{40,64})(?:-dirty)?$/.exec(runningCommit) ?? []
   const [changes, LacksCommit] = await Promise.all([
-    runGit(workingDir, 'status', '--porcelain', '--', '.'),
+    askGit(workingDir, 'status', '--porcelain', '--', '.'),
     running !== commit && lacksCommit(workingDir, running),
   ])
   return {
@@ -83,12 +60,18 @@ export async function describeCheckout(file: ComposeFile, runningCommit = ''): P
   }
 }
 
+/** `git log` also fails in a repository that has no commit yet. */
+async function requireWorkingGit(directory: string): Promise<void> {
+  const status = await runGit(directory, 'status', '--porcelain', '--untracked-files=no')
+  if (status.exitCode !== 0) throw toGitFailure(directory, 'whether it has the running commit', status)
+}
+
 /** A commit that was amended or rebased keeps its author and author date. A squashed commit may keep its files. */
 async function lacksCommit(directory: string, commit: string): Promise<boolean> {
-  if ((await runGit(directory, 'merge-base', '--is-ancestor', commit, 'HEAD')) !== undefined) return false
-  if ((await runGit(directory, 'rev-parse', '--is-shallow-repository')) !== 'false') return false
+  if ((await askGit(directory, 'merge-base', '--is-ancestor', commit, 'HEAD')) !== undefined) return false
+  if ((await askGit(directory, 'rev-parse', '--is-shallow-repository')) !== 'false') return false
   const listTraits = async (...range: readonly string[]): Promise<ReadonlySet<string>> =>
-    new Set((await runGit(directory, 'log', '--format=%T%n%at %ae', ...range, '--'))?.split('\n'))
+    new Set((await askGit(directory, 'log', '--format=%T%n%at %ae', ...range, '--'))?.split('\n'))
   const [commitTraits, newer] = await Promise.all([
     listTraits('-1', commit),
     listTraits(`-${MAX_SEARCHED_COMMITS}`, `${commit}..HEAD`),

@@ -43,6 +43,8 @@ export class FileWarnings {
   /** Leaves out the files that the Dockerfile names, and those that the Compose file's warnings already have. */
   async #listIgnored(): Promise<readonly string[]> {
     const { path, paths = [], isCopiedWhole } = this.#upload
+    // The directory of a seed may be missing.
+    if (this.#envFiles.length === 0) return []
     const root = realpathSync(toLocalPath(path))
     const known = isCopiedWhole ? PRIVATE_NAMES : paths
     const found = this.#envFiles.map((file) => relative(root, file).replaceAll(sep, '/'))

@@ -7,6 +7,7 @@ import { LOCAL_VARIABLES } from '../../shared/releases/consent.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { loadComposeFiles, withMemory, type Variables } from '../../shared/compose/load.ts'
 import { findNeededOverride, type NeededOverride } from '../../shared/compose/override.ts'
+import { listMountedDirectories } from '../../shared/compose/project-mounts.ts'
 import { toRelease, withContexts, type ProjectRelease } from '../../shared/compose/release.ts'
 import { toRunningStack } from '../../shared/compose/running.ts'
 import { toDelegation } from '../../shared/compose/stored-values.ts'
@@ -16,11 +17,12 @@ import type { Cli, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'
-import { describeCheckout, findLocalFiles, findTrackedFiles } from './checkout.ts'
+import { describeCheckout, findLocalFiles } from './checkout.ts'
 import { formatCommand } from './consent.ts'
 import { currentDirectory, toComposePath } from './directory.ts'
 import { baseImageLogins, ProjectFiles } from './project-files.ts'
 import { stackParams } from './options.ts'
+import { TrackedFiles } from './repositories.ts'
 import { chooseUntracked } from './untracked.ts'
 import { readStackVariables } from './variables.ts'
 
@@ -61,11 +63,13 @@ export async function readProject(
   if (typeof options['dataFrom'] === 'string') await warnOfVariables(cli, options['dataFrom'], stack, stackVariables)
   const [checkout, localFiles] = await Promise.all([describeCheckout(loaded, specs.Commit), findLocalFiles(loaded)])
   const given = (options['confirm'] as string[] | undefined) ?? []
+  const { isTracked, findRepository } = await TrackedFiles.read(loaded.directory, listMountedDirectories(loaded))
   const known = {
     stack,
     running: toRunningStack(specs),
     isLocal: (path: string) => localFiles.has(path),
-    isTracked: await findTrackedFiles(loaded),
+    isTracked,
+    findRepository,
   }
   const input = { ...known, untracked: await chooseUntracked(cli, loaded, asks ? known : undefined, options) }
   const mayOffer = asks && cli.stdin.isTTY && specs.Specs.length === 0 && !given.includes(LOCAL_VARIABLES)
@@ -76,7 +80,7 @@ export async function readProject(
   const file = mayStore
     ? loadComposeFiles(paths, { ...loading, stackVariables: { ...stackVariables, ...newVariables } })
     : loaded
-  const { request, uploads, checks, warnings: fileWarnings } = toRelease(file, input)
+  const { request, uploads, checks, untracked, warnings: fileWarnings } = toRelease(file, input)
   cli.stderr.write(toLines(fileWarnings))
   const files = new ProjectFiles(known.running.featureLevel)
   const { digests, warnings } = await files.addAll(uploads)
@@ -87,6 +91,7 @@ export async function readProject(
     request: {
       ...(options['withRegistryAuth'] === true ? withLogins(cli, filled) : filled),
       ...checkout,
+      Project: { ...checkout.Project, Untracked: untracked },
       ...(typeof options['dataFrom'] === 'string' && { DataFrom: options['dataFrom'] }),
       ...(Delegated === true && { LimitsVariables: true }),
       DataChecks: checks,

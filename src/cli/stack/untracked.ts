@@ -24,7 +24,7 @@ export async function chooseUntracked(
   options: OptionValues,
 ): Promise<UntrackedChoices> {
   const { byPath, otherwise } = parseOption((options['untracked'] as string[] | undefined) ?? [], file)
-  if (otherwise !== undefined || input === undefined || !cli.stdin.isTTY) return { byPath, ask: () => otherwise }
+  if (otherwise !== undefined || input === undefined || !cli.stdin.isTTY) return { byPath, otherwise }
   const questions: UntrackedFiles[] = []
   const collect = (question: UntrackedFiles): UntrackedChoice => {
     questions.push(question)

@@ -4,9 +4,12 @@
  */
 import { hash, createHash } from 'node:crypto'
 import { closeSync, fstatSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs'
+import { NO_VERSION, SeedChange } from '../../shared/api-types/seed-changes.ts'
 import {
   DIRECTORY_ENTRY,
   FOREIGN_ENTRY,
+  isSeedManifest,
+  MANIFEST_FILE,
   MAX_SEED_FILES,
   MAX_SHIPPED_BYTES,
   SEED_DIRECTORY,
@@ -14,24 +17,21 @@ import {
   toLinkEntry,
   type FileList,
   type FilePairs,
+  type SeedManifest,
+  type SeedVersion,
 } from '../../shared/api-types/seeds.ts'
-import { hasCode, systemErrorCode } from '../../shared/base/errors.ts'
+import { hasCode, invalidArgument, systemErrorCode, unlessErrno, unlessMalformed } from '../../shared/base/errors.ts'
 import { OPEN_PATH, openContent, openFileInRoot, openInRoot, readAt, readLink } from '../tree/index.ts'
 import { PATH_MAX, removeEntry, RESOLVE_NO_SYMLINKS, sealTree, toBytes, within } from '../tree/index.ts'
 import { openDirectoryAt, openEntry } from '../tree/index.ts'
 import { findRecordName } from './seed-directory.ts'
-
-export interface SeedVersion {
-  /** '' for a version without files, or a mix of two versions. */
-  readonly image: string
-  readonly files: FilePairs
-}
 
 export interface SeedRecord {
   /** The volume has the first one. The plan of a rollback needs the others. */
   readonly versions: readonly SeedVersion[]
   /** The files of a write that may have been interrupted. */
   readonly pending?: FilePairs
+  readonly pendingManifest?: SeedManifest | undefined
 }
 
 /** As many as a stack keeps releases. */
@@ -41,6 +41,9 @@ const MAX_EARLIER_BYTES = 4 << 20
 const MAX_RECORD_BYTES = 32 << 20
 /** A task can create any number of huge sparse files. Beyond this many bytes, a file counts as changed. */
 const MAX_HASHED_BYTES = 4 * MAX_SHIPPED_BYTES
+const MAX_MANIFEST_BYTES = 8 << 20
+/** The work for a path grows with the square of its depth. */
+const MAX_DEPTH = 64
 const READ_BYTES = 1 << 20
 const NO_RECORD: SeedRecord = { versions: [] }
 
@@ -49,7 +52,7 @@ export function isSeedPath(path: unknown): path is string {
   if (typeof path !== 'string' || Buffer.byteLength(path) >= PATH_MAX || path.includes('\0')) return false
   const names = path.split('/')
   const isName = (name: string): boolean => !['', '.', '..'].includes(name) && Buffer.byteLength(name) <= 255
-  return names[0] !== SEED_DIRECTORY && names.every(isName)
+  return names[0] !== SEED_DIRECTORY && names.length <= MAX_DEPTH && names.every(isName)
 }
 
 const isFilePairs = (value: unknown): value is FilePairs =>
@@ -57,12 +60,34 @@ const isFilePairs = (value: unknown): value is FilePairs =>
   value.length <= 2 * MAX_SEED_FILES &&
   value.every((pair) => Array.isArray(pair) && pair.length === 2 && isSeedPath(pair[0]) && typeof pair[1] === 'string')
 
+const isOptionalManifest = (value: unknown): boolean => value === undefined || isSeedManifest(value)
+
+function isVersion(value: unknown): value is SeedVersion {
+  const { image, files, manifest, kept = [], preexisting = [] } = Object(value) as Record<string, unknown>
+  if (!Array.isArray(preexisting) || !preexisting.every(isSeedPath)) return false
+  return typeof image === 'string' && isFilePairs(files) && isFilePairs(kept) && isOptionalManifest(manifest)
+}
+
 function isRecord(value: unknown): value is SeedRecord {
-  const { versions, pending = [] } = Object(value) as Record<string, unknown>
-  const isVersion = ({ image, files }: Record<string, unknown>): boolean =>
-    typeof image === 'string' && isFilePairs(files)
+  const { versions, pending = [], pendingManifest } = Object(value) as Record<string, unknown>
   if (!Array.isArray(versions) || versions.length > MAX_VERSIONS) return false
-  return versions.every((each) => isVersion(Object(each) as Record<string, unknown>)) && isFilePairs(pending)
+  return versions.every(isVersion) && isFilePairs(pending) && isOptionalManifest(pendingManifest)
+}
+
+/**
+ * Returns the manifest of a seed's image, or undefined if the image is of version 0.4.0.
+ * @throws invalid-argument `bad-seed`, `not-a-file`; the system's error
+ */
+export async function readManifest(image: number): Promise<SeedManifest | undefined> {
+  const fd = unlessErrno(['ENOENT'], () => openFileInRoot(image, MANIFEST_FILE, RESOLVE_NO_SYMLINKS))
+  if (fd === undefined) return undefined
+  using opened = new DisposableStack()
+  const { size } = fstatSync(opened.adopt(fd, closeSync))
+  const content = Buffer.alloc(Math.min(size, MAX_MANIFEST_BYTES))
+  await readAt(fd, content, 0)
+  const manifest = unlessMalformed(() => JSON.parse(content.toString()) as Partial<SeedManifest> | null)
+  if (isSeedManifest(manifest)) return manifest
+  throw invalidArgument('bad-seed', `the file ${MANIFEST_FILE} of the seed's image is invalid or too large`)
 }
 
 /** Returns a record without versions if it is missing, or if a task has destroyed it. @throws the system's error */
@@ -156,10 +181,24 @@ export class FileDescriber {
   }
 }
 
-/** Returns the versions that a volume has recorded, the current one first. @throws the system's error */
+/** Returns the version that a volume has. After an interrupted write, that is a mix of two. */
+export async function findCurrentVersion(volume: number, record: SeedRecord): Promise<SeedVersion> {
+  const [recorded = NO_VERSION] = record.versions
+  if (record.pending === undefined) return recorded
+  const change = new SeedChange(recorded, { image: '', files: record.pending, manifest: record.pendingManifest })
+  return change.toInterrupted(await new FileDescriber().list(volume, change.affected))
+}
+
+/**
+ * Returns the versions that a volume has recorded. The first is the current one, and always has `kept`.
+ * @throws the system's error
+ */
 export async function readSeedVersions(target: string): Promise<readonly SeedVersion[]> {
   using volume = sealTree(target, 'read')
-  return (await readRecord(volume.fd)).versions
+  const record = await readRecord(volume.fd)
+  const current = await findCurrentVersion(volume.fd, record)
+  const earlier = record.versions.filter((version) => version !== current)
+  return [{ ...current, kept: current.kept ?? [] }, ...earlier].slice(0, MAX_VERSIONS)
 }
 
 /** Returns what a volume has at these paths. @throws the system's error */

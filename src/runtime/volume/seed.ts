@@ -5,19 +5,20 @@
  * record's directory. Each file changes atomically, and the next call completes or reverts an interrupted one. No link
  * is followed, although tasks may change the volume at the same time.
  */
+import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { closeSync, fchmodSync, fchownSync, fstatSync, fsyncSync, lchownSync, lstatSync, mkdirSync } from 'node:fs'
 import { openSync, renameSync, rmdirSync, symlinkSync, unlinkSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { CopyAttributes } from '../../shared/api-types/copies.ts'
+import { NO_VERSION, SeedChange } from '../../shared/api-types/seed-changes.ts'
 import {
   DIRECTORY_ENTRY,
   FOREIGN_ENTRY,
-  hasSameContent,
-  listChangedPaths,
   MAX_SEED_FILES,
   SEED_DIRECTORY,
   type FileList,
+  type SeedVersion,
 } from '../../shared/api-types/seeds.ts'
 import { invalidArgument, unlessErrno } from '../../shared/base/errors.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
@@ -26,7 +27,15 @@ import { openEntry, openInRoot, readLink, removeEntry, RESOLVE_NO_SYMLINKS, seal
 import { toBytes, toText, within, type Owner } from '../tree/index.ts'
 import { finishCopy } from './seed-copy.ts'
 import { protectSeedDirectory } from './seed-directory.ts'
-import { FileDescriber, isSeedPath, readRecord, writeRecord, type SeedRecord } from './seed-record.ts'
+import {
+  FileDescriber,
+  findCurrentVersion,
+  isSeedPath,
+  readManifest,
+  readRecord,
+  writeRecord,
+  type SeedRecord,
+} from './seed-record.ts'
 
 export interface SeedRequest {
   /** The volume's directory, whose files have the owners that containers see. */
@@ -55,16 +64,7 @@ export async function writeSeed(request: SeedRequest): Promise<string | undefine
   const { source, subpath = '', writer, copy, mayRenameRecord = false } = request
   using volume = sealTree(request.target, 'write')
   if (copy !== undefined) await finishCopy(volume.fd, copy)
-  const record = await readRecord(volume.fd)
-  const [current] = record.versions
-  let files: FileList = new Map(current?.files)
-  let keptIn: string | undefined
-  if (record.pending !== undefined || (current?.image ?? '') !== (source?.image ?? '')) {
-    using image = source && sealTree(source.directory, 'read')
-    files = image ? await listFiles(image.fd) : new Map()
-    using update = await SeedUpdate.begin(volume.fd)
-    keptIn = await update.apply(record, { image: source?.image ?? '', files, fd: image?.fd })
-  }
+  const { files, keptIn } = await updateFiles(volume.fd, source)
   const prefix = posix.join(subpath, './').replace(/^\.\/$/, '')
   const isOfProject = (path: string): boolean =>
     copy?.isPersonal === true ? prefix + path !== SEED_DIRECTORY : files.has(prefix + path)
@@ -75,6 +75,29 @@ export async function writeSeed(request: SeedRequest): Promise<string | undefine
   if (mounted !== undefined && writer !== undefined) await giveAway(mounted, writer, isOfProject)
   await protectSeedDirectory(volume.fd, { mayRenameRecord })
   return keptIn
+}
+
+/** Brings the volume to the source's version. Also returns all files that releases have sent to it. */
+async function updateFiles(
+  volume: number,
+  source: SeedRequest['source'],
+): Promise<{ readonly files: FileList; readonly keptIn?: string | undefined }> {
+  const record = await readRecord(volume)
+  const [current = NO_VERSION] = record.versions
+  const earlierFiles = new Map([...(current.kept ?? []), ...current.files])
+  if (record.pending === undefined && current.image === (source?.image ?? '')) return { files: earlierFiles }
+
+  using image = source && sealTree(source.directory, 'read')
+  const next = image && source ? await readVersion(source.image, image.fd) : NO_VERSION
+  const files = new Map([...earlierFiles, ...next.files])
+  // A database refuses to initialise a directory that has a record.
+  if (files.size === 0 && record.versions.length === 0) return { files }
+  using update = await SeedUpdate.begin(volume)
+  return { files, keptIn: await update.apply(record, next, image?.fd) }
+}
+
+async function readVersion(name: string, image: number): Promise<SeedVersion> {
+  return { image: name, files: [...(await listFiles(image))], manifest: await readManifest(image) }
 }
 
 /** @throws invalid-argument `bad-seed` */
@@ -131,13 +154,6 @@ function openOrCreate(parent: number, name: string, mode: number): number {
 
 const entryIn = (parent: number, path: string): Buffer => within(parent, toBytes(posix.basename(path)))
 
-interface NextVersion {
-  readonly image: string
-  readonly files: FileList
-  /** The open image. Undefined if there are no files. */
-  readonly fd: number | undefined
-}
-
 /** One change of a volume from its recorded version to another. */
 class SeedUpdate implements Disposable {
   readonly #volume: number
@@ -162,42 +178,35 @@ class SeedUpdate implements Disposable {
     closeSync(this.#own)
   }
 
-  /** Returns as `writeSeed`. */
-  async apply(record: SeedRecord, next: NextVersion): Promise<string | undefined> {
-    const before = await this.#findWritten(record)
-    const earlier = record.versions.filter(({ image }) => image !== '' && image !== next.image)
-    const mixed = record.pending ? [{ image: '', files: [...before] }, ...earlier] : record.versions
-    await writeRecord(this.#own, { versions: mixed, pending: [...next.files] })
+  /**
+   * Returns as `writeSeed`.
+   * @param image the open image; undefined if there are no files
+   */
+  async apply(record: SeedRecord, next: SeedVersion, image: number | undefined): Promise<string | undefined> {
+    const current = await findCurrentVersion(this.#volume, record)
+    const change = new SeedChange(current, next)
+    const present = await new FileDescriber().list(this.#volume, change.affected)
+    const listEarlier = (newest: SeedVersion): readonly SeedVersion[] =>
+      record.versions
+        .filter((version) => version.image !== '' && version.image !== newest.image)
+        .map((version) => ({ ...version, kept: undefined, preexisting: undefined }))
+    await writeRecord(this.#own, {
+      versions: [{ ...current, preexisting: change.listPreexisting(present) }, ...listEarlier(current)],
+      pending: next.files,
+      pendingManifest: next.manifest,
+    })
 
-    const changed = listChangedPaths(before, next.files)
-    const present = await new FileDescriber().list(this.#volume, changed)
-    const isUnchanged = (path: string): boolean => hasSameContent(present.get(path), before.get(path))
-    for (const path of changed.toReversed())
-      if (!next.files.has(path)) this.#remove(path, before.get(path) === DIRECTORY_ENTRY, isUnchanged(path))
-    for (const path of changed) {
-      const entry = next.files.get(path)
-      if (entry === undefined || entry === present.get(path) || next.fd === undefined) continue
-      await this.#write(next.fd, path, entry, isUnchanged(path) || hasSameContent(present.get(path), entry))
+    for (const path of change.deleted.toReversed())
+      if (present.has(path)) this.#remove(path, !change.wasFile(path), change.canDiscard(path, present))
+    for (const path of change.listWrites(present)) {
+      const entry = change.after.get(path)
+      assert(entry !== undefined && image !== undefined, 'only files of the image are written')
+      await this.#write(image, path, entry, change.canDiscard(path, present))
     }
 
     await syncFilesystem(`/proc/self/fd/${this.#own}`)
-    await writeRecord(this.#own, { versions: [{ image: next.image, files: [...next.files] }, ...earlier] })
+    await writeRecord(this.#own, { versions: [change.toResult(present), ...listEarlier(next)] })
     return this.#keptPaths.length > 0 ? `${SEED_DIRECTORY}/${this.#keptName}` : undefined
-  }
-
-  /** Returns the files that the volume has got, including those of an interrupted write. */
-  async #findWritten({ versions: [current], pending }: SeedRecord): Promise<FileList> {
-    const written = new Map(current?.files)
-    if (pending === undefined) return written
-    const next = new Map(pending)
-    const changed = listChangedPaths(written, next)
-    const present = await new FileDescriber().list(this.#volume, changed)
-    for (const path of changed) {
-      const entry = present.get(path)
-      if (entry === undefined || (entry === FOREIGN_ENTRY && !next.has(path))) written.delete(path)
-      else if (entry === next.get(path)) written.set(path, entry)
-    }
-    return written
   }
 
   /** A directory stays while it has files of tasks. */

@@ -1,6 +1,7 @@
 /**
  * Seeds: the files that a volume gets from a directory of its project. See docs/design/volumes.md#seeds. Pure.
  */
+import type { IgnoreFile } from './gitignore.ts'
 
 /** What a user can choose for the files of a directory that git does not track. */
 export const UNTRACKED_CHOICES = ['ship', 'copy', 'skip'] as const
@@ -8,6 +9,8 @@ export type UntrackedChoice = (typeof UNTRACKED_CHOICES)[number]
 
 /** The directory at the top of a volume that records which files the volume has got, and keeps replaced ones. */
 export const SEED_DIRECTORY = '.essaim'
+/** The file of a seed's image that has its `SeedManifest`. Version 0.4.0 skips this name. */
+export const MANIFEST_FILE = SEED_DIRECTORY
 /** A node holds the lists of several versions in memory. */
 export const MAX_SEED_FILES = 50_000
 /** Every node that runs the service gets a copy of each version. Larger directories are usually data. */
@@ -21,6 +24,45 @@ export type FileList = ReadonlyMap<string, string>
 
 /** A `FileList` in JSON. An object would give paths such as `__proto__` another meaning. */
 export type FilePairs = readonly (readonly [path: string, entry: string])[]
+
+/** What git says about a directory of a project. Paths are relative to that directory, which is ''. */
+export interface SeedManifest {
+  /** The files of the version that git does not track. */
+  readonly untracked: readonly string[]
+  /** What the project has, but neither sends nor ignores. A directory stands for everything in it. */
+  readonly unsent: readonly string[]
+  /** The parts that the project mounts. Nothing is known about the others. */
+  readonly mounted: readonly string[]
+  /** The path of the directory in its repository, with a final slash; '' for the top. */
+  readonly prefix: string
+  readonly ignoreFiles: readonly IgnoreFile[]
+}
+
+/** The files that one release has for a volume. */
+export interface SeedVersion {
+  /** '' for a version without files, or a mix of two versions. */
+  readonly image: string
+  readonly files: FilePairs
+  /** Absent for a version without files, and for one of 0.4.0. */
+  readonly manifest?: SeedManifest | undefined
+  /** For the version that a volume has: the files of earlier versions that have stayed, as they were sent. */
+  readonly kept?: FilePairs | undefined
+  /** For the version that a volume has: the paths that the volume had before a release sent them. */
+  readonly preexisting?: readonly string[] | undefined
+}
+
+const isTexts = (value: unknown): boolean => Array.isArray(value) && value.every((each) => typeof each === 'string')
+
+function isIgnoreFile(value: unknown): boolean {
+  const { directory, patterns } = Object(value) as Record<string, unknown>
+  return typeof directory === 'string' && isTexts(patterns)
+}
+
+export function isSeedManifest(value: unknown): value is SeedManifest {
+  const { untracked, unsent, mounted, prefix, ignoreFiles } = Object(value) as Record<string, unknown>
+  const hasPaths = [untracked, unsent, mounted].every(isTexts) && typeof prefix === 'string'
+  return hasPaths && Array.isArray(ignoreFiles) && ignoreFiles.every(isIgnoreFile)
+}
 
 export const DIRECTORY_ENTRY = 'd'
 /** Stands for anything that no project can have, such as a pipe or a huge file. */
@@ -37,16 +79,3 @@ export const toLinkEntry = (sha256: string): string => `l${sha256.slice(0, DIGES
 /** Ignores the mode, because many entrypoints run `chmod -R`. Undefined stands for a missing file. */
 export const hasSameContent = (left: string | undefined, right: string | undefined): boolean =>
   left?.replace(/^x/, 'f') === right?.replace(/^x/, 'f')
-
-/** Returns the paths that were added, changed or removed. A directory comes before its content. */
-export function listChangedPaths(before: FileList, after: FileList): readonly string[] {
-  const paths = new Set([...before.keys(), ...after.keys()])
-  return [...paths].filter((path) => before.get(path) !== after.get(path)).sort()
-}
-
-/** Returns the paths that the project changes from `before` to `after`, and that tasks have changed in another way. */
-export function listConflicts(before: FileList, after: FileList, present: FileList): readonly string[] {
-  return listChangedPaths(before, after).filter((path) =>
-    [before, after].every((version) => !hasSameContent(present.get(path), version.get(path))),
-  )
-}

@@ -34,8 +34,8 @@ export const SLOT_VOLUMES_LEVEL = 10
 /** Needed for setup services and slow first starts. An earlier build would restart the one, and fail the other. */
 export const COMPOSE_STARTS_LEVEL = 10
 
-/** Needed for the seeds of volumes, which an earlier build would drop. Its tasks would start without their files. */
-export const SEEDS_LEVEL = 10
+/** Needed for a seed that has only a manifest. An earlier build would delete all its files without a question. */
+export const SEED_MANIFEST_LEVEL = 11
 
 /** Needed for the attributes of a copied directory. An earlier build would leave their file in the volume. */
 export const COPY_ATTRIBUTES_LEVEL = 11

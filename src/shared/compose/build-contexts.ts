@@ -6,6 +6,7 @@ import type {
   ReleaseBuild,
   UploadedContext,
 } from '../api-types/releases.ts'
+import type { SeedManifest } from '../api-types/seeds.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import { EssaimError } from '../base/errors.ts'
 import { listBuildInputs, MAIN_CONTEXT, toContextName, type BuildInputs } from '../dockerfile/index.ts'
@@ -31,6 +32,8 @@ export interface Upload {
   readonly kind: 'context' | 'directory' | 'file' | 'seed' | 'copy'
   /** For those: the relative paths of their files, links and empty directories. */
   readonly only?: readonly string[]
+  /** Only for a `seed`. */
+  readonly manifest?: SeedManifest
   /** The text of the `.dockerignore` that applies. Empty for a tree that is not a build context. */
   readonly ignore: string
   /**

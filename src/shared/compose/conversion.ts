@@ -1,10 +1,10 @@
 /** The state shared by the steps that convert a project to a release. */
 import type { DataCheck } from '../api-types/releases.ts'
 import type { UntrackedChoice } from '../api-types/seeds.ts'
+import type { ReleaseEffect } from '../risks/index.ts'
 import type { ComposeFile } from './load.ts'
 import type { RunningService } from './running.ts'
 import type { ComposeService } from './schema.ts'
-import type { ReleaseEffect } from '../risks/index.ts'
 
 /** A directory with files for which the user has not chosen yet. */
 export interface UntrackedFiles {
@@ -14,6 +14,15 @@ export interface UntrackedFiles {
   /** Says what was found. */
   readonly text: string
   readonly choices: readonly UntrackedChoice[]
+}
+
+/** A git repository, with absolute paths. */
+export interface Repository {
+  readonly top: string
+  /** The patterns that apply besides those of `.gitignore` files, in the same format. */
+  readonly excludes: string
+  /** Those that are not checked out. */
+  readonly submodules: readonly string[]
 }
 
 export interface Conversion {
@@ -30,9 +39,16 @@ export interface Conversion {
   /** See `StackSpecs`. */
   readonly filledVolumes: readonly string[]
   readonly featureLevel: number
-  /** Says whether git tracks the file at an absolute path, or a file below it. */
+  /**
+   * Says whether git tracks the file at an absolute path, or a file below it.
+   * @throws failed-precondition `git-failed`
+   */
   readonly isTracked: (path: string) => boolean
+  /** Returns the repository around an absolute path, if there is one. */
+  readonly findRepository: (path: string) => Repository | undefined
   readonly untracked: {
+    /** The choice that the user has made in this deployment for all directories that are not named. */
+    readonly otherwise: UntrackedChoice | undefined
     /** Returns the choice that the user has made for the directory at this absolute path in this deployment. */
     findNamed(path: string): UntrackedChoice | undefined
     ask(question: UntrackedFiles): UntrackedChoice | undefined

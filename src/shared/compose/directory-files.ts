@@ -4,8 +4,9 @@ import { PLACEHOLDER_FILES } from '../api-types/releases.ts'
 import { MAX_SEED_FILES, SEED_DIRECTORY, type UntrackedChoice } from '../api-types/seeds.ts'
 import { splitReference } from '../syntax/image-reference.ts'
 import type { Conversion } from './conversion.ts'
+import { isDataFile } from './data-files.ts'
 import { basename, type DirectoryEntry } from './files.ts'
-import { cleanTarget, isBelow, isDataFile, overlap, type ProjectMount } from './project-mounts.ts'
+import { cleanTarget, isBelow, overlap, type ProjectMount } from './project-mounts.ts'
 
 /** A file, a link or an empty directory. */
 export interface DirectoryFile {
@@ -15,6 +16,7 @@ export interface DirectoryFile {
   readonly isOfDatabase: boolean
   /** It only keeps a directory in existence. */
   readonly isPlaceholder: boolean
+  readonly isEmptyDirectory: boolean
 }
 
 export interface DirectorySource {
@@ -27,7 +29,7 @@ export interface DirectorySource {
   readonly without: readonly string[]
 }
 
-/** Redis keeps its configuration beside its files, whose names `isDataFile` knows. */
+/** Redis keeps its configuration beside its files, which `isDataFile` recognises. */
 const SERVERS = DATABASES.filter(({ usesWorkingDirectory }) => usesWorkingDirectory !== true)
 const MARKERS = SERVERS.flatMap(({ files }) => files)
 /** Nobody means to deploy these. */
@@ -46,12 +48,12 @@ export function holdsDatabase({ services }: Conversion, { service, target, isRea
 /**
  * Yields the files below a directory, and follows no link. It reads only as far as the caller iterates.
  *
- * @param withUntracked false to skip what git does not track, which may be millions of files
+ * @param includes gets an absolute path, and returns false to skip it with all that it contains
  */
 export function* walkFiles(
   conversion: Conversion,
   source: DirectorySource,
-  withUntracked: boolean,
+  includes: (path: string, isDirectory: () => boolean) => boolean = () => true,
 ): Generator<DirectoryFile> {
   const { inspect } = conversion.file.directory
   const hasMarker = (whole: string, names: readonly string[]): boolean =>
@@ -67,15 +69,26 @@ export function* walkFiles(
       basename(whole) === 'appendonlydir'
     const isPlaceholder = isDirectory || PLACEHOLDER_FILES.includes(basename(path))
     if (names.length === 0 && (path !== '' || found?.kind === 'other'))
-      yield { path, isTracked: isTracked && path !== '', isOfDatabase, isPlaceholder }
+      yield { path, isTracked: isTracked && path !== '', isOfDatabase, isPlaceholder, isEmptyDirectory: isDirectory }
     for (const name of names) {
       const inner = `${whole}/${name}`
       if (source.without.includes(inner) || !source.mounted.some((each) => overlap(each, inner))) continue
-      if (!withUntracked && !conversion.isTracked(inner)) continue
+      if (!includes(inner, () => isPlainDirectory(inspect?.(inner)))) continue
       yield* visit(path === '' ? name : `${path}/${name}`, inspect?.(inner), isOfDatabase)
     }
   }
   yield* visit('', inspect?.(source.path), source.isOfDatabase)
+}
+
+const isPlainDirectory = (entry: DirectoryEntry | undefined): boolean =>
+  entry?.kind === 'directory' ? entry.isLink !== true : entry?.kind === 'other' && entry.isDirectory === true
+
+export interface SeedChoice {
+  readonly choice: UntrackedChoice | undefined
+  /** No complete release has used the volume yet. */
+  readonly isNew: boolean
+  /** An earlier release has sent files to the volume. */
+  readonly hasSeed: boolean
 }
 
 export interface SeedPaths {
@@ -92,15 +105,15 @@ export interface SeedPaths {
 export function chooseFiles(
   conversion: Conversion,
   source: DirectorySource,
-  { choice, isNew }: { readonly choice: UntrackedChoice | undefined; readonly isNew: boolean },
+  { choice, isNew, hasSeed }: SeedChoice,
 ): SeedPaths {
   const withUntracked = choice === 'ship' || (choice === 'copy' && isNew)
-  const files = [...walkFiles(conversion, source, withUntracked).take(MAX_SEED_FILES + 1)].filter(
-    ({ isTracked }) => isTracked || withUntracked,
-  )
+  const files = [
+    ...walkFiles(conversion, source, (path) => withUntracked || conversion.isTracked(path)).take(MAX_SEED_FILES + 1),
+  ].filter(({ isTracked }) => isTracked || withUntracked)
   // A database refuses to initialise a directory that has a `.gitkeep`.
   const listPaths = (chosen: readonly DirectoryFile[]): readonly string[] =>
-    chosen.every(({ path }) => PLACEHOLDER_FILES.includes(path)) ? [] : chosen.map(({ path }) => path)
+    !hasSeed && chosen.every(({ path }) => PLACEHOLDER_FILES.includes(path)) ? [] : chosen.map(({ path }) => path)
   const shipped = listPaths(files.filter((file) => (file.isTracked || choice === 'ship') && !file.isOfDatabase))
   const all = listPaths(files)
   return { shipped, copied: isNew && all.length > shipped.length ? all : [] }

@@ -2,12 +2,14 @@
 import type { BuildOptions } from '../api-types/releases.ts'
 import { MAX_SEED_FILES, UNTRACKED_CHOICES, type UntrackedChoice } from '../api-types/seeds.ts'
 import { hasClass } from '../base/errors.ts'
-import { SEEDS_LEVEL } from '../base/feature-level.ts'
+import { SEED_MANIFEST_LEVEL } from '../base/feature-level.ts'
 import { parseDockerfile, predictPaths } from '../dockerfile/index.ts'
 import { contextOf, type Upload } from './build-contexts.ts'
 import { findImage } from './builds.ts'
 import type { Conversion } from './conversion.ts'
 import { chooseFiles, holdsDatabase, walkFiles, type SeedPaths, type DirectorySource } from './directory-files.ts'
+import type { DirectoryFile, SeedChoice } from './directory-files.ts'
+import { describeDirectory } from './directory-manifest.ts'
 import type { DirectoryVolume, DirectoryVolumes } from './directory-volumes.ts'
 import { isRemote } from './files.ts'
 import { hostPath } from './mounts.ts'
@@ -17,7 +19,7 @@ import type { VolumeSeed } from './schema.ts'
 import { given } from './values.ts'
 
 export interface DirectorySeed {
-  /** `VolumeOptions.Seed`, without the images that the uploads become. Undefined if the cluster is too old. */
+  /** `VolumeOptions.Seed`, without the images that the uploads become. */
   readonly options: VolumeSeed | undefined
   readonly uploads: readonly Upload[]
 }
@@ -30,6 +32,7 @@ export const UNTRACKED_EFFECTS: Readonly<Record<UntrackedChoice, string>> = {
 
 const SOURCE_FILE = /\.([cm]?[jt]sx?|vue|svelte|py|rb|php|go|rs|java|kt|scala|cs|exs?|dart|swift|c|cpp)$/
 const MAX_EXAMPLES = 3
+const MAX_UNSENT_NAMES = 10
 const NO_FILES: SeedPaths = { shipped: [], copied: [] }
 
 interface Subject {
@@ -63,21 +66,66 @@ export function planSeed(
     return { options: findSeeds([...conversion.running.values()], volume)[0], uploads: [] }
   if (!exists && (isInHome(volume) || isEmpty(inspect?.(volume.path))))
     conversion.check(first.place, 'no-files', volume.path)
-  if (conversion.featureLevel < SEEDS_LEVEL) return withoutSeed(subject, exists)
 
-  const choice = isInHome(volume) ? undefined : chooseUntracked(subject, exists)
-  const files = isInHome(volume) ? NO_FILES : chooseFiles(conversion, source, { choice, isNew })
+  if (isInHome(volume)) {
+    if (!exists) conversion.notePath(describeNewVolumes(NO_FILES), volume.name)
+    return { options: { Directory: volume.name }, uploads: [] }
+  }
+  const seeds = findSeeds([...conversion.running.values(), ...conversion.earlier], volume)
+  const [stored] = seeds.flatMap(({ Untracked }) => UNTRACKED_CHOICES.filter((each) => each === Untracked))
+  const hasSeed = exists && seeds.some(({ Image }) => Boolean(Image)) && conversion.featureLevel >= SEED_MANIFEST_LEVEL
+  const choice = chooseUntracked(subject, exists, stored)
+  return {
+    options: given({ Directory: volume.name, Untracked: choice }),
+    uploads: planUploads(subject, exists, { choice, isNew, hasSeed }),
+  }
+}
+
+function planUploads(subject: Subject, exists: boolean, chosen: SeedChoice): readonly Upload[] {
+  const { conversion, volume, first, source } = subject
+  const files = chooseFiles(conversion, source, chosen)
   const refusal = findFilesProblem(subject, files, exists)
   if (refusal !== undefined) conversion.refuse(first.place, refusal)
   else if (!exists) conversion.notePath(describeNewVolumes(files), volume.name)
   else if (files.copied.length > 0)
     conversion.warn(first.place, `${volume.name} is copied only if the volume ${volume.volume} is still empty`)
-  const toUpload = (kind: 'seed' | 'copy', only: readonly string[]): readonly Upload[] =>
-    only.length === 0 ? [] : [{ id: `${kind} ${volume.path}`, path: volume.path, kind, ignore: '', only }]
-  return {
-    options: given({ Directory: volume.name, Untracked: choice }),
-    uploads: [...toUpload('seed', files.shipped), ...toUpload('copy', files.copied)],
+
+  const { manifest, unsent } = describeDirectory(conversion, source, files.shipped)
+  const copied = new Set(files.copied)
+  warnOfUnsent(
+    subject,
+    unsent.filter(({ path, isPlaceholder }) => !isPlaceholder && !copied.has(path)),
+  )
+  const toUpload = (kind: 'seed' | 'copy', only: readonly string[]): Upload => ({
+    id: `${kind} ${volume.path}`,
+    path: volume.path,
+    kind,
+    ignore: '',
+    only,
+  })
+  // Without files, the manifest still tells the node which of the earlier ones the project ignores now.
+  const sendsSeed = files.shipped.length > 0 || chosen.hasSeed
+  return [
+    ...(sendsSeed ? [{ ...toUpload('seed', files.shipped), manifest }] : []),
+    ...(files.copied.length > 0 ? [toUpload('copy', files.copied)] : []),
+  ]
+}
+
+function warnOfUnsent({ conversion, volume, first }: Subject, unsent: readonly DirectoryFile[]): void {
+  const databases = unsent.filter(({ isOfDatabase }) => isOfDatabase)
+  const others = unsent.filter(({ isOfDatabase, path }) => !isOfDatabase && path !== '')
+  const start = `these files of ${volume.name} are not sent`
+  if (databases.length > 0)
+    conversion.warn(first.place, `${start}, because a release never replaces a database: ${formatExamples(databases)}`)
+  if (others.length > 0) {
+    const advice = `To send them, add them to git, or use --untracked ${volume.name}=ship`
+    conversion.warn(first.place, `${start}, because git does not track them: ${formatExamples(others)}. ${advice}`)
   }
+}
+
+function formatExamples(files: readonly DirectoryFile[]): string {
+  const names = files.slice(0, MAX_UNSENT_NAMES).map(({ path }) => path || '.')
+  return names.join(', ') + (files.length > names.length ? ' and more' : '')
 }
 
 function findSeeds(services: readonly RunningService[], { volume }: DirectoryVolume): readonly VolumeSeed[] {
@@ -85,36 +133,23 @@ function findSeeds(services: readonly RunningService[], { volume }: DirectoryVol
   return mounts.flatMap(({ VolumeOptions }) => VolumeOptions?.Seed ?? []).filter((seed) => 'Directory' in seed)
 }
 
-function withoutSeed(subject: Subject, exists: boolean): DirectorySeed {
-  const { conversion, volume, first } = subject
-  const limit = "volumes get the project's files once all nodes run this version of Essaim"
-  if (isInHome(volume) || isEmpty(conversion.file.directory.inspect?.(volume.path))) {
-    if (!exists) conversion.notePath(describeNewVolumes(NO_FILES), volume.name)
-  } else if (exists) conversion.warn(first.place, `the files in ${volume.name} are not sent, because ${limit}`)
-  else conversion.refuse(first.place, `${volume.name} has files, and ${limit}; finish the upgrade, or add :ro`)
-  return { options: undefined, uploads: [] }
-}
-
 /** Returns undefined if the question has never come up. */
-function chooseUntracked(subject: Subject, exists: boolean): UntrackedChoice | undefined {
+function chooseUntracked(
+  subject: Subject,
+  exists: boolean,
+  stored: UntrackedChoice | undefined,
+): UntrackedChoice | undefined {
   const { conversion, volume, first, source, isNew } = subject
-  const { running, earlier, untracked } = conversion
-  const seeds = findSeeds([...running.values(), ...earlier], volume)
-  const [stored] = seeds.flatMap(({ Untracked }) => UNTRACKED_CHOICES.filter((each) => each === Untracked))
-  const checked = (choice: UntrackedChoice): UntrackedChoice => {
-    if (choice === 'copy' && stored !== 'copy' && !isNew)
-      conversion.warn(first.place, `${volume.name} is not copied, because the volume ${volume.volume} is in use`)
-    return choice
-  }
-  const named = untracked.findNamed(volume.path)
-  if (named !== undefined) return checked(named)
+  const { untracked } = conversion
+  const flag = untracked.findNamed(volume.path) ?? (stored && untracked.otherwise)
+  if (flag !== undefined) return checkChoice(subject, flag, stored)
   // In a delegated stack, another user may have stored the choice, so it must not send files.
   const isDelegated = conversion.file.storedValues !== undefined
   const sendsFiles = stored === 'ship' || (stored === 'copy' && isNew)
   if (stored !== undefined && !(isDelegated && sendsFiles)) return stored
 
   const isLocal = (file: { isTracked: boolean; isPlaceholder: boolean }) => !file.isTracked && !file.isPlaceholder
-  const examples = [...walkFiles(conversion, source, true).filter(isLocal).take(MAX_EXAMPLES)]
+  const examples = [...walkFiles(conversion, source).filter(isLocal).take(MAX_EXAMPLES)]
   if (examples.length === 0) return undefined
   const isData = examples.some(({ isOfDatabase }) => isOfDatabase)
   const names = examples.map(({ path }) => path).join(', ')
@@ -125,11 +160,27 @@ function chooseUntracked(subject: Subject, exists: boolean): UntrackedChoice | u
   const choices = UNTRACKED_CHOICES.filter((each) =>
     each === 'copy' ? isNew : each === 'skip' || !source.isOfDatabase,
   )
-  const answer = untracked.ask({ name: volume.name, path: volume.path, text, choices })
-  if (answer !== undefined) return checked(answer)
+  const answer = untracked.otherwise ?? untracked.ask({ name: volume.name, path: volume.path, text, choices })
+  if (answer !== undefined) return checkChoice(subject, answer, stored)
   const options = choices.map((each) => `--untracked ${volume.name}=${each} (${UNTRACKED_EFFECTS[each]})`)
   conversion.refuse(first.place, findSourceCode(subject, exists, undefined) ?? `${text}; add ${options.join(', or ')}`)
   return 'skip'
+}
+
+/** Returns the user's choice, and refuses it if it cannot have its effect. */
+function checkChoice(subject: Subject, choice: UntrackedChoice, stored: UntrackedChoice | undefined): UntrackedChoice {
+  const { conversion, volume, first, source, isNew } = subject
+  if (isNew) return choice
+  // A script may repeat the flag of its first deployment.
+  const report = choice === stored ? conversion.warn : conversion.refuse
+  const flag = `--untracked ${volume.name}`
+  if (choice === 'copy') {
+    const advice = `${flag}=ship sends its files, and ${flag}=skip leaves them out`
+    report(first.place, `${volume.name} is not copied, because the volume ${volume.volume} is in use; ${advice}`)
+  }
+  if (choice === 'ship' && source.isOfDatabase)
+    report(first.place, `${volume.name} is not shipped, because a release never replaces a database; add ${flag}=skip`)
+  return choice
 }
 
 function findFilesProblem(subject: Subject, { shipped, copied }: SeedPaths, exists: boolean): string | undefined {
@@ -148,7 +199,7 @@ function findSourceCode(subject: Subject, exists: boolean, paths: readonly strin
   if (built.length === 0) return undefined
   const all =
     paths ??
-    walkFiles(conversion, source, true)
+    walkFiles(conversion, source)
       .take(MAX_SEED_FILES)
       .map(({ path }) => path)
   for (const path of all) {

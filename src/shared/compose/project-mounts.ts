@@ -3,6 +3,7 @@ import type { Mount } from '../api-types/containers.ts'
 import { PLACEHOLDER_FILES } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import type { Conversion } from './conversion.ts'
+import { isDataFile } from './data-files.ts'
 import { basename, isAbsolute, relative, type DirectoryEntry } from './files.ts'
 import type { ComposeFile } from './load.ts'
 import { hostPath } from './mounts.ts'
@@ -30,7 +31,6 @@ export interface ProjectMount extends ProjectDirectory {
   readonly current: Mount | undefined
 }
 
-const DATA_FILE = /(\.(db|sqlite3?|rdb|aof|duckdb)([-.](wal|shm|journal))?|^acme\.json)$/i
 const LIKE_A_FILE =
   /\.(conf|cfg|cnf|config|ini|env|json|toml|xml|ya?ml|properties|pem|crt|key|sql|sh|[jt]s|py|php|html|txt)$|file$/i
 
@@ -42,19 +42,13 @@ export const isInHome = ({ name }: ProjectDirectory): boolean => name.startsWith
 export const isEmpty = (found: DirectoryEntry | undefined): boolean =>
   found === undefined || (found.kind === 'directory' && found.names.every((name) => PLACEHOLDER_FILES.includes(name)))
 
-/** Returns whether a file is a database, or holds certificates that a proxy has ordered. */
-export function isDataFile(path: string, start: Uint8Array = new Uint8Array()): boolean {
-  // eslint-disable-next-line essaim/no-text-decisions -- the magic number of a file
-  return DATA_FILE.test(basename(path)) || String.fromCharCode(...start).startsWith('SQLite format 3')
-}
-
 /** A missing path counts as a directory, unless its name is a file's. */
 export function mayBeDirectory({ path, name, found }: ProjectMount): boolean {
   if (found !== undefined) return found.kind === 'directory' || (found.kind === 'other' && found.isDirectory === true)
   return name === '~/.config' || !isLikeFile(path)
 }
 
-const isLikeFile = (path: string): boolean => LIKE_A_FILE.test(basename(path)) || isDataFile(path)
+const isLikeFile = (path: string): boolean => LIKE_A_FILE.test(basename(path)) || isDataFile(path, undefined)
 
 /** Returns the absolute paths that Compose would create. It does so for the short form, even if a file is meant. */
 export function listCreatedHostPaths({ services }: Conversion): readonly string[] {
@@ -65,12 +59,11 @@ export function listCreatedHostPaths({ services }: Conversion): readonly string[
 
 export const useVolume = ({ target }: ProjectMount): string => `use a named volume, as in data:${target}`
 
-/** Returns the absolute paths of the directories whose files volumes may get. */
+/** Returns the absolute paths of the directories that the project mounts, including missing ones. */
 export function listMountedDirectories(file: ComposeFile): readonly string[] {
   const { services } = file.project
   const mounts = listProjectMounts({ file, services, running: new Map() })
-  if (mounts.every(({ isReadOnly }) => isReadOnly)) return []
-  const directories = mounts.filter(({ found }) => found?.kind === 'directory').map(({ path }) => path)
+  const directories = mounts.filter((mount) => mayBeDirectory(mount) && !isInHome(mount)).map(({ path }) => path)
   return [...new Set(directories)]
 }
 

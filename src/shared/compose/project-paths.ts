@@ -6,10 +6,11 @@
 import type { ShippedPath } from '../api-types/releases.ts'
 import type { Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
+import { isDataFile } from './data-files.ts'
 import { planSeed, type DirectorySeed } from './directory-seeds.ts'
 import { DirectoryVolumes, findRunningBind, type DirectoryVolume } from './directory-volumes.ts'
 import { basename } from './files.ts'
-import { cleanTarget, isBelow, isDataFile, isInHome, listProjectMounts, useVolume } from './project-mounts.ts'
+import { cleanTarget, isBelow, isInHome, listProjectMounts, useVolume } from './project-mounts.ts'
 import type { ProjectMount } from './project-mounts.ts'
 import type { ServiceVolume } from './schema.ts'
 

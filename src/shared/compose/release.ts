@@ -12,6 +12,7 @@ import type {
   ReleaseRequest,
   ReleaseService,
   ReleaseSource,
+  UntrackedSources,
 } from '../api-types/releases.ts'
 import type { UntrackedChoice } from '../api-types/seeds.ts'
 import { DOT_ENV } from '../api-types/stack-variables.ts'
@@ -39,6 +40,7 @@ import { PATCH_KEY, withPatch } from './spec-patch.ts'
 import { selectEnabled } from './profiles.ts'
 import { toStack, type Stack } from './stack.ts'
 import { checkService } from './unsupported.ts'
+import { describeUntracked } from './untracked-sources.ts'
 import { given, type Tree } from './values.ts'
 import { EnvFiles } from './variables/env-files.ts'
 import { recordVariables, type RecordedVariables } from './variables/record.ts'
@@ -50,6 +52,8 @@ export type { Upload }
 export interface UntrackedChoices {
   /** By the absolute path of a directory. They replace those that the cluster has stored. */
   readonly byPath: ReadonlyMap<string, UntrackedChoice>
+  /** The same for all other directories. */
+  readonly otherwise?: UntrackedChoice | undefined
   /** Is called for each other directory that needs a choice. Without one, the project is refused. */
   readonly ask?: (question: UntrackedFiles) => UntrackedChoice | undefined
 }
@@ -66,10 +70,11 @@ export interface ReleaseInput {
   readonly keepsMissingFiles?: boolean
   /** With `keepsMissingFiles`: returns the Dockerfile with which a service, such as `shop_web`, was last built. */
   readonly findEarlierDockerfile?: Conversion['findEarlierDockerfile']
-  /** Says whether the env file at an absolute path is not in git. By default, all are in git. */
+  /** Says whether the env file or secret at an absolute path is not in git. By default, all are in git. */
   readonly isLocal?: (path: string) => boolean
   /** See `Conversion`. By default, git tracks all files. */
   readonly isTracked?: Conversion['isTracked']
+  readonly findRepository?: Conversion['findRepository']
   readonly untracked?: UntrackedChoices
   /** How `essaim stack env set` names the variables, such as `--previews shop`. Default: the stack. */
   readonly variablesOf?: string
@@ -82,6 +87,8 @@ export interface ProjectRelease extends Pick<RecordedVariables, 'localValues'> {
   readonly warnings: readonly string[]
   /** For the request's `DataChecks`. Only data that the stack does not use yet has one. */
   readonly checks: readonly DataCheck[]
+  /** For the request's `Project`. */
+  readonly untracked: UntrackedSources
 }
 
 /** @throws invalid-argument `compose-file`, with a line `file:line: text` for each reason */
@@ -95,13 +102,14 @@ export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectReleas
   }
   const conversion = createConversion(file, input, findings)
   try {
-    const { request, uploads, warnings, localValues } = convert(conversion, input)
+    const { request, uploads, warnings, localValues, untracked } = convert(conversion, input)
     const notes = [...findings.paths].map(([text, paths]) => `${text}: ${[...paths].join(', ')}`)
     if (findings.refusals.size === 0)
       return {
         request: findings.questions.length > 0 ? { ...request, Questions: findings.questions } : request,
         uploads,
         localValues,
+        untracked,
         warnings: [...new Set([...findings.warnings, ...notes, ...warnings])],
         checks: [...findings.checks.values()],
       }
@@ -173,7 +181,9 @@ function createConversion(
     filledVolumes: running.filledVolumes ?? running.volumes,
     featureLevel: running.featureLevel,
     isTracked: input.isTracked ?? (() => true),
+    findRepository: input.findRepository ?? (() => undefined),
     untracked: {
+      otherwise: input.untracked?.otherwise,
       findNamed: (path) => input.untracked?.byPath.get(path),
       ask: (question) => input.untracked?.ask?.(question),
     },
@@ -269,6 +279,7 @@ function convert(
   return {
     request: { ...request, Variables: record, ...(hostPaths.length > 0 && { NewHostDirectories: hostPaths }) },
     localValues,
+    untracked: describeUntracked(conversion, { uploads, isLocal, running: running.untracked }),
     uploads: [...new Map(uploads.map((each) => [each.id, each])).values()],
     warnings: [
       ...stack.warnings,

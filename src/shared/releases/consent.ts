@@ -7,6 +7,9 @@ import { RELEASE_CHOICES } from './choices.ts'
 /** The standing consent for a CI job that writes an env file with new values for each deployment. */
 export const LOCAL_VARIABLES = 'local-variables'
 
+/** The standing consents for the untracked files of one directory, and for one secret. */
+const NAMED_CONSENT = /^local-(files|secret)=./
+
 /** The id of the question about the differences from `docker stack deploy`. */
 export const FIRST_DEPLOYMENT = 'first-deployment'
 
@@ -25,7 +28,7 @@ export function toConsentToken(subject: string, risks: readonly string[]): strin
 export const isConsentToken = (text: string): boolean => TOKEN.test(text)
 
 /** Returns whether a value of `--confirm` accepts one effect in every release. See `standingConsent` in ../risks. */
-export const isStandingConsent = (text: string): boolean => text === LOCAL_VARIABLES
+export const isStandingConsent = (text: string): boolean => text === LOCAL_VARIABLES || NAMED_CONSENT.test(text)
 
 /** Returns undefined if all values are valid. */
 export function describeInvalidConsent(values: readonly string[]): string | undefined {

@@ -1,7 +1,6 @@
 /** The fields of a mount, and the rules for all mounts of a container. `index.ts` explains the rows. */
 import * as stored from '../../../proto/gen/objects.ts'
 import { notImplemented } from '../base/errors.ts'
-import { SEEDS_LEVEL } from '../base/feature-level.ts'
 import type { Mount } from '../api-types/containers.ts'
 import {
   checked,
@@ -67,7 +66,6 @@ const VOLUME_OPTIONS = table(stored.Mount_VolumeOptions.create(), [
   safeRow('Subpath', 'subpath', text, 'path in the volume to mount', { since: 45 }),
   safeRow('Seed', 'seed', SEED, 'the directory of a project for which the volume stands (Essaim)', {
     own: true,
-    level: SEEDS_LEVEL,
   }),
   group<stored.Mount_VolumeOptions>('DriverConfig', 'driver of a new volume', [
     safeRow('Name', 'driverName', text, 'name of the driver'),

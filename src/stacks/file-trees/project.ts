@@ -5,6 +5,7 @@ import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import type { Mount } from '../../shared/api-types/containers.ts'
 import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { DIRECTORY_ENTRY, MAX_SHIPPED_BYTES, toFileEntry, toLinkEntry } from '../../shared/api-types/seeds.ts'
+import { MANIFEST_FILE, type SeedManifest } from '../../shared/api-types/seeds.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { LocalTrees, ScanOptions, Visitor } from './local.ts'
 import { Selection } from './selection.ts'
@@ -19,6 +20,8 @@ export interface ProjectPath {
   readonly kind: 'context' | 'directory' | 'file' | 'seed' | 'copy'
   /** For a `seed` or a `copy`: the relative paths of its files, links and empty directories. */
   readonly only?: readonly string[]
+  /** For a `seed`. Its tree gets this as one more file. */
+  readonly manifest?: SeedManifest
   /** The text of the context's `.dockerignore`. */
   readonly ignore: string
   /** The files of build secrets. They are left out, because the build node keeps the context on its disk. */
@@ -46,6 +49,19 @@ type ToRealPath = (path: string) => string | undefined
  * @throws invalid-argument `no-such-path`, `tree-too-large`, `unreadable-file`
  */
 export async function addProjectPath(
+  local: LocalTrees,
+  projectPath: ProjectPath,
+  toReal: ToRealPath,
+  visit?: Visitor,
+): Promise<string> {
+  const { manifest, only } = projectPath
+  if (manifest === undefined) return await addFiles(local, projectPath, toReal, visit)
+  // A fresh clone may lack the whole directory.
+  const tree = only?.length === 0 ? undefined : await addFiles(local, projectPath, toReal, visit)
+  return local.addGeneratedFile(tree, MANIFEST_FILE, Buffer.from(JSON.stringify(manifest)))
+}
+
+async function addFiles(
   local: LocalTrees,
   projectPath: ProjectPath,
   toReal: ToRealPath,
@@ -81,8 +97,14 @@ export function withSeedFiles(request: ReleaseRequest, local: LocalTrees): Relea
       if (path !== undefined) trees.set(Source, path.Context)
     }
   }
-  const SeedFiles = [...trees].map(([Volume, tree]) => ({ Volume, Files: listFiles(local, tree, '') }))
-  return trees.size === 0 || JSON.stringify(SeedFiles).length > MAX_LISTS_LENGTH ? request : { ...request, SeedFiles }
+  const lists = [...trees].map(([Volume, tree]) => ({
+    Volume,
+    Files: listFiles(local, tree, '').filter(([path]) => path !== MANIFEST_FILE),
+    Manifest: local.readGeneratedFile(tree, MANIFEST_FILE)?.toString() ?? '',
+  }))
+  const SeedFiles: typeof lists = []
+  for (const list of lists) if (JSON.stringify([...SeedFiles, list]).length <= MAX_LISTS_LENGTH) SeedFiles.push(list)
+  return SeedFiles.length === 0 ? request : { ...request, SeedFiles }
 }
 
 function listFiles(local: LocalTrees, tree: string, prefix: string): [string, string][] {

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
 import fc from 'fast-check'
+import { MANIFEST_FILE, type SeedManifest } from '../../../src/shared/api-types/seeds.ts'
 import { writeSeed, type SeedRequest } from '../../../src/runtime/volume/seed.ts'
 
 /** By path. A text that starts with `->` is a link. */
@@ -42,7 +43,13 @@ function describeFile(path: string): string {
   return `${uid}:${gid} ${(mode & 0o7777).toString(8)}`
 }
 
-const toSource = (files: Files) => ({ image: JSON.stringify(files), directory: write(files) })
+/** By default, git tracks all files. */
+function toSource(files: Files, git: Partial<SeedManifest> = {}) {
+  const manifest = { untracked: [], unsent: [], mounted: [''], prefix: '', ignoreFiles: [], ...git }
+  const all = { ...files, [MANIFEST_FILE]: JSON.stringify(manifest) }
+  return { image: JSON.stringify(all), directory: write(all) }
+}
+
 const seed = (target: string, files: Files, more: Partial<SeedRequest> = {}): Promise<string | undefined> =>
   writeSeed({ target, source: toSource(files), ...more })
 
@@ -57,8 +64,27 @@ test('only what has changed in the project is written or deleted, and a replaced
   assert.equal(fs.existsSync(join(volume, 'old')), false)
 })
 
+test('a deleted file that a task has changed is saved', async () => {
+  const volume = write({})
+  await seed(volume, { notes: '1', other: '1' })
+  write({ notes: 'task' }, volume)
+  const keptIn = await seed(volume, { other: '1' })
+  assert.deepEqual(read(join(volume, keptIn!)), { notes: 'task' })
+})
+
+test('untracked files and those of 0.4.0 stay, and one that no image has any more is saved when it is replaced', async () => {
+  const target = write({})
+  await writeSeed({ target, source: { image: '0.4.0', directory: write({ 'old/a': '1' }) } })
+  await writeSeed({ target, source: toSource({ key: 'alice', page: '1' }, { untracked: ['key'] }) })
+  await writeSeed({ target })
+  assert.deepEqual(read(target), { 'old/a': '1', key: 'alice' })
+  const keptIn = await writeSeed({ target, source: toSource({ key: 'bob' }, { untracked: ['key'] }) })
+  assert.deepEqual([read(target)['key'], read(join(target, keptIn!))], ['bob', { key: 'alice' }])
+})
+
 test('a volume without files of the project stays empty', async () => {
   const target = write({})
+  await seed(target, {})
   await writeSeed({ target, writer: { uid: 1000, gid: 1001 } })
   assert.deepEqual([fs.readdirSync(target), fs.statSync(target).uid, fs.statSync(target).gid], [[], 1000, 1001])
 })
@@ -172,7 +198,7 @@ test('after kill -9 at any step, the next start completes the write, or reverts 
     await writeSeed(JSON.parse(process.argv[2]))`
   for (let step = 0; ; step += 1) {
     const target = write({})
-    await seed(target, before)
+    await writeSeed({ target, source: toSource({ ...before, key: '1' }, { untracked: ['key'] }) })
     write({ edited: 'task' }, target)
     const request = JSON.stringify({ target, source: toSource(next) })
     const { status, signal } = spawnSync(process.execPath, ['--input-type=module', '-e', script, String(step), request])
@@ -182,7 +208,7 @@ test('after kill -9 at any step, the next start completes the write, or reverts 
       const copy = write({})
       fs.cpSync(target, copy, { recursive: true })
       assert.equal(await seed(copy, files), undefined, `step ${step}`)
-      assert.deepEqual(read(copy), { ...files, edited: 'task' }, `step ${step}`)
+      assert.deepEqual(read(copy), { ...files, edited: 'task', key: '1' }, `step ${step}`)
     }
   }
 })

@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { stringify } from 'yaml'
 import { runCommand } from '../cluster.ts'
 import { STORAGE_PATHS, type Edit, type OneShot, type Project, type Server, type Storage } from './generate.ts'
+import { UNTRACKED_FILE } from './generate.ts'
 import { REGISTRY, REPOSITORY, toRunUrl, type ImageSettings } from './internet.ts'
 
 /** The entries of `volumes` for each kind of storage. */
@@ -24,7 +25,8 @@ const MOUNTS: Readonly<Record<Storage, (path: string, server: string, project: s
 }
 
 /** Leaves out what containers have written, as a developer would. */
-const COMMIT = "git add -- . ':!*written-*' && git -c user.name=Dev -c user.email=dev@example.org commit -qm Edit"
+const COMMIT =
+  "git add -- . ':!*written-*' && git -c user.name=Dev -c user.email=dev@example.org commit --allow-empty -qm Edit"
 
 /** Returns the paths at which a server sees a kind of storage. */
 export function listPaths(storage: Storage): readonly string[] {
@@ -61,12 +63,13 @@ export class Checkout {
 
   async create(): Promise<void> {
     this.#write('compose.yaml', stringify(this.#toComposeFile()))
-    this.#write('.gitignore', '.env\n*.env\n/data\n/nest\n/uploads\n')
+    this.#write('.gitignore', `.env\n*.env\n/data\n/nest\n/uploads\n${UNTRACKED_FILE}\n`)
     for (const server of this.#project.servers) {
       const dockerfile = `FROM ${toImage(this.#project, server.name)}\nCOPY code /code\n`
       if (server.isBuilt) this.#write(`src/${server.name}/Dockerfile`, dockerfile)
-      if (server.storage.includes('untracked directory')) this.#write(`uploads/${server.name}/from-laptop`, 'laptop')
+      this.#write(`config/${server.name}/settings`, 'project')
     }
+    this.#changeUntrackedFiles()
     this.#changeVariable()
     this.#changeCode()
     this.#changeProjectFiles()
@@ -78,6 +81,24 @@ export class Checkout {
     if (what === 'code') this.#changeCode()
     if (what === 'project files') this.#changeProjectFiles()
     if (what === 'code' || what === 'project files') await this.#git(COMMIT)
+    if (what === 'untracked files') this.#changeUntrackedFiles()
+    if (what === 'git rm --cached')
+      await this.#git(`git rm --cached --ignore-unmatch config/*/settings && echo settings >>.gitignore && ${COMMIT}`)
+  }
+
+  /** Returns the directory of a fresh clone. Of the untracked files, it gets only the env files. */
+  async clone(): Promise<string> {
+    const clone = join(dirname(this.directory), 'colleague', this.#project.name)
+    rmSync(clone, { recursive: true, force: true })
+    await this.#git(`git clone --quiet . ${clone} && cp .env app.env ${clone}`)
+    return clone
+  }
+
+  #changeUntrackedFiles(): void {
+    this.#revision += 1
+    for (const { name } of this.#project.servers)
+      for (const directory of ['uploads', 'config'])
+        this.#write(`${directory}/${name}/${UNTRACKED_FILE}`, `laptop-${this.#revision}`)
   }
 
   #changeVariable(): void {

@@ -52,7 +52,10 @@ export class Deployment {
         return this.#deploy()
       case 'edit':
         await this.#checkout.edit(step.what)
-        return this.#deploy()
+        // With Compose, production is a checkout, into which the colleague's commits are pulled.
+        return this.#deploy(
+          step.isFromFreshClone && this.#side.name === 'essaim' ? await this.#checkout.clone() : directory,
+        )
       case 'redeployment':
         await this.#side.remove(project, directory)
         this.#addresses.clear()
@@ -86,8 +89,8 @@ export class Deployment {
     return view
   }
 
-  async #deploy(): Promise<void> {
-    this.#questions = await this.#side.deploy(this.#project, this.#checkout.directory)
+  async #deploy(directory = this.#checkout.directory): Promise<void> {
+    this.#questions = await this.#side.deploy(this.#project, directory)
   }
 
   async #recover(servers: readonly string[]): Promise<void> {

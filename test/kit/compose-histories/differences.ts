@@ -6,6 +6,9 @@ import {
   LAYER_PATH,
   STORAGE_PATHS,
   TRACKED_STORAGE,
+  UNTRACKED_FILE,
+  UNTRACKED_STORAGE,
+  type Project,
   type Server,
   type Step,
   type Storage,
@@ -37,7 +40,7 @@ export function keepNew(now: readonly Difference[], before: readonly Difference[
   return now.filter((each) => !lasting.includes(JSON.stringify(each)))
 }
 
-export interface Situation extends Difference {
+export interface Situation extends Difference, Pick<Project, 'untracked'> {
   readonly step: Step
   /** Undefined if the difference is not about a server. */
   readonly server: Server | undefined
@@ -68,6 +71,15 @@ const isReplacement = (situation: Situation): boolean =>
   !situation.restarted.compose &&
   (['restarted', 'new hostname'].includes(situation.fact) || isLostFrom(situation, LAYER_PATH, SCRATCH_PATH))
 
+const isUntrackedFile = ({ fact }: Situation): boolean => fact.endsWith(`/${UNTRACKED_FILE}`)
+
+function sendsOtherFiles(situation: Situation): boolean {
+  if (isEdit(situation, 'project files')) return hasStorage(situation, ...TRACKED_STORAGE)
+  if (isEdit(situation, 'git rm --cached')) return hasStorage(situation, 'tracked directory')
+  const isShipped = isEdit(situation, 'untracked files') && situation.untracked === 'ship'
+  return isShipped && hasStorage(situation, ...UNTRACKED_STORAGE)
+}
+
 /** The rows of "Intended differences" in docs/reference/compose.md, by their first cell. */
 export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean>> = {
   'A tag has moved': (situation) =>
@@ -78,8 +90,7 @@ export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean
     !situation.restarted.essaim &&
     (['image', 'restarted', 'new hostname'].includes(situation.fact) ||
       (isOnlyInEssaim(situation) && isFileIn(situation, [LAYER_PATH]))),
-  'A mounted file of the project has changed': (situation) =>
-    isEdit(situation, 'project files') && hasStorage(situation, ...TRACKED_STORAGE) && isReplacement(situation),
+  'A mounted file of the project has changed': (situation) => sendsOtherFiles(situation) && isReplacement(situation),
   'A node is drained': (situation) => situation.step.kind === 'drain' && isReplacement(situation),
   'A replica with data is replaced': ({ fact, server, essaim }) =>
     fact === 'new hostname' && essaim === 'false' && server !== undefined && hasData(server),
@@ -101,6 +112,15 @@ export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean
     compose === '1' &&
     essaim === '0' &&
     !(service === 'migration' && hasReplacedTasks),
-  'A mounted directory has files that git does not track': ({ fact, step, essaim }) =>
-    fact === 'questions' && step.kind === 'first deployment' && essaim === '--untracked',
+  'A mounted directory has files that git does not track': (situation) => {
+    const { fact, step, essaim, untracked } = situation
+    if (fact === 'questions') return step.kind === 'first deployment' && essaim === '--untracked'
+    return untracked === 'skip' && isUntrackedFile(situation) && essaim === undefined
+  },
+  'Such a file has changed': (situation) => {
+    const { fact, essaim, untracked } = situation
+    if (!isEdit(situation, 'untracked files')) return false
+    if (untracked === 'ship') return fact === 'questions' && essaim?.includes('--confirm local-files=') === true
+    return isUntrackedFile(situation) && essaim === 'laptop-1'
+  },
 }

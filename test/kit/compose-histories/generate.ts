@@ -1,4 +1,5 @@
 /** Generates Compose projects, and what their users and machines do to them. The seed determines everything. */
+import { UNTRACKED_CHOICES, type UntrackedChoice } from '../../../src/shared/api-types/seeds.ts'
 import { seededRandom, type Random } from '../../../src/shared/base/random.ts'
 
 /** The kinds of storage that a server can have, each with its path in the container. */
@@ -20,6 +21,10 @@ export type Storage = keyof typeof STORAGE_PATHS
 
 /** These have files that git tracks. */
 export const TRACKED_STORAGE: readonly Storage[] = ['tracked directory', 'read-only directory']
+
+/** These have the file `UNTRACKED_FILE`, which git ignores. */
+export const UNTRACKED_STORAGE: readonly Storage[] = ['tracked directory', 'untracked directory']
+export const UNTRACKED_FILE = 'from-laptop'
 
 /** A directory of the image, which every server can write to. */
 export const LAYER_PATH = '/srv/layer'
@@ -52,15 +57,26 @@ export interface Project {
   readonly port: number
   readonly servers: readonly [Server, ...Server[]]
   readonly oneShots: readonly OneShot[]
+  /** The user's answer when Essaim asks about untracked files. */
+  readonly untracked: UntrackedChoice
 }
 
 /** The user deploys after each of these. */
-export const EDITS = ['nothing', 'variable', 'code', 'project files', 'tag'] as const
+export const EDITS = [
+  'nothing',
+  'variable',
+  'code',
+  'project files',
+  'untracked files',
+  'git rm --cached',
+  'tag',
+] as const
 export type Edit = (typeof EDITS)[number]
 
 export type ProjectStep =
   | { readonly kind: 'first deployment' | 'redeployment' }
-  | { readonly kind: 'edit'; readonly what: Edit }
+  /** With `isFromFreshClone`, a colleague deploys the edit, who has none of the untracked files. */
+  | { readonly kind: 'edit'; readonly what: Edit; readonly isFromFreshClone: boolean }
   | { readonly kind: 'crash'; readonly server: string }
 /** The first drain of a round adds a node. Nothing happens to Compose in a drain. */
 export type MachineStep = { readonly kind: 'reboot' } | { readonly kind: 'drain' }
@@ -97,11 +113,13 @@ function generateProject(random: Random, index: number): Project {
     port: 8000 + index,
     servers: [generateServer(random, name, 'web'), ...others.map((each) => generateServer(random, name, each))],
     oneShots: (['migration', 'setup', 'import'] as const).filter(() => oneIn(random, 8)),
+    untracked: UNTRACKED_CHOICES[index % UNTRACKED_CHOICES.length]!,
   }
 }
 
 function generateServer(random: Random, project: string, name: string): Server {
-  const all = Object.keys(STORAGE_PATHS) as Storage[]
+  // Most edits are about these, so they come up twice as often.
+  const all = [...(Object.keys(STORAGE_PATHS) as Storage[]), ...UNTRACKED_STORAGE]
   const storage = [...new Set(Array.from({ length: random.below(5) }, () => pick(random, all)))]
   return {
     name,
@@ -120,9 +138,14 @@ function generateStep(random: Random, { servers }: Project): ProjectStep {
   const storage = servers.flatMap((server) => server.storage)
   const isRelevant = (what: Edit): boolean => {
     if (what === 'code') return servers.some(({ isBuilt }) => isBuilt)
+    if (what === 'untracked files') return storage.some((each) => UNTRACKED_STORAGE.includes(each))
+    if (what === 'git rm --cached') return storage.includes('tracked directory')
     return what !== 'project files' || storage.some((each) => TRACKED_STORAGE.includes(each))
   }
   const crash = { kind: 'crash', server: pick(random, servers).name } as const
-  const edits = EDITS.filter(isRelevant).map((what) => ({ kind: 'edit', what }) as const)
+  const isByColleague = oneIn(random, 2)
+  const edits = EDITS.filter(isRelevant).map(
+    (what) => ({ kind: 'edit', what, isFromFreshClone: isByColleague && what !== 'untracked files' }) as const,
+  )
   return pick<ProjectStep>(random, [...edits, crash, crash, { kind: 'redeployment' }])
 }

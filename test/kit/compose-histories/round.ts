@@ -85,7 +85,7 @@ class History {
         compose: compose[service]?.['restarted'] === 'true',
         essaim: essaim[service]?.['restarted'] === 'true',
       }
-      const situation = { ...difference, step, server, restarted, hasReplacedTasks }
+      const situation = { ...difference, step, server, restarted, hasReplacedTasks, untracked: this.#project.untracked }
       const row = Object.keys(INTENDED).find((each) => INTENDED[each]!(situation))
       if (row === undefined) return [JSON.stringify(difference)]
       this.intended.add(row)

@@ -146,7 +146,7 @@ export class EssaimSide implements Side {
     const questions: string[] = []
     for (;;) {
       const result = await runIn(directory, command, env)
-      const answer = result.status === 0 ? undefined : findAnswer(result.stderr)
+      const answer = result.status === 0 ? undefined : findAnswer(project, result.stderr)
       if (answer === undefined || command.join(' ').includes(answer.join(' '))) {
         assertSuccess(result)
         for (const name of project.oneShots) await this.#waitUntilIdle(`${project.name}_${name}`)
@@ -206,7 +206,7 @@ export class EssaimSide implements Side {
 }
 
 /** Returns the flag that a refusal offers as an answer. */
-function findAnswer(refusal: string): readonly string[] | undefined {
+function findAnswer({ untracked }: Project, refusal: string): readonly string[] | undefined {
   const token = /--confirm [0-9a-f]{24}\b/.exec(refusal)?.[0].split(' ')
-  return token ?? (refusal.includes('--untracked') ? ['--untracked', 'copy'] : undefined)
+  return token ?? (refusal.includes('--untracked') ? ['--untracked', untracked] : undefined)
 }

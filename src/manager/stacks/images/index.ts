@@ -21,4 +21,4 @@ export {
   withImages,
   type ImagesState,
 } from './images.ts'
-export { planBuilds } from './reuse.ts'
+export { planBuilds, seemsLost } from './reuse.ts'

@@ -110,7 +110,11 @@ function fitsNodes(view: ReadView, spec: BuildSpec, build: ImageBuild, users: re
  * restored from a backup without images. A wrong guess is harmless: the rebuild comes from the cache and changes
  * nothing.
  */
-function seemsLost(view: ReadView, { image }: ImageBuild, users: readonly ServiceSpec[]): boolean {
+export function seemsLost(
+  view: ReadView,
+  { image }: Pick<ImageBuild, 'image'>,
+  users: readonly ServiceSpec[],
+): boolean {
   const tasks = users
     .flatMap(({ annotations }) => view.byName('service', annotations?.name ?? ''))
     .flatMap(({ id }) => [...view.tasks({ serviceId: id })])

@@ -13,6 +13,15 @@ const MAX_DATA_CHECKS = 200
 const TREE = TEXT.check(z.regex(/^sha256:[a-f0-9]{64}$/, 'must be the digest of an uploaded tree of files'))
 const RELEASE_PARAMS = z.object({ number: INTEGER.check(z.minimum(0)) })
 
+/** What a release has taken from files that git does not track, apart from those that volumes get. */
+export const UntrackedSources = z.object({
+  /** The names of secrets, without the suffix of a version. */
+  Secrets: TEXTS,
+  /** Read-only directories, such as `./keys`, each with the first of these files. */
+  Directories: z.array(z.object({ Name: TEXT, Files: TEXTS })),
+})
+export type UntrackedSources = Infer<typeof UntrackedSources>
+
 /** What a client has to know about a stack to turn a Compose file into a release. */
 export const StackSpecs = z.object({
   /** Those of the stack's services; none for a new stack. */
@@ -33,6 +42,8 @@ export const StackSpecs = z.object({
   VariableUsage: z.optional(VariableUsage),
   /** That of the newest complete release that has one. */
   Commit: z.optional(TEXT),
+  /** That of the newest complete release from a project's directory. */
+  Untracked: z.optional(UntrackedSources),
 })
 export type StackSpecs = Infer<typeof StackSpecs>
 
@@ -208,6 +219,9 @@ export const ReleaseProject = z.object({
   Marks: TEXTS,
   /** Whether the checkout lacks the `Commit` of `GET /stacks/{name}`. */
   LacksCommit: FLAG,
+  /** Whether the directory is in a git repository, even if that has no commit. */
+  IsInGit: z.optional(FLAG),
+  Untracked: z.optional(UntrackedSources),
 })
 export type ReleaseProject = Infer<typeof ReleaseProject>
 
@@ -242,10 +256,12 @@ export const ReleaseRequest = z.object({
   /** The release from whose `Inputs` the client has copied `Build` and `Shipped`. A delegated stack builds none. */
   InputsFrom: z.optional(z.int()),
   /**
-   * The files that each volume gets as the `Image` of its seed, as `FileList` in src/shared/api-types/seeds.ts. Without
-   * them, the plan asks about every file that a task has changed.
+   * The files that each volume gets as the `Image` of its seed: a `FileList`, and the JSON of its `SeedManifest`, as in
+   * src/shared/api-types/seeds.ts. Without them, the plan asks about every file that production could lose.
    */
-  SeedFiles: z.optional(z.array(z.object({ Volume: TEXT, Files: z.array(TEXTS.check(z.length(2))) }))),
+  SeedFiles: z.optional(
+    z.array(z.object({ Volume: TEXT, Files: z.array(TEXTS.check(z.length(2))), Manifest: z.optional(TEXT) })),
+  ),
   /** The sources of bind mounts that an admin's release may create as directories, if no node has them. */
   NewHostDirectories: z.optional(TEXTS),
   DataChecks: z.optional(z.array(DataCheck).check(z.maxLength(MAX_DATA_CHECKS))),
@@ -416,6 +432,7 @@ export const ReleaseContent = z.object({
   /** By service: whether its builds need their whole contexts. One whose build has not ended is missing. */
   NeedsWholeContext: z.optional(z.record(TEXT, FLAG)),
   VariableUsage: z.optional(VariableUsage),
+  Untracked: z.optional(UntrackedSources),
 })
 export type ReleaseContent = Infer<typeof ReleaseContent>
 export type ReleaseInputs = ReleaseContent['Inputs']

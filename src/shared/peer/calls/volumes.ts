@@ -1,6 +1,6 @@
 /** The calls for volumes. In a move, the owner responds only to the node to which the volume is moving. */
 import * as z from 'zod/mini'
-import { MAX_SEED_FILES } from '../../api-types/seeds.ts'
+import { isSeedManifest, MAX_SEED_FILES, type SeedManifest } from '../../api-types/seeds.ts'
 import { listOf, MANAGERS, NODES, NOTHING, TEXTS, type CallTable } from './declaration.ts'
 
 /** When a pass began, by the owner's clock. */
@@ -35,6 +35,14 @@ const FILES = listOf(z.tuple([z.string().check(z.maxLength(4_096)), z.string()])
 
 const HOST_PATH = z.object({ path: z.string(), hasFiles: z.boolean(), identity: z.string().check(z.maxLength(64)) })
 
+const SEED_VERSION = z.object({
+  image: z.string(),
+  files: FILES,
+  manifest: z.optional(z.custom<SeedManifest>(isSeedManifest)),
+  kept: z.optional(FILES),
+  preexisting: z.optional(listOf(z.string(), 2 * MAX_SEED_FILES)),
+})
+
 export const VOLUME_CALLS = {
   /** The reply describes the requested paths that exist on the node. */
   'host-paths.find': { callers: MANAGERS, request: z.object({ paths: TEXTS }), reply: listOf(HOST_PATH, 1_000) },
@@ -47,7 +55,7 @@ export const VOLUME_CALLS = {
   'seed.versions': {
     callers: MANAGERS,
     request: z.object({ volume: z.string() }),
-    reply: listOf(z.object({ image: z.string(), files: FILES }), 10),
+    reply: listOf(SEED_VERSION, 10),
   },
   /** The reply says what the volume has at these paths. */
   'seed.describe': { callers: MANAGERS, request: z.object({ volume: z.string(), paths: TEXTS }), reply: FILES },

@@ -3,7 +3,7 @@ import { SEED_DIRECTORY } from '../../api-types/seeds.ts'
 import { defineEffect } from '../definition.ts'
 
 const describeKeptVersions = (volume: string): string =>
-  `their versions are kept in ${SEED_DIRECTORY} of the volume ${volume}`
+  `production's are kept in ${SEED_DIRECTORY} of the volume ${volume}`
 
 const MAX_NAMED_FILES = 3
 
@@ -20,7 +20,7 @@ export const PROJECT_FILE_EFFECTS = {
     describe: ({ volume, directory, files, isCertain }) => {
       const verb = isCertain ? 'changes' : 'may change'
       return (
-        `tasks have changed files of ${directory} that this release ${verb} too: ${files}. ` +
+        `production has its own versions of files in ${directory} that this release ${verb} too: ${files}. ` +
         `The project's versions replace them, and ${describeKeptVersions(volume)}`
       )
     },
@@ -28,16 +28,46 @@ export const PROJECT_FILE_EFFECTS = {
 
   'deleted-files': defineEffect<{ volume: string; directory: string; files: string }>({
     risk: 'data-loss',
-    when: 'your directory lacks files that an earlier release has sent',
+    when: 'your directory lacks all the files that an earlier release has sent',
     id: ({ volume }) => `deleted-files:${volume}`,
     describe: ({ volume, directory, files }) =>
       `${directory} lacks files that an earlier release has sent, so they are deleted from ${volume}: ${files}`,
   }),
 
-  'deleted-shipped-files': defineEffect<{ volume: string; directory: string; files: string }>({
-    risk: 'side-effect',
-    describe: ({ volume, directory, files }) =>
-      `${directory} lacks files that an earlier release has sent, so they are deleted from ${volume}: ${files}`,
+  'replaced-files': defineEffect<{ volume: string; directory: string; files: string; isCertain: boolean }>({
+    risk: 'data-loss',
+    when: 'a file that [git does not track](project-files.md#replace-an-untracked-file) gets other content',
+    id: ({ volume }) => `replaced-files:${volume}`,
+    standingConsent: ({ directory }) => `local-files=${directory}`,
+    describe: ({ directory, files, isCertain }) =>
+      `production ${isCertain ? 'would' : 'may'} lose its versions of files in ${directory} that git does not track` +
+      `${files && `: ${files}`}. To keep them, deploy without these files. ` +
+      `A script that generates them can always pass --confirm local-files=${directory}`,
+  }),
+
+  'replaced-secret': defineEffect<{ secret: string }>({
+    risk: 'data-loss',
+    when: 'a secret whose file git does not track gets other content',
+    id: ({ secret }) => `replaced-secret:${secret}`,
+    standingConsent: ({ secret }) => `local-secret=${secret}`,
+    describe: ({ secret }) =>
+      `the secret ${secret}, which git does not track, would get other content. To keep production's, deploy without ` +
+      `its file. A script that generates it can always pass --confirm local-secret=${secret}`,
+  }),
+
+  'lost-read-only-files': defineEffect<{ directory: string; files: readonly string[] }>({
+    risk: 'data-loss',
+    when: 'a read-only directory loses all its files that git does not track',
+    id: ({ directory }) => `lost-read-only-files:${directory}`,
+    describe: ({ directory, files }) =>
+      `${directory} is read-only, so it becomes an exact copy of yours, and would lose all its files that git does not ` +
+      `track, such as ${files.join(', ')}. Get them from the checkout that has deployed them`,
+  }),
+
+  'kept-files': defineEffect<{ directory: string; files: string }>({
+    risk: 'not-applied',
+    describe: ({ directory, files }) =>
+      `production keeps these files of ${directory}, which this release lacks: ${files}`,
   }),
 
   'unchecked-files': defineEffect<{ volume: string; directory: string }>({

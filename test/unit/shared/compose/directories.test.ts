@@ -45,7 +45,10 @@ function release(project: Project) {
   )
   const directory = toDirectory(
     new Map([
-      ...files.map((path) => [`/shop/${path.replace('?', '')}`, 'text'] as const),
+      ...files.map(
+        (path) =>
+          [`/shop/${path.replace('?', '')}`, /sqlite|\/a\.db/.test(path) ? 'SQLite format 3\0' : 'text'] as const,
+      ),
       ['/shop/Dockerfile', project.dockerfile ?? 'FROM base\nCOPY . .'],
       ['/shop/compose.yaml', JSON.stringify({ services: Object.fromEntries(written) })],
     ]),
@@ -53,7 +56,7 @@ function release(project: Project) {
   const file = loadComposeFiles([], { directory, environment: { PWD: '/elsewhere' }, stackVariables: variables })
   const isTracked = (path: string): boolean => files.some((each) => `/shop/${each}/`.startsWith(`${path}/`))
   const byPath = new Map(Object.entries(named).map(([path, each]) => [join('/shop', path), each]))
-  return toRelease(file, { stack: 'shop', running, isTracked, untracked: { byPath, ask: () => choice } })
+  return toRelease(file, { stack: 'shop', running, isTracked, untracked: { byPath, otherwise: choice } })
 }
 
 function mountsOf({ request }: ProjectRelease, name: string): readonly Mount[] {
@@ -94,6 +97,8 @@ describe('the files of a writable directory', () => {
       { files: MIXED, choice: 'ship' },
       { seed: 'app.conf app.log', copy: 'app.conf app.log app.sqlite app.sqlite-wal' },
     ],
+    ['include a text whose name looks like a database', { files: ['data/example.org.db'] }, { seed: 'example.org.db' }],
+    ['are no database, whatever its name', { files: ['data/sqlite.bin'] }, { copy: 'sqlite.bin' }],
     ['include a tracked database only once', { files: ['data/a', 'data/a.db'] }, { seed: 'a', copy: 'a a.db' }],
     [
       'are never shipped from a directory that a server has initialised',
@@ -114,13 +119,21 @@ describe('the files of a writable directory', () => {
     assert.throws(() => release({ services, named: { dtaa: 'skip' } }), /dtaa, which is no .*allowed: \.\/data\)/)
   })
 
-  test('follow the stored choice, until the user names the directory', () => {
+  test('follow the stored choice, until the user gives another', () => {
     const running = after(release({ services, files: MIXED, choice: 'ship' }))
     for (const stack of [running, { ...running, specs: [] }])
-      assert.deepEqual(sent(release({ services, files: MIXED, running: stack, choice: 'skip' })), {
+      assert.deepEqual(sent(release({ services, files: MIXED, running: stack })), {
         seed: 'app.conf app.log',
       })
     assert.deepEqual(sent(release({ services, files: MIXED, running, named: { data: 'skip' } })), { seed: 'app.conf' })
+    assert.deepEqual(sent(release({ services, files: MIXED, running, choice: 'skip' })), { seed: 'app.conf' })
+  })
+
+  test('are named if they are not sent, unless git ignores them', () => {
+    // Each file has the content "text", and so has this .gitignore.
+    const files = ['.gitignore', '?data/mosquitto.conf', '?data/text']
+    const running = after(release({ services, files, choice: 'copy' }))
+    assert.match(release({ services, files, running }).warnings.join(), /not track them: mosquitto\.conf\. .*data=ship/)
   })
 
   test('are copied until a release has completed, and never into a volume in use', () => {
@@ -130,19 +143,12 @@ describe('the files of a writable directory', () => {
     assert.deepEqual(sent(again), { copy: 'a' })
     assert.match(again.warnings.join(), /only if the volume shop_dir-data is still empty/)
     assert.deepEqual(sent(release({ services, files, running })), {})
-    const late = release({ services, files, running: after(release({ services })), named: { data: 'copy' } })
-    assert.deepEqual(sent(late), {})
-    assert.match(late.warnings.join(), /is not copied, because the volume shop_dir-data is in use/)
+    const late = { services, files, running: after(release({ services })), choice: 'copy' } as const
+    assert.throws(() => release(late), /is not copied, because the volume shop_dir-data is in use/)
   })
 
   test('come with the advice that :ro avoids the pause', () => {
     assert.match(release({ services, files: ['data/a'] }).warnings.join(), /pause .* :ro avoids that/)
-  })
-
-  test('are refused during an upgrade, when an empty directory still becomes a volume', () => {
-    const running = { ...NOTHING_RUNS, featureLevel: 9 }
-    assert.throws(() => release({ services, files: ['data/a'], running }), /finish the upgrade/)
-    assert.equal(mountsOf(release({ services, running }), 'web')[0]?.VolumeOptions?.Seed, undefined)
   })
 })
 

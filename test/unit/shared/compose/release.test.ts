@@ -340,7 +340,8 @@ describe('a path of the project', () => {
     const untracked = { byPath: new Map([['/shop/site', 'skip' as const]]) }
     const result = release(web('volumes: ["./site:/a", "./empty:/b"]'), { ...input, untracked, isTracked: () => false })
     assert.equal(at(serviceOf(result), `${CONTAINER}.Mounts.0.Source`), 'shop_dir-site')
-    assert.deepEqual([result.warnings, result.uploads], [[], []])
+    assert.match(result.warnings.join('\n'), /^.* are not sent, because git does not track them: index\.html\..*$/)
+    assert.deepEqual(result.uploads, [])
   })
 
   test('that has become a volume travels when it has files and :ro, and the user agrees', () => {

@@ -5,7 +5,7 @@
 import { hash } from 'node:crypto'
 import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../../../../../proto/gen/objects.ts'
 import type { Release, ReleaseService, ReleaseStep } from '../../../../../proto/gen/objects.ts'
-import type { DesiredStack, HostPath, ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import type { DesiredStack, ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { actForStack, ADMIN, isDelegated } from '../../../../shared/access/index.ts'
 import { type ReleasePlan } from '../../../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
@@ -35,7 +35,8 @@ import { planNetworks, planUnusedNetworks } from './networks.ts'
 import { planPoints, withPointStep } from './points.ts'
 import { planPorts } from './ports.ts'
 import { watchRoutes } from './routes.ts'
-import { planSeeds } from './seeds.ts'
+import { keepRunningSeeds, planSeeds } from './seeds.ts'
+import { askAboutUntrackedSecrets } from './untracked.ts'
 import { planServices, type ServicePlan } from './services.ts'
 import { planAdoptions } from './slot-volumes.ts'
 import { askAboutSocket, planSocket } from './socket.ts'
@@ -87,7 +88,7 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   for (const text of request.warnings) draft.report({ kind: 'request-warning', text })
   if (request.confirmed.includes(SKIP_TRAFFIC_CHECK)) draft.report({ kind: 'skipped-traffic-check' })
 
-  const goal = findGoal(draft, target, request.hostPaths)
+  const goal = findGoal(draft, target, request)
   validateStack(writer, goal.desired, { isFromClient: draft.kind === 'desired' })
   const changes = planChanges(draft, request, goal.desired)
   return finishPlan(draft, request, goal, changes)
@@ -101,10 +102,14 @@ interface Goal {
 }
 
 /** Turns each kind of request into a whole stack, so that the rest of the plan treats all kinds alike. */
-function findGoal(draft: Draft, target: NonNullable<ReleaseRequest['target']>, hostPaths: readonly HostPath[]): Goal {
+function findGoal(
+  draft: Draft,
+  target: NonNullable<ReleaseRequest['target']>,
+  { hostPaths, seedChanges }: ReleaseRequest,
+): Goal {
   switch (target.$case) {
     case 'desired': {
-      const sent = target.value
+      const sent = keepRunningSeeds(draft, target.value, seedChanges)
       containIfNew(draft.writer.view, draft.writer.stack)
       draft.dataFrom = sent.dataFrom
       planVariables(draft, sent)
@@ -137,6 +142,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   if (deployerId === ADMIN) planTakeovers(draft, desired)
   const listRouteEffects = watchRoutes(draft.writer)
   planNetworks(draft, desired)
+  if (draft.kind === 'desired') askAboutUntrackedSecrets(draft, desired)
   const files = planFiles(draft, desired)
   planAdoptions(draft, desired)
   if (draft.kind !== 'rollback') askAboutSocket(draft, desired)
@@ -159,7 +165,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   }
 
   // The steps are complete. The rest compares the stack before and after them.
-  planSeeds(draft, request.seedChanges, services, existing)
+  planSeeds(draft, desired, request.seedChanges, { services, existing })
   if (draft.kind === 'variables') askAboutManualChanges(draft, existing)
   askAboutStrandedVolumes(draft, services)
   planExcludedNodes(draft, services)

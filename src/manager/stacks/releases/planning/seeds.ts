@@ -1,59 +1,188 @@
-/** Asks before a release writes the project's files over those of tasks. See docs/design/volumes.md#seeds. */
-import type { Mount_Seed as Seed, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
-import type { SeedChange } from '../../../../../proto/gen/releases.ts'
+/**
+ * Plans what a release does to the volumes that stand for directories of its project. The nodes have compared the
+ * files, and the request has their reports. See docs/design/volumes.md#seeds.
+ */
+import type {
+  Mount,
+  Mount_Seed as Seed,
+  ReleaseService,
+  Service,
+  ServiceSpec,
+} from '../../../../../proto/gen/objects.ts'
+import type { DesiredStack, SeedChange } from '../../../../../proto/gen/releases.ts'
+import { imagesIn } from '../../../../shared/access/index.ts'
+import type { ReleaseFieldChange } from '../../../../shared/api-types/releases.ts'
+import { isPlaceholder, isShippedPlaceholder } from '../../../../shared/releases/built-images.ts'
 import { isPreview } from '../../../previews.ts'
 import { containerOf } from '../../../service-state.ts'
+import { listServices } from '../../../stack-index.ts'
+import { isDeletedForSpace, seemsLost } from '../../images/index.ts'
+import { withContainer } from '../model/specs.ts'
 import type { Draft } from './draft.ts'
+import { protectsUntracked } from './untracked.ts'
+
+/** A volume that gets another version of the project's files. */
+interface ChangedVolume {
+  readonly volume: string
+  readonly seed: Seed
+  /** One for each copy of the volume. */
+  readonly reports: readonly SeedChange[]
+}
+
+interface PlannedServices {
+  readonly services: readonly ReleaseService[]
+  /** The stack's services before the release. */
+  readonly existing: readonly Service[]
+}
+
+const mountsOf = (spec: ServiceSpec | undefined): readonly Mount[] => containerOf(spec)?.mounts ?? []
 
 /** Returns the seeds of a service by the names of their volumes. */
 function seedsOf(spec: ServiceSpec | undefined): ReadonlyMap<string, Seed> {
-  const mounts = containerOf(spec)?.mounts ?? []
-  return new Map(mounts.flatMap(({ source, volume }) => (volume?.seed ? [[source, volume.seed] as const] : [])))
+  return new Map(mountsOf(spec).flatMap(({ source, volume }) => (volume?.seed ? [[source, volume.seed] as const] : [])))
 }
 
-/** @param existing the stack's services before the release */
+/**
+ * Returns the deployment with the running image for each seed that would change nothing in its volume. So a fresh
+ * clone, or another line in `.gitignore`, restarts no task.
+ */
+export function keepRunningSeeds(draft: Draft, desired: DesiredStack, reports: readonly SeedChange[]): DesiredStack {
+  // A copy from another stack replaces the files that the nodes have compared.
+  if (reports.length === 0 || desired.dataFrom !== '') return desired
+  const images = new Map<string, string>()
+  for (const [volume, seed] of new Map(desired.services.flatMap(({ spec }) => [...seedsOf(spec)]))) {
+    const changed = { volume, seed, reports: reports.filter((report) => report.volume === volume) }
+    const image = findEquivalentImage(draft, changed)
+    if (image === undefined) continue
+    images.set(volume, image)
+    reportKeptFiles(draft, changed)
+  }
+  draft.images.push(...images.values())
+
+  const withImage = (mount: Mount): Mount => {
+    const image = images.get(mount.source)
+    if (image === undefined || mount.volume?.seed === undefined) return mount
+    return { ...mount, volume: { ...mount.volume, seed: { ...mount.volume.seed, image } } }
+  }
+  const services = desired.services.map(({ spec, ...entry }) => ({
+    ...entry,
+    spec: spec && withContainer(spec, { mounts: mountsOf(spec).map(withImage) }),
+  }))
+  const used = new Set(services.flatMap(({ spec }) => imagesIn(spec?.task)))
+  const builds = desired.builds.filter(({ name }) => used.has(name) || !isShippedPlaceholder(name))
+  return { ...desired, services, builds }
+}
+
+function findEquivalentImage({ writer }: Draft, { volume, seed, reports }: ChangedVolume): string | undefined {
+  const image = reports[0]?.equivalentImage ?? ''
+  const isAgreed = reports.every((report) => report.isExact && report.equivalentImage === image)
+  // `planBuilds` finds the image of exactly the same files.
+  const hasOtherFiles = isPlaceholder(seed.image) && !image.startsWith(`${seed.image}:`)
+  if (image === '' || !isAgreed || !hasOtherFiles) return undefined
+  // Tasks can write any image's name into the volume's record.
+  const specs = listServices(writer.view, writer.stack).flatMap(({ spec }) => spec ?? [])
+  const users = specs.filter((spec) => seedsOf(spec).get(volume)?.image === image)
+  const isLost = isDeletedForSpace(writer.view, writer.stack, image) || seemsLost(writer.view, { image }, users)
+  return users.length === 0 || isLost ? undefined : image
+}
+
+/** Names the files that the release writes and deletes, and asks before production loses one of its own. */
 export function planSeeds(
   draft: Draft,
-  changes: readonly SeedChange[],
-  services: readonly ReleaseService[],
-  existing: readonly Service[],
+  desired: DesiredStack,
+  reports: readonly SeedChange[],
+  { services, existing }: PlannedServices,
 ): void {
   const { view, stack } = draft.writer
-  // The data of a preview is disposable.
-  if (isPreview(view, stack)) return
   const released = services.filter(({ name, isLeftover }) => !isLeftover && !draft.untouched.has(name))
   for (const [volume, seed] of new Map(released.flatMap(({ spec }) => [...seedsOf(spec)]))) {
     const earlier = existing.flatMap(({ spec }) => seedsOf(spec).get(volume) ?? [])
-    // A restored volume has the files of its time.
-    if (draft.restored.some((point) => point.volume?.name === volume)) continue
     if (earlier.length > 0 && earlier.every(({ image }) => image === seed.image)) continue
-    const ofVolume = changes.filter((change) => change.volume === volume)
-    const exact = ofVolume.filter(({ image }) => image !== '' && image === seed.image)
-    const fitting = exact.length > 0 ? exact : ofVolume.filter(({ image }) => image === '')
-    askAboutFiles(draft, volume, seed, fitting)
-    if (ofVolume.some(({ isUnknown }) => isUnknown))
-      draft.report({ kind: 'unchecked-files', volume, directory: seed.directory })
+    // A restored volume has the files of its time, which no report describes.
+    const isRestored = draft.restored.some((point) => point.volume?.name === volume)
+    const ofVolume = isRestored ? [] : reports.filter((report) => report.volume === volume)
+    const changed = { volume, seed, reports: draft.isRollback ? selectVersion(ofVolume, seed) : ofVolume }
+    for (const service of released) nameFiles(draft, service, changed)
+    // The data of a preview is disposable.
+    if (isPreview(view, stack)) continue
+    askAboutFiles(draft, changed)
+    if (protectsUntracked(draft, desired)) askAboutUntrackedFiles(draft, changed)
+    reportKeptFiles(draft, changed)
     for (const { name } of services.filter(({ isLeftover, spec }) => isLeftover && seedsOf(spec).has(volume)))
       draft.report({ kind: 'returning-files', service: name, directory: seed.directory })
   }
 }
 
-function askAboutFiles(draft: Draft, volume: string, seed: Seed, changes: readonly SeedChange[]): void {
-  const { directory, image, untracked } = seed
-  const conflicts = formatPaths(changes.map(({ conflicts: paths, conflictCount }) => [paths, conflictCount]))
-  const isCertain = image === '' || changes.every(({ isExact }) => isExact)
-  if (conflicts !== '') draft.report({ kind: 'changed-files', volume, directory, files: conflicts, isCertain })
-  const deleted = formatPaths(changes.map(({ deleted: paths, deletedCount }) => [paths, deletedCount]))
-  if (deleted === '' || draft.isRollback) return
-  // They may only be missing on this client.
-  if (image === '') draft.report({ kind: 'deleted-files', volume, directory, files: deleted })
-  else if (untracked === 'ship' && changes.every(({ isExact }) => isExact))
-    draft.report({ kind: 'deleted-shipped-files', volume, directory, files: deleted })
+/** For a rollback, each node reports on all versions that it has recorded, and on the worst case for any other. */
+function selectVersion(reports: readonly SeedChange[], seed: Seed): readonly SeedChange[] {
+  const exact = reports.filter(({ isExact, image }) => isExact && image === seed.image)
+  const worstCases = reports.filter(({ isExact, isUnknown }) => !isExact && !isUnknown)
+  const isKnownEverywhere = exact.length >= worstCases.length
+  return [...exact, ...(isKnownEverywhere ? [] : worstCases), ...reports.filter(({ isUnknown }) => isUnknown)]
 }
 
-/** Merges the lists of several nodes. Each has only its first paths, and their full number. */
-function formatPaths(lists: readonly (readonly [readonly string[], number])[]): string {
-  const paths = [...new Set(lists.flatMap(([shown]) => shown))].sort()
-  const more = Math.max(0, ...lists.map(([shown, count]) => count - shown.length))
+/** Replaces the line about the seed's image in the change of a service. */
+function nameFiles({ changes }: Draft, { name, spec }: ReleaseService, changed: ChangedVolume): void {
+  const targets = mountsOf(spec).filter(({ source }) => source === changed.volume)
+  const imageFields = targets.map(({ target }) => `volumes.${target}.VolumeOptions.Seed.Image`)
+  const isImageField = ({ Field }: ReleaseFieldChange): boolean => imageFields.includes(Field)
+  for (const [index, change] of changes.entries()) {
+    if (change.Name !== name || change.Fields?.some(isImageField) !== true) continue
+    const otherFields = change.Fields.filter((field) => !isImageField(field))
+    changes[index] = { ...change, Fields: [...otherFields, ...toFileFields(changed)] }
+  }
+}
+
+function toFileFields({ seed, reports }: ChangedVolume): readonly ReleaseFieldChange[] {
+  const Field = `files in ${seed.directory}`
+  if (reports.length === 0 || reports.some(({ isExact }) => !isExact))
+    return [{ Field, After: '(those of this release)' }]
+  const written = formatPaths(reports, 'written')
+  const deleted = formatPaths(reports, 'deleted')
+  if (written === '' && deleted === '')
+    return [{ Field, After: '(no content changes; the volume records what git tracks)' }]
+  return [
+    ...(written === '' ? [] : [{ Field, After: written }]),
+    ...(deleted === '' ? [] : [{ Field, Before: deleted }]),
+  ]
+}
+
+function askAboutFiles(draft: Draft, { volume, seed: { directory }, reports }: ChangedVolume): void {
+  const conflicts = formatPaths(reports, 'conflicts')
+  const isCertain = reports.every(({ isExact }) => isExact)
+  if (conflicts !== '') draft.report({ kind: 'changed-files', volume, directory, files: conflicts, isCertain })
+  if (reports.some(({ isUnknown }) => isUnknown)) draft.report({ kind: 'unchecked-files', volume, directory })
+  // A directory without any file may only be missing on this client, as in a sparse checkout.
+  const deleted = formatPaths(
+    reports.filter(({ isEmpty }) => isEmpty),
+    'deleted',
+  )
+  if (deleted !== '' && !draft.isRollback) draft.report({ kind: 'deleted-files', volume, directory, files: deleted })
+}
+
+function askAboutUntrackedFiles(draft: Draft, { volume, seed, reports }: ChangedVolume): void {
+  const files = formatPaths(reports, 'replaced')
+  const isCertain = reports.every(({ isExact }) => isExact)
+  if (files !== '' || (!isCertain && seed.untracked === 'ship'))
+    draft.report({ kind: 'replaced-files', volume, directory: seed.directory, files, isCertain })
+}
+
+function reportKeptFiles(draft: Draft, { seed, reports }: ChangedVolume): void {
+  const files = formatPaths(reports, 'kept')
+  if (files !== '') draft.report({ kind: 'kept-files', directory: seed.directory, files })
+}
+
+const COUNTS = {
+  written: 'writtenCount',
+  deleted: 'deletedCount',
+  conflicts: 'conflictCount',
+  replaced: 'replacedCount',
+  kept: 'keptCount',
+} as const
+
+/** Merges a list of several reports. Each has only its first paths, and their full number. */
+function formatPaths(reports: readonly SeedChange[], list: keyof typeof COUNTS): string {
+  const paths = [...new Set(reports.flatMap((report) => report[list]))].sort()
+  const more = Math.max(0, ...reports.map((report) => report[COUNTS[list]] - report[list].length))
   return paths.join(', ') + (more > 0 ? ` and ${more} more` : '')
 }
