@@ -14,7 +14,7 @@ const SIBLINGS = {
   '': {
     shared: [],
     manager: ['shared'],
-    runtime: ['shared/base', 'shared/api-types', 'shared/dockerfile', 'shared/releases/built-images.ts'],
+    runtime: ['shared/base', 'shared/api-types', 'shared/dockerfile', 'shared/releases/built-images.ts', 'shared/tar'],
     overlay: ['shared/base', 'shared/ipam', 'shared/networks'],
     engine: [
       'shared/syntax/ports.ts',
@@ -65,6 +65,7 @@ const SIBLINGS = {
       'shared/networks',
       'shared/releases',
       'shared/risks',
+      'shared/tar',
       'shared/volumes',
       'stacks/file-trees',
       'machines/scripts.ts',
@@ -93,6 +94,7 @@ const SIBLINGS = {
     causes: ['base', 'api-types'],
     memory: ['causes'],
     ipam: ['base'],
+    tar: ['base'],
     disk: ['base'],
     networks: ['base'],
     releases: [],

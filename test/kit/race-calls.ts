@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { request } from 'node:http'
 import type { Random } from '../../src/shared/base/random.ts'
-import { TAR_END, tarHeader, tarPadding } from '../../src/runtime/layers/tar/writer.ts'
+import { TAR_END, tarHeader, tarPadding } from '../../src/shared/tar/writer.ts'
 
 export const RACE_IMAGE = 'box:1'
 export const RACE_NETWORKS = ['racing1', 'racing2'] as const

@@ -28,7 +28,7 @@ export const WITHOUT_CHECKS: readonly Edit[] = [
   ],
   ['runtime/tree/walk.ts', 'openEntry', openBlindly(OPEN_DIRECTORY)],
   ['runtime/tree/links.ts', 'resolveInRoot', 'return arguments[1]'],
-  ['runtime/layers/tar/rewriter.ts', 'innerPath', `return arguments[0] || '.'`],
+  ['shared/tar/rewriter.ts', 'innerPath', `return arguments[0] || '.'`],
   [
     'runtime/layers/extract-into.ts',
     'splitEntryPath',

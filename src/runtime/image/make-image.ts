@@ -6,7 +6,7 @@ import { configure, configures, readInstruction, readLines } from '../../shared/
 import { computeChain, computeChains } from '../layers/chain.ts'
 import { peek } from '../layers/compression.ts'
 import type { ChangedDirectory } from '../layers/contract.ts'
-import { TAR_END } from '../layers/tar/writer.ts'
+import { TAR_END } from '../../shared/tar/writer.ts'
 import { LONGEST_DOCUMENT } from './content-store.ts'
 import type { CommitOptions } from './contract.ts'
 import { configDescriptor, encodeDocument, type ImageStore, type Lease, type NewImage } from './image-store.ts'

@@ -5,7 +5,7 @@
 import { Readable } from 'node:stream'
 import { unlessMalformed } from '../../shared/base/errors.ts'
 import type { OciDescriptor } from '../../shared/api-types/images.ts'
-import { TAR_END, tarHeader, tarPadding } from '../layers/tar/writer.ts'
+import { TAR_END, tarHeader, tarPadding } from '../../shared/tar/writer.ts'
 import { blobsOfAttestation, wholeAttestations } from './attestations.ts'
 import { noSuchImage, type ImageStore } from './image-store.ts'
 import type { ImageForm, StoredImage } from './records.ts'

@@ -22,7 +22,7 @@ import {
   type TreeEntry,
 } from '../tree/index.ts'
 import { isOpaque, isWhiteout } from './changes.ts'
-import { TAR_END, tarHeader, tarPadding, type TarMember } from './tar/writer.ts'
+import { TAR_END, tarHeader, tarPadding, type TarMember } from '../../shared/tar/writer.ts'
 import { OPAQUE_MARK, WHITEOUT_PREFIX } from './whiteouts.ts'
 
 export interface PackOptions {

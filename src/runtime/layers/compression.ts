@@ -9,16 +9,8 @@ import { constants, crc32, createGunzip, deflateRaw } from 'node:zlib'
 import pLimit from 'p-limit'
 import { hasCode, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
+import { detectCompression, LONGEST_MAGIC, type Compression } from '../../shared/tar/magic.ts'
 import { asUser, runConfined } from '../confined/index.ts'
-
-export type Compression = 'none' | 'gzip' | 'zstd' | 'bzip2' | 'xz'
-
-const MAGIC: readonly (readonly [Exclude<Compression, 'none'>, Buffer])[] = [
-  ['gzip', Buffer.from([0x1f, 0x8b, 0x08])],
-  ['zstd', Buffer.from([0x28, 0xb5, 0x2f, 0xfd])],
-  ['bzip2', Buffer.from('BZh')],
-  ['xz', Buffer.from([0xfd, 0x37, 0x7a, 0x58, 0x5a, 0x00])],
-]
 
 /** Each chunk of output is a call on libuv's pool. With zlib's default of 16 KiB, the calls cost more than the work. */
 const CHUNK_BYTES = 1 << 20
@@ -26,18 +18,6 @@ const CHUNK_BYTES = 1 << 20
 /** An archive can ask xz for 4 GiB. `xz -9` needs 65 MiB. zstd has a limit of 128 MiB by default. */
 const XZ_MEMORY = '--memlimit-decompress=256MiB'
 const MAX_TOOL_MEMORY_BYTES = 1 << 30
-
-/** Maximum number of bytes that `detectCompression` needs. */
-export const LONGEST_MAGIC = 6
-
-/** The low four bits of such a frame's first byte are free. Source: RFC 8878, 3.1.2. */
-const isSkippableZstdFrame = ([first = 0, ...rest]: Uint8Array): boolean =>
-  first >> 4 === 0x5 && Buffer.from([0x2a, 0x4d, 0x18]).equals(Uint8Array.from(rest.slice(0, 3)))
-
-export function detectCompression(head: Uint8Array): Compression {
-  if (isSkippableZstdFrame(head.subarray(0, LONGEST_MAGIC))) return 'zstd'
-  return MAGIC.find(([, magic]) => magic.equals(head.subarray(0, magic.length)))?.[0] ?? 'none'
-}
 
 /** Limits the uncompressed size of a stream. The larger of both limits applies. */
 export interface ExpansionLimit {

@@ -22,7 +22,7 @@ import {
   within,
   type TreeEntry,
 } from '../tree/index.ts'
-import type { TarMember } from './tar/writer.ts'
+import type { TarMember } from '../../shared/tar/writer.ts'
 
 const FILE_TYPES: Partial<Record<TarMember['type'], number>> = {
   'character-device': constants.S_IFCHR,

@@ -26,7 +26,7 @@ import {
   type NodeMaker,
   type Owner,
 } from '../tree/index.ts'
-import { TarParser, type TarDetails, type TarHeader } from './tar/parser.ts'
+import { TarParser, type TarDetails, type TarHeader } from '../../shared/tar/parser.ts'
 import { replaced, TargetDirectories } from './target-directories.ts'
 
 export interface ExtractIntoOptions {

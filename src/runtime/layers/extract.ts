@@ -1,6 +1,6 @@
 /**
  * Unpacks an archive with GNU tar into a private directory. tar never sees the archive itself, only a rewritten one
- * (tar/rewriter.ts). It is stopped as soon as the disk is full.
+ * (shared/tar/rewriter.ts). It is stopped as soon as the disk is full.
  *
  * tar runs in a sandbox in which only this directory is writable, because its own protection is not enough. It creates
  * links that point outside last, and recognises files by their inode numbers, which ext4 reuses. So an archive could
@@ -29,8 +29,8 @@ import { ownDirectory, prepareSandbox, type SandboxSpec } from '../confined/inde
 import { decompress } from './compression.ts'
 import { DeferredDevices } from './devices.ts'
 import { openSocketPair } from './linux/syscalls.ts'
-import type { TarHeader } from './tar/parser.ts'
-import { TarRewriter } from './tar/rewriter.ts'
+import type { TarHeader } from '../../shared/tar/parser.ts'
+import { TarRewriter } from '../../shared/tar/rewriter.ts'
 
 export interface ExtractRequest {
   /** The archive, compressed or not. */

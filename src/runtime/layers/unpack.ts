@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto'
 import type { Readable } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { extract } from './extract.ts'
-import type { TarHeader } from './tar/parser.ts'
+import type { TarHeader } from '../../shared/tar/parser.ts'
 import { applyWhiteouts, parseWhiteout, type Whiteout } from './whiteouts.ts'
 import { TAR_ATTRIBUTE_OPTIONS } from '../tree/index.ts'
 

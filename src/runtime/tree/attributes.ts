@@ -1,6 +1,7 @@
 /** Copies owner, permissions, times and extended attributes between open files. */
 import { chmodSync, chownSync, fchmodSync, fchownSync, fstatSync, futimesSync, utimesSync, type Stats } from 'node:fs'
 import { invalidArgument, unlessErrno } from '../../shared/base/errors.ts'
+import { KEPT_ATTRIBUTE } from '../../shared/tar/parser.ts'
 import { attributeNames, getAttribute, setAttribute, setTimes } from './syscalls.ts'
 
 export interface Owner {
@@ -15,12 +16,7 @@ export interface AttributeOptions {
   readonly mode?: (source: number) => number
 }
 
-/**
- * Extended attributes that are copied, packed and unpacked. Others belong to the filesystem (`trusted.overlay.*`) or
- * the host (`security.selinux`).
- */
-export const KEPT_ATTRIBUTE = /^(security\.capability$|user\.|system\.posix_acl_(access|default)$)/
-/** Options that make GNU tar extract the same attributes. */
+/** Options that make GNU tar extract the attributes of `KEPT_ATTRIBUTE`. */
 export const TAR_ATTRIBUTE_OPTIONS = [
   '--xattrs',
   ...['security.capability', 'user.*', 'system.posix_acl_*'].map((name) => `--xattrs-include=${name}`),

@@ -14,13 +14,13 @@ export { copyEntry, copyTree, type CopyOptions, type Owner } from './copy.ts'
 export {
   copyAttributes,
   readIdentity,
-  KEPT_ATTRIBUTE,
   keptAttributes,
   ON_FILE,
   ON_PATH,
   isAcl,
   TAR_ATTRIBUTE_OPTIONS,
 } from './attributes.ts'
+export { KEPT_ATTRIBUTE } from '../../shared/tar/parser.ts'
 export { copyContent, FileWriter, openContent, readAt } from './content.ts'
 export { followLinks, resolveInRoot, type Trail } from './links.ts'
 export { ENTRIES_PER_BATCH, readEntries, toBytes, toText, within } from './names.ts'

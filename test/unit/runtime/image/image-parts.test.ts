@@ -12,8 +12,8 @@ import { humanSize, progressBar } from '../../../../src/runtime/image/progress.t
 import { parseReference } from '../../../../src/runtime/image/reference.ts'
 import { computeChains } from '../../../../src/runtime/layers/chain.ts'
 import { overlayOptions } from '../../../../src/runtime/layers/overlay-mount.ts'
-import { TarParser, type TarHeader } from '../../../../src/runtime/layers/tar/parser.ts'
-import { TAR_END, tarHeader, tarPadding } from '../../../../src/runtime/layers/tar/writer.ts'
+import { TarParser, type TarHeader } from '../../../../src/shared/tar/parser.ts'
+import { TAR_END, tarHeader, tarPadding } from '../../../../src/shared/tar/writer.ts'
 import { parseWhiteout } from '../../../../src/runtime/layers/whiteouts.ts'
 
 test('chain ids are those that Docker computes', () => {

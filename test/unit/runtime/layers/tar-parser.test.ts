@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
-import { TarParser } from '../../../../src/runtime/layers/tar/parser.ts'
+import { TarParser } from '../../../../src/shared/tar/parser.ts'
 import { parseWhiteout } from '../../../../src/runtime/layers/whiteouts.ts'
 import { mutated, RAW_END, rawMember, rawTar, type RawMember } from '../../../kit/raw-tar.ts'
 

@@ -7,7 +7,7 @@
  *
  * Source: POSIX.1-2017 "pax", GNU tar manual "Basic Tar Format".
  */
-import { detectCompression } from '../compression.ts'
+import { detectCompression } from './magic.ts'
 import { ATTRIBUTE_PREFIX } from './parser.ts'
 
 const TYPE_FLAGS = {

@@ -5,7 +5,7 @@
  *
  * Source: POSIX.1-2017 "pax", GNU tar manual "Basic Tar Format".
  */
-import { invalidArgument } from '../../../shared/base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
 
 export type TarEntryType = 'file' | 'directory' | 'symlink' | 'hardlink' | 'other'
 
@@ -97,6 +97,12 @@ export type NameEncoding = 'utf8' | 'latin1'
 
 /** GNU tar and Go write extended attributes as pax records with this prefix. */
 export const ATTRIBUTE_PREFIX = 'SCHILY.xattr.'
+
+/**
+ * Extended attributes that are copied, packed and unpacked. Others belong to the filesystem (`trusted.overlay.*`) or
+ * the host (`security.selinux`).
+ */
+export const KEPT_ATTRIBUTE = /^(security\.capability$|user\.|system\.posix_acl_(access|default)$)/
 
 export class TarParser {
   #state: State = 'header'

@@ -4,18 +4,20 @@
  * Two readers of one archive can disagree about where a file ends, and then see different entries. So GNU tar gets
  * exactly the entries that our parser has read and checked, and no record that the parser does not know.
  */
-import { invalidArgument } from '../../../shared/base/errors.ts'
-import { KEPT_ATTRIBUTE, toText } from '../../tree/index.ts'
-import { badArchive, decimal, LONGEST_MAP, TarParser, type SparseDetails, type TarHeader } from './parser.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { badArchive, decimal, KEPT_ATTRIBUTE, LONGEST_MAP, TarParser, type SparseDetails, type TarHeader } from './parser.ts'
 import { TAR_END, tarHeader, tarPadding, type TarMember } from './writer.ts'
 
 const BLOCK = 512
 const OTHER_TYPES: Readonly<Record<string, TarMember['type']>> = { 3: 'character-device', 4: 'block-device', 6: 'pipe' }
 
+/** Formats a byte string for a message. */
+export const quotePath = (path: string): string => JSON.stringify(Buffer.from(path, 'latin1').toString())
+
 export class TarRewriter {
   readonly #parser = new TarParser(undefined, 'latin1')
   readonly #onEntry: ((header: TarHeader) => void) | undefined
-  readonly #change: (member: TarMember) => TarMember
+  readonly #change: (member: TarMember) => TarMember | undefined
   /** The entry whose content is being read. */
   #member: TarMember | undefined
   /** Present until the map of a sparse file is known. */
@@ -23,9 +25,9 @@ export class TarRewriter {
 
   /**
    * @param onEntry called for each entry, with names as byte strings
-   * @param change returns the entry that is written instead, with the same content
+   * @param change returns the entry that is written instead, with the same content; undefined to leave it out
    */
-  constructor(onEntry?: (header: TarHeader) => void, change = (member: TarMember) => member) {
+  constructor(onEntry?: (header: TarHeader) => void, change = (member: TarMember): TarMember | undefined => member) {
     this.#change = change
     this.#onEntry = onEntry
   }
@@ -54,7 +56,7 @@ export class TarRewriter {
     const { typeFlag, uid, gid, mtime, device, attributes, sparse } = header.details()
     const type = header.type === 'other' ? OTHER_TYPES[typeFlag] : header.type
     if (type === undefined)
-      throw badArchive(`${JSON.stringify(toText(header.path))} has the unknown type ${JSON.stringify(typeFlag)}`)
+      throw badArchive(`${quotePath(header.path)} has the unknown type ${JSON.stringify(typeFlag)}`)
     this.#member = this.#change({
       path: innerPath(header.path),
       type,
@@ -67,6 +69,8 @@ export class TarRewriter {
       // tar would read a name only up to a zero byte.
       attributes: [...attributes].filter(([name]) => KEPT_ATTRIBUTE.test(name) && !name.includes('\0')),
     })
+    this.#sparse = undefined
+    if (this.#member === undefined) return []
     this.#sparse = type === 'file' && sparse !== undefined ? new SparseStart(this.#member, sparse) : undefined
     return this.#sparse === undefined ? [tarHeader(this.#member)] : []
   }
@@ -89,7 +93,7 @@ export class TarRewriter {
 /** Returns a path relative to the directory, because tar takes all names as they are. */
 function innerPath(path: string): string {
   if (path.split('/').includes('..'))
-    throw invalidArgument('bad-archive', `cannot unpack ${JSON.stringify(toText(path))}: it leads out of the directory`)
+    throw invalidArgument('bad-archive', `cannot unpack ${quotePath(path)}: it leads out of the directory`)
   return path.replace(/^\/+/, '') || '.'
 }
 
