@@ -40,7 +40,7 @@ const PROJECT = `services:
     stop_signal: SIGKILL
     environment: { KEY: "\${KEY}", PRICE: "$$5", PLAIN: ${PLANTED.environment} }
     configs: [{ source: settings, target: /settings }]
-    volumes: ["uploads:/www/uploads", "cache:/cache", "./motd:/etc/motd:ro", "./static:/www/static:ro"]
+    volumes: ["uploads:/www/uploads", "cache:/cache", "./data/site:/data", "./motd:/etc/motd:ro", "./static:/www/static:ro"]
     ports: ["8080:8080"]
     depends_on: { db: { condition: service_healthy }, migrate: { condition: service_completed_successfully } }
     deploy: { placement: { constraints: [node.hostname == w1] }, update_config: { monitor: 1ms } }
@@ -50,9 +50,10 @@ secrets: { password: { file: password } }
 configs: { settings: { content: ${PLANTED.config} } }`
 
 const UPLOAD = `cd /www/uploads; echo photo >'ä b.jpg'; ln 'ä b.jpg' twin; ln -s /etc/shadow link; mkdir -m 2750 empty
-  head -c 3000000 /dev/urandom >large; chown -h 1000:33 . *; chmod 750 .; echo cached >/cache/entry`
+  head -c 3000000 /dev/urandom >large; chown -h 1000:33 . *; chmod 750 .; echo cached >/cache/entry
+  cd /data; echo row >rows; chown 33:4 . rows; chmod 640 rows; touch tool; chmod 4755 tool`
 const DESCRIBE = `cd /www/uploads; stat -c '%N %F %u:%g %a %Y' . *; stat -c %h twin; md5sum large
-  cat /cache/entry /etc/motd /settings; ls -A /www/static; echo $KEY $PRICE`
+  cat /cache/entry /etc/motd /settings; ls -A /www/static; echo $KEY $PRICE; stat -c '%u:%g %a %s' /data/rows; stat -c %u:%g /data`
 
 let cluster: TestCluster
 let users: TestUsers
@@ -118,6 +119,8 @@ test('an exported stack runs with Compose, with its data, secrets and images', {
   const running = await docker.docker('ps', '--all', '--format', '{{.Names}}')
   assert.deepEqual(running.split('\n').sort(), ['shop-db-1', 'shop-web-1'])
   assert.equal(await docker.docker('exec', 'shop-web-1', 'sh', '-ec', DESCRIBE), expected)
+  assert.equal(readFileSync(join(directory, 'data/site/rows'), 'utf8'), 'row\n')
+  assert.equal(statSync(join(directory, 'data/site/tool')).mode & 0o7777, 0o755)
   const query = `PGPASSWORD=$(cat /run/secrets/password) psql -h shop_db -U postgres -Atc 'select count(*) from t'`
   assert.equal(await docker.docker('exec', 'shop-db-1', 'sh', '-c', query), '999')
   assert.equal(await eventually('the page', () => cluster.curl(`http://${docker.address}:8080/built.txt`)), 'built')
@@ -129,8 +132,11 @@ test('an exported stack runs with Compose, with its data, secrets and images', {
   // A load that fails must leave no volume on which Compose would start.
   await succeed(`${COMPOSE} down; docker volume rm $(docker volume ls --quiet)
     truncate --size 1000 volumes/2.tar.gz; sed -i '/^load_image /d' load.sh`)
+  assert.match((await onDocker('sh load.sh')).stderr, /The directory data exists already/)
+  await succeed('rm -r data')
   assert.notEqual((await onDocker('sh load.sh')).status, 0)
   assert.equal(await docker.docker('volume', 'ls', '--quiet'), '')
+  assert.ok(!existsSync(join(directory, 'data')))
 })
 
 test('only an admin exports a stack, into a new directory, and the audit log records it', async () => {

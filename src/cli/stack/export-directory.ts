@@ -2,10 +2,18 @@
 import { createReadStream } from 'node:fs'
 import { chmod, mkdir, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { Writable, type Readable } from 'node:stream'
+import { pipeline as connect, Writable, type Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { createGunzip } from 'node:zlib'
-import { failedPrecondition, hasClass, messageOf, systemErrorCode, unavailable } from '../../shared/base/errors.ts'
+import { constants, createGunzip, createGzip } from 'node:zlib'
+import { toArchivedName } from '../../shared/api-types/stack-export.ts'
+import {
+  EssaimError,
+  failedPrecondition,
+  hasClass,
+  messageOf,
+  systemErrorCode,
+  unavailable,
+} from '../../shared/base/errors.ts'
 import { allOrNone } from '../../shared/base/lifecycle.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { formatProject, listArchives } from '../../shared/compose/export-project.ts'
@@ -13,6 +21,7 @@ import type { ProjectArchives } from '../../shared/compose/export-script.ts'
 import { BUILT_PREFIX } from '../../shared/releases/built-images.ts'
 import type { Cli } from '../command.ts'
 import { writeOutput } from '../output-file.ts'
+import { withoutPrivileges } from './export-filter.ts'
 import { stackParams } from './options.ts'
 
 /** Only this mode protects the secrets, because their files must be readable in the containers. */
@@ -67,10 +76,12 @@ async function downloadArchives(
   await allOrNone(archives.volumes, cli.signal, async ({ path, volumes }, signal) => {
     const body = { IDs: volumes.map(({ ID }) => ID) }
     const source = await client.download('POST /stacks/{name}/export/volumes', { params, body, signal })
-    await save(path, toPlainText(volumes.map(({ Name }) => Name).join(', ')), source)
+    const inDocker = volumes.filter((volume) => volume.directory === undefined).map(({ Name }) => toArchivedName(Name))
+    const archive = inDocker.length === volumes.length ? source : filterArchive(source, inDocker)
+    await save(path, toPlainText(volumes.map(({ Name }) => Name).join(', ')), archive)
   })
   for (const { path, image, subpath } of archives.mounts)
-    await save(path, `the mounted files ${path}`, await openImage({ Image: image, Path: subpath }))
+    await save(path, `the mounted files ${path}`, filterArchive(await openImage({ Image: image, Path: subpath }), []))
   const images: ProjectArchives['images'][number][] = []
   for (const archive of archives.images) {
     const source = await openImage({ Image: archive.image }).catch((error: unknown) => {
@@ -84,6 +95,12 @@ async function downloadArchives(
   return { ...archives, images }
 }
 
+/** Applies `withoutPrivileges` to a compressed archive. An error of any stage destroys the returned stream. */
+function filterArchive(source: Readable, volumes: readonly string[]): Readable {
+  const filter = (archive: AsyncIterable<Buffer>) => withoutPrivileges(archive, volumes)
+  return connect(source, createGunzip(), filter, createGzip({ level: constants.Z_BEST_SPEED }), () => undefined)
+}
+
 async function preparePath(directory: string, path: string): Promise<string> {
   const file = join(directory, path)
   await mkdir(dirname(file), { recursive: true })
@@ -93,9 +110,12 @@ async function preparePath(directory: string, path: string): Promise<string> {
 /** A node that fails looks like a node that has sent everything, so this reads the archive back. */
 async function saveArchive(source: Readable, directory: string, path: string): Promise<void> {
   const file = await preparePath(directory, path)
-  await writeOutput(source, file)
-  const discard = new Writable({ write: (_chunk, _encoding, done) => done() })
-  await pipeline(createReadStream(file), createGunzip(), discard).catch((cause: unknown) => {
+  try {
+    await writeOutput(source, file)
+    const discard = new Writable({ write: (_chunk, _encoding, done) => done() })
+    await pipeline(createReadStream(file), createGunzip(), discard)
+  } catch (cause) {
+    if (cause instanceof EssaimError) throw cause
     throw unavailable('export-incomplete', `${path} has arrived incomplete: ${messageOf(cause)}; try again`, { cause })
-  })
+  }
 }

@@ -12,6 +12,7 @@ import { BUILT_PREFIX, digestIn } from '../releases/built-images.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
 import type { WrittenService } from './export-service.ts'
 import { convertStack, formatComposeFile, type WrittenDeclaration } from './export.ts'
+import { chooseOwnPrefix, placeDirectories } from './export-layout.ts'
 import { formatLoadScript, type ProjectArchives } from './export-script.ts'
 import { routingOf } from './routes.ts'
 import { containerOf, withMounts } from './specs.ts'
@@ -39,32 +40,47 @@ const mountsOf = ({ Spec }: ExportedService): readonly Mount[] => containerOf(Sp
 const imageOf = ({ Spec }: ExportedService): string => containerOf(Spec).Image ?? ''
 const subpathOf = (mount: Mount): string => mount.ImageOptions?.Subpath ?? ''
 
+/** Returns the directories of the project for which volumes stand, by volume id. */
+function listDirectories(services: readonly ExportedService[]): ReadonlyMap<string, string> {
+  const directories = new Map<string, string>()
+  for (const service of services)
+    for (const { Target = '', VolumeOptions } of mountsOf(service)) {
+      const id = service.Volumes[Target]
+      const directory = VolumeOptions?.Seed?.Directory
+      if (id !== undefined && directory !== undefined) directories.set(id, directory)
+    }
+  return directories
+}
+
 /** Returns the archives that the project needs. Their paths contain nothing that a deployer or a worker has chosen. */
 export function listArchives({ Services, Volumes }: StackExport): ProjectArchives {
+  const placed = placeDirectories(listDirectories(Services))
+  const ownPrefix = chooseOwnPrefix(placed.values())
   const taken = new Set<string>()
   const volumes = Volumes.map((volume) => {
     let dockerName = volume.Name
     while (taken.has(dockerName)) dockerName += '-2'
     taken.add(dockerName)
-    return { ...volume, dockerName }
+    return { ...volume, dockerName, directory: placed.get(volume.ID) }
   })
   const mounted = Services.flatMap(mountsOf)
     .filter(({ Type }) => Type === 'image')
     .map((mount) => ({ image: mount.Source ?? '', subpath: subpathOf(mount) }))
   return {
+    ownPrefix,
     volumes: [...Map.groupBy(volumes, ({ NodeID }) => NodeID).values()].map((ofNode, index) => ({
-      path: `volumes/${index + 1}.tar.gz`,
+      path: `${ownPrefix}volumes/${index + 1}.tar.gz`,
       volumes: ofNode,
     })),
     images: [...new Set(Services.map(imageOf))].map((image, index) => ({
-      path: `images/${index + 1}.tar.gz`,
+      path: `${ownPrefix}images/${index + 1}.tar.gz`,
       image,
       tag: toTag(image),
     })),
     mounts: [...new Map(mounted.map((mount) => [JSON.stringify(mount), mount])).values()].map((mount, index) => ({
       ...mount,
-      path: `files/${index + 1}.tar.gz`,
-      directory: `files/${index + 1}`,
+      path: `${ownPrefix}files/${index + 1}.tar.gz`,
+      directory: `${ownPrefix}files/${index + 1}`,
     })),
   }
 }
@@ -88,8 +104,8 @@ export function formatProject(
   const members = services.flatMap(({ key, spec, service }) =>
     exported.Services.filter(({ Name }) => Name === spec.Name).map((source) => ({ key, keys: service, source })),
   )
-  const secrets = toFiles('secrets', top.secrets, exported.Secrets, members)
-  const configs = toFiles('configs', top.configs, exported.Configs, members)
+  const secrets = toFiles('secrets', top.secrets, exported.Secrets, members, archives)
+  const configs = toFiles('configs', top.configs, exported.Configs, members, archives)
   const toEntry = (member: Member) => {
     const networkKeys = toNetworkKeys(member, top.networks)
     return [member.key, { ...toService(member, members, archives), ...networkKeys }] as const
@@ -131,9 +147,18 @@ function toLocalMount(mount: Mount, { Volumes }: ExportedService, archives: Proj
   const { DriverConfig, ...options } = mount.VolumeOptions ?? {}
   const { NoCopy, Subpath } = options
   const volume = archives.volumes.flatMap(({ volumes }) => volumes).find(({ ID }) => ID === Volumes[Target])
+  if (volume?.directory !== undefined) return toDirectoryMount(mount, volume.dockerName, `./${volume.directory}`)
   // Without labels and a driver, a volume is declared as external.
   if (volume) return { ...mount, Source: volume.dockerName, VolumeOptions: given({ NoCopy, Subpath }) }
   return DriverConfig?.Name === 'replicated' ? { ...mount, VolumeOptions: options } : mount
+}
+
+function toDirectoryMount({ VolumeOptions, ...mount }: Mount, volume: string, directory: string): Mount {
+  const Subpath = VolumeOptions?.Subpath
+  if (!Subpath) return { ...mount, Type: 'bind', Source: directory, BindOptions: { CreateMountpoint: false } }
+  // A container could replace this part by a link, which a bind mount would follow on the host.
+  const DriverConfig = { Name: 'local', Options: { type: 'none', o: 'bind', device: directory } }
+  return { ...mount, Source: volume, VolumeOptions: { NoCopy: true, Subpath, DriverConfig } }
 }
 
 interface Member {
@@ -194,18 +219,30 @@ function toFiles(
   declared: Declarations,
   data: Readonly<Record<string, string>>,
   members: readonly Member[],
+  { ownPrefix }: ProjectArchives,
 ) {
   const references = members.flatMap(({ keys }) => keys[kind] ?? []).filter((each) => typeof each !== 'string')
   const isExecutable = (key: string): boolean =>
     references.some(({ source, mode = 0 }) => source === key && (mode & 0o111) !== 0)
   const files = Object.entries(declared).map(([key, { name }]) => ({
     key,
-    path: `${kind}/${key}`,
+    path: `${ownPrefix}${kind}/${key}`,
     content: data[name ?? key] ?? '',
     encoding: 'base64' as const,
     mode: isExecutable(key) ? 0o755 : 0o644,
   }))
   return { files, declarations: Object.fromEntries(files.map(({ key, path }) => [key, { file: `./${path}` }])) }
+}
+
+function listUnplacedDirectories({ Services }: StackExport, archives: ProjectArchives): readonly string[] {
+  const directories = listDirectories(Services)
+  return archives.volumes
+    .flatMap(({ volumes }) => volumes)
+    .filter(({ ID, directory }) => directories.has(ID) && directory === undefined)
+    .map(
+      ({ ID, dockerName }) =>
+        `${directories.get(ID) ?? ''}: its data is in the volume ${dockerName}. Mount that in your own Compose file too.`,
+    )
 }
 
 function listNotes(exported: StackExport, members: readonly Member[], archives: ProjectArchives): readonly string[] {
@@ -217,6 +254,7 @@ function listNotes(exported: StackExport, members: readonly Member[], archives: 
   const unmounted = archives.volumes.flatMap(({ volumes }) => volumes).filter(({ ID }) => !mountedIds.includes(ID))
   return [
     ...members.flatMap(({ key, source }) => source.LeftOut.map((place) => `${key}: ${place} is NOT exported.`)),
+    ...listUnplacedDirectories(exported, archives),
     ...note(
       where(({ keys }) => routingOf(keys.deploy?.labels).length > 0),
       'Docker has no HTTP ingress. Add a Traefik service, which reads the labels, or publish a port.',

@@ -1,10 +1,17 @@
 /** Writes `load.sh`, which gives the archives of an exported project to Docker. It needs only `docker` and POSIX. */
 import { toArchivedName, type StackExport } from '../api-types/stack-export.ts'
+import { topDirectoryOf } from './export-layout.ts'
 
-type LoadedVolume = StackExport['Volumes'][number] & { readonly dockerName: string }
+type LoadedVolume = StackExport['Volumes'][number] & {
+  readonly dockerName: string
+  /** Set if the data goes into this directory of the project instead of a volume. */
+  readonly directory: string | undefined
+}
 
 /** Each `path` is that of an archive in the project's directory. */
 export interface ProjectArchives {
+  /** See `chooseOwnPrefix`. */
+  readonly ownPrefix: string
   /** One archive for each node. */
   readonly volumes: readonly { readonly path: string; readonly volumes: readonly LoadedVolume[] }[]
   readonly images: readonly { readonly path: string; readonly image: string; readonly tag: string }[]
@@ -17,9 +24,12 @@ export interface ProjectArchives {
   }[]
 }
 
+/** A directory has this prefix until it is complete. No directory of a project starts with it. */
+const INCOMPLETE = '+incomplete-'
+
 /** `docker cp` keeps the owners in an archive, and needs no program in the container. So its image is empty. */
 const FUNCTIONS = String.raw`#!/bin/sh
-# Loads the images, volumes and files of this directory into Docker. It never changes a volume that exists.
+# Loads the images, volumes and files of this directory into Docker. It never changes a volume or directory that exists.
 set -eu
 cd "$(dirname "$0")"
 helper=essaim-load-$$
@@ -37,6 +47,13 @@ trap 'exit 1' HUP INT TERM
 require_new_volume() {
   if docker volume inspect "$1" >/dev/null 2>&1; then
     echo "The volume $1 exists already. To replace its data, remove it first." >&2
+    exit 1
+  fi
+}
+
+require_new_directory() {
+  if [ -e "$1" ] || [ -L "$1" ]; then
+    echo "The directory $1 exists already. To replace its data, remove it first." >&2
     exit 1
   fi
 }
@@ -71,15 +88,32 @@ dd if=/dev/zero count=2 2>/dev/null | docker import - "$helper" >/dev/null
 const quote = (word: string): string => `'${word.replaceAll("'", String.raw`'\''`)}'`
 const formatCommand = (name: string, ...args: readonly string[]): string => [name, ...args.map(quote)].join(' ')
 
+/** With a remote Docker, `--mount` fails. `--volume` would fill a directory there, and leave this one empty. */
+function formatMountFlag({ dockerName, directory, Name }: LoadedVolume): string {
+  const target = `/${toArchivedName(Name)}`
+  if (directory === undefined) return quote(`--volume=${dockerName}:${target}`)
+  // The value is a line of CSV.
+  const targetField = `"target=${target.replaceAll('"', '""')}"`
+  return `--mount=type=bind,source="$PWD"/${quote(`${INCOMPLETE}${directory},${targetField}`)}`
+}
+
 export function formatLoadScript({ volumes, images, mounts }: ProjectArchives): string {
-  const names = volumes.flatMap((archive) => archive.volumes).map(({ dockerName }) => dockerName)
-  const toFlag = ({ dockerName, Name }: LoadedVolume): string => `--volume=${dockerName}:/${toArchivedName(Name)}`
+  const loaded = volumes.flatMap((archive) => archive.volumes)
+  const names = loaded.flatMap(({ dockerName, directory }) => (directory === undefined ? dockerName : []))
+  const directories = loaded.flatMap(({ directory }) => directory ?? [])
+  const tops = [...new Set(directories.map(topDirectoryOf))]
   return [
     FUNCTIONS,
-    ...names.map((name) => formatCommand('require_new_volume', name)),
+    // Compose creates a volume of this name for a part of a directory, and would use an existing one instead.
+    ...loaded.map(({ dockerName }) => formatCommand('require_new_volume', dockerName)),
+    ...tops.flatMap((top) => [top, INCOMPLETE + top]).map((path) => formatCommand('require_new_directory', path)),
     ...mounts.map(({ path, directory }) => formatCommand('unpack_files', path, directory)),
     ...names.map((name) => formatCommand('create_volume', name)),
-    ...volumes.map((archive) => formatCommand('fill_volumes', archive.path, ...archive.volumes.map(toFlag))),
+    ...directories.map((directory) => formatCommand('mkdir -p', INCOMPLETE + directory)),
+    ...volumes.map((archive) =>
+      [formatCommand('fill_volumes', archive.path), ...archive.volumes.map(formatMountFlag)].join(' '),
+    ),
+    ...tops.map((top) => formatCommand('mv', INCOMPLETE + top, top)),
     // A killed script cannot remove its volumes. Without the images, Compose does not start on a part of the data.
     ...images.map(({ path, tag }) => formatCommand('load_image', path, tag)),
     'unfinished=',

@@ -20,4 +20,3 @@ export function detectCompression(head: Uint8Array): Compression {
   if (isSkippableZstdFrame(head.subarray(0, LONGEST_MAGIC))) return 'zstd'
   return MAGIC.find(([, magic]) => magic.equals(head.subarray(0, magic.length)))?.[0] ?? 'none'
 }
-

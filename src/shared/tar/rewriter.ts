@@ -5,7 +5,15 @@
  * exactly the entries that our parser has read and checked, and no record that the parser does not know.
  */
 import { invalidArgument } from '../base/errors.ts'
-import { badArchive, decimal, KEPT_ATTRIBUTE, LONGEST_MAP, TarParser, type SparseDetails, type TarHeader } from './parser.ts'
+import {
+  badArchive,
+  decimal,
+  KEPT_ATTRIBUTE,
+  LONGEST_MAP,
+  TarParser,
+  type SparseDetails,
+  type TarHeader,
+} from './parser.ts'
 import { TAR_END, tarHeader, tarPadding, type TarMember } from './writer.ts'
 
 const BLOCK = 512

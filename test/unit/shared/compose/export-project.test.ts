@@ -106,3 +106,40 @@ test('a script that is killed while it fills the volumes has loaded no image tha
   const { script } = convert({ Services: [createService('db', {})], Volumes: [{ ID: 'a', Name: 'v', NodeID: 'n' }] })
   assert.match(script, /^fill_volumes .*\nload_image .*\nunfinished=$/m)
 })
+
+/** Exports a service that has one volume for each directory of its project. */
+function convertDirectories(directories: readonly string[], options = {}) {
+  const Mounts = directories.map((Directory, index) => ({
+    Type: 'volume',
+    Source: `v${index}`,
+    Target: `/${index}`,
+    VolumeOptions: { Seed: { Directory }, ...options },
+  }))
+  const Volumes = Object.fromEntries(Mounts.map(({ Target, Source }) => [Target, Source]))
+  return convert({
+    Services: [createService('web', { ContainerSpec: { Image: 'app:1', Mounts } }, { Volumes })],
+    Volumes: Mounts.map(({ Source }) => ({ ID: Source, Name: Source, NodeID: 'n' })),
+  })
+}
+
+test("a volume becomes the project's directory again, even if the export has one of that name", () => {
+  const { services, script } = convertDirectories(['./volumes/db'])
+  assert.deepEqual(services['web']!['volumes'], [
+    { type: 'bind', source: './volumes/db', target: '/0', bind: { create_host_path: false } },
+  ])
+  assert.match(script, /^fill_volumes 'essaim-export\/volumes\/1.tar.gz' /m)
+})
+
+test("a directory stays a volume if a deployer could reach the admin's files through its name", () => {
+  const names = ['.', '../a', './b/../..', '/etc', '~/c', './.GIT', './load.sh', './-d', './e,source=/', './f', './F/g']
+  const { project, notes } = convertDirectories(names)
+  assert.equal(Object.keys(project['volumes']!).length, names.length)
+  assert.match(notes.join('\n'), /^~\/c: its data is in the volume v4/m)
+})
+
+test('a part of a directory is mounted as a subpath, which no link can redirect', { skip: composeIsMissing }, () => {
+  const { files } = convertDirectories(['./data'], { Subpath: 'mail' })
+  const input = files.find(({ path }) => path === 'compose.yaml')!.content
+  const read = execFileSync(COMPOSE, ['--project-directory', '/out', '--file', '-', 'config'], { input }).toString()
+  assert.match(read, /subpath: mail[^]*device: \/out\/data\n/)
+})
