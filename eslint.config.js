@@ -23,7 +23,7 @@ const PURE = [
   'src/manager/scheduler/!(loop).ts',
   'src/shared/replication/*.ts',
   'src/shared/service-spec/*.ts',
-  'src/worker/tasks/transitions.ts',
+  'src/worker/tasks/{restart-plan,transitions}.ts',
   'src/overlay/{model,plan,rules}/**/*.ts',
   'src/runtime/spec/**/*.ts',
 ]

@@ -149,10 +149,8 @@ export interface TaskExtras {
   readonly idAlias?: string | undefined
   /** Its health check also runs before its first interval is over, so that it gets requests sooner. */
   readonly probesEarly?: boolean | undefined
-  /** A later task may take over its files, so its record must survive a power failure. */
+  /** It is started again after a reboot, so its record must survive a power failure. */
   readonly keepsFiles?: boolean | undefined
-  /** The id of an earlier task. If its container is here and has stopped, the new one takes over its files. */
-  readonly restartOf?: string | undefined
   /**
    * The container gets no anonymous volumes, such as the volumes that its image declares, beyond this number of volumes
    * in all.
@@ -279,9 +277,23 @@ export interface ContainerSettings {
 }
 
 /** Starts, stops, pauses and removes containers. */
+/** What the engine keeps only in memory, and so lacks if an earlier essaimd has created the container. */
+export type TaskStart = Pick<TaskExtras, 'memory' | 'probesEarly'> & Required<Pick<CreateOptions, 'memoryFiles'>>
+
 export interface ContainerControl {
   /** @throws conflict `database-in-use` if it would be the second server on the files of a database */
   startContainer(reference: string): Promise<void>
+  /**
+   * Starts the container of a task, even if it has run before. Only the task's worker may do that, because it knows
+   * whether the task and its data still belong to this node.
+   * @throws as `startContainer`
+   */
+  startTask(reference: string, start: TaskStart): Promise<void>
+  /**
+   * Shows the exited container of a task as restarting until `startTask`, which also protects it from pruning. Does
+   * nothing to a container that runs.
+   */
+  expectRestart(reference: string, restartCount: number): Promise<void>
   stopContainer(
     reference: string,
     options: { readonly signal?: string; readonly timeoutSeconds?: number },

@@ -28,7 +28,7 @@ import { pathExists, readBytesIfPresent, readRecord, readTextIfPresent } from '.
 import type { ContainerConfig, EndpointSettings, Health, HostConfig } from '../shared/api-types/containers.ts'
 import type { OciDescriptor } from '../shared/api-types/images.ts'
 import type { KillFacts } from '../shared/causes/task-codes.ts'
-import { type EngineOptions, type Attachment } from './components.ts'
+import type { EngineOptions, Attachment } from './components.ts'
 import type { ProcessIdentity } from '../runtime/container/index.ts'
 import type { IdRanges } from '../runtime/userns/index.ts'
 import { spreadSubdirectories } from '../runtime/layers/index.ts'
@@ -95,7 +95,7 @@ export interface ContainerFacts {
     /** See `TaskExtras`. */
     readonly sharesDatabase?: boolean | undefined
     readonly keepsFiles?: boolean | undefined
-    /** The container whose writable layer and anonymous volumes it has taken over. */
+    /** Only version 0.4.0 has written this: the container whose writable layer it has taken over. */
     readonly previousContainerId?: string | undefined
   }
 }

@@ -419,7 +419,9 @@ class TaskWorker implements NodeWorker {
 
   #report(taskId: string, status: TaskStatus): void {
     const task = this.#set.items.tasks.get(taskId)
-    const isPassing = status.state < TaskState.RUNNING && status.state < (task?.desiredState ?? 0)
+    const isOnItsWay = status.state < TaskState.RUNNING && status.state < (task?.desiredState ?? 0)
+    // The phase of a process directs traffic.
+    const isPassing = isOnItsWay && status.process === undefined
     this.#reporter.report(taskId, status, isPassing)
     if (task !== undefined) this.#keeper.keep(taskId, status)
   }

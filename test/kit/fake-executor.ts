@@ -1,13 +1,23 @@
 /** An executor without containers. Each step succeeds immediately, unless the test overrides it. */
 import type { LogOptions } from '../../proto/gen/dispatcher.ts'
 import type { Task } from '../../proto/gen/objects.ts'
-import type { Executor, TaskController, TaskFacts, TaskLogEntry } from '../../src/worker/executor/contract.ts'
+import type {
+  Executor,
+  TaskController,
+  TaskFacts,
+  TaskLogEntry,
+  ContainerRun,
+  ContainerRuns,
+} from '../../src/worker/executor/contract.ts'
 import type { Exit } from '../../src/worker/tasks/transitions.ts'
+import type { Clock } from '../../src/shared/base/clock.ts'
 
 export interface FakeBehaviour {
   /** Throws to fail the step. */
   prepare?(task: Task): Promise<void> | void
   start?(task: Task): Promise<void> | void
+  /** Measures the runs. Without it, each has a length of 0. */
+  readonly clock?: Clock
 }
 
 interface Fake {
@@ -15,6 +25,12 @@ interface Fake {
   prepared: boolean
   started: boolean
   exit: Exit | undefined
+  /** The number of starts. */
+  runs: number
+  startedMs: number
+  /** Applies while there is an `exit`. */
+  end: 'exited' | 'stopped' | 'restarting'
+  health: ContainerRun['health']
   readonly lines: TaskLogEntry[]
   readonly waiting: Set<() => void>
 }
@@ -22,6 +38,9 @@ interface Fake {
 export class FakeExecutor implements Executor {
   /** The calls in order, such as `prepare t1`. */
   readonly calls: string[] = []
+  /** The ids of the tasks that listen on a port, and of those that have written files. */
+  readonly listening = new Set<string>()
+  readonly withFiles = new Set<string>()
   readonly #behaviour: FakeBehaviour
   readonly #containers = new Map<string, Fake>()
 
@@ -47,6 +66,13 @@ export class FakeExecutor implements Executor {
     for (const wake of [...fake.waiting]) wake()
   }
 
+  /** Sets the result of a supervised task's health check. */
+  setHealth(taskId: string, health: 'healthy' | 'unhealthy'): void {
+    const fake = this.#containers.get(taskId)!
+    fake.health = health
+    for (const wake of [...fake.waiting]) wake()
+  }
+
   log(taskId: string, line: string, timestampNs: bigint, stream: 'stdout' | 'stderr' = 'stdout'): void {
     const fake = this.#containers.get(taskId)
     fake?.lines.push({ stream, timestampNs, data: Buffer.from(line), attributes: {} })
@@ -62,6 +88,8 @@ export class FakeExecutor implements Executor {
       return fake
     }
     return {
+      runs: this.#runs(id, container),
+      countSockets: async () => Number(this.listening.has(id)),
       prepare: async (signal) => {
         call('prepare')
         await interruptible(this.#behaviour.prepare?.(task()), signal)
@@ -71,6 +99,10 @@ export class FakeExecutor implements Executor {
             prepared: true,
             started: false,
             exit: undefined,
+            runs: 0,
+            startedMs: 0,
+            end: 'exited',
+            health: 'none',
             lines: [],
             waiting: new Set(),
           })
@@ -79,9 +111,14 @@ export class FakeExecutor implements Executor {
       start: async (signal) => {
         call('start')
         const fake = container()
-        if (fake.started) return
+        if (task().supervision ? this.isRunning(id) : fake.started) return
         await interruptible(this.#behaviour.start?.(task()), signal)
         fake.started = true
+        fake.exit = undefined
+        fake.end = 'exited'
+        fake.runs += 1
+        fake.startedMs = this.#behaviour.clock?.monotonicMs() ?? 0
+        fake.health = hasCheck(task()) ? 'starting' : 'none'
         this.#interpret(id, task())
       },
       wait: async (signal) => {
@@ -92,6 +129,7 @@ export class FakeExecutor implements Executor {
       shutdown: () => {
         call('shutdown')
         const fake = this.#containers.get(id)
+        if (fake && (this.isRunning(id) || fake.end === 'restarting')) fake.end = 'stopped'
         if (fake?.started === true) this.exit(id, { exitCode: 143, error: '' })
         return Promise.resolve()
       },
@@ -103,6 +141,35 @@ export class FakeExecutor implements Executor {
       },
       facts: () => Promise.resolve(factsOf(this.#containers.get(id))),
       logs: (options, signal) => this.#logs(container(), options, signal),
+    }
+  }
+
+  #runs(id: string, container: () => Fake): ContainerRuns {
+    return {
+      read: async () => {
+        const fake = this.#containers.get(id)
+        const { runs = 0, startedMs = 0, health = 'none' } = fake ?? {}
+        const ranMs = (this.#behaviour.clock?.monotonicMs() ?? 0) - startedMs
+        return { state: stateOf(fake), id: String(runs), ranMs, health, checkOutput: 'no reply', checkTimeMs: 0 }
+      },
+      onChange: (listener) => {
+        const waiting = this.#containers.get(id)?.waiting.add(listener)
+        return () => waiting?.delete(listener)
+      },
+      stopUnhealthy: async () => {
+        const exit: Exit = {
+          exitCode: 143,
+          error: 'unhealthy',
+          cause: { code: 'unhealthy', exitCode: 143, lackedMemory: false },
+        }
+        container().end = 'stopped'
+        this.exit(id, exit)
+        return exit
+      },
+      expectRestart: async () => {
+        container().end = 'restarting'
+      },
+      hasKeptFiles: async () => this.withFiles.has(id),
     }
   }
 
@@ -137,6 +204,15 @@ export class FakeExecutor implements Executor {
     this.#containers.delete(taskId)
     return Promise.resolve()
   }
+}
+
+const hasCheck = ({ spec }: Task): boolean =>
+  spec?.runtime?.$case === 'container' && spec.runtime.value.healthCheck !== undefined
+
+function stateOf(fake: Fake | undefined): ContainerRun['state'] {
+  if (fake === undefined) return 'absent'
+  if (!fake.started) return 'created'
+  return fake.exit === undefined ? 'running' : fake.end
 }
 
 function factsOf(fake: Fake | undefined): TaskFacts {

@@ -24,7 +24,6 @@ import { completeRequest, type CompleteRequest } from './create-request.ts'
 import { deviceNumbers, deviceRequestsOf, grantedDevices } from '../lifecycle/devices.ts'
 import type { ContainerIndex } from '../container-index.ts'
 import { prepareImages, withImageIds } from '../files/image-mounts.ts'
-import { findPreviousRun, takeOverLayer, withPreviousVolume } from '../files/restarts.ts'
 import { checkLinks } from '../network/links.ts'
 import { asReadOnly, mountRequests, type MountRequest } from './mount-requests.ts'
 import { checkEndpoint, checkNotIngress, endpointsByName, requireNetwork } from '../network/networks.ts'
@@ -55,10 +54,7 @@ export async function createContainer(
   const releaseImage = context.containerIndex.holdImage(id, image.id)
   try {
     await untilDiskResponds(context.options.dataRoot)
-    const created = await createFromImage(context, id, image, options)
-    // This comes last, because a creation that fails deletes the container's layer.
-    await takeOverLayer(context, created.container)
-    return created
+    return await createFromImage(context, id, image, options)
   } finally {
     releaseImage()
   }
@@ -230,7 +226,6 @@ async function build(
 ): Promise<Container> {
   const { records, containerIndex, options: services } = context
   const inherited = inheritedMounts(context, complete.hostConfig.VolumesFrom ?? [])
-  const previous = findPreviousRun(context, options, image.id)
   let mounts: readonly MountRecord[] = []
   await mkdir(records.directory(id), { recursive: true, mode: 0o700 })
   try {
@@ -238,11 +233,7 @@ async function build(
     const config = options.temporary === true ? { ...complete.config, Volumes: null } : complete.config
     const requests = mountRequests(config, complete.hostConfig, inherited, dataRoot)
     checkVolumeCount(requests, options.task?.maxVolumes)
-    mounts = await adoptVolumes(
-      services,
-      id,
-      requests.map((each) => withPreviousVolume(each, previous)),
-    )
+    mounts = await adoptVolumes(services, id, requests)
     mounts = withImageIds(services, mounts)
     if (options.readOnlyNonRecursive === true)
       mounts = mounts.map((mount) => (mount.kind === 'bind' ? { ...mount, readOnlyNonRecursive: true } : mount))
@@ -279,7 +270,6 @@ async function build(
                 stack: options.task.stack,
                 sharesDatabase: options.task.sharesDatabase,
                 keepsFiles: options.task.keepsFiles,
-                previousContainerId: previous?.id,
                 addresses: Object.fromEntries(options.task.addresses),
               },
             }

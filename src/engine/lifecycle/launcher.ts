@@ -15,7 +15,6 @@ import type { Container } from '../container.ts'
 import { bundleDirectory, logPath, nowNs, type EngineContext } from '../context.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
 import { findHostSource } from '../files/host-sources.ts'
-import { takeOverLayer } from '../files/restarts.ts'
 import { refuseSharedMountPoints } from '../files/shared-mount-points.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
 import { memoryMounts, mountSources } from '../files/volumes.ts'
@@ -84,8 +83,6 @@ export class ContainerLauncher {
       await Promise.allSettled([network])
     })
     const rootfs = await options.snapshots.prepareRootfs(container.id, facts.imageId)
-    // The daemon may have been killed during the container's creation.
-    await takeOverLayer(this.#context, container)
     using parts = new VolumeParts(options, container.id)
     const mounts = await this.#mountFiles(container, rootfs, mapping, parts)
     using _admitted = await this.#databases.admit(container, mounts)

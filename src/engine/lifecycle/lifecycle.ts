@@ -15,6 +15,7 @@ import type { LogForwarding } from '../io/log-forwarding.ts'
 import type { MemoryWatch } from '../memory/watch.ts'
 import type { ContainerProgress } from '../record.ts'
 import { findRefusedDestination } from '../queries/restrictions.ts'
+import type { TaskStart } from '../contract.ts'
 import { DatabaseGuard } from './databases.ts'
 import type { Eraser } from './eraser.ts'
 import type { HealthMonitor } from './health-monitor.ts'
@@ -65,7 +66,25 @@ export class Lifecycle {
     return container.queue.run(() => this.#start(container))
   }
 
-  async #start(container: Container): Promise<void> {
+  /** See `ContainerControl.startTask`. */
+  startTask(container: Container, { memoryFiles, memory, probesEarly = false }: TaskStart): Promise<void> {
+    container.memoryFiles = memoryFiles
+    container.expectedMemory = memory
+    container.probesEarly = probesEarly
+    return container.queue.run(() => this.#start(container, { isByWorker: true }))
+  }
+
+  /** See `ContainerControl.expectRestart`. */
+  expectRestart(container: Container, restartCount: number): Promise<void> {
+    return container.queue.run(async () => {
+      if (container.running || container.removing) return
+      container.progress.status = 'restarting'
+      container.progress.restartCount = restartCount
+      await this.#noteEnd(container)
+    })
+  }
+
+  async #start(container: Container, { isByWorker = false } = {}): Promise<void> {
     const { progress } = container
     await untilDiskResponds(this.#context.options.dataRoot)
     if (container.removing || progress.status === 'removing')
@@ -78,7 +97,7 @@ export class Lifecycle {
     }
     if (container.running)
       throw new EssaimError({ class: 'not-modified', code: 'already-running', message: 'container already started' })
-    if (container.taskIsOver)
+    if (container.taskIsOver && !isByWorker)
       throw conflict(
         'task-is-over',
         `cannot start container ${container.id}: its task has ended, and the service runs another in its place; ` +
@@ -86,7 +105,7 @@ export class Lifecycle {
       )
     if (this.#context.retries.has(toRetryKey('clean up', container.id))) await this.release(container)
     // A task that waits for another server tries repeatedly.
-    if (progress.startedNs === '') this.#databases.refuseSecondServer(container)
+    if (progress.startedNs === '' || isByWorker) this.#databases.refuseSecondServer(container)
     container.restartTimer?.clear()
     container.restartTimer = undefined
     progress.stoppedByUser = false

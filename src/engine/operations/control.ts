@@ -13,6 +13,9 @@ import { prune } from '../queries/listing.ts'
 export function createContainerControl({ context, lifecycle, ending, memory, get }: EngineParts): ContainerControl {
   return {
     startContainer: (reference) => changeDurably(context, get(reference), (container) => lifecycle.start(container)),
+    startTask: async (reference, start) =>
+      changeDurably(context, get(reference), (container) => lifecycle.startTask(container, start)),
+    expectRestart: async (reference, restartCount) => lifecycle.expectRestart(get(reference), restartCount),
     stopContainer: async (reference, options) =>
       changeDurably(context, get(reference), (container) => ending.stop(container, options)),
     restartContainer: async (reference, options) =>

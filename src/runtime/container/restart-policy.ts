@@ -15,18 +15,19 @@ export interface RestartDecisionInput {
 
 export type RestartDecision = { readonly restart: false } | { readonly restart: true; readonly delayMs: number }
 
-const FIRST_DELAY_MS = 100
+export const FIRST_DELAY_MS = 100
 const MAX_DELAY_MS = 60_000
 /** A container that ran at least this long did not fail at its start: the delay starts again at its minimum. */
-const HEALTHY_RUN_MS = 10_000
+export const HEALTHY_RUN_MS = 10_000
 
 export function decideRestart(input: RestartDecisionInput): RestartDecision {
   if (input.stoppedByUser || !wantsRestart(input)) return { restart: false }
-  const delayMs =
-    input.ranMs >= HEALTHY_RUN_MS || input.lastDelayMs === 0
-      ? FIRST_DELAY_MS
-      : Math.min(input.lastDelayMs * 2, MAX_DELAY_MS)
-  return { restart: true, delayMs }
+  return { restart: true, delayMs: nextRestartDelayMs(input.ranMs, input.lastDelayMs) }
+}
+
+/** Returns the next delay of Docker's backoff. `lastDelayMs` is 0 before the first restart. */
+export function nextRestartDelayMs(ranMs: number, lastDelayMs: number): number {
+  return ranMs >= HEALTHY_RUN_MS || lastDelayMs === 0 ? FIRST_DELAY_MS : Math.min(lastDelayMs * 2, MAX_DELAY_MS)
 }
 
 function wantsRestart({ policy, exitCode, restartCount }: RestartDecisionInput): boolean {

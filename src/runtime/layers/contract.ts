@@ -73,12 +73,6 @@ export interface SnapshotService {
    */
   unmountRootfs(containerId: string): Promise<void>
 
-  /**
-   * Moves the writable directory of a stopped container to a new container of the same image, atomically and durably.
-   * The old one is left without changes. Does nothing if the new one has changes, so it can be repeated.
-   */
-  moveChanges(fromId: string, toId: string): Promise<void>
-
   /** Writes the files of all root filesystems to the disk. */
   sync(): Promise<void>
 

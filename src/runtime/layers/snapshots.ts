@@ -1,17 +1,16 @@
 /** Manages the root filesystems of containers on overlayfs. contract.ts describes what they guarantee. */
-import { chmodSync, mkdirSync, opendirSync, readdirSync, renameSync } from 'node:fs'
+import { chmodSync, mkdirSync, readdirSync, renameSync } from 'node:fs'
 import { chmod, mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import type { FilesystemChange } from '../../shared/api-types/containers.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { syncDirectory } from '../../shared/base/durable-file.ts'
 import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from '../../shared/base/errors.ts'
 import { shortId } from '../../shared/base/ids.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { RecordQuarantine, requireIntact } from '../../shared/base/quarantine.ts'
-import { pathExists, readRecord } from '../../shared/base/read-state.ts'
+import { readRecord } from '../../shared/base/read-state.ts'
 import { freeLater, type Owner } from '../tree/index.ts'
 import { directoryTar } from './archive.ts'
 import { digestHex } from './chain.ts'
@@ -20,7 +19,7 @@ import type { ChangedDirectory, MapDirectory, Rootfs, SnapshotService } from './
 import { fillInitLayer, syncInitLayer } from './init-layer.ts'
 import type { LayerStore } from './layer-store.ts'
 import { spreadSubdirectories } from './linux/spreading.ts'
-import { exchangePaths, syncFilesystem } from './linux/syscalls.ts'
+import { syncFilesystem } from './linux/syscalls.ts'
 import {
   allowMountAgain,
   isMountPoint,
@@ -218,14 +217,6 @@ export class Snapshots implements SnapshotService {
     if (isMountPoint(merged)) await freeLater(merged, () => unmountOverlay(merged))
   }
 
-  async moveChanges(fromId: string, toId: string): Promise<void> {
-    const [from, to] = [fromId, toId].map((id) => join(this.#directory, id, 'diff')) as [string, string]
-    if (!pathExists(from) || isEmpty(from) || !isEmpty(to)) return
-    await this.unmountRootfs(fromId)
-    exchangePaths(from, to)
-    await syncDirectory(join(this.#directory, toId))
-  }
-
   async sync(): Promise<void> {
     await syncFilesystem(this.#directory)
   }
@@ -365,11 +356,6 @@ export class Snapshots implements SnapshotService {
       this.#logger.warn({ view, error: messageOf(error) }, 'cannot unmount after an export; the next start tries again')
     }
   }
-}
-
-function isEmpty(path: string): boolean {
-  using directory = opendirSync(path)
-  return directory.readSync() === null
 }
 
 /** Returns the name of an image's init layer. Images without layers share one. */

@@ -81,9 +81,6 @@ export const libc = {
   linkat: declare<[number, string, number, Path, number]>(
     'int linkat(int from, const char *source, int to, const void *target, int flags)',
   ),
-  renameat2: declare<[number, string, number, string, number]>(
-    'int renameat2(int from, const char *source, int to, const char *target, unsigned int flags)',
-  ),
   readlinkat: declare<[number, string, Bytes, number]>(
     'intptr_t readlinkat(int fd, const char *path, void *target, size_t size)',
   ),

@@ -16,6 +16,7 @@ export const PLAIN_CODES = [
   'disk-full',
   'port-closed',
   'not-healthy-yet',
+  'check-failing',
   'ended-early',
   'other',
 ] as const

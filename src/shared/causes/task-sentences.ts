@@ -20,6 +20,7 @@ const FIXED_SENTENCES: Readonly<Partial<Record<TaskCause['code'], string>>> = {
   'no-such-image': 'its image cannot be fetched',
   'cannot-run-command': 'its command cannot be run',
   'not-healthy-yet': 'its health check has not passed yet',
+  'check-failing': 'its health check fails',
   'disk-full': 'its node has no space left',
   other: 'its node reports an error',
 }

@@ -18,7 +18,7 @@ import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import { NODE_WENT_DOWN } from '../../shared/causes/node-down.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { listTcpListeners, type TcpListener } from '../../shared/base/tcp-listeners.ts'
-import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
+import type { ContainerEngine, BriefInspect, CreateOptions, TaskStart } from '../../engine/contract.ts'
 import type { ContainerInspect } from '../../shared/api-types/containers.ts'
 import { identify } from '../../shared/base/process-identity.ts'
 import { withoutCache } from '../../shared/base/resource-counters.ts'
@@ -46,13 +46,13 @@ import {
   withStoredNames,
   type TaskNetworks,
 } from './container-request.ts'
-import type { StartProgress, TaskController, TaskCounters, TaskFacts, TaskLogEntry } from './contract.ts'
+import type { StartProgress, TaskController, TaskCounters, TaskFacts, TaskLogEntry, ContainerRuns } from './contract.ts'
 import { HealthWatch } from './health-watch.ts'
 import { memoryFiles } from './memory-files.ts'
 import { countReachableSockets } from './reachable-sockets.ts'
 import { untilListening, untilSocketsOpen } from './ready-ports.ts'
-import { untilFirstHealthy, type FirstHealth } from './slow-start.ts'
 import { containerName, templateContext, type TaskNode } from '../../shared/service-spec/templates.ts'
+import { hasKeptFiles, hasStarted, quoteCheck, toRun } from './container-runs.ts'
 
 /** The functions of the image service (`runtime/image`) that tasks need. */
 export interface TaskImages {
@@ -71,6 +71,8 @@ export type TaskEngine = Pick<
   ContainerEngine,
   | 'create'
   | 'startContainer'
+  | 'startTask'
+  | 'expectRestart'
   | 'stopContainer'
   | 'remove'
   | 'wait'
@@ -106,18 +108,23 @@ export interface ControllerComponents {
   peers(reference: string): readonly BlobSource[]
 }
 
-const NEVER_STARTED = '0001-01-01'
 const DEFAULT_GRACE_NS = 10e9
 const STOP_RETRY_MS = 2_000
+/** How often a follower of the log looks for the container's next run. */
+const NEXT_RUN_POLL_MS = 250
 /** As the engine reports it for a container that has ended with its machine. */
 const LOST_WITH_NODE: Exit = { exitCode: 255, error: NODE_WENT_DOWN }
 const LOST_CLIENT: Exit = { exitCode: 0, error: 'lost its client, because essaimd on its node has restarted' }
 const STOPPED: Exit = { exitCode: 0, error: 'was stopped by a user' }
 const UNHEALTHY = 'dockerexec: unhealthy container'
+const RUN_EVENTS: ReadonlySet<string> = new Set(['start', 'health_status: healthy', 'health_status: unhealthy'])
+
+type FirstHealth = 'healthy' | 'unhealthy' | 'ended'
 
 export function containerController(components: ControllerComponents, task: () => Task): TaskController {
   const controller = new ContainerController(components, task)
   return {
+    runs: controller.runs(),
     fetch: (signal) => controller.fetch(signal),
     hasRival: () => controller.hasRival(),
     prepare: (signal) => controller.prepare(signal),
@@ -268,7 +275,6 @@ class ContainerController {
         // Not at a first start: databases pass their usual checks for a moment while they initialise.
         probesEarly: task.startsAsInCompose === true && task.predecessor !== undefined,
         keepsFiles: task.startsAsInCompose,
-        restartOf: task.predecessor?.filesTaskId,
         maxVolumes: isOfDeployer(task) ? MAX_MOUNTED_VOLUMES : undefined,
       },
       memoryFiles: memoryFiles(containerSpec(task), dependencies, context, environment),
@@ -280,16 +286,15 @@ class ContainerController {
     const container = await this.#existing()
     const health = this.#watchHealth(container.Id)
     try {
-      await this.#startOnce(container, signal).finally(() => {
+      await this.#launch(container, signal).finally(() => {
         this.#startSettled.resolve(undefined)
       })
       progress?.launched()
-      const beganMs = this.#components.clock.monotonicMs()
+      if (this.#task().supervision !== undefined) return
       let outcome = await this.#awaitHealth(container.Id, health, signal)
-      if (outcome === 'unhealthy' && this.#mayStartSlowly()) {
-        const inspect = async () => (await this.#existing()).State
-        const explain = (reason: string): void => progress?.explain(reason)
-        outcome = await untilFirstHealthy({ clock: this.#components.clock, beganMs, inspect, explain }, signal)
+      if (outcome === 'unhealthy' && this.#task().startsAsInCompose === true) {
+        progress?.explain(`its health check has not passed yet: ${quoteCheck(await this.#existing())}`)
+        outcome = await this.#unlessEnded(container.Id, signal, (over) => health.healthy(over))
       }
       if (outcome === 'unhealthy') throw toExitError(await this.#stopUnhealthy(container.Id, signal))
       if (outcome === 'ended') throw toExitError(await this.#readExit())
@@ -298,13 +303,44 @@ class ContainerController {
     }
   }
 
-  async #startOnce(container: BriefInspect, signal: AbortSignal): Promise<void> {
-    if (!container.State.StartedAt.startsWith(NEVER_STARTED) && !this.#hasFailedStart) return
+  async #launch(container: BriefInspect, signal: AbortSignal): Promise<void> {
+    const isSupervised = this.#task().supervision !== undefined
+    const isLaunched = isSupervised ? toRun(container).state === 'running' : hasStarted(container)
+    if (isLaunched && !this.#hasFailedStart) return
+    const start = isSupervised ? await this.#describeStart(container, signal) : undefined
     await this.#components.networkSettled(signal)
     await this.#components.starts(async () => {
       signal.throwIfAborted()
-      await this.#startContainer(container.Id)
+      await this.#startContainer(container.Id, start)
     })
+  }
+
+  /** Waits for the task's secrets, which a new essaimd gets only from a manager. */
+  async #describeStart(container: BriefInspect, signal: AbortSignal): Promise<TaskStart> {
+    const task = this.#task()
+    const node = this.#components.node()
+    const dependencies = await this.#components.dependenciesOf(task, signal)
+    const environment = containerRequest(task, node, this.#components.networks()).Env ?? []
+    return {
+      memoryFiles: memoryFiles(containerSpec(task), dependencies, templateContext(task, node), environment),
+      memory: toExpectedMemory(task),
+      probesEarly: hasStarted(container) || task.predecessor !== undefined,
+    }
+  }
+
+  runs(): ContainerRuns {
+    const { engine } = this.#components
+    const findId = async (): Promise<string> => (await this.#existing()).Id
+    return {
+      read: async (signal) => toRun(await this.#findForCertain(signal)),
+      onChange: (listener) =>
+        engine.events(({ Type, Actor, Action }) => {
+          if (Type === 'container' && Actor.ID === this.#id && RUN_EVENTS.has(Action)) listener()
+        }),
+      stopUnhealthy: async (signal) => this.#stopUnhealthy(await findId(), signal),
+      expectRestart: async (restarts) => engine.expectRestart(await findId(), restarts),
+      hasKeptFiles: async () => hasKeptFiles(this.#task(), await engine.inspect(await findId())),
+    }
   }
 
   /**
@@ -336,11 +372,14 @@ class ContainerController {
     return container
   }
 
-  async #startContainer(id: string): Promise<void> {
+  async #startContainer(id: string, start: TaskStart | undefined): Promise<void> {
+    const { engine } = this.#components
     try {
-      await this.#components.engine.startContainer(id)
+      await (start ? engine.startTask(id, start) : engine.startContainer(id))
       this.#hasFailedStart = false
     } catch (error) {
+      // `docker restart` has started it meanwhile.
+      if (start && hasCode(error, 'already-running')) return
       this.#hasFailedStart = true
       if (hasCode(error, 'database-in-use')) throw error
       throw new EssaimError({
@@ -361,19 +400,22 @@ class ContainerController {
     if (status === 'none' || status === 'healthy') return 'healthy'
     if (!state.Running) return 'ended'
     if (status === 'unhealthy') return status
-    const ended = new AbortController()
-    try {
-      const exit = this.#components.engine.wait(id, 'not-running', AbortSignal.any([signal, ended.signal]))
-      return await Promise.race([health.next(signal), exit.then(() => 'ended' as const)])
-    } finally {
-      ended.abort()
-    }
+    return await this.#unlessEnded(id, signal, (over) => health.next(over))
   }
 
-  /** With a start period, the user has chosen how long the start may take. */
-  #mayStartSlowly(): boolean {
-    const task = this.#task()
-    return task.startsAsInCompose === true && (containerSpec(task).healthCheck?.startPeriodNs ?? 0) === 0
+  async #unlessEnded(
+    id: string,
+    signal: AbortSignal,
+    verdict: (over: AbortSignal) => Promise<FirstHealth>,
+  ): Promise<FirstHealth> {
+    const decided = new AbortController()
+    const over = AbortSignal.any([signal, decided.signal])
+    try {
+      const exit = this.#components.engine.wait(id, 'not-running', over)
+      return await Promise.race([verdict(over), exit.then(() => 'ended' as const)])
+    } finally {
+      decided.abort()
+    }
   }
 
   async #readExit(): Promise<Exit> {
@@ -416,6 +458,8 @@ class ContainerController {
       await this.#stop(container.Id)
       return LOST_CLIENT
     }
+    if (this.#task().supervision !== undefined)
+      return await this.#exitOf(container.Id, await this.#components.engine.wait(container.Id, 'not-running', signal))
     const health = this.#watchHealth(container.Id)
     const ended = new AbortController()
     try {
@@ -533,23 +577,37 @@ class ContainerController {
   async *logs(options: LogOptions, signal: AbortSignal): AsyncIterable<TaskLogEntry> {
     const id = await this.#idForLogs(options, signal)
     if (id === undefined) return
-    const { batches, attributes } = await this.#components.engine.logs(
-      id,
-      {
-        stdout: options.stdout,
-        stderr: options.stderr,
-        follow: options.follow,
-        ...(options.tail < 0 ? {} : { tail: options.tail }),
-        ...(options.sinceMs === 0 ? {} : { sinceNs: BigInt(Math.floor(options.sinceMs)) * 1_000_000n }),
-        ...(options.untilMs === 0 ? {} : { untilNs: BigInt(Math.ceil(options.untilMs)) * 1_000_000n }),
-      },
-      signal,
-    )
-    // Join the pieces of long lines. Clients print the task's name before each entry, and lines of other tasks could
-    // come between two pieces.
-    for await (const { stream, timestampNs, line } of joinedLines(batches))
-      yield { stream, timestampNs, data: line, attributes }
+    const { engine, clock } = this.#components
+    const { stdout, stderr, follow, tail, sinceMs, untilMs } = options
+    const filter = { stdout, stderr, follow, ...(untilMs !== 0 && { untilNs: toNs(Math.ceil(untilMs)) }) }
+    let from = { ...(tail >= 0 && { tail }), ...(sinceMs !== 0 && { sinceNs: toNs(sinceMs) }) }
+    let nextNs = toNs(Math.max(sinceMs, clock.wallMs()))
+    for (;;) {
+      const { StartedAt: runId } = (await this.#existing()).State
+      const { batches, attributes } = await engine.logs(id, { ...filter, ...from }, signal)
+      // Join the pieces of long lines. Clients print the task's name before each entry, and lines of other tasks could
+      // come between two pieces.
+      for await (const { stream, timestampNs, line } of joinedLines(batches)) {
+        nextNs = timestampNs + 1n
+        yield { stream, timestampNs, data: line, attributes }
+      }
+      const isComplete = !follow || (untilMs !== 0 && clock.wallMs() >= untilMs)
+      if (isComplete || !(await this.#untilNextRun(runId, signal))) break
+      from = { sinceNs: nextNs }
+    }
     if (options.namesRestriction) yield* this.#describeRestriction(id)
+  }
+
+  /** The engine ends a followed log with each run. Returns false if no further run will come. */
+  async #untilNextRun(runId: string, signal: AbortSignal): Promise<boolean> {
+    while (this.#task().supervision !== undefined && !signal.aborted) {
+      const container = await this.#inspectBriefly()
+      if (container === undefined) return false
+      if (container.State.StartedAt !== runId) return true
+      if (this.#task().desiredState > TaskState.RUNNING) return false
+      await whenSettled(sleep(this.#components.clock, NEXT_RUN_POLL_MS, signal))
+    }
+    return false
   }
 
   /** A task that still runs has no error that could name what containment has refused. */
@@ -574,7 +632,8 @@ class ContainerController {
     // started, or will not start.
     if (
       follow &&
-      container?.State.StartedAt.startsWith(NEVER_STARTED) &&
+      container !== undefined &&
+      !hasStarted(container) &&
       container.State.Error === '' &&
       this.#task().desiredState <= TaskState.COMPLETE
     ) {
@@ -594,6 +653,8 @@ class ContainerController {
     )
   }
 }
+
+const toNs = (ms: number): bigint => BigInt(Math.floor(ms)) * 1_000_000n
 
 /** The managers decide that, by further rules. */
 function mayBeSetup({ startsAsInCompose, spec, desiredState }: Task): boolean {

@@ -33,11 +33,47 @@ export interface StartProgress {
   explain(reason: string): void
 }
 
+/** The current or last run of a task's container. */
+export interface ContainerRun {
+  /**
+   * A container has `exited` by itself, or was `stopped` through the engine. It is `restarting` from `expectRestart`
+   * until its next start.
+   */
+  readonly state: 'absent' | 'created' | 'running' | 'exited' | 'stopped' | 'restarting'
+  /** Differs for each run. */
+  readonly id: string
+  /** The length of a run that has ended. */
+  readonly ranMs: number
+  readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy'
+  /** The end of what the last health check has printed. */
+  readonly checkOutput: string
+  /** See `ProcessStatus.check_time_ms`. */
+  readonly checkTimeMs: number
+}
+
+/** What it takes to run one container several times. */
+export interface ContainerRuns {
+  read(signal: AbortSignal): Promise<ContainerRun>
+  /** Calls the listener when the container starts or its health changes. Returns a function that unsubscribes. */
+  onChange(listener: () => void): () => void
+  /** Stops the container, and returns an exit that blames its health check. */
+  stopUnhealthy(signal: AbortSignal): Promise<Exit>
+  /** Records that the exited container will start again. `restarts` is the count that `inspect` shows. */
+  expectRestart(restarts: number): Promise<void>
+  /** Returns true if a new container would lack files that users may miss. */
+  hasKeptFiles(): Promise<boolean>
+}
+
 /**
  * Runs one task. Every operation can be called again after an interruption or a restart, and continues from there. An
  * existing container is not created twice, and a container that has run is not started again.
+ *
+ * With `Task.supervision`, the caller decides on health and restarts. `start` then starts any container that does not
+ * run, and neither `start` nor `wait` looks at the health check.
  */
 export interface TaskController {
+  /** Absent if the task has no container. */
+  readonly runs?: ContainerRuns
   /** Does the slow part of `prepare`, which needs no volumes: it gets the images, secrets and networks. */
   fetch?(signal: AbortSignal): Promise<void>
   /** Returns true if the container of another task of the same slot runs on this node. */

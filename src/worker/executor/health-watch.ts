@@ -18,6 +18,10 @@ export class HealthWatch {
     return this.#until(() => true, signal)
   }
 
+  healthy(signal: AbortSignal): Promise<HealthChange> {
+    return this.#until((change) => change === 'healthy', signal)
+  }
+
   unhealthy(signal: AbortSignal): Promise<HealthChange & 'unhealthy'> {
     return this.#until((change) => change === 'unhealthy', signal) as Promise<'unhealthy'>
   }

@@ -1,5 +1,5 @@
 /** Takes one task through its states, with the controller of an executor. */
-import { TaskState, type Task, type TaskLinks, type TaskStatus } from '../../../proto/gen/objects.ts'
+import { TaskState, type Task, type TaskLinks, type TaskStatus, ProcessStatus } from '../../../proto/gen/objects.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { sleep } from '../../shared/base/clock.ts'
@@ -7,7 +7,8 @@ import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
-import type { TaskController } from '../executor/contract.ts'
+import { compareStatuses } from '../../shared/service-spec/process.ts'
+import type { TaskController, ContainerRuns } from '../executor/contract.ts'
 import type { FaultGuard } from './node-faults.ts'
 import {
   afterExit,
@@ -20,6 +21,8 @@ import {
   toTaskError,
   withCleanExit,
 } from './transitions.ts'
+import { ReportLimit } from './report-limit.ts'
+import { Supervisor } from './supervisor.ts'
 
 export interface RunnerComponents {
   readonly clock: Clock
@@ -52,6 +55,7 @@ export class TaskRunner {
    * Aborted when the worker stops. The worker does not wait for a task's grace period: the next process stops the task.
    */
   readonly #abandoned = new AbortController()
+  readonly #reports: ReportLimit
   #task: Task
   #status: TaskStatus
   #step: TaskStep['kind'] = 'idle'
@@ -66,6 +70,7 @@ export class TaskRunner {
     this.#task = task
     this.#status = newest(task.status, kept)
     this.#controller = components.controller(() => this.#task)
+    this.#reports = new ReportLimit(components.clock, () => components.report(task.id, this.#status))
   }
 
   get task(): Task {
@@ -87,8 +92,11 @@ export class TaskRunner {
 
   /** Applies a newer version of the task. A changed desired state also interrupts a running step. */
   update(task: Task): void {
+    const becomesSupervised = this.#task.supervision === undefined && task.supervision !== undefined
     this.#task = task
-    if (isOutdated(task.status, this.#status)) this.#components.report(task.id, this.#status)
+    if (isOutdated(task.status, this.#status)) this.#publish(this.#status)
+    if (becomesSupervised && (this.#step === 'start' || this.#step === 'wait'))
+      this.#operation?.abort(new Error('a supervisor takes over'))
     if (interrupts(this.#step, task.desiredState)) this.#operation?.abort(new Error('the desired state has changed'))
     this.#wake?.()
     void this.#maybeConfirm()
@@ -97,7 +105,9 @@ export class TaskRunner {
   /** Tells a release that the task is alive. The release waits for that, or for the report of the task's end. */
   async #maybeConfirm(): Promise<void> {
     const { id, needsConfirmation, status } = this.#task
-    if (needsConfirmation !== true || status?.isConfirmed === true) return
+    // A restart discards the confirmation, and the managers do not send the status again.
+    const isStored = status?.isConfirmed === true && compareStatuses(status, this.#status) >= 0
+    if (needsConfirmation !== true || isStored) return
     const isAlive = await this.#controller.isAlive?.().catch((error: unknown) => {
       this.#components.logger.warn(
         { taskId: id, error: messageOf(error) },
@@ -111,8 +121,7 @@ export class TaskRunner {
       this.#confirmTimer = this.#components.clock.after(CONFIRM_RETRY_MS, () => void this.#maybeConfirm())
       return
     }
-    this.#status = { ...this.#status, isConfirmed: true }
-    this.#components.report(id, this.#status)
+    this.#publish({ ...this.#status, isConfirmed: true })
   }
 
   /** Adds observations to the status, and reports it if they are new. */
@@ -121,8 +130,7 @@ export class TaskRunner {
     const sockets = observed.sockets ?? known.sockets
     const serviceIds = [...new Set([...known.serviceIds, ...(observed.serviceIds ?? [])])]
     if (sockets === known.sockets && serviceIds.length === known.serviceIds.length) return
-    this.#status = { ...this.#status, links: { sockets, serviceIds } }
-    this.#components.report(this.#task.id, this.#status)
+    this.#publish({ ...this.#status, links: { sockets, serviceIds } })
   }
 
   /** Stops managing the task. Its container keeps running. */
@@ -137,6 +145,7 @@ export class TaskRunner {
     this.#confirmTimer?.clear()
     this.#wake?.()
     await this.#loop
+    this.#reports.flush()
   }
 
   /** Ends a task that no longer belongs to this node. Resolves with false if its container could not be removed. */
@@ -187,8 +196,10 @@ export class TaskRunner {
     const operation = new AbortController()
     this.#operation = operation
     let outcome: Outcome
+    const runs = this.#task.supervision && this.#controller.runs
     try {
-      if (kind === 'wait') outcome = afterExit(await this.#controller.wait(operation.signal))
+      if (runs && (kind === 'start' || kind === 'wait')) outcome = await this.#supervise(runs, operation.signal)
+      else if (kind === 'wait') outcome = afterExit(await this.#controller.wait(operation.signal))
       else {
         if (kind === 'shutdown') await untilAborted(this.#controller.shutdown(operation.signal), this.#abandoned.signal)
         else await this.#runGuarded(kind, operation.signal)
@@ -208,13 +219,38 @@ export class TaskRunner {
     } finally {
       this.#operation = undefined
     }
-    const { guard } = this.#components
-    await this.#advanceWithFacts(guard ? await guard.attribute(outcome) : outcome)
+    await this.#advanceWithFacts(await this.#attribute(outcome))
+  }
+
+  async #attribute(outcome: Outcome): Promise<Outcome> {
+    return (await this.#components.guard?.attribute(outcome)) ?? outcome
+  }
+
+  /** Runs the container for as long as its restart policy says. */
+  async #supervise(runs: ContainerRuns, signal: AbortSignal): Promise<Outcome> {
+    const supervisor = new Supervisor({
+      clock: this.#components.clock,
+      logger: this.#components.logger,
+      controller: this.#controller,
+      runs,
+      task: () => ({ ...this.#task, status: this.#status }),
+      start: (starting, needsManager) => this.#runGuarded('start', starting, needsManager),
+      attribute: (outcome) => this.#attribute(outcome),
+      report: async (outcome) => {
+        await this.#advanceWithFacts(outcome)
+        if (outcome.state === TaskState.RUNNING) void this.#maybeConfirm()
+      },
+    })
+    const outcome = await supervisor.run(signal)
+    // If a guard has refused the last restart, the engine still shows the container as restarting.
+    await this.#stopIfRunning()
+    return outcome
   }
 
   /** Prepares or starts the task. While its node cannot do that, the task waits, and its status says why. */
-  #runGuarded(kind: 'prepare' | 'start', signal: AbortSignal): Promise<void> {
-    const step = (): Promise<void> => (kind === 'start' ? this.#start(signal) : this.#controller.prepare(signal))
+  #runGuarded(kind: 'prepare' | 'start', signal: AbortSignal, needsManager = true): Promise<void> {
+    const step = (): Promise<void> =>
+      kind === 'start' ? this.#start(signal, needsManager) : this.#controller.prepare(signal)
     const explain = (error: string): void => {
       const { state, message } = this.#status
       this.#advance({ state, message, error, cause: error === '' ? undefined : { code: 'node-fault' } })
@@ -230,14 +266,14 @@ export class TaskRunner {
   }
 
   /** Starts the task. While another database server uses its files, the task waits, and its status says why. */
-  async #start(signal: AbortSignal): Promise<void> {
+  async #start(signal: AbortSignal, needsManager: boolean): Promise<void> {
     const launched = (): void => {
       if (isHeldBack(this.#status)) this.#advance({ state: TaskState.STARTING, message: 'starting', error: '' })
     }
     const explain = (error: string): void =>
       this.#advance({ state: TaskState.STARTING, message: 'starting', error, cause: { code: 'not-healthy-yet' } })
     for (;;) {
-      await this.#components.mayStart(signal)
+      if (needsManager) await this.#components.mayStart(signal)
       try {
         await this.#controller.start(signal, { launched, explain })
         return
@@ -270,7 +306,9 @@ export class TaskRunner {
 
   #advance(outcome: Outcome, facts: Pick<TaskStatus, 'container' | 'ports'> = this.#status): void {
     const nowMs = this.#components.clock.wallMs()
-    this.#status = {
+    const known = this.#status.process
+    const process = outcome.process ? { ...(known ?? ProcessStatus.create()), ...outcome.process } : known
+    this.#publish({
       timestampMs: nowMs,
       state: outcome.state,
       message: outcome.message,
@@ -281,8 +319,24 @@ export class TaskRunner {
       ...(this.#status.links && { links: this.#status.links }),
       appliedBy: this.#components.nodeId,
       appliedAtMs: nowMs,
-    }
-    this.#components.report(this.#task.id, this.#status)
+      ...(process && { process }),
+    })
+  }
+
+  /** Makes this the task's status, and reports it. */
+  #publish(status: TaskStatus): void {
+    this.#status = status.process
+      ? { ...status, process: { ...status.process, revision: this.#nextRevision() } }
+      : status
+    this.#reports.request()
+    // A successor or a user may be waiting for any other state.
+    if (status.state !== TaskState.STARTING && status.state !== TaskState.RUNNING) this.#reports.flush()
+  }
+
+  /** The time covers the reports of a killed essaimd that have reached neither its disk nor the assignments. */
+  #nextRevision(): number {
+    const known = [this.#status, this.#task.status].map((status) => status?.process?.revision ?? 0)
+    return Math.max(Math.max(...known) + 1, Math.floor(this.#components.clock.wallMs()))
   }
 }
 
@@ -291,6 +345,8 @@ export class TaskRunner {
  * have reported its own container meanwhile.
  */
 function isOutdated(stored: TaskStatus | undefined, own: TaskStatus): boolean {
+  const isLive = (stored?.state ?? 0) <= TaskState.RUNNING
+  if (isLive && own.process !== undefined) return stored?.process?.revision !== own.process.revision
   if (stored?.state !== own.state) return (stored?.state ?? 0) < own.state
   if (own.links?.sockets !== undefined && stored.links?.sockets === undefined) return true
   return own.container !== undefined && stored.container?.containerId !== own.container.containerId
@@ -308,5 +364,5 @@ function newest(assigned: TaskStatus | undefined, kept: TaskStatus | undefined):
     appliedAtMs: 0,
   }
   if (assigned === undefined) return kept ?? empty
-  return kept !== undefined && kept.state >= assigned.state ? kept : assigned
+  return kept !== undefined && compareStatuses(kept, assigned) >= 0 ? kept : assigned
 }

@@ -1,10 +1,11 @@
 /**
  * Defines the life cycle of a task on its node. Pure.
  *
- * The observed state only advances. Only managers change the desired state. `nextStep` returns the next step. The
- * runner executes it, and passes the result to `afterSuccess`, `afterExit` or `afterFailure`.
+ * The observed state only advances, except in a supervised task (supervisor.ts). Only managers change the desired
+ * state. `nextStep` returns the next step. The runner executes it, and passes the result to `afterSuccess`, `afterExit`
+ * or `afterFailure`.
  */
-import { TaskState } from '../../../proto/gen/objects.ts'
+import { TaskState, type ProcessStatus } from '../../../proto/gen/objects.ts'
 import { EssaimError, internalError, explainError, hasCode } from '../../shared/base/errors.ts'
 import { NODE_WENT_DOWN, NODE_OUT_OF_MEMORY } from '../../shared/causes/node-down.ts'
 import { mentionsFullDisk } from '../../shared/causes/foreign-texts.ts'
@@ -28,6 +29,8 @@ export interface Outcome {
   readonly error: string
   /** Set with every error. */
   readonly cause?: TaskCause | undefined
+  /** For a supervised task: the fields of its process status that change. */
+  readonly process?: Partial<ProcessStatus>
 }
 
 export interface Exit {

@@ -20,7 +20,6 @@ export const MS_PROPAGATION = 7 << 18
 export const MNT_DETACH = 2
 
 const AT_FDCWD = -100
-const RENAME_EXCHANGE = 2
 const S_IFCHR = 0o020000
 const AF_UNIX = 1
 const SOCK_STREAM = 1
@@ -68,11 +67,6 @@ const toCString = (bytes: string): Buffer => Buffer.from(`${bytes}\0`, 'latin1')
  */
 export function makeWhiteout(path: string): void {
   if (libc.mknod(toCString(path), S_IFCHR, 0) !== 0) throw systemError('mknod', path)
-}
-
-/** Swaps two entries of one filesystem atomically. @throws the system's error */
-export function exchangePaths(left: string, right: string): void {
-  if (libc.renameat2(AT_FDCWD, left, AT_FDCWD, right, RENAME_EXCHANGE) !== 0) throw systemError('renameat2', left)
 }
 
 export const OPAQUE = 'trusted.overlay.opaque'

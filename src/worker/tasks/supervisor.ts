@@ -1,0 +1,243 @@
+/**
+ * Keeps the container of a supervised task running: starts it, follows its health, and restarts it. See
+ * docs/design/replicas.md.
+ *
+ * Each decision comes from the container's state in the engine, so a new essaimd continues where the last one stopped.
+ */
+import { ProcessPhase, ProcessStatus, StoredTaskCause, TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { hasCode, messageOf } from '../../shared/base/errors.ts'
+import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { Waiters } from '../../shared/base/waiters.ts'
+import { isServer, KEPT_EXITS } from '../../shared/service-spec/process.ts'
+import type { ContainerRun, ContainerRuns, TaskController } from '../executor/contract.ts'
+import { isCrashLoop, mayRestart, NO_BACKOFF, planRestart, type RunEnd } from './restart-plan.ts'
+import { afterExit, afterFailure, afterSuccess, type Exit, type Outcome } from './transitions.ts'
+
+export interface SupervisorComponents {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly controller: TaskController
+  readonly runs: ContainerRuns
+  /** Returns the newest version of the task, with the node's own status. */
+  task(): Task
+  /**
+   * Starts the container, after all guards of a start.
+   * @param needsManager also wait until a manager has confirmed the node's assignments
+   */
+  start(signal: AbortSignal, needsManager: boolean): Promise<void>
+  /** Blames the node for a failure, if it has a fault. */
+  attribute(outcome: Outcome): Promise<Outcome>
+  report(outcome: Outcome): Promise<void>
+}
+
+/** The pause between two looks at a running container is a quarter of its age, within these limits. */
+const SHORTEST_PAUSE_MS = 100
+const LONGEST_PAUSE_MS = 60_000
+/** The output of many checks differs each time, and each report is a write. This interval doubles with each one. */
+const FIRST_QUOTE_INTERVAL_MS = 15_000
+
+const STARTING: Outcome = { state: TaskState.STARTING, message: 'starting', error: '' }
+const RESTARTING: Outcome = { ...STARTING, message: 'restarting' }
+
+export class Supervisor {
+  readonly #components: SupervisorComponents
+  #backoff = NO_BACKOFF
+  /** Until the container has run under this essaimd, the machine may have been off, and the task may have moved. */
+  #hasSeenProcess = false
+  /** When the output of the health check was last reported, and how long that report stands. */
+  #quote = { atMs: 0, intervalMs: 0 }
+
+  constructor(components: SupervisorComponents) {
+    this.#components = components
+  }
+
+  get #process(): ProcessStatus {
+    return this.#components.task().status?.process ?? ProcessStatus.create()
+  }
+
+  /**
+   * Resolves with the outcome that ends the task. An abort leaves the container as it is.
+   * @throws the error of the container's first start; the signal's reason
+   */
+  async run(signal: AbortSignal): Promise<Outcome> {
+    const { clock, runs } = this.#components
+    for (;;) {
+      const end = (await this.#ensureStarted(signal)) ?? (await this.#untilEnd(signal))
+      if (end === 'stopped') continue
+      const outcome = await this.#components.attribute(end.outcome)
+      const { state } = await runs.read(signal)
+      signal.throwIfAborted()
+      // Its container was removed, so only a new task can take its place.
+      if (state === 'absent' || state === 'created') return outcome
+      const plan = planRestart(this.#components.task(), { ...end, outcome }, this.#backoff, clock.monotonicMs())
+      if (plan.kind === 'reschedule') return outcome
+      if (plan.kind === 'final') return { ...outcome, process: { phase: ProcessPhase.FINAL } }
+      this.#backoff = plan.backoff
+      await this.#recordExit(outcome, plan.counts)
+      await sleep(clock, plan.backoff.delayMs, signal)
+    }
+  }
+
+  /** Starts the container if that is due. Returns the end of a restart that has failed. */
+  async #ensureStarted(signal: AbortSignal): Promise<RunEnd | undefined> {
+    const { state } = await this.#components.runs.read(signal)
+    signal.throwIfAborted()
+    const hasRun = this.#process.runId !== '' || this.#components.task().status?.state === TaskState.RUNNING
+    if (state === 'running') this.#hasSeenProcess = true
+    if (state === 'running' || state === 'exited' || (state === 'absent' && hasRun)) return undefined
+    const isRestart = state === 'restarting' || state === 'stopped'
+    if (isRestart && this.#process.phase !== ProcessPhase.DOWN)
+      await this.#components.report({ ...RESTARTING, process: { phase: ProcessPhase.DOWN } })
+    try {
+      await this.#components.start(signal, !this.#hasSeenProcess)
+      this.#hasSeenProcess = true
+      return undefined
+    } catch (error) {
+      if (signal.aborted || !isRestart) throw error
+      // The obstacle may pass, as a missing lease does, and a new task would lack the container's files.
+      return { outcome: afterFailure(TaskState.STARTING, TaskState.RUNNING, error), ranMs: 0 }
+    }
+  }
+
+  /** Follows one run. Returns `stopped` if a client has ended it, which says nothing about the program. */
+  async #untilEnd(signal: AbortSignal): Promise<RunEnd | 'stopped'> {
+    const { controller, runs } = this.#components
+    const over = new AbortController()
+    const whileRunning = AbortSignal.any([signal, over.signal])
+    const following = this.#followHealth(whileRunning)
+    let result: Exit | 'unhealthy'
+    try {
+      result = await Promise.race([controller.wait(whileRunning), following])
+    } finally {
+      over.abort()
+      await whenSettled(following)
+    }
+    const exit = result === 'unhealthy' ? await untilAborted(runs.stopUnhealthy(signal), signal) : result
+    const { state, ranMs } = await runs.read(signal)
+    return state === 'stopped' && result !== 'unhealthy' ? 'stopped' : { outcome: afterExit(exit), ranMs }
+  }
+
+  /** Reports each change of the container's readiness. Resolves only if its health check demands a restart. */
+  async #followHealth(signal: AbortSignal): Promise<'unhealthy'> {
+    const { clock, logger, runs } = this.#components
+    const beganMs = clock.monotonicMs()
+    const waiters = new Waiters()
+    let changes = 0
+    const wake = (): void => {
+      changes += 1
+      waiters.notify()
+    }
+    using subscription = new DisposableStack()
+    subscription.defer(runs.onChange(wake))
+    for (;;) {
+      const seen = changes
+      let isSettled = false
+      try {
+        await this.#observe(signal)
+        if (this.#mustRestartUnhealthy()) return 'unhealthy'
+        isSettled = this.#process.phase === ProcessPhase.READY && isServer(this.#components.task())
+      } catch (error) {
+        signal.throwIfAborted()
+        // A container must not be stopped because the node could not look at it.
+        if (!hasCode(error, 'task-exited'))
+          logger.warn(
+            { taskId: this.#components.task().id, error: messageOf(error) },
+            'cannot examine a task; retrying',
+          )
+      }
+      const pauseMs = Math.min(Math.max((clock.monotonicMs() - beganMs) / 4, SHORTEST_PAUSE_MS), LONGEST_PAUSE_MS)
+      const timer = isSettled ? undefined : clock.after(pauseMs, wake)
+      await waiters.until(() => changes > seen, signal).finally(() => timer?.clear())
+      signal.throwIfAborted()
+    }
+  }
+
+  #mustRestartUnhealthy(): boolean {
+    const task = this.#components.task()
+    if (this.#process.phase !== ProcessPhase.UNHEALTHY || task.supervision?.restartsUnhealthy !== true) return false
+    return mayRestart(task, this.#backoff, this.#components.clock.monotonicMs())
+  }
+
+  /** Brings the status up to date with the running container. */
+  async #observe(signal: AbortSignal): Promise<void> {
+    const { controller, runs } = this.#components
+    const run = await runs.read(signal)
+    if (run.state !== 'running') return
+    const wasReady = this.#wasReady(run)
+    if (run.health === 'none' && !wasReady) await this.#untilListening(run, signal)
+    const isListening = !isServer(this.#components.task()) && ((await controller.countSockets?.()) ?? 0) > 0
+    const observed = { ...run, isListening }
+    signal.throwIfAborted()
+    if (run.health === 'starting') await this.#reportRun(observed, ProcessPhase.STARTING, STARTING)
+    else if (run.health === 'unhealthy') await this.#reportFailedCheck(observed, wasReady)
+    else await this.#reportRun(observed, ProcessPhase.READY, afterSuccess('start'))
+  }
+
+  #wasReady({ id }: ContainerRun): boolean {
+    const { state, process } = this.#components.task().status ?? {}
+    // The task may have started before it was supervised.
+    if (process === undefined) return state === TaskState.RUNNING
+    return process.runId === id && (process.phase === ProcessPhase.READY || process.phase === ProcessPhase.UNHEALTHY)
+  }
+
+  async #untilListening(run: ContainerRun, signal: AbortSignal): Promise<void> {
+    let reported = this.#reportRun(run, ProcessPhase.STARTING, STARTING)
+    const explain = (error: string): void => {
+      const outcome = { ...STARTING, error, cause: { code: 'port-closed' } } as const
+      reported = reported.then(() => this.#reportRun(run, ProcessPhase.STARTING, outcome))
+    }
+    try {
+      await this.#components.controller.untilListening?.(signal, explain)
+    } finally {
+      await reported
+    }
+  }
+
+  async #reportFailedCheck(run: ObservedRun, wasReady: boolean): Promise<void> {
+    const code = wasReady ? 'check-failing' : 'not-healthy-yet'
+    const nowMs = this.#components.clock.monotonicMs()
+    const isKnown = this.#components.task().status?.cause?.code === code && this.#process.runId === run.id
+    if (isKnown && !run.isListening && nowMs - this.#quote.atMs < this.#quote.intervalMs) return
+    const intervalMs = Math.max(FIRST_QUOTE_INTERVAL_MS, isKnown ? 2 * this.#quote.intervalMs : 0)
+    this.#quote = { atMs: nowMs, intervalMs }
+    const error = `its health check ${wasReady ? 'fails' : 'has not passed yet'}: ${run.checkOutput}`
+    const outcome: Outcome = { ...STARTING, ...(wasReady && { message: 'unhealthy' }), error, cause: { code } }
+    await this.#reportRun(run, wasReady ? ProcessPhase.UNHEALTHY : ProcessPhase.STARTING, outcome)
+  }
+
+  /** Reports the state of a running container, unless the status already says the same. */
+  async #reportRun(run: ObservedRun, phase: ProcessPhase, outcome: Outcome): Promise<void> {
+    const known = this.#process
+    const { state, error } = this.#components.task().status ?? {}
+    const hasListened = known.hasListened || run.isListening === true
+    const isSameProcess = known.phase === phase && known.runId === run.id && known.hasListened === hasListened
+    if (isSameProcess && state === outcome.state && error === outcome.error) return
+    const process = { phase, runId: run.id, hasListened, checkTimeMs: run.checkTimeMs }
+    await this.#components.report({ ...outcome, process })
+  }
+
+  /** Records in the engine and in the status that a restart follows this exit. */
+  async #recordExit({ error, cause }: Outcome, counts: boolean): Promise<void> {
+    const { runs } = this.#components
+    const known = this.#process
+    const restarts = known.restarts + (counts ? 1 : 0)
+    await runs.expectRestart(restarts)
+    const number = (known.exits[0]?.number ?? 0) + 1
+    const exit = { number, error, cause: cause && StoredTaskCause.create(cause), atMs: 0 }
+    const exits = [exit, ...known.exits].slice(0, KEPT_EXITS)
+    let hasKeptFiles: boolean | undefined
+    // Without a result, the task keeps its container.
+    if (isCrashLoop(this.#backoff))
+      await bestEffort('examine the files of a task that keeps failing', async () => {
+        hasKeptFiles = await runs.hasKeptFiles()
+      })
+    const process = { phase: ProcessPhase.DOWN, restarts, exits, hasKeptFiles }
+    await this.#components.report({ ...RESTARTING, error, cause, process })
+  }
+}
+
+/** `isListening` is true if this look has found the task's first socket. */
+type ObservedRun = ContainerRun & { readonly isListening?: boolean }
