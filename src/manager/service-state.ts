@@ -81,3 +81,8 @@ export function listOneOffTasks(view: ReadView, stack?: string): readonly OneOff
     .filter((task): task is OneOffTask => task.oneOff !== undefined && task.desiredState < TaskState.REMOVE)
     .filter(({ serviceAnnotations }) => stack === undefined || serviceAnnotations?.labels[STACK_LABEL] === stack)
 }
+
+/** Returns the spec with these keys of its Compose file, which Docker's JSON cannot carry. */
+export function withComposeKeys(spec: ServiceSpec, composeKeys: ServiceSpec['composeKeys']): ServiceSpec {
+  return spec.composeKeys === composeKeys ? spec : { ...spec, composeKeys }
+}

@@ -44,7 +44,7 @@ export interface WorkerContext {
 export class SimWorker {
   readonly place: Place
   /** The machine's containers. They survive the process, and remain as stopped containers after a power failure. */
-  readonly containers = new FakeExecutor()
+  readonly containers: FakeExecutor
   worker: NodeWorker | undefined
   /** How long a container takes to stop. */
   stopMs = 0
@@ -61,6 +61,7 @@ export class SimWorker {
 
   constructor(around: WorkerContext, nodeId: string) {
     this.#around = around
+    this.containers = new FakeExecutor({ clock: around.clock })
     this.place = new Place(nodeId)
   }
 
@@ -138,12 +139,14 @@ export class SimWorker {
     return {
       controller: (task: () => Task): TaskController => {
         const base = this.containers.controller(task)
+        const { runs } = base
         const { id } = task()
         const stopping = (): void => {
           if (this.containers.isRunning(id)) onStop(this, id)
         }
         return {
           ...base,
+          ...(runs && { runs: { ...runs, read: (signal) => guard(() => runs.read(signal)) } }),
           prepare: (signal) =>
             guard(() => sleep(clock, 20 + random.below(400), signal).then(() => guard(() => base.prepare(signal)))),
           start: (signal) =>

@@ -1,14 +1,7 @@
 /** A simulated cluster to which stacks are deployed. A task does what its variables say: see `ServiceSketch`. */
 import assert from 'node:assert/strict'
 import { ControlService } from '../../proto/gen/control.ts'
-import {
-  BuildSpec,
-  ConfigSpec,
-  DependencyCondition,
-  MountType,
-  NetworkSpec,
-  NodeRole,
-} from '../../proto/gen/objects.ts'
+import { BuildSpec, ConfigSpec, DependencyCondition, MountType, NetworkSpec, NodeRole, type RestartPolicy } from '../../proto/gen/objects.ts'
 import {
   HttpSettings,
   ReleaseService,
@@ -40,8 +33,10 @@ export interface ServiceSketch {
   readonly retries?: boolean
   /** It has no restart policy, as most services of Compose files. */
   readonly lacksPolicy?: boolean
-  /** Its file says `restart: "no"`. */
-  readonly mayExit?: boolean
+  readonly keys?: Partial<NonNullable<ServiceSpec['composeKeys']>>
+  readonly restart?: Partial<RestartPolicy>
+  /** It has a health check, whose results the test sets. */
+  readonly hasCheck?: boolean
   readonly args?: readonly string[]
   readonly login?: string
   readonly port?: number
@@ -108,6 +103,7 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
   const container = {
     image,
     args: sketch.args ?? [],
+    healthCheck: sketch.hasCheck ? { test: ['CMD', 'check'] } : undefined,
     registryAuth: sketch.login ?? '',
     env: exits === undefined ? [] : [`EXITS=${exits}`, `RUNS_MS=${runsMs}`],
     mounts: [
@@ -131,11 +127,12 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
     task: {
       runtime: { $case: 'container', value: container },
       networks: [`${stack}_${network}`, sketch.guestOf ?? []].flat().map((target) => ({ target, aliases: [name] })),
-      restart: sketch.lacksPolicy === true ? undefined : { condition },
+      restart: sketch.lacksPolicy === true ? undefined : { condition, ...sketch.restart },
       placement: { constraints: sketch.constraint ? [sketch.constraint] : [] },
     },
     mode: { mode: typeof replicas === 'number' ? { $case: 'replicated', value: { replicas } } : modes[replicas] },
     endpoint: { ports: port ? [{ targetPort: 80, publishedPort: port, hostAddress: sketch.address }] : [] },
+    composeKeys: sketch.keys,
     update: sketch.update && { parallelism: 1, ...sketch.update },
     rollback: sketch.rollback && { parallelism: 1, ...sketch.rollback },
   })
@@ -151,7 +148,6 @@ function toEntries(stack: string, name: string, sketch: ServiceSketch): readonly
       condition: DependencyCondition[condition],
     })),
     imageVolumes: sketch.imageVolumes && { image: sketch.image ?? 'app:1', paths: sketch.imageVolumes },
-    mayExit: sketch.mayExit,
     hasOrder: sketch.update?.order !== undefined,
     hasRollbackOrder: sketch.rollback?.order !== undefined,
     hasFailureAction: sketch.update?.failureAction !== undefined,
@@ -226,7 +222,9 @@ export class ReleaseScene {
   #runProgram(worker: SimWorker, taskId: string): void {
     const stores = [...this.cluster.managers.values()].flatMap(({ manager }) => manager?.store ?? [])
     const task = stores.map((store) => store.view((view) => view.get('task', taskId))).find(Boolean)
-    if (task?.spec?.runtime?.$case !== 'container' || this.starts.some((each) => each.taskId === taskId)) return
+    if (task?.spec?.runtime?.$case !== 'container') return
+    const hasStarted = this.starts.some((each) => each.taskId === taskId)
+    if (hasStarted && (task.supervision === undefined || worker.containers.isRunning(taskId))) return
     const { image, env } = task.spec.runtime.value
     const service = task.serviceAnnotations?.name ?? ''
     this.starts.push({ service, image, taskId, worker, beside: this.running(service).map((each) => each.taskId) })
@@ -250,7 +248,8 @@ export class ReleaseScene {
 
   /** Returns the containers that run, of one service or of all. */
   running(service?: string): readonly TaskStart[] {
-    return this.starts.filter(
+    const lastStarts = new Map(this.starts.map((each) => [each.taskId, each]))
+    return [...lastStarts.values()].filter(
       (each) => (service ?? each.service) === each.service && each.worker.containers.isRunning(each.taskId),
     )
   }

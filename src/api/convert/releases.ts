@@ -77,7 +77,7 @@ function requireFewServices(services: readonly Json.ReleaseService[]): void {
 
 /** Returns the service, followed by the jobs of its `pre_start`. */
 function toServices(
-  { Spec, PreStart = [], DependsOn = [], MayExit }: Json.ReleaseService,
+  { Spec, PreStart = [], DependsOn = [], MayExit = false, HasRestartPolicy = false, HasReplicas = false }: Json.ReleaseService,
   logins: Readonly<Record<string, string>>,
   version: number,
 ): readonly ReleaseService[] {
@@ -97,7 +97,11 @@ function toServices(
     condition: CONDITIONS[Condition],
     optional: !Required,
   }))
-  const service = { ...toEntry(Spec), dependsOn, ...(MayExit && { mayExit: true }) }
+  const entry = toEntry(Spec)
+  const composeKeys = { neverRestarts: MayExit, hasRestartPolicy: HasRestartPolicy, hasReplicas: HasReplicas }
+  // The keys decide how a node restarts containers, which it never does for a job.
+  const hasKeys = Object.values(composeKeys).includes(true) && entry.spec?.mode?.mode?.$case.endsWith('Job') !== true
+  const service = { ...entry, dependsOn, ...(hasKeys && entry.spec && { spec: { ...entry.spec, composeKeys } }) }
   const steps = PreStart.map((json) => ({ ...toEntry(json), preStartOf: service.name }))
   if (steps.some(({ spec }) => spec?.mode?.mode?.$case.endsWith('Job') !== true))
     throw badRelease('Services[].PreStart[].Mode', 'must be ReplicatedJob or GlobalJob')

@@ -2,7 +2,7 @@
  * The routes for containers, for viewers and deployers. The leader finds the task that a request means among those that
  * the user may see. The admins' route then gets the id of that task, and never the user's own words.
  */
-import { TaskState, type StoredUser, type Task } from '../../../proto/gen/objects.ts'
+import type { StoredUser, Task } from '../../../proto/gen/objects.ts'
 import { harmlessLabels, mayDeploy, refusal, visibleStacks } from '../../shared/access/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { readBody } from '../../api/fields/index.ts'
@@ -12,6 +12,7 @@ import { notFound } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
+import { hasProcess } from '../../shared/service-spec/process.ts'
 
 /** Per user. The oldest is dropped first, and is then not found. */
 const MAX_EXECS = 256
@@ -104,7 +105,7 @@ const isOwn = (user: StoredUser, task: Task): boolean =>
 function describe(task: Task): object {
   const { status, spec } = task
   const container = spec?.runtime?.$case === 'container' ? spec.runtime.value : undefined
-  const Running = status?.state === TaskState.RUNNING
+  const Running = hasProcess(status)
   return {
     Id: status?.container?.containerId,
     Name: `/${containerName(task)}`,

@@ -6,6 +6,7 @@ import { hasRoutes, httpListeners } from '../http-services.ts'
 import type { Cleanup } from '../round-loop.ts'
 import type { ReadView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
+import { findFailedRun } from '../task-rules/task-life.ts'
 import { parsePolicies } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
 import { needOf, withNeed, type Load, type Peaks } from './scale-plan.ts'
@@ -108,7 +109,9 @@ export class Autoscaler extends PolicyLoop {
   }
 }
 
-function isStarting({ status }: Task): boolean {
+function isStarting(task: Task): boolean {
+  const { status } = task
+  if (findFailedRun(task) !== undefined) return false
   return status !== undefined && status.state >= TaskState.ASSIGNED && status.state < TaskState.RUNNING
 }
 

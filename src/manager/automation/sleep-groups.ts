@@ -4,6 +4,7 @@ import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isBeingReleased, listOneOffTasks } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
+import { findFailedRun, stateOf } from '../task-rules/task-life.ts'
 import { parsePolicies } from './policy.ts'
 
 export interface SleepGroup {
@@ -27,8 +28,10 @@ const WAIT_LIMIT_MS = 40_000
  * A failed task counts as started, so nothing waits for it. The tasks from before the sleep are all being drained or
  * removed.
  */
-const hasStarted = ({ desiredState, draining, status }: Task): boolean =>
-  !draining && desiredState !== TaskState.REMOVE && (status?.state ?? 0) >= TaskState.RUNNING
+function hasStarted(task: Task): boolean {
+  if (task.draining || task.desiredState === TaskState.REMOVE) return false
+  return stateOf(task) >= TaskState.RUNNING || findFailedRun(task) !== undefined
+}
 
 const isRunning = ({ status }: Task): boolean => status?.state === TaskState.RUNNING
 

@@ -12,6 +12,7 @@ import {
 import { createdDateOf, isInFuture, toWaitStart } from '../../shared/base/dates.ts'
 import { formatStrayData } from '../../shared/volumes/volume-notices.ts'
 import { findBackupProblems, formatProblem, type BackupFacts } from '../../shared/problems/index.ts'
+import { isUnhealthy } from '../../shared/service-spec/process.ts'
 import type { Times } from '../automation/index.ts'
 import { isSameTask } from '../task-rules/same-spec.ts'
 import { listNeededImages } from './images.ts'
@@ -267,7 +268,7 @@ function toSource(view: ReadView, volume: Volume, users: readonly MountingServic
     : []
   // The files of a service that is scaled to zero are saved instead.
   if (dumper === undefined || activeTasks.length === 0) return source
-  const running = activeTasks.filter(({ status }) => status?.state === TaskState.RUNNING)
+  const running = activeTasks.filter(({ status }) => status?.state === TaskState.RUNNING || isUnhealthy(status))
   const containerId = running.find((task) => mayRunDump(dumper.service, task))?.status?.container?.containerId
   if (containerId !== undefined) return { ...source, containerId, dumpCommand: dumper.policy.dump?.command ?? '' }
   return {

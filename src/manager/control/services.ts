@@ -31,7 +31,7 @@ import { isSameService } from '../task-rules/same-spec.ts'
 import { withNextSetup } from '../task-rules/setup.ts'
 import { withChosenOrder } from '../task-rules/start-first.ts'
 import { createdAtMs } from '../task-rules/task-life.ts'
-import { effectiveMode, isJobMode, nextSpecVersion } from '../service-state.ts'
+import { effectiveMode, isJobMode, nextSpecVersion, withComposeKeys } from '../service-state.ts'
 import { removeService, writeService, type SpecChange } from '../service-versions.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
@@ -275,7 +275,7 @@ const CREATE_AGAIN = 'remove the service and create it again; its volumes stay'
 
 function withNewSpec(view: ReadView, service: Service, request: ServiceUpdate, nowMs: number): Service {
   const sent = request.toVersion === undefined ? request.spec : restoreVersion(view, service, request.toVersion)
-  const requested = sent && request.isPlanned !== true ? keepSlotVolumes(service.spec, sent) : sent
+  const requested = sent && request.isPlanned !== true ? withComposeKeys(keepSlotVolumes(service.spec, sent), service.spec?.composeKeys) : sent
   validateServiceSpec(requested)
   const spec = withRegistryAuth(
     withOwnReplicas(acceptSpec(view, requested, service.id), service),

@@ -4,6 +4,7 @@ import { nameOf } from '../../shared/access/index.ts'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { describesRollback, describesFailedCheck } from '../../shared/causes/foreign-texts.ts'
+import { listRuns } from '../../shared/service-spec/process.ts'
 import { containerOf } from '../service-state.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import { listChanges } from './changes.ts'
@@ -79,7 +80,7 @@ function describeUpdate(before: Service, after: Service, view: ReadView): Histor
 function hasFailingTasks(view: ReadView, { id, specVersion }: Service): boolean {
   const tasks = [...view.tasks({ serviceId: id })].filter(({ desiredState }) => desiredState !== TaskState.REMOVE)
   return [...Map.groupBy(tasks, ({ slot, nodeId }) => slot || nodeId).values()].some((slot) => {
-    const states = slot.filter((task) => task.specVersion === specVersion).map(({ status }) => status?.state)
+    const states = listRuns(slot).filter((task) => task.specVersion === specVersion).map(({ status }) => status?.state)
     const hasFailed = states.includes(TaskState.FAILED) || states.includes(TaskState.REJECTED)
     return hasFailed && !states.includes(TaskState.RUNNING) && !states.includes(TaskState.COMPLETE)
   })

@@ -13,6 +13,7 @@ import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import type { MaintenanceFacts, NodeHealth } from './plan.ts'
 import type { SamplesByNode } from '../placement/index.ts'
+import { findChosenCondition } from '../task-rules/setup.ts'
 
 export function readFacts(
   view: ReadView,
@@ -105,7 +106,7 @@ function listCompleted(view: ReadView, serviceId: string, sinceMs: number): read
     .filter((task) => stateOf(task) === TaskState.COMPLETE && (task.status?.appliedAtMs ?? 0) >= sinceMs)
 }
 
-const isRestarted = ({ spec }: Service): boolean => spec?.task?.restart?.condition !== RestartCondition.NONE
+const isRestarted = ({ spec }: Service): boolean => findChosenCondition(spec) !== RestartCondition.NONE
 
 function findVolumeObstacle(view: ReadView, nodeId: string): string {
   for (const { name, operation, replication } of view.byName('volume', volumeKeys.node(nodeId))) {

@@ -2,7 +2,7 @@
 import { HandoverPhase, TaskState, type Handover, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/index.ts'
 import { findLinks, listDependentRoutes } from '../task-rules/route-needs.ts'
-import { isLost, isServing, shouldRun } from '../task-rules/task-life.ts'
+import { isLost, isServing, shouldRun, stateOf } from '../task-rules/task-life.ts'
 
 interface Demand {
   readonly routeServiceIds: readonly string[]
@@ -42,7 +42,7 @@ export function planLeaving(view: ReadView, task: Task, to: TaskState): Handover
   const { routeServiceIds } = findDemand(view, service)
   if (routeServiceIds.length === 0) return undefined
   const stays = (other: Task): boolean =>
-    other.id !== task.id && isServing(other) && shouldRun(other) && !isLost(view.get('node', other.nodeId))
+    other.id !== task.id && stateOf(other) === TaskState.RUNNING && isServing(other) && shouldRun(other) && !isLost(view.get('node', other.nodeId))
   const isLast = ![...view.tasks({ serviceId: task.serviceId })].some(stays)
   const isReplaced = to === TaskState.SHUTDOWN || service?.suspended === true
   return { phase: isLast && isReplaced ? HandoverPhase.PAUSING : HandoverPhase.LEAVING, routeServiceIds }

@@ -26,6 +26,7 @@ import { createOrphanMarker, createTaskReaper } from './reaper.ts'
 import { createReplicatedOrchestrator } from './replicated.ts'
 import type { LoopComponents } from './service-loop.ts'
 import type { ClusterUsage } from '../usage.ts'
+import { createSupervisionLoop } from './supervision-loop.ts'
 
 export interface OrchestrationComponents extends LoopComponents {
   readonly programmed: DrainTracker
@@ -43,6 +44,7 @@ export function createOrchestration(components: OrchestrationComponents): readon
     createGlobalJobOrchestrator(components),
     ...(usage ? [new MoveLoop({ ...components, usage })] : []),
     createDrainLoop(components),
+    createSupervisionLoop(components),
     createConstraintEnforcer(components),
     new ContainmentLoop(components),
     createTaskReaper(components),

@@ -19,6 +19,7 @@ import type { ReadView } from '../store/index.ts'
 import { createdAtMs, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { isPaused, isUpdating } from '../task-rules/update-status.ts'
 import { keepsData, runsDatabase } from '../volumes/index.ts'
+import { findChosenCondition } from '../task-rules/setup.ts'
 
 /** A node is under pressure when less than this share of its memory is available. */
 const PRESSURE_SHARE = 0.1
@@ -132,7 +133,7 @@ function mayMove(view: ReadView, service: Service): boolean {
   if (effectiveMode(service)?.$case !== 'replicated') return false
   if (service.spec?.annotations?.labels[TASK_MOVE_LABEL] === 'never') return false
   // With `on-failure`, the task may be a batch that runs to its end, and would begin again.
-  if ((service.spec?.task?.restart?.condition ?? RestartCondition.ANY) !== RestartCondition.ANY) return false
+  if ((findChosenCondition(service.spec) ?? RestartCondition.ANY) !== RestartCondition.ANY) return false
   return !usesItsHost(view, service) && isAtRest(view, service)
 }
 

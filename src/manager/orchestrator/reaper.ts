@@ -10,7 +10,6 @@ import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import type { StoreStep } from './steps.ts'
-import { findFilesTask } from '../task-rules/predecessor.ts'
 import { isDead, isLost, isUnplaced, mayRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
 
 /** Time until tasks of a node that is down become ORPHANED, as in swarm. */
@@ -51,7 +50,7 @@ export function orphan(task: Task, nowMs: number): StoreStep {
 /**
  * Returns the steps that remove the oldest ended tasks of a slot beyond the limit. Running tasks count towards the
  * limit. Below 0, all tasks are kept. The last task is always kept, because it shows whether the slot is done. Tasks
- * that may still run on an unreachable node are kept too, and so is the one whose files the last task has yet to get.
+ * that may still run on an unreachable node are kept too.
  */
 export function decideHistory(
   tasks: readonly Task[],
@@ -60,10 +59,8 @@ export function decideHistory(
 ): readonly StoreStep[] {
   if (limit < 0 || tasks.length <= limit) return []
   const oldestFirst = [...tasks].sort(newestFirst).reverse()
-  const filesTaskIds = oldestFirst.slice(-1).map(findFilesTask)
   const ended = oldestFirst
     .slice(0, -1)
-    .filter(({ id }) => !filesTaskIds.includes(id))
     .filter((task) => isDead(task) || (isUnplaced(task) && task.desiredState > TaskState.COMPLETE))
   return ended
     .filter((task) => task.desiredState > TaskState.COMPLETE && !mayStillReport(task, nodeOf(task)))

@@ -10,6 +10,8 @@ import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import type { SlotInput } from './slot.ts'
 import type { SlotKey } from './update.ts'
 import { isStartFirst } from '../task-rules/update-status.ts'
+import { needsFreshContainer } from '../task-rules/supervision.ts'
+import { isBeingReleased } from '../service-state.ts'
 
 export function slotInput(context: ModeContext, key: SlotKey): SlotInput {
   const { view, service } = context
@@ -38,6 +40,8 @@ function toInput(
     job: false,
     nodeOf,
     isDirty: (task) => isTaskDirty(service, task, nodeOf(task)),
+    // A release counts the crashes itself, and its services often wait for a migration.
+    needsFreshContainer: (task) => needsFreshContainer(task) && !isBeingReleased(view, service),
     standingOf: (task) => standingOf(view, task),
     refusal: (task, on, without) => refusalOn(view, task, on, without),
     fitsElsewhere: (task, without) => fitsElsewhere(view, task, without),

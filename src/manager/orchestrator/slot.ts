@@ -20,6 +20,7 @@
 import { TaskState, type Node, type Task, RestartCondition } from '../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
+import { findRestartCondition, hasProcess, isServer } from '../../shared/service-spec/process.ts'
 import { belongsOn, type NodeCheck } from '../placement/index.ts'
 import type { VolumeStanding } from '../volumes/index.ts'
 import {
@@ -46,7 +47,7 @@ import {
   hasNodeFault,
   isBlockedByNode,
 } from '../task-rules/task-life.ts'
-import { countKills, findFilesTask, findPredecessor } from '../task-rules/predecessor.ts'
+import { countKills, findPredecessor } from '../task-rules/predecessor.ts'
 
 export interface SlotInput {
   /** All tasks of the slot. */
@@ -57,6 +58,8 @@ export interface SlotInput {
   readonly job: boolean
   nodeOf(task: Task): Node | undefined
   isDirty(task: Task): boolean
+  /** Returns true if the task keeps failing on its node, and a new one may do better. */
+  needsFreshContainer?(task: Task): boolean
   standingOf(task: Task): VolumeStanding
   /** Returns why the node refuses the task, if `without` had ended. See `refusalOn`. */
   refusal(task: Task, node: Node, without?: Task): NodeCheck | undefined
@@ -91,7 +94,7 @@ interface Classes {
   readonly failed: readonly Task[]
   /** On a node that is down or removed, and not tied to it by its data. */
   readonly lost: readonly Task[]
-  /** Its volumes are being replaced, or are no longer on its node. */
+  /** Its volumes are being replaced, or are no longer on its node, or it needs a fresh container. */
   readonly evicted: readonly Task[]
   /** Failed during preparation, before its restart delay ended. It is replaced only after the delay. */
   readonly held: readonly Task[]
@@ -125,9 +128,7 @@ function decideClasses(input: SlotInput, classes: Classes): SlotDecision {
       ? decision
       : { ...decision, wakeAtMs: Math.min(...classes.held.map(({ startAfterMs }) => startAfterMs)) }
   }
-  const followsData = !isDead(cause) && ['moving', 'evicted'].includes(input.standingOf(cause))
-  if (!followsData && !awaitsReboot(cause, input.nodeOf(cause)) && !shouldRestart(cause, input.tasks, input.job))
-    return decideUnrestarted(input, classes, cause, stops)
+  if (!mayReplace(cause, input)) return decideUnrestarted(input, classes, cause, stops)
   // The delays slow down repeated failures. They do not apply if the task has an old spec.
   const isCurrent = !input.isDirty(cause)
   const lostNodes = isCurrent && classes.lost.includes(cause) ? countLostNodes(cause, input.nowMs) : 0
@@ -150,6 +151,14 @@ export function mayReturn(task: Task, { nodeOf, isDirty, standingOf }: SlotInput
   if (node === undefined || !isLost(node) || isDrained(node)) return false
   const keepsVolumes = ['free', 'anchored'].includes(standingOf(task))
   return keepsVolumes && shouldRun(task) && mayRun(task) && !isDirty(task)
+}
+
+/** Returns true if the restart policy lets a new task follow this one, or does not apply to it. */
+function mayReplace(task: Task, { tasks, job, nodeOf, standingOf }: SlotInput): boolean {
+  const node = nodeOf(task)
+  const followsData = !isDead(task) && ['moving', 'evicted'].includes(standingOf(task))
+  const isDrainedServer = !isDead(task) && isDrained(node) && !isLost(node) && isServer(task)
+  return followsData || isDrainedServer || awaitsReboot(task, node) || shouldRestart(task, tasks, job)
 }
 
 const UNCHANGED: SlotDecision = {
@@ -179,19 +188,8 @@ export function createReplacement(
   const task = input.make(waits ? TaskState.READY : running, delayMs > 0 ? nowMs + delayMs : 0, lostNodes)
   const replaced = findPredecessor(tasks)
   if (replaced === undefined) return { type: 'create', task }
-  const filesTaskId = cause?.id === replaced.taskId && keepsFiles(input, cause, task) ? findFilesTask(cause) : undefined
-  const predecessor = {
-    ...replaced,
-    overlaps: startFirst,
-    ...(cause && countKills(cause)),
-    ...(filesTaskId !== undefined && { filesTaskId }),
-  }
+  const predecessor = { ...replaced, overlaps: startFirst, ...(cause && countKills(cause)) }
   return { type: 'create', task: { ...task, predecessor } }
-}
-
-/** Files from beside a volume must not meet other contents of that volume, as after a restore. */
-function keepsFiles({ job, standingOf }: SlotInput, cause: Task, replacement: Task): boolean {
-  return replacement.startsAsInCompose === true && !job && standingOf(cause) !== 'evicted'
 }
 
 function classify(input: SlotInput): Classes {
@@ -209,7 +207,7 @@ function isNeedless({ desiredState, predecessor }: Task, fit: readonly Task[], {
   return fit.some((task) => task.id === predecessor.taskId && !isDirty(task))
 }
 
-function classOf(task: Task, { nodeOf, standingOf, nowMs }: SlotInput): TaskClass {
+function classOf(task: Task, { nodeOf, standingOf, needsFreshContainer, nowMs }: SlotInput): TaskClass {
   if (isDead(task)) return task.startAfterMs > nowMs ? 'held' : 'failed'
   if (task.nodeId === '') return 'fit'
   const node = nodeOf(task)
@@ -218,6 +216,7 @@ function classOf(task: Task, { nodeOf, standingOf, nowMs }: SlotInput): TaskClas
   if (standing === 'moving' || standing === 'stranded') return 'leaving'
   // Its replacement could run only on the same node. If the node was only cut off, the task needs no restart.
   if (isLost(node) && standing !== 'anchored') return 'lost'
+  if (needsFreshContainer?.(task) === true) return 'evicted'
   return isDrained(node) || awaitsReboot(task, node) ? 'leaving' : 'fit'
 }
 
@@ -280,7 +279,7 @@ function mayDisplace(task: Task, input: SlotInput): boolean {
   if (input.nowMs - createdAtMs(task) < OBSTACLE_RECHECK_MS) return false
   // A blocked node may have started the task without reporting that.
   const mayHaveRun = task.desiredState > TaskState.READY && !hasNodeFault(task)
-  if (mayHaveRun && task.spec?.restart?.condition === RestartCondition.NONE) return false
+  if (mayHaveRun && findRestartCondition(task) === RestartCondition.NONE) return false
   return input.fitsElsewhere(task)
 }
 
@@ -310,9 +309,11 @@ function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
   const standing = input.standingOf(old)
   if (standing === 'moving') return false
   // The old task keeps serving, unless it holds the only room on a node that works.
-  if (stateOf(old) === TaskState.RUNNING && isBlockedByNode(kept, input.nodeOf(kept)))
+  if (hasProcess(old.status) && isBlockedByNode(kept, input.nodeOf(kept)))
     return !input.fitsElsewhere(kept) && input.fitsElsewhere(kept, old)
   if (stateOf(kept) >= (startsFirst(kept, input) ? TaskState.RUNNING : TaskState.READY)) return true
+  // A rollback has returned to an earlier task. The failed one must go, even if that task is not ready.
+  if (kept.status?.process !== undefined && newestFirst(old, kept) < 0 && stateOf(old) < TaskState.RUNNING) return true
   // The new server waits for the old one: on a file server, or with start-first if only the node has recognised it.
   if (isHeldBack(kept.status)) return true
   if (!isStuck(kept)) return false

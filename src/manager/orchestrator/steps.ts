@@ -1,9 +1,10 @@
 /** The changes that the orchestrators decide on, and their execution in a store transaction. */
-import { StoredTaskCause, TaskState, type Handover, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { StoredTaskCause, TaskState, type Handover, type Service, type Task, type Supervision } from '../../../proto/gen/objects.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
 import type { WriteView } from '../store/index.ts'
 import { isServing } from '../task-rules/task-life.ts'
 import { writeService } from '../service-versions.ts'
+import { findSupervision } from '../task-rules/supervision.ts'
 import { planLeaving, withJoining } from './handover.ts'
 
 export type StoreStep =
@@ -16,6 +17,7 @@ export type StoreStep =
   | { readonly type: 'drain'; readonly taskId: string; readonly to: TaskState; readonly nowMs: number }
   /** Begins the next phase of the task's handover, or ends it. */
   | { readonly type: 'handover'; readonly taskId: string; readonly handover: Handover | undefined }
+  | { readonly type: 'supervise'; readonly taskId: string; readonly supervision: Supervision }
   /** Sets a state that only managers set: REJECTED or ORPHANED. */
   | {
       readonly type: 'declare'
@@ -33,7 +35,13 @@ export type StoreStep =
 type Executors = { readonly [T in StoreStep['type']]: (view: WriteView, step: Extract<StoreStep, { type: T }>) => void }
 
 const EXECUTORS: Executors = {
-  create: (view, { task }) => view.create('task', withJoining(view, task)),
+  create(view, { task }) {
+    const supervision = findSupervision(view, view.get('service', task.serviceId))
+    view.create('task', withJoining(view, supervision ? { ...task, supervision } : task))
+  },
+  supervise(view, { taskId, supervision }) {
+    changeTask(view, taskId, (task) => ({ ...task, supervision }))
+  },
   desire(view, { taskId, state }) {
     changeTask(view, taskId, (task) => (task.desiredState === state ? task : { ...task, desiredState: state }))
   },

@@ -1,6 +1,5 @@
 /** Creates tasks. */
 import { TaskState, type Cluster, type Containment, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { COMPOSE_STARTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { writableMounts } from '../volumes/index.ts'
@@ -73,16 +72,13 @@ export function newTask(input: NewTask): Task {
     volumeNodeId: '',
     volumeIds: [],
     ...(readyPorts && { readyPorts }),
-    ...(startsAsInCompose(input) && { startsAsInCompose: true }),
+    ...(service.behavesAsInCompose === true && { startsAsInCompose: true }),
     ...(input.containment && { containment: input.containment }),
     exclusive: writes && !mayOverlap(service),
     ...(writes && { sharesDatabase: service.keepsSharing === true }),
     ...(input.lostNodes ? { lostNodes: input.lostNodes } : {}),
   }
 }
-
-const startsAsInCompose = ({ service, cluster }: NewTask): boolean =>
-  service.behavesAsInCompose === true && (cluster?.featureLevel ?? 0) >= COMPOSE_STARTS_LEVEL
 
 /** Returns true if the user lets a new task run beside the previous one of its slot. */
 function mayOverlap(service: Service): boolean {

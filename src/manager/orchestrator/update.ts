@@ -5,7 +5,7 @@
  */
 import { FailureAction, TaskState, type Service, type Task, type UpdateConfig } from '../../../proto/gen/objects.ts'
 import { OLD_TASK_WAIT_MS } from '../task-rules/restart.ts'
-import { hasCrashed, isDead, isStuck, shouldRun, nsToMs, stateOf } from '../task-rules/task-life.ts'
+import { isDead, isStuck, shouldRun, nsToMs, stateOf, findFailedRun } from '../task-rules/task-life.ts'
 import {
   isPaused,
   isRollingBack,
@@ -18,16 +18,20 @@ import {
   DEFAULT_MONITOR_MS,
 } from '../task-rules/update-status.ts'
 import { needsRoom } from '../task-rules/predecessor.ts'
+import { chooseHealthDeadlineMs } from '../task-rules/supervision.ts'
 
 export type SlotKey = number | string
 
 /** A slot that this update has replaced or is replacing. */
 interface Attempt {
+  readonly taskId: string
   /** Until this time, it is not a failure that the new task has no node: it may be waiting for the old task to stop. */
   waitsUntilMs: number
   /** The replacement occupies one of the update's `parallelism` workers. */
   starting: boolean
   stuck: boolean
+  /** Set once the new task has failed its first checks: when the update stops waiting for it. */
+  healthDueMs?: number
   runningSinceMs: number | undefined
   failed: boolean
   /** Later changes of the task are ignored. */
@@ -57,6 +61,7 @@ export class UpdateProgress {
   /** Records that the update created this task for the slot. */
   made(key: SlotKey, task: Pick<Task, 'id'>, nowMs: number): void {
     const attempt: Attempt = {
+      taskId: task.id,
       waitsUntilMs: nowMs,
       starting: true,
       stuck: false,
@@ -91,7 +96,9 @@ export class UpdateProgress {
     if (attempt === undefined || attempt.settled) return
     if (isStuck(task) && !attempt.stuck) attempt.waitsUntilMs = Math.max(attempt.waitsUntilMs, nowMs)
     attempt.stuck = isStuck(task)
-    if (isDead(task)) this.#ended(task.id, attempt, hasCrashed(task), config, nowMs)
+    if (task.status?.cause?.code === 'not-healthy-yet') attempt.healthDueMs ??= nowMs + chooseHealthDeadlineMs(task)
+    const hasFailed = findFailedRun(task) !== undefined
+    if (isDead(task) || hasFailed) this.#ended(task.id, attempt, hasFailed, config, nowMs)
     else if (!shouldRun(task)) this.#settle(attempt, config, nowMs)
     else if (stateOf(task) === TaskState.RUNNING && attempt.runningSinceMs === undefined) {
       attempt.runningSinceMs = nowMs
@@ -123,15 +130,15 @@ export class UpdateProgress {
   }
 
   /**
-   * Counts a task that cannot be placed as a failure after the monitor period, if the user configured one. Returns when
-   * to check again.
+   * Counts a task that cannot be placed as a failure after the monitor period, if the user configured one. Does the same
+   * with a task that has missed the deadline for its health. Returns when to check again.
    */
   checkStuck(config: UpdateConfig, nowMs: number): number | undefined {
-    if (config.monitorNs === undefined) return undefined
     let wakeAtMs: number | undefined
-    for (const [taskId, attempt] of this.#byTask) {
-      if (!attempt.starting || !attempt.stuck || attempt.failed) continue
-      const dueMs = attempt.waitsUntilMs + nsToMs(config.monitorNs)
+    for (const attempt of this.#starting) {
+      const { taskId, stuck, waitsUntilMs, healthDueMs } = attempt
+      const dueMs = stuck && config.monitorNs !== undefined ? waitsUntilMs + nsToMs(config.monitorNs) : healthDueMs
+      if (dueMs === undefined || attempt.failed) continue
       if (dueMs <= nowMs) {
         this.#fail(taskId, attempt, nowMs)
         this.#release(attempt, config, nowMs)

@@ -127,12 +127,6 @@ export class Candidates {
     )
   }
 
-  /** Returns true if the node can take a task of the service, and is not known to fail with it. */
-  accepts(entry: NodeEntry, service: ServiceSize): boolean {
-    const isFailing = this.#options.failures()(entry.row) > 0
-    return !isFailing && this.#refusedBy(entry, this.#table.tasksOf(service.id, entry.row)) === ACCEPTED
-  }
-
   /** Returns the best node with a condition, for a task that no healthy node can take. */
   lastResort(service: ServiceSize): NodeEntry | undefined {
     const check = this.#checks.indexOf(HEALTHY)

@@ -313,8 +313,6 @@ export class SchedulerCore {
   ): NodeEntry | undefined {
     if (task.predecessor === undefined) return best
     const home = this.#table.entry(task.predecessor.nodeId)
-    const hasFilesAtHome = home !== undefined && task.predecessor.filesTaskId !== undefined
-    if (hasFilesAtHome && !needsRoom(task) && candidates.accepts(home, service)) return home
     const maxTasks = home?.ready === true ? this.#table.tasksOf(service.id, home.row) : Infinity
     const footprint = this.#ledger.findOwnDemand(task)
     if (this.#table.tasksOf(service.id, best.row) <= maxTasks && !lacksMemory(best, footprint)) return best

@@ -1,16 +1,11 @@
 /** Compares a task with the current spec of its service. */
-import {
-  PublishMode,
-  TaskState,
-  type Node,
-  type Service,
-  type Task,
-  type TaskSpec,
-} from '../../../proto/gen/objects.ts'
+import { PublishMode, TaskState, type Node, type Service, type Task, type TaskSpec, RestartCondition } from '../../../proto/gen/objects.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
 import { hasSharedLabel } from '../volumes/index.ts'
 import { isSameEndpoint, isSameTask } from './same-spec.ts'
+import { findChosenCondition } from './setup.ts'
+import { isDead } from './task-life.ts'
 
 /**
  * Returns true when the task must be replaced. A task with an older spec version may stay if the parts of the spec that
@@ -22,10 +17,17 @@ export function isTaskDirty(service: Service, task: Task, node: Node | undefined
   if (waitsInVain(service, task)) return true
   // The service has become a server. `restart: always` alone changes no task, because it is the default.
   if (task.isFinishedSetup === true && service.setup === undefined) return true
+  if (staysDownByOldPolicy(service, task)) return true
   const desired = service.spec?.task
   if (hasOtherEndpoint(service, task) || needsOtherLogin(desired, task)) return true
   if (isSameTask(desired, task.spec)) return false
   return !(differsInPlacementAlone(desired, task.spec) && node !== undefined && belongsOn(desired, node))
+}
+
+/** Returns true if `restart: "no"` has kept the task down, and the file no longer says so. */
+function staysDownByOldPolicy({ spec }: Service, task: Task): boolean {
+  const staysDown = isDead(task) && task.isFinishedSetup !== true && task.supervision?.condition === RestartCondition.NONE
+  return staysDown && findChosenCondition(spec) !== RestartCondition.NONE
 }
 
 /** Returns true if the task is not on the ingress network, because its service got HTTP routes only later. */

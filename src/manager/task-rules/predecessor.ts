@@ -2,7 +2,7 @@
 import { TaskState, type Task, type Task_Predecessor as Predecessor } from '../../../proto/gen/objects.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { MAX_TASK_BYTES } from '../placement/index.ts'
-import { shouldRun, mayRun, measureLifeMs, newestFirst, lackedRoom, stateOf } from './task-life.ts'
+import { shouldRun, mayRun, measureLifeMs, newestFirst, lackedRoom } from './task-life.ts'
 
 /** How long a task waits for the room that its predecessor lacked, before it starts anyway. Each kill doubles this. */
 const FIRST_BACKOFF_MS = 10_000
@@ -22,12 +22,6 @@ export function findPredecessor(tasks: readonly Task[]): Predecessor | undefined
   const replaced = current.find(mayRun) ?? current[0] ?? placed[0]
   if (replaced === undefined) return undefined
   return { taskId: replaced.id, nodeId: replaced.nodeId, kills: 0, usedBytes: 0, isMove: false, overlaps: false }
-}
-
-/** Returns the id of the task whose container has the slot's files: the task itself, once it has been prepared. */
-export function findFilesTask(task: Task): string | undefined {
-  const isPrepared = stateOf(task) >= TaskState.READY && stateOf(task) !== TaskState.REJECTED
-  return isPrepared ? task.id : task.predecessor?.filesTaskId
 }
 
 /** Returns the count of kills and the memory use to pass to the replacement of a failed task. */

@@ -2,7 +2,8 @@
  * The restart policy. Pure, without its own state: it counts earlier restarts in the slot's history. The reaper keeps
  * `maxAttempts` + 1 tasks for this.
  */
-import { RestartCondition, TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { RestartCondition, TaskState, type Task, ProcessPhase } from '../../../proto/gen/objects.ts'
+import { findRestartCondition } from '../../shared/service-spec/process.ts'
 import { createdAtMs, measureLifeMs, newestFirst, nsToMs, stateOf, lackedRoom, hasNodeFault } from './task-life.ts'
 
 /** Docker's default. */
@@ -19,7 +20,10 @@ export const OLD_TASK_WAIT_MS = 60_000
  */
 export function shouldRestart(task: Task, history: readonly Task[], job = false): boolean {
   const policy = task.spec?.restart
-  const configured = policy?.condition ?? RestartCondition.ANY
+  // The node has applied the policy itself. A task that it has rejected has not run at all.
+  if (task.status?.process?.phase === ProcessPhase.FINAL) return false
+  if (task.supervision !== undefined && policy === undefined && stateOf(task) === TaskState.REJECTED) return true
+  const configured = findRestartCondition(task)
   const condition = job && configured === RestartCondition.ANY ? RestartCondition.ON_FAILURE : configured
   if (condition === RestartCondition.NONE || task.isFinishedSetup === true) return false
   if (condition === RestartCondition.ON_FAILURE && stateOf(task) === TaskState.COMPLETE) return false

@@ -28,10 +28,11 @@ export function isSameTask(left: TaskSpec | undefined, right: TaskSpec | undefin
 /** Returns true if changing one spec to the other would have no effect. */
 export function isSameService(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
   if (left === undefined || right === undefined) return left === right
-  const { task: leftTask, endpoint: leftEndpoint, authors: _left, ...leftRest } = left
-  const { task: rightTask, endpoint: rightEndpoint, authors: _right, ...rightRest } = right
+  const { task: leftTask, endpoint: leftEndpoint, authors: _left, composeKeys: leftKeys, ...leftRest } = left
+  const { task: rightTask, endpoint: rightEndpoint, authors: _right, composeKeys: rightKeys, ...rightRest } = right
   return (
     isDeepStrictEqual(leftRest, rightRest) &&
+    isDeepStrictEqual(leftKeys, rightKeys) &&
     isSameEndpoint(leftEndpoint, rightEndpoint) &&
     isSameTask(leftTask, rightTask) &&
     isDeepStrictEqual(listSeedChoices(leftTask), listSeedChoices(rightTask))

@@ -3,7 +3,7 @@
  * docs/design/releases.md#setup-services.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { ReleaseState, StepKind, StepState, type Release, type Service } from '../../../proto/gen/objects.ts'
+import { ReleaseState, StepKind, StepState, type Release, type Service, RestartCondition, type ServiceSpec, type Task } from '../../../proto/gen/objects.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -11,21 +11,19 @@ import { runsDatabase } from '../volumes/index.ts'
 import { isSameTask } from './same-spec.ts'
 import { newestFirst } from './task-life.ts'
 
-/** How long after its release a service without a restart policy may finish. Later, it counts as a server. */
-const FINISH_WINDOW_MS = 5 * 60_000
-
 /** Returns true if the service has finished at least once. */
 export const isSetup = (service: Service | undefined): boolean =>
   service?.setup !== undefined && service.setup.releaseId === undefined
 
 /** Returns true if a task of the service that exits with 0 now has finished its work. */
-export function mayFinish(view: ReadView, service: Service | undefined, nowMs: number): boolean {
-  if (service?.setup === undefined || !mayBeSetup(view, service)) return false
-  const { releaseId, isDeclared } = service.setup
-  if (releaseId === undefined || isDeclared === true) return true
-  const release = view.get('release', releaseId)
-  const isRecent = release?.steps.some(({ startedAtMs }) => nowMs - startedAtMs < FINISH_WINDOW_MS) === true
-  return isRecent || isWatching(release)
+export function mayFinish(view: ReadView, service: Service | undefined): boolean {
+  const isCandidate = isSetup(service) || service?.setup?.mayFinish === true
+  return service !== undefined && isCandidate && mayBeSetup(view, service)
+}
+
+/** Returns the restart condition that the user has chosen, if any. */
+export function findChosenCondition(spec: ServiceSpec | undefined): RestartCondition | undefined {
+  return spec?.task?.restart?.condition ?? (spec?.composeKeys?.neverRestarts ? RestartCondition.NONE : undefined)
 }
 
 function isWatching(release: Release | undefined): boolean {
@@ -42,13 +40,31 @@ export function hasFinishedLate(view: ReadView, service: Service): boolean {
   return newest.every(({ isFinishedSetup }) => isFinishedSetup === true)
 }
 
-/** Returns false for a service that has a restart policy, or that is a server by all appearances. */
+/** Returns false for a service that is always restarted, or that is a server by all appearances. */
 export function mayBeSetup(view: ReadView, service: Service): boolean {
-  const { annotations, endpoint, mode, task } = service.spec ?? {}
-  if (mode?.mode?.$case !== 'replicated' || task?.restart !== undefined) return false
+  if (service.spec?.mode?.mode?.$case !== 'replicated') return false
+  const condition = findChosenCondition(service.spec)
+  // A file with `deploy.replicas` may come from Swarm, which always restarts a service without a policy.
+  const isAlwaysRestarted =
+    condition === undefined ? service.spec.composeKeys?.hasReplicas === true : condition === RestartCondition.ANY
+  return !isAlwaysRestarted && !hasServerTraits(view, service)
+}
+
+/**
+ * Returns true if the service is global, takes requests from outside, or is a database. A health check proves nothing:
+ * setup services have one so that others can wait for their first results.
+ */
+export function hasServerTraits(view: ReadView, service: Service): boolean {
+  const { annotations, endpoint, mode } = service.spec ?? {}
   // The project's own Traefik reads the labels of containers.
   const isRouted = [annotations?.labels, containerOf(service.spec)?.labels].some((labels) => wantsRoutes(labels ?? {}))
-  return !isRouted && (endpoint?.ports ?? []).length === 0 && !runsDatabase(view, service)
+  return mode?.mode?.$case === 'global' || isRouted || (endpoint?.ports ?? []).length > 0 || runsDatabase(view, service)
+}
+
+/** Returns true if the task shows that its service, which has no restart policy and has never finished, is a server. */
+export function provesServer(service: Service, { supervision, status }: Task): boolean {
+  const hasNoPolicy = supervision?.condition === undefined && findChosenCondition(service.spec) === undefined
+  return hasNoPolicy && service.setup?.releaseId !== undefined && status?.process?.hasListened === true
 }
 
 /**

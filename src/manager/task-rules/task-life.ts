@@ -9,6 +9,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
+import { findRestartCondition, hasProcess, isUnhealthy, listRuns } from '../../shared/service-spec/process.ts'
 
 export function stateOf(task: Task): number {
   return task.status?.state ?? TaskState.NEW
@@ -38,6 +39,11 @@ export function hasCrashed(task: Task): boolean {
   return endedByItself(task) && !isCompletedOneShot(task) && !hasEndedWithNode(task)
 }
 
+/** Returns the run that shows why the task does not work: the task itself, or a run that its node has restarted. */
+export function findFailedRun(task: Task): Task | undefined {
+  return isUnhealthy(task.status) ? task : listRuns([task]).find(hasCrashed)
+}
+
 export function hasEndedWithNode(task: Task): boolean {
   return findTaskCause(task.status)?.code === 'node-down' || hasNodeFault(task)
 }
@@ -49,7 +55,7 @@ export function hasNodeFault(task: Task): boolean {
 
 /** Returns true if the task has yet to start, on a node that cannot start it. */
 export function isBlockedByNode(task: Task, node: Node | undefined): boolean {
-  return mayRun(task) && stateOf(task) < TaskState.RUNNING && findBlockingCondition(node) !== undefined
+  return mayRun(task) && !hasProcess(task.status) && findBlockingCondition(node) !== undefined
 }
 
 /** Returns true if the task was killed because its node had no room for it, and not because of its own growth. */
@@ -63,7 +69,7 @@ const EXCUSED_KILLS = 2
 
 /** Returns true if the scheduler may have chosen too small a node, and gets another attempt. */
 function isKillExcused(task: Task): boolean {
-  if (!lackedRoom(task) || task.spec?.restart?.condition === RestartCondition.NONE) return false
+  if (!lackedRoom(task) || findRestartCondition(task) === RestartCondition.NONE) return false
   return task.jobIteration === undefined && (task.predecessor?.kills ?? 0) < EXCUSED_KILLS
 }
 
@@ -89,7 +95,7 @@ export function isStuck(task: Task): boolean {
 
 /** Returns true if other nodes may send connections to the task. It must then be drained before it stops. */
 export function isServing(task: Task): boolean {
-  if (stateOf(task) !== TaskState.RUNNING) return false
+  if (!hasProcess(task.status)) return false
   return task.networks.length > 0 || (task.endpoint?.ports.length ?? 0) > 0
 }
 

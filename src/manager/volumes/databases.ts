@@ -22,6 +22,7 @@ import {
   SHARED_LABEL,
 } from '../../shared/service-spec/databases.ts'
 import { isSlotVolume } from '../../shared/service-spec/slot-volumes.ts'
+import { hasProcess } from '../../shared/service-spec/process.ts'
 import { containerOf, effectiveMode } from '../service-state.ts'
 import { MAX_TRANSACTION_CHANGES, type ReadView, type WriteView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
@@ -184,7 +185,7 @@ const toParty = (task: VolumeUser & Pick<Task, 'nodeId'>): { readonly name: stri
  */
 function listSharingTasks(tasks: Iterable<Task>): readonly (readonly Task[])[] {
   const uses = [...tasks]
-    .filter(({ status, desiredState }) => status?.state === TaskState.RUNNING && desiredState <= TaskState.COMPLETE)
+    .filter(({ status, desiredState }) => hasProcess(status) && desiredState <= TaskState.COMPLETE)
     .flatMap((task) => {
       if (task.spec?.runtime?.$case !== 'container') return []
       const { image, command, args } = task.spec.runtime.value

@@ -1,12 +1,6 @@
 /** Tells the orchestrator whether the volumes of an assigned task require the task to stay, move or stop. Pure. */
-import {
-  NodeAvailability,
-  TaskState,
-  type Node,
-  type Service,
-  type Task,
-  type Volume,
-} from '../../../proto/gen/objects.ts'
+import { NodeAvailability, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { hasProcess } from '../../shared/service-spec/process.ts'
 import { belongsOn } from '../placement/index.ts'
 import { concernedNodes, type Change, type ReadView } from '../store/index.ts'
 import { mayLeaveData } from './leaving.ts'
@@ -30,7 +24,7 @@ export function standingOf(view: ReadView, task: Task): VolumeStanding {
   const volumes = task.volumeIds.flatMap((id) => view.get('volume', id) ?? [])
   // A running container keeps its mounts, so it can continue even if its node no longer finds the volume. It must stop,
   // however, if the disk was rolled back to older data.
-  const isRunning = task.status?.state === TaskState.RUNNING
+  const isRunning = hasProcess(task.status)
   const isUsable = (volume: Volume): boolean =>
     volume.nodeId === task.nodeId
       ? !isHeld(volume) && !volume.setBack && (isRunning || !volume.missing)

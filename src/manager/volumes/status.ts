@@ -1,19 +1,12 @@
 /** Describes to users the state of volumes, and the reasons why their tasks are waiting. Pure. */
-import {
-  NodeState,
-  OperationPhase,
-  TaskState,
-  type Node,
-  type Service,
-  type Task,
-  type Volume,
-} from '../../../proto/gen/objects.ts'
+import { NodeState, OperationPhase, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { translateVolumeFailure } from '../../shared/causes/foreign-texts.ts'
 import { SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { DATA_LABEL, SCRATCH_LABEL } from '../../shared/api-types/slot-volumes.ts'
 import { listLabelledPaths } from '../../shared/service-spec/slot-volumes.ts'
+import { hasProcess } from '../../shared/service-spec/process.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { hostnameOf } from './binding.ts'
 import { traitsOf } from './drivers.ts'
@@ -100,7 +93,7 @@ export function withVolumeNotice(view: ReadView, task: Task): Task {
 
 function noticeFor(view: ReadView, task: Task, volume: Volume): string {
   const { name, hostname, operation } = volume
-  const isRunning = task.status?.state === TaskState.RUNNING
+  const isRunning = hasProcess(task.status)
   if (operation) return isRunning ? '' : `volume ${name}: ${formatOperation(view, volume)}`
   const notice = traitsOf(volume.driver)?.notice?.(volume) ?? ''
   if (notice !== '') return `volume ${name}: ${notice}`

@@ -12,6 +12,7 @@ import { findVolumeAccess, isGrantedVolume, toVolumeGrant } from './narrow-grant
 import { refusal, reportMissing } from './refusals.ts'
 import { grantsOf, mayDeploy, mayUse, nameOf, stackOwning, type Deployer } from './users.ts'
 import { imagesOfMount } from '../service-spec/mounts.ts'
+import { hasProcess } from '../service-spec/process.ts'
 
 const CONTAINER = 'TaskTemplate.ContainerSpec'
 const MOUNTS = `${CONTAINER}.Mounts`
@@ -307,7 +308,7 @@ function authorizeRunningVolumes(deployer: Deployer, serviceName: string, { moun
   if (sources.size === 0) return
   const service = [...facts.list('service')].find((each) => nameOf(each) === serviceName)
   for (const task of service ? facts.tasks({ serviceId: service.id }) : []) {
-    if (task.desiredState > TaskState.COMPLETE || task.status?.state !== TaskState.RUNNING) continue
+    if (task.desiredState > TaskState.COMPLETE || !hasProcess(task.status)) continue
     const kept = containerIn(task.spec)?.mounts.filter(({ source }) => sources.has(source))
     authorizeMountedVolumes(deployer, task, kept ?? [])
   }

@@ -31,8 +31,6 @@ export const NARROW_GRANTS_LEVEL = 11
 /** Needed for slot volumes. An earlier build would create an empty volume instead of adopting the anonymous one. */
 export const SLOT_VOLUMES_LEVEL = 10
 
-/** Needed for setup services and slow first starts. An earlier build would restart the one, and fail the other. */
-export const COMPOSE_STARTS_LEVEL = 10
 
 /** Needed for a seed that has only a manifest. An earlier build would delete all its files without a question. */
 export const SEED_MANIFEST_LEVEL = 11

@@ -121,7 +121,7 @@ export function formatReleaseCause(cause: ReleaseCause): string {
     case 'job-failed':
       return `the job ${cause.service} has failed: ${formatTaskError(cause.task)}`
     case 'cannot-start':
-      return `${cause.service} cannot start: ${formatTaskError(cause.task)}`
+      return `${cause.service} cannot start: ${formatTaskError(cause.task)}${adviseOnDeadline(cause.task)}`
     case 'task-ended':
       return `a task of ${cause.service} has exited with the exit code 0; if it is meant to run once, give it restart: on-failure`
     case 'task-interrupted':
@@ -198,4 +198,8 @@ const formatServer = ({ service, route }: TrafficCause): string =>
 function formatOldShare({ oldCount, oldRequests, route }: TrafficCause): string {
   if (oldRequests === 0) return ''
   return `; ${route === undefined ? 'the old tasks' : 'before the release, it'} did so for ${oldCount} of ${oldRequests}`
+}
+
+function adviseOnDeadline({ cause }: TaskError): string {
+  return cause.code === 'not-healthy-yet' ? '; if it needs more time, healthcheck.start_period extends the deadline' : ''
 }

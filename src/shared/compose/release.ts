@@ -363,6 +363,8 @@ function toService(conversion: Conversion, stack: Stack, prepared: Prepared): Re
     ...(steps.length > 0 && { PreStart: steps.map(([step]) => ({ ...specOf(step) })) }),
     ...(build ? { Build: build } : toPullPolicy(service)),
     ...(service.restart === 'no' && { MayExit: true }),
+    ...(service.deploy?.restart_policy !== undefined && { HasRestartPolicy: true }),
+    ...(service.deploy?.replicas !== undefined && { HasReplicas: true }),
     ...(shipped.length > 0 && { Shipped: shipped.map(([path]) => path) }),
   }
 }

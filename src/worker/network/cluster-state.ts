@@ -1,5 +1,5 @@
 /** Converts assignments to the state that the data plane and the HTTP proxy must have. Pure. */
-import { OwnName } from '../../../proto/gen/dispatcher.ts'
+import { OwnName, type TaskEndpoint } from '../../../proto/gen/dispatcher.ts'
 import { PortProtocol, ResolutionMode, type Network, type PortConfig } from '../../../proto/gen/objects.ts'
 import { networkPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import type { HttpAssignment, HttpEndpoint } from '../../ingress/contract.ts'
@@ -67,9 +67,21 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
         slotAddresses: service.slotAddresses.map((each) => ({ ...each, address: withoutPrefixLength(each.address) })),
       }),
     })),
-    endpoints: [...items.endpoints.values()],
+    endpoints: withFallback([...items.endpoints.values()]),
   }
 }
+
+/**
+ * Lets the running tasks of a service serve while none of them is ready. The members of a cluster become healthy only
+ * once they reach each other.
+ */
+function withFallback(endpoints: readonly TaskEndpoint[]): readonly TaskEndpoint[] {
+  if (!endpoints.some(({ isRunning }) => isRunning)) return endpoints
+  const served = new Set(endpoints.filter(({ serving }) => serving).map(keyOf))
+  return endpoints.map((each) => (each.isRunning && !served.has(keyOf(each)) ? { ...each, serving: true } : each))
+}
+
+const keyOf = ({ serviceId, networkId }: BalancedEndpoint): string => `${serviceId} ${networkId}`
 
 /** Returns the other nodes with their addresses on the ingress network. Each may send or receive requests. */
 export function watchedPeers({ nodeId: own, networks, peers }: ClusterNetworkState): readonly WatchedPeer[] {
@@ -99,7 +111,6 @@ function createLeftOutCheck(
   endpoints: Iterable<BalancedEndpoint>,
   silentNodes: ReadonlySet<string>,
 ): (endpoint: BalancedEndpoint) => boolean {
-  const keyOf = ({ serviceId, networkId }: BalancedEndpoint): string => `${serviceId} ${networkId}`
   const all = silentNodes.size === 0 ? [] : [...endpoints]
   const reachable = new Set(all.filter(({ nodeId, serving }) => serving && !silentNodes.has(nodeId)).map(keyOf))
   // Standalone containers cannot stand in for each other.

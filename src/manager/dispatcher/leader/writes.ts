@@ -11,7 +11,7 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import { compareStatuses } from '../../../shared/service-spec/process.ts'
 import type { WriteView } from '../../store/contract.ts'
-import { hasFinishedLate, mayFinish } from '../../task-rules/setup.ts'
+import { hasFinishedLate, mayFinish, provesServer } from '../../task-rules/setup.ts'
 
 export interface NodeWrite {
   readonly state?: NodeState
@@ -37,6 +37,8 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
   const isStale = current !== undefined && compareStatuses(status, current) < 0
   if (isStale && current.process !== undefined) return 'no-news'
   const process = isStale ? undefined : withTimes(status.process, current?.process, nowMs)
+  const service = view.get('service', task.serviceId)
+  if (service && provesServer(service, { ...task, status })) view.update('service', { ...service, setup: undefined })
   if (current !== undefined && (isStale || !isNewStatus(current, status))) {
     const { isConfirmed } = status
     const amended = {
@@ -50,8 +52,7 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
     view.update('task', { ...task, status: amended })
     return 'written'
   }
-  const service = view.get('service', task.serviceId)
-  const isFinishedSetup = status.state === TaskState.COMPLETE && mayFinish(view, service, nowMs)
+  const isFinishedSetup = status.state === TaskState.COMPLETE && mayFinish(view, service)
   view.update('task', {
     ...task,
     ...(isFinishedSetup && { isFinishedSetup }),

@@ -19,7 +19,6 @@ export const MS_SHARED = 1 << 20
 export const MS_PROPAGATION = 7 << 18
 export const MNT_DETACH = 2
 
-const AT_FDCWD = -100
 const S_IFCHR = 0o020000
 const AF_UNIX = 1
 const SOCK_STREAM = 1

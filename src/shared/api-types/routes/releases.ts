@@ -166,8 +166,12 @@ export const ReleaseService = z.object({
    * and for a service with a data volume.
    */
   PullPolicy: z.optional(z.enum(['always', 'missing'])),
-  /** Compose's `restart: "no"`: unless it looks like a server, the service is done whenever it exits with 0. */
+  /** Compose's `restart: "no"`: without a restart policy in `Spec`, the service is never restarted. */
   MayExit: z.optional(z.boolean()),
+  /** The file has `deploy.restart_policy`, so a container that turns unhealthy is restarted. */
+  HasRestartPolicy: z.optional(z.boolean()),
+  /** The file has `deploy.replicas`, so a service without a restart policy is always restarted. */
+  HasReplicas: z.optional(z.boolean()),
   /** Files and directories of the project, which the tasks get as read-only mounts. */
   Shipped: z.optional(z.array(ShippedPath).check(z.maxLength(MAX_SHIPPED_PATHS))),
 })

@@ -2,15 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Task_Predecessor, TaskState, type Task } from '../../../../proto/gen/objects.ts'
-import {
-  countKills,
-  findFilesTask,
-  findPredecessor,
-  roomBackoffMs,
-} from '../../../../src/manager/task-rules/predecessor.ts'
+import { countKills, findPredecessor, roomBackoffMs } from '../../../../src/manager/task-rules/predecessor.ts'
 import { NOW_MS, task } from './builders.ts'
 
-const { FAILED, PREPARING, READY, REJECTED, REMOVE, RUNNING, SHUTDOWN } = TaskState
+const { FAILED, REMOVE, RUNNING, SHUTDOWN } = TaskState
 
 function killed(reason: string, lifeSeconds: number, kills = 0, usedBytes = 0): Task {
   const status = { error: 'killed', cause: { code: 'evicted', reason, usedBytes: 100 } }
@@ -48,7 +43,3 @@ test('the predecessor is the task that still runs, or else the newest one that h
   assert.equal(find(task('a', FAILED, { nodeId: '' }), task('b', RUNNING, { desiredState: REMOVE })), undefined)
 })
 
-test('the files of a slot stay with the earlier task until the new one is prepared', () => {
-  const find = (state: TaskState) => findFilesTask(task('new', state, { predecessor: { filesTaskId: 'old' } }))
-  assert.deepEqual([PREPARING, REJECTED, READY, FAILED].map(find), ['old', 'old', 'new', 'new'])
-})

@@ -13,6 +13,7 @@ import type { ReleaseCause } from '../../../../shared/causes/releases.ts'
 import { findTaskError, formatTaskError, toPublicError } from '../../../../shared/causes/task-sentences.ts'
 import { findTaskCause } from '../../../../shared/causes/tasks.ts'
 import { isHeldBack } from '../../../../shared/service-spec/databases.ts'
+import { isUnhealthy, listEarlierRuns } from '../../../../shared/service-spec/process.ts'
 import { shorten } from '../../../history/changes.ts'
 import { isTaskDirty } from '../../../task-rules/dirty.ts'
 import { eligibility } from '../../../task-rules/eligibility.ts'
@@ -31,12 +32,15 @@ import { shouldRun, mayRun, newestFirst, stateOf } from '../../../task-rules/tas
 import { belongsOn, takesTasks } from '../../../placement/index.ts'
 import { effectiveMode } from '../../../service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
+import { chooseHealthDeadlineMs } from '../../../task-rules/supervision.ts'
 import { findService, listReleases } from './records.ts'
 
 /** How long a task may wait for a node. It allows time for an old task to stop and free its resources. */
 const UNPLACED_LIMIT_MS = 70_000
 /** How long a task without a health check may take to open its port. Large Java applications need two minutes. */
 const CLOSED_PORT_LIMIT_MS = 180_000
+/** Docker's backoff begins with several restarts in a second, which must not use up the attempts of a new service. */
+const ATTEMPT_MS = 5_000
 const MAX_ERROR_LENGTH = 400
 
 export interface TaskCensus {
@@ -162,7 +166,7 @@ export function findFailure(
   if (service.setup?.isDone === true) return undefined
   const failures = slots.flatMap((slot) => {
     if (slot.some(isCompletedOneShot)) return []
-    const task = findLastCrash(context.view, service, slot, tolerance) ?? findStuckTask(context, slot, tolerance)
+    const task = findLastCrash(context.view, service, slot, tolerance) ?? findFailureInPlace(slot, tolerance) ?? findStuckTask(context, slot, tolerance)
     return task ? blameTask(service, task) : []
   })
   return failures.length > (tolerance.ratio ?? 0) * Math.max(1, desired) ? failures[0] : undefined
@@ -190,7 +194,27 @@ function findLastCrash(
   return ended.find((task) => stateOf(task) === TaskState.REJECTED) ?? (isFinal ? newest : undefined)
 }
 
-/** Returns the newest task of a slot if it has waited too long for a node, or for its port. */
+/** As `findLastCrash`, for the failures that a task survives: restarts by its node, and a failing health check. */
+function findFailureInPlace([task]: readonly Task[], { sinceMs, crashes, graceUntilMs = 0 }: Tolerance): Task | undefined {
+  if (task === undefined) return undefined
+  const runs = listEarlierRuns(task).filter((run) => hasCrashed(run) && changedAtMs(run) >= sinceMs)
+  if (crashes === 1) {
+    const hasTurnedUnhealthy = isUnhealthy(task.status) && phaseSinceMs(task) >= Math.max(sinceMs, graceUntilMs)
+    return hasTurnedUnhealthy ? task : runs.find((run) => changedAtMs(run) >= graceUntilMs)
+  }
+  const [last] = runs
+  const first = runs[crashes - 1]
+  if (last === undefined || first === undefined) return undefined
+  // A run that crashes right after the grace period has begun within it.
+  const isAfterGrace = changedAtMs(last) >= graceUntilMs + ATTEMPT_MS
+  const hasOwnDelay = task.spec?.restart?.delayNs !== undefined
+  const hasHadTime = hasOwnDelay || changedAtMs(last) - changedAtMs(first) >= (crashes - 1) * ATTEMPT_MS
+  return isAfterGrace && hasHadTime ? last : undefined
+}
+
+const phaseSinceMs = (task: Task): number => task.status?.process?.sinceMs ?? changedAtMs(task)
+
+/** Returns the newest task of a slot if it has waited too long for a node, for its port or for its health. */
 function findStuckTask(
   { view, nowMs, awakeSinceMs }: ObservationContext,
   [task]: readonly Task[],
@@ -198,8 +222,13 @@ function findStuckTask(
 ): Task | undefined {
   const cause = findTaskCause(task?.status)
   if (task === undefined || cause === undefined || !shouldRun(task)) return undefined
-  // The node itself ends these waits.
-  if (cause.code === 'node-fault' || cause.code === 'not-healthy-yet') return undefined
+  if (cause.code === 'not-healthy-yet' || cause.code === 'check-failing') {
+    const failingMs = nowMs - Math.max(sinceMs, awakeSinceMs, phaseSinceMs(task))
+    // A job only has to complete.
+    return task.jobIteration === undefined && failingMs > chooseHealthDeadlineMs(task) ? task : undefined
+  }
+  // The node itself ends this wait.
+  if (cause.code === 'node-fault') return undefined
   const waitedMs = nowMs - Math.max(sinceMs, awakeSinceMs, changedAtMs(task))
   if (stateOf(task) === TaskState.STARTING) return waitedMs > CLOSED_PORT_LIMIT_MS ? task : undefined
   if (!isUnplaced(task) || waitedMs <= UNPLACED_LIMIT_MS) return undefined
@@ -227,7 +256,7 @@ export function blameTask(service: Service, task: Task): ReleaseCause {
   const found = findTaskError(task.status)
   if (found === undefined) return { code: isJob ? 'job-interrupted' : 'task-interrupted', ...facts }
   const error = { ...found, error: shorten(found.error, MAX_ERROR_LENGTH) }
-  if (state !== TaskState.FAILED) return { code: 'cannot-start', ...facts, task: error }
+  if (state !== TaskState.FAILED && !isUnhealthy(task.status)) return { code: 'cannot-start', ...facts, task: error }
   return { code: isJob ? 'job-failed' : 'task-failed', ...facts, task: error }
 }
 

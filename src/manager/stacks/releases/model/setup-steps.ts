@@ -1,7 +1,6 @@
 /** Finds out whether a service of a release is a setup service. See docs/design/releases.md#setup-services. */
 import type { Release, ReleaseService, ReleaseStep, Service } from '../../../../../proto/gen/objects.ts'
-import { COMPOSE_STARTS_LEVEL } from '../../../../shared/base/feature-level.ts'
-import { mayBeSetup } from '../../../task-rules/setup.ts'
+import { mayBeSetup, findChosenCondition } from '../../../task-rules/setup.ts'
 import type { TaskCensus } from './observe.ts'
 import type { Run } from '../run.ts'
 import { amend } from './writes.ts'
@@ -9,13 +8,11 @@ import { amend } from './writes.ts'
 /** Lets the new tasks of a service finish, unless it has been a server and its file does not say otherwise. */
 export function allowFinish(run: Run, { name }: ReleaseStep, service: Service): void {
   const { view, release } = run
-  const isSupported = (view.cluster()?.featureLevel ?? 0) >= COMPOSE_STARTS_LEVEL
-  const { wasSetup, mayExit } = run.entryOf(name)
-  const isCandidate = run.creates(name) || wasSetup === true || mayExit === true
-  const setup = { releaseId: release.id, isDone: false, isDeclared: mayExit }
-  amend(view, service.id, () => ({
-    setup: isSupported && isCandidate && mayBeSetup(view, service) ? setup : undefined,
-  }))
+  const hasPolicy = findChosenCondition(service.spec) !== undefined
+  const wasNoServer = run.entryOf(name).wasSetup === true || service.setup?.mayFinish === true
+  const isCandidate = run.creates(name) || wasNoServer || hasPolicy
+  const setup = { releaseId: release.id, isDone: false, mayFinish: true }
+  amend(view, service.id, () => ({ setup: isCandidate && mayBeSetup(view, service) ? setup : undefined }))
 }
 
 /** Marks the service as done if all of its tasks have finished. Returns false if there is nothing to do. */

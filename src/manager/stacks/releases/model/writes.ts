@@ -11,14 +11,15 @@ import { refusal, withConstraintOf } from '../../../../shared/access/index.ts'
 import { notImplemented } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import type { Random } from '../../../../shared/base/random.ts'
+import { REPLICAS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { actAs, type Actor } from '../../../control/as-user.ts'
 import { find } from '../../../control/references.ts'
 import { addService, changeService } from '../../../control/services.ts'
 import { validateServiceSpec } from '../../../control/validate/service.ts'
-import { containerOf } from '../../../service-state.ts'
+import { containerOf, withComposeKeys } from '../../../service-state.ts'
 import { removeService, type SpecChange } from '../../../service-versions.ts'
 import type { WriteView } from '../../../store/index.ts'
-import { isSetup } from '../../../task-rules/setup.ts'
+import { isSetup, findChosenCondition } from '../../../task-rules/setup.ts'
 import { mayStartFirst } from '../../../task-rules/start-first.ts'
 import { withPermissionToLeave } from '../../../volumes/index.ts'
 import { listServices } from '../../../stack-index.ts'
@@ -70,7 +71,8 @@ export function deployService(
   const { view, stack } = writer
   const actor = actorOf(writer, images)
   const found = findService(view, stack, entry.name)
-  const spec = actor.claimService(entry.spec, found?.id)
+  const storesKeys = (view.cluster()?.featureLevel ?? 0) >= REPLICAS_LEVEL
+  const spec = actor.claimService(storesKeys ? entry.spec : withComposeKeys(entry.spec, undefined), found?.id)
   validateServiceSpec(spec)
   if (found && becomesJob(found.spec, spec)) removeService(actor.view, found.id)
   const current = found && view.get('service', found.id)
@@ -159,7 +161,7 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
     // As after an automatic rollback, `service rollback` must not bring the failed version back.
     previousSpec: undefined,
     previousSpecVersion: 0,
-    ...toEarlierTraits(entry),
+    ...toEarlierTraits(entry, current),
     startFirstVersion: startsFirst ? specVersion : undefined,
     jobStatus: stopped(spec, runsOnce(spec) ? current.jobStatus : jobStatus),
     updateStatus: jobStatus
@@ -174,10 +176,12 @@ export const readTraits = (service: Service | undefined): Pick<ReleaseService, '
   wasSetup: isSetup(service) || undefined,
 })
 
-const toEarlierTraits = ({ behavedAsInCompose, wasSetup }: ReleaseService): Partial<Service> => ({
-  behavesAsInCompose: behavedAsInCompose || undefined,
-  setup: wasSetup === true ? { isDone: true } : undefined,
-})
+function toEarlierTraits({ behavedAsInCompose, wasSetup }: ReleaseService, current?: Service): Partial<Service> {
+  // A service that has not finished yet, such as a long import, does not become a server by a rollback.
+  const isUnfinished = current?.setup?.mayFinish === true && findChosenCondition(current.spec) === undefined
+  const unfinished = isUnfinished ? current.setup : undefined
+  return { behavesAsInCompose: behavedAsInCompose || undefined, setup: wasSetup === true ? { isDone: true } : unfinished }
+}
 
 /** Stops the tasks of a job. Returns false if there is nothing to do. */
 export function stopJob(view: WriteView, service: Service | undefined): boolean {

@@ -1,18 +1,13 @@
 /** Chooses the node of each service with host directories. See docs/design/data-guards.md#host-directories. */
-import {
-  MountType,
-  TaskState,
-  type Node,
-  type ReleaseService,
-  type ServiceSpec,
-} from '../../../../../proto/gen/objects.ts'
+import { MountType, type Node, type ReleaseService, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack, HostPath } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { HOST_DIRECTORIES_LABEL } from '../../../../shared/volumes/host-directories.ts'
+import { hasProcess } from '../../../../shared/service-spec/process.ts'
 import { belongsOn, takesTasks } from '../../../placement/index.ts'
 import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
-import { mayRun, stateOf } from '../../../task-rules/task-life.ts'
+import { mayRun } from '../../../task-rules/task-life.ts'
 import { cleanSource, hostnameOf, isSpread, listPlaces, listStackVolumes, MOVE_LABEL } from '../../../volumes/index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from './draft.ts'
@@ -177,7 +172,7 @@ class HomePlanner {
       )
     if (tied.length > 0) return tied.filter((node) => takesTasks(node) || !hasLostAll(node))
     const tasks = [...view.tasks({ serviceId: service.id })]
-    const running = tasks.filter((task) => mayRun(task) && stateOf(task) === TaskState.RUNNING)
+    const running = tasks.filter((task) => hasProcess(task.status))
     const users = running.length > 0 ? running : listPlaces(view, service)
     return subject.nodes.filter(({ id }) => users.some(({ nodeId }) => nodeId === id))
   }

@@ -7,7 +7,6 @@ import { findAdminsAccess, imagesIn, keepAdminSettings, nameOf } from '../../../
 import type { ReleaseChange } from '../../../../shared/api-types/releases.ts'
 import { isPlaceholder } from '../../../../shared/releases/built-images.ts'
 import { naming } from '../../../../shared/base/errors.ts'
-import { COMPOSE_STARTS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { planBuilds, provenImages, withImages } from '../../images/index.ts'
 import { hasRoutes } from '../../../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../../../task-rules/same-spec.ts'
@@ -204,7 +203,6 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
     ...sent,
     spec: service.spec ?? sent.spec,
     ...readTraits(current),
-    mayExit: (view.cluster()?.featureLevel ?? 0) >= COMPOSE_STARTS_LEVEL ? sent.mayExit : undefined,
     wasDatabase: current !== undefined && runsDatabase(view, current),
   }
   for (const text of warnings) draft.report({ kind: 'service-warning', text })

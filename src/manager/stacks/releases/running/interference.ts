@@ -3,8 +3,9 @@ import { StepState, UpdateState } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep, Service, ServiceSpec, Task } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseCause } from '../../../../shared/causes/releases.ts'
 import { findFailedTaskId } from '../../../../shared/causes/tasks.ts'
+import { listRuns } from '../../../../shared/service-spec/process.ts'
 import { countRestores } from '../../../backup/state/index.ts'
-import { createdAtMs, hasCrashed } from '../../../task-rules/task-life.ts'
+import { createdAtMs, hasCrashed, findFailedRun } from '../../../task-rules/task-life.ts'
 import { blameTask } from '../model/observe.ts'
 import { isSameVersion } from '../model/records.ts'
 import type { Run } from '../run.ts'
@@ -69,9 +70,9 @@ export function findRollbackCause(run: Run, step: ReleaseStep, service: Service)
   const isRolledBack = updateStatus !== undefined && updateStatus.state >= UpdateState.ROLLBACK_STARTED
   if (step.startedAtMs === 0 || !isRolledBack) return undefined
   const task = run.view.get('task', findFailedTaskId(updateStatus) ?? '') ?? findCrashSince(run, service, step)
-  return task && blameTask(service, task)
+  return task && blameTask(service, findFailedRun(task) ?? task)
 }
 
 function findCrashSince(run: Run, { id }: Service, { startedAtMs }: ReleaseStep): Task | undefined {
-  return [...run.view.tasks({ serviceId: id })].find((task) => hasCrashed(task) && createdAtMs(task) >= startedAtMs)
+  return listRuns(run.view.tasks({ serviceId: id })).find((task) => hasCrashed(task) && createdAtMs(task) >= startedAtMs)
 }

@@ -44,7 +44,7 @@ export function describeProgress(view: ReadView, release: Release, step: Release
 }
 
 function adviseOnSlowStart(view: ReadView, release: Release, { kind, name, serviceId }: ReleaseStep): string {
-  const limit = 'it gets five minutes'
+  const limit = 'it gets five minutes, unless its start_period is longer'
   const hadService = contentOf(view, release).services.some((entry) => entry.name === name && entry.before)
   const isDown = ![...view.tasks({ serviceId })].some((task) => stateOf(task) === TaskState.RUNNING)
   if (kind !== StepKind.UPDATE || !hadService || !isDown || !isDrivenByLeader(release)) return limit

@@ -3,6 +3,7 @@
  * files are compared with the restore point taken between the old and the new server.
  */
 import { PointGoal, type ReleasePoint } from '../../../../../proto/gen/objects.ts'
+import { listRuns } from '../../../../shared/service-spec/process.ts'
 import { createdAtMs, hasCrashed } from '../../../task-rules/task-life.ts'
 import { listPlaces } from '../../../volumes/index.ts'
 import { isDatabasePlace } from '../../../volumes/places.ts'
@@ -18,7 +19,7 @@ export function listProofs(run: Run, name: string): readonly ReleasePoint[] {
   const step = run.changeOf(name)
   if (step === undefined || run.creates(name)) return []
   const tasks = [...run.view.tasks({ serviceId: step.serviceId })]
-  if (!tasks.some((task) => createdAtMs(task) >= step.startedAtMs && hasCrashed(task))) return []
+  if (!listRuns(tasks).some((task) => createdAtMs(task) >= step.startedAtMs && hasCrashed(task))) return []
   const points = run.release.points.filter(({ database }) => database === name)
   const places = listPlaces(run.view, run.serviceOf(name)).filter(isDatabasePlace)
   const isCovered =

@@ -3,7 +3,8 @@ import { FailureAction, NodeState, ReleaseOrigin, StepKind, TaskState } from '..
 import type { ReleaseStep, Service } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseCause } from '../../../../shared/causes/releases.ts'
 import { findServiceDatabase } from '../../../../shared/service-spec/databases.ts'
-import { hasCrashed, nsToMs, stateOf } from '../../../task-rules/task-life.ts'
+import { listRuns } from '../../../../shared/service-spec/process.ts'
+import { hasCrashed, nsToMs, stateOf, findFailedRun } from '../../../task-rules/task-life.ts'
 import { isPaused, DEFAULT_MONITOR_MS } from '../../../task-rules/update-status.ts'
 import { changedAtMs, findFailure, isSettled, blameTask } from '../model/observe.ts'
 import type { TaskCensus } from '../model/observe.ts'
@@ -64,13 +65,13 @@ function mayChangeSeveralServices({ release }: Run): boolean {
 }
 
 function noteExcusedCrashes(run: Run, step: ReleaseStep, { slots }: TaskCensus): void {
-  if (slots.flat().some((task) => hasCrashed(task) && changedAtMs(task) >= step.startedAtMs))
+  if (listRuns(slots.flat()).some((task) => hasCrashed(task) && changedAtMs(task) >= step.startedAtMs))
     run.note(`the crashes of ${step.name} were not counted while a service that it needs had lost its node`)
 }
 
 function explainPause(step: ReleaseStep, { service, slots }: TaskCensus): ReleaseCause {
-  const task = slots.flat().find(({ status }) => status?.error)
-  return task ? blameTask(service, task) : { code: 'update-paused', service: step.name, taskId: '' }
+  const task = listRuns(slots.flat()).find(({ status }) => status?.error)
+  return task ? blameTask(service, findFailedRun(task) ?? task) : { code: 'update-paused', service: step.name, taskId: '' }
 }
 
 /**

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeAvailability } from '../../../../../proto/gen/objects.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
-import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
+import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch, type TaskStart } from '../../../../sim/release-scene.ts'
 
 const SETUP: ServiceSketch = { lacksPolicy: true, exits: 0 }
 
@@ -111,6 +111,7 @@ test('a manual change runs a setup service once more', async () => {
 
 for (const [what, fields] of [
   ['a restart policy', { lacksPolicy: false }],
+  ['deploy.replicas', { keys: { hasReplicas: true } }],
   ['a published port', { port: 80 }],
   ['a route', { host: 'shop.example.org' }],
   ['a database', { image: 'postgres:16' }],
@@ -121,12 +122,11 @@ for (const [what, fields] of [
     assert.equal((await scene.deploy({ services: { setup: { ...SETUP, ...fields } } })).Cause?.Code, 'task-ended')
   })
 
-/** Longer than the time in which a service without a restart policy may finish. */
 const LATE_MS = 330_000
 
 for (const [what, fields] of [
   ['soon after its release', { runsMs: 20_000 }],
-  ['at any time with restart: "no"', { runsMs: LATE_MS, mayExit: true }],
+  ['long after its release', { runsMs: LATE_MS }],
 ] as const)
   test(`a service that exits ${what} is done, and remains a setup service`, async () => {
     const scene = await ReleaseScene.start()
@@ -138,20 +138,22 @@ for (const [what, fields] of [
     assert.deepEqual(await listRuns(scene), ['app:1', 'app:2'])
   })
 
-test('a service that exits long after its release is restarted, and is a server until its file says otherwise', async () => {
+test('a service that has listened on a port is restarted, and is a server until its file says otherwise', async () => {
   const scene = await ReleaseScene.start()
-  assert.deepEqual((await scene.deploy(stack('app:1', { runsMs: LATE_MS }))).Notes, [])
-  await scene.run(LATE_MS)
+  await scene.deploy(stack('app:1', { runsMs: 20_000 }))
+  const [{ worker, taskId }] = scene.running('shop_setup') as [TaskStart]
+  worker.containers.listening.add(taskId)
   assert.deepEqual(await listRuns(scene), ['app:1', 'app:1'])
   assert.equal((await scene.deploy(stack('app:2'))).Cause?.Code, 'task-ended')
-  assert.equal((await scene.deploy(stack('app:3', { mayExit: true }))).State, 'complete')
+  assert.equal((await scene.deploy(stack('app:3', { keys: { neverRestarts: true } }))).State, 'complete')
 })
 
-test('a setup service that a release has turned into a server is restarted', async () => {
-  const scene = await withSetup()
-  await scene.deploy(stack('app:2', { runsMs: LATE_MS }))
-  await scene.run(LATE_MS)
-  assert.deepEqual(await listRuns(scene), ['app:1', 'app:2', 'app:2'])
+test('a service that version 0.4.0 has always restarted remains a server', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(stack('app:1', { runsMs: 20_000 }))
+  const service = scene.service('shop_setup')!
+  await scene.write((view) => view.update('service', { ...service, setup: { ...service.setup!, mayFinish: undefined } }))
+  assert.deepEqual(await listRuns(scene), ['app:1', 'app:1'])
 })
 
 test('a setup service that only gets a restart policy runs as a server', async () => {
@@ -160,11 +162,3 @@ test('a setup service that only gets a restart policy runs as a server', async (
   assert.deepEqual(await listRuns(scene), ['app:1', 'app:1'])
 })
 
-test('no service is done before the upgrade from 0.3.0 is finished', async () => {
-  const scene = await ReleaseScene.start()
-  await scene.write((view) => view.update('cluster', { ...view.cluster()!, featureLevel: 9 }))
-  await scene.begin(stack('app:1'))
-  await scene.run(100)
-  assert.equal(scene.service('shop_setup')?.setup, undefined)
-  assert.notEqual(scene.service('shop_setup'), undefined)
-})

@@ -8,7 +8,7 @@ import { describeUnused, formatNames } from '../../../../../shared/api-types/sta
 import { conflict, failedPrecondition, invalidArgument } from '../../../../../shared/base/errors.ts'
 import { withAnonymousVolumes } from '../../../../../shared/service-spec/slot-volumes.ts'
 import { isPreview } from '../../../../previews.ts'
-import { containerOf } from '../../../../service-state.ts'
+import { containerOf, withComposeKeys } from '../../../../service-state.ts'
 import { listMissingRuns, listStackVolumes } from '../../../../volumes/index.ts'
 import { imageOf } from '../../model/databases.ts'
 import type { Draft } from '../draft.ts'
@@ -135,7 +135,7 @@ function listSubjects(
   return [...running].map(([name, current]) => {
     const known = content.services.find((each) => each.name === name) ?? ReleaseService.create({ hasOrder: true })
     const changed = sent.services.find((each) => each.name === name)
-    const spec = changed?.spec ? withKeptFiles(draft, sent, changed.spec) : current
+    const spec = changed?.spec ? withComposeKeys(withKeptFiles(draft, sent, changed.spec), current.composeKeys) : current
     // If the client copied a config from the running spec, it cannot tell which values the file set explicitly. The
     // stored entry has that information.
     const chooseEntry = (config: 'update' | 'rollback'): ReleaseService =>
@@ -143,7 +143,7 @@ function listSubjects(
     const { hasOrder, hasFailureAction } = chooseEntry('update')
     const { hasRollbackOrder } = chooseEntry('rollback')
     const dependsOn = (changed ?? known).dependsOn.filter(({ service }) => running.has(service))
-    const fields = { name, hasOrder, hasRollbackOrder, hasFailureAction, dependsOn, mayExit: known.mayExit }
+    const fields = { name, hasOrder, hasRollbackOrder, hasFailureAction, dependsOn }
     const entry = { ...ReleaseService.create(fields), spec }
     return { current, entry, hasNewSettings: changed !== undefined, isUndone: undone.has(name) }
   })

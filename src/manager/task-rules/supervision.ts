@@ -1,0 +1,60 @@
+/** Decides how the nodes restart the containers of a service. Pure. See docs/design/replicas.md. */
+import { ProcessPhase, TaskState, type Service, type Supervision, type Task, RestartCondition } from '../../../proto/gen/objects.ts'
+import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
+import { wantsRoutes } from '../../shared/http-routes/index.ts'
+import { isServer } from '../../shared/service-spec/process.ts'
+import type { ReadView } from '../store/index.ts'
+import { runsDatabase, writableMounts } from '../volumes/index.ts'
+import { findChosenCondition, hasServerTraits, mayFinish } from './setup.ts'
+import { stateOf } from './task-life.ts'
+
+/** How long an update waits for a task's first passed check, unless the check's own times are longer. */
+const HEALTH_DEADLINE_MS = 5 * 60_000
+
+/** One transaction creates up to 200 tasks of a service, and the search for a database reads all of its tasks. */
+const known = new WeakMap<Service, { readonly index: number; readonly supervision: Supervision }>()
+
+/** Returns the `Task.supervision` of the service's current tasks; undefined if they are replaced, as in Swarm. */
+export function findSupervision(view: ReadView, service: Service | undefined): Supervision | undefined {
+  if (service?.behavesAsInCompose !== true || service.jobStatus !== undefined) return undefined
+  if ((view.cluster()?.featureLevel ?? 0) < REPLICAS_LEVEL) return undefined
+  const cached = known.get(service)
+  if (cached?.index === view.index) return cached.supervision
+  const condition = findChosenCondition(service.spec)
+  const supervision = {
+    condition,
+    isServer: condition === undefined ? !mayFinish(view, service) : hasServerTraits(view, service),
+    restartsUnhealthy: hasRestartPolicy(service) || isStatelessRoute(view, service),
+  }
+  known.set(service, { index: view.index, supervision })
+  return supervision
+}
+
+/** A spec of 0.4.0 does not name its keys, but only `deploy.restart_policy` has a delay or a window. */
+function hasRestartPolicy({ spec }: Service): boolean {
+  const { delayNs, windowNs } = spec?.task?.restart ?? {}
+  return spec?.composeKeys?.hasRestartPolicy === true || delayNs !== undefined || windowNs !== undefined
+}
+
+/** The restart of such a service interrupts no work, because it gets no requests while it is unhealthy. */
+function isStatelessRoute(view: ReadView, service: Service): boolean {
+  const hasRoute = wantsRoutes(service.spec?.annotations?.labels ?? {})
+  return hasRoute && writableMounts(service.spec?.task).length === 0 && !runsDatabase(view, service)
+}
+
+/**
+ * Returns true if a server keeps failing in its container, and loses nothing in a new one. The cause may be a file
+ * that a crash has left behind, such as a pid file.
+ */
+export function needsFreshContainer(task: Task): boolean {
+  const { phase, hasKeptFiles } = task.status?.process ?? {}
+  if (stateOf(task) !== TaskState.STARTING || phase !== ProcessPhase.DOWN || hasKeptFiles !== false) return false
+  // A new task would begin a new count of attempts.
+  const hasLimit = (task.spec?.restart?.maxAttempts ?? 0) > 0
+  return !hasLimit && (isServer(task) || task.supervision?.condition === RestartCondition.ANY)
+}
+
+/** Returns for how long an update waits until the task passes its health check. */
+export function chooseHealthDeadlineMs({ status }: Task): number {
+  return Math.max(HEALTH_DEADLINE_MS, status?.process?.checkTimeMs ?? 0)
+}
