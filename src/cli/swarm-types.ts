@@ -1,6 +1,6 @@
 /** The fields of the Engine API's swarm objects that the client reads. An older engine may omit any of them. */
 import type { Node } from '../shared/api-types/cluster.ts'
-import type { ServiceAutomation } from '../shared/api-types/swarm.ts'
+import type { ServiceAutomation, TaskProcess } from '../shared/api-types/swarm.ts'
 import type { PortConfigObject } from '../shared/syntax/ports.ts'
 import type { Replies } from '../shared/api-types/calls.ts'
 
@@ -77,6 +77,7 @@ export interface TaskObject extends Versioned {
     readonly State: string
     readonly Message?: string
     readonly Err?: string
+    readonly Process?: TaskProcess
     readonly ContainerStatus?: { readonly ContainerID?: string; readonly PID?: number; readonly ExitCode?: number }
     readonly PortStatus?: { readonly Ports?: readonly PortConfigObject[] }
   }

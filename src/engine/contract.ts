@@ -203,6 +203,8 @@ export type BriefInspect = Pick<ContainerInspect, 'Id' | 'State' | 'Config'> & {
   /** The kind of database server that the last start has recognised. */
   readonly database?: string | undefined
   readonly memoryKill?: KillFacts | undefined
+  /** A corrupt layer of its image was removed, so it cannot start again. */
+  readonly hasLostLayers?: boolean | undefined
   /** A client has sent the last run its stop signal. */
   readonly wasStopped?: boolean | undefined
 }

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { crashContainer } from '../kit/crashes.ts'
 import { Shell } from '../kit/shell.ts'
 
 const IMAGE = 'life:1'
@@ -49,7 +50,7 @@ test('a slow first start outlives its checks, and the user sees why it waits', a
   const healthcheck = { test: 'echo no tables; busybox test -e /ready', interval: '200ms', retries: 1 }
   const slow = (script: string) => toDeploy('slow', { app: { ...QUICK, command: ['sh', '-c', script], healthcheck } })
   const output = await sh.run(slow('sleep 3; : >/ready; sleep 1000'))
-  assert.match(output, /health check has not passed yet: no tables; it gets five minutes$/m)
+  assert.match(output, /health check has not passed yet: no tables; it gets five minutes, unless/)
   assert.equal(await listStates('slow_app'), 'Running')
 
   await sh.run(`${slow('sleep 1000')} --detach`)
@@ -62,10 +63,8 @@ test('a slow first start outlives its checks, and the user sees why it waits', a
   assert.match(crashed.stderr, /has failed: .*exited with status 3/)
 })
 
-test("a start period, and Docker's client, keep Swarm's timing", async () => {
+test("Docker's client keeps Swarm's meaning of a health check", async () => {
   const healthcheck = { test: 'false', interval: '200ms', retries: 1 }
-  const timed = toDeploy('timed', { app: { ...QUICK, healthcheck: { ...healthcheck, start_period: '1s' } } })
-  assert.match((await sh.try(timed)).stderr, /its health check failed/)
   await sh.run(toDeploy('swarm', { app: { ...QUICK, healthcheck } }).replace('essaim', 'docker'))
   await eventually('a failed task', async () => (await listStates('swarm_app')).includes('Failed'))
   await sh.run('docker stack rm swarm')
@@ -87,7 +86,7 @@ test("a restart keeps the files outside volumes, unlike an update or a restart i
     for (const host of cluster.hosts) {
       const container = await host.docker('ps', '--quiet', '--filter', `name=${service}`)
       if (container === '') continue
-      await host.docker('kill', container)
+      await crashContainer(host, container)
       break
     }
     return await waitForStarts(service, 2)

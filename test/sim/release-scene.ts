@@ -1,7 +1,15 @@
 /** A simulated cluster to which stacks are deployed. A task does what its variables say: see `ServiceSketch`. */
 import assert from 'node:assert/strict'
 import { ControlService } from '../../proto/gen/control.ts'
-import { BuildSpec, ConfigSpec, DependencyCondition, MountType, NetworkSpec, NodeRole, type RestartPolicy } from '../../proto/gen/objects.ts'
+import {
+  BuildSpec,
+  ConfigSpec,
+  DependencyCondition,
+  MountType,
+  NetworkSpec,
+  NodeRole,
+  type RestartPolicy,
+} from '../../proto/gen/objects.ts'
 import {
   HttpSettings,
   ReleaseService,

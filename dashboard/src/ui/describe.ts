@@ -27,6 +27,7 @@ export const hasEnded = (task: Task): boolean => ENDED.has(task.Status.State)
 
 const SERVICE_PROBLEMS: Partial<Record<Problem['Kind'], string>> = {
   'crash-loop': 'Keeps crashing',
+  unhealthy: 'Unhealthy',
   'update-paused': 'Update paused',
   'job-failed': 'Failed',
   'release-failed': 'Release failed',

@@ -17,7 +17,8 @@ function findHelp(
 ): readonly [string, string] | undefined {
   if (Type === 'service' && mayDeploy && CauseCode === 'out-of-memory')
     return ['Raise the limit', href('services', Name, { action: 'resources' })]
-  if (Kind === 'crash-loop' || Kind === 'job-failed') return ['Read the logs', href('services', Name, { tab: 'logs' })]
+  if (Kind === 'crash-loop' || Kind === 'unhealthy' || Kind === 'job-failed')
+    return ['Read the logs', href('services', Name, { tab: 'logs' })]
   if (Type === 'service') return ['Open the service', href('services', Name)]
   if (Type === 'stack') return ['Open the stack', href('stacks', Name)]
   if (Type === 'node') return ['Open the node', href('nodes', ID)]

@@ -77,7 +77,14 @@ function requireFewServices(services: readonly Json.ReleaseService[]): void {
 
 /** Returns the service, followed by the jobs of its `pre_start`. */
 function toServices(
-  { Spec, PreStart = [], DependsOn = [], MayExit = false, HasRestartPolicy = false, HasReplicas = false }: Json.ReleaseService,
+  {
+    Spec,
+    PreStart = [],
+    DependsOn = [],
+    MayExit = false,
+    HasRestartPolicy = false,
+    HasReplicas = false,
+  }: Json.ReleaseService,
   logins: Readonly<Record<string, string>>,
   version: number,
 ): readonly ReleaseService[] {

@@ -1,10 +1,11 @@
 /** Converts tasks from the cluster's objects to the Engine API's JSON. */
-import { TaskState, type Network, type Task } from '../../../proto/gen/objects.ts'
+import { TaskState, type Network, type Task, ProcessPhase, type ProcessStatus } from '../../../proto/gen/objects.ts'
 import type {
   AttachedNetwork,
   Task as TaskJson,
   TaskSpec as TaskSpecJson,
   TaskStatus as StatusJson,
+  TaskProcess,
 } from '../../shared/api-types/swarm.ts'
 import { toDate } from '../../shared/base/dates.ts'
 import { toCauseJson } from '../../shared/causes/json.ts'
@@ -70,7 +71,24 @@ function statusToJson({ status, meta }: Task): StatusJson {
       ContainerStatus: { ContainerID: container.containerId, PID: container.pid, ExitCode: container.exitCode },
     }),
     PortStatus: omitEmpty({ Ports: status.ports.map(portToJson) }),
+    ...(status.process && { Process: processToJson(status.process, meta) }),
   }
+}
+
+const PHASE_NAMES: ReadonlyMap<ProcessPhase, TaskProcess['Phase']> = new Map([
+  [ProcessPhase.STARTING, 'starting'],
+  [ProcessPhase.READY, 'ready'],
+  [ProcessPhase.UNHEALTHY, 'unhealthy'],
+  [ProcessPhase.FINAL, 'final'],
+])
+
+function processToJson({ phase, restarts, exits: [exit] }: ProcessStatus, meta: Task['meta']): TaskProcess {
+  const cause = findTaskCause(exit)
+  const LastExit = exit && {
+    Timestamp: timeToJson(toDate(exit.atMs, meta)),
+    ...(cause && { Err: exit.error, Cause: toCauseJson(cause) }),
+  }
+  return { Phase: PHASE_NAMES.get(phase) ?? 'down', Restarts: restarts, ...(LastExit && { LastExit }) }
 }
 
 function attachedNetwork(id: string, network: Network | undefined): Partial<AttachedNetwork> {

@@ -1,5 +1,6 @@
 /** Formats tasks for `service ps`, `node ps` and `stack ps`. Follows docker/cli, cli/command/task. */
 import { humanDuration } from '../../shared/base/units.ts'
+import { formatRestarts, toDetailedState } from '../../shared/api-types/task-process.ts'
 import type { NodeObject, TaskObject } from '../swarm-types.ts'
 import { renderListing, type Fields } from './listing.ts'
 
@@ -31,11 +32,7 @@ export function renderTasks(tasks: readonly TaskObject[], options: TaskListOptio
     Image: ['IMAGE', ({ task }) => formatImage(task, options.noTrunc)],
     Node: ['NODE', ({ task }) => (options.noResolve ? (task.NodeID ?? '') : nodeName(task, options.nodes))],
     DesiredState: ['DESIRED STATE', ({ task }) => capitalised(task.DesiredState)],
-    CurrentState: [
-      'CURRENT STATE',
-      ({ task }) =>
-        `${capitalised(task.Status.State)} ${humanDuration((options.nowMs - Date.parse(task.Status.Timestamp)) / 1000).toLowerCase()} ago`,
-    ],
+    CurrentState: ['CURRENT STATE', ({ task }) => formatState(task, options.nowMs)],
     Error: ['ERROR', ({ task }) => formatError(task, options.noTrunc)],
     Ports: ['PORTS', ({ task }) => formatPorts(task)],
   }
@@ -95,8 +92,13 @@ export function capitalised(state: string): string {
   return state.charAt(0).toUpperCase() + state.slice(1)
 }
 
+function formatState({ Status }: TaskObject, nowMs: number): string {
+  const age = humanDuration((nowMs - Date.parse(Status.Timestamp)) / 1000).toLowerCase()
+  return `${capitalised(toDetailedState(Status))} ${age} ago${formatRestarts(Status)}`
+}
+
 function formatError(task: TaskObject, noTrunc: boolean): string {
-  const text = task.Status.Err ?? ''
+  const text = task.Status.Err ?? task.Status.Process?.LastExit?.Err ?? ''
   if (text === '') return ''
   const shown =
     !noTrunc && [...text].length > MAX_ERROR_LENGTH ? `${[...text].slice(0, MAX_ERROR_LENGTH - 1).join('')}…` : text

@@ -1,4 +1,5 @@
 /** Tells from a service's tasks which of its slots have ended permanently. */
+import type { TaskStatus } from '../../shared/api-types/swarm.ts'
 import type { ServiceObject, TaskObject } from '../swarm-types.ts'
 
 const slotKey = (task: TaskObject): string => ((task.Slot ?? 0) > 0 ? String(task.Slot) : (task.NodeID ?? ''))
@@ -25,3 +26,10 @@ export function finalTasks(tasks: readonly TaskObject[], keyOf: (task: TaskObjec
 export function slotKeyOf({ Spec }: ServiceObject): (task: TaskObject) => string {
   return Spec.Mode?.ReplicatedJob === undefined ? slotKey : (task) => String(task.Slot ?? 0)
 }
+
+/** With Docker's backoff, so many restarts take half a minute. Many programs exit until their database is ready. */
+const MAX_RESTARTS = 9
+
+/** Returns true if the node of a new task has restarted its container so often that waiting makes no sense. */
+export const keepsRestarting = ({ Status }: { readonly Status: Pick<TaskStatus, 'Process'> }): boolean =>
+  (Status.Process?.Restarts ?? 0) >= MAX_RESTARTS

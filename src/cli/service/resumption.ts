@@ -10,7 +10,7 @@ import { parseTaskError } from '../../shared/causes/json.ts'
 import type { Cli } from '../command.ts'
 import type { ServiceObject, TaskObject } from '../swarm-types.ts'
 import { announceWait } from '../waiting.ts'
-import { createdAtMs, hasFailed } from './outcome.ts'
+import { createdAtMs, hasFailed, keepsRestarting } from './outcome.ts'
 
 /** A service that lacks tasks which it had before the operation. */
 export interface Shortfall {
@@ -107,13 +107,14 @@ export class ResumptionWatch {
     if (first === undefined) return { name, kind: 'failing', reason: error ?? 'nothing replaces its task' }
     const isStuck = (task: TaskObject): boolean =>
       task.Status.State === 'pending' && this.#measureStateMs(task, nowMs) > MAX_PENDING_MS
-    const isFailing = crashes.length >= MAX_CRASHES * (needed - serving.length) || coming.every(isStuck)
+    const isHopeless = (task: TaskObject): boolean => isStuck(task) || (!old.has(task.ID) && keepsRestarting(task))
+    const isFailing = crashes.length >= MAX_CRASHES * (needed - serving.length) || coming.every(isHopeless)
     const reason = error ?? first.Status.Err ?? `its task is ${first.Status.State}`
     return { name, kind: isFailing ? 'failing' : 'starting', reason }
   }
 
   #measureStateMs({ ID, Status }: TaskObject, nowMs: number): number {
-    const key = `${ID} ${Status.State}`
+    const key = `${ID} ${Status.State} ${Status.Process?.Restarts ?? 0}`
     const sinceMs = this.#seenAtMs.get(key) ?? nowMs
     this.#seenAtMs.set(key, sinceMs)
     return nowMs - sinceMs

@@ -8,6 +8,7 @@ import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
+import { listRuns } from '../../shared/service-spec/process.ts'
 
 type Attributes = Readonly<Record<string, string>>
 
@@ -42,8 +43,12 @@ export function toClusterEvent({ action, previous }: WatchEvent): ClusterEvent |
     return previous?.target?.$case === 'volume'
       ? toFailoverEvent(previous.target.value, action.target.value)
       : undefined
-  // The watch sends a task only when it ends by itself.
-  if (action?.target?.$case === 'task') return toTaskEvent(action.target.value, findTaskEnd(action.target.value))
+  // The watch sends a task only when it, or one run of its container, ends by itself.
+  if (action?.target?.$case === 'task') {
+    const task = action.target.value
+    const ended = listRuns([task]).find((run) => findTaskEnd(run) !== undefined) ?? task
+    return toTaskEvent(ended, findTaskEnd(ended))
+  }
   const now = targetOf(action)
   const before = targetOf(previous)
   const verb = ACTIONS[action?.kind ?? StoreActionKind.UNKNOWN]

@@ -129,5 +129,6 @@ function readTask({ task, status }: TaskRunner, startedMs: number): TaskReading 
       limit: toResources(spec?.resources?.limits),
     },
     hasCrashed: serviceId !== '' && (hasFailed || hasQuit) && status.timestampMs >= startedMs,
+    restarts: status.process?.restarts,
   }
 }

@@ -15,7 +15,7 @@ export function createContainerQueries({ context, execs, health, memory, get }: 
   const listing = new Listing(context)
   return {
     list: async (options) => listing.list(options),
-    inspectBriefly: (reference) => Promise.resolve().then(() => briefInspect(get(reference))),
+    inspectBriefly: (reference) => Promise.resolve().then(() => briefInspect(context, get(reference))),
     findRestriction: async (reference) => findRestriction(context, get(reference)),
     blockedTasks: () => listBlockedTasks(context),
     stats: async (reference) => readStats(context, get(reference)),

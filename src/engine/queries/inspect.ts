@@ -70,7 +70,7 @@ function mountPoints(container: Container): readonly MountPoint[] {
 }
 
 /** Returns the part of `inspectContainer` that needs no lookups. */
-export function briefInspect(container: Container): BriefInspect {
+export function briefInspect({ options }: EngineContext, container: Container): BriefInspect {
   const { id, facts, progress } = container
   const database = progress.database ? findKeptDatabase(progress.database) : undefined
   const { eviction: memoryKill, stoppedByUser: wasStopped } = progress
@@ -80,6 +80,7 @@ export function briefInspect(container: Container): BriefInspect {
     Config: facts.config,
     addresses: facts.task?.addresses,
     database,
+    hasLostLayers: options.snapshots.hasLostLayers(id),
     memoryKill,
     wasStopped,
   }

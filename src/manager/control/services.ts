@@ -275,7 +275,10 @@ const CREATE_AGAIN = 'remove the service and create it again; its volumes stay'
 
 function withNewSpec(view: ReadView, service: Service, request: ServiceUpdate, nowMs: number): Service {
   const sent = request.toVersion === undefined ? request.spec : restoreVersion(view, service, request.toVersion)
-  const requested = sent && request.isPlanned !== true ? withComposeKeys(keepSlotVolumes(service.spec, sent), service.spec?.composeKeys) : sent
+  const requested =
+    sent && request.isPlanned !== true
+      ? withComposeKeys(keepSlotVolumes(service.spec, sent), service.spec?.composeKeys)
+      : sent
   validateServiceSpec(requested)
   const spec = withRegistryAuth(
     withOwnReplicas(acceptSpec(view, requested, service.id), service),

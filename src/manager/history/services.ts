@@ -80,7 +80,9 @@ function describeUpdate(before: Service, after: Service, view: ReadView): Histor
 function hasFailingTasks(view: ReadView, { id, specVersion }: Service): boolean {
   const tasks = [...view.tasks({ serviceId: id })].filter(({ desiredState }) => desiredState !== TaskState.REMOVE)
   return [...Map.groupBy(tasks, ({ slot, nodeId }) => slot || nodeId).values()].some((slot) => {
-    const states = listRuns(slot).filter((task) => task.specVersion === specVersion).map(({ status }) => status?.state)
+    const states = listRuns(slot)
+      .filter((task) => task.specVersion === specVersion)
+      .map(({ status }) => status?.state)
     const hasFailed = states.includes(TaskState.FAILED) || states.includes(TaskState.REJECTED)
     return hasFailed && !states.includes(TaskState.RUNNING) && !states.includes(TaskState.COMPLETE)
   })

@@ -1,5 +1,5 @@
 /** Describes why a task has ended, waits or has moved. Pure. */
-import { NodeAvailability, NodeState, TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { NodeAvailability, NodeState, TaskState, type Task, ProcessPhase } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
@@ -10,16 +10,20 @@ import {
   toPublicError,
   isQuoting,
 } from '../../shared/causes/task-sentences.ts'
+import { findNewExit, isUnhealthy } from '../../shared/service-spec/process.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import { shorten } from './changes.ts'
 
 const MAX_QUOTE_LENGTH = 400
 const ENDS: readonly (TaskState | undefined)[] = [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED]
 
-/** Returns true if the task of a service has ended by itself in this change. */
-export function hasJustEnded({ type, object: task, previous }: Change<'task'>): boolean {
+/** Returns true if the task of a service, or one run of its container, has ended by itself in this change. */
+export const hasJustEnded = (change: Change<'task'>): boolean => findEndedRun(change) !== undefined
+
+function findEndedRun({ type, object: task, previous }: Change<'task'>): Task | undefined {
+  if (type !== 'update' || task.serviceId === '') return undefined
   const state = task.status?.state
-  return type === 'update' && task.serviceId !== '' && state !== previous?.status?.state && ENDS.includes(state)
+  return state !== previous?.status?.state && ENDS.includes(state) ? task : findNewExit(task, previous)
 }
 
 /** The sentences name neither the task nor its node, so that repetitions are equal. */
@@ -29,10 +33,15 @@ export function describeTask(change: Change<'task'>, view: ReadView): readonly H
   if (type !== 'update' || task.status === undefined || view.get('service', task.serviceId) === undefined) return []
   const { state, error } = task.status
   let event: HistoryEvent | undefined
-  if (hasJustEnded(change)) event = { ...describeEnd(task), Node: findHostname(view, task.nodeId) }
+  const ended = findEndedRun(change)
+  const isFirstRun = (task.status.process?.exits.length ?? 0) === 0 && !isUnhealthy(previous?.status)
+  if (ended) event = { ...withFinality(describeEnd(ended), ended), Node: findHostname(view, task.nodeId) }
+  else if (isUnhealthy(task.status) && !isUnhealthy(previous?.status) && task.supervision?.restartsUnhealthy !== true)
+    event = { Kind: 'failure', Level: 'warning', Text: `A task of ${serviceName(task)} became unhealthy` }
   else if (state === TaskState.PENDING && error !== '' && error !== previous?.status?.error)
     event = { Kind: 'wait', Level: 'warning', Text: `A task of ${serviceName(task)} had to wait: ${error}` }
-  else if (state === TaskState.RUNNING && state !== previous?.status?.state) event = describeMove(task, view)
+  else if (state === TaskState.RUNNING && state !== previous?.status?.state && isFirstRun)
+    event = describeMove(task, view)
   if (event === undefined) return []
   return [{ ...event, Service: serviceName(task), Stack: ownerOf(task.serviceAnnotations?.labels), Task: task.id }]
 }
@@ -53,6 +62,12 @@ const serviceName = (task: Task): string => task.serviceAnnotations?.name ?? ''
 
 export const findHostname = (view: ReadView, nodeId: string): string =>
   view.get('node', nodeId)?.description?.hostname ?? nodeId
+
+/** Says if the task stays down, and which key would change that. */
+function withFinality(event: HistoryEvent, { status }: Task): HistoryEvent {
+  if (status?.process?.phase !== ProcessPhase.FINAL) return event
+  return { ...event, Text: `${event.Text}; it is not restarted, unless its file says "restart: always"` }
+}
 
 function describeEnd(task: Task): HistoryEvent {
   const isJob = task.jobIteration !== undefined

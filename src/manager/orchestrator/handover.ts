@@ -42,7 +42,11 @@ export function planLeaving(view: ReadView, task: Task, to: TaskState): Handover
   const { routeServiceIds } = findDemand(view, service)
   if (routeServiceIds.length === 0) return undefined
   const stays = (other: Task): boolean =>
-    other.id !== task.id && stateOf(other) === TaskState.RUNNING && isServing(other) && shouldRun(other) && !isLost(view.get('node', other.nodeId))
+    other.id !== task.id &&
+    stateOf(other) === TaskState.RUNNING &&
+    isServing(other) &&
+    shouldRun(other) &&
+    !isLost(view.get('node', other.nodeId))
   const isLast = ![...view.tasks({ serviceId: task.serviceId })].some(stays)
   const isReplaced = to === TaskState.SHUTDOWN || service?.suspended === true
   return { phase: isLast && isReplaced ? HandoverPhase.PAUSING : HandoverPhase.LEAVING, routeServiceIds }

@@ -155,6 +155,8 @@ export function mayReturn(task: Task, { nodeOf, isDirty, standingOf }: SlotInput
 
 /** Returns true if the restart policy lets a new task follow this one, or does not apply to it. */
 function mayReplace(task: Task, { tasks, job, nodeOf, standingOf }: SlotInput): boolean {
+  const hasRun = task.status?.process !== undefined
+  if (hasRun && task.supervision?.condition === RestartCondition.NONE && !isServer(task)) return false
   const node = nodeOf(task)
   const followsData = !isDead(task) && ['moving', 'evicted'].includes(standingOf(task))
   const isDrainedServer = !isDead(task) && isDrained(node) && !isLost(node) && isServer(task)
@@ -235,7 +237,10 @@ function causeOfReplacement(
 /** Decides on a slot without a task that is meant to run. */
 function decideEmpty({ tasks, isDirty, job }: SlotInput, { held }: Classes, steps: readonly StoreStep[]): SlotDecision {
   if (held.length > 0) return { ...UNCHANGED, steps, outdated: held.every(isDirty) }
-  const last = tasks.filter((task) => task.desiredState < TaskState.REMOVE && !task.draining).sort(newestFirst)[0]
+  // A supervised task that a drain has stopped keeps its slot, because `restart: "no"` forbids a second run.
+  const keepsSlot = ({ draining, drainTo, supervision }: Task): boolean =>
+    !draining || (supervision !== undefined && drainTo === TaskState.SHUTDOWN)
+  const last = tasks.filter((task) => task.desiredState < TaskState.REMOVE && keepsSlot(task)).sort(newestFirst)[0]
   const ended = last !== undefined && !shouldRestart(last, tasks, job)
   return { ...UNCHANGED, steps, occupied: ended, outdated: ended && isDirty(last) }
 }
@@ -248,7 +253,7 @@ function decideUnrestarted(
   stops: readonly StoreStep[],
 ): SlotDecision {
   const departing = (fit.length > 0 ? [] : leaving)
-    .filter((task) => ['free', 'stranded'].includes(input.standingOf(task)))
+    .filter((task) => ['free', 'stranded', 'moving'].includes(input.standingOf(task)))
     .map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
   return { ...UNCHANGED, steps: [...stops, ...departing], outdated: input.isDirty(fit[0] ?? cause) }
 }

@@ -1,5 +1,12 @@
 /** The changes that the orchestrators decide on, and their execution in a store transaction. */
-import { StoredTaskCause, TaskState, type Handover, type Service, type Task, type Supervision } from '../../../proto/gen/objects.ts'
+import {
+  StoredTaskCause,
+  TaskState,
+  type Handover,
+  type Service,
+  type Task,
+  type Supervision,
+} from '../../../proto/gen/objects.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
 import type { WriteView } from '../store/index.ts'
 import { isServing } from '../task-rules/task-life.ts'

@@ -1,5 +1,13 @@
 /** Compares a task with the current spec of its service. */
-import { PublishMode, TaskState, type Node, type Service, type Task, type TaskSpec, RestartCondition } from '../../../proto/gen/objects.ts'
+import {
+  PublishMode,
+  TaskState,
+  type Node,
+  type Service,
+  type Task,
+  type TaskSpec,
+  RestartCondition,
+} from '../../../proto/gen/objects.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
 import { hasSharedLabel } from '../volumes/index.ts'
@@ -26,7 +34,8 @@ export function isTaskDirty(service: Service, task: Task, node: Node | undefined
 
 /** Returns true if `restart: "no"` has kept the task down, and the file no longer says so. */
 function staysDownByOldPolicy({ spec }: Service, task: Task): boolean {
-  const staysDown = isDead(task) && task.isFinishedSetup !== true && task.supervision?.condition === RestartCondition.NONE
+  const staysDown =
+    isDead(task) && task.isFinishedSetup !== true && task.supervision?.condition === RestartCondition.NONE
   return staysDown && findChosenCondition(spec) !== RestartCondition.NONE
 }
 

@@ -3,7 +3,16 @@
  * docs/design/releases.md#setup-services.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { ReleaseState, StepKind, StepState, type Release, type Service, RestartCondition, type ServiceSpec, type Task } from '../../../proto/gen/objects.ts'
+import {
+  ReleaseState,
+  StepKind,
+  StepState,
+  type Release,
+  type Service,
+  RestartCondition,
+  type ServiceSpec,
+  type Task,
+} from '../../../proto/gen/objects.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'

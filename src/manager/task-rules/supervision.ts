@@ -1,5 +1,12 @@
 /** Decides how the nodes restart the containers of a service. Pure. See docs/design/replicas.md. */
-import { ProcessPhase, TaskState, type Service, type Supervision, type Task, RestartCondition } from '../../../proto/gen/objects.ts'
+import {
+  ProcessPhase,
+  TaskState,
+  type Service,
+  type Supervision,
+  type Task,
+  RestartCondition,
+} from '../../../proto/gen/objects.ts'
 import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
 import { isServer } from '../../shared/service-spec/process.ts'

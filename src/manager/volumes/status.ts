@@ -1,5 +1,12 @@
 /** Describes to users the state of volumes, and the reasons why their tasks are waiting. Pure. */
-import { NodeState, OperationPhase, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import {
+  NodeState,
+  OperationPhase,
+  type Node,
+  type Service,
+  type Task,
+  type Volume,
+} from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { translateVolumeFailure } from '../../shared/causes/foreign-texts.ts'

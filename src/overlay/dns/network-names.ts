@@ -76,9 +76,12 @@ export class NetworkNames {
     const { services, endpoints, members } = this.sources
     const localTasks = new Set(members.map(({ sandbox }) => sandbox.taskId))
     const servicesById = new Map(services.map((service) => [service.serviceId, service]))
-    for (const { taskId, serviceId, serving, isRunning } of endpoints.filter((endpoint) => localTasks.has(endpoint.taskId))) {
+    for (const { taskId, serviceId, serving, isRunning } of endpoints.filter((endpoint) =>
+      localTasks.has(endpoint.taskId),
+    )) {
       const service = servicesById.get(serviceId)
-      if (service?.ownName === undefined || (service.ownName === 'until-serving' && serving && isRunning !== true)) continue
+      if (service?.ownName === undefined || (service.ownName === 'until-serving' && serving && isRunning !== true))
+        continue
       const names = [service.name, ...service.aliases].map((name) => name.toLowerCase())
       const seesPeers = service.mode === 'dnsrr' && service.ownName === 'until-serving'
       this.ownNames.set(taskId, {

@@ -1,5 +1,5 @@
 /** Filters objects and events for viewers and deployers. */
-import { ContainerSpec, TaskSpec } from '../../../proto/gen/objects.ts'
+import { ContainerSpec, TaskSpec, type TaskStatus } from '../../../proto/gen/objects.ts'
 import type {
   Annotations,
   Network,
@@ -13,6 +13,7 @@ import { EVENT_STACK, type EngineEvent } from '../api-types/events.ts'
 import { stackOfVariables } from '../api-types/git.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findTaskError, toPublicError } from '../causes/task-sentences.ts'
+import type { StatusWithError } from '../causes/tasks.ts'
 import { mayDeploy, maySee, mayUse, stackOwning, type Annotated } from './users.ts'
 
 /** Returns the object as the user may see it, or undefined if the user must not know of it. */
@@ -58,10 +59,18 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
     if (mayDeploy(user, ownerOf(task.serviceAnnotations?.labels)) && !isPrivate) return task
     const { spec, annotations, serviceAnnotations } = task
     const names = { annotations: bare(annotations), serviceAnnotations: bare(serviceAnnotations) }
-    const error = findTaskError(task.status)
-    const status = task.status && error ? { ...task.status, ...toPublicError(error) } : task.status
+    const status = task.status && toPublicStatus(task.status)
     return { ...task, ...names, status, spec: spec && bareTaskSpec(spec), logDriver: undefined }
   },
+}
+
+function toPublicStatus(status: TaskStatus): TaskStatus {
+  const withoutQuote = <T extends StatusWithError>(report: T): T => {
+    const error = findTaskError(report)
+    return error ? { ...report, ...toPublicError(error) } : report
+  }
+  const process = status.process && { ...status.process, exits: status.process.exits.map(withoutQuote) }
+  return { ...withoutQuote(status), ...(process && { process }) }
 }
 
 /** The labels that viewers may see. Other labels may contain password hashes, or commands with passwords. */

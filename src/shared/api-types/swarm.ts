@@ -284,6 +284,16 @@ export interface TaskStatus {
   readonly Cause?: Cause
   readonly ContainerStatus?: { readonly ContainerID: string; readonly PID: number; readonly ExitCode: number }
   readonly PortStatus: { readonly Ports?: readonly PortConfig[] }
+  /** Only in Essaim, for a task whose node restarts its container. Its `State` is `starting` whenever it is not ready. */
+  readonly Process?: TaskProcess
+}
+
+export interface TaskProcess {
+  /** With `final`, the restart policy allows no further run. */
+  readonly Phase: 'down' | 'starting' | 'ready' | 'unhealthy' | 'final'
+  readonly Restarts: number
+  /** The last exit that a restart has followed. It has no `Err` if the status was 0. */
+  readonly LastExit?: Pick<TaskStatus, 'Timestamp' | 'Err' | 'Cause'>
 }
 
 /** A network in a task's attachment. */

@@ -201,5 +201,7 @@ function formatOldShare({ oldCount, oldRequests, route }: TrafficCause): string 
 }
 
 function adviseOnDeadline({ cause }: TaskError): string {
-  return cause.code === 'not-healthy-yet' ? '; if it needs more time, healthcheck.start_period extends the deadline' : ''
+  return cause.code === 'not-healthy-yet'
+    ? '; if it needs more time, healthcheck.start_period extends the deadline'
+    : ''
 }

@@ -56,6 +56,7 @@ const ATTRIBUTION_WINDOW_MS = 30 * 60_000
 /** The problems that a new version can cause. */
 const ATTRIBUTABLE_KINDS: readonly string[] = [
   'crash-loop',
+  'unhealthy',
   'evicted',
   'out-of-memory',
   'replicas-missing',

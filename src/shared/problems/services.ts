@@ -1,10 +1,19 @@
 /** Finds the problem of a service. It has at most one, whose id stays the same when its kind changes. */
-import { NodeState, TaskState, UpdateState, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import {
+  NodeState,
+  TaskState,
+  UpdateState,
+  type Task,
+  type Volume,
+  ProcessPhase,
+  RestartCondition,
+} from '../../../proto/gen/objects.ts'
 import type { ProblemKind } from '../api-types/status.ts'
 import { findBlockingCondition } from '../causes/conditions.ts'
 import { findTaskError, formatLastingError, toPublicError, isQuoting } from '../causes/task-sentences.ts'
 import { findTaskCause, findFailedTaskId, lackedMemory } from '../causes/tasks.ts'
 import { isHeldBack } from '../service-spec/databases.ts'
+import { isServer, isUnhealthy, listRuns } from '../service-spec/process.ts'
 import { listConditionCauses } from './conditions.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
 import { createFinding, describeLimitChange, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
@@ -42,6 +51,15 @@ const hasCompleted = (task: Task): boolean => toState(task) === TaskState.COMPLE
 const shouldRun = (task: Task): boolean => task.desiredState <= TaskState.COMPLETE && toState(task) <= TaskState.RUNNING
 const isStuck = (task: Task): boolean => shouldRun(task) && toState(task) < TaskState.RUNNING && !!task.status?.error
 
+const isRestarting = ({ status }: Task): boolean =>
+  status?.process?.phase === ProcessPhase.DOWN && status.error === status.process.exits[0]?.error
+
+/** Returns true if the task has ended before its work was done, and `restart: "no"` keeps it down. */
+function staysDown(task: Task): boolean {
+  const hasFinished = hasCompleted(task) && (task.isFinishedSetup === true || !isServer(task))
+  return task.supervision?.condition === RestartCondition.NONE && !shouldRun(task) && !hasFinished
+}
+
 /** Returns true if a condition of the task's node would explain its state. A crash may be older than the condition. */
 const isVictim = (task: Task): boolean =>
   toState(task) < TaskState.RUNNING || findTaskCause(task.status)?.code === 'node-fault'
@@ -49,7 +67,10 @@ const isVictim = (task: Task): boolean =>
 export function findServiceProblem(facts: StatusFacts, subject: CheckedService): ProblemFinding | undefined {
   const diagnosis = subject.isJob
     ? findFailedJob(facts, subject)
-    : (findPausedUpdate(facts, subject) ?? findCrashLoop(facts, subject) ?? findMissingReplicas(facts, subject))
+    : (findPausedUpdate(facts, subject) ??
+      findCrashLoop(facts, subject) ??
+      findUnhealthy(facts, subject) ??
+      findMissingReplicas(facts, subject))
   if (diagnosis === undefined) return undefined
   const { kind, critical, text, task, sinceMs, causes = [] } = diagnosis
   const named = toServiceSubject(subject.service)
@@ -106,8 +127,9 @@ function findPausedUpdate(facts: StatusFacts, { service, slots }: CheckedService
   if (state === UpdateState.PAUSED || state === UpdateState.ROLLBACK_PAUSED) {
     const [what, undo] =
       state === UpdateState.PAUSED ? ['update', `, or run "essaim service rollback ${name}"`] : ['rollback', '']
-    const tasks = slots.flat()
-    const task = tasks.find(({ id }) => id === findFailedTaskId(service.updateStatus)) ?? tasks.find(hasFailed)
+    const tasks = listRuns(slots.flat())
+    const blamed = tasks.filter(({ id }) => id === findFailedTaskId(service.updateStatus))
+    const task = blamed.find(hasFailed) ?? blamed[0] ?? tasks.find(hasFailed)
     // A task that could not start has no logs, and the logs of a task without enough memory do not show the cause.
     const showsCause = task && (toState(task) === TaskState.REJECTED || lackedMemory(findTaskCause(task.status)))
     const advice = `${showsCause ? 'Deploy' : `Read "essaim service logs ${name}"; then deploy`} a version that works${undo}`
@@ -124,22 +146,54 @@ function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): 
   const isPeriodic = (service.spec?.task?.restart?.delayNs ?? 0) >= PERIODIC_DELAY_NS
   const isRecentEnd = (task: Task): boolean =>
     (toState(task) === TaskState.FAILED || (hasCompleted(task) && !isPeriodic)) &&
-    task.specVersion === service.specVersion &&
     facts.nowMs - toChangedMs(task) < LOOP_WINDOW_MS
   for (const tasks of slots) {
-    const ends = tasks.filter(isRecentEnd)
     const current = tasks.find(shouldRun)
-    if (ends.length < LOOP_ENDS || current === undefined || isStuck(current)) continue
+    const ofSpec = tasks.filter((task) => task === current || task.specVersion === service.specVersion)
+    const ends = listRuns(ofSpec).filter(isRecentEnd)
+    if (ends.length < LOOP_ENDS || current === undefined || (isStuck(current) && !isRestarting(current))) continue
     if (isDown(facts.nodes.get(current.nodeId))) continue
-    const stableMs = Math.max(MIN_STABLE_MS, ...ends.map((task) => 2 * (toChangedMs(task) - toCreatedMs(task))))
+    const stableMs = Math.max(MIN_STABLE_MS, 2 * measureLongestRunMs(ends))
     // While its node is silent, a task only seems to keep running.
     const isReported = facts.nodes.get(current.nodeId)?.status?.state === NodeState.READY
     if (isReported && toState(current) === TaskState.RUNNING && facts.nowMs - toChangedMs(current) > stableMs) continue
     const text = findTaskCause(ends[0]?.status)?.code === 'evicted' ? 'keeps losing its tasks' : 'crashes repeatedly'
     // The store keeps only the last tasks, so it does not know when the loop began.
-    return { kind: 'crash-loop', critical: true, text, task: ends[0], sinceMs: 0 }
+    const loop = { kind: 'crash-loop', critical: true, text, task: ends[0], sinceMs: 0 } as const
+    if (current.status?.process?.hasKeptFiles !== true) return loop
+    const { name } = toServiceSubject(service)
+    const fromImage = `"essaim service update --force ${name}" starts from the image, and discards its files outside volumes`
+    return { ...loop, advice: `${advise(name, ends[0])}; if a leftover file is the cause, ${fromImage}` }
   }
   return undefined
+}
+
+/** @param ends newest first. A restarted run began after the end before it, and a first run with its task */
+function measureLongestRunMs(ends: readonly Task[]): number {
+  const lengthsMs = ends.map((run, index) => {
+    const earlier = ends[index + 1]
+    if (earlier?.id === run.id) return toChangedMs(run) - toChangedMs(earlier)
+    // The task may have run for weeks before the loop began.
+    return ends[index - 1]?.id === run.id ? 0 : toChangedMs(run) - toCreatedMs(run)
+  })
+  return Math.max(...lengthsMs)
+}
+
+/** Finds tasks that have been healthy, and that nothing restarts although they now fail their check. */
+function findUnhealthy(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
+  const isReported = (task: Task): boolean => shouldRun(task) && !isDown(facts.nodes.get(task.nodeId))
+  const unhealthy = slots.flat().filter((task) => isUnhealthy(task.status) && isReported(task))
+  const [task] = unhealthy
+  if (task === undefined) return undefined
+  const { name } = toServiceSubject(service)
+  return {
+    kind: 'unhealthy',
+    critical: isOut(facts, slots),
+    text: `has ${formatCount(unhealthy.length, 'unhealthy task')}`,
+    task,
+    sinceMs: task.status?.process?.sinceMs ?? 0,
+    advice: `Read "essaim service logs ${name}"; with deploy.restart_policy in its file, an unhealthy task is restarted`,
+  }
 }
 
 function findMissingReplicas(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
@@ -176,13 +230,18 @@ function findObstacle({ nodes, nowMs }: StatusFacts, tasks: Slot): Task | undefi
   const current = tasks.find(shouldRun)
   const previous = tasks.find((task) => task !== current)
   if (current === undefined)
-    return previous && (hasFailed(previous) || isDown(nodes.get(previous.nodeId))) ? previous : undefined
+    return previous && (hasFailed(previous) || staysDown(previous) || isDown(nodes.get(previous.nodeId)))
+      ? previous
+      : undefined
   const node = nodes.get(current.nodeId)
   if (isStuck(current) || isDown(node) || findBlockingCondition(node)) return current
   // Until the scheduler has looked at the replacement, only the task before it shows that a node was lost.
   if (previous && current.nodeId === '' && isDown(nodes.get(previous.nodeId))) return previous
   if (previous && hasFailed(previous) && previous.specVersion === current.specVersion) return previous
-  return nowMs - Math.max(toCreatedMs(current), current.startAfterMs) > SLOW_START_MS ? current : undefined
+  const sinceMs = current.status?.process?.sinceMs ?? 0
+  // A command that has succeeded waits for its restart delay.
+  if (isRestarting(current) && (current.spec?.restart?.delayNs ?? 0) > 0) return undefined
+  return nowMs - Math.max(toCreatedMs(current), current.startAfterMs, sinceMs) > SLOW_START_MS ? current : undefined
 }
 
 /** Returns the problems of the nodes whose loss explains that the slot waits: it has its data there, or ran there. */
@@ -214,6 +273,7 @@ function explain(facts: StatusFacts, task: Task): Explanation {
       place,
       ...(isQuoting(found.cause) && { quote: found.error }),
     }
+  if (staysDown(task) && !hasCompleted(task)) return { reason: 'it had to leave its node', place }
   return {
     reason: hasCompleted(task) ? 'its command exits with code 0' : `a task is still ${task.status?.message ?? ''}`,
     place,
@@ -246,6 +306,9 @@ function advise(name: string, task: Task | undefined): string {
     return `Add a node, or make ${name} use less memory; "essaim top" shows the headroom`
   if (cause?.code === 'no-suitable-node')
     return `Add or free a node that fits, or change the reservations and constraints of ${name}`
-  if (task && (toState(task) === TaskState.FAILED || hasCompleted(task))) return `Read "essaim service logs ${name}"`
+  if (task && staysDown(task))
+    return `Its restart policy keeps it down: read "essaim service logs ${name}", and start it with "essaim service update --force ${name}"`
+  if (task && (toState(task) === TaskState.FAILED || hasCompleted(task) || isRestarting(task)))
+    return `Read "essaim service logs ${name}"`
   return `See "essaim service ps --no-trunc ${name}"`
 }

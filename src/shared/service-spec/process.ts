@@ -59,6 +59,11 @@ export function listEarlierRuns(task: Task): readonly Task[] {
       state: error === '' ? TaskState.COMPLETE : TaskState.FAILED,
       error,
       cause,
+      container: status.container && {
+        ...status.container,
+        pid: 0,
+        exitCode: cause?.exitCode ?? status.container.exitCode,
+      },
       appliedAtMs: atMs,
       process: undefined,
     },
@@ -68,3 +73,9 @@ export function listEarlierRuns(task: Task): readonly Task[] {
 /** Returns the tasks, each followed by its `listEarlierRuns`. */
 export const listRuns = (tasks: Iterable<Task>): readonly Task[] =>
   [...tasks].flatMap((task) => [task, ...listEarlierRuns(task)])
+
+/** Returns the run that has ended between two versions of a task, if its node restarts it. */
+export function findNewExit(task: Task, previous: Task | undefined): Task | undefined {
+  const [now = 0, before = 0] = [task, previous].map((each) => each?.status?.process?.exits[0]?.number)
+  return now > before ? listEarlierRuns(task)[0] : undefined
+}

@@ -30,6 +30,7 @@ export function toRun(container: BriefInspect | undefined): ContainerRun {
 }
 
 function toRunState(container: BriefInspect): ContainerRun['state'] {
+  if (container.hasLostLayers === true && container.State.Status === 'exited') return 'absent'
   if (container.State.Restarting) return 'restarting'
   if (container.State.Running) return 'running'
   if (!hasStarted(container)) return 'created'

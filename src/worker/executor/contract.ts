@@ -37,7 +37,7 @@ export interface StartProgress {
 export interface ContainerRun {
   /**
    * A container has `exited` by itself, or was `stopped` through the engine. It is `restarting` from `expectRestart`
-   * until its next start.
+   * until its next start. One that can never start again counts as `absent`.
    */
   readonly state: 'absent' | 'created' | 'running' | 'exited' | 'stopped' | 'restarting'
   /** Differs for each run. */

@@ -215,7 +215,7 @@ export class Supervisor {
     const hasListened = known.hasListened || run.isListening === true
     const isSameProcess = known.phase === phase && known.runId === run.id && known.hasListened === hasListened
     if (isSameProcess && state === outcome.state && error === outcome.error) return
-    const process = { phase, runId: run.id, hasListened, checkTimeMs: run.checkTimeMs }
+    const process = { phase, runId: run.id, hasListened, checkTimeMs: run.checkTimeMs, hasKeptFiles: undefined }
     await this.#components.report({ ...outcome, process })
   }
 

@@ -3,6 +3,7 @@ import type { Service, Task } from '../../../../src/shared/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { parseTaskError } from '../../../../src/shared/causes/json.ts'
 import { formatTaskError } from '../../../../src/shared/causes/task-sentences.ts'
+import { formatRestarts, toDetailedState } from '../../../../src/shared/api-types/task-process.ts'
 import { formatList, formatSentence, hasEnded, serviceNameOf, type Description } from '../../ui/index.ts'
 
 /** Returns the name under which the metrics know a task. */
@@ -50,10 +51,15 @@ export function describeTask(task: Task, service: Service): Description & { read
   if (task.DesiredState === 'shutdown') return { tone: 'busy', text: 'Stopping', reason }
   if (state === 'pending')
     return { tone: Err ? 'warning' : 'busy', text: 'Waiting', reason: formatSentence(Err || Message) }
+  const restarts = formatRestarts(task.Status)
+  const detail = toDetailedState(task.Status)
+  if (detail === 'restarting') return { tone: 'danger', text: `Restarting${restarts}`, reason }
+  if (detail === 'unhealthy') return { tone: 'warning', text: `Unhealthy${restarts}`, reason }
   if (state !== 'running') return { tone: 'busy', text: STEPS[state] ?? 'Being assigned', reason }
   const isUpdating = ['updating', 'paused', 'rollback_started'].includes(service.UpdateStatus?.State ?? '')
   const version = isOfCurrentVersion(task, service) ? 'new' : 'old'
-  return { tone: 'ok', text: isUpdating ? `Running the ${version} version` : 'Running', reason }
+  const running = isUpdating ? `Running the ${version} version` : 'Running'
+  return { tone: 'ok', text: running + restarts, reason }
 }
 
 export function explainPlacement(service: Service, volumes: readonly SwarmVolume[]): string {

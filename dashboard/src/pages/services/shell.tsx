@@ -1,6 +1,7 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import { messageOf } from '../../../../src/shared/base/errors.ts'
+import { hasRunningProcess } from '../../../../src/shared/api-types/task-process.ts'
 import { setParams, useParam } from '../../app/router.ts'
 import { useTasks } from '../../data/cluster.ts'
 import { Command, Dialog, formatSentence, Loaded, Notice, serviceNameOf } from '../../ui/index.ts'
@@ -10,7 +11,7 @@ import { findShownTasks, toSlotName } from './explain.ts'
 export function ShellDialog({ service }: { readonly service: Service }) {
   const [target] = useParam('target')
   const tasks = useTasks()
-  const running = findShownTasks(tasks.data ?? [], service).filter(({ Status }) => Status.State === 'running')
+  const running = findShownTasks(tasks.data ?? [], service).filter(({ Status }) => hasRunningProcess(Status))
   // The shell must not jump to another task when this one ends.
   const task = (useRef<(typeof running)[number]>(null).current ??=
     running.find(({ ID }) => [ID, ''].includes(target)) ?? null)

@@ -5,6 +5,7 @@ import type { Service, Task } from '../../../shared/api-types/swarm.ts'
 import { failedPrecondition } from '../../../shared/base/errors.ts'
 import type { EngineClient } from '../../client.ts'
 import { demultiplex } from '../../streams.ts'
+import { keepsRestarting } from '../../service/outcome.ts'
 import { isLive, isUp, waitFor, type Waiting } from '../calls.ts'
 import type { NewService } from '../model.ts'
 import { listServices } from './objects.ts'
@@ -15,7 +16,7 @@ const LOG_LINES = 10
 const LOG_TIMEOUT_MS = 5_000
 
 type Verdict =
-  | { readonly kind: 'healthy'; readonly taskIds: readonly string[]; readonly isUpdating: boolean }
+  | { readonly kind: 'healthy'; readonly runIds: readonly string[]; readonly isUpdating: boolean }
   | { readonly kind: 'starting'; readonly reason: string }
   /** The log of `task` has the details. */
   | { readonly kind: 'failed'; readonly reason: string; readonly task?: Task | undefined }
@@ -50,7 +51,7 @@ export async function awaitHealth(
       return starting.reason
     }
     const healthy = verdicts.filter((each) => each.kind === 'healthy')
-    const ids = healthy.flatMap(({ taskIds }) => taskIds).join()
+    const ids = healthy.flatMap(({ runIds }) => runIds).join()
     if (ids !== stableIds) stableSinceMs = waiting.now()
     stableIds = ids
     const isStable = waiting.now() - stableSinceMs >= stableMs && !healthy.some(({ isUpdating }) => isUpdating)
@@ -79,13 +80,19 @@ function assessService(
   { UpdateStatus }: Service,
   tasks: readonly Task[],
 ): Verdict {
-  if (running === 0) return { kind: 'healthy', taskIds: [], isUpdating: false }
+  if (running === 0) return { kind: 'healthy', runIds: [], isUpdating: false }
   const newestFirst = tasks.toSorted((a, b) => (a.CreatedAt < b.CreatedAt ? 1 : -1))
-  const lastFailed = newestFirst.find(({ Status }) => Status.Err)
-  const error = lastFailed?.Status.Err
+  const lastFailed = newestFirst.find(({ Status }) => Status.Err ?? Status.Process?.LastExit)
+  const error = lastFailed?.Status.Err ?? lastFailed?.Status.Process?.LastExit?.Err
   const failureLimit = spec.TaskTemplate?.RestartPolicy?.Condition === 'none' ? 1 : MAX_FAILURES
   const hasUpdateFailed = /^(paused|rollback)/.test(UpdateStatus?.State ?? '')
-  if (hasUpdateFailed || countFailures(tasks) >= failureLimit) {
+  const hasGivenUp = ({ Status }: Task): boolean => Status.State === 'failed' && Status.Process?.Phase === 'final'
+  if (
+    hasUpdateFailed ||
+    tasks.some(keepsRestarting) ||
+    tasks.some(hasGivenUp) ||
+    countFailures(tasks) >= failureLimit
+  ) {
     const reason = `${spec.Name} fails in the new cluster: ${error ?? UpdateStatus?.Message}`
     return { kind: 'failed', reason, task: lastFailed }
   }
@@ -97,7 +104,8 @@ function assessService(
     const progress = `${spec.Name} has ${up.length} of ${running} healthy tasks`
     return { kind: 'starting', reason: error ? `${progress}: ${error}` : progress }
   }
-  return { kind: 'healthy', taskIds: up.map(({ ID }) => ID).sort(), isUpdating: UpdateStatus?.State === 'updating' }
+  const runIds = up.map(({ ID, Status }) => `${ID}/${Status.Process?.Restarts ?? 0}`)
+  return { kind: 'healthy', runIds: runIds.sort(), isUpdating: UpdateStatus?.State === 'updating' }
 }
 
 /** Returns the number of failed tasks in the slot that has the most. */

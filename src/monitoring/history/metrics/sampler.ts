@@ -11,7 +11,7 @@ import {
   toAmounts,
   toKey,
 } from './samples.ts'
-import type { Amounts, Measurement, NodeReport, Subject, TaskResources } from './samples.ts'
+import type { Measurement, NodeReport, Subject, TaskResources } from './samples.ts'
 import { HOUR_MS } from './tiers.ts'
 
 export interface TaskReading {
@@ -19,6 +19,8 @@ export interface TaskReading {
   readonly resources: TaskResources
   /** Whether it has ended without being told to, since essaimd started. */
   readonly hasCrashed: boolean
+  /** How often its node has restarted its container. */
+  readonly restarts?: number | undefined
 }
 
 export interface NodeReading {
@@ -41,7 +43,6 @@ export interface MeasuredRequest {
 
 /** More restarts in an hour are shown as this many by `essaim top`. The stored metrics have them all. */
 const MAX_RECENT_RESTARTS = 2_000
-const ONE_RESTART: Amounts = toAmounts({ restarts: 1 })
 
 export class Sampler {
   #previous: NodeReading | undefined
@@ -107,10 +108,13 @@ export class Sampler {
 }
 
 function findRestarts(previous: NodeReading, { tasks }: NodeReading): readonly Measurement[] {
-  const counted = new Set(previous.tasks.filter(({ hasCrashed }) => hasCrashed).map(({ resources }) => resources.id))
-  return tasks
-    .filter(({ hasCrashed, resources }) => hasCrashed && !counted.has(resources.id))
-    .map(({ subject }) => ({ ...subject, amounts: ONE_RESTART }))
+  const count = ({ hasCrashed, restarts = 0 }: TaskReading): number => restarts + Number(hasCrashed)
+  const counted = new Map(previous.tasks.map((task) => [task.resources.id, count(task)]))
+  return tasks.flatMap((task) => {
+    // The restarts before a task's first reading may have happened under an earlier essaimd, which has counted them.
+    const restarts = count(task) - (counted.get(task.resources.id) ?? task.restarts ?? 0)
+    return restarts > 0 ? { ...task.subject, amounts: toAmounts({ restarts }) } : []
+  })
 }
 
 const toKibSeconds = (bytes: number, ms: number): number => (Math.max(bytes, 0) / 1_024) * (ms / 1_000)

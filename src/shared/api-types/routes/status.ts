@@ -17,6 +17,7 @@ export const ProblemKind = z.enum([
   'replicas-missing',
   'not-spread',
   'crash-loop',
+  'unhealthy',
   'out-of-memory',
   'evicted',
   'memory-growth',

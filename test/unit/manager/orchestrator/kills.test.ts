@@ -42,4 +42,3 @@ test('the predecessor is the task that still runs, or else the newest one that h
   assert.equal(find(task('old', FAILED, { ...older, ...stopped }), task('new', FAILED, stopped)), 'new')
   assert.equal(find(task('a', FAILED, { nodeId: '' }), task('b', RUNNING, { desiredState: REMOVE })), undefined)
 })
-

@@ -166,7 +166,10 @@ export function findFailure(
   if (service.setup?.isDone === true) return undefined
   const failures = slots.flatMap((slot) => {
     if (slot.some(isCompletedOneShot)) return []
-    const task = findLastCrash(context.view, service, slot, tolerance) ?? findFailureInPlace(slot, tolerance) ?? findStuckTask(context, slot, tolerance)
+    const task =
+      findLastCrash(context.view, service, slot, tolerance) ??
+      findFailureInPlace(slot, tolerance) ??
+      findStuckTask(context, slot, tolerance)
     return task ? blameTask(service, task) : []
   })
   return failures.length > (tolerance.ratio ?? 0) * Math.max(1, desired) ? failures[0] : undefined
@@ -195,7 +198,10 @@ function findLastCrash(
 }
 
 /** As `findLastCrash`, for the failures that a task survives: restarts by its node, and a failing health check. */
-function findFailureInPlace([task]: readonly Task[], { sinceMs, crashes, graceUntilMs = 0 }: Tolerance): Task | undefined {
+function findFailureInPlace(
+  [task]: readonly Task[],
+  { sinceMs, crashes, graceUntilMs = 0 }: Tolerance,
+): Task | undefined {
   if (task === undefined) return undefined
   const runs = listEarlierRuns(task).filter((run) => hasCrashed(run) && changedAtMs(run) >= sinceMs)
   if (crashes === 1) {

@@ -180,7 +180,10 @@ function toEarlierTraits({ behavedAsInCompose, wasSetup }: ReleaseService, curre
   // A service that has not finished yet, such as a long import, does not become a server by a rollback.
   const isUnfinished = current?.setup?.mayFinish === true && findChosenCondition(current.spec) === undefined
   const unfinished = isUnfinished ? current.setup : undefined
-  return { behavesAsInCompose: behavedAsInCompose || undefined, setup: wasSetup === true ? { isDone: true } : unfinished }
+  return {
+    behavesAsInCompose: behavedAsInCompose || undefined,
+    setup: wasSetup === true ? { isDone: true } : unfinished,
+  }
 }
 
 /** Stops the tasks of a job. Returns false if there is nothing to do. */

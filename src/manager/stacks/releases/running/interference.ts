@@ -74,5 +74,7 @@ export function findRollbackCause(run: Run, step: ReleaseStep, service: Service)
 }
 
 function findCrashSince(run: Run, { id }: Service, { startedAtMs }: ReleaseStep): Task | undefined {
-  return listRuns(run.view.tasks({ serviceId: id })).find((task) => hasCrashed(task) && createdAtMs(task) >= startedAtMs)
+  return listRuns(run.view.tasks({ serviceId: id })).find(
+    (task) => hasCrashed(task) && createdAtMs(task) >= startedAtMs,
+  )
 }

@@ -1,6 +1,6 @@
 /** The steps that run a job, update or remove a service, and watch the new tasks. */
-import { FailureAction, StepKind, StepState, UpdateState } from '../../../../../proto/gen/objects.ts'
-import type { ReleaseStep, Service } from '../../../../../proto/gen/objects.ts'
+import { FailureAction, StepKind, StepState, UpdateState, ProcessPhase } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service, Task } from '../../../../../proto/gen/objects.ts'
 import { EssaimError } from '../../../../shared/base/errors.ts'
 import { type ReleaseCause, formatPublicCause } from '../../../../shared/causes/releases.ts'
 import { isPaused, updateStarted } from '../../../task-rules/update-status.ts'
@@ -128,7 +128,8 @@ function write(run: Run, step: ReleaseStep): StepResult {
   const { spec } = entry
   if (spec === undefined) return CONTINUE
   // A migration must not run twice at the same time, so its earlier run has to end first.
-  if (run.isMigration(step) && findEarlierRun(run.view, run.release.stack, step.name)) return CONTINUE
+  const earlier = run.isMigration(step) ? findEarlierRun(run.view, run.release.stack, step.name) : undefined
+  if (earlier !== undefined) return endRestarts(run, earlier)
   const waiting = awaitPoints(run, step)
   if (waiting !== undefined) return waiting
   const upgrading = awaitUpgrade(run, step)
@@ -145,6 +146,15 @@ function write(run: Run, step: ReleaseStep): StepResult {
     holdUntilStart(run, step.name)
     run.start(step, service.id)
   })
+}
+
+/** A migration that was deployed as a server would be restarted forever. This stops it between two of its runs. */
+function endRestarts({ view }: Run, { serviceId, status }: Task): StepResult {
+  const service = view.get('service', serviceId)
+  if (service === undefined || service.suspended === true || status?.process?.phase !== ProcessPhase.DOWN)
+    return CONTINUE
+  view.update('service', { ...service, suspended: true })
+  return WROTE
 }
 
 /**

@@ -4,8 +4,9 @@
  */
 import { NodeState, type Node, type ReleaseStep, type Service, type Task } from '../../../../../proto/gen/objects.ts'
 import { isDiskFailure, listConditions } from '../../../../shared/causes/conditions.ts'
+import { listEarlierRuns } from '../../../../shared/service-spec/process.ts'
 import { hasEndedWithNode, isLost, shouldRun, mayRun } from '../../../task-rules/task-life.ts'
-import { isSettled, observe } from '../model/observe.ts'
+import { isSettled, observe, changedAtMs } from '../model/observe.ts'
 import type { Run } from '../run.ts'
 
 /** A heartbeat that was sent before an error may reach the leader up to this long after that error. */
@@ -66,7 +67,9 @@ export function listLostDependencies(run: Run, { name }: Pick<ReleaseStep, 'name
   const { dependsOn } = run.entryOf(name)
   const hasLostNode = (task: Task): boolean => {
     if (hasFailedDisk(run, task)) return true
-    const isRecent = (task.meta?.updatedAtMs ?? 0) >= (release.meta?.createdAtMs ?? 0)
+    const sinceMs = release.meta?.createdAtMs ?? 0
+    if (listEarlierRuns(task).some((ended) => hasEndedWithNode(ended) && changedAtMs(ended) >= sinceMs)) return true
+    const isRecent = (task.meta?.updatedAtMs ?? 0) >= sinceMs
     // A task with a volume is not replaced when its node is lost, so it may have no recent update.
     if (mayRun(task)) return (isRecent || shouldRun(task)) && isLost(view.get('node', task.nodeId))
     return isRecent && hasEndedWithNode(task)

@@ -71,7 +71,9 @@ function noteExcusedCrashes(run: Run, step: ReleaseStep, { slots }: TaskCensus):
 
 function explainPause(step: ReleaseStep, { service, slots }: TaskCensus): ReleaseCause {
   const task = listRuns(slots.flat()).find(({ status }) => status?.error)
-  return task ? blameTask(service, findFailedRun(task) ?? task) : { code: 'update-paused', service: step.name, taskId: '' }
+  return task
+    ? blameTask(service, findFailedRun(task) ?? task)
+    : { code: 'update-paused', service: step.name, taskId: '' }
 }
 
 /**

@@ -101,7 +101,10 @@ test('an unchanged project is built again when its tasks no longer get the image
     const create = containers.controller.bind(containers)
     containers.controller = (task) => ({ ...create(task), prepare: () => Promise.reject(new Error('No such image')) })
   }
-  for (const { worker, taskId } of scene.running()) worker.containers.exit(taskId, { exitCode: 1, error: '' })
+  for (const { worker, taskId } of scene.running()) {
+    worker.containers.exit(taskId, { exitCode: 1, error: '' })
+    await worker.containers.removeLeftover(taskId)
+  }
   await scene.run(30_000)
   assert.equal(await wouldBuild(scene, project()), true)
 })

@@ -122,5 +122,5 @@ test('the last lines of a failed task arrive, although its node is silent for so
   worker.crash(false)
   await scene.run(5_000)
   await scene.cluster.drive(worker.start())
-  assert.deepEqual((await scene.end(begun)).LastLines, ['exits with 1'])
+  assert.equal((await scene.end(begun)).LastLines?.at(-1), 'exits with 1')
 })

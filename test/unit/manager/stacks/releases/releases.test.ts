@@ -114,7 +114,8 @@ test('a migration that was deployed as a service becomes a job', async () => {
   await scene.deploy({ services: { migrate: {} } })
   await scene.update('shop_migrate', (spec) => withContainer(spec, { env: ['EXITS=0', 'RUNS_MS=3000'] }))
   await scene.run(2_000)
-  assert.equal((await scene.deploy(shop('app:1'))).State, 'complete')
+  const release = await scene.deploy(shop('app:1'))
+  assert.equal(release.State, 'complete', JSON.stringify(release.Cause))
   assert.deepEqual(scene.listRunning(), OLD)
   assert.ok(scene.starts.every(({ service, beside }) => service !== 'shop_migrate' || beside.length === 0))
 })
@@ -124,12 +125,13 @@ test('a new service may crash while its stack starts, but not for ever', async (
   const release = await scene.deploy(shop('app:1', { worker: { exits: 1 } }))
   assert.equal(release.State, 'failed')
   const attempts = (): number => scene.starts.filter(({ service }) => service === 'shop_worker').length
-  // Eight fall into the 45 s in which the database may initialise.
-  assert.equal(attempts(), 8 + 4)
-  assert.deepEqual([scene.names('service'), scene.names('network'), release.LastLines], [[], [], ['exits with 1']])
+  // With Docker's backoff, nine fall into the 45 s in which the database may initialise.
+  assert.equal(attempts(), 9 + 1)
+  assert.deepEqual([scene.names('service'), scene.names('network'), release.LastLines?.[0]], [[], [], 'exits with 1'])
   assert.equal((await scene.history()).length, 1)
   await scene.deploy({ services: { web: {}, worker: { exits: 1 } } })
-  assert.equal(attempts(), 8 + 4 + 4)
+  // The last four of these nine span more than 15 s.
+  assert.equal(attempts(), 9 + 1 + 9)
 })
 
 test('a dependency that cannot start makes the release fail, and does not make it wait for ever', async () => {

@@ -80,7 +80,7 @@ test('the delay, the attempts and the window of a restart policy apply', async (
   await crash(scene, 3_000)
   assert.equal(scene.starts.length, 3)
   await crash(scene, 8_000)
-  assert.deepEqual([scene.starts.length, newestTask(scene).status?.state], [3, TaskState.FAILED])
+  assert.deepEqual([scene.starts.length, scene.tasks('shop_web')], [3, []])
 })
 
 test('with restart: "no", a crashed server stays down until its file has another policy', async () => {
@@ -102,10 +102,11 @@ test('with restart: "no", a drain starts a running server again, but no other se
 
 for (const hasFiles of [false, true])
   test(`a server that keeps crashing ${hasFiles ? 'keeps a container with files' : 'gets a new container'}`, async () => {
-    const scene = await withWeb({ restart: { delayNs: 0 } })
+    const scene = await withWeb({ restart: { delayNs: 2e9 } })
     const { worker, taskId } = lastStart(scene)
     if (hasFiles) worker.containers.withFiles.add(taskId)
-    for (let count = 0; count < 12; count++) await crash(scene)
+    // The first run is a long one, and ten short ones follow.
+    for (let count = 0; count < 11; count++) await crash(scene, 3_000)
     await scene.run(3_000)
     assert.equal(countTasks(scene), hasFiles ? 1 : 2)
   })

@@ -3,7 +3,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeAvailability } from '../../../../../proto/gen/objects.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
-import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch, type TaskStart } from '../../../../sim/release-scene.ts'
+import {
+  ReleaseScene,
+  toRollback,
+  type ServiceSketch,
+  type StackSketch,
+  type TaskStart,
+} from '../../../../sim/release-scene.ts'
 
 const SETUP: ServiceSketch = { lacksPolicy: true, exits: 0 }
 
@@ -89,7 +95,7 @@ test('a manual rollback runs no setup service, not even one that was removed sin
 })
 
 for (const [culprit, failing] of [
-  ['itself', stack('app:2', { exits: 1 })],
+  ['itself', stack('app:2', { exits: 1, keys: { neverRestarts: true } })],
   ['another service', stack('app:2', {}, { exits: 1, runsMs: 3_000 })],
 ] as const)
   test(`an automatic rollback does not run a setup service, if ${culprit} has failed`, async () => {
@@ -152,13 +158,15 @@ test('a service that version 0.4.0 has always restarted remains a server', async
   const scene = await ReleaseScene.start()
   await scene.deploy(stack('app:1', { runsMs: 20_000 }))
   const service = scene.service('shop_setup')!
-  await scene.write((view) => view.update('service', { ...service, setup: { ...service.setup!, mayFinish: undefined } }))
+  await scene.write((view) =>
+    view.update('service', { ...service, setup: { ...service.setup!, mayFinish: undefined } }),
+  )
   assert.deepEqual(await listRuns(scene), ['app:1', 'app:1'])
 })
 
 test('a setup service that only gets a restart policy runs as a server', async () => {
   const scene = await withSetup()
   assert.equal((await scene.deploy(stack('app:1', { lacksPolicy: false }))).Cause?.Code, 'task-ended')
-  assert.deepEqual(await listRuns(scene), ['app:1', 'app:1'])
+  assert.ok((await listRuns(scene)).length > 1)
+  assert.deepEqual(scene.running('shop_setup'), [])
 })
-

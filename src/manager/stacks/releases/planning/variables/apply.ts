@@ -135,7 +135,9 @@ function listSubjects(
   return [...running].map(([name, current]) => {
     const known = content.services.find((each) => each.name === name) ?? ReleaseService.create({ hasOrder: true })
     const changed = sent.services.find((each) => each.name === name)
-    const spec = changed?.spec ? withComposeKeys(withKeptFiles(draft, sent, changed.spec), current.composeKeys) : current
+    const spec = changed?.spec
+      ? withComposeKeys(withKeptFiles(draft, sent, changed.spec), current.composeKeys)
+      : current
     // If the client copied a config from the running spec, it cannot tell which values the file set explicitly. The
     // stored entry has that information.
     const chooseEntry = (config: 'update' | 'rollback'): ReleaseService =>
