@@ -4964,6 +4964,7 @@ components:
         - replicas-missing
         - not-spread
         - crash-loop
+        - unhealthy
         - out-of-memory
         - evicted
         - memory-growth
@@ -5566,7 +5567,13 @@ components:
             - always
             - missing
         MayExit:
-          description: "Compose's `restart: \"no\"`: unless it looks like a server, the service is done whenever it exits with 0."
+          description: "Compose's `restart: \"no\"`: without a restart policy in `Spec`, the service is never restarted."
+          type: boolean
+        HasRestartPolicy:
+          description: The file has `deploy.restart_policy`, so a container that turns unhealthy is restarted.
+          type: boolean
+        HasReplicas:
+          description: The file has `deploy.replicas`, so a service without a restart policy is always restarted.
           type: boolean
         Shipped:
           description: Files and directories of the project, which the tasks get as read-only mounts.

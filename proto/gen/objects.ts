@@ -848,8 +848,22 @@ export interface ServiceSpec {
     | undefined;
   /** Essaim only: moves tasks when a node joins or returns. */
   readonly rebalance: boolean;
+  /** Only a release sets this, from feature level 11. It is outside `task`, because a change replaces no task. */
+  readonly composeKeys?:
+    | ServiceSpec_ComposeKeys
+    | undefined;
   /** Version 0.3 recorded who chose the image and the mounts. Only the upgrade reads this. */
   readonly authors?: SpecAuthors | undefined;
+}
+
+/** What the Compose file says, and the rest of the spec cannot tell from a default. */
+export interface ServiceSpec_ComposeKeys {
+  /** `restart: "no"`. A restart policy in `task` takes precedence. */
+  readonly neverRestarts: boolean;
+  /** `deploy.restart_policy`, rather than `restart`. */
+  readonly hasRestartPolicy: boolean;
+  /** `deploy.replicas`. */
+  readonly hasReplicas: boolean;
 }
 
 export interface SpecAuthors {
@@ -991,12 +1005,12 @@ export interface Service {
 }
 
 export interface Service_Setup {
-  /** Until the service has finished for the first time: its release. An exit counts until five minutes after that. */
+  /** Until the service has finished for the first time: its release. */
   readonly releaseId?:
     | string
     | undefined;
-  /** The file says `restart: "no"`, so an exit counts at any time. */
-  readonly isDeclared?:
+  /** Set with `release_id`. Version 0.4.0 has left it out for the services that it went on to restart as servers. */
+  readonly mayFinish?:
     | boolean
     | undefined;
   /** It has finished with its current spec, so it gets no tasks. */
@@ -1280,10 +1294,6 @@ export interface ReleaseService {
     | undefined;
   /** Before the release, it was a setup service. */
   readonly wasSetup?:
-    | boolean
-    | undefined;
-  /** For `Service.Setup.is_declared`. */
-  readonly mayExit?:
     | boolean
     | undefined;
   /** The volumes that its image declares. Absent if the release could not read the image, and before feature level 10. */
@@ -1627,7 +1637,7 @@ export interface ProcessStatus {
   readonly hasListened: boolean;
   /** How long its health check may take to fail for the first time, by the check's own settings; 0 without a check. */
   readonly checkTimeMs: number;
-  /** Set while it keeps failing right after its start: whether it has written files that a new task would lack. */
+  /** Set between the runs of a crash loop: whether it has written files that a new task would lack. */
   readonly hasKeptFiles?: boolean | undefined;
 }
 
@@ -1817,8 +1827,6 @@ export interface Task_Predecessor {
     | undefined;
   /** The new task starts before the predecessor stops, so both need memory. */
   readonly overlaps: boolean;
-  /** The task whose writable layer and anonymous volumes the new one takes over, if both have the same node. */
-  readonly filesTaskId?: string | undefined;
 }
 
 export interface Task_OneOff {
@@ -7189,6 +7197,7 @@ function createBaseServiceSpec(): ServiceSpec {
     networks: [],
     endpoint: undefined,
     rebalance: false,
+    composeKeys: undefined,
     authors: undefined,
   };
 }
@@ -7218,6 +7227,9 @@ export const ServiceSpec = {
     }
     if (message.rebalance !== false) {
       writer.uint32(64).bool(message.rebalance);
+    }
+    if (message.composeKeys !== undefined) {
+      ServiceSpec_ComposeKeys.encode(message.composeKeys, writer.uint32(2882).fork()).ldelim();
     }
     if (message.authors !== undefined) {
       SpecAuthors.encode(message.authors, writer.uint32(722).fork()).ldelim();
@@ -7288,6 +7300,13 @@ export const ServiceSpec = {
 
           message.rebalance = reader.bool();
           continue;
+        case 360:
+          if (tag !== 2882) {
+            break;
+          }
+
+          message.composeKeys = ServiceSpec_ComposeKeys.decode(reader, reader.uint32());
+          continue;
         case 90:
           if (tag !== 722) {
             break;
@@ -7327,9 +7346,79 @@ export const ServiceSpec = {
       ? EndpointSpec.fromPartial(object.endpoint)
       : undefined;
     message.rebalance = object.rebalance ?? false;
+    message.composeKeys = (object.composeKeys !== undefined && object.composeKeys !== null)
+      ? ServiceSpec_ComposeKeys.fromPartial(object.composeKeys)
+      : undefined;
     message.authors = (object.authors !== undefined && object.authors !== null)
       ? SpecAuthors.fromPartial(object.authors)
       : undefined;
+    return message;
+  },
+};
+
+function createBaseServiceSpec_ComposeKeys(): ServiceSpec_ComposeKeys {
+  return { neverRestarts: false, hasRestartPolicy: false, hasReplicas: false };
+}
+
+export const ServiceSpec_ComposeKeys = {
+  encode(message: ServiceSpec_ComposeKeys, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.neverRestarts !== false) {
+      writer.uint32(8).bool(message.neverRestarts);
+    }
+    if (message.hasRestartPolicy !== false) {
+      writer.uint32(16).bool(message.hasRestartPolicy);
+    }
+    if (message.hasReplicas !== false) {
+      writer.uint32(24).bool(message.hasReplicas);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ServiceSpec_ComposeKeys {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseServiceSpec_ComposeKeys() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.neverRestarts = reader.bool();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.hasRestartPolicy = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.hasReplicas = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ServiceSpec_ComposeKeys>): ServiceSpec_ComposeKeys {
+    return ServiceSpec_ComposeKeys.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ServiceSpec_ComposeKeys>): ServiceSpec_ComposeKeys {
+    const message = createBaseServiceSpec_ComposeKeys() as any;
+    message.neverRestarts = object.neverRestarts ?? false;
+    message.hasRestartPolicy = object.hasRestartPolicy ?? false;
+    message.hasReplicas = object.hasReplicas ?? false;
     return message;
   },
 };
@@ -8221,7 +8310,7 @@ export const Service = {
 };
 
 function createBaseService_Setup(): Service_Setup {
-  return { releaseId: undefined, isDeclared: undefined, isDone: false };
+  return { releaseId: undefined, mayFinish: undefined, isDone: false };
 }
 
 export const Service_Setup = {
@@ -8229,8 +8318,8 @@ export const Service_Setup = {
     if (message.releaseId !== undefined) {
       writer.uint32(10).string(message.releaseId);
     }
-    if (message.isDeclared !== undefined) {
-      writer.uint32(24).bool(message.isDeclared);
+    if (message.mayFinish !== undefined) {
+      writer.uint32(24).bool(message.mayFinish);
     }
     if (message.isDone !== false) {
       writer.uint32(16).bool(message.isDone);
@@ -8257,7 +8346,7 @@ export const Service_Setup = {
             break;
           }
 
-          message.isDeclared = reader.bool();
+          message.mayFinish = reader.bool();
           continue;
         case 2:
           if (tag !== 16) {
@@ -8281,7 +8370,7 @@ export const Service_Setup = {
   fromPartial(object: DeepPartial<Service_Setup>): Service_Setup {
     const message = createBaseService_Setup() as any;
     message.releaseId = object.releaseId ?? undefined;
-    message.isDeclared = object.isDeclared ?? undefined;
+    message.mayFinish = object.mayFinish ?? undefined;
     message.isDone = object.isDone ?? false;
     return message;
   },
@@ -10060,7 +10149,6 @@ function createBaseReleaseService(): ReleaseService {
     upgradedVolumeId: undefined,
     lacksMemory: undefined,
     wasSetup: undefined,
-    mayExit: undefined,
     imageVolumes: undefined,
     dockerfile: undefined,
     hidingPaths: undefined,
@@ -10116,9 +10204,6 @@ export const ReleaseService = {
     }
     if (message.wasSetup !== undefined) {
       writer.uint32(1840).bool(message.wasSetup);
-    }
-    if (message.mayExit !== undefined) {
-      writer.uint32(1848).bool(message.mayExit);
     }
     if (message.imageVolumes !== undefined) {
       ReleaseService_ImageVolumes.encode(message.imageVolumes, writer.uint32(1682).fork()).ldelim();
@@ -10251,13 +10336,6 @@ export const ReleaseService = {
 
           message.wasSetup = reader.bool();
           continue;
-        case 231:
-          if (tag !== 1848) {
-            break;
-          }
-
-          message.mayExit = reader.bool();
-          continue;
         case 210:
           if (tag !== 1682) {
             break;
@@ -10313,7 +10391,6 @@ export const ReleaseService = {
     message.upgradedVolumeId = object.upgradedVolumeId ?? undefined;
     message.lacksMemory = object.lacksMemory ?? undefined;
     message.wasSetup = object.wasSetup ?? undefined;
-    message.mayExit = object.mayExit ?? undefined;
     message.imageVolumes = (object.imageVolumes !== undefined && object.imageVolumes !== null)
       ? ReleaseService_ImageVolumes.fromPartial(object.imageVolumes)
       : undefined;
@@ -14013,16 +14090,7 @@ export const Task = {
 };
 
 function createBaseTask_Predecessor(): Task_Predecessor {
-  return {
-    taskId: "",
-    nodeId: "",
-    kills: 0,
-    usedBytes: 0,
-    isMove: false,
-    isRebalance: undefined,
-    overlaps: false,
-    filesTaskId: undefined,
-  };
+  return { taskId: "", nodeId: "", kills: 0, usedBytes: 0, isMove: false, isRebalance: undefined, overlaps: false };
 }
 
 export const Task_Predecessor = {
@@ -14047,9 +14115,6 @@ export const Task_Predecessor = {
     }
     if (message.overlaps !== false) {
       writer.uint32(48).bool(message.overlaps);
-    }
-    if (message.filesTaskId !== undefined) {
-      writer.uint32(66).string(message.filesTaskId);
     }
     return writer;
   },
@@ -14110,13 +14175,6 @@ export const Task_Predecessor = {
 
           message.overlaps = reader.bool();
           continue;
-        case 8:
-          if (tag !== 66) {
-            break;
-          }
-
-          message.filesTaskId = reader.string();
-          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -14138,7 +14196,6 @@ export const Task_Predecessor = {
     message.isMove = object.isMove ?? false;
     message.isRebalance = object.isRebalance ?? undefined;
     message.overlaps = object.overlaps ?? false;
-    message.filesTaskId = object.filesTaskId ?? undefined;
     return message;
   },
 };

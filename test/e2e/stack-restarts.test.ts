@@ -83,13 +83,12 @@ test('with deploy.restart_policy, an unhealthy container is restarted once, and 
   const script = 'echo >>/starts; echo start $$(busybox wc -l </starts); sleep 1000'
   const app = toService(script, toCheck('busybox test ! -e /sick'), { restart_policy: { condition: 'any' } })
   await deploy('policy', { services: { app } })
-  const followed = sh.try('docker service logs --raw --follow policy_app >followed')
+  const follower = await sh.run('docker service logs --raw --follow policy_app >followed 2>&1 & echo $!')
   await waitForOutput('cat followed', /^start 1\n?$/)
   await sh.run('essaim exec policy_app.1 busybox touch /sick')
   await waitForOutput('essaim service ps --no-trunc policy_app', /Starting .*\(1 restart\).*has not passed yet/)
   await waitForOutput('cat followed', /^start 1\nstart 2\n?$/)
-  await sh.run('essaim stack rm policy')
-  await followed
+  await sh.run(`kill ${follower}; essaim stack rm policy`)
 })
 
 test('a crash loop with a stale pid file gets a new container, unless that would lose files', async () => {

@@ -130,8 +130,8 @@ export class UpdateProgress {
   }
 
   /**
-   * Counts a task that cannot be placed as a failure after the monitor period, if the user configured one. Does the same
-   * with a task that has missed the deadline for its health. Returns when to check again.
+   * Counts a task that cannot be placed as a failure after the monitor period, if the user configured one. Does the
+   * same with a task that has missed the deadline for its health. Returns when to check again.
    */
   checkStuck(config: UpdateConfig, nowMs: number): number | undefined {
     let wakeAtMs: number | undefined

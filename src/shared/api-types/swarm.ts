@@ -284,7 +284,7 @@ export interface TaskStatus {
   readonly Cause?: Cause
   readonly ContainerStatus?: { readonly ContainerID: string; readonly PID: number; readonly ExitCode: number }
   readonly PortStatus: { readonly Ports?: readonly PortConfig[] }
-  /** Only in Essaim, for a task whose node restarts its container. Its `State` is `starting` whenever it is not ready. */
+  /** Only in Essaim, for a task whose node restarts its container. It is `starting` whenever it is not ready. */
   readonly Process?: TaskProcess
 }
 

@@ -31,7 +31,6 @@ export const NARROW_GRANTS_LEVEL = 11
 /** Needed for slot volumes. An earlier build would create an empty volume instead of adopting the anonymous one. */
 export const SLOT_VOLUMES_LEVEL = 10
 
-
 /** Needed for a seed that has only a manifest. An earlier build would delete all its files without a question. */
 export const SEED_MANIFEST_LEVEL = 11
 

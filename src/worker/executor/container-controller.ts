@@ -52,7 +52,7 @@ import { memoryFiles } from './memory-files.ts'
 import { countReachableSockets } from './reachable-sockets.ts'
 import { untilListening, untilSocketsOpen } from './ready-ports.ts'
 import { containerName, templateContext, type TaskNode } from '../../shared/service-spec/templates.ts'
-import { hasKeptFiles, hasStarted, quoteCheck, toRun } from './container-runs.ts'
+import { hasKeptFiles, hasStarted, NEVER_STARTED, quoteCheck, toRun } from './container-runs.ts'
 
 /** The functions of the image service (`runtime/image`) that tasks need. */
 export interface TaskImages {

@@ -8,7 +8,7 @@ import type { ContainerInspect } from '../../shared/api-types/containers.ts'
 import { containerSpec } from './container-request.ts'
 import type { ContainerRun } from './contract.ts'
 
-const NEVER_STARTED = '0001-01-01'
+export const NEVER_STARTED = '0001-01-01'
 const MAX_OUTPUT_LENGTH = 200
 const ABSENT: ContainerRun = { state: 'absent', id: '', ranMs: 0, health: 'none', checkOutput: '', checkTimeMs: 0 }
 
