@@ -106,7 +106,7 @@ const SIBLINGS = {
     risks: ['base', 'api-types', 'releases', 'volumes'],
     compose: ['base', 'api-types', 'dockerfile', 'releases', 'risks', 'syntax'],
     'service-spec': ['base', 'api-types', 'causes', 'syntax'],
-    access: ['base', 'api-types', 'causes', 'http-routes', 'service-spec', 'syntax', 'volumes'],
+    access: ['base', 'api-types', 'causes', 'http-routes', 'releases', 'service-spec', 'syntax', 'volumes'],
     problems: ['base', 'api-types', 'causes', 'ipam', 'releases', 'service-spec/databases.ts', 'volumes'],
   },
   // Loops never import each other: they communicate through the store.

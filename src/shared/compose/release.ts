@@ -328,7 +328,7 @@ function selectConfigs({ file, services }: Conversion): ReadonlyMap<string, Comp
 }
 
 const listUsedKeys = (services: Conversion['services'], kind: 'secrets' | 'configs'): readonly string[] =>
-  [...services.values()].flatMap((service) => service[kind] ?? []).flatMap(({ source }) => source ?? [])
+  [...services.values()].flatMap((service) => service[kind] ?? []).map(({ source }) => source)
 
 function lacksContent({ directory, environment }: ComposeFile, payload: ComposePayload): boolean {
   if (payload.file !== undefined) return directory.read(hostPath(payload.file, directory)) === undefined
