@@ -2293,6 +2293,8 @@ export interface FormerData {
   readonly keepAs: string;
   /** False until the new owner has reported the new data. The old data stays in place and locked for so long. */
   readonly released: boolean;
+  /** Its node has neither locked it nor lost a lease, so a container there may still serve it. From feature level 11. */
+  readonly mayBeServed?: boolean | undefined;
 }
 
 export interface VolumeFailure {
@@ -17703,7 +17705,7 @@ export const VolumeOperation_Move = {
 };
 
 function createBaseFormerData(): FormerData {
-  return { nodeId: "", dataId: "", keepAs: "", released: false };
+  return { nodeId: "", dataId: "", keepAs: "", released: false, mayBeServed: undefined };
 }
 
 export const FormerData = {
@@ -17719,6 +17721,9 @@ export const FormerData = {
     }
     if (message.released !== false) {
       writer.uint32(32).bool(message.released);
+    }
+    if (message.mayBeServed !== undefined) {
+      writer.uint32(2960).bool(message.mayBeServed);
     }
     return writer;
   },
@@ -17758,6 +17763,13 @@ export const FormerData = {
 
           message.released = reader.bool();
           continue;
+        case 370:
+          if (tag !== 2960) {
+            break;
+          }
+
+          message.mayBeServed = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -17776,6 +17788,7 @@ export const FormerData = {
     message.dataId = object.dataId ?? "";
     message.keepAs = object.keepAs ?? "";
     message.released = object.released ?? false;
+    message.mayBeServed = object.mayBeServed ?? undefined;
     return message;
   },
 };

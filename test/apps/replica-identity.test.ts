@@ -7,6 +7,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { eventually, TestCluster } from '../kit/cluster.ts'
+import { crashContainer } from '../kit/crashes.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
 import { Shell } from '../kit/shell.ts'
 import { runningTask } from '../kit/volumes.ts'
@@ -66,7 +67,7 @@ class Trial {
     const { host, container } = await runningTask(this.#cluster, this.#cluster.host('m1'), 'app_one')
     const readPid = (): Promise<string> => host.docker('inspect', '--format', '{{.State.Pid}}', container)
     const pid = await readPid()
-    await host.host.run(['kill', '-9', pid])
+    await crashContainer(host, container)
     await eventually('the end of the process', async () => (await readPid()) !== pid)
   }
 

@@ -26,6 +26,10 @@ export const VOLUME_PLANTS: Readonly<Record<string, readonly SourceEdit[]>> = {
   'start-first-deadlock': [
     { file: 'src/manager/orchestrator/slot.ts', find: 'if (isHeldBack(kept.status))', put: 'if (false)' },
   ],
+  /** A successor gives up its slot's address although it could have waited for the old task. */
+  'needless-new-address': [
+    { file: 'src/manager/allocator/slots.ts', find: 'startsBeside(this.#view, successor, rivals)', put: 'true' },
+  ],
   /** A container starts while another one of its slot still stops. */
   'start-beside-rival': [
     { file: 'src/worker/volumes/gate.ts', find: '(await controller.hasRival?.()) === true', put: 'false' },

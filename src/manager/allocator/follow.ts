@@ -8,7 +8,6 @@ import {
   type Node,
   type Service,
   type Task,
-  type Volume,
 } from '../../../proto/gen/objects.ts'
 import { loginHostsOf } from '../http-services.ts'
 import { listKeptAddresses } from '../identity/index.ts'
@@ -84,7 +83,7 @@ export class Follower {
         if (concernsAllServices(change as Change<'cluster'>)) this.#checkAllServices()
         return
       case 'volume':
-        if ((change.object as Volume).nodeId !== (change.previous as Volume | undefined)?.nodeId) this.#checkAllSlots()
+        if (changesPlace(change as Change<'volume'>)) this.#checkAllSlots()
         return
       default:
     }
@@ -272,6 +271,10 @@ function isOrphaned(task: Task): boolean {
 /** Services with routes join or leave the ingress network, and a new feature level may give replicas an identity. */
 function concernsAllServices({ object, previous }: Change<'cluster'>): boolean {
   return !isDeepStrictEqual(object.http, previous?.http) || object.featureLevel !== previous?.featureLevel
+}
+
+function changesPlace({ object, previous }: Change<'volume'>): boolean {
+  return object.nodeId !== previous?.nodeId || object.operation?.nodeId !== previous.operation?.nodeId
 }
 
 function ingressPorts(endpoint: Endpoint | undefined): Endpoint['ports'] {

@@ -57,7 +57,7 @@ export class ServiceSlots {
     if (findSlot(this.#service, member) === undefined) return
     const tasks = listSlotTasks(this.#view, member)
     const newest = tasks.find((task) => shouldRun(task) && !isDead(task) && stateOf(task) > TaskState.NEW)
-    if (newest === undefined || hasLostLease(this.#view, newest)) return
+    if (newest === undefined || hasLostData(this.#view, newest)) return
     const others = tasks.filter((task) => task !== newest)
     const successor = this.#maybeHandOver(this.#withSlotAddresses(newest), others)
     if (successor !== newest) this.#view.update('task', successor)
@@ -65,7 +65,8 @@ export class ServiceSlots {
     if (!hasIdentity(this.#view, this.#service, successor)) return
     this.#recordAddresses(successor)
     // A task that was assigned before its slot had an identity may have started only now, with a hostname of its own.
-    if (successor.hostname === undefined) inheritHostname(this.#view, this.#service, successor)
+    const runsUnderOwnId = successor.hostname === undefined && stateOf(successor) >= TaskState.STARTING
+    if (runsUnderOwnId) inheritHostname(this.#view, this.#service, successor)
   }
 
   get #identities(): SlotIdentities {
@@ -221,15 +222,18 @@ function mayUseAddresses(view: ReadView, task: Task): boolean {
 function isShutOut(view: ReadView, holder: Task, successor: Task): boolean {
   // A node never runs an exclusive task beside another container of its slot.
   const isGuardedByNode = isDead(holder) && holder.nodeId === successor.nodeId
-  return isUnplaced(holder) || isGuardedByNode || hasLostLease(view, holder)
+  return isUnplaced(holder) || isGuardedByNode || hasLostData(view, holder)
 }
 
-/** Returns true if a replicated volume of the task has failed over. The kernel has cut the task off before. */
-function hasLostLease(view: ReadView, task: Task): boolean {
-  return task.volumeIds.some((id) => {
-    const volume = view.get('volume', id)
-    const isElsewhere = volume?.nodeId !== task.nodeId && volume?.operation?.nodeId !== task.nodeId
-    return isElsewhere && volume?.replication?.terms?.automatic === true
+/**
+ * Returns true if the task cannot serve, because its data is on another node. The data has left after a stop or the end
+ * of a lease, or it never arrived.
+ */
+function hasLostData(view: ReadView, { nodeId, volumeIds }: Task): boolean {
+  const volumes = volumeIds.flatMap((id) => view.get('volume', id) ?? [])
+  return volumes.some((volume) => {
+    const isElsewhere = volume.nodeId !== nodeId && volume.operation?.nodeId !== nodeId
+    return isElsewhere && !volume.former.some((data) => data.nodeId === nodeId && data.mayBeServed === true)
   })
 }
 

@@ -6,6 +6,7 @@
  */
 import { OperationPhase, Volume, VolumeOperation, type Node, NodeState } from '../../../proto/gen/objects.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
+import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
 import { followRestore } from '../../shared/replication/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { withOwner } from './mounts.ts'
@@ -83,6 +84,12 @@ export function enterPhase(view: WriteView, operationId: string, phase: Operatio
     if (volume.operation) view.update('volume', { ...volume, operation: { ...volume.operation, phase, done: false } })
 }
 
+/** Returns true if nothing has stopped the containers of the volume's owner for its operation. */
+function mayStillServe(view: ReadView, { operation, replication }: Volume): boolean {
+  const hasLeaseEnded = operation?.kind?.$case === 'takeover' && replication?.terms?.automatic === true
+  return operation?.fenced === true && !hasLeaseEnded && (view.cluster()?.featureLevel ?? 0) >= REPLICAS_LEVEL
+}
+
 /** Makes the staged volumes the current data. From here on, the operation cannot be undone. */
 export function commitOperation(view: WriteView, operationId: string): void {
   for (const volume of volumesOfOperation(view, operationId)) {
@@ -91,7 +98,13 @@ export function commitOperation(view: WriteView, operationId: string): void {
     const { replication: record, epoch } = volume
     const hasOtherFiles =
       isRestore(volume.operation) || ['upgrade', 'copy'].includes(volume.operation.kind?.$case ?? '')
-    const old = { nodeId: volume.nodeId, dataId: volume.dataId, keepAs, released: false }
+    const old = {
+      nodeId: volume.nodeId,
+      dataId: volume.dataId,
+      keepAs,
+      released: false,
+      ...(mayStillServe(view, volume) && { mayBeServed: true }),
+    }
     view.update('volume', {
       ...withOwner(volume, { nodeId, hostname: view.get('node', nodeId)?.description?.hostname ?? '' }),
       dataId,

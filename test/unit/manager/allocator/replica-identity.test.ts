@@ -1,11 +1,19 @@
 /** The allocator and the scheduler give replicas their identities. The tests play the orchestrator and the nodes. */
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { MountType, NetworkSpec, TaskState, TaskStatus, UpdateOrder } from '../../../../proto/gen/objects.ts'
+import {
+  MountType,
+  NetworkSpec,
+  TaskState,
+  TaskStatus,
+  UpdateOrder,
+  VolumeOperation,
+} from '../../../../proto/gen/objects.ts'
 import type { Service, Task } from '../../../../proto/gen/objects.ts'
 import { toEndpoint, withDerivedFacts } from '../../../../src/manager/dispatcher/assignments/items.ts'
 import { describeSlotAddresses } from '../../../../src/manager/identity/index.ts'
 import { newTask } from '../../../../src/manager/orchestrator/task-factory.ts'
+import { commitOperation } from '../../../../src/manager/volumes/operations.ts'
 import { HOSTNAMES_LABEL } from '../../../../src/shared/api-types/migration-labels.ts'
 import { REPLICAS_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
@@ -41,7 +49,8 @@ interface Options {
 
 async function createService(options: Options = {}): Promise<void> {
   const { source = '/srv/db', replicas = 1, order = UpdateOrder.STOP_FIRST, labels = {} } = options
-  const value = { image: 'app', mounts: [{ type: MountType.BIND, source, target: '/data' }] }
+  const type = source.startsWith('/') ? MountType.BIND : MountType.VOLUME
+  const value = { image: 'app', mounts: [{ type, source, target: '/data' }] }
   const spec = serviceSpec('db', {
     annotations: { name: 'db', labels },
     task: { runtime: { $case: 'container', value }, networks: [{ target: 'back' }] },
@@ -117,6 +126,22 @@ describe('the identity of a replica', () => {
     ])
   })
 
+  for (const [what, fenced] of [
+    ['keeps its address when the old node has locked the data, but not reported the stop', false],
+    ['gets a new address when the data is replaced without the old node', true],
+  ] as const)
+    it(what, async () => {
+      await createService({ source: 'rows' })
+      const old = await addTask('n1')
+      const operation = VolumeOperation.create({ id: 'operation', nodeId: 'n2', dataId: 'new', fenced })
+      await write((view) => view.update('volume', { ...view.byName('volume', 'rows')[0]!, dataId: 'old', operation }))
+      const successor = await addTask('n2')
+      assert.ok(!mayStart(successor))
+      await write((view) => commitOperation(view, operation.id))
+      assert.deepEqual([old, successor].map(mayStart), [fenced, true])
+      assert.equal(addressOf(successor) !== addressOf(old), fenced)
+    })
+
   it('keeps its address without a task, and that address leads to no other member', async () => {
     await createService({ replicas: 5 })
     const first = await addTask('n1')
@@ -151,6 +176,16 @@ describe('the identity of a replica', () => {
     await setLevel(REPLICAS_LEVEL)
     await report(old, TaskState.RUNNING)
     assert.equal((await addTask('n1')).hostname, OLD_HOSTNAME)
+  })
+
+  it('returns after a task that has overlapped under a hostname of its own', async () => {
+    await createService()
+    await report(await addTask('n1'), TaskState.SHUTDOWN)
+    const service = readService()
+    await write((view) => view.update('service', { ...service, startFirstVersion: service.specVersion }))
+    await report(await addTask('n1'), TaskState.RUNNING)
+    await write((view) => view.update('service', { ...view.get('service', service.id)!, startFirstVersion: undefined }))
+    assert.equal((await addTask('n1')).hostname, DERIVED)
   })
 
   it('is inherited from a container that was migrated while it was stopped', async () => {
