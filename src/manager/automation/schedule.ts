@@ -44,7 +44,11 @@ export class ScheduleLoop extends PolicyLoop {
  */
 export function withForcedRun(before: Service, service: Service, view: ReadView, nowMs: number): Service {
   const policy = parsePolicies(service.spec).schedule
-  const isForced = (service.spec?.task?.forceUpdate ?? 0) > (before.spec?.task?.forceUpdate ?? 0)
+  const earlier = before.spec?.task?.forceUpdate ?? 0
+  const sent = service.spec?.task?.forceUpdate ?? 0
+  // Docker's client counts up, so a lower count comes from an old copy of the spec. Ansible sends a random number.
+  const isRandom = sent > 2 ** 32
+  const isForced = isRandom ? sent !== earlier : sent > earlier
   const isOwn = service.spec?.annotations?.labels[SCHEDULE] !== undefined
   return policy && isForced && isOwn && isScheduled(service) ? maybeRun(service, policy, view, nowMs) : service
 }

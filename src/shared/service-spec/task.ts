@@ -3,24 +3,7 @@ import * as stored from '../../../proto/gen/objects.ts'
 import { findProblem } from '../base/device-requests.ts'
 import type { ContainerCreateRequest } from '../api-types/containers.ts'
 import type { GenericResource as GenericJson, TaskSpec as TaskSpecJson } from '../api-types/swarm.ts'
-import {
-  always,
-  checked,
-  choice,
-  host,
-  integer,
-  labels,
-  listOf,
-  lists,
-  notNegative,
-  refused,
-  reshaped,
-  row,
-  safeRow,
-  table,
-  text,
-  texts,
-} from './codec.ts'
+import { always, checked, choice, host, integer, labels, listOf, lists, notNegative, refused, reshaped, row, safeRow, table, text, texts } from './codec.ts'
 import { CONTAINER } from './container.ts'
 
 const cpuProblem = (nanoCpus: number): string | false =>
@@ -201,6 +184,16 @@ const RUNTIME_NAME = reshaped(
   ({ runtime }) => runtime?.$case ?? 'container',
 )
 
+/**
+ * Ansible forces an update with 64 random bits, of which a JavaScript number keeps only the first 53. Only a change of
+ * the value matters, so 52 are stored. That leaves room for clients that add 1.
+ */
+const FORCE_UPDATE = reshaped(
+  integer,
+  (value) => (value > Number.MAX_SAFE_INTEGER ? Math.floor(value / 2 ** 12) : value),
+  (value) => value,
+)
+
 export const TASK = table(stored.TaskSpec.create(), [
   safeRow('ContainerSpec', 'runtime', CONTAINER_RUNTIME, 'the container'),
   refused('PluginSpec', 'object', 'plugins as services are not supported'),
@@ -210,7 +203,7 @@ export const TASK = table(stored.TaskSpec.create(), [
   safeRow('Placement', 'placement', PLACEMENT, 'which nodes run the tasks'),
   safeRow('LogDriver', 'logDriver', LOG_DRIVER, 'where the output goes'),
   safeRow('Networks', 'networks', listOf(NETWORK), 'networks of the tasks'),
-  safeRow('ForceUpdate', 'forceUpdate', always(integer), 'a new value replaces the tasks'),
+  safeRow('ForceUpdate', 'forceUpdate', always(FORCE_UPDATE), 'a new value replaces the tasks; one above 2^53 is shortened'),
   safeRow('Runtime', undefined, RUNTIME_NAME, 'must be container', { example: 'container' }),
 ])
 
