@@ -269,7 +269,8 @@ async function readNetworks(ctx: ReleaseCaller, deps: ReleaseRouteDeps, { Networ
     else if (!['host', 'bridge', 'none'].includes(Name) && deps.localNetworkName(Name) !== undefined)
       throw failedPrecondition(
         'network-scope',
-        `network "${Name}" is declared as external, but it is not in the right scope: "local" instead of "swarm"`,
+        `network "${Name}" is declared as external, but it is not in the right scope: "local" instead of "swarm"; ` +
+ `replace it by a network for all nodes: "docker network rm ${Name} && docker network create --driver overlay --attachable ${Name}"`,
       )
   }
   return specs

@@ -65,7 +65,7 @@ function requireExternal({ writer }: Draft, name: string): void {
     if (!hasCode(error, 'network-not-found')) throw error
     throw notFound(
       'network',
-      `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed`,
+      `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed: "docker network create --driver overlay --attachable ${name}"`,
     )
   }
 }
