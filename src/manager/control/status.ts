@@ -44,6 +44,7 @@ import { computeOverview, isReadOnly, toBackupFacts } from '../backup/index.ts'
 import { listSharingServers } from '../volumes/databases.ts'
 import { parseBackupPolicy } from '../backup/policy.ts'
 import { listSplitVolumes } from '../volumes/directories.ts'
+import { listOnlyCopies } from '../volumes/status.ts'
 import { listAllCredentials } from './credentials.ts'
 import { listCrowdedServices } from './crowded-services.ts'
 import { listSecretLines } from './redact.ts'
@@ -157,6 +158,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     unreviewedGrants: listUnreviewedGrants(view),
     networks: [...view.list('network')],
     volumes: [...view.list('volume')],
+    onlyCopies: new Map([...view.list('node')].map((node) => [node.id, listOnlyCopies(view, node)])),
     splitVolumes: listSplitVolumes(view),
     sharingServers: listSharingServers(view),
     strayData: listStrayData(view, request),

@@ -110,20 +110,24 @@ function noticeFor(view: ReadView, task: Task, volume: Volume): string {
 }
 
 /**
- * Returns the error `node-has-volumes` if removing the node would lose the only copy of a volume. Volumes of global
- * services are ignored.
+ * Returns the sorted names of the volumes whose only copy is on a node. Volumes of global services are ignored.
  */
-export function dataRefusal(view: ReadView, node: Node): Error | undefined {
+export function listOnlyCopies(view: ReadView, node: Node): readonly string[] {
   const isOfNode = ({ claims }: Volume): boolean =>
     claims.length > 0 && claims.every(({ slots }) => slots.every((slot) => slot === GLOBAL_SLOT))
   // A disk that was rolled back still counts, because its older data may be the only data that is left.
   const hasData = ({ missing, setBack, removing }: Volume): boolean => (!missing || setBack) && !removing
-  const names = view
+  return view
     .byName('volume', volumeKeys.node(node.id))
     .filter((volume) => volume.nodeId === node.id && hasData(volume) && !isOfNode(volume))
     .filter((volume) => traitsOf(volume.driver)?.hasReplica?.(volume) !== true)
     .map(({ name }) => name)
     .sort()
+}
+
+/** Returns the error `node-has-volumes` if removing the node would lose the only copy of a volume. */
+export function dataRefusal(view: ReadView, node: Node): Error | undefined {
+  const names = listOnlyCopies(view, node)
   if (names.length === 0) return undefined
   const listed = [...names.slice(0, LISTED_NAMES), ...(names.length > LISTED_NAMES ? ['and more'] : [])].join(', ')
   return failedPrecondition(

@@ -38,6 +38,8 @@ export interface StatusFacts extends ProblemsRequest {
   readonly unreviewedGrants?: readonly UnreviewedGrant[]
   readonly networks: readonly Network[]
   readonly volumes: readonly Volume[]
+  /** By the id of a node: the names of the volumes that no other node has. */
+  readonly onlyCopies?: ReadonlyMap<string, readonly string[]>
   /** Groups of volumes that a stack uses under one name on several nodes, probably by accident. */
   readonly splitVolumes?: readonly (readonly Volume[])[]
   /** Groups of database servers that run on the same files, without a label that allows it. */

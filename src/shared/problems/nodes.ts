@@ -59,6 +59,16 @@ const SILENT = {
   remedy: 'Check the machine, its network and essaimd on it',
 }
 
+const MAX_NAMED_VOLUMES = 3
+
+/** `node rm` refuses a node that has the only copy of a volume. The advice then says what `--force` leaves behind. */
+function describeRemoval(reference: string, onlyCopies: readonly string[]): string {
+  if (onlyCopies.length === 0) return `"essaim node rm ${reference}"`
+  const named = onlyCopies.slice(0, MAX_NAMED_VOLUMES).join(', ')
+  const others = onlyCopies.length > MAX_NAMED_VOLUMES ? ` and ${onlyCopies.length - MAX_NAMED_VOLUMES} more` : ''
+  return `"essaim node rm --force ${reference}". No other node has these volumes, so first restore those that you need from a backup: ${named}${others}`
+}
+
 function findOutage(facts: StatusFacts, node: Node): readonly ProblemFinding[] {
   const { managers, nodes } = facts
   const subject = toNodeSubject(node)
@@ -71,7 +81,8 @@ function findOutage(facts: StatusFacts, node: Node): readonly ProblemFinding[] {
   if (isPlanned && risk === '') return []
   if (isDown(node)) {
     const reference = toNodeReference(nodes, node)
-    const removal = `${manager ? `"essaim node demote ${reference}" and ` : ''}"essaim node rm ${reference}"`
+    const demotion = manager ? `"essaim node demote ${reference}" and ` : ''
+    const removal = demotion + describeRemoval(reference, facts.onlyCopies?.get(node.id) ?? [])
     const { reason, remedy } = explainExpiry(facts, node) ?? explainStaleAddress(facts, node) ?? SILENT
     return [
       createFinding('node-down', `node/${node.id}`, {
