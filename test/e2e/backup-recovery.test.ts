@@ -64,6 +64,9 @@ async function runShop(m1: TestHost): Promise<void> {
   await shell(
     m1,
     'printf sesame | docker secret create password -',
+    // A restore skips an unused volume, so the lost node keeps its only copy.
+    'docker service create --quiet --name once --mode replicated-job --constraint node.hostname==m1 --mount src=unused,dst=/d --entrypoint touch wordpress:6 /d/file',
+    'docker service rm once',
     'docker node update --label-add disk=ssd w1',
     `docker stack deploy --detach -c ${directory}/stack.yml shop`,
   )
@@ -140,7 +143,13 @@ test('a restored cluster that has taken over continues the backups, and can drop
   writeFileSync(lock, 'left by the lost server')
   assert.doesNotMatch(await shell(new1, RECOVERY_PAGE.get('Let the restored cluster make backups')![0]!), /ESSAIM-1/)
   assert.ok(!existsSync(lock))
-  await shell(new1, 'essaim backup now shop_db', 'docker node rm --force m1 w1')
+  await shell(new1, 'essaim backup now shop_db')
+  const status = await shell(new1, 'essaim status || true')
+  const removals = status.replaceAll(/\s+/g, ' ').match(/essaim node rm [^"]+/g) ?? []
+  assert.match(await failure(new1, 'essaim node rm m1'), /only copy of these volumes: unused/)
+  assert.match(status, /backup:\s+unused/)
+  assert.equal(removals.length, 2, status)
+  await shell(new1, ...removals)
   const { Node, Backups } = await backupsOf(new1, 'shop_db')
   assert.deepEqual([Node, Backups.length], ['new2', 2])
 })

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RestartCondition, TaskState } from '../../../../proto/gen/objects.ts'
 import { parsePolicies } from '../../../../src/manager/automation/policy.ts'
+import { TASK } from '../../../../src/shared/service-spec/task.ts'
 import { image, JOB, Leader, replicated, specOf, withImage } from './leader.ts'
 
 const DAY_MS = 86_400_000
@@ -109,4 +110,14 @@ test('a daily job runs once on the days when summer time begins and ends', () =>
   assert.equal(after('2026-03-28T12:00Z'), '2026-03-29T01:00')
   assert.equal(after('2026-10-24T12:00Z'), '2026-10-25T00:30')
   assert.equal(after('2026-10-25T00:30Z'), '2026-10-26T01:30')
+})
+
+test("each random ForceUpdate of 64 bits runs a job, as Ansible's force_update sends them", async () => {
+  const leader = await Leader.with(NIGHTLY, JOB)
+  for (const ForceUpdate of [2 ** 64, 2 ** 60]) {
+    const { forceUpdate } = TASK.read({ ForceUpdate }, 'TaskTemplate')!
+    assert.ok(Number.isSafeInteger(forceUpdate + 1))
+    await leader.update(specOf(NIGHTLY, { ...JOB, task: { forceUpdate } }))
+    assert.equal(await completed(leader, 2), 1)
+  }
 })
