@@ -65,6 +65,7 @@ interface Schema {
   readonly $defs?: Readonly<Record<string, Schema>>
   readonly definitions?: Readonly<Record<string, Schema>>
   readonly type?: string | readonly string[]
+  readonly allOf?: readonly Schema[]
   readonly oneOf?: readonly Schema[]
   readonly items?: Schema
   readonly properties?: Readonly<Record<string, Schema>>
@@ -88,6 +89,9 @@ const choicesOf = (shape: ComposeShape): readonly ComposeShape[] =>
 function listGaps(root: Schema, schema: Schema, shape: ComposeShape | undefined, place: string): readonly string[] {
   if (shape === undefined) return [place]
   if (shape.is === 'any') return []
+  const { allOf, ...own } = schema
+  if (allOf !== undefined)
+    return [...allOf, { type: 'object', ...own }].flatMap((each) => listGaps(root, each, shape, place))
   const others = schema.$ref ? [(root.$defs ?? root.definitions)![basename(schema.$ref)]!] : schema.oneOf
   if (others !== undefined) return others.flatMap((each) => listGaps(root, each, shape, place))
   return [schema.type ?? []].flat().flatMap((type) => {

@@ -52,6 +52,7 @@ const INTEGERS: readonly string[] = [
   'OomScoreAdj',
   'ShmSize',
   'StopTimeout',
+  'Umask',
 ]
 const FLAGS: readonly string[] = [
   'AttachStdin',

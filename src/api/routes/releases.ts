@@ -270,7 +270,7 @@ async function readNetworks(ctx: ReleaseCaller, deps: ReleaseRouteDeps, { Networ
       throw failedPrecondition(
         'network-scope',
         `network "${Name}" is declared as external, but it is not in the right scope: "local" instead of "swarm"; ` +
- `replace it by a network for all nodes: "docker network rm ${Name} && docker network create --driver overlay --attachable ${Name}"`,
+          `replace it by a network for all nodes: "docker network rm ${Name} && docker network create --driver overlay --attachable ${Name}"`,
       )
   }
   return specs

@@ -4,6 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { describeUnfinishedStack } from '../../shared/api-types/release-texts.ts'
 import { isUnfinished, type NewestRelease } from '../../shared/api-types/releases.ts'
 import { EssaimError, failedPrecondition, messageOf, notFound } from '../../shared/base/errors.ts'
+import { withJobsApart } from '../../shared/compose/job-section.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { stackLogsCommand } from '../service/log-search.ts'
@@ -234,7 +235,9 @@ const config: CommandSpec = {
       },
     )
     cli.stdout.write(
-      options['skipInterpolation'] === true ? formatYaml(merged.tree) : formatLongForm(parseMergedFiles(merged)),
+      options['skipInterpolation'] === true
+        ? formatYaml(withJobsApart(merged.tree))
+        : formatLongForm(parseMergedFiles(merged)),
     )
     return 0
   },

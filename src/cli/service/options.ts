@@ -251,6 +251,7 @@ const CONTAINER = [
   single('PidMode', '--pid <mode>', 'PID namespace to use (Essaim only)'),
   single('IpcMode', '--ipc <mode>', 'IPC mode to use (Essaim only)'),
   single('UsernsMode', '--userns <mode>', '"host" keeps the user ids of the host (Essaim only)'),
+  single('Umask', '--umask <mask>', 'Umask of the processes, such as 027 (Essaim only)'),
   list('Devices', '--device', 'a device of the host (Essaim only)', {
     parse: parseDevice,
     key: (device) => device.PathInContainer,

@@ -9,6 +9,7 @@ const OWN_FIELDS: Json = {
   'TaskTemplate.ContainerSpec.PidMode': '',
   'TaskTemplate.ContainerSpec.IpcMode': '',
   'TaskTemplate.ContainerSpec.UsernsMode': '',
+  'TaskTemplate.ContainerSpec.Umask': '',
   'TaskTemplate.ContainerSpec.Devices': [],
   'TaskTemplate.ContainerSpec.SecurityOpt': [],
   'TaskTemplate.Resources.Reservations.Devices': [],

@@ -217,6 +217,7 @@ function completeHostConfig(
     MaskedPaths: sent.MaskedPaths ?? null,
     ReadonlyPaths: sent.ReadonlyPaths ?? null,
     ...(sent.Init === undefined || sent.Init === null ? {} : { Init: sent.Init }),
+    ...(sent.Umask === undefined || sent.Umask === null ? {} : { Umask: sent.Umask }),
   }
 }
 

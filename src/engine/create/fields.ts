@@ -91,6 +91,7 @@ export const HOST_CONFIG_FIELDS: Readonly<Record<string, FieldRule>> = {
   NanoCpus: { effect: 'CFS quota for a period of 100 ms', test: REAL },
   OomKillDisable: { effect: 'no OOM killer (version 1)', test: `${SPEC}/resources.test.ts` },
   Init: { effect: 'tini as first process; refused where it is not installed', test: VALIDATE },
+  Umask: { effect: 'umask of the processes', test: 'test/e2e/stack-jobs.test.ts' },
   PidsLimit: { effect: 'cgroup limit of processes', test: REAL },
   Ulimits: { effect: 'resource limits of the first process', test: `${SPEC}/ulimits.test.ts` },
   CpuCount: { refused: 'only for Windows', test: VALIDATE },

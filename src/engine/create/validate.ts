@@ -28,6 +28,8 @@ const CHECKS: readonly Check[] = [
     return describeTooManyPorts(Math.max(bound, PublishAllPorts ? Object.keys(ExposedPorts ?? {}).length : 0))
   },
   ({ ShmSize }) => (ShmSize < 0 ? 'SHM size can not be less than 0' : undefined),
+  ({ Umask = 0 }) =>
+    Umask < 0 || Umask > 0o777 ? `Invalid value ${Umask}, range for umask is [0, 511] (0777)` : undefined,
   ({ OomScoreAdj }) =>
     OomScoreAdj < -1000 || OomScoreAdj > 1000
       ? `Invalid value ${OomScoreAdj}, range for oom score adj is [-1000, 1000]`

@@ -243,6 +243,7 @@ export class ExecTable {
       user: {
         uid: user.uid,
         gid: user.gid,
+        ...(spec.process.user.umask !== undefined && { umask: spec.process.user.umask }),
         ...(user.additionalGids.length > 0 ? { additionalGids: user.additionalGids } : {}),
       },
       args: request.Cmd ?? [],

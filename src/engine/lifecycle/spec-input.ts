@@ -126,6 +126,7 @@ export function specInput(container: Container, prepared: Prepared): SpecInput {
     ulimits: hostConfig.Ulimits ?? [],
     defaultUlimits: prepared.defaults.ulimits,
     oomScoreAdj: hostConfig.OomScoreAdj,
+    umask: hostConfig.Umask,
     sysctls: { ...(ownsNetwork(container) ? NETWORK_SYSCTLS : {}), ...hostConfig.Sysctls },
     annotations: hostConfig.Annotations ?? {},
   }

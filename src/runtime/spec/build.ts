@@ -71,6 +71,8 @@ export interface SpecInput {
   readonly ulimits: readonly UlimitRequest[]
   readonly defaultUlimits: readonly UlimitRequest[]
   readonly oomScoreAdj: number
+  /** Without it, the runtime uses 022. */
+  readonly umask?: number | undefined
   readonly sysctls: Readonly<Record<string, string>>
   readonly annotations: Readonly<Record<string, string>>
 }
@@ -137,6 +139,7 @@ export function buildSpec(
       user: {
         uid: input.user.uid,
         gid: input.user.gid,
+        ...(input.umask !== undefined && { umask: input.umask }),
         ...(input.user.additionalGids.length > 0 ? { additionalGids: input.user.additionalGids } : {}),
       },
       args: input.args,

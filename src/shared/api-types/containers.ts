@@ -218,6 +218,8 @@ export interface HostConfig extends Resources {
   readonly MaskedPaths: Nullable<readonly string[]>
   readonly ReadonlyPaths: Nullable<readonly string[]>
   readonly Init?: boolean
+  /** Docker has this since API 1.56. */
+  readonly Umask?: number
 }
 
 export interface EndpointIpamConfig {

@@ -116,6 +116,8 @@ export interface ContainerSpec {
   readonly PidMode?: string
   readonly IpcMode?: string
   readonly UsernsMode?: string
+  /** In octal, such as `027`. */
+  readonly Umask?: string
   readonly SecurityOpt?: Nullable<readonly string[]>
 }
 

@@ -28,6 +28,9 @@ export const DELEGATION_LEVEL = 10
 /** Needed to grant a volume read-only or a port on one address, and to store which grants need a review. */
 export const NARROW_GRANTS_LEVEL = 11
 
+/** A service may have a `Umask`. Older managers would drop it. */
+export const UMASK_LEVEL = 11
+
 /** Needed for slot volumes. An earlier build would create an empty volume instead of adopting the anonymous one. */
 export const SLOT_VOLUMES_LEVEL = 10
 

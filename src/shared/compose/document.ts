@@ -8,6 +8,7 @@ import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { readText, type ComposeDirectory } from './files.ts'
 import { formatPlace, interpolate, interpolateTree, type Environment, type Path } from './interpolate.ts'
+import { findSharedName, toServicePath, toWrittenPath, withJobsAsServices } from './job-section.ts'
 import { withoutPath, type Tree } from './merge.ts'
 import { checkShape } from './schema.ts'
 import { isRecord } from './shapes.ts'
@@ -30,6 +31,7 @@ export interface ComposeDocument {
   /** The variables without a default that are not set, each with its first `file:line`. */
   readonly unset: ReadonlyMap<string, string>
   readonly templates: readonly Template[]
+  /** Has the jobs under `services`, as do the paths of `templates`. The paths of the tags below are as written. */
   readonly tree: Tree
   /** Paths with the tag `!reset`. Their values are removed, including values from earlier files. */
   readonly reset: readonly Path[]
@@ -92,14 +94,21 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
   keepHugeNumbers(document)
   const parsed: unknown = document.toJS({ maxAliasCount: MAX_ALIASES })
   if (!isRecord(parsed)) throw invalidArgument('compose-file', `${file}: top-level object must be a mapping`)
-  const where = (path: Path): string => `${file}:${String(lineOf(document, lines, path))}`
+  const where = (path: Path): string => `${file}:${String(lineOf(document, lines, toWrittenPath(parsed, path)))}`
+  const shared = findSharedName(parsed)
+  if (shared !== undefined)
+    throw invalidArgument(
+      'compose-file',
+      `${where(['jobs', shared])}: ${shared} is both a service and a job; rename one`,
+    )
   const marks = { reset: tagged(document, targets, '!reset'), override: tagged(document, targets, '!override') }
   const unset = new Map<string, string>()
   const templates: Template[] = []
-  const expand = (template: string, path: Path): string => {
+  const expand = (template: string, writtenPath: Path): string => {
+    const path = toServicePath(writtenPath)
     const written = withProjectPath(template, path, options.projectPath)
     if (options.keepsTemplate?.(path, written) === true) return written
-    const value = interpolate(written, options.environment, `${formatPlace(path)} (${where(path)})`, (name) =>
+    const value = interpolate(written, options.environment, `${formatPlace(writtenPath)} (${where(path)})`, (name) =>
       unset.set(name, unset.get(name) ?? where(path)),
     )
     templates.push({ path, text: written, value })
@@ -110,7 +119,7 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
   )
   if (options.keepsTemplate === undefined) checkShape(withoutMarked(tree, marks.reset), where)
   const path = file === '-' ? undefined : resolvePath(options.directory.workingDir, file)
-  return { file, path, text, where, unset, templates, tree, ...marks }
+  return { file, path, text, where, unset, templates, tree: withJobsAsServices(tree), ...marks }
 }
 
 /** `$PWD/data` is a habit from `docker run`, which takes no relative paths. No node has the client's directory. */

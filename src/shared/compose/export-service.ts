@@ -138,6 +138,7 @@ function toProcess(container: ContainerSpec, serviceLabels: Nullable<Labels>): W
     pid: container.PidMode,
     ipc: container.IpcMode,
     userns_mode: container.UsernsMode,
+    umask: container.Umask?.padStart(4, '0'),
     security_opt: container.SecurityOpt,
     stop_grace_period: duration(container.StopGracePeriod),
     shm_size: size(container.ShmSize),

@@ -12,7 +12,9 @@ import { expandLines, parseEnvLines, type EnvLine } from './env-file.ts'
 import { dirname, isAbsolute, isRemote, readText, relative, type ComposeDirectory } from './files.ts'
 import { findComposeFiles } from './find.ts'
 import { valueOf, type Environment, type Path } from './interpolate.ts'
+import { hasTriggers, toServicePath, withJobsApart, withJobsAsServices } from './job-section.ts'
 import { mergeTrees, withoutDuplicates, withoutPath, type Tree, buildOf, parsePairs } from './merge.ts'
+import { withoutDots } from './names.ts'
 import { locate, type Origin } from './places.ts'
 import { parseProject, parseTemplates, type ComposeProject, type TemplatedProject } from './schema.ts'
 import { isRecord } from './shapes.ts'
@@ -106,6 +108,7 @@ export function mergeComposeFiles(named: readonly string[], options: ComposeLoad
   const limits = { own: toOwnEnvironment({ ...options, directory, own: shell }, workingDir), storedValues }
   const loading = { ...options, ...limits, directory, defaults, environment, workingDir, projectDir, depth: 0, origins }
   const whole = withoutDottedNames(withoutIncludes(loadTogether(files, loading)))
+  checkJobsStayApart(whole, origins)
   if (options.delegation) checkStoredProfiles(whole, loading)
   const hasTemplates = origins.some(({ document }) => document.templates.length > 0)
   const readTemplates: ComposeFile['readTemplates'] = (at) => {
@@ -236,12 +239,28 @@ function read(file: string, loading: Loading): ComposeDocument {
   return document
 }
 
+/** `services: !reset` must not remove the jobs, so the paths apply to the sections as they were written. */
+const withoutTagged = (file: Tree, paths: readonly Path[]): Tree =>
+  withJobsAsServices(paths.reduce(withoutPath, withJobsApart(file)))
+
+/** Refuses a service that has become a job, by `extends` or by a job of its name in another file. It would stop. */
+function checkJobsStayApart(whole: Tree, origins: readonly Origin[]): void {
+  const merged = tree(whole['services'])
+  for (const { document } of origins.filter(({ extended }) => extended === undefined)) {
+    for (const [name, written] of Object.entries(tree(document.tree['services']))) {
+      if (hasTriggers(written) || !hasTriggers(merged[withoutDots(name)])) continue
+      const problem = `the service ${name} must neither extend a job nor have the name of one`
+      throw invalidArgument('compose-file', `${document.where(['services', name])}: ${problem}`)
+    }
+  }
+}
+
 function loadTogether(files: readonly string[], loading: Loading): Tree {
   return files
     .map((file) => loadOne(file, loading))
     .reduce<Tree>((merged, { tree: over, reset, override }) => {
-      const base = [...reset, ...override].reduce(withoutPath, merged)
-      return mergeTrees(base, reset.reduce(withoutPath, over))
+      const base = withoutTagged(merged, [...reset, ...override])
+      return mergeTrees(base, withoutTagged(over, reset))
     }, {})
 }
 
@@ -299,7 +318,10 @@ function extended({ name, heir, document, loading, depth }: Extending): unknown 
   const inherited =
     path === undefined ? tree(from) : serviceFrom({ from: workingDir, to: loading.workingDir }, tree(from))
   const inService = (paths: readonly Path[]): readonly Path[] =>
-    paths.filter(([kind, key]) => kind === 'services' && key === name).map((each) => each.slice(2))
+    paths
+      .map(toServicePath)
+      .filter(([kind, key]) => kind === 'services' && key === name)
+      .map((each) => each.slice(2))
   return mergeTrees(inService([...document.reset, ...document.override]).reduce(withoutPath, inherited), own)
 }
 
@@ -394,7 +416,7 @@ function treeFrom(move: Move, whole: Tree): Tree {
 }
 
 function serviceFrom(move: Move, service: Tree): Tree {
-  const { volumes, build } = service
+  const { volumes, build, pre_start: steps } = service
   const fileFrom = (entry: unknown): unknown =>
     isRecord(entry) ? { ...entry, path: moved(move, String(entry['path'])) } : moved(move, String(entry))
   const files = (key: string): Tree => (service[key] ? { [key]: [service[key]].flat().map(fileFrom) } : {})
@@ -402,6 +424,7 @@ function serviceFrom(move: Move, service: Tree): Tree {
     ...service,
     ...(Array.isArray(volumes) && { volumes: volumes.map((entry: unknown) => volumeFrom(move, entry)) }),
     ...(Boolean(build) && { build: buildFrom(move, buildOf(build)) }),
+    ...(Array.isArray(steps) && { pre_start: steps.map((step) => serviceFrom(move, tree(step))) }),
     ...files('env_file'),
     ...files('label_file'),
   }

@@ -10,9 +10,11 @@ import { formatDuration } from '../base/units.ts'
 import { splitCommand } from './commands.ts'
 import type { ComposeDirectory } from './files.ts'
 import { escapeDollars, interpolateTree } from './interpolate.ts'
+import { withJobsApart } from './job-section.ts'
 import type { ComposeFile } from './load.ts'
 import { listed, parseHosts, parsePairs } from './merge.ts'
 import { hostPath } from './mounts.ts'
+import { mergeContainers } from './pre-start.ts'
 import type { ComposeService, ResourceKind } from './schema.ts'
 import { isRecord } from './shapes.ts'
 import { parseShortPort, parseShortVolume } from './short-syntax.ts'
@@ -29,8 +31,8 @@ export function longForm(loaded: ComposeFile): Tree {
   const services = Object.fromEntries(
     sortedEntries(tree(whole['services'])).map(([name, written]) => {
       const place = `services.${name}`
-      const environment = readVariables(place, project.services.get(name) ?? {}, envFiles)
-      return [name, serviceForm({ ...tree(written), environment }, place, directory)]
+      const service = withVariables(place, tree(written), project.services.get(name) ?? {}, envFiles)
+      return [name, serviceForm(service, place, directory)]
     }),
   )
   const resources = (
@@ -49,7 +51,7 @@ export function longForm(loaded: ComposeFile): Tree {
   }
   return given({
     version: whole['version'],
-    services,
+    ...withJobsApart({ services }),
     networks: resources(
       'networks',
       ['name', 'driver', 'driver_opts', 'ipam', 'external', 'internal', 'attachable', 'labels'],
@@ -70,10 +72,16 @@ export const formatLongForm = (project: ComposeFile): string =>
 
 const PAYLOAD = ['name', 'file', 'external', 'labels', 'driver', 'driver_opts', 'template_driver']
 
-/** Returns all variables of a service, including those from `env_file`. */
-function readVariables(place: string, service: ComposeService, envFiles: EnvFiles): Tree | undefined {
-  if (service.environment === undefined && service.env_file === undefined) return undefined
-  return Object.fromEntries(envFiles.readEnvironment(place, service))
+/** Writes the variables from `env_file` into `environment`, in a service and in steps that have their own files. */
+function withVariables(place: string, written: Tree, service: ComposeService, envFiles: EnvFiles): Tree {
+  if (service.environment === undefined && service.env_file === undefined) return written
+  const readVariables = (reader: ComposeService): Tree => Object.fromEntries(envFiles.readEnvironment(place, reader))
+  const steps = listed(written['pre_start']).map((writtenStep, index) => {
+    const step = service.pre_start?.[index]
+    if (step?.env_file === undefined) return writtenStep
+    return { ...tree(writtenStep), environment: readVariables(mergeContainers(service, step)) }
+  })
+  return { ...written, environment: readVariables(service), pre_start: steps }
 }
 
 const sortedEntries = (value: Tree): readonly (readonly [string, unknown])[] =>
@@ -91,7 +99,15 @@ const each =
     Array.isArray(value) ? value.map((item: unknown, index) => change(item, `${place}[${index}]`)) : value
 
 /** Keys for which 0 or false differs from an omitted value. */
-const KEPT_WHEN_ZERO = ['replicas', 'parallelism', 'max_attempts', 'retries', 'init']
+const KEPT_WHEN_ZERO = ['replicas', 'parallelism', 'max_attempts', 'retries', 'init', 'umask']
+
+function isOmitted(key: string, value: unknown): boolean {
+  if (value === undefined || value === null) return true
+  if (value === false || value === 0) return !KEPT_WHEN_ZERO.includes(key)
+  const isEmpty = value === '' || (Array.isArray(value) && value.length === 0)
+  // An empty entrypoint removes that of the image.
+  return isEmpty && key !== 'entrypoint'
+}
 
 /** Converts a map. The known keys come first, in the given order. Empty values and defaults are omitted. */
 function part(keys: readonly string[], changes: Readonly<Record<string, Change>> = {}): Change {
@@ -106,14 +122,7 @@ function part(keys: readonly string[], changes: Readonly<Record<string, Change>>
     return Object.fromEntries(
       names.flatMap((name) => {
         const item = source[name]
-        if (
-          item === undefined ||
-          item === null ||
-          item === '' ||
-          (Array.isArray(item) && item.length === 0) ||
-          ((item === false || item === 0) && !KEPT_WHEN_ZERO.includes(name))
-        )
-          return []
+        if (isOmitted(name, item)) return []
         return [[name, changes[name]?.(item, `${place}.${name}`) ?? item] as const]
       }),
     )

@@ -100,7 +100,8 @@ const driverOf = (logging: Tree): unknown => logging['driver'] ?? 'json-file'
 export const listed = (value: unknown): readonly unknown[] =>
   Array.isArray(value) ? value : value === null || value === undefined ? [] : [value]
 
-function mergeLists(key: string, before: readonly unknown[], after: readonly unknown[]): readonly unknown[] {
+/** Joins two lists of this key. A later entry replaces an equal one, or one with the same target. */
+export function mergeLists(key: string, before: readonly unknown[], after: readonly unknown[]): readonly unknown[] {
   const keyOf = KEYED[key] ?? ((entry: unknown) => JSON.stringify(entry))
   const byKey = new Map([...before, ...after].map((entry) => [keyOf(entry), entry]))
   return [...byKey.values()]

@@ -4,6 +4,7 @@ import { nameOf, networksOf, NODE_NETWORKS } from './names.ts'
 import type { Rewrite } from './rewrites.ts'
 import type { RunningStack } from './running.ts'
 import {
+  listContainers,
   SHORT_DEPENDENCY,
   type ComposeNetwork,
   type ComposeProject,
@@ -89,7 +90,7 @@ export function toClusterNetworks(
   existing: RunningStack['networks'],
 ): ComposeProject['networks'] {
   const { file, services, stack, refuse, warn } = conversion
-  const used = new Set([...services.values()].flatMap((service) => [...networksOf(service).keys()]))
+  const used = new Set(listContainers(services).flatMap((service) => [...networksOf(service).keys()]))
   const convert = (network: ComposeNetwork, key: string): ComposeNetwork => {
     const place = `networks.${key}`
     const { name, external } = nameOf('networks', key, network, stack)

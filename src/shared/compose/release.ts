@@ -35,13 +35,13 @@ import { ProjectPaths, type ServicePaths } from './project-paths.ts'
 import { applyRewrites, SERVICE_REWRITES } from './rewrites.ts'
 import { routes, warnOfOwnProxy } from './routes.ts'
 import { listUsedSecrets, toRunningService, type RunningService, type RunningStack } from './running.ts'
-import type { ComposePayload, ComposeProject, ComposeService } from './schema.ts'
+import { listContainers, type ComposePayload, type ComposeProject, type ComposeService } from './schema.ts'
 import { PATCH_KEY, withPatch } from './spec-patch.ts'
 import { selectEnabled } from './profiles.ts'
 import { toStack, type Stack } from './stack.ts'
 import { checkService } from './unsupported.ts'
 import { describeUntracked } from './untracked-sources.ts'
-import { given, type Tree } from './values.ts'
+import { given, isSame, type Tree } from './values.ts'
 import { EnvFiles } from './variables/env-files.ts'
 import { recordVariables, type RecordedVariables } from './variables/record.ts'
 import { checkVolumes } from './volume-checks.ts'
@@ -217,7 +217,7 @@ function prepare(conversion: Conversion, projectPaths: ProjectPaths, name: strin
   const paths = projectPaths.toServicePaths(name)
   const rewritten = applyRewrites([...SERVICE_REWRITES, ...NETWORK_REWRITES, routes], conversion, name, written)
   const service = { ...rewritten, image: image.image, volumes: paths.volumes }
-  const steps = toSteps(conversion.stack, name, service, written.image)
+  const steps = toSteps(conversion, { name, written, service })
   for (const [step] of steps)
     if (conversion.services.has(step))
       conversion.refuse(`services.${step}`, `a step of ${name} has this name; rename it`)
@@ -251,7 +251,8 @@ function convert(
   warnOfPrivateFiles(conversion, prepared)
   warnOfOwnProxy(conversion, prepared)
   const project = toSwarmProject(conversion, prepared, running)
-  const envFiles = new EnvFiles(file, services, { usage: running.variableUsage, running: conversion.running })
+  const readers = new Map([...services, ...listStepsWithEnvFiles(prepared)])
+  const envFiles = new EnvFiles(file, readers, { usage: running.variableUsage, running: conversion.running })
   // Secrets are rarely in git, so colleagues and CI jobs lack their files.
   const keptSecrets = listUsedSecrets(conversion.running.values())
   const stack = toStack({ ...file, project }, { namespace, keepsMissingFiles, keptSecrets, envFiles })
@@ -287,6 +288,11 @@ function convert(
       ...envFiles.listWarnings(variablesOf ?? namespace),
     ],
   }
+}
+
+/** The stack's variables also apply to an env file that only a step reads. */
+function listStepsWithEnvFiles(prepared: readonly Prepared[]): Prepared['steps'] {
+  return prepared.flatMap(({ service, steps }) => steps.filter(([, step]) => !isSame(step.env_file, service.env_file)))
 }
 
 function checkCycles({ stack: namespace, refuse }: Conversion, { dependencies }: Stack): void {
@@ -328,7 +334,9 @@ function selectConfigs({ file, services }: Conversion): ReadonlyMap<string, Comp
 }
 
 const listUsedKeys = (services: Conversion['services'], kind: 'secrets' | 'configs'): readonly string[] =>
-  [...services.values()].flatMap((service) => service[kind] ?? []).map(({ source }) => source)
+  listContainers(services)
+    .flatMap((container) => container[kind] ?? [])
+    .map(({ source }) => source)
 
 function lacksContent({ directory, environment }: ComposeFile, payload: ComposePayload): boolean {
   if (payload.file !== undefined) return directory.read(hostPath(payload.file, directory)) === undefined

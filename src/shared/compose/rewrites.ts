@@ -3,6 +3,7 @@ import { splitCommand } from './commands.ts'
 import type { Conversion } from './conversion.ts'
 import { parseEnvFile } from './env-file.ts'
 import { readText } from './files.ts'
+import { applyTriggers } from './jobs.ts'
 import type { ComposeDeploy, ComposeService } from './schema.ts'
 
 /** Returns the keys of the service to replace, or undefined if the service does not use the feature. */
@@ -106,8 +107,14 @@ const platform: Rewrite = (service) => {
   return withDeploy(service, { placement: { ...placement, constraints } })
 }
 
+/** For the keys that a step of `pre_start` sets itself. */
+export const STEP_REWRITES: readonly Rewrite[] = [words('command'), words('entrypoint')]
+/** For a step together with the keys that it inherits. */
+export const MERGED_STEP_REWRITES: readonly Rewrite[] = [emptyEntrypoint, labelFiles, platform]
+
 /** In this order: a command is split before it becomes the entrypoint. */
 export const SERVICE_REWRITES: readonly Rewrite[] = [
+  applyTriggers,
   restartCondition,
   job,
   scheduledJob,

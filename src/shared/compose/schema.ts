@@ -40,7 +40,7 @@ import {
   type ServicePort,
 } from './short-syntax.ts'
 import { PATCH_KEY } from './spec-patch.ts'
-import { parseBytes, parseCpus, parseDuration, parseLabels, parseMode, tree, type Tree } from './values.ts'
+import { parseBytes, parseCpus, parseDuration, parseLabels, parseMode, parseUmask, tree, type Tree } from './values.ts'
 
 // ----------------------------------------------------------------------------------------------- values
 
@@ -201,6 +201,7 @@ const serviceNetwork = object({
   interface_name: text,
   gw_priority: number,
   link_local_ips: list(text),
+  use_service_name_alias: bool,
 })
 export type ServiceNetwork = Parsed<typeof serviceNetwork>
 
@@ -249,8 +250,6 @@ const healthTest = shortOrLong('a string or a list', list(text), (line) => ['CMD
 const singleLimit = normalised(number, (limit) => ({ soft: limit, hard: limit }))
 const ulimits = map(either('a number or soft and hard', singleLimit, object({ soft: number, hard: number })))
 const HOOK_KEYS = { command, user: scalar, privileged: bool, working_dir: text, environment: variables }
-const preStartStep = object({ ...HOOK_KEYS, image: text, per_replica: bool })
-export type PreStartStep = Parsed<typeof preStartStep>
 
 // --------------------------------------------------------------------------------------------- services
 
@@ -288,35 +287,22 @@ const build = shortOrLong<ComposeBuild | undefined>('a directory or a map', obje
   context === '' ? undefined : { context },
 )
 
-const SERVICE_KEYS = {
+/** The keys of every container: of a service, a job, or a step of `pre_start`. */
+export const CONTAINER_KEYS = {
   image: text,
   command,
   entrypoint: command,
   environment: variables,
   env_file: envFiles,
-  ports,
-  expose: list(scalar),
   volumes: list(serviceVolume),
   networks: namesOrMap(emptyOr(serviceNetwork), {}),
   labels,
-  deploy,
-  healthcheck: object({
-    test: healthTest,
-    interval: duration,
-    timeout: duration,
-    retries: number,
-    start_period: duration,
-    start_interval: duration,
-    disable: bool,
-  }),
   secrets: list(fileReference),
   configs: list(fileReference),
   hostname: text,
   domainname: text,
   user: scalar,
   working_dir: text,
-  tty: bool,
-  stdin_open: bool,
   read_only: bool,
   init: bool,
   stop_signal: text,
@@ -334,11 +320,6 @@ const SERVICE_KEYS = {
   isolation: text,
   group_add: list(scalar),
   oom_score_adj: number,
-  depends_on: namesOrMap(dependency, SHORT_DEPENDENCY),
-  restart: text,
-  container_name: text,
-  build,
-  profiles: list(text),
   devices: list(device),
   privileged: bool,
   shm_size: size,
@@ -347,9 +328,6 @@ const SERVICE_KEYS = {
   security_opt: list(text),
   cgroup_parent: text,
   cgroup: text,
-  cgroupns_mode: text,
-  links: list(normalised(text, parseLink)),
-  external_links: list(text),
   network_mode: text,
   userns_mode: text,
   uts: text,
@@ -357,9 +335,7 @@ const SERVICE_KEYS = {
   platform: text,
   pull_policy: text,
   pull_refresh_after: text,
-  scale: number,
   runtime: text,
-  extends: either('a service name or a map with file and service', text, object({ file: text, service: text })),
   cpus,
   cpu_shares: scalar,
   cpu_quota: scalar,
@@ -376,26 +352,80 @@ const SERVICE_KEYS = {
   device_cgroup_rules: list(text),
   storage_opt: options,
   annotations: labels,
-  attach: bool,
   credential_spec: object({ config: text, file: text, registry: text }),
-  develop: any,
   gpus: shortOrLong('"all" or a list', list(requestedDevices), (count) => [{ count }]),
   label_file: strings,
-  pre_start: list(preStartStep),
-  post_start: list(object(HOOK_KEYS)),
-  pre_stop: list(object(HOOK_KEYS)),
-  provider: any,
   volumes_from: list(text),
-  volume_driver: text,
   cpu_count: number,
   cpu_percent: number,
   cpu_rt_period: scalar,
   cpu_rt_runtime: scalar,
   models: any,
   use_api_socket: bool,
+  umask: readBy(number, parseUmask),
+}
+export type ComposeContainer = Fields<typeof CONTAINER_KEYS>
+
+const preStartStep = object({ ...CONTAINER_KEYS, per_replica: bool })
+export type PreStartStep = Parsed<typeof preStartStep>
+
+/** The keys that services and jobs have in common. */
+const WORKLOAD_KEYS = {
+  ...CONTAINER_KEYS,
+  ports,
+  expose: list(scalar),
+  healthcheck: object({
+    test: healthTest,
+    interval: duration,
+    timeout: duration,
+    retries: number,
+    start_period: duration,
+    start_interval: duration,
+    disable: bool,
+  }),
+  tty: bool,
+  stdin_open: bool,
+  depends_on: namesOrMap(dependency, SHORT_DEPENDENCY),
+  build,
+  profiles: list(text),
+  extends: either('a service name or a map with file and service', text, object({ file: text, service: text })),
   [PATCH_KEY]: readBy(any, tree),
 }
-export type ComposeService = Fields<typeof SERVICE_KEYS>
+
+const SERVICE_KEYS = {
+  ...WORKLOAD_KEYS,
+  deploy,
+  restart: text,
+  container_name: text,
+  cgroupns_mode: text,
+  links: list(normalised(text, parseLink)),
+  external_links: list(text),
+  scale: number,
+  attach: bool,
+  develop: any,
+  pre_start: list(preStartStep),
+  post_start: list(object(HOOK_KEYS)),
+  pre_stop: list(object(HOOK_KEYS)),
+  provider: any,
+  volume_driver: text,
+}
+
+const schedule = shortOrLong(
+  'a cron expression or a map',
+  object({ cron: text, timezone: text, concurrency: oneOf(['forbid', 'queue']), missed_fires: oneOf(['one', 'skip']) }),
+  (cron) => ({ cron }),
+)
+export type JobSchedule = Parsed<typeof schedule>
+
+const triggers = object({ manual: bool, schedule: list(schedule) })
+
+/** In the project, a job is a service with `triggers`. See `job-section.ts`. */
+const serviceOrJob = object({ ...SERVICE_KEYS, triggers })
+export type ComposeService = Parsed<typeof serviceOrJob>
+
+/** Returns the services, and the steps of their `pre_start` without what these inherit. */
+export const listContainers = (services: ReadonlyMap<string, ComposeService>): readonly ComposeContainer[] =>
+  [...services.values()].flatMap((service) => [service, ...(service.pre_start ?? [])])
 
 // ------------------------------------------------------------------------------------------ the project
 
@@ -443,6 +473,7 @@ export const FILE_KEYS = {
   version: scalar,
   name: text,
   services: map(object(SERVICE_KEYS)),
+  jobs: map(object({ ...WORKLOAD_KEYS, triggers })),
   networks: map(emptyOr(network)),
   volumes: map(emptyOr(volume)),
   secrets: map(payload),
@@ -493,7 +524,7 @@ export function parseProject(merged: Tree): ComposeProject {
     volumes = none,
     secrets = none,
     configs = none,
-  } = object(FILE_KEYS).read(merged, '')
+  } = object({ ...FILE_KEYS, services: map(serviceOrJob) }).read(merged, '')
   return { name, services, networks, volumes, secrets, configs }
 }
 

@@ -25,7 +25,7 @@ import { errorAt } from './errors.ts'
 import { toMounts, type MountContext } from './mounts.ts'
 import { IMAGE_LABEL, NAMESPACE_LABEL, networksOf, NODE_NETWORKS, type StackFile, type StackNetwork } from './names.ts'
 import type { ComposeService, FileReference } from './schema.ts'
-import { filled, given, sortByName } from './values.ts'
+import { filled, formatUmask, given, sortByName } from './values.ts'
 import type { EnvFiles } from './variables/env-files.ts'
 import { formatEntry } from './variables/expand.ts'
 
@@ -111,6 +111,7 @@ function toContainerSpec(
     PidMode: service.pid,
     IpcMode: service.ipc,
     UsernsMode: service.userns_mode === 'host' ? 'host' : undefined,
+    Umask: formatUmask(service.umask),
     SecurityOpt: service.security_opt,
     Devices: toDevices(service),
   })
@@ -212,10 +213,15 @@ function toAttachments(
   service: ComposeService,
   context: ServiceContext,
 ): readonly NetworkAttachmentConfig[] {
-  const attachments = [...networksOf(service)].map(([key, { aliases = [], driver_opts }]): NetworkAttachmentConfig => {
+  const attachments = [...networksOf(service)].map(([key, settings]): NetworkAttachmentConfig => {
+    const { aliases = [], driver_opts, use_service_name_alias: usesName = true } = settings
     const network = context.networks.get(key)?.name ?? key
     const hasDns = !NODE_NETWORKS.includes(network)
-    return given({ Target: network, Aliases: hasDns ? [...aliases, name] : aliases, DriverOpts: driver_opts })
+    return given({
+      Target: network,
+      Aliases: hasDns && usesName ? [...aliases, name] : aliases,
+      DriverOpts: driver_opts,
+    })
   })
   return sortByName(attachments, ({ Target = '' }) => Target)
 }

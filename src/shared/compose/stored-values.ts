@@ -88,14 +88,16 @@ export function refuseStoredValue(place: string, use: string, names: string): Er
 
 const FILE_KEY = /^(extends|env_file|label_file|build$|build\.(context|dockerfile|additional_contexts|secrets|ssh))/
 /** An entry of such a list without `=` gets the caller's variable of that name. */
-const VARIABLE_LIST = /^((pre_start\.)?environment|build\.args)$/
+const VARIABLE_LIST = /^(environment|build\.args)$/
 const RETENTION_LABEL = /essaim\.backup\.(keep|schedule)/
-const IMAGE_KEY = new RegExp(`^((pre_start\\.)?image|${PATCH_KEY}\\..*(Image|Source))$`, 'i')
+const IMAGE_KEY = new RegExp(`^(image|${PATCH_KEY}\\..*(Image|Source))$`, 'i')
 
 /** Returns what a value takes from the caller if it differs from the expected one, or undefined if that is harmless. */
 function findUse(path: Path, value: string, expected: string, repositories: readonly string[]): string | undefined {
   const [section, , ...rest] = path
-  const key = rest.filter((each) => typeof each === 'string').join('.')
+  // A key of a step is as dangerous as the same key of its service.
+  const inContainer = rest[0] === 'pre_start' ? rest.slice(1) : rest
+  const key = inContainer.filter((each) => typeof each === 'string').join('.')
   const isPayload = section === 'secrets' || section === 'configs'
   if (section === 'include' || (isPayload && key === 'file')) return 'one of your files'
   if (isPayload && key === 'environment') return 'one of your variables'

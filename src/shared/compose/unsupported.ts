@@ -124,6 +124,7 @@ const BUILD_SECRET: Rules<FileReference> = { uid: IGNORED, gid: IGNORED, mode: I
 const GPU: Rules<RequestedDevices> = { capabilities: (names) => names.some((name) => name !== 'gpu') && IGNORED }
 
 const STEP: Rules<PreStartStep> = {
+  pull_policy: IGNORED,
   per_replica: `a step runs once for the whole service; ${REMOVE}, or move the command into the entrypoint`,
 }
 
@@ -170,7 +171,10 @@ export function checkService(conversion: Conversion, name: string, service: Comp
     check(conversion, `${place}.volumes[${index}].volume`, mount.volume, VOLUME_OPTIONS)
   }
   for (const [index, request] of gpus.entries()) check(conversion, `${place}.gpus[${index}]`, request, GPU)
-  for (const [index, step] of steps.entries()) check(conversion, `${place}.pre_start[${index}]`, step, STEP)
+  for (const [index, step] of steps.entries()) {
+    check(conversion, `${place}.pre_start[${index}]`, step, STEP)
+    checkService(conversion, `${name}.pre_start[${index}]`, step)
+  }
 
   const misplaced = Object.keys(labels).find((key) => SERVICE_LABEL.test(key) && deploy.labels?.[key] === undefined)
   if (misplaced !== undefined)

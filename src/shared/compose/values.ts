@@ -22,6 +22,20 @@ export function parseMode(value: unknown, place: string): number {
   return parseInt(value.replace(/^0o/, ''), 8)
 }
 
+/**
+ * As in Compose, a string is read like an integer of YAML, so it is octal only if it starts with 0.
+ *
+ * @throws invalid-argument `compose-file` for a malformed value
+ */
+export function parseUmask(value: unknown, place: string): number {
+  const mask = Number(String(value).replace(/^0(?=\d)/, '0o'))
+  if (!Number.isInteger(mask) || mask < 0 || mask > 0o777)
+    throw errorAt(place, `${place} must be an octal mask such as 0027`)
+  return mask
+}
+
+export const formatUmask = (mask: number | undefined): string | undefined => mask?.toString(8).padStart(4, '0')
+
 /** Returns nanoseconds. @throws invalid-argument `compose-file` for a malformed value */
 export const parseDuration = (value: unknown, place: string): number => durationNs(String(value)) ?? refuse(place)
 

@@ -1,6 +1,7 @@
 /** The fields of a service's container spec. `index.ts` explains the rows. */
 import * as stored from '../../../proto/gen/objects.ts'
 import type { DeviceMapping, HealthConfig, Ulimit } from '../api-types/containers.ts'
+import { UMASK_LEVEL } from '../base/feature-level.ts'
 import {
   always,
   checked,
@@ -330,6 +331,14 @@ export const CONTAINER = table(stored.ContainerSpec.create(), [
     example: 'host',
     validate: (mode) => !['', 'host'].includes(mode) && `UsernsMode must be empty or host, not '${mode}'`,
     apply: host('UsernsMode'),
+  }),
+  // This is text, because 0 is a valid mask, and so cannot stand for "not set".
+  safeRow('Umask', 'umask', zeroAsOmitted(text), 'umask of the processes, in octal (Essaim)', {
+    own: true,
+    level: UMASK_LEVEL,
+    example: '027',
+    validate: (mask) => !/^0?[0-7]{0,3}$/.test(mask) && `Umask must be octal, from 000 to 777, not '${mask}'`,
+    apply: (mask) => ({ HostConfig: { Umask: parseInt(mask, 8) } }),
   }),
   row('SecurityOpt', 'securityOptions', texts, 'the same as --security-opt (Essaim)', {
     own: true,

@@ -3,7 +3,24 @@ import * as stored from '../../../proto/gen/objects.ts'
 import { findProblem } from '../base/device-requests.ts'
 import type { ContainerCreateRequest } from '../api-types/containers.ts'
 import type { GenericResource as GenericJson, TaskSpec as TaskSpecJson } from '../api-types/swarm.ts'
-import { always, checked, choice, host, integer, labels, listOf, lists, notNegative, refused, reshaped, row, safeRow, table, text, texts } from './codec.ts'
+import {
+  always,
+  checked,
+  choice,
+  host,
+  integer,
+  labels,
+  listOf,
+  lists,
+  notNegative,
+  refused,
+  reshaped,
+  row,
+  safeRow,
+  table,
+  text,
+  texts,
+} from './codec.ts'
 import { CONTAINER } from './container.ts'
 
 const cpuProblem = (nanoCpus: number): string | false =>
@@ -203,7 +220,12 @@ export const TASK = table(stored.TaskSpec.create(), [
   safeRow('Placement', 'placement', PLACEMENT, 'which nodes run the tasks'),
   safeRow('LogDriver', 'logDriver', LOG_DRIVER, 'where the output goes'),
   safeRow('Networks', 'networks', listOf(NETWORK), 'networks of the tasks'),
-  safeRow('ForceUpdate', 'forceUpdate', always(FORCE_UPDATE), 'a new value replaces the tasks; one above 2^53 is shortened'),
+  safeRow(
+    'ForceUpdate',
+    'forceUpdate',
+    always(FORCE_UPDATE),
+    'a new value replaces the tasks; one above 2^53 is shortened',
+  ),
   safeRow('Runtime', undefined, RUNTIME_NAME, 'must be container', { example: 'container' }),
 ])
 

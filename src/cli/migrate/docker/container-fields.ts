@@ -131,6 +131,7 @@ const HOST_CONFIG: Table<HostConfig> = {
   ShmSize: CARRIED,
   Sysctls: CARRIED,
   Init: CARRIED,
+  Umask: CARRIED,
   Memory: CARRIED,
   MemoryReservation: CARRIED,
   NanoCpus: CARRIED,

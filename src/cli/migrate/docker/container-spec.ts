@@ -22,7 +22,7 @@ import { IMAGE_LABEL, STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { shortTmpfs } from '../../../shared/compose/mounts.ts'
 import { NODE_NETWORKS } from '../../../shared/compose/names.ts'
 import { findPortLabel, routingOf } from '../../../shared/compose/routes.ts'
-import { compact, isSame, type Draft } from '../../../shared/compose/values.ts'
+import { compact, formatUmask, isSame, type Draft } from '../../../shared/compose/values.ts'
 import { capabilities } from '../../../shared/syntax/capabilities.ts'
 import { hostEntry } from '../../../shared/syntax/entries.ts'
 import { taggedImage } from '../../../shared/syntax/image-reference.ts'
@@ -131,6 +131,7 @@ function toConfinement(container: ContainerInspect, stack: Readonly<Record<strin
     DNSConfig: compact({ Nameservers: host.Dns, Search: host.DnsSearch, Options: host.DnsOptions }),
     ReadOnly: host.ReadonlyRootfs,
     Init: host.Init,
+    Umask: formatUmask(host.Umask),
     Sysctls: host.Sysctls,
     CapabilityAdd: CapAdd,
     CapabilityDrop: CapDrop,

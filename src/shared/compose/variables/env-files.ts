@@ -13,7 +13,7 @@ import { escapeDollars, valueOf } from '../interpolate.ts'
 import type { ComposeFile } from '../load.ts'
 import { parsePairs } from '../merge.ts'
 import type { RunningService } from '../running.ts'
-import type { ComposeService, EnvFileEntry } from '../schema.ts'
+import { listContainers, type ComposeService, type EnvFileEntry } from '../schema.ts'
 import { mergeEnvFiles, selectStored, type FilledEnvFile, type ServiceEnvironment } from './expand.ts'
 import { findReferences, withIndirectNames, type Reference } from './references.ts'
 
@@ -38,7 +38,7 @@ export const toFileName = ({ directory }: ComposeFile, path: string): string =>
 
 /** Returns the absolute paths of all files from which the project may take variables. */
 export function listEnvPaths({ project, directory, defaults }: ComposeFile): readonly string[] {
-  const entries = [...project.services.values()].flatMap((service) => service.env_file ?? [])
+  const entries = listContainers(project.services).flatMap((service) => service.env_file ?? [])
   const paths = entries.map(({ path }) => resolvePath(directory.workingDir, path))
   return [...new Set([...defaults.keys(), ...paths])]
 }

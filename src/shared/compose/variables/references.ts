@@ -32,7 +32,8 @@ export type VariableUse =
 
 export function classifyUse(project: ComposeProject, path: Path): VariableUse {
   if (isTemplatePath(path)) return 'template'
-  const [kind = '', name = '', key = ''] = path.map(String)
+  const [kind = '', name = '', ...keys] = path.map(String)
+  const [key = ''] = keys[0] === 'pre_start' ? keys.slice(2) : keys
   if (kind === 'include' || kind === 'profiles') return 'structure'
   if (kind === 'secrets' || kind === 'configs') {
     if (key === 'external') return 'structure'
@@ -49,7 +50,8 @@ export function readLabelFiles(
   { directory }: ComposeFile,
   service: ComposeService,
 ): readonly (readonly [string, string])[] {
-  const paths = (service.label_file ?? []).map((path) => resolvePath(directory.workingDir, path))
+  const written = [service, ...(service.pre_start ?? [])].flatMap((each) => each.label_file ?? [])
+  const paths = written.map((path) => resolvePath(directory.workingDir, path))
   return paths.map((path) => [path, new TextDecoder().decode(directory.read(path))])
 }
 

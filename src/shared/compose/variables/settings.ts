@@ -7,9 +7,10 @@ import type { ApplyRequest, ReleaseFile, ReleaseService } from '../../api-types/
 import type { PendingSettings } from '../../api-types/stack-variables.ts'
 import { resolvePath } from '../../base/clean-path.ts'
 import { failedPrecondition } from '../../base/errors.ts'
-import { formatPlace, listNames } from '../interpolate.ts'
-import { mergeComposeFiles, parseMergedFiles, type ComposeFile, type Variables } from '../load.ts'
-import { withoutPath } from '../merge.ts'
+import { formatPlace, listNames, type Environment } from '../interpolate.ts'
+import { toServicePath, withJobsApart } from '../job-section.ts'
+import { mergeComposeFiles, parseMergedFiles, type ComposeFile, type MergedFiles, type Variables } from '../load.ts'
+import { listed, withoutPath } from '../merge.ts'
 import { locate } from '../places.ts'
 import { toRelease, type ProjectRelease } from '../release.ts'
 import type { RunningStack } from '../running.ts'
@@ -38,14 +39,16 @@ const ANY_BUILD = { dockerfile_inline: 'FROM scratch' }
  * @throws invalid-argument `compose-file`, `interpolation`; failed-precondition `needs-deployment`
  */
 export function toApplication(stack: string, pending: PendingSettings, running: RunningStack): AppliedSettings {
-  const convert = (values: Variables): ProjectRelease =>
-    toRelease(loadSettings(pending, values), { stack, running, keepsMissingFiles: true })
-  const before = convert(pending.Before)
-  const after = convert(pending.After)
+  const convert = (files: MergedFiles): ProjectRelease =>
+    toRelease(toSettingsFile(files), { stack, running, keepsMissingFiles: true })
+  const files = mergeRecordedFiles(pending, pending.After)
+  const before = convert(mergeRecordedFiles(pending, pending.Before))
+  const after = convert(files)
   const Services = after.request.Services.flatMap((service) => {
     const earlier = before.request.Services.find(({ Spec }) => Spec['Name'] === service.Spec['Name'])
     return isSame(earlier, service) ? [] : toChangedService(earlier, service, running)
   })
+  checkSteps(stack, files, Services)
   const { Networks, Secrets, Configs, NewHostDirectories } = after.request
   // A reference that the running service already had has an id.
   const containers = Services.map(({ Spec }) => containerOf(Spec))
@@ -75,37 +78,67 @@ export function toApplication(stack: string, pending: PendingSettings, running: 
 const listNew = <T>(before: readonly T[], after: readonly T[]): readonly T[] =>
   after.filter((each) => !before.some((earlier) => isSame(earlier, each)))
 
-/** Loads the project without the parts whose files and values are missing. */
-function loadSettings({ Project, Names }: PendingSettings, environment: Variables): ComposeFile {
+/** A text stays as it was written if it has a variable whose value is not recorded. */
+function mergeRecordedFiles({ Project, Names }: PendingSettings, environment: Variables): MergedFiles {
   const { Folder, Named, Files } = Project
   const texts = new Map(Object.entries(Files).map(([name, text]) => [resolvePath(Folder, name), text]))
   const read = (path: string): Uint8Array => new TextEncoder().encode(texts.get(path) ?? '')
   const known = new Set(Names)
-  const file = mergeComposeFiles(Named, {
+  return mergeComposeFiles(Named, {
     directory: { workingDir: Folder, home: '/', read },
     environment,
     stdin: Files['-'] ?? '',
     keepsTemplate: (_path, text) => listNames(text).some((name) => !known.has(name)),
   })
+}
+
+/** Parses the project without the parts whose files and values are missing. */
+function toSettingsFile(file: MergedFiles): ComposeFile {
   const reduce = (kind: string, change: (value: Tree) => Tree): Tree =>
     Object.fromEntries(Object.entries(tree(file.tree[kind])).map(([key, value]) => [key, change(tree(value))]))
   const settings = {
     ...file.tree,
-    services: reduce('services', (service) => toSettings(service, environment)),
+    services: reduce('services', (service) => toSettings(service, file.environment)),
     secrets: reduce('secrets', withoutContent),
     configs: reduce('configs', withoutContent),
   }
-  checkShape(settings, (path) => locate(file, formatPlace(path)))
+  checkShape(withJobsApart(settings), (path) => locate(file, formatPlace(toServicePath(path))))
   return parseMergedFiles({ ...file, tree: settings })
 }
 
-function toSettings(service: Tree, environment: Variables): Tree {
+function toSettings(service: Tree, environment: Environment): Tree {
   const { profiles, image, pull_policy: policy } = service
   const build = service['build'] ? ANY_BUILD : undefined
   // Another service may run the image that a disabled one builds.
   if (!isEnabled({ profiles: parseList(profiles) }, environment))
     return given({ profiles, image, pull_policy: policy, build })
-  return given({ ...TEMPLATE_PATHS.reduce(withoutPath, service), build })
+  // The service loses its commands here, so its steps must inherit them first.
+  const { entrypoint, command, pre_start: steps } = service
+  const inheriting = listed(steps).map((step) => given({ entrypoint, command, ...tree(step) }))
+  return given({ ...TEMPLATE_PATHS.reduce(withoutPath, service), build, pre_start: steps ? inheriting : undefined })
+}
+
+/**
+ * Refuses to change a service whose `pre_start` steps would not run as the file says. Without a deployment, a step gets
+ * exactly its service's mounts and files, and the variables in its service's commands are unknown.
+ */
+function checkSteps(stack: string, files: MergedFiles, changed: readonly ReleaseService[]): void {
+  for (const [key, written] of Object.entries(tree(files.tree['services']))) {
+    const name = `${stack}_${key}`
+    if (!changed.some(({ Spec }) => Spec['Name'] === name)) continue
+    const service = tree(written)
+    const hasVariables = (command: string): boolean =>
+      listed(service[command]).map(String).flatMap(listNames).length > 0
+    for (const step of listed(service['pre_start']).map(tree)) {
+      const ownFiles = ['volumes', 'tmpfs', 'secrets', 'configs', 'env_file'].find((each) => each in step)
+      const unknown = ownFiles ?? ['entrypoint', 'command'].find((each) => !(each in step) && hasVariables(each))
+      if (unknown !== undefined)
+        throw failedPrecondition(
+          'needs-deployment',
+          `a pre_start step of ${name} needs the project for its ${unknown}; deploy the stack instead`,
+        )
+    }
+  }
 }
 
 const withoutContent = ({ name, external }: Tree): Tree => given({ name, external, content: '' })

@@ -9,7 +9,7 @@ import { PREVIEW_HOST } from '../../../shared/api-types/git.ts'
 import type { ReleaseRequest, ReleaseService } from '../../../shared/api-types/releases.ts'
 import type { ResourceRequirements, ServiceSpec } from '../../../shared/api-types/swarm.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
-import type { ComposePayload } from '../../../shared/compose/schema.ts'
+import { listContainers, type ComposePayload } from '../../../shared/compose/schema.ts'
 import { containerOf, isJob } from '../../../shared/compose/specs.ts'
 import { fitKey } from '../../../shared/releases/fit-name.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
@@ -63,7 +63,7 @@ const toObjectName = (stack: string, key: string, maxLength?: number): string =>
 export function toPreviewFile(file: ComposeFile, stack: string, owner: string): ComposeFile {
   const { project } = file
   const toFiles = (kind: 'secrets' | 'configs'): ReadonlyMap<string, ComposePayload> => {
-    const used = [...project.services.values()].flatMap((service) => service[kind] ?? [])
+    const used = listContainers(project.services).flatMap((service) => service[kind] ?? [])
     return mapValues(project[kind], (value, key) => {
       const { name: _n, external: _e, driver: _d, driver_opts: _o, ...own } = value
       const name = toObjectName(stack, key, MAX_PAYLOAD_NAME_LENGTH)

@@ -10,7 +10,7 @@ import { formatPlace, type Path } from '../../../../src/shared/compose/interpola
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
 import { toRelease } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS } from '../../../../src/shared/compose/running.ts'
-import { FILE_KEYS } from '../../../../src/shared/compose/schema.ts'
+import { CONTAINER_KEYS, FILE_KEYS } from '../../../../src/shared/compose/schema.ts'
 import { isRecord, type ComposeShape } from '../../../../src/shared/compose/shapes.ts'
 import { withPatch } from '../../../../src/shared/compose/spec-patch.ts'
 
@@ -22,6 +22,7 @@ const REFUSED = [
   ...under('services.build', 'entitlements no_cache_filter privileged ssh'),
   ...under('services.networks', 'ipv4_address ipv6_address link_local_ips mac_address'),
   ...under('services.deploy.resources', 'limits.devices limits.generic_resources reservations.pids'),
+  ...under('jobs.triggers.schedule', 'concurrency missed_fires'),
   'networks.enable_ipv4',
 ]
 
@@ -42,6 +43,8 @@ const VALUES_BY_TYPE: Readonly<Partial<Record<ComposeShape['is'], readonly unkno
 const VALUES_BY_KEY: Readonly<Record<string, readonly unknown[]>> = {
   include: ['a.yaml'],
   'include.path': ['a.yaml', 'empty.yaml'],
+  'jobs.triggers.schedule.concurrency': ['queue'],
+  'jobs.triggers.schedule.missed_fires': ['skip'],
   'services.build.additional_contexts': ['docker-image://b'],
   'services.build.network': ['none'],
   'services.depends_on.condition': ['service_healthy'],
@@ -66,6 +69,7 @@ const web = (keys: object): object => ({ services: { web: { image: 'web', ...key
 const CONTEXTS: Readonly<Record<string, object>> = {
   name: { services: { base: { build: '.' }, web: { image: 'a-base' } } },
   include: { include: [{ path: 'a.yaml' }] },
+  jobs: { jobs: { web: { image: 'web', triggers: { schedule: [{ cron: '@daily' }] } } }, services: { web: null } },
   networks: web({ networks: ['a'] }),
   volumes: web({ volumes: ['a:/a'] }),
   secrets: web({ secrets: ['a'] }),
@@ -122,7 +126,7 @@ function listSettings(shape: ComposeShape, key: string, path: Path): readonly Se
     case 'list':
       return listSettings(shape.of, key, [...path, 0])
     case 'map':
-      return listSettings(shape.of, key, [...path, key === 'services' ? 'web' : 'a'])
+      return listSettings(shape.of, key, [...path, key === 'services' || key === 'jobs' ? 'web' : 'a'])
     case 'nothing':
       return []
     default:
@@ -198,13 +202,35 @@ function readNeedlessKeys(): readonly string[] {
   return cells.flatMap((cell) => cell.replaceAll(/`|\.\*/g, '').split(', '))
 }
 
-const SETTINGS = listSettings({ is: 'object', keys: FILE_KEYS }, '', [])
+/** Jobs and steps become services, so the keys that they share with services are tried only there. */
+function isShared({ key }: Setting): boolean {
+  const inner = /^(?:jobs|services\.pre_start)\.(.*)/.exec(key)?.[1]
+  return inner !== undefined && ALL_SETTINGS.some((other) => other.key === `services.${inner}`)
+}
+
+const ALL_SETTINGS = listSettings({ is: 'object', keys: FILE_KEYS }, '', [])
+const SETTINGS = ALL_SETTINGS.filter((setting) => !isShared(setting))
 
 test('each accepted key changes the release, gets a warning, or has a reason in docs/reference/compose.md', () => {
   const accepted = SETTINGS.filter(({ key }) => !REFUSED.some((section) => isWithin(key, section)))
   const formsByKey = Map.groupBy(accepted, ({ key }) => key)
   const silent = [...formsByKey].filter(([, forms]) => !forms.some(hasEffect)).map(([key]) => key)
   assert.deepEqual(silent.toSorted(), readNeedlessKeys().toSorted())
+})
+
+test('a step of pre_start uses or refuses each container key that a service uses', () => {
+  const toStepSetting = (setting: Setting): Setting => ({
+    ...setting,
+    path: setting.path.toSpliced(2, 0, 'pre_start', 0),
+  })
+  const used = Object.keys(CONTAINER_KEYS).filter((name) => !REFUSED.includes(`services.${name}`))
+  const silent = used.filter((name) => {
+    const forms = SETTINGS.filter(({ key }) => isWithin(key, `services.${name}`))
+    // The step gets no context, from which it would inherit the same value.
+    return !forms.some((form) => hasEffect(toStepSetting({ ...form, key: 'services.pre_start' })))
+  })
+  // jobs.test.ts shows that this one is refused.
+  assert.deepEqual(silent, ['network_mode'])
 })
 
 test('each refused key is named in its error, with the file and line', () => {

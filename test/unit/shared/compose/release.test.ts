@@ -170,7 +170,7 @@ describe('a key has the meaning that it has for Compose', () => {
       [first, second].map((step) => fields.map((field) => at(step, `${CONTAINER}.${field}`))),
       [
         [at(service, `${CONTAINER}.Image`), ['migrate', 'now'], ['A=1', 'B=2'], 'me', 'shop_dir-data'],
-        ['busybox:latest', undefined, ['A=1', 'B=1'], undefined, 'shop_dir-data'],
+        ['busybox:latest', undefined, ['A=1', 'B=1'], 'me', 'shop_dir-data'],
       ],
     )
     assert.deepEqual(at(first, 'Spec.TaskTemplate.Networks'), [

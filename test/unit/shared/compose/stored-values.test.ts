@@ -32,6 +32,8 @@ const KEY = '../home/ann/.ssh/id'
 
 const ATTACKS: Readonly<Record<string, readonly [project: object, value: string]>> = {
   env_file: [web({ env_file: '${X:-.env}' }), KEY],
+  'the env_file of a step': [web({ pre_start: [{ env_file: '$X' }] }), KEY],
+  'the env_file of a job': [{ jobs: { a: { image: 'app', env_file: '$X', triggers: { manual: true } } } }, KEY],
   label_file: [web({ label_file: '$X' }), KEY],
   include: [web({}, { include: ['$X'] }), KEY],
   extends: [web({ extends: { file: '$X', service: 'a' } }), KEY],
