@@ -46,9 +46,10 @@ export function withForcedRun(before: Service, service: Service, view: ReadView,
   const policy = parsePolicies(service.spec).schedule
   const earlier = before.spec?.task?.forceUpdate ?? 0
   const sent = service.spec?.task?.forceUpdate ?? 0
-  // Docker's client counts up, so a lower count comes from an old copy of the spec. Ansible sends a random number.
-  const isRandom = sent > 2 ** 32
-  const isForced = isRandom ? sent !== earlier : sent > earlier
+  // Docker's client counts up, so a lower count comes from an old copy of the spec. Ansible sends the digits of
+  // the time. Their number varies, so a later value may be lower.
+  const isTimestamp = sent > 2 ** 32
+  const isForced = isTimestamp ? sent !== earlier : sent > earlier
   const isOwn = service.spec?.annotations?.labels[SCHEDULE] !== undefined
   return policy && isForced && isOwn && isScheduled(service) ? maybeRun(service, policy, view, nowMs) : service
 }

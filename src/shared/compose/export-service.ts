@@ -209,7 +209,8 @@ function toMount(mount: Mount, declare: ExportDeclarations): string | Written<Se
 }
 
 type MountOptions = {
-  readonly [Type in 'bind' | 'volume' | 'tmpfs' | 'image']?: Written<ServiceVolume[Type]> | undefined
+  readonly [Type in 'bind' | 'volume' | 'tmpfs' | 'image']?:
+    Partial<Record<keyof NonNullable<ServiceVolume[Type]>, unknown>> | undefined
 }
 
 function toMountOptions(mount: Mount): MountOptions {

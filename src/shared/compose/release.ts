@@ -347,7 +347,7 @@ function lacksContent({ directory, environment }: ComposeFile, payload: ComposeP
 /** A file that names the very image that runs, as an export does, keeps the name under which that was deployed. */
 function withImageLabel(current: RunningService | undefined, spec: Tree, image = ''): Tree {
   if (current?.container.Image !== image || !image.includes('@')) return spec
-  return withPatch(spec, { Labels: { [IMAGE_LABEL]: current?.labels[IMAGE_LABEL] ?? null } })
+  return withPatch(spec, { Labels: { [IMAGE_LABEL]: current.labels[IMAGE_LABEL] ?? null } })
 }
 
 function toService(conversion: Conversion, stack: Stack, prepared: Prepared): ReleaseService {

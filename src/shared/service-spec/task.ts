@@ -202,8 +202,8 @@ const RUNTIME_NAME = reshaped(
 )
 
 /**
- * Ansible forces an update with 64 random bits, of which a JavaScript number keeps only the first 53. Only a change of
- * the value matters, so 52 are stored. That leaves room for clients that add 1.
+ * Docker allows 64 bits, and Ansible sends the time with 17 digits. A JavaScript number has only 53 bits. Only a change
+ * of the value matters, so a larger one loses its last 12 bits. That leaves room for clients that add 1.
  */
 const FORCE_UPDATE = reshaped(
   integer,

@@ -22,7 +22,7 @@ import { IMAGE_LABEL, STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { shortTmpfs } from '../../../shared/compose/mounts.ts'
 import { NODE_NETWORKS } from '../../../shared/compose/names.ts'
 import { findPortLabel, routingOf } from '../../../shared/compose/routes.ts'
-import { compact, formatUmask, isSame, type Draft } from '../../../shared/compose/values.ts'
+import { compact, formatUmask, isSame, parseList, type Draft } from '../../../shared/compose/values.ts'
 import { capabilities } from '../../../shared/syntax/capabilities.ts'
 import { hostEntry } from '../../../shared/syntax/entries.ts'
 import { taggedImage } from '../../../shared/syntax/image-reference.ts'
@@ -92,7 +92,8 @@ function toProcess(
   const labels = Object.entries(Config.Labels).filter(
     ([key, value]) => !key.startsWith('com.docker.compose.') && image.Labels?.[key] !== value,
   )
-  const variables = (Config.Env ?? []).filter((line) => !image.Env?.includes(line))
+  // dockerd sends null for a container without variables.
+  const variables = (parseList(Config.Env) ?? []).filter((line) => !image.Env?.includes(line))
   return {
     Image: taggedImage(Config.Image),
     ...toCommand(Config, image),

@@ -112,10 +112,10 @@ test('a daily job runs once on the days when summer time begins and ends', () =>
   assert.equal(after('2026-10-25T00:30Z'), '2026-10-26T01:30')
 })
 
-test("each random ForceUpdate of 64 bits runs a job, as Ansible's force_update sends them", async () => {
+test('a ForceUpdate above 2^53, as Ansible sends it, runs a job even if it is lower than the last', async () => {
   const leader = await Leader.with(NIGHTLY, JOB)
   for (const ForceUpdate of [2 ** 64, 2 ** 60]) {
-    const { forceUpdate } = TASK.read({ ForceUpdate }, 'TaskTemplate')!
+    const { forceUpdate } = TASK.read({ ForceUpdate }, 'TaskTemplate')
     assert.ok(Number.isSafeInteger(forceUpdate + 1))
     await leader.update(specOf(NIGHTLY, { ...JOB, task: { forceUpdate } }))
     assert.equal(await completed(leader, 2), 1)
