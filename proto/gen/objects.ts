@@ -666,7 +666,11 @@ export interface ContainerSpec {
   readonly ipcMode: string;
   readonly securityOptions: readonly string[];
   /** "host" keeps the host's ids in a contained stack. */
-  readonly usernsMode?: string | undefined;
+  readonly usernsMode?:
+    | string
+    | undefined;
+  /** In octal, such as "027". Unset for the runtime's default. */
+  readonly umask?: string | undefined;
 }
 
 export interface ContainerSpec_LabelsEntry {
@@ -5117,6 +5121,7 @@ function createBaseContainerSpec(): ContainerSpec {
     ipcMode: "",
     securityOptions: [],
     usernsMode: undefined,
+    umask: undefined,
   };
 }
 
@@ -5229,6 +5234,9 @@ export const ContainerSpec = {
     }
     if (message.usernsMode !== undefined) {
       writer.uint32(1202).string(message.usernsMode);
+    }
+    if (message.umask !== undefined) {
+      writer.uint32(2722).string(message.umask);
     }
     return writer;
   },
@@ -5498,6 +5506,13 @@ export const ContainerSpec = {
 
           message.usernsMode = reader.string();
           continue;
+        case 340:
+          if (tag !== 2722) {
+            break;
+          }
+
+          message.umask = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5562,6 +5577,7 @@ export const ContainerSpec = {
     message.ipcMode = object.ipcMode ?? "";
     message.securityOptions = object.securityOptions?.map((e) => e) || [];
     message.usernsMode = object.usernsMode ?? undefined;
+    message.umask = object.umask ?? undefined;
     return message;
   },
 };

@@ -104,9 +104,7 @@ const KEPT_WHEN_ZERO = ['replicas', 'parallelism', 'max_attempts', 'retries', 'i
 function isOmitted(key: string, value: unknown): boolean {
   if (value === undefined || value === null) return true
   if (value === false || value === 0) return !KEPT_WHEN_ZERO.includes(key)
-  const isEmpty = value === '' || (Array.isArray(value) && value.length === 0)
-  // An empty entrypoint removes that of the image.
-  return isEmpty && key !== 'entrypoint'
+  return value === '' || (Array.isArray(value) && value.length === 0)
 }
 
 /** Converts a map. The known keys come first, in the given order. Empty values and defaults are omitted. */
