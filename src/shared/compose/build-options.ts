@@ -6,7 +6,7 @@ import { readText } from './files.ts'
 import { valueOf, type Environment } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { hostPath } from './mounts.ts'
-import type { ComposeBuild, ComposeService, FileReference } from './schema.ts'
+import type { ComposeBuild, ComposeService, PayloadReference } from './schema.ts'
 import { readPayload } from './stack.ts'
 import { checkBuild } from './unsupported.ts'
 import { filled, given } from './values.ts'
@@ -72,7 +72,7 @@ function toArguments({ args = {} }: ComposeBuild, environment: Environment): Rec
 }
 
 /** Includes the services with a profile, because they may build a base image. */
-export const listBuildSecrets = ({ project }: ComposeFile): readonly FileReference[] =>
+export const listBuildSecrets = ({ project }: ComposeFile): readonly PayloadReference[] =>
   [...project.services.values()].flatMap(({ build }) => build?.secrets ?? [])
 
 export function listSecretFiles(file: ComposeFile): readonly string[] {

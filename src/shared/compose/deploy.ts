@@ -13,7 +13,7 @@ import type {
 } from '../api-types/swarm.ts'
 import { ALL_DEVICES } from '../base/device-requests.ts'
 import { errorAt } from './errors.ts'
-import type { ComposeDeploy, ComposeService, RequestedDevices } from './schema.ts'
+import type { ComposeDeploy, ComposeService, ComposeDeviceRequest } from './schema.ts'
 import { filled, given } from './values.ts'
 
 const toNanoCpus = (cpus: number | undefined): number | undefined =>
@@ -47,7 +47,7 @@ export function toResources(place: string, service: ComposeService): ResourceReq
 }
 
 /** As in Compose, a request without a count or ids means all devices. */
-function toDeviceRequest(place: string, request: RequestedDevices): DeviceRequest {
+function toDeviceRequest(place: string, request: ComposeDeviceRequest): DeviceRequest {
   const count = request.count ?? (request.device_ids === undefined ? 'all' : '0')
   if (!/^(all|-1|\d+)$/.test(count))
     throw errorAt(place, `${place}: the count of devices must be a number or "all", not "${count}"`)

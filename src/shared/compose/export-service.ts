@@ -21,8 +21,8 @@ import type {
   ComposeDeploy,
   ComposeResources,
   ComposeService,
-  FileReference,
-  RequestedDevices,
+  PayloadReference,
+  ComposeDeviceRequest,
   ServiceNetwork,
   ServiceVolume,
 } from './schema.ts'
@@ -50,7 +50,7 @@ interface WrittenAttachment extends Written<ServiceNetwork> {
   readonly aliases?: readonly string[]
 }
 
-type WrittenReference = string | FileReference
+type WrittenReference = string | PayloadReference
 
 interface WrittenDeploy extends Written<ComposeDeploy> {
   readonly placement?: Written<ComposeDeploy['placement']>
@@ -243,7 +243,7 @@ function toRecursive(bind: Mount['BindOptions']): string | undefined {
 
 function toReference(source: string, file: Nullable<FileTarget>): WrittenReference {
   const { Name, UID, GID, Mode } = file ?? {}
-  const settings = compact<Omit<FileReference, 'source'>>({
+  const settings = compact<Omit<PayloadReference, 'source'>>({
     target: unless(source, Name),
     uid: unless('0', UID),
     gid: unless('0', GID),
@@ -310,7 +310,7 @@ function toResources(amounts: Amounts): Written<ComposeResources> | undefined {
       discrete_resource_spec: { kind: spec?.Kind, value: spec?.Value },
     })),
     devices: Devices?.map(({ Driver, Count, DeviceIDs, Capabilities }) =>
-      compact<Written<RequestedDevices>>({
+      compact<Written<ComposeDeviceRequest>>({
         driver: Driver,
         count: Count,
         device_ids: DeviceIDs,

@@ -2,7 +2,7 @@
 import type { NetworkCreateRequest } from '../api-types/networks.ts'
 import type { Driver } from '../api-types/swarm.ts'
 import { errorAt } from './errors.ts'
-import type { ComposeService, Declaration, ResourceKind, ServiceNetwork } from './schema.ts'
+import type { ComposeService, ResourceNaming, ResourceKind, ServiceNetwork } from './schema.ts'
 
 export { IMAGE_LABEL, STACK_LABEL as NAMESPACE_LABEL } from '../base/stack-labels.ts'
 
@@ -40,7 +40,7 @@ export const withoutDots = (name: string): string => name.replaceAll('.', '-')
 export function nameOf(
   kind: ResourceKind,
   key: string,
-  { name: written, external = false }: Declaration,
+  { name: written, external = false }: ResourceNaming,
   namespace: string,
 ): { readonly name: string; readonly external: boolean } {
   if (written === '' && !external) throw errorAt(`${kind}.${key}.name`, `${kind}.${key}.name must not be empty`)

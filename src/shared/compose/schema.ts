@@ -27,9 +27,9 @@ import {
   readBy,
   scalar,
   text,
-  type Fields,
+  type ParsedKeys,
   type Parsed,
-  type Shape,
+  type TypedShape,
 } from './shapes.ts'
 import {
   parseLink,
@@ -63,12 +63,17 @@ const hosts = readBy(either('a map or a list', map(strings), list(text)), parseH
 const command = either('a string, a list or null', text, list(scalar))
 
 /** An object for which a string may stand, as `build: .` stands for `build: { context: . }`. */
-function shortOrLong<T>(description: string, long: Shape<T>, expand: (short: string) => NoInfer<T>): Shape<T> {
+function shortOrLong<T>(
+  description: string,
+  long: TypedShape<T>,
+  expand: (short: string) => NoInfer<T>,
+): TypedShape<T> {
   return either(description, normalised(text, expand), long)
 }
 
 /** An object that may be left empty, as in `volumes: { data: }`. */
-const emptyOr = <T>(shape: Shape<T>): Shape<T> => readBy(either('nothing or a map', nothing, shape), shape.read)
+const emptyOr = <T>(shape: TypedShape<T>): TypedShape<T> =>
+  readBy(either('nothing or a map', nothing, shape), shape.read)
 
 // ----------------------------------------------------------------------------------------------- deploy
 
@@ -79,7 +84,7 @@ const requestedDevices = object({
   capabilities: list(text),
   options: labels,
 })
-export type RequestedDevices = Parsed<typeof requestedDevices>
+export type ComposeDeviceRequest = Parsed<typeof requestedDevices>
 
 const resource = object({
   cpus,
@@ -152,7 +157,7 @@ const longFileReference = normalised(
 )
 const fileReference = shortOrLong('a name or a map in the long syntax', longFileReference, (source) => ({ source }))
 /** An entry of `secrets` or `configs`, in a service or a build. */
-export type FileReference = Parsed<typeof fileReference>
+export type PayloadReference = Parsed<typeof fileReference>
 
 const VOLUME_KEYS = {
   type: text,
@@ -170,7 +175,7 @@ const VOLUME_KEYS = {
 export type VolumeSeed = NonNullable<NonNullable<Mount['VolumeOptions']>['Seed']>
 
 /** An entry of a service's `volumes`. */
-export interface ServiceVolume extends Fields<typeof VOLUME_KEYS> {
+export interface ServiceVolume extends ParsedKeys<typeof VOLUME_KEYS> {
   readonly type: string
   readonly target: string
   /** Compose creates the missing source of a bind mount that is written in the short form. */
@@ -186,7 +191,7 @@ const serviceVolume = shortOrLong<ServiceVolume>(
 )
 
 /** Settings by name. A list of names gives each of them `defaults`. */
-function namesOrMap<T>(settings: Shape<T>, defaults: NoInfer<T>): Shape<ReadonlyMap<string, T>> {
+function namesOrMap<T>(settings: TypedShape<T>, defaults: NoInfer<T>): TypedShape<ReadonlyMap<string, T>> {
   const names = normalised(list(text), (all) => new Map(all.map((name) => [name, defaults])))
   return either('a list of names or a map', names, map(settings))
 }
@@ -280,7 +285,7 @@ const BUILD_KEYS = {
   tags: list(text),
   ulimits,
 }
-export type ComposeBuild = Fields<typeof BUILD_KEYS>
+export type ComposeBuild = ParsedKeys<typeof BUILD_KEYS>
 
 /** An empty string, as from a variable that is not set, means that nothing is built. */
 const build = shortOrLong<ComposeBuild | undefined>('a directory or a map', object(BUILD_KEYS), (context) =>
@@ -364,7 +369,7 @@ export const CONTAINER_KEYS = {
   use_api_socket: bool,
   umask: readBy(number, parseUmask),
 }
-export type ComposeContainer = Fields<typeof CONTAINER_KEYS>
+export type ComposeContainer = ParsedKeys<typeof CONTAINER_KEYS>
 
 const preStartStep = object({ ...CONTAINER_KEYS, per_replica: bool })
 export type PreStartStep = Parsed<typeof preStartStep>
@@ -434,13 +439,15 @@ export type ResourceKind = 'networks' | 'volumes' | 'secrets' | 'configs'
 const NAME_KEYS = { name: text, external: either('true or a map with a name', bool, object({ name: text })) }
 
 /** The keys that give a network, volume, secret or config its name in the cluster. */
-export interface Declaration {
+export interface ResourceNaming {
   readonly name?: string | undefined
   readonly external?: boolean | undefined
 }
 
 /** Converts the old form `external: { name: x }` to `external: true` with `name: x`. */
-function toDeclaration<T extends Fields<typeof NAME_KEYS>>(written: T): Omit<T, keyof Declaration> & Declaration {
+function toDeclaration<T extends ParsedKeys<typeof NAME_KEYS>>(
+  written: T,
+): Omit<T, keyof ResourceNaming> & ResourceNaming {
   const { name, external, ...rest } = written
   if (typeof external === 'object') return { ...rest, name: external.name ?? name, external: true }
   return { ...rest, name, external }

@@ -24,7 +24,7 @@ import { toMode, toPlacement, toResources, toRestartPolicy, toUpdateConfig } fro
 import { errorAt } from './errors.ts'
 import { toMounts, type MountContext } from './mounts.ts'
 import { IMAGE_LABEL, NAMESPACE_LABEL, networksOf, NODE_NETWORKS, type StackFile, type StackNetwork } from './names.ts'
-import type { ComposeService, FileReference } from './schema.ts'
+import type { ComposeService, PayloadReference } from './schema.ts'
 import { filled, formatUmask, given, sortByName } from './values.ts'
 import type { EnvFiles } from './variables/env-files.ts'
 import { formatEntry } from './variables/expand.ts'
@@ -195,7 +195,7 @@ function listSurprises(service: ComposeService): readonly string[] {
 function resolveFiles(
   place: string,
   kind: 'secret' | 'config',
-  references: readonly FileReference[],
+  references: readonly PayloadReference[],
   declared: ReadonlyMap<string, StackFile>,
 ): readonly { readonly name: string; readonly target: FileTarget }[] {
   const files = references.map(({ source, target = source, uid = '0', gid = '0', mode = 0o444 }) => {

@@ -27,15 +27,15 @@ interface Reader<T> {
   readonly read: (value: unknown, place: string) => T
 }
 
-export type Shape<T> = ComposeShape & Reader<T>
+export type TypedShape<T> = ComposeShape & Reader<T>
 
 /** The type into which a shape is read. */
 export type Parsed<S extends Reader<unknown>> = ReturnType<S['read']>
 
-type Keys = Readonly<Record<string, Shape<unknown>>>
+type Keys = Readonly<Record<string, TypedShape<unknown>>>
 
 /** An object with these keys. A key that is missing or null in the file is undefined. */
-export type Fields<K extends Keys> = { readonly [Key in keyof K]?: Parsed<K[Key]> | undefined }
+export type ParsedKeys<K extends Keys> = { readonly [Key in keyof K]?: Parsed<K[Key]> | undefined }
 
 export function isRecord(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
@@ -43,39 +43,39 @@ export function isRecord(value: unknown): value is Record<string, unknown> {
 
 const entriesOf = (value: unknown): readonly [string, unknown][] => (isRecord(value) ? Object.entries(value) : [])
 
-export const text: Shape<string> = { is: 'text', read: String }
+export const text: TypedShape<string> = { is: 'text', read: String }
 /** A string, number or boolean, which is read as a string. */
-export const scalar: Shape<string> = { is: 'scalar', read: String }
+export const scalar: TypedShape<string> = { is: 'scalar', read: String }
 /** May be written as a string, because that is what a variable expands to. The same holds for `bool`. */
-export const number: Shape<number> = { is: 'number', read: Number }
-export const bool: Shape<boolean> = { is: 'bool', read: (value) => /^(true|yes|on)$/i.test(String(value)) }
-export const nothing: Shape<undefined> = { is: 'nothing', read: () => undefined }
+export const number: TypedShape<number> = { is: 'number', read: Number }
+export const bool: TypedShape<boolean> = { is: 'bool', read: (value) => /^(true|yes|on)$/i.test(String(value)) }
+export const nothing: TypedShape<undefined> = { is: 'nothing', read: () => undefined }
 /** For a key whose content nothing looks at. */
-export const any: Shape<unknown> = { is: 'any', read: (value) => value }
+export const any: TypedShape<unknown> = { is: 'any', read: (value) => value }
 
-export function list<T>(item: Shape<T>): Shape<readonly T[]> {
+export function list<T>(item: TypedShape<T>): TypedShape<readonly T[]> {
   const read = (value: unknown, place: string): readonly T[] =>
     Array.isArray(value) ? value.map((each, index) => item.read(each, `${place}[${index}]`)) : []
   return { is: 'list', of: item, read }
 }
 
 /** A mapping whose keys the user chooses, such as the names of services. */
-export function map<T>(item: Shape<T>): Shape<ReadonlyMap<string, T>> {
+export function map<T>(item: TypedShape<T>): TypedShape<ReadonlyMap<string, T>> {
   const read = (value: unknown, place: string): ReadonlyMap<string, T> =>
     new Map(entriesOf(value).map(([key, each]) => [key, item.read(each, `${place}.${key}`)]))
   return { is: 'map', of: item, read }
 }
 
 /** A mapping with fixed keys, which are all optional. It may also have extensions, whose keys start with `x-`. */
-export function object<K extends Keys>(keys: K): Shape<Fields<K>> {
-  const read = (value: unknown, place: string): Fields<K> => {
+export function object<K extends Keys>(keys: K): TypedShape<ParsedKeys<K>> {
+  const read = (value: unknown, place: string): ParsedKeys<K> => {
     const fields: Record<string, unknown> = {}
     for (const [key, each] of entriesOf(value)) {
       const shape = Object.hasOwn(keys, key) ? keys[key] : undefined
       if (shape === undefined || each === null || each === undefined) continue
       fields[key] = shape.read(each, place === '' ? key : `${place}.${key}`)
     }
-    return fields as Fields<K>
+    return fields as ParsedKeys<K>
   }
   return { is: 'object', keys, read }
 }
@@ -85,10 +85,10 @@ export function object<K extends Keys>(keys: K): Shape<Fields<K>> {
  *
  * @param description completes the error "… must be"
  */
-export function either<Forms extends readonly [Shape<unknown>, ...Shape<unknown>[]]>(
+export function either<Forms extends readonly [TypedShape<unknown>, ...TypedShape<unknown>[]]>(
   description: string,
   ...forms: Forms
-): Shape<Parsed<Forms[number]>> {
+): TypedShape<Parsed<Forms[number]>> {
   const read = (value: unknown, place: string): Parsed<Forms[number]> => {
     const form = forms.find((each) => isSameKind(value, each)) ?? forms[0]
     return form.read(value, place) as Parsed<Forms[number]>
@@ -103,15 +103,18 @@ function isSameKind(value: unknown, shape: ComposeShape): boolean {
 }
 
 /** Returns a shape that accepts the same values, and converts them after they are read. */
-export function normalised<Read, T>(shape: Shape<Read>, convert: (value: Read, place: string) => T): Shape<T> {
+export function normalised<Read, T>(
+  shape: TypedShape<Read>,
+  convert: (value: Read, place: string) => T,
+): TypedShape<T> {
   return { ...shape, read: (value, place) => convert(shape.read(value, place), place) }
 }
 
 /** Returns a shape that accepts the same values, and hands them to `read` as they were written. */
-export const readBy = <T>(shape: ComposeShape, read: Reader<T>['read']): Shape<T> => ({ ...shape, read })
+export const readBy = <T>(shape: ComposeShape, read: Reader<T>['read']): TypedShape<T> => ({ ...shape, read })
 
 /** A string with one of a few values. */
-export function oneOf<T extends string>(allowed: readonly T[]): Shape<T> {
+export function oneOf<T extends string>(allowed: readonly T[]): TypedShape<T> {
   return normalised(text, (value, place) => {
     const found = allowed.find((each) => each === value)
     if (found === undefined) throw errorAt(place, `${place} must be one of ${allowed.join(', ')}`)

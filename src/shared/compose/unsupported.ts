@@ -7,9 +7,9 @@ import type {
   ComposeBuild,
   ComposeResources,
   ComposeService,
-  FileReference,
+  PayloadReference,
   PreStartStep,
-  RequestedDevices,
+  ComposeDeviceRequest,
   ServiceDependency,
   ServiceNetwork,
   ServiceVolume,
@@ -119,9 +119,9 @@ const BUILD: Rules<ComposeBuild> = {
 
 const DEPENDENCY: Rules<ServiceDependency> = { restart: IGNORED }
 
-const BUILD_SECRET: Rules<FileReference> = { uid: IGNORED, gid: IGNORED, mode: IGNORED }
+const BUILD_SECRET: Rules<PayloadReference> = { uid: IGNORED, gid: IGNORED, mode: IGNORED }
 
-const GPU: Rules<RequestedDevices> = { capabilities: (names) => names.some((name) => name !== 'gpu') && IGNORED }
+const GPU: Rules<ComposeDeviceRequest> = { capabilities: (names) => names.some((name) => name !== 'gpu') && IGNORED }
 
 const STEP: Rules<PreStartStep> = {
   pull_policy: IGNORED,

@@ -64,24 +64,24 @@ export function parseLabels(value: unknown): Record<string, string> {
 }
 
 /** `T`, whose optional fields may also be set to undefined. */
-export type Draft<T> = { readonly [Key in keyof T]: undefined extends T[Key] ? T[Key] | undefined : T[Key] }
+export type WithUndefined<T> = { readonly [Key in keyof T]: undefined extends T[Key] ? T[Key] | undefined : T[Key] }
 
 /**
  * Removes the fields that are undefined. `T` is the type that the caller needs, and is never inferred from the
  * argument, so that a misspelled field does not compile.
  */
-export function given<T extends object = Tree>(fields: Draft<NoInfer<T>>): T {
+export function given<T extends object = Tree>(fields: WithUndefined<NoInfer<T>>): T {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as T
 }
 
 /** As `given`, but returns undefined if no field is left. */
-export function filled<T extends object = Tree>(fields: Draft<NoInfer<T>>): T | undefined {
+export function filled<T extends object = Tree>(fields: WithUndefined<NoInfer<T>>): T | undefined {
   const found = given<T>(fields)
   return Object.keys(found).length === 0 ? undefined : found
 }
 
 /** As `filled`, but also removes the fields that are null, an empty list or an empty object. */
-export function compact<T extends object = Tree>(fields: Draft<NoInfer<T>>): T | undefined {
+export function compact<T extends object = Tree>(fields: WithUndefined<NoInfer<T>>): T | undefined {
   const isEmpty = (value: unknown): boolean =>
     value === undefined || value === null || (typeof value === 'object' && Object.keys(value).length === 0)
   const kept = Object.entries(fields).filter(([, value]) => !isEmpty(value))

@@ -22,7 +22,7 @@ import { IMAGE_LABEL, STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { shortTmpfs } from '../../../shared/compose/mounts.ts'
 import { NODE_NETWORKS } from '../../../shared/compose/names.ts'
 import { findPortLabel, routingOf } from '../../../shared/compose/routes.ts'
-import { compact, formatUmask, isSame, parseList, type Draft } from '../../../shared/compose/values.ts'
+import { compact, formatUmask, isSame, parseList, type WithUndefined } from '../../../shared/compose/values.ts'
 import { capabilities } from '../../../shared/syntax/capabilities.ts'
 import { hostEntry } from '../../../shared/syntax/entries.ts'
 import { taggedImage } from '../../../shared/syntax/image-reference.ts'
@@ -86,7 +86,7 @@ function toProcess(
   { Id, Config }: ContainerInspect,
   image: ImageConfig,
   stack: Readonly<Record<string, string>>,
-): Draft<ContainerSpec> {
+): WithUndefined<ContainerSpec> {
   const unlessInherited = <Field extends keyof ContainerConfig & keyof ImageConfig>(field: Field) =>
     isSame(Config[field] ?? '', image[field] ?? '') ? undefined : Config[field]
   const labels = Object.entries(Config.Labels).filter(
@@ -120,7 +120,10 @@ function toCommand({ Entrypoint, Cmd }: ContainerConfig, image: ImageConfig): Co
   return Entrypoint?.some(Boolean) ? { Command: Entrypoint, Args: Cmd } : { Command: Cmd }
 }
 
-function toConfinement(container: ContainerInspect, stack: Readonly<Record<string, string>>): Draft<ContainerSpec> {
+function toConfinement(
+  container: ContainerInspect,
+  stack: Readonly<Record<string, string>>,
+): WithUndefined<ContainerSpec> {
   const host = container.HostConfig
   const { CapAdd, CapDrop } = capabilities(host.CapAdd ?? [], host.CapDrop ?? [])
   const tmpfs = Object.entries(host.Tmpfs ?? {}).map(([path, options]) => shortTmpfs('tmpfs', `${path}:${options}`))
