@@ -170,7 +170,7 @@ const SIBLINGS = {
       'volumes',
     ],
   },
-  'manager/stacks': { images: [], releases: ['images'], git: ['releases'], runs: ['releases'] },
+  'manager/stacks': { images: [], releases: ['images'], git: ['releases'], runs: ['releases'], stops: ['releases'] },
   'manager/stacks/releases': {
     model: [],
     planning: ['model'],

@@ -1971,6 +1971,34 @@ paths:
                 format: binary
         default:
           $ref: "#/components/responses/Error"
+  /stacks/{name}/restart:
+    post:
+      operationId: postStacksByNameRestart
+      tags:
+        - stacks
+      description: "Records a stop and a start of the services, and of their dependents with `restart: true`."
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/StackActionRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackActionReply"
+        default:
+          $ref: "#/components/responses/Error"
   /stacks/{name}/runs:
     post:
       operationId: postStacksByNameRuns
@@ -1997,6 +2025,84 @@ paths:
             application/json:
               schema:
                 $ref: "#/components/schemas/CreatedRun"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/start:
+    post:
+      operationId: postStacksByNameStart
+      tags:
+        - stacks
+      description: Records a start of the services and of those that they depend on. They then start in the order of `depends_on`.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/StackActionRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackActionReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/state:
+    get:
+      operationId: getStacksByNameState
+      tags:
+        - stacks
+      description: Shows how far each service has got with a stop or a start.
+      x-role: viewer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackState"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/stop:
+    post:
+      operationId: postStacksByNameStop
+      tags:
+        - stacks
+      description: Records a stop. The services then stop in the reverse order of `depends_on`, and stay stopped.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/StackActionRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackActionReply"
         default:
           $ref: "#/components/responses/Error"
   /stacks/{name}/variables:
@@ -3547,6 +3653,11 @@ components:
         Reminder:
           description: Sentences about a due reboot and an old build, which are no problems. Only for admins.
           type: string
+        Stopped:
+          description: The services that users have stopped, which are no problems either.
+          type: array
+          items:
+            $ref: "#/components/schemas/StoppedService"
       required:
         - Problems
         - HasMajority
@@ -3738,6 +3849,8 @@ components:
                 type: string
               Healthy:
                 type: boolean
+              Restart:
+                type: boolean
             required:
               - Service
               - Healthy
@@ -3796,11 +3909,13 @@ components:
             - refused
             - unchanged
             - pending
+            - stopped
             - waiting
             - sleeping
             - removing
             - expired
-          description: "`pending`: a commit waits for its turn. `waiting`: the branch waits for a place among the previews."
+          description: "`pending`: a commit waits for its turn. `stopped`: it waits until the stack's stopped services are
+            started. `waiting`: the branch waits for a place among the previews."
         Commit:
           description: The last commit that was handled.
           type: string
@@ -5376,6 +5491,9 @@ components:
           default: true
           description: When false, the release continues if the dependency fails.
           type: boolean
+        Restart:
+          description: The service restarts when this dependency is restarted, or when a release replaces its tasks.
+          type: boolean
       required:
         - Service
     ReleaseFieldChange:
@@ -6034,6 +6152,31 @@ components:
         - ReachesMetadata
         - ReachesNodePorts
         - Outdated
+    ServiceState:
+      type: object
+      properties:
+        Name:
+          type: string
+        State:
+          type: string
+          enum:
+            - stopping
+            - stopped
+            - starting
+            - started
+            - ready
+        DependsOn:
+          type: array
+          items:
+            type: string
+          description: The services in its `depends_on`.
+        Obstacle:
+          description: Why it cannot reach the next state now. The cluster keeps trying.
+          type: string
+      required:
+        - Name
+        - State
+        - DependsOn
     ServiceTemplates:
       type: object
       properties:
@@ -6175,6 +6318,34 @@ components:
         - Context
         - Subpath
         - Target
+      additionalProperties: false
+    StackActionReply:
+      type: object
+      properties:
+        Services:
+          type: array
+          items:
+            type: string
+          description: The full names of the services to which the action applies.
+      required:
+        - Services
+    StackActionRequest:
+      type: object
+      properties:
+        Services:
+          description: "With or without the stack's prefix. Default: all services."
+          type: array
+          items:
+            type: string
+        Timeout:
+          description: "The seconds between the stop signal and SIGKILL. Default: each service's `stop_grace_period`."
+          type: integer
+          minimum: 0
+          maximum: 86400
+          format: int64
+        NoDeps:
+          description: Act only on the named services, whatever `depends_on` says.
+          type: boolean
       additionalProperties: false
     StackContainment:
       type: object
@@ -6474,6 +6645,15 @@ components:
         - Volumes
         - Networks
       description: What a client has to know about a stack to turn a Compose file into a release.
+    StackState:
+      type: object
+      properties:
+        Services:
+          type: array
+          items:
+            $ref: "#/components/schemas/ServiceState"
+      required:
+        - Services
     StackVariablesBody:
       type: object
       properties:
@@ -6500,6 +6680,21 @@ components:
             type: string
       additionalProperties: false
       description: Other variables stay as they are.
+    StoppedService:
+      type: object
+      properties:
+        Name:
+          type: string
+        Stack:
+          type: string
+        Replicas:
+          description: The stopped replicas, such as `shop_web.2`. Absent if all are stopped.
+          type: array
+          items:
+            type: string
+      required:
+        - Name
+        - Stack
     SwarmVolume:
       type: object
       properties:

@@ -88,6 +88,7 @@ import { ReleaseReply, ReleaseRequest, ReleaseSelector } from "./releases.ts";
 import { ForceTakeoverRequest, UpdateVolumeRequest } from "./replication.ts";
 import { CreateRunRequest, RunStatus } from "./runs.ts";
 import { ProblemList, ProblemsRequest, SecretValues } from "./status.ts";
+import { StackActionReply, StackActionRequest } from "./stops.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -6958,6 +6959,43 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  stopStack: {
+    path: "/essaim.v1.Control/StopStack",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: StackActionRequest) => Buffer.from(StackActionRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => StackActionRequest.decode(value),
+    responseSerialize: (value: StackActionReply) => Buffer.from(StackActionReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => StackActionReply.decode(value),
+  },
+  startStack: {
+    path: "/essaim.v1.Control/StartStack",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: StackActionRequest) => Buffer.from(StackActionRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => StackActionRequest.decode(value),
+    responseSerialize: (value: StackActionReply) => Buffer.from(StackActionReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => StackActionReply.decode(value),
+  },
+  restartStack: {
+    path: "/essaim.v1.Control/RestartStack",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: StackActionRequest) => Buffer.from(StackActionRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => StackActionRequest.decode(value),
+    responseSerialize: (value: StackActionReply) => Buffer.from(StackActionReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => StackActionReply.decode(value),
+  },
+  /** `StackState` of src/shared/api-types/stops.ts. */
+  getStackState: {
+    path: "/essaim.v1.Control/GetStackState",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
   createNetwork: {
     path: "/essaim.v1.Control/CreateNetwork",
     requestStream: false,
@@ -7605,6 +7643,11 @@ export interface ControlServer extends UntypedServiceImplementation {
   followRun: handleUnaryCall<RunStatus, RunStatus>;
   startRun: handleUnaryCall<GetRequest, Empty>;
   removeRun: handleUnaryCall<GetRequest, Empty>;
+  stopStack: handleUnaryCall<StackActionRequest, StackActionReply>;
+  startStack: handleUnaryCall<StackActionRequest, StackActionReply>;
+  restartStack: handleUnaryCall<StackActionRequest, StackActionReply>;
+  /** `StackState` of src/shared/api-types/stops.ts. */
+  getStackState: handleUnaryCall<GetRequest, ReleaseReply>;
   createNetwork: handleUnaryCall<CreateNetworkRequest, Network>;
   listNetworks: handleUnaryCall<ListRequest, NetworkList>;
   getNetwork: handleUnaryCall<GetRequest, Network>;
@@ -8410,6 +8453,67 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  stopStack(
+    request: StackActionRequest,
+    callback: (error: ServiceError | null, response: StackActionReply) => void,
+  ): ClientUnaryCall;
+  stopStack(
+    request: StackActionRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: StackActionReply) => void,
+  ): ClientUnaryCall;
+  stopStack(
+    request: StackActionRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: StackActionReply) => void,
+  ): ClientUnaryCall;
+  startStack(
+    request: StackActionRequest,
+    callback: (error: ServiceError | null, response: StackActionReply) => void,
+  ): ClientUnaryCall;
+  startStack(
+    request: StackActionRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: StackActionReply) => void,
+  ): ClientUnaryCall;
+  startStack(
+    request: StackActionRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: StackActionReply) => void,
+  ): ClientUnaryCall;
+  restartStack(
+    request: StackActionRequest,
+    callback: (error: ServiceError | null, response: StackActionReply) => void,
+  ): ClientUnaryCall;
+  restartStack(
+    request: StackActionRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: StackActionReply) => void,
+  ): ClientUnaryCall;
+  restartStack(
+    request: StackActionRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: StackActionReply) => void,
+  ): ClientUnaryCall;
+  /** `StackState` of src/shared/api-types/stops.ts. */
+  getStackState(
+    request: GetRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getStackState(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getStackState(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
   ): ClientUnaryCall;
   createNetwork(
     request: CreateNetworkRequest,

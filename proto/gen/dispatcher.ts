@@ -251,6 +251,10 @@ export interface HttpService {
   readonly suspended?:
     | boolean
     | undefined;
+  /** It has stopped replicas, so no request should wait for a task. */
+  readonly isStopped?:
+    | boolean
+    | undefined;
   /** The stage of its stack (src/manager/release-stages.ts). Unset without a stack, and below feature level 9. */
   readonly stage?:
     | string
@@ -2229,6 +2233,7 @@ function createBaseHttpService(): HttpService {
     scalesToZero: false,
     hasGaps: undefined,
     suspended: undefined,
+    isStopped: undefined,
     stage: undefined,
     isWatched: undefined,
     needs: undefined,
@@ -2267,6 +2272,9 @@ export const HttpService = {
     }
     if (message.suspended !== undefined) {
       writer.uint32(1048).bool(message.suspended);
+    }
+    if (message.isStopped !== undefined) {
+      writer.uint32(3040).bool(message.isStopped);
     }
     if (message.stage !== undefined) {
       writer.uint32(1282).string(message.stage);
@@ -2372,6 +2380,13 @@ export const HttpService = {
 
           message.suspended = reader.bool();
           continue;
+        case 380:
+          if (tag !== 3040) {
+            break;
+          }
+
+          message.isStopped = reader.bool();
+          continue;
         case 160:
           if (tag !== 1282) {
             break;
@@ -2443,6 +2458,7 @@ export const HttpService = {
     message.scalesToZero = object.scalesToZero ?? false;
     message.hasGaps = object.hasGaps ?? undefined;
     message.suspended = object.suspended ?? undefined;
+    message.isStopped = object.isStopped ?? undefined;
     message.stage = object.stage ?? undefined;
     message.isWatched = object.isWatched ?? undefined;
     message.needs = (object.needs !== undefined && object.needs !== null)

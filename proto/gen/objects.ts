@@ -884,6 +884,50 @@ export interface UpdateStatus {
   readonly failedTaskId?: string | undefined;
 }
 
+/** See docs/design/stops.md. */
+export interface ServiceStop {
+  readonly order:
+    | StopOrder
+    | undefined;
+  /** True if all slots are stopped, also future ones, except `slots`. False if only `slots` are stopped. */
+  readonly isWhole: boolean;
+  /** Slot numbers, or node ids for a global service. */
+  readonly slots: readonly string[];
+  /** The names of the services that stop first. Until then its running tasks continue, but no new task starts. */
+  readonly stopsAfter: readonly string[];
+  /** A user has asked for the start. The stop ends when it has taken effect, and the needs are fulfilled. */
+  readonly start?:
+    | ServiceStop_Start
+    | undefined;
+  /** "" for the local socket, and for a stop that a node has reported. */
+  readonly user: string;
+  /** The version of the service's spec when it was stopped. */
+  readonly specVersion: number;
+}
+
+export interface ServiceStop_Start {
+  readonly needs: readonly ReleaseDependency[];
+  readonly user: string;
+}
+
+export interface StopOrder {
+  /** New for each `stack stop` or `restart`. "" if a node has reported the stop. */
+  readonly id: string;
+  /** Replaces the grace period. */
+  readonly timeoutSeconds?:
+    | number
+    | undefined;
+  /** The proxies hold the service's requests, instead of responding with 503. */
+  readonly isRestart: boolean;
+}
+
+/** A `docker stop` or `docker start` that the task's node has received. */
+export interface LocalOrder {
+  /** Counts the orders of one task. */
+  readonly number: number;
+  readonly isStop: boolean;
+}
+
 export interface JobStatus {
   readonly iteration: number;
   readonly lastExecutionMs: number;
@@ -987,6 +1031,10 @@ export interface Service {
   /** A release keeps it without tasks while it exchanges the stack's data. This ends with that release at the latest. */
   readonly suspended?:
     | boolean
+    | undefined;
+  /** Set while a user keeps any of its replicas stopped. From feature level 11. */
+  readonly stop?:
+    | ServiceStop
     | undefined;
   /** The links of the tasks that its last suspension has removed. They count until a new task has its own. */
   readonly earlierLinks?:
@@ -1212,6 +1260,8 @@ export interface ReleaseDependency {
   readonly condition: DependencyCondition;
   /** The release continues if the condition cannot be fulfilled. */
   readonly optional: boolean;
+  /** `restart: true`. From feature level 11. */
+  readonly restart?: boolean | undefined;
 }
 
 /** The large parts of a release, which are rarely written. They may contain passwords. */
@@ -1286,6 +1336,14 @@ export interface ReleaseService {
     | undefined;
   /** The user has allowed it to start without its data. */
   readonly leavesData?:
+    | boolean
+    | undefined;
+  /** The user has agreed that the release starts its stopped replicas. */
+  readonly endsStop?:
+    | boolean
+    | undefined;
+  /** Its tasks are replaced because those of a dependency with `restart: true` are. */
+  readonly followsRestart?:
     | boolean
     | undefined;
   /** The volume whose database is upgraded before the service is written. */
@@ -1598,6 +1656,14 @@ export interface TaskStatus {
   readonly cause?:
     | StoredTaskCause
     | undefined;
+  /** The id of the last `Task.stop` that the node has carried out. */
+  readonly confirmedStopId?:
+    | string
+    | undefined;
+  /** The newest one. The node follows it until `Task.recorded_order` has its number. */
+  readonly localOrder?:
+    | LocalOrder
+    | undefined;
   /** The node has seen the task's process alive, after it has got `Task.needs_confirmation`. */
   readonly isConfirmed?:
     | boolean
@@ -1750,6 +1816,18 @@ export interface Task {
     | undefined;
   /** The managers have stopped the task before it ran, because a condition of its node kept it from starting. */
   readonly isDisplaced?:
+    | boolean
+    | undefined;
+  /** Its replica is stopped. Once it has left the load balancers, its desired state is READY until the start. */
+  readonly stop?:
+    | StopOrder
+    | undefined;
+  /** The number of the last `TaskStatus.local_order` that the leader has handled. */
+  readonly recordedOrder?:
+    | number
+    | undefined;
+  /** It has ended, and a user has started its replica since. So it is replaced, whatever its restart policy says. */
+  readonly runsAgain?:
     | boolean
     | undefined;
   /**
@@ -7586,6 +7664,300 @@ export const UpdateStatus = {
   },
 };
 
+function createBaseServiceStop(): ServiceStop {
+  return { order: undefined, isWhole: false, slots: [], stopsAfter: [], start: undefined, user: "", specVersion: 0 };
+}
+
+export const ServiceStop = {
+  encode(message: ServiceStop, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.order !== undefined) {
+      StopOrder.encode(message.order, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.isWhole !== false) {
+      writer.uint32(16).bool(message.isWhole);
+    }
+    for (const v of message.slots) {
+      writer.uint32(26).string(v!);
+    }
+    for (const v of message.stopsAfter) {
+      writer.uint32(34).string(v!);
+    }
+    if (message.start !== undefined) {
+      ServiceStop_Start.encode(message.start, writer.uint32(42).fork()).ldelim();
+    }
+    if (message.user !== "") {
+      writer.uint32(50).string(message.user);
+    }
+    if (message.specVersion !== 0) {
+      writer.uint32(56).int64(message.specVersion);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ServiceStop {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseServiceStop() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.order = StopOrder.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.isWhole = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.slots.push(reader.string());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.stopsAfter.push(reader.string());
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.start = ServiceStop_Start.decode(reader, reader.uint32());
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.specVersion = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ServiceStop>): ServiceStop {
+    return ServiceStop.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ServiceStop>): ServiceStop {
+    const message = createBaseServiceStop() as any;
+    message.order = (object.order !== undefined && object.order !== null)
+      ? StopOrder.fromPartial(object.order)
+      : undefined;
+    message.isWhole = object.isWhole ?? false;
+    message.slots = object.slots?.map((e) => e) || [];
+    message.stopsAfter = object.stopsAfter?.map((e) => e) || [];
+    message.start = (object.start !== undefined && object.start !== null)
+      ? ServiceStop_Start.fromPartial(object.start)
+      : undefined;
+    message.user = object.user ?? "";
+    message.specVersion = object.specVersion ?? 0;
+    return message;
+  },
+};
+
+function createBaseServiceStop_Start(): ServiceStop_Start {
+  return { needs: [], user: "" };
+}
+
+export const ServiceStop_Start = {
+  encode(message: ServiceStop_Start, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.needs) {
+      ReleaseDependency.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.user !== "") {
+      writer.uint32(18).string(message.user);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ServiceStop_Start {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseServiceStop_Start() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.needs.push(ReleaseDependency.decode(reader, reader.uint32()));
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ServiceStop_Start>): ServiceStop_Start {
+    return ServiceStop_Start.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ServiceStop_Start>): ServiceStop_Start {
+    const message = createBaseServiceStop_Start() as any;
+    message.needs = object.needs?.map((e) => ReleaseDependency.fromPartial(e)) || [];
+    message.user = object.user ?? "";
+    return message;
+  },
+};
+
+function createBaseStopOrder(): StopOrder {
+  return { id: "", timeoutSeconds: undefined, isRestart: false };
+}
+
+export const StopOrder = {
+  encode(message: StopOrder, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.timeoutSeconds !== undefined) {
+      writer.uint32(16).int64(message.timeoutSeconds);
+    }
+    if (message.isRestart !== false) {
+      writer.uint32(24).bool(message.isRestart);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StopOrder {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStopOrder() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.timeoutSeconds = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.isRestart = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StopOrder>): StopOrder {
+    return StopOrder.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StopOrder>): StopOrder {
+    const message = createBaseStopOrder() as any;
+    message.id = object.id ?? "";
+    message.timeoutSeconds = object.timeoutSeconds ?? undefined;
+    message.isRestart = object.isRestart ?? false;
+    return message;
+  },
+};
+
+function createBaseLocalOrder(): LocalOrder {
+  return { number: 0, isStop: false };
+}
+
+export const LocalOrder = {
+  encode(message: LocalOrder, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.number !== 0) {
+      writer.uint32(8).int64(message.number);
+    }
+    if (message.isStop !== false) {
+      writer.uint32(16).bool(message.isStop);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): LocalOrder {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseLocalOrder() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.number = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.isStop = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<LocalOrder>): LocalOrder {
+    return LocalOrder.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<LocalOrder>): LocalOrder {
+    const message = createBaseLocalOrder() as any;
+    message.number = object.number ?? 0;
+    message.isStop = object.isStop ?? false;
+    return message;
+  },
+};
+
 function createBaseJobStatus(): JobStatus {
   return { iteration: 0, lastExecutionMs: 0, stopped: undefined, awaitsNode: undefined };
 }
@@ -8012,6 +8384,7 @@ function createBaseService(): Service {
     behavesAsInCompose: undefined,
     setup: undefined,
     suspended: undefined,
+    stop: undefined,
     earlierLinks: undefined,
     joinsVolumes: undefined,
     identities: undefined,
@@ -8075,6 +8448,9 @@ export const Service = {
     }
     if (message.suspended !== undefined) {
       writer.uint32(560).bool(message.suspended);
+    }
+    if (message.stop !== undefined) {
+      ServiceStop.encode(message.stop, writer.uint32(3042).fork()).ldelim();
     }
     if (message.earlierLinks !== undefined) {
       TaskLinks.encode(message.earlierLinks, writer.uint32(1282).fork()).ldelim();
@@ -8227,6 +8603,13 @@ export const Service = {
 
           message.suspended = reader.bool();
           continue;
+        case 380:
+          if (tag !== 3042) {
+            break;
+          }
+
+          message.stop = ServiceStop.decode(reader, reader.uint32());
+          continue;
         case 160:
           if (tag !== 1282) {
             break;
@@ -8312,6 +8695,9 @@ export const Service = {
       ? Service_Setup.fromPartial(object.setup)
       : undefined;
     message.suspended = object.suspended ?? undefined;
+    message.stop = (object.stop !== undefined && object.stop !== null)
+      ? ServiceStop.fromPartial(object.stop)
+      : undefined;
     message.earlierLinks = (object.earlierLinks !== undefined && object.earlierLinks !== null)
       ? TaskLinks.fromPartial(object.earlierLinks)
       : undefined;
@@ -9735,7 +10121,7 @@ export const ReleaseStep_ReplacedDataEntry = {
 };
 
 function createBaseReleaseDependency(): ReleaseDependency {
-  return { service: "", condition: 0, optional: false };
+  return { service: "", condition: 0, optional: false, restart: undefined };
 }
 
 export const ReleaseDependency = {
@@ -9748,6 +10134,9 @@ export const ReleaseDependency = {
     }
     if (message.optional !== false) {
       writer.uint32(24).bool(message.optional);
+    }
+    if (message.restart !== undefined) {
+      writer.uint32(3040).bool(message.restart);
     }
     return writer;
   },
@@ -9780,6 +10169,13 @@ export const ReleaseDependency = {
 
           message.optional = reader.bool();
           continue;
+        case 380:
+          if (tag !== 3040) {
+            break;
+          }
+
+          message.restart = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9797,6 +10193,7 @@ export const ReleaseDependency = {
     message.service = object.service ?? "";
     message.condition = object.condition ?? 0;
     message.optional = object.optional ?? false;
+    message.restart = object.restart ?? undefined;
     return message;
   },
 };
@@ -10164,6 +10561,8 @@ function createBaseReleaseService(): ReleaseService {
     hasRollbackOrder: false,
     acceptedPorts: undefined,
     leavesData: undefined,
+    endsStop: undefined,
+    followsRestart: undefined,
     upgradedVolumeId: undefined,
     lacksMemory: undefined,
     wasSetup: undefined,
@@ -10213,6 +10612,12 @@ export const ReleaseService = {
     }
     if (message.leavesData !== undefined) {
       writer.uint32(640).bool(message.leavesData);
+    }
+    if (message.endsStop !== undefined) {
+      writer.uint32(3040).bool(message.endsStop);
+    }
+    if (message.followsRestart !== undefined) {
+      writer.uint32(3048).bool(message.followsRestart);
     }
     if (message.upgradedVolumeId !== undefined) {
       writer.uint32(650).string(message.upgradedVolumeId);
@@ -10333,6 +10738,20 @@ export const ReleaseService = {
 
           message.leavesData = reader.bool();
           continue;
+        case 380:
+          if (tag !== 3040) {
+            break;
+          }
+
+          message.endsStop = reader.bool();
+          continue;
+        case 381:
+          if (tag !== 3048) {
+            break;
+          }
+
+          message.followsRestart = reader.bool();
+          continue;
         case 81:
           if (tag !== 650) {
             break;
@@ -10406,6 +10825,8 @@ export const ReleaseService = {
     message.hasRollbackOrder = object.hasRollbackOrder ?? false;
     message.acceptedPorts = object.acceptedPorts ?? undefined;
     message.leavesData = object.leavesData ?? undefined;
+    message.endsStop = object.endsStop ?? undefined;
+    message.followsRestart = object.followsRestart ?? undefined;
     message.upgradedVolumeId = object.upgradedVolumeId ?? undefined;
     message.lacksMemory = object.lacksMemory ?? undefined;
     message.wasSetup = object.wasSetup ?? undefined;
@@ -12665,6 +13086,8 @@ function createBaseTaskStatus(): TaskStatus {
     appliedBy: "",
     appliedAtMs: 0,
     cause: undefined,
+    confirmedStopId: undefined,
+    localOrder: undefined,
     isConfirmed: undefined,
     links: undefined,
     process: undefined,
@@ -12699,6 +13122,12 @@ export const TaskStatus = {
     }
     if (message.cause !== undefined) {
       StoredTaskCause.encode(message.cause, writer.uint32(482).fork()).ldelim();
+    }
+    if (message.confirmedStopId !== undefined) {
+      writer.uint32(3042).string(message.confirmedStopId);
+    }
+    if (message.localOrder !== undefined) {
+      LocalOrder.encode(message.localOrder, writer.uint32(3050).fork()).ldelim();
     }
     if (message.isConfirmed !== undefined) {
       writer.uint32(880).bool(message.isConfirmed);
@@ -12782,6 +13211,20 @@ export const TaskStatus = {
 
           message.cause = StoredTaskCause.decode(reader, reader.uint32());
           continue;
+        case 380:
+          if (tag !== 3042) {
+            break;
+          }
+
+          message.confirmedStopId = reader.string();
+          continue;
+        case 381:
+          if (tag !== 3050) {
+            break;
+          }
+
+          message.localOrder = LocalOrder.decode(reader, reader.uint32());
+          continue;
         case 110:
           if (tag !== 880) {
             break;
@@ -12829,6 +13272,10 @@ export const TaskStatus = {
     message.appliedAtMs = object.appliedAtMs ?? 0;
     message.cause = (object.cause !== undefined && object.cause !== null)
       ? StoredTaskCause.fromPartial(object.cause)
+      : undefined;
+    message.confirmedStopId = object.confirmedStopId ?? undefined;
+    message.localOrder = (object.localOrder !== undefined && object.localOrder !== null)
+      ? LocalOrder.fromPartial(object.localOrder)
       : undefined;
     message.isConfirmed = object.isConfirmed ?? undefined;
     message.links = (object.links !== undefined && object.links !== null)
@@ -13570,6 +14017,9 @@ function createBaseTask(): Task {
     exclusive: false,
     lostNodes: undefined,
     isDisplaced: undefined,
+    stop: undefined,
+    recordedOrder: undefined,
+    runsAgain: undefined,
     sharesDatabase: undefined,
     readyPorts: undefined,
     startsAsInCompose: undefined,
@@ -13666,6 +14116,15 @@ export const Task = {
     }
     if (message.isDisplaced !== undefined) {
       writer.uint32(248).bool(message.isDisplaced);
+    }
+    if (message.stop !== undefined) {
+      StopOrder.encode(message.stop, writer.uint32(3042).fork()).ldelim();
+    }
+    if (message.recordedOrder !== undefined) {
+      writer.uint32(3048).int64(message.recordedOrder);
+    }
+    if (message.runsAgain !== undefined) {
+      writer.uint32(3056).bool(message.runsAgain);
     }
     if (message.sharesDatabase !== undefined) {
       writer.uint32(400).bool(message.sharesDatabase);
@@ -13903,6 +14362,27 @@ export const Task = {
 
           message.isDisplaced = reader.bool();
           continue;
+        case 380:
+          if (tag !== 3042) {
+            break;
+          }
+
+          message.stop = StopOrder.decode(reader, reader.uint32());
+          continue;
+        case 381:
+          if (tag !== 3048) {
+            break;
+          }
+
+          message.recordedOrder = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 382:
+          if (tag !== 3056) {
+            break;
+          }
+
+          message.runsAgain = reader.bool();
+          continue;
         case 50:
           if (tag !== 400) {
             break;
@@ -14072,6 +14552,9 @@ export const Task = {
     message.exclusive = object.exclusive ?? false;
     message.lostNodes = object.lostNodes ?? undefined;
     message.isDisplaced = object.isDisplaced ?? undefined;
+    message.stop = (object.stop !== undefined && object.stop !== null) ? StopOrder.fromPartial(object.stop) : undefined;
+    message.recordedOrder = object.recordedOrder ?? undefined;
+    message.runsAgain = object.runsAgain ?? undefined;
     message.sharesDatabase = object.sharesDatabase ?? undefined;
     message.readyPorts = (object.readyPorts !== undefined && object.readyPorts !== null)
       ? ReadyPorts.fromPartial(object.readyPorts)

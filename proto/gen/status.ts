@@ -147,6 +147,14 @@ export interface ProblemList {
     | undefined;
   /** Sentences about routine work that is due. */
   readonly reminder?: string | undefined;
+  readonly stopped: readonly ProblemList_StoppedService[];
+}
+
+/** See `StoppedService` in src/shared/api-types/routes/status.ts. */
+export interface ProblemList_StoppedService {
+  readonly name: string;
+  readonly stack: string;
+  readonly replicas: readonly string[];
 }
 
 /** The lines of all secrets, variables of stacks and environment variables of services. */
@@ -1189,7 +1197,15 @@ export const RouteReport = {
 };
 
 function createBaseProblemList(): ProblemList {
-  return { problems: [], hasMajority: false, nodes: 0, stacks: [], maintenance: undefined, reminder: undefined };
+  return {
+    problems: [],
+    hasMajority: false,
+    nodes: 0,
+    stacks: [],
+    maintenance: undefined,
+    reminder: undefined,
+    stopped: [],
+  };
 }
 
 export const ProblemList = {
@@ -1211,6 +1227,9 @@ export const ProblemList = {
     }
     if (message.reminder !== undefined) {
       writer.uint32(1922).string(message.reminder);
+    }
+    for (const v of message.stopped) {
+      ProblemList_StoppedService.encode(v!, writer.uint32(3042).fork()).ldelim();
     }
     return writer;
   },
@@ -1264,6 +1283,13 @@ export const ProblemList = {
 
           message.reminder = reader.string();
           continue;
+        case 380:
+          if (tag !== 3042) {
+            break;
+          }
+
+          message.stopped.push(ProblemList_StoppedService.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1284,6 +1310,74 @@ export const ProblemList = {
     message.stacks = object.stacks?.map((e) => e) || [];
     message.maintenance = object.maintenance ?? undefined;
     message.reminder = object.reminder ?? undefined;
+    message.stopped = object.stopped?.map((e) => ProblemList_StoppedService.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseProblemList_StoppedService(): ProblemList_StoppedService {
+  return { name: "", stack: "", replicas: [] };
+}
+
+export const ProblemList_StoppedService = {
+  encode(message: ProblemList_StoppedService, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.stack !== "") {
+      writer.uint32(18).string(message.stack);
+    }
+    for (const v of message.replicas) {
+      writer.uint32(26).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ProblemList_StoppedService {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseProblemList_StoppedService() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.replicas.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ProblemList_StoppedService>): ProblemList_StoppedService {
+    return ProblemList_StoppedService.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ProblemList_StoppedService>): ProblemList_StoppedService {
+    const message = createBaseProblemList_StoppedService() as any;
+    message.name = object.name ?? "";
+    message.stack = object.stack ?? "";
+    message.replicas = object.replicas?.map((e) => e) || [];
     return message;
   },
 };

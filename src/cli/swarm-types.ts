@@ -82,6 +82,7 @@ export interface TaskObject extends Versioned {
     readonly PortStatus?: { readonly Ports?: readonly PortConfigObject[] }
   }
   readonly DesiredState: string
+  readonly Stopped?: boolean
   readonly JobIteration?: { readonly Index: number }
   readonly Labels?: Readonly<Record<string, string>>
 }

@@ -117,6 +117,8 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
     plane,
     devices,
     attachments,
+    // Until the worker has loaded its tasks, any of them may be a stopped replica.
+    mayTaskRunAgain: (taskId) => node.worker() === undefined || node.worker()?.replica(taskId) !== undefined,
     ...later.engineHooks,
   })
   const losses = new Losses(clock, join(dataRoot, 'deleted-points.json'))

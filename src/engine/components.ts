@@ -73,6 +73,8 @@ export interface EngineOptions {
   readonly remappedIds?: IdRanges | undefined
   readonly clock: Clock
   readonly logger: Logger
+  /** Returns true if the task may start its container again. Pruning then leaves that container alone. */
+  readonly mayTaskRunAgain?: (taskId: string) => boolean
   /** Paths of the OCI runtimes, by name. Default: crun and runc. */
   readonly runtimes?: Readonly<Record<string, string>>
   /** A name in `runtimes`. Default: crun. */

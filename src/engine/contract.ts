@@ -207,6 +207,9 @@ export type BriefInspect = Pick<ContainerInspect, 'Id' | 'State' | 'Config'> & {
   readonly hasLostLayers?: boolean | undefined
   /** A client has sent the last run its stop signal. */
   readonly wasStopped?: boolean | undefined
+  /** As in `TaskExtras`. Unlike a label, a client cannot set them. */
+  readonly taskId?: string | undefined
+  readonly keepsFiles?: boolean | undefined
 }
 
 /** See `Strain` in proto/status.proto. */

@@ -19,24 +19,26 @@ export class PlannedGaps {
    */
   #neededDeadlinesMs: ReadonlyMap<string, ReadonlyMap<string, number>> = new Map()
 
-  /** Call this with every assignment. A crash, a first start and scaling to zero begin no gap. */
+  /** Call this with every assignment. A crash, a stop, a first start and scaling to zero begin no gap. */
   follow(
     { services, endpoints, replacing }: Pick<HttpAssignment, 'services' | 'endpoints' | 'replacing'>,
     wallMs: number,
   ): void {
     const served = new Set<string>()
     const deadlinesMs = new Map<string, number>()
-    for (const { id, suspended = false } of services) {
+    for (const { id, suspended = false, isStopped = false } of services) {
       // A health check that asks the needed service fails during its gap, and the task is replaced.
       const isInNeededGap = [...(this.#neededDeadlinesMs.get(id)?.values() ?? [])].some((untilMs) => untilMs > wallMs)
       const isPlanned = suspended || replacing?.has(id) === true || isInNeededGap
       const deadlineMs = isPlanned && this.#served.has(id) ? wallMs + GAP_LIMIT_MS : this.#deadlinesMs.get(id)
       if (endpoints.get(id)?.length) served.add(id)
-      else if (deadlineMs !== undefined) deadlinesMs.set(id, Math.min(deadlineMs, wallMs + GAP_LIMIT_MS))
+      else if (deadlineMs !== undefined && !isStopped) deadlinesMs.set(id, Math.min(deadlineMs, wallMs + GAP_LIMIT_MS))
     }
     this.#served = served
     this.#deadlinesMs = deadlinesMs
-    const affected = services.filter(({ needs }) => needs !== undefined)
+    const affected = services.filter(
+      ({ id, needs, isStopped }) => needs !== undefined && (served.has(id) || !isStopped),
+    )
     this.#neededDeadlinesMs = new Map(affected.map((service) => [service.id, this.#followNeeds(service, wallMs)]))
   }
 

@@ -19,6 +19,7 @@ import {
 } from '../shared/http-routes/index.ts'
 import { CONFINED_LABEL } from '../shared/http-routes/index.ts'
 import { defineSelection, type ReadView } from './store/index.ts'
+import { staysStopped } from '../shared/service-spec/stops.ts'
 import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
 import { listPublishers } from './published-ports.ts'
 import { listServices } from './stack-index.ts'
@@ -175,9 +176,10 @@ function toHttpService(service: Service, view: ReadView): HttpService {
     ports: ports.map(({ targetPort }) => targetPort),
     userFiles: Object.fromEntries(paths.map((path) => [path, usersIn(secretFor(path, service, view))])),
     autoscaled: Object.keys(all).some((key) => key.startsWith('essaim.scale.')),
-    scalesToZero: all['essaim.scale.min'] === '0',
+    scalesToZero: all['essaim.scale.min'] === '0' && !staysStopped(service),
     ...(writableMounts(service.spec?.task).length > 0 && { hasGaps: true }),
     ...(service.suspended && { suspended: true }),
+    ...(staysStopped(service) && { isStopped: true }),
   }
   // A result with user files is not cached, because their secrets can change without a change of the service.
   if (paths.length === 0) cache.set(service, converted)

@@ -65,6 +65,7 @@ import { abortOperation } from './volumes/index.ts'
 import { VolumeLoop } from './volumes/loop.ts'
 import { createReportHandlers } from './volumes/reports.ts'
 import { runHandlers, RunLoop } from './stacks/runs/index.ts'
+import { stopHandlers, StopLoop } from './stacks/stops/index.ts'
 import { EstimateLoop } from './estimates/index.ts'
 
 export interface ManagerComponents {
@@ -211,6 +212,7 @@ class ComposedManager implements Manager {
         ...releaseHandlers({ store: this.store, clock, random, usage: this.dispatcher.usage, recordRelease }),
         ...gitHandlers({ store: this.store, clock, random }),
         ...runHandlers({ store: this.store, random }),
+        ...stopHandlers({ store: this.store, random }),
         watchHappenings: this.#history.watch,
         ...this.#tagQueries.handlers,
         ...this.#pageQueries.handlers,
@@ -345,6 +347,7 @@ class ComposedManager implements Manager {
       this.#replication,
       new Autoscaler({ store, clock, logger, usage }),
       new RunLoop({ store, clock, logger }),
+      new StopLoop({ store, clock, logger }),
       new AdoptionLoop({ store, clock: store.clock, random, logger }),
       new ReleaseLoop({
         store,

@@ -8,6 +8,7 @@ import type { Random } from '../shared/base/random.ts'
 import type { ConnectDispatcher, CredentialsProvider } from './agent/connection.ts'
 import type { Heartbeats } from './agent/heartbeats.ts'
 import { DependencyStore } from './dependencies/index.ts'
+import type { ReplicaCommands } from './tasks/replica.ts'
 import type { Executor } from './executor/contract.ts'
 import type { CreateWorkerFeature } from './features/contract.ts'
 import type { ClusterPlane } from './network/network-sync.ts'
@@ -105,6 +106,8 @@ export interface NodeWorker extends Startable {
   attachments(): readonly { readonly taskId: string; readonly containerId: string; readonly name: string }[]
   /** Resolves when such a task has arrived and the kernel has its network. */
   attachmentReady(taskId: string, signal: AbortSignal): Promise<void>
+  /** Returns undefined unless the task is a replica that can be stopped and started. */
+  replica(taskId: string): ReplicaCommands | undefined
   /** Returns the number of tasks that have not ended. */
   liveTasks(): number
   /**

@@ -18,6 +18,7 @@ import { inlineHeartbeats, threadedHeartbeats, type Heartbeats } from './agent/h
 import { StatusReporter } from './agent/reporter.ts'
 import type { NodeWorker, WorkerComponents, WorkerOptions } from './contract.ts'
 import { DependencyStore } from './dependencies/index.ts'
+import type { ReplicaCommands } from './tasks/replica.ts'
 import type { FeatureContext, WorkerFeature } from './features/contract.ts'
 import type { NodeNetworkFacts } from './network/cluster-state.ts'
 import { NetworkSync } from './network/network-sync.ts'
@@ -109,6 +110,8 @@ class TaskWorker implements NodeWorker {
         nodeId: options.nodeId,
         guard: this.#createGuard(),
         report: (id, status) => this.#report(id, status),
+        store: (id, status) => this.#storeStatus(id, status),
+        hasManager: () => this.#sessionId !== '',
         mayStart: (signal) => this.#gate.pass(signal),
         networkSettled: (signal) => this.#network.settled(signal),
         attachments: this.#attachments,
@@ -323,6 +326,10 @@ class TaskWorker implements NodeWorker {
     return this.#attachments.ready(taskId, signal)
   }
 
+  replica(taskId: string): ReplicaCommands | undefined {
+    return this.#tasks.runner(taskId)?.replica
+  }
+
   liveTasks(): number {
     return this.#tasks.liveCount()
   }
@@ -424,6 +431,13 @@ class TaskWorker implements NodeWorker {
     const isPassing = isOnItsWay && status.process === undefined
     this.#reporter.report(taskId, status, isPassing)
     if (task !== undefined) this.#keeper.keep(taskId, status)
+  }
+
+  /** Writes a status now. A failure is reported to the caller, and also retried. */
+  #storeStatus(taskId: string, status: TaskStatus): Promise<void> {
+    const written = this.#store.writeStatuses(new Map([[taskId, status]]))
+    void this.#keep(written)
+    return written
   }
 
   /** Waits for a write, but not for a hung disk: the node must keep routing requests to the right tasks. */

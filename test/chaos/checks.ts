@@ -45,6 +45,7 @@ export async function watch(world: World, signal: AbortSignal): Promise<void> {
       assertDistinct([...tasks.values()].flat(), 'a task has two containers')
       await world.data.probe(machine)
       await addresses.check(machine)
+      await world.stack.check(machine)
       // The managers take turns, because reading the whole cluster is most of the work that a run causes at rest.
       if (turn % world.setting.managerCount !== 0) continue
       const checkFacts = world.ledger.expect()
@@ -86,11 +87,14 @@ async function checkNodes(world: World, { nodes, isRotating }: View): Promise<vo
 
 /** Every service has its replicas. Every task has one container, on its node, and every container has a task. */
 async function checkTasks(world: World, { services, tasks, running, nodes }: View): Promise<void> {
-  const stuck = tasks.find((task) => ['ready', 'running'].includes(task.DesiredState) && !running.includes(task))
+  const stuck = tasks
+    .filter((task) => !task.Stopped)
+    .find((task) => ['ready', 'running'].includes(task.DesiredState) && !running.includes(task))
   assert(stuck === undefined, `task ${stuck?.ID ?? ''} does not run: ${JSON.stringify(stuck?.Status)}`)
-  for (const { ID, Spec } of services) {
+  for (const { ID, Spec, StopStatus } of services) {
+    const expected = StopStatus?.Starting === false ? 0 : Spec.Mode.Replicated?.Replicas
     const count = running.filter(({ ServiceID }) => ServiceID === ID).length
-    assert(count === Spec.Mode.Replicated?.Replicas, `${Spec.Name} has ${count} running tasks`)
+    assert(count === expected, `${Spec.Name} has ${count} running tasks`)
   }
   await world.onEach(async (machine) => {
     const own = nodes.filter((node) => nameOf(node) === machine.name).map(({ ID }) => ID)

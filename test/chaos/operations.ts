@@ -157,6 +157,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   update,
   'move-volume': moveVolume,
   'update-data': ({ world, manager }) => world.command(manager, 'service', 'update', '--detach', '--force', DATA.name),
+  'stop-or-start': ({ world, manager }) => world.stack.toggle(manager),
   'failing-start': failingStart,
   'change-role': changeRole,
   'remove-node': removeNode,

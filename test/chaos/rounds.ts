@@ -72,6 +72,7 @@ export async function runRounds(world: World, plan: Plan): Promise<number> {
     world.say('nothing has leaked')
   }
   assert(world.data.size > 0, 'nothing was written to the volume')
+  assert(world.stack.checks > 0, 'no stop was checked')
   world.say(
     `${world.data.size} files were acknowledged, and none was lost beyond what ${world.data.failovers.length} failovers reported`,
   )
@@ -166,6 +167,7 @@ async function createServices(world: World): Promise<void> {
     await createService({ world, manager }, DATA.name, 1, toDataFlags(world.setting.driver))
     await manager.get(`/services/${DATA.name}`)
   })
+  await soon(world, async () => world.stack.create(await world.responding()))
   await recovered(world)
 }
 

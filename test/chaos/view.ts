@@ -13,6 +13,7 @@ export interface ListedNode {
 
 interface ListedService {
   readonly ID: string
+  readonly StopStatus?: { readonly Starting: boolean }
   readonly Spec: { readonly Name: string; readonly Mode: { readonly Replicated?: { readonly Replicas: number } } }
 }
 
@@ -35,7 +36,7 @@ interface Swarm {
   readonly Spec: { readonly EncryptionConfig: { readonly AutoLockManagers: boolean } }
 }
 
-export type Task = ListedTask & { readonly ServiceID: string }
+export type Task = ListedTask & { readonly ServiceID: string; readonly Stopped?: boolean }
 
 export interface View {
   readonly nodes: readonly ListedNode[]

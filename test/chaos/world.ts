@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import type { HostNetwork } from '../../deploy/hosts/index.ts'
 import type { Random } from '../../src/shared/base/random.ts'
 import { DataLedger, type DriverName } from './data.ts'
+import { StoppedStack } from './stops.ts'
 import { Ledger, type Facts } from './ledger.ts'
 import type { Machine } from './machine.ts'
 import { namesIn, swarmInfo } from './view.ts'
@@ -34,6 +35,7 @@ export class World {
   /** Acknowledged changes to the facts of `inventoryOf`. */
   readonly inventory = new Ledger()
   readonly data: DataLedger
+  readonly stack = new StoppedStack(this, WEB.network)
   /** `IMAGE` with its digest. Its tag is not enough while the only machine that has the tag is down or a worker. */
   pinnedImage = ''
   /** Unlock keys that managers have shown, the newest first. */

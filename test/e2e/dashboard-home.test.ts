@@ -24,7 +24,7 @@ const toComposeFile = (host: string): string => `services:
 volumes: { data: {} }
 `
 
-test("a stack's page shows its site, traffic, failed requests, data and logs, and runs a scheduled job", async () => {
+test("a stack's page shows its site, traffic, failed requests, data and logs, runs a job, and stops the stack", async () => {
   await using cluster = await TestCluster.start({ name: 'e2home', hosts: ['m1'] })
   const { address } = cluster.host('m1')
   using users = new TestUsers(cluster, cluster.host('m1'))
@@ -53,5 +53,13 @@ test("a stack's page shows its site, traffic, failed requests, data and logs, an
   for (const text of ['/reset/*', 'If m1 is lost', 'shop_report | report sent'])
     await page.getByText(text).first().waitFor()
   for (const plot of ['Requests', 'Latency', 'Memory']) await page.locator('.plots').getByText(plot).first().waitFor()
+  for (const [name, state] of [
+    ['Stop', /^Stopped · /],
+    ['Start', /^(?!Stopped|Partly).* · 4 services/],
+  ] as const) {
+    await page.getByRole('button', { name, exact: true }).click()
+    await page.getByRole('dialog').getByRole('button', { name, exact: true }).click()
+    await page.getByText(state).waitFor()
+  }
   assert.deepEqual([...browser.faults, ...(await findViolations(page))], [])
 })

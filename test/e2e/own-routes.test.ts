@@ -169,6 +169,11 @@ testRoutes('the HTTP ingress', async () => {
   await run('essaim http ls\nessaim http disable')
 })
 
+// The previous release does not have these commands.
+testRoutes('stops', () =>
+  run('essaim stack stop shop; essaim stack start shop; essaim stack restart --wait shop web', PRODUCT),
+)
+
 testRoutes('backups and volumes', async () => {
   await run('essaim backup enable --to "$PWD/backups" --tests off')
   await backupsOf(manager, 'shop_data')

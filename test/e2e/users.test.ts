@@ -189,7 +189,7 @@ const FOR_VIEWERS = `
   GET /containers/json | GET /containers/{id}/json | GET /containers/{id}/logs | GET /containers/{id}/stats
   GET /networks | GET /networks/{id} | GET /status
   GET /stacks | GET /stacks/{name}/releases | GET /stacks/{name}/releases/{number} | GET /stacks/{name}/git
-  GET /stacks/{name}/containment
+  GET /stacks/{name}/containment | GET /stacks/{name}/state
   GET /metrics | GET /metrics/current | GET /metrics/series
   GET /volumes | GET /volumes/{name...} | GET /swarm/volumes | GET /swarm/volumes/{id} | GET /volume-history/losses`
 const FOR_DEPLOYERS = `${FOR_VIEWERS}
@@ -205,6 +205,8 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /containers/{id}/exec | POST /exec/{id}/start | POST /exec/{id}/resize | GET /exec/{id}/json
   POST /stacks/{name}/runs | POST /runs/{id}/wait | POST /runs/{id}/start
   POST /containers/{id}/attach | POST /containers/{id}/resize | POST /containers/{id}/forward
+  POST /stacks/{name}/stop | POST /stacks/{name}/start | POST /stacks/{name}/restart
+  POST /containers/{id}/stop | POST /containers/{id}/start | POST /containers/{id}/restart | POST /containers/{id}/kill
   HEAD /containers/{id}/archive | GET /containers/{id}/archive | PUT /containers/{id}/archive
   GET /backups | POST /backups/save | POST /backups/restore | GET /volume-history | POST /volume-history/restore
   GET /http/trace | GET /http/errors/{stack}

@@ -19,6 +19,7 @@ import type { ApiRoute } from '../../src/api/route.ts'
 import { createApiServer } from '../../src/api/server.ts'
 import { FEATURE_LEVEL } from '../../src/shared/base/feature-level.ts'
 import { systemClock } from '../../src/shared/base/clock.ts'
+import { stopHandlers } from '../../src/manager/stacks/stops/index.ts'
 import { IpamQueries } from '../../src/manager/allocator/index.ts'
 import { createBuildHandlers } from '../../src/manager/stacks/images/index.ts'
 import { TagQueries } from '../../src/manager/automation/index.ts'
@@ -80,6 +81,7 @@ export class ManagerApi implements AsyncDisposable {
       ...releaseHandlers({ ...parts, usage: { reports: () => new Map(), samples: () => new Map() } }),
       ...gitHandlers(parts),
       ...runHandlers(parts),
+      ...stopHandlers(parts),
       ...createBuildHandlers({ store, nodeId: '', issueTicket: () => '' }),
       ...createClusterHandlers({ store, clock: systemClock(), random: systemRandom }),
       ...createNodeHandlers({ store, clock: systemClock(), raft }),

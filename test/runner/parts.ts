@@ -15,7 +15,7 @@ const SHARED_DIRECTORY = /^test\/(unit\/(manager\/(stacks\/)?|[^/]+\/))?/
 /** The parts of the simulator that belong to a feature. */
 const SIMULATIONS: Readonly<Record<string, readonly string[]>> = {
   services: ['cluster', 'packing'],
-  stacks: ['releases'],
+  stacks: ['releases', 'stops'],
   nodes: ['raft', 'cluster', 'roles'],
   volumes: ['volumes', 'replication'],
 }

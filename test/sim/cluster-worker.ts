@@ -119,6 +119,11 @@ export class SimWorker {
       for (const taskId of this.running()) this.containers.exit(taskId, { exitCode: 255, error: NODE_WENT_DOWN })
   }
 
+  /** Does what the engine does for `docker stop`. */
+  stopContainer(task: Task): Promise<void> {
+    return this.containers.controller(() => task).shutdown(new AbortController().signal)
+  }
+
   running(): readonly string[] {
     return this.containers.containers.filter((taskId) => this.containers.isRunning(taskId))
   }

@@ -41,6 +41,7 @@ const NO_FAULTS = new Set([
   'pauses',
   'replicasReplaced',
   'releases',
+  'stops',
   'memoryKills',
   'pressureMoves',
 ])
@@ -70,6 +71,7 @@ const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Pla
   roles: (await import('./roles-run.ts')).runRolesSeed,
   volumes: (await import('./volume-run.ts')).runVolumesSeed,
   releases: (await import('./release-run.ts')).runReleasesSeed,
+  stops: (await import('./stop-run.ts')).runStopsSeed,
   packing: (await import('./packing-run.ts')).runPackingSeed,
   replication: (await import('./replication-run.ts')).runReplicationSeed,
 }

@@ -71,6 +71,8 @@ export interface ServiceSketch {
   readonly guestOf?: string
   readonly labels?: Readonly<Record<string, string>>
   readonly needs?: Readonly<Record<string, keyof typeof DependencyCondition>>
+  /** Its `needs` have `restart: true`. */
+  readonly followsRestarts?: boolean
   readonly preStart?: readonly ServiceSketch[]
   readonly constraint?: string
   readonly update?: DeepPartial<NonNullable<ServiceSpec['update']>>
@@ -154,6 +156,7 @@ function toEntries(stack: string, name: string, sketch: ServiceSketch): readonly
     dependsOn: needs.map(([other, condition]) => ({
       service: `${stack}_${other}`,
       condition: DependencyCondition[condition],
+      restart: sketch.followsRestarts,
     })),
     imageVolumes: sketch.imageVolumes && { image: sketch.image ?? 'app:1', paths: sketch.imageVolumes },
     hasOrder: sketch.update?.order !== undefined,

@@ -49,6 +49,9 @@ export function describeService(service: Service, problems: readonly Problem[] =
     const lack = running >= desired ? 'Has a problem' : running === 0 ? 'Down' : 'Lacks tasks'
     return { tone: toTone(problem), text: SERVICE_PROBLEMS[problem.Kind] ?? lack }
   }
+  if (service.StopStatus?.Starting === true) return { tone: 'busy', text: 'Starting' }
+  if (service.StopStatus?.Whole === true && running > 0) return { tone: 'busy', text: 'Stopping' }
+  if (service.StopStatus) return { tone: 'idle', text: running > 0 ? 'Partly stopped' : 'Stopped' }
   if (service.UpdateStatus?.State === 'updating') return { tone: 'busy', text: 'Updating' }
   if (service.UpdateStatus?.State === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
   if (service.ScheduleStatus && running === 0) return { tone: 'idle', text: 'Scheduled' }

@@ -99,10 +99,11 @@ function toServices(
       const hasFailureAction = has('UpdateConfig', 'FailureAction')
       return { ...ReleaseService.create({ name, hasOrder, hasRollbackOrder, hasFailureAction }), spec }
     })
-  const dependsOn = DependsOn.map(({ Service, Condition, Required }) => ({
+  const dependsOn = DependsOn.map(({ Service, Condition, Required, Restart }) => ({
     service: Service,
     condition: CONDITIONS[Condition],
     optional: !Required,
+    ...(Restart && { restart: true }),
   }))
   const entry = toEntry(Spec)
   const composeKeys = { neverRestarts: MayExit, hasRestartPolicy: HasRestartPolicy, hasReplicas: HasReplicas }

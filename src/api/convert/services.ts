@@ -97,9 +97,10 @@ export function serviceToJson(service: Service, counts?: ServiceList_TaskCounts)
   }
 }
 
-function automationToJson({ meta, scaling, schedule, imageUpdate }: Service): ServiceAutomation {
+function automationToJson({ meta, stop, scaling, schedule, imageUpdate }: Service): ServiceAutomation {
   const time = (ms: number): string => (ms === 0 ? '' : timeToJson(ms))
   return omitUndefined({
+    StopStatus: stop && { Whole: stop.isWhole && stop.slots.length === 0, Starting: stop.start !== undefined },
     ScalingStatus: scaling && {
       Replicas: scaling.replicas,
       PreviousReplicas: scaling.previousReplicas,

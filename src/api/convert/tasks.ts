@@ -10,6 +10,7 @@ import type {
 import { toDate } from '../../shared/base/dates.ts'
 import { toCauseJson } from '../../shared/causes/json.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
+import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { portToJson } from '../../shared/service-spec/service.ts'
 import { annotationsToJson, driverToJson, metaToJson, omitEmpty, timeToJson } from './json.ts'
 import { genericsToJson } from '../../shared/service-spec/task.ts'
@@ -37,6 +38,7 @@ export function taskToJson(task: Task, spec: TaskSpecJson, networks: ReadonlyMap
     ...omitEmpty({ ServiceID: task.serviceId, Slot: slotOf(task), NodeID: task.nodeId }),
     Status: statusToJson(task),
     DesiredState: taskStateName(task.desiredState),
+    ...(isStoppedTask(task) && { Stopped: true }),
     ...omitEmpty({
       NetworksAttachments: attachments.map(({ networkId, addresses }) => ({
         Network: attachedNetwork(networkId, networks.get(networkId)),

@@ -16,7 +16,11 @@ import { logs } from './container-logs.ts'
 import { pump, streamType, terminalSize } from './stdio-stream.ts'
 import { sendStream } from './streamed-response.ts'
 
+export type ContainerCommands = Pick<ContainerEngine, 'startContainer' | 'stopContainer' | 'restartContainer' | 'kill'>
+
 export interface ContainerRouteOptions {
+  /** Default: the engine's own. */
+  readonly commands?: ContainerCommands
   /** Resolves after a period, or immediately when the signal aborts. Sets the interval of `stats`. */
   readonly pause: (ms: number, signal: AbortSignal) => Promise<void>
 }
@@ -63,7 +67,7 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
       handle: (ctx) => stats(ctx, engine, options),
     },
     { method: 'POST', path: '/containers/{id}/resize', role: 'deployer', handle: (ctx) => resize(ctx, engine) },
-    ...stateRoutes(engine),
+    ...stateRoutes(engine, options.commands ?? engine),
     {
       method: 'POST',
       path: '/containers/{id}/attach',
@@ -115,31 +119,31 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
 }
 
 /** The routes that change the state, the limits or the name of a container. */
-function stateRoutes(engine: ContainerEngine): readonly ApiRoute[] {
+function stateRoutes(engine: ContainerEngine, commands: ContainerCommands): readonly ApiRoute[] {
   return [
     {
       method: 'POST',
       path: '/containers/{id}/start',
-      role: 'admin',
-      handle: (ctx) => done(ctx, engine.startContainer(id(ctx))),
+      role: 'deployer',
+      handle: (ctx) => done(ctx, commands.startContainer(id(ctx))),
     },
     {
       method: 'POST',
       path: '/containers/{id}/stop',
-      role: 'admin',
-      handle: (ctx) => done(ctx, engine.stopContainer(id(ctx), stopOptions(ctx))),
+      role: 'deployer',
+      handle: (ctx) => done(ctx, commands.stopContainer(id(ctx), stopOptions(ctx))),
     },
     {
       method: 'POST',
       path: '/containers/{id}/restart',
-      role: 'admin',
-      handle: (ctx) => done(ctx, engine.restartContainer(id(ctx), stopOptions(ctx))),
+      role: 'deployer',
+      handle: (ctx) => done(ctx, commands.restartContainer(id(ctx), stopOptions(ctx))),
     },
     {
       method: 'POST',
       path: '/containers/{id}/kill',
-      role: 'admin',
-      handle: (ctx) => done(ctx, engine.kill(id(ctx), ctx.query.text('signal') || 'SIGKILL')),
+      role: 'deployer',
+      handle: (ctx) => done(ctx, commands.kill(id(ctx), ctx.query.text('signal') || 'SIGKILL')),
     },
     {
       method: 'POST',

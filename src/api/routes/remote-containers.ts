@@ -1,16 +1,23 @@
 /**
- * Lets clients access the containers of tasks on other nodes, with the routes that read from a container or run
- * commands in it.
+ * Lets clients access the containers of tasks on other nodes, with the routes that read from a container, run
+ * commands in it, or stop and start it.
  *
  * A container is found by its own name or id, or by its task's id, its slot (`web.1`) or its service. If the container
  * is on another node, a manager forwards the request to that node (`withForwarding`). The node accepts such requests
  * from managers only for containers of tasks (`servedToManagers`).
  *
- * Requests that change a container (start, stop, remove) are not forwarded. To end a task, change its service.
+ * Requests that remove a container or change its settings are not forwarded. For that, change its service.
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
-import { hasClass, hasCode, ignoreFailedRequest, notFound, unavailable } from '../../shared/base/errors.ts'
+import {
+  hasClass,
+  hasCode,
+  ignoreFailedRequest,
+  notFound,
+  unavailable,
+  invalidArgument,
+} from '../../shared/base/errors.ts'
 import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
@@ -18,8 +25,14 @@ import type { ApiRoute, RouteContext } from '../route.ts'
 import { sendStream } from './streamed-response.ts'
 import { joinConnections } from './stdio-stream.ts'
 
-/** Routes that are forwarded: those that read from a container, and those that communicate with its processes. */
+/** The routes that stop or start a container's process. */
+export const PROCESS_COMMANDS: readonly string[] = ['stop', 'start', 'restart', 'kill'].map(
+  (verb) => `POST /containers/{id}/${verb}`,
+)
+
+/** Routes that are forwarded: those that read from a container, and those that act on its processes. */
 const FORWARDED: ReadonlySet<string> = new Set([
+  ...PROCESS_COMMANDS,
   'GET /containers/{id}/json',
   'GET /containers/{id}/top',
   'GET /containers/{id}/logs',
@@ -84,6 +97,7 @@ export interface RemoteEngine {
 }
 
 export interface RemoteContainer {
+  readonly taskId: string
   readonly containerId: string
   readonly engine: RemoteEngine
 }
@@ -138,7 +152,7 @@ interface Parts {
 }
 
 async function forwardContainer(ctx: RouteContext, route: ApiRoute, parts: Parts): Promise<void> {
-  const found = await findTask(ctx, parts)
+  const found = await findTask(ctx, parts, PROCESS_COMMANDS.includes(keyOf(route)))
   if (found === undefined) await route.handle(ctx)
   else if (keyOf(route) === CREATES_EXEC) await createExec(ctx, route, found, parts.execs)
   else if (keyOf(route) === INSPECTS) await inspect(ctx, route, found)
@@ -150,8 +164,14 @@ async function forwardContainer(ctx: RouteContext, route: ApiRoute, parts: Parts
  * request's id to the container's id.
  *
  * Names take precedence over id prefixes: a service can be called `db` while a container's id starts with `db`.
+ *
+ * @throws the error of `requireOneReplica` if `mustBeExact`
  */
-async function findTask(ctx: RouteContext, { local, remote }: Parts): Promise<RemoteContainer | undefined> {
+async function findTask(
+  ctx: RouteContext,
+  { local, remote }: Parts,
+  mustBeExact: boolean,
+): Promise<RemoteContainer | undefined> {
   const reference = ctx.params['id'] ?? ''
   const match = await matchOf(local, reference)
   if (match === 'whole') return undefined
@@ -159,8 +179,23 @@ async function findTask(ctx: RouteContext, { local, remote }: Parts): Promise<Re
   // A task that has ended on this node may now run on another one.
   const isHere = task !== undefined && isRunning(task)
   const found = isHere ? undefined : await findElsewhere(remote, reference, match === 'beginning', ctx.signal)
+  const chosen = found ?? (task && { containerId: task.Id, taskId: task.Labels[TASK_LABEL] ?? '' })
+  if (mustBeExact && chosen !== undefined) requireOneReplica(reference, chosen)
   if (found === undefined && task !== undefined) ctx.params = { ...ctx.params, id: task.Id }
   return found
+}
+
+/**
+ * Refuses a reference that has found a container only by its service. A user who stops it would believe that all
+ * replicas are stopped.
+ * @throws invalid-argument `not-a-replica`
+ */
+export function requireOneReplica(reference: string, { containerId, taskId }: Omit<RemoteContainer, 'engine'>): void {
+  // Slots and the names of tasks contain a dot, and the names of services do not.
+  const isId = reference.length >= SHORT_ID_LENGTH && [containerId, taskId].some((id) => id.startsWith(reference))
+  if (isId || reference.includes('.')) return
+  const advice = 'name a slot such as shop_web.1, or use "essaim stack stop", "start" or "restart"'
+  throw invalidArgument('not-a-replica', `${reference} does not name one replica; ${advice}`)
 }
 
 /**

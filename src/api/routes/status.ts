@@ -46,7 +46,14 @@ export function statusRoutes(deps: StatusRouteDeps): readonly ApiRoute[] {
 }
 
 async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus> {
-  const { problems, hasMajority, nodes, stacks, maintenance, reminder } = await deps.problems(ctx.signal)
+  const { problems, hasMajority, nodes, stacks, maintenance, reminder, stopped } = await deps.problems(ctx.signal)
+  const Stopped = stopped
+    .filter(({ stack }) => maySee(ctx.user, stack))
+    .map(({ name, stack, replicas }) => ({
+      Name: name,
+      Stack: stack,
+      ...(replicas.length > 0 && { Replicas: replicas }),
+    }))
   const isAdmin = ctx.user === undefined || hasRole(ctx.user, 'admin')
   return {
     Problems: problems.flatMap((problem) => toVisibleProblem(ctx.user, problem) ?? []).map(toApiProblem),
@@ -55,6 +62,7 @@ async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus
     Services: stacks.filter((stack) => maySee(ctx.user, stack)).length,
     ...(maintenance && isAdmin && { Maintenance: maintenance }),
     ...(reminder && isAdmin && { Reminder: reminder }),
+    ...(Stopped.length > 0 && { Stopped }),
   }
 }
 

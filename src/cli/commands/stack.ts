@@ -14,6 +14,7 @@ import { stackEnvCommands } from '../stack/env.ts'
 import { stackExportCommand } from '../stack/export.ts'
 import { currentDirectory, toComposePath } from '../stack/directory.ts'
 import { disconnect, stackGit, stackUpdate } from '../stack/git.ts'
+import { stackRestart, stackStart, stackStop, stopDependents } from '../stack/stops.ts'
 import { mergeComposeFiles, parseMergedFiles } from '../../shared/compose/load.ts'
 import { NAMESPACE_LABEL } from '../../shared/compose/names.ts'
 import { printListing, renderListing, type Fields } from '../output/listing.ts'
@@ -170,6 +171,7 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
     cli.stderr.write(`Nothing found in stack: ${namespace}\n`)
     return true
   }
+  if (found.length > 1) await stopDependents(cli, namespace)
   const targets = [
     ...found.map((each) => ['service', each.Spec.Name, `/services/${each.ID}`] as const),
     ...secrets.map((each) => ['secret', each.Spec.Name, `/secrets/${each.ID}`] as const),
@@ -257,10 +259,13 @@ const stack: GroupSpec = {
     stackLogsCommand,
     ls,
     ps,
+    stackRestart,
     stackRevoke,
     rm,
     stackRunCommand,
     services,
+    stackStart,
+    stackStop,
     stackUpdate,
   ],
 }

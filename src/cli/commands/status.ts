@@ -5,6 +5,7 @@ import { ALERT_FORMATS, type AlertTarget } from '../../shared/api-types/status.t
 import type { ClusterStatus, Problem } from '../../shared/api-types/status.ts'
 import { failedPrecondition, unavailable } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
+import { describeStopped } from '../../shared/api-types/stops.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
@@ -43,6 +44,7 @@ const status: CommandSpec = {
     const listing = { fields: PROBLEM_FIELDS, columns: '{{.Severity}}\t{{.Kind}}\t{{.Name}}\t{{.Message}}', format }
     if (state.Maintenance && !format) cli.stdout.write(`${state.Maintenance}\n\n`)
     cli.stdout.write(format ? renderListing(state.Problems, { ...listing, quiet: undefined }) : renderStatus(state))
+    if (!format) for (const line of describeStopped(state.Stopped ?? [])) cli.stdout.write(`${line}\n`)
     if (state.Reminder && !format) cli.stderr.write(`${state.Reminder}\n`)
     return state.Problems.length === 0 ? 0 : 1
   },

@@ -24,6 +24,10 @@ interface Row {
 /** Docker cuts longer errors, unless `--no-trunc` is given. */
 const MAX_ERROR_LENGTH = 30
 
+/** Docker's API has no state for a stopped replica, and calls it ready. */
+const nameState = ({ Stopped }: TaskObject, state: string): string =>
+  Stopped === true && state === 'ready' ? 'Stopped' : capitalised(state)
+
 export function renderTasks(tasks: readonly TaskObject[], options: TaskListOptions): string {
   const cut = (id: string): string => (options.noTrunc ? id : id.slice(0, 12))
   const fields: Fields<Row> = {
@@ -31,7 +35,7 @@ export function renderTasks(tasks: readonly TaskObject[], options: TaskListOptio
     Name: ['NAME', ({ shownName }) => shownName],
     Image: ['IMAGE', ({ task }) => formatImage(task, options.noTrunc)],
     Node: ['NODE', ({ task }) => (options.noResolve ? (task.NodeID ?? '') : nodeName(task, options.nodes))],
-    DesiredState: ['DESIRED STATE', ({ task }) => capitalised(task.DesiredState)],
+    DesiredState: ['DESIRED STATE', ({ task }) => nameState(task, task.DesiredState)],
     CurrentState: ['CURRENT STATE', ({ task }) => formatState(task, options.nowMs)],
     Error: ['ERROR', ({ task }) => formatError(task, options.noTrunc)],
     Ports: ['PORTS', ({ task }) => formatPorts(task)],
@@ -92,9 +96,10 @@ export function capitalised(state: string): string {
   return state.charAt(0).toUpperCase() + state.slice(1)
 }
 
-function formatState({ Status }: TaskObject, nowMs: number): string {
+function formatState(task: TaskObject, nowMs: number): string {
+  const { Status } = task
   const age = humanDuration((nowMs - Date.parse(Status.Timestamp)) / 1000).toLowerCase()
-  return `${capitalised(toDetailedState(Status))} ${age} ago${formatRestarts(Status)}`
+  return `${nameState(task, toDetailedState(Status))} ${age} ago${formatRestarts(Status)}`
 }
 
 function formatError(task: TaskObject, noTrunc: boolean): string {

@@ -157,6 +157,9 @@ function describeDelegation(stack: string, granted: string): string {
   ])
 }
 
+const explainStopped = (stack: string): string =>
+  `the new commit waits, because ${stack} has stopped services; run "essaim stack start ${stack}"`
+
 /** Changes the settings, and waits for the release that this causes. */
 async function change(cli: Cli, stack: string, body: StackGitUpdate, options: OptionValues): Promise<number> {
   let git = await cli.client().call('POST /stacks/{name}/git', { params: stackParams(stack), body })
@@ -179,7 +182,7 @@ async function awaitCommit(cli: Cli, stack: string): Promise<StackGit> {
     await delay(POLL_MS, undefined, { signal: cli.signal })
     try {
       const git = await cli.client().call('GET /stacks/{name}/git', { params: stackParams(stack), signal: cli.signal })
-      if (!isDue(git, stack)) return git
+      if (!isDue(git, stack) || findBranch(git, stack)?.State === 'stopped') return git
     } catch (error) {
       if (isRefusal(error)) throw error
     }
@@ -195,6 +198,7 @@ async function showOutcome(cli: Cli, git: StackGit, stack: string, options: Opti
     cli.stderr.write(toLines([`Cannot read ${git.URL}: ${git.Error}`, next]))
     return 1
   }
+  if (State === 'stopped') throw failedPrecondition('stack-stopped', explainStopped(stack))
   if (State === 'refused') {
     cli.stderr.write(toLines(Warnings))
     const next = `Push a fix, or try again with "essaim stack update --redeploy ${stack}".`
@@ -241,9 +245,10 @@ function formatBranches(branches: readonly FollowedBranch[]): string {
     State,
     URL,
   ])
-  const notes = branches.flatMap(({ Name, Error, Warnings }) =>
-    [...(Error?.split('\n') ?? []), ...Warnings].map((line) => `${Name}: ${line}`),
-  )
+  const notes = branches.flatMap(({ Name, Stack, State, Error, Warnings }) => {
+    const lines = State === 'stopped' ? [explainStopped(Stack)] : [...(Error?.split('\n') ?? []), ...Warnings]
+    return lines.map((line) => `${Name}: ${line}`)
+  })
   return `\n${renderTable([['BRANCH', 'STACK', 'COMMIT', 'STATE', 'URL'], ...rows])}${notes.length > 0 ? '\n' : ''}${toLines(notes)}`
 }
 

@@ -34,7 +34,9 @@ export function taskContainers(components: TaskContainersComponents): RemoteCont
         reference,
         tasks.filter((each) => each.nodeId !== '' && each.nodeId !== own.nodeId && containerOf(each) !== ''),
       )
-      return task && { containerId: containerOf(task), engine: remoteEngine(components.peers, task.nodeId) }
+      return (
+        task && { taskId: task.id, containerId: containerOf(task), engine: remoteEngine(components.peers, task.nodeId) }
+      )
     },
   }
 }

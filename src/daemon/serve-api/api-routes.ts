@@ -31,6 +31,9 @@ import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import type { Buildkit } from '../../engine/build/buildkit/index.ts'
 import type { Builder } from '../../engine/build/contract.ts'
+import { createContainerCommands } from '../node/replica-commands.ts'
+import type { NodeWorker } from '../../worker/index.ts'
+import { stopRoutes } from '../../api/routes/stops.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
@@ -116,9 +119,10 @@ export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
     clock,
   })
   const resolver = createImageResolver(images, otherNodes(parts))
+  const containers = ownContainerRoutes(engine, clock, () => parts.agent.worker)
   return [
     ...systemRoutes(systemDeps(parts)),
-    ...withClusterFields(withForwarding(ownContainerRoutes(engine, clock), engine, parts.remote), control),
+    ...withClusterFields(withForwarding(containers, engine, parts.remote), control),
     ...imageRoutes({
       images,
       imagesOfServices: () => imagesOfServices(swarm, control),
@@ -217,6 +221,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...secretRoutes({ control }),
     ...stackVariableRoutes({ control }),
     ...containmentRoutes({ control }),
+    ...stopRoutes({ control }),
     ...stackGitRoutes({ control }),
     ...runRoutes(createRunDeps(parts, control)),
     ...configRoutes({ control }),
@@ -239,9 +244,14 @@ export function otherNodes({ peers, swarm, clock }: Pick<RouteParts, 'peers' | '
 }
 
 /** Returns the routes for this node's own containers. */
-export function ownContainerRoutes(engine: ContainerEngine, clock: Clock): readonly ApiRoute[] {
+export function ownContainerRoutes(
+  engine: ContainerEngine,
+  clock: Clock,
+  findWorker: () => NodeWorker | undefined,
+): readonly ApiRoute[] {
+  const commands = createContainerCommands(engine, findWorker)
   return [
-    ...containerRoutes(engine, { pause: (ms, signal) => sleepUnlessAborted(clock, ms, signal) }),
+    ...containerRoutes(engine, { commands, pause: (ms, signal) => sleepUnlessAborted(clock, ms, signal) }),
     ...execRoutes(engine),
     forwardRoute(engine),
   ]

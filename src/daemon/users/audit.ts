@@ -176,7 +176,7 @@ export class AuditLog {
   async #lookUp(key: string, reference: string): Promise<string> {
     const { control } = this.#needs
     const signal = AbortSignal.timeout(LOOKUP_TIMEOUT_MS)
-    if (/\/containers\/.*\/(exec|archive|forward|attach)$/.test(key)) {
+    if (/\/containers\/.*\/(exec|archive|forward|attach|stop|start|restart|kill)$/.test(key)) {
       const { tasks } = await control.listTasks({ filters: { _container: { values: [reference] } } }, signal)
       const [task, another] = tasks
       return task && !another ? containerName(await control.getTask({ reference: task.id }, signal)) : reference

@@ -8,6 +8,7 @@ import type { ControlClient } from '../../api/control-client.ts'
 import { readBody } from '../../api/fields/index.ts'
 import type { ApiRoute, RouteContext } from '../../api/route.ts'
 import { containerSummaryFor } from '../../api/versions/containers.ts'
+import { PROCESS_COMMANDS, requireOneReplica } from '../../api/routes/remote-containers.ts'
 import { notFound } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
@@ -37,6 +38,7 @@ export class TaskContainers {
       const task = await find(ctx, ctx.params['id'] ?? '')
       if (ONLY_FOR_RUNS.includes(key) && task.oneOff === undefined)
         throw refusal(user, '', 'attach to the task of a service', { advice: 'use "exec" or "stack run"' })
+      if (PROCESS_COMMANDS.includes(key)) requireReplica(user, ctx.params['id'] ?? '', task)
       ctx.params = { id: task.id }
       if (key === 'POST /containers/{id}/exec') await this.#createExec(ctx, user, route, task)
       else if (key === 'GET /containers/{id}/json' && !isOwn(user, task)) ctx.json(200, describe(task))
@@ -96,6 +98,15 @@ export class TaskContainers {
       shown.map((container) => containerSummaryFor(ctx.version, container)),
     )
   }
+}
+
+/** @throws permission-denied `not-granted`; the error of `requireOneReplica` */
+function requireReplica(user: StoredUser, reference: string, { id, status, supervision }: Task): void {
+  if (supervision === undefined)
+    throw refusal(user, '', 'stop or start a container that is no replica of a release', {
+      advice: 'use "essaim stack stop"',
+    })
+  requireOneReplica(reference, { taskId: id, containerId: status?.container?.containerId ?? '' })
 }
 
 const isOwn = (user: StoredUser, task: Task): boolean =>

@@ -7,6 +7,7 @@ import { nameOf } from '../../shared/access/index.ts'
 import { GRANT_NAMES, GRANTS } from '../../shared/api-types/users.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { serviceSpecToJson } from '../../api/convert/services.ts'
+import { STACK_ACTIONS } from '../../shared/api-types/stops.ts'
 import { userToJson } from '../../api/routes/users.ts'
 import type { ApiRequest } from '../../api/server.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
@@ -190,6 +191,8 @@ export function describeRequest(key: string, { received, params, query }: ApiReq
       return [...named('set', { names }, 'names'), ...named('removed', received, 'Remove')]
     }
     if (key === 'POST /stacks/{name}/containment') return [read(received, 'Contained') === true ? 'on' : 'off']
+    if (STACK_ACTIONS.some((action) => key === `POST /stacks/{name}/${action}`))
+      return named('service', received, 'Services')
     if (key === 'POST /stacks/{name}/git')
       return Object.entries(GIT_FIELDS).flatMap(([field, noun]) => named(noun, received, field))
     if (key.startsWith('POST /backups/') || key.startsWith('POST /volume-history/'))

@@ -17,6 +17,7 @@ import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
 import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
+import { stopRoutes } from '../../api/routes/stops.ts'
 import { stackGitRoutes } from '../../api/routes/stack-git.ts'
 import { containmentRoutes } from '../../api/routes/containment.ts'
 import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
@@ -86,6 +87,7 @@ export class ScopedRoutes {
       ...secretRoutes({ control }),
       ...stackVariableRoutes({ control }),
       ...containmentRoutes({ control }),
+      ...stopRoutes({ control }),
       ...stackGitRoutes({ control }),
       ...runRoutes(createRunDeps(this.#needs.parts, control)),
       ...configRoutes({ control }),

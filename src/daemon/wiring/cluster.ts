@@ -161,7 +161,7 @@ interface NodeRoutesNeeds {
 export function createNodeRoutes({ clock, logger }: Basics, needs: NodeRoutesNeeds): NodePart {
   const { machine, node, peers, images, engine, proxy } = needs
   const routes = [
-    ...servedToManagers(ownContainerRoutes(engine, clock), engine),
+    ...servedToManagers(ownContainerRoutes(engine, clock, node.worker), engine),
     ...nodeHttpRoutes(proxy),
     ownImageRoute(images),
   ]

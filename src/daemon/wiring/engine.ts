@@ -98,6 +98,7 @@ interface EngineNeeds extends Pick<ImageStores, 'images' | 'snapshots'> {
   readonly attachments: NetworkAttachments
   readonly beforeStart: NonNullable<EngineOptions['beforeStart']>
   readonly isNodeImpaired: NonNullable<EngineOptions['isNodeImpaired']>
+  readonly mayTaskRunAgain: NonNullable<EngineOptions['mayTaskRunAgain']>
   readonly keepLog: NonNullable<EngineOptions['keepLog']>
   readonly onAction: NonNullable<EngineOptions['onAction']>
 }

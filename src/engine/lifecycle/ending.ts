@@ -4,6 +4,7 @@ import { conflict, EssaimError, hasClass, unlessErrno } from '../../shared/base/
 import { NODE_WENT_DOWN } from '../../shared/causes/node-down.ts'
 import { isAlive, isBusy, signalNumber } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
+import { belongsToReplica } from '../queries/by-state.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
 import { statusOf } from '../queries/inspect.ts'
 import type { Eraser } from './eraser.ts'
@@ -210,9 +211,9 @@ export class Ending {
         'container-not-running',
         `cannot kill container: ${reference}: container ${container.id} is not running`,
       )
-    const stops =
-      number === signalNumber('SIGKILL') || number === signalNumber(container.facts.config.StopSignal ?? 'SIGTERM')
-    if (stops) {
+    const isStopSignal = number === signalNumber(container.facts.config.StopSignal ?? 'SIGTERM')
+    // The process of a replica may survive the signal, so its worker decides whether that was a stop.
+    if (number === signalNumber('SIGKILL') || (isStopSignal && !belongsToReplica(this.#context, container))) {
       container.progress.stoppedByUser = true
       // Otherwise its restart policy would revive it after a crash of essaimd.
       await this.#recordStop(container)

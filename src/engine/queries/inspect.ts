@@ -78,6 +78,8 @@ export function briefInspect({ options }: EngineContext, container: Container): 
     Id: id,
     State: toState(container),
     Config: facts.config,
+    taskId: facts.task?.taskId,
+    keepsFiles: facts.task?.keepsFiles,
     addresses: facts.task?.addresses,
     database,
     hasLostLayers: options.snapshots.hasLostLayers(id),

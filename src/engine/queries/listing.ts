@@ -5,6 +5,7 @@ import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import { matchesLabel } from '../../shared/base/label-filter.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
 import type { Container } from '../container.ts'
+import { belongsToReplica } from './by-state.ts'
 import type { EngineContext } from '../context.ts'
 import type { Filters } from '../contract.ts'
 import { statusOf, summarise } from './inspect.ts'
@@ -85,6 +86,7 @@ export async function prune(
   let spaceReclaimed = 0
   for (const container of context.containerIndex.all()) {
     if (container.removing || !['created', 'exited', 'dead'].includes(statusOf(container)) || !test(container)) continue
+    if (belongsToReplica(context, container)) continue
     // The task has been prepared, and waits for its start. The agent removes the container if that never comes.
     if (statusOf(container) === 'created' && 'com.docker.swarm.task.id' in container.facts.config.Labels) continue
     try {

@@ -82,6 +82,11 @@ export class Autoscaler extends PolicyLoop {
   ): Service {
     const policy = parsePolicies(service.spec).scale
     if (policy === undefined || service.scaling === undefined) return service
+    if (service.stop !== undefined) {
+      // The quiet period begins again with the start.
+      this.#peaks.delete(service.id)
+      return service
+    }
     const { replicas, reason } = service.scaling
     const nowMs = this.clock.monotonicMs()
     const tasks = [...view.tasks({ serviceId: service.id, desiredState: TaskState.RUNNING })]

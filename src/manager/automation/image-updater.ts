@@ -104,6 +104,7 @@ function decideImage(
   nowMs: number,
   usage: SampleFeed | undefined,
 ): Service {
+  if (service.stop !== undefined) return service
   // A new image would cancel the release.
   if (isUpdating(service) || isBeingReleased(view, service)) return service
   if (check === undefined && service.imageUpdate && service.imageUpdate.specVersion > service.specVersion)

@@ -72,6 +72,7 @@ function wasSetBack({ plannedAtMs, nextRunMs }: ScheduleStatus, times: Times, no
 }
 
 function maybeRun(service: Scheduled, { overlap }: SchedulePolicy, view: ReadView, nowMs: number): Service {
+  if (service.stop !== undefined) return service
   const { jobStatus, spec } = service
   const limit = { skip: 1, allow: MAX_CONCURRENT_RUNS, replace: Infinity }[overlap]
   if (service.suspended === true || isUpdating(service) || unfinishedRuns(service, view).size >= limit)

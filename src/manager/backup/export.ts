@@ -91,9 +91,10 @@ function describeService(
     Name: nameOf(service),
     Spec: spec ? (SERVICE.write({ ...spec, task }) as Record<string, unknown>) : {},
     IsServer: !isJobMode(spec) && !isSetup(service) && !isOff,
-    DependsOn: (inRelease?.dependsOn ?? []).map(({ service: Service, condition, optional }) => ({
+    DependsOn: (inRelease?.dependsOn ?? []).map(({ service: Service, condition, optional, restart }) => ({
       Service,
       Healthy: condition === DependencyCondition.HEALTHY && !optional,
+      ...(restart && { Restart: true }),
     })),
     Volumes: Object.fromEntries(firstVolumes),
     LeftOut: listUntracked(view, service),

@@ -16,6 +16,7 @@ import { isUnhealthy } from '../../shared/service-spec/process.ts'
 import type { Times } from '../automation/index.ts'
 import { isSameTask } from '../task-rules/same-spec.ts'
 import { listNeededImages } from './images.ts'
+import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { countRestores } from './state/index.ts'
 import { isAutomationPaused } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -264,9 +265,9 @@ function toSource(view: ReadView, volume: Volume, users: readonly MountingServic
   }
   const dumper = findDumper(users)
   const activeTasks = dumper
-    ? tasksOf(view, dumper, volume).filter((task) => task.desiredState <= TaskState.RUNNING)
+    ? tasksOf(view, dumper, volume).filter((task) => task.desiredState <= TaskState.RUNNING && !isStoppedTask(task))
     : []
-  // The files of a service that is scaled to zero are saved instead.
+  // The files of a service that is stopped or scaled to zero are saved instead.
   if (dumper === undefined || activeTasks.length === 0) return source
   const running = activeTasks.filter(({ status }) => status?.state === TaskState.RUNNING || isUnhealthy(status))
   const containerId = running.find((task) => mayRunDump(dumper.service, task))?.status?.container?.containerId

@@ -17,7 +17,7 @@ export function containmentHandlers({ store, wholeStore = store }: ControlParts)
   return {
     async getStackContainment({ stack }: ContainmentRequest, call: CallContext): Promise<ReleaseReply> {
       return wholeStore.view((view) => {
-        if (!isVisible(view, stack, call)) throw notFound('stack', `nothing found in stack: ${stack}`)
+        if (!isStackVisible(view, stack, call)) throw notFound('stack', `nothing found in stack: ${stack}`)
         return { json: JSON.stringify(describeStack(view, stack)) }
       })
     },
@@ -35,14 +35,14 @@ export function containmentHandlers({ store, wholeStore = store }: ControlParts)
   }
 }
 
-function isVisible(view: ReadView, stack: string, { caller }: CallContext): boolean {
+export function isStackVisible(view: ReadView, stack: string, { caller }: CallContext): boolean {
   if (caller.kind !== 'user') return true
   const user = findDeployer(view, caller.userId)
   return user !== undefined && maySee(user, stack)
 }
 
 /**
- * Allows a change of a stack's containment. A release would take the replaced tasks for its own.
+ * Allows a command that replaces or stops a stack's tasks. A release would mistake its effects for its own.
  *
  * @throws conflict `release-in-progress`
  */

@@ -46,6 +46,7 @@ type MaintenanceHandlers = `${'start' | 'change' | 'advance'}Maintenance` | 'for
 type ReleaseHandlers =
   `${'plan' | 'create' | 'get' | 'cancel'}Release` | 'listReleases' | 'getReleaseContent' | 'getPendingVariables'
 type RunHandlers = `${'create' | 'follow' | 'start' | 'remove'}Run`
+type StopHandlers = `${'stop' | 'start' | 'restart'}Stack` | 'getStackState'
 type GitHandlers = `${'get' | 'update' | 'remove'}StackGit` | 'watchGitSources' | 'recordGitResult'
 
 /** The handlers of `ControlService` that this directory implements. */
@@ -56,6 +57,7 @@ export type ControlHandlers = Omit<
   | ReleaseHandlers
   | GitHandlers
   | RunHandlers
+  | StopHandlers
   | MaintenanceHandlers
   | keyof BuildHandlers
   | 'updateVolume'

@@ -39,6 +39,8 @@ import { checkBackupLabels } from '../backup/index.ts'
 import { withInheritedPlaces } from '../volumes/index.ts'
 import { findMigratedTraits, keepMigratedData } from './migrated-data.ts'
 import type { ControlParts } from './parts.ts'
+import { stackOf } from '../../shared/base/stack-labels.ts'
+import { staysStopped } from '../../shared/service-spec/stops.ts'
 import { ListFilters } from './filters.ts'
 import { checkPorts, checkReferences, resolveNetworks } from './dependencies.ts'
 import { checkHttpPorts, routeWarnings } from './http.ts'
@@ -91,8 +93,9 @@ export function serviceHandlers({ store, wholeStore = store, clock, random, usag
           id: service.id,
           before: service,
           warnings: [
-            ...changeService(view, service, { ...request, spec }, change, usage?.samples()),
+            ...changeService(view, withForcedStart(service, spec), { ...request, spec }, change, usage?.samples()),
             ...warnOfLostData(view, service),
+            ...warnOfStop(find(view, 'service', service.id)),
           ],
         }
       })
@@ -113,7 +116,8 @@ export function serviceHandlers({ store, wholeStore = store, clock, random, usag
     async getService({ reference }: GetRequest): Promise<Service> {
       return store.view((view) => {
         const service = find(view, 'service', reference)
-        return redactService({ ...service, updateStatus: service.updateStatus ?? startFailure(view, service) })
+        const updateStatus = describePostponedUpdate(service) ?? service.updateStatus ?? startFailure(view, service)
+        return redactService({ ...service, updateStatus })
       })
     },
 
@@ -203,6 +207,27 @@ export function changeService(
   const updated = withNextSetup(view, service, withNextIteration(withStatuses(permitted, atMs), atMs))
   writeService(view, request.rollback ? updated : withForcedRun(service, updated, view, atMs), change)
   return warnings
+}
+
+/** A forced update ends a stop. Backup tools start a task in this way after they have stopped its container. */
+function withForcedStart(service: Service, spec: ServiceSpec | undefined): Service {
+  const isForced = (spec?.task?.forceUpdate ?? 0) > (service.spec?.task?.forceUpdate ?? 0)
+  return isForced && service.stop !== undefined ? { ...service, stop: undefined } : service
+}
+
+function warnOfStop(service: Service): readonly string[] {
+  if (!staysStopped(service)) return []
+  const { name = '', labels } = service.spec?.annotations ?? {}
+  return [`${name} has stopped replicas, which get the change after "essaim stack start ${stackOf(labels)} ${name}"`]
+}
+
+/** Returns an update status for a service that was changed during its stop. Docker's client would wait for ever. */
+function describePostponedUpdate(service: Service): UpdateStatus | undefined {
+  const [message] = warnOfStop(service)
+  if (message === undefined || service.stop?.specVersion === service.specVersion) return undefined
+  const mode = effectiveMode(service)
+  if (mode?.$case === 'replicated' && mode.value.replicas === 0) return undefined
+  return { state: UpdateState.PAUSED, startedAtMs: service.meta?.updatedAtMs ?? 0, completedAtMs: 0, message }
 }
 
 function newService(id: string, spec: ServiceSpec, nowMs: number): Service {

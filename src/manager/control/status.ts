@@ -27,6 +27,7 @@ import {
   type StatusFacts,
   type CheckedService,
   type UndecidedStack,
+  listStoppedServices,
 } from '../../shared/problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
 import { lacksProtection } from '../containment-change.ts'
@@ -75,6 +76,7 @@ export function createStatusHandlers(components: StatusComponents) {
       stacks,
       maintenance: describeOpen(facts.maintenance),
       reminder: formatReminder(facts),
+      stopped: listStoppedServices(facts),
     }
   }
   return {

@@ -5,6 +5,7 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
 import type { ReadView } from '../store/contract.ts'
+import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { withVolumeNotice } from '../volumes/status.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
@@ -91,7 +92,10 @@ export function tasksOfContainer(view: ReadView, reference: string): readonly Ta
 }
 
 function isAlive(task: Task): boolean {
-  return task.status?.state === TaskState.RUNNING || task.status?.state === TaskState.STARTING
+  const { state, process } = task.status ?? {}
+  // A replica is also READY between a stop and the report of its start.
+  const isBetweenRuns = state === TaskState.READY && process !== undefined && task.desiredState <= TaskState.RUNNING
+  return state === TaskState.RUNNING || state === TaskState.STARTING || isBetweenRuns || isStoppedTask(task)
 }
 
 /** Yields the tasks from the index with the fewest candidates for the filters. */

@@ -61,6 +61,7 @@ function bounded(view: ReadView, status: TaskStatus, task: Task): TaskStatus {
       .slice(0, task.endpoint?.ports.length ?? 0)
       .map((port) => ({ ...port, name: cut(port.name, MAX_NAME_LENGTH) })),
     appliedBy: '',
+    ...(status.confirmedStopId && { confirmedStopId: cut(status.confirmedStopId, MAX_NAME_LENGTH) }),
     ...(status.links && { links: boundLinks(view, status.links) }),
     ...(status.process && { process: task.supervision && boundProcess(status.process, task) }),
   }

@@ -5,6 +5,7 @@ import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { describesRollback, describesFailedCheck } from '../../shared/causes/foreign-texts.ts'
 import { listRuns } from '../../shared/service-spec/process.ts'
+import { findStopOrder } from '../../shared/service-spec/stops.ts'
 import { containerOf } from '../service-state.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import { listChanges } from './changes.ts'
@@ -23,6 +24,7 @@ export function describeService(
       : [
           describeSpec(previous, object, view),
           describeUpdate(previous, object, view),
+          describeStop(previous, object),
           ...describePolicies(previous, object),
         ]
   return events.flatMap((event) => (event ? { ...about, ...event } : []))
@@ -56,6 +58,31 @@ function describeSpec(before: Service, after: Service, view: ReadView): HistoryE
   // A run that a user forces counts twice: once for the user, and once for the schedule.
   const isScheduled = hasRun && forced === 1
   return byUser(after, 'deploy', `${name} was restarted${isScheduled ? ' by its schedule' : ''}`)
+}
+
+function describeStop(before: Service, after: Service): HistoryEvent | undefined {
+  const name = nameOf(after)
+  const toEvent = (Text: string, User = ''): HistoryEvent => ({
+    Kind: 'scale',
+    Level: 'info',
+    Text,
+    ...(User && { User }),
+  })
+  const { stop } = after
+  if (stop?.isWhole === true && stop.order?.id !== before.stop?.order?.id)
+    return stop.start ? undefined : toEvent(`${name} was stopped`, stop.user)
+  if (stop === undefined) {
+    if (before.stop === undefined) return undefined
+    const { start, order } = before.stop
+    if (start === undefined) return toEvent(`${name} is no longer stopped`)
+    return toEvent(`${name} was ${order?.isRestart === true ? 'restarted' : 'started'}`, start.user)
+  }
+  const isStopped = (service: Service, key: string): boolean => findStopOrder(service, key) !== undefined
+  const changed = [...stop.slots, ...(before.stop?.slots ?? [])].find(
+    (key) => isStopped(before, key) !== isStopped(after, key),
+  )
+  if (changed === undefined) return undefined
+  return toEvent(`${name}.${changed} ${isStopped(after, changed) ? 'was stopped' : 'is no longer stopped'}`)
 }
 
 const UPDATE_ENDS: Readonly<Partial<Record<UpdateState, readonly [what: string, isPaused: boolean]>>> = {

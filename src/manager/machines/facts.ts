@@ -7,6 +7,7 @@ import { toPlainText } from '../../shared/base/safe-text.ts'
 import { forecastTasks } from '../forecast/index.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
 import { isStuck, shouldRun, mayRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
+import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { DEFAULT_MONITOR_MS, isStartFirst } from '../task-rules/update-status.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 import { effectiveMode } from '../service-state.ts'
@@ -53,7 +54,8 @@ const listRunning = (view: ReadView, serviceId: string): readonly Task[] =>
 
 /** Returns the tasks that may have processes on the node. */
 function groupTasks(view: ReadView, nodeId: string): ReadonlyMap<Service, readonly Task[]> {
-  const groups = Map.groupBy([...view.tasks({ nodeId })].filter(mayRun), ({ serviceId }) => serviceId)
+  const active = [...view.tasks({ nodeId })].filter((task) => mayRun(task) && !isStoppedTask(task))
+  const groups = Map.groupBy(active, ({ serviceId }) => serviceId)
   return new Map(
     [...groups].flatMap(([id, tasks]) => {
       const service = view.get('service', id)
@@ -83,6 +85,7 @@ function findLackingService(view: ReadView, { nodeId, running, sinceMs }: Turn, 
   for (const [id, before] of Object.entries(running)) {
     const service = view.get('service', id)
     if (service === undefined || (service.meta?.updatedAtMs ?? 0) > sinceMs) continue
+    if (service.stop !== undefined) continue
     const mode = effectiveMode(service)
     const tasks = [...listRunning(view, id).filter(hasLasted), ...listCompleted(view, id, sinceMs)]
     const isLacking =
@@ -130,7 +133,11 @@ function evict(view: ReadView, turn: Turn): ReturnType<MaintenanceFacts['evict']
     // Nothing would replace the others, so they run until the machine stops.
     else if (isRestarted(service)) {
       const isStarting = (task: Task): boolean =>
-        shouldRun(task) && task.nodeId !== turn.nodeId && stateOf(task) < TaskState.RUNNING && !isStuck(task)
+        shouldRun(task) &&
+        task.nodeId !== turn.nodeId &&
+        stateOf(task) < TaskState.RUNNING &&
+        !isStuck(task) &&
+        !isStoppedTask(task)
       const isLeaving = tasks.some((task) => taskIds.has(task.id) || !shouldRun(task))
       const isBusy = !isLeaving && [...view.tasks({ serviceId: service.id })].some(isStarting)
       if (!isLeaving && !isBusy && tasks[0]) taskIds.add(tasks[0].id)

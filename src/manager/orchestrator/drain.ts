@@ -37,8 +37,13 @@ export interface DrainInput {
   readonly nowMs: number
 }
 
+/** Returns true while the task of a stopped replica leaves the load balancers. */
+const isHalting = ({ stop, draining, desiredState }: Task): boolean =>
+  stop !== undefined && !draining && desiredState === TaskState.RUNNING
+
 function awaitsNodes(task: Task): boolean {
   if (task.desiredState > TaskState.COMPLETE) return false
+  if (isHalting(task)) return true
   return task.draining || (task.handover?.phase === HandoverPhase.JOINING && stateOf(task) === TaskState.RUNNING)
 }
 
@@ -68,13 +73,17 @@ function isIdle(usage: ClusterUsage, task: Task, nowMs: number): boolean {
   return nowMs - task.drainingSinceMs >= DRAIN_LIMIT_MS + REPORT_DELAY_MS && findMoveCheck(usage, task)?.isIdle === true
 }
 
-function findDeadlineMs({ draining, drainingSinceMs, handover, status }: Task): number {
+function findDeadlineMs(task: Task): number {
+  const { draining, drainingSinceMs, handover, status } = task
+  if (isHalting(task)) return drainingSinceMs + DRAIN_LIMIT_MS
   if (!draining) return (status?.appliedAtMs ?? 0) + DRAIN_LIMIT_MS
   const awaitsRequests = handover !== undefined && handover.phase !== HandoverPhase.LEAVING
   return drainingSinceMs + DRAIN_LIMIT_MS + (awaitsRequests ? FINISH_TIMEOUT_MS : 0)
 }
 
-function toNextStep({ id: taskId, draining, drainTo, handover }: Task): StoreStep {
+function toNextStep(task: Task): StoreStep {
+  const { id: taskId, draining, drainTo, handover } = task
+  if (isHalting(task)) return { type: 'desire', taskId, state: TaskState.READY }
   if (!draining) return { type: 'handover', taskId, handover: undefined }
   if (handover?.phase === HandoverPhase.LEAVING)
     return { type: 'handover', taskId, handover: { ...handover, phase: HandoverPhase.FINISHING } }

@@ -6,10 +6,11 @@ import { eligibility } from '../task-rules/eligibility.ts'
 import { isRelevant, leaveNode } from './eligibility.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
+import { belongsOn } from '../placement/index.ts'
 import { nodeInput } from './slot-input.ts'
 import { nodeIds } from './slot-tasks.ts'
 import { createReplacement, decideSlot, mayReturn, type SlotInput } from './slot.ts'
-import { endedByItself, newestFirst, isBlockedByNode, shouldRun } from '../task-rules/task-life.ts'
+import { endedByItself, newestFirst, isBlockedByNode, shouldRun, isDrained } from '../task-rules/task-life.ts'
 import type { SlotKey } from './update.ts'
 
 const mode: ModeStrategy = {
@@ -32,8 +33,12 @@ const EMPTY: KeyDecision = { steps: [], occupied: false, outdated: false, incomi
 
 function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   const { view, service, nowMs } = context
-  const fate = eligibility(service, view.get('node', String(key)))
+  const node = view.get('node', String(key))
+  const fate = eligibility(service, node)
   const input = nodeInput(context, key)
+  // A stopped replica keeps its container while its node reboots or is down.
+  const isSuitable = node !== undefined && !isDrained(node) && belongsOn(service.spec?.task, node)
+  if (input.stop !== undefined && isSuitable && fate !== 'takes') return decideSlot(input)
   if (fate === 'lost') return decideLost(context, input)
   if (fate === 'excludes') return { ...EMPTY, steps: leaveNode(input.tasks, fate, nowMs) }
   // An update must not wait for this node. It gets its task when it works again.

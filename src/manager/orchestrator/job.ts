@@ -75,11 +75,11 @@ function hasActive(tasks: readonly Task[], steps: readonly StoreStep[]): boolean
 }
 
 /** Ends a task of an earlier iteration. A scheduled job keeps it as history, and may let it finish first. */
-function endFormer({ schedule }: Service, task: Task, { nodeOf, nowMs }: SlotInput): readonly StoreStep[] {
+function endFormer({ schedule, stop }: Service, task: Task, { nodeOf, nowMs }: SlotInput): readonly StoreStep[] {
   if (schedule === undefined) return [stopStep(task, TaskState.REMOVE, nowMs)]
   const node = nodeOf(task)
   const canFinish = mayRun(task) && task.desiredState > TaskState.READY && !isLost(node) && !isDrained(node)
-  if (!shouldRun(task) || (canFinish && !schedule.replacesEarlierRuns)) return []
+  if (!shouldRun(task) || (canFinish && !schedule.replacesEarlierRuns && stop === undefined)) return []
   return [stopStep(task, TaskState.SHUTDOWN, nowMs)]
 }
 

@@ -5,6 +5,7 @@
  * uses the current state. The cost of a slot does not depend on the size of its service. All state in memory can be
  * rebuilt from the store, which happens after a failed transaction.
  */
+import { isDeepStrictEqual } from 'node:util'
 import { type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -18,7 +19,7 @@ import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
 import { TimerQueue } from './timer-queue.ts'
 import { decideFailure, decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
-import { isRollingBack, updateConfigOf } from '../task-rules/update-status.ts'
+import { isRollingBack, updateConfigOf, isPaused } from '../task-rules/update-status.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
 
 export interface LoopComponents {
@@ -120,7 +121,7 @@ class ServiceLoop extends RoundLoop {
     const earlier = previous?.jobStatus
     const iterated = job?.iteration !== earlier?.iteration || job?.stopped !== earlier?.stopped
     const rerouted = service.endpoint?.routed !== previous?.endpoint?.routed
-    const switched = service.suspended !== previous?.suspended
+    const switched = previous !== undefined && changesWhatMayRun(previous, service)
     if (previous === undefined || service.specVersion !== previous.specVersion || iterated || rerouted || switched)
       this.#reread(service.id)
     else this.#queue.add(service.id)
@@ -318,6 +319,11 @@ class ServiceLoop extends RoundLoop {
     this.#services.set(serviceId, newState(serviceId))
     this.#queue.add(serviceId)
   }
+}
+
+function changesWhatMayRun(before: Service, after: Service): boolean {
+  const hasPaused = isPaused(after) && !isPaused(before)
+  return hasPaused || after.suspended !== before.suspended || !isDeepStrictEqual(after.stop, before.stop)
 }
 
 function newState(id: string): ServiceState {

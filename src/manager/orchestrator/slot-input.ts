@@ -5,11 +5,12 @@ import { refusalOn } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { standingOf, bindingOf } from '../volumes/index.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
+import { findStopOrder } from '../../shared/service-spec/stops.ts'
 import type { ModeContext } from './service-mode.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import type { SlotInput } from './slot.ts'
 import type { SlotKey } from './update.ts'
-import { isStartFirst } from '../task-rules/update-status.ts'
+import { isStartFirst, isPaused } from '../task-rules/update-status.ts'
 import { needsFreshContainer } from '../task-rules/supervision.ts'
 import { isBeingReleased } from '../service-state.ts'
 
@@ -33,10 +34,13 @@ function toInput(
   tasks: SlotInput['tasks'],
   nodeOf: SlotInput['nodeOf'],
 ): SlotInput {
+  const order = findStopOrder(service, String(key))
   return {
     tasks,
     nowMs,
-    startFirst: isStartFirst(service),
+    stop: order && { order, isDue: service.stop?.stopsAfter.length === 0 },
+    isUpdatePaused: isPaused(service),
+    startFirst: order === undefined && isStartFirst(service),
     job: false,
     nodeOf,
     isDirty: (task) => isTaskDirty(service, task, nodeOf(task)),

@@ -16,8 +16,10 @@
  *
  * A task on a node that is down may still run, because the node may only be cut off. It is given up when its
  * replacement has a node. If its own node returns before that, the replacement is withdrawn, and nothing restarts.
+ *
+ * A stopped slot keeps a task with the desired state READY. Its replacements take the same steps, except the last.
  */
-import { TaskState, type Node, type Task, RestartCondition } from '../../../proto/gen/objects.ts'
+import { TaskState, type Node, type Task, RestartCondition, type StopOrder } from '../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
 import { findRestartCondition, hasProcess, isServer } from '../../shared/service-spec/process.ts'
@@ -56,6 +58,9 @@ export interface SlotInput {
   readonly startFirst: boolean
   /** A job's task runs to completion. It is never outdated, but belongs to an iteration. */
   readonly job: boolean
+  /** Set if the slot is stopped. Until `isDue`, a running task waits for the services that depend on it. */
+  readonly stop?: { readonly order: StopOrder; readonly isDue: boolean } | undefined
+  readonly isUpdatePaused?: boolean
   nodeOf(task: Task): Node | undefined
   isDirty(task: Task): boolean
   /** Returns true if the task keeps failing on its node, and a new one may do better. */
@@ -110,7 +115,14 @@ const OBSTACLE_RECHECK_MS = 5_000
 
 export function decideSlot(input: SlotInput): SlotDecision {
   const classes = classify(input)
-  return { ...decideClasses(input, classes), lostIds: classes.lost.map(({ id }) => id) }
+  const decision = { ...decideClasses(input, classes), lostIds: classes.lost.map(({ id }) => id) }
+  if (input.stop === undefined) return decision
+  const { order, isDue } = input.stop
+  const halts = [...classes.fit, ...classes.leaving, ...classes.evicted]
+    .filter((task) => isDue && task.stop?.id !== order.id)
+    .map(({ id }): StoreStep => ({ type: 'halt', taskId: id, order, nowMs: input.nowMs }))
+  // An update would discard the files of the stopped container, so it waits for the start.
+  return { ...decision, steps: [...halts, ...decision.steps], outdated: false, incomingId: undefined }
 }
 
 function decideClasses(input: SlotInput, classes: Classes): SlotDecision {
@@ -154,7 +166,8 @@ export function mayReturn(task: Task, { nodeOf, isDirty, standingOf }: SlotInput
 }
 
 /** Returns true if the restart policy lets a new task follow this one, or does not apply to it. */
-function mayReplace(task: Task, { tasks, job, nodeOf, standingOf }: SlotInput): boolean {
+function mayReplace(task: Task, { tasks, job, stop, nodeOf, standingOf }: SlotInput): boolean {
+  if (task.runsAgain === true || (!isDead(task) && (stop !== undefined || task.stop !== undefined))) return true
   const hasRun = task.status?.process !== undefined
   if (hasRun && task.supervision?.condition === RestartCondition.NONE && !isServer(task)) return false
   const node = nodeOf(task)
@@ -209,13 +222,17 @@ function isNeedless({ desiredState, predecessor }: Task, fit: readonly Task[], {
   return fit.some((task) => task.id === predecessor.taskId && !isDirty(task))
 }
 
-function classOf(task: Task, { nodeOf, standingOf, needsFreshContainer, nowMs }: SlotInput): TaskClass {
+function classOf(task: Task, { stop, nodeOf, standingOf, needsFreshContainer, nowMs }: SlotInput): TaskClass {
   if (isDead(task)) return task.startAfterMs > nowMs ? 'held' : 'failed'
+  // A task without supervision cannot outlive its process. Its replacement waits for the start instead.
+  if (stop?.isDue === true && task.supervision === undefined && task.desiredState > TaskState.READY) return 'evicted'
   if (task.nodeId === '') return 'fit'
   const node = nodeOf(task)
   const standing = standingOf(task)
   if (standing === 'evicted') return 'evicted'
   if (standing === 'moving' || standing === 'stranded') return 'leaving'
+  // A stopped replica does not need its node to be up, and would lose its files on another one.
+  if (stop !== undefined && node !== undefined && !isDrained(node)) return 'fit'
   // Its replacement could run only on the same node. If the node was only cut off, the task needs no restart.
   if (isLost(node) && standing !== 'anchored') return 'lost'
   if (needsFreshContainer?.(task) === true) return 'evicted'
@@ -327,8 +344,8 @@ function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
 }
 
 /** An exclusive task waits for the old one on its node, even if the service has become start-first since. */
-function startsFirst({ predecessor, exclusive }: Task, { startFirst }: SlotInput): boolean {
-  if (exclusive) return false
+function startsFirst({ predecessor, exclusive }: Task, { startFirst, stop }: SlotInput): boolean {
+  if (exclusive || stop !== undefined) return false
   return predecessor?.isMove === true ? predecessor.overlaps : startFirst
 }
 
@@ -359,7 +376,7 @@ function decideStart(
   input: SlotInput,
   kept: Task,
 ): { readonly step: readonly StoreStep[]; readonly wakeAtMs: number | undefined } {
-  if (kept.desiredState !== TaskState.READY) return { step: [], wakeAtMs: undefined }
+  if (kept.desiredState !== TaskState.READY || !mayStart(kept, input)) return { step: [], wakeAtMs: undefined }
   if (kept.startAfterMs > input.nowMs) return { step: [], wakeAtMs: kept.startAfterMs }
   const mayBeWithdrawn = isUnplaced(kept) && input.tasks.some((task) => mayReturn(task, input))
   if (mayBeWithdrawn) return { step: [], wakeAtMs: undefined }
@@ -372,6 +389,13 @@ function decideStart(
   }
   const waits = inTheWay.filter((task) => task.desiredState > TaskState.COMPLETE).map(waitsUntilMs)
   return { step: [], wakeAtMs: waits.length === inTheWay.length ? Math.max(...waits) : undefined }
+}
+
+function mayStart(task: Task, { stop, isDirty, isUpdatePaused }: SlotInput): boolean {
+  if (stop !== undefined) return false
+  // The spec has changed during a stop. The old program must not meet migrated data, so the update replaces it first.
+  const awaitsUpdate = task.stop !== undefined && isDirty(task) && isUpdatePaused !== true
+  return !awaitsUpdate
 }
 
 /** Returns true if the task still runs on a reachable node and the timeout for stopping it has not passed. */

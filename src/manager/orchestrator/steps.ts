@@ -6,10 +6,12 @@ import {
   type Service,
   type Task,
   type Supervision,
+  type StopOrder,
 } from '../../../proto/gen/objects.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
 import type { WriteView } from '../store/index.ts'
 import { isServing } from '../task-rules/task-life.ts'
+import { withStopOrder } from '../task-rules/stops.ts'
 import { writeService } from '../service-versions.ts'
 import { findSupervision } from '../task-rules/supervision.ts'
 import { planLeaving, withJoining } from './handover.ts'
@@ -22,6 +24,8 @@ export type StoreStep =
   | { readonly type: 'displace'; readonly taskId: string }
   /** Removes the task from the load balancers. The drain loop later sets the desired state `to`. */
   | { readonly type: 'drain'; readonly taskId: string; readonly to: TaskState; readonly nowMs: number }
+  /** Stops the task's process, and keeps the task. If it receives connections, the drain loop completes this step. */
+  | { readonly type: 'halt'; readonly taskId: string; readonly order: StopOrder; readonly nowMs: number }
   /** Begins the next phase of the task's handover, or ends it. */
   | { readonly type: 'handover'; readonly taskId: string; readonly handover: Handover | undefined }
   | { readonly type: 'supervise'; readonly taskId: string; readonly supervision: Supervision }
@@ -50,7 +54,17 @@ const EXECUTORS: Executors = {
     changeTask(view, taskId, (task) => ({ ...task, supervision }))
   },
   desire(view, { taskId, state }) {
-    changeTask(view, taskId, (task) => (task.desiredState === state ? task : { ...task, desiredState: state }))
+    changeTask(view, taskId, (task) => {
+      if (task.desiredState === state) return task
+      const endsStop = task.stop !== undefined && state === TaskState.RUNNING
+      return { ...task, desiredState: state, ...(endsStop && { stop: undefined }) }
+    })
+  },
+  halt(view, { taskId, order, nowMs }) {
+    changeTask(view, taskId, (task) => ({
+      ...withStopOrder(task, order),
+      ...(isServing(task) ? { drainingSinceMs: nowMs } : { desiredState: TaskState.READY }),
+    }))
   },
   displace(view, { taskId }) {
     changeTask(view, taskId, (task) => ({ ...task, desiredState: TaskState.SHUTDOWN, isDisplaced: true }))

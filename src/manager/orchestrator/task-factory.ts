@@ -2,6 +2,7 @@
 import { TaskState, type Cluster, type Containment, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
+import { findStopOrder, toSlotKey } from '../../shared/service-spec/stops.ts'
 import { writableMounts } from '../volumes/index.ts'
 import { readyPortsOf } from './ready-ports.ts'
 import { isStartFirst } from '../task-rules/update-status.ts'
@@ -31,7 +32,7 @@ export function taskName(serviceName: string, slot: number, nodeId: string, task
 
 /**
  * Creates a task in state NEW with the service's current spec. Spec and annotations are the service's own objects, so
- * that the store keeps them only once.
+ * that the store keeps them only once. In a stopped slot, the task is only prepared.
  */
 export function newTask(input: NewTask): Task {
   const { service, cluster, slot, nodeId, desiredState, startAfterMs, nowMs, random } = input
@@ -39,6 +40,7 @@ export function newTask(input: NewTask): Task {
   const spec = service.spec
   const writes = writableMounts(spec?.task).length > 0
   const readyPorts = readyPortsOf(service)
+  const stop = findStopOrder(service, toSlotKey(input))
   return {
     id,
     meta: undefined,
@@ -59,7 +61,8 @@ export function newTask(input: NewTask): Task {
       appliedBy: '',
       appliedAtMs: 0,
     },
-    desiredState,
+    desiredState: stop ? TaskState.READY : desiredState,
+    ...(stop && { stop }),
     networks: [],
     endpoint: spec?.endpoint === undefined ? undefined : { spec: spec.endpoint, ports: [], virtualIps: [] },
     logDriver: spec?.task?.logDriver ?? cluster?.spec?.defaultLogDriver,

@@ -49,9 +49,9 @@ export function computeBalance(view: ReadView, node: Node, samples: SamplesByNod
   return { node, capacity, headroom, available, tasks }
 }
 
-function needsMemory({ spec, status, desiredState, draining }: Task): boolean {
+function needsMemory({ spec, status, desiredState, draining, stop }: Task): boolean {
   const hasEnded = (status?.state ?? TaskState.NEW) > TaskState.RUNNING
-  const isStopping = desiredState > TaskState.COMPLETE || draining
+  const isStopping = desiredState > TaskState.COMPLETE || draining || stop !== undefined
   return spec?.runtime?.$case === 'container' && !hasEnded && !isStopping
 }
 

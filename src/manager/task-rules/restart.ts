@@ -19,6 +19,8 @@ export const OLD_TASK_WAIT_MS = 60_000
  * Returns true if a task that ended or whose node was lost must be replaced. `history` contains all tasks of its slot.
  */
 export function shouldRestart(task: Task, history: readonly Task[], job = false): boolean {
+  // The task of a stopped replica has not finished its work, whatever has ended it.
+  if (task.runsAgain === true || (task.stop !== undefined && stateOf(task) !== TaskState.COMPLETE)) return true
   const policy = task.spec?.restart
   // The node has applied the policy itself. A task that it has rejected has not run at all.
   if (task.status?.process?.phase === ProcessPhase.FINAL) return false

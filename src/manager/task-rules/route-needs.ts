@@ -12,12 +12,9 @@ import { newestFirst } from './task-life.ts'
 
 const stackOf = ({ spec }: Service): string => spec?.annotations?.labels[STACK_LABEL] ?? ''
 
-/**
- * Returns the services that the Compose files of the member's stack declare. Empty if only Docker's client has deployed
- * it.
- */
-function listDeclaredServices(view: ReadView, member: Service): readonly ReleaseService[] {
-  const releases = view.byName('release', stackOf(member)).filter(({ origin }) => origin !== ReleaseOrigin.SERVICES)
+/** Returns the services that a stack's Compose files declare. Empty if only Docker's client has deployed it. */
+export function listDeclaredServices(view: ReadView, stack: string): readonly ReleaseService[] {
+  const releases = view.byName('release', stack).filter(({ origin }) => origin !== ReleaseOrigin.SERVICES)
   const [newest] = releases.toSorted((a, b) => b.number - a.number)
   return view.get('releaseContent', newest?.id ?? '')?.services ?? []
 }
@@ -26,7 +23,7 @@ function listDeclaredServices(view: ReadView, member: Service): readonly Release
 function readGraph(view: ReadView, member: Service) {
   const services = listServices(view, stackOf(member)).map((each) => (each.id === member.id ? member : each))
   const declared = new Map(
-    listDeclaredServices(view, member).map(({ name, dependsOn }) => [
+    listDeclaredServices(view, stackOf(member)).map(({ name, dependsOn }) => [
       name,
       new Set(dependsOn.map(({ service }) => service)),
     ]),

@@ -14,7 +14,7 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf, isBeingReleased } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { runsDatabase } from '../volumes/index.ts'
 import { isSameTask } from './same-spec.ts'
@@ -43,9 +43,12 @@ function isWatching(release: Release | undefined): boolean {
 /** Returns true if the last task of a setup service has finished, and its release is no longer there to see that. */
 export function hasFinishedLate(view: ReadView, service: Service): boolean {
   const releaseId = service.setup?.releaseId
-  if (releaseId === undefined || isWatching(view.get('release', releaseId))) return false
-  const slots = Map.groupBy(view.tasks({ serviceId: service.id }), ({ slot }) => slot)
-  const newest = [...slots.values()].flatMap((tasks) => tasks.sort(newestFirst).slice(0, 1))
+  const tasks = [...view.tasks({ serviceId: service.id })]
+  const wasStartedByHand = tasks.some(({ runsAgain }) => runsAgain) && !isBeingReleased(view, service)
+  const isUnwatched = releaseId === undefined ? wasStartedByHand : !isWatching(view.get('release', releaseId))
+  if (!isUnwatched) return false
+  const slots = Map.groupBy(tasks, ({ slot }) => slot)
+  const newest = [...slots.values()].flatMap((slot) => slot.sort(newestFirst).slice(0, 1))
   return newest.every(({ isFinishedSetup }) => isFinishedSetup === true)
 }
 

@@ -55,6 +55,7 @@ export function hasNodeFault(task: Task): boolean {
 
 /** Returns true if the task has yet to start, on a node that cannot start it. */
 export function isBlockedByNode(task: Task, node: Node | undefined): boolean {
+  if (task.stop !== undefined) return false
   return mayRun(task) && !hasProcess(task.status) && findBlockingCondition(node) !== undefined
 }
 

@@ -12,6 +12,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../../shared/base/errors.ts'
 import { expandTemplate } from '../../shared/service-spec/templates.ts'
+import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 
@@ -75,9 +76,10 @@ export function keepsData(service: Service): boolean {
   return trackedMounts(service.spec?.task).length > 0 && movePolicyOf(service) !== 'cache'
 }
 
-/** Returns the paths that the image of a running task declares as volumes. */
+/** Returns the paths that the image of a running or stopped task declares as volumes. */
 export function listImageVolumes(view: ReadView, { id }: Service): readonly string[] {
-  const [task] = view.tasks({ serviceId: id, desiredState: TaskState.RUNNING })
+  const [running] = view.tasks({ serviceId: id, desiredState: TaskState.RUNNING })
+  const task = running ?? [...view.tasks({ serviceId: id })].find(isStoppedTask)
   return task?.status?.container?.imageVolumes?.split(',') ?? []
 }
 

@@ -12,20 +12,22 @@ import { mayDeploy, type Deployer } from './users.ts'
 /**
  * Authorises a user to enter the tasks of one of its stacks, or of their previews. Returns the context with the account
  * of that stack or preview.
+ * @param verb names the action in a refusal
  * @throws permission-denied `not-granted`
  */
-export function requireEntryPermissions(deployer: Deployer, stack: string): Deployer {
+export function requireEntryPermissions(deployer: Deployer, stack: string, verb = 'enter'): Deployer {
   const { user, facts } = deployer
   if (mayDeploy(user, stack)) return actForStack(deployer, stack)
   const parent = new Map(Object.entries(user.previews)).get(stack)
   if (parent === undefined || !mayDeploy(user, parent))
-    throw refusal(user, '', `enter the tasks of ${stack || 'no stack'}`)
+    throw refusal(user, '', `${verb} the tasks of ${stack || 'no stack'}`)
   const volumes = [...facts.list('volume')].filter(({ labels }) => ownerOf(labels) === stack)
   // Check both the setting and the volumes. The setting may have changed since the data was copied, and volumes from an
   // earlier build do not record their source.
   const sources = [facts.get('gitSource', parent)?.previews?.dataFrom, ...volumes.map(({ copiedFrom }) => copiedFrom)]
   const closed = sources.find((source) => source && !mayDeploy(user, source))
-  if (closed) throw refusal(user, '', `enter the preview ${stack}, which has the data of ${closed}`, ['Stacks', closed])
+  if (closed)
+    throw refusal(user, '', `${verb} the preview ${stack}, which has the data of ${closed}`, ['Stacks', closed])
   return { ...deployer, user: findAccount(facts, stack) }
 }
 

@@ -222,10 +222,16 @@ export interface ServiceSpec {
 }
 
 /**
- * Essaim only. Each status is present while the service has the labels that turn on autoscaling, a schedule or image
- * updates.
+ * Essaim only. Each status is present while the service has stopped replicas, or the labels that turn on autoscaling, a
+ * schedule or image updates.
  */
 export interface ServiceAutomation {
+  readonly StopStatus?: {
+    /** True if the service was stopped as a whole, and no replica has been started since. */
+    readonly Whole: boolean
+    /** A user has asked for the start. */
+    readonly Starting: boolean
+  }
   readonly ScalingStatus?: {
     readonly Replicas: number
     readonly PreviousReplicas: number
@@ -326,6 +332,8 @@ export interface Task extends ObjectMeta {
   readonly NodeID?: string
   readonly Status: TaskStatus
   readonly DesiredState: string
+  /** Essaim only: a user has stopped its replica. Its desired state is `ready`. */
+  readonly Stopped?: boolean
   readonly NetworksAttachments?: readonly {
     readonly Network: Partial<AttachedNetwork>
     readonly Addresses: readonly string[]

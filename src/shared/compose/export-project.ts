@@ -174,9 +174,10 @@ function toService({ keys, source }: Member, members: readonly Member[], { image
   const { deploy, networks: _, ...rest } = keys
   const { labels, resources, restart_policy: policy } = deploy ?? {}
   const tag = images.find(({ image }) => image === imageOf(source))?.tag
-  const needed = source.DependsOn.flatMap(({ Service, Healthy }) => {
+  const needed = source.DependsOn.flatMap(({ Service, Healthy, Restart }) => {
     const other = members.find((each) => each.source.Name === Service && each.source.IsServer)
-    return other ? [[other.key, { condition: Healthy ? 'service_healthy' : 'service_started' }] as const] : []
+    const condition = Healthy ? 'service_healthy' : 'service_started'
+    return other ? [[other.key, { condition, ...(Restart && { restart: true }) }] as const] : []
   })
   return given({
     ...rest,

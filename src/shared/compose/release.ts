@@ -366,6 +366,7 @@ function toService(conversion: Conversion, stack: Stack, prepared: Prepared): Re
         Service: each.service,
         Condition: each.condition,
         Required: each.required,
+        ...(each.restart && { Restart: true }),
       })),
     }),
     ...(steps.length > 0 && { PreStart: steps.map(([step]) => ({ ...specOf(step) })) }),

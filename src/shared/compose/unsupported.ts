@@ -10,7 +10,6 @@ import type {
   PayloadReference,
   PreStartStep,
   ComposeDeviceRequest,
-  ServiceDependency,
   ServiceNetwork,
   ServiceVolume,
 } from './schema.ts'
@@ -117,8 +116,6 @@ const BUILD: Rules<ComposeBuild> = {
   ulimits: IGNORED,
 }
 
-const DEPENDENCY: Rules<ServiceDependency> = { restart: IGNORED }
-
 const BUILD_SECRET: Rules<PayloadReference> = { uid: IGNORED, gid: IGNORED, mode: IGNORED }
 
 const GPU: Rules<ComposeDeviceRequest> = { capabilities: (names) => names.some((name) => name !== 'gpu') && IGNORED }
@@ -162,8 +159,6 @@ export function checkService(conversion: Conversion, name: string, service: Comp
   check(conversion, place, service, SERVICE)
   for (const [network, settings] of service.networks ?? [])
     check(conversion, `${place}.networks.${network}`, settings, NETWORK)
-  for (const [other, settings] of service.depends_on ?? [])
-    check(conversion, `${place}.depends_on.${other}`, settings, DEPENDENCY)
   check(conversion, `${place}.deploy.resources.limits`, deploy.resources?.limits, LIMITS)
   check(conversion, `${place}.deploy.resources.reservations`, deploy.resources?.reservations, RESERVATIONS)
   for (const [index, mount] of volumes.entries()) {

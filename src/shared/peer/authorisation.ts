@@ -119,6 +119,12 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     StartRun: forUsers(CONTROL),
     RemoveRun: forUsers(CONTROL),
   },
+  stops: {
+    StopStack: forUsers(CONTROL),
+    StartStack: forUsers(CONTROL),
+    RestartStack: forUsers(CONTROL),
+    GetStackState: forUsers(reading(CONTROL)),
+  },
   networks: {
     CreateNetwork: forUsers(CONTROL),
     ListNetworks: forUsers(reading(CONTROL)),
@@ -255,6 +261,10 @@ export const NODE_ROUTES: Readonly<Record<string, Rule>> = {
   'POST /containers/{id}/attach': { callers: MANAGERS, reads: false },
   'POST /containers/{id}/resize': { callers: MANAGERS, reads: false },
   'POST /containers/{id}/wait': { callers: MANAGERS, reads: true },
+  'POST /containers/{id}/stop': { callers: MANAGERS, reads: false },
+  'POST /containers/{id}/start': { callers: MANAGERS, reads: false },
+  'POST /containers/{id}/restart': { callers: MANAGERS, reads: false },
+  'POST /containers/{id}/kill': { callers: MANAGERS, reads: false },
   'HEAD /containers/{id}/archive': { callers: MANAGERS, reads: true },
   'GET /containers/{id}/archive': { callers: MANAGERS, reads: true },
   'PUT /containers/{id}/archive': { callers: MANAGERS, reads: false },

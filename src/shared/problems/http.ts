@@ -105,6 +105,8 @@ function toInvalidRoute({ id, problem }: RouteReport, service: Service | undefin
 
 /** @param route with the traffic of all nodes */
 function findRouteErrors(route: RouteReport, service: Service | undefined): ProblemFinding | undefined {
+  // The proxy itself responds with 503 for a stopped service.
+  if (service?.stop !== undefined) return undefined
   const share = Math.min(1, route.errorsPerSecond / route.requestsPerSecond)
   if (route.errorsPerSecond * 60 < MIN_ERRORS_PER_MINUTE || share < MIN_ERROR_SHARE) return undefined
   const stack = stackOf(service?.spec?.annotations?.labels)

@@ -16,6 +16,7 @@ import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
 import { toGrantsProblem, toReviewProblem } from './grants.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
+import { withoutStoppedSlots } from './stops.ts'
 import { findKeyProblems, findRootProblems } from './keys.ts'
 import { findMaintenanceProblem } from './maintenance.ts'
 import { findUnfinishedMoves } from './migrations.ts'
@@ -48,6 +49,7 @@ export { describeExposure } from './ports.ts'
 export { formatReminder } from './reminders.ts'
 export { parseNodeReport } from './reports.ts'
 export { findShortage } from './space.ts'
+export { listStoppedServices } from './stops.ts'
 
 /** Returns the cluster's problems: the critical ones first. Among equals, conditions of nodes come first. */
 export function findProblems(facts: StatusFacts): readonly Problem[] {
@@ -56,7 +58,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
   const { repositories = [] } = facts
   const findings = [
     ...findNodeProblems(facts),
-    ...facts.services.flatMap((service) => findServiceProblem(facts, service) ?? []),
+    ...facts.services.flatMap((service) => findServiceProblem(facts, withoutStoppedSlots(service)) ?? []),
     ...(facts.crowdedServices ?? []).map((crowded) => toSpreadProblem(facts, crowded)),
     ...findContainerProblems(facts),
     ...findStrainProblems(facts),

@@ -14,6 +14,7 @@ import { findTaskError, formatLastingError, toPublicError, isQuoting } from '../
 import { findTaskCause, findFailedTaskId, lackedMemory } from '../causes/tasks.ts'
 import { isHeldBack } from '../service-spec/databases.ts'
 import { isServer, isUnhealthy, listRuns } from '../service-spec/process.ts'
+import { stackOf } from '../base/stack-labels.ts'
 import { listConditionCauses } from './conditions.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
 import { createFinding, describeLimitChange, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
@@ -307,7 +308,7 @@ function advise(name: string, task: Task | undefined): string {
   if (cause?.code === 'no-suitable-node')
     return `Add or free a node that fits, or change the reservations and constraints of ${name}`
   if (task && staysDown(task))
-    return `Its restart policy keeps it down: read "essaim service logs ${name}", and start it with "essaim service update --force ${name}"`
+    return `Its restart policy keeps it down: read "essaim service logs ${name}", and start it with "essaim stack start ${stackOf(task.serviceAnnotations?.labels)} ${name}"`
   if (task && (toState(task) === TaskState.FAILED || hasCompleted(task) || isRestarting(task)))
     return `Read "essaim service logs ${name}"`
   return `See "essaim service ps --no-trunc ${name}"`

@@ -15,3 +15,6 @@ export const RELEASE_CHOICES: readonly string[] = [UPGRADE_DATABASE, PULL, SKIP_
 /** Returns the flags that stand for the choices in a `Confirmed` list. */
 export const toChoiceFlags = (confirmed: readonly string[]): readonly string[] =>
   RELEASE_CHOICES.filter((choice) => confirmed.includes(choice)).map((choice) => `--${choice}`)
+
+/** The standing consent for a release to start the services that are stopped. */
+export const START_STOPPED = 'start-stopped'

@@ -2,7 +2,7 @@
  * The token with which a user accepts the risks that a command has shown. It is no secret, and grants no permission.
  */
 import { hash } from 'node:crypto'
-import { RELEASE_CHOICES } from './choices.ts'
+import { RELEASE_CHOICES, START_STOPPED } from './choices.ts'
 
 /** The standing consent for a CI job that writes an env file with new values for each deployment. */
 export const LOCAL_VARIABLES = 'local-variables'
@@ -28,7 +28,8 @@ export function toConsentToken(subject: string, risks: readonly string[]): strin
 export const isConsentToken = (text: string): boolean => TOKEN.test(text)
 
 /** Returns whether a value of `--confirm` accepts one effect in every release. See `standingConsent` in ../risks. */
-export const isStandingConsent = (text: string): boolean => text === LOCAL_VARIABLES || NAMED_CONSENT.test(text)
+export const isStandingConsent = (text: string): boolean =>
+  text === LOCAL_VARIABLES || text === START_STOPPED || NAMED_CONSENT.test(text)
 
 /** Returns undefined if all values are valid. */
 export function describeInvalidConsent(values: readonly string[]): string | undefined {

@@ -23,6 +23,7 @@ export const RISKS = {
   'database-corruption': { response: 'ask', title: 'A database may be corrupted' },
   exposure: { response: 'ask', title: 'The stack would be easier to attack' },
   outage: { response: 'ask', title: 'Something that works now would stop working' },
+  'unwanted-start': { response: 'ask', title: 'Something that was stopped would run again' },
   'wrong-version': { response: 'ask', title: 'This may not be the version that you want to run' },
   'wrong-variables': { response: 'ask', title: 'Variables may get the wrong values' },
 

@@ -21,9 +21,11 @@ const MAX_PREVIEW_ERROR_LENGTH = 1_500
 const MAX_WARNING_LENGTH = 300
 const MAX_WARNINGS = 5
 const MAX_SUBJECT_LENGTH = 100
+/** The stack has changed while the commit was being read. The next round waits, or tries again. */
+export const RACE_CODES = ['git-changed', 'release-in-progress', 'stack-stopped']
 /** These errors say nothing about the commit. */
 const PASSING = ['unavailable', 'deadline-exceeded', 'canceled', 'internal']
-const PASSING_CODES = ['git-missing', 'git-changed', 'release-in-progress', 'private-address']
+const PASSING_CODES = ['git-missing', 'private-address', ...RACE_CODES]
 /**
  * Refusals that are retried. A registry may be down, a CI job has yet to push the image, or the machine was overloaded.
  */

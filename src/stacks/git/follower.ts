@@ -8,10 +8,11 @@ import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
 import { isInProgress, type Release } from '../../shared/api-types/releases.ts'
 import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
+import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
 import type { GitComponents } from './contract.ts'
-import { deployBranch, toText } from './deploy.ts'
+import { deployBranch, toText, RACE_CODES } from './deploy.ts'
 import { askForBranches, listBranches, readHostKey, type RepositoryCall } from './repository.ts'
 import { parseToken } from './request.ts'
 import { sendStatus } from './statuses.ts'
@@ -153,7 +154,8 @@ class Follower {
       if (!this.#isDue(branch)) continue
       const releases = await this.#listReleases(branch, signal)
       if (isOvertaken(branch, releases)) continue
-      if (releases.some((each) => isInProgress(each) && each.Origin !== 'services')) this.#isWaiting = true
+      const isBusy = releases.some((each) => isInProgress(each) && each.Origin !== 'services')
+      if (isBusy || (await this.#hasStoppedService(branch, signal))) this.#isWaiting = true
       else return this.#deploy(source, branch, signal)
     }
     if (source.pollRequests !== this.#pollRequests || this.#parts.clock.monotonicMs() >= this.#nextPollMs)
@@ -177,6 +179,13 @@ class Follower {
   async #listReleases({ stack }: GitBranch, signal: AbortSignal): Promise<readonly Release[]> {
     const { json } = await this.#parts.control.listReleases({ stack, number: 0, user: '' }, signal)
     return JSON.parse(json) as readonly Release[]
+  }
+
+  /** A release would start the service, and only a user may decide that. */
+  async #hasStoppedService({ stack }: GitBranch, signal: AbortSignal): Promise<boolean> {
+    const filters = { label: { values: [`${STACK_LABEL}=${stack}`] } }
+    const { services } = await this.#parts.control.listServices({ filters }, signal)
+    return services.some(({ stop }) => stop !== undefined)
   }
 
   async #poll(source: GitSource, signal: AbortSignal): Promise<void> {
@@ -214,7 +223,7 @@ class Follower {
       result = value && { $case: 'commit', value }
     } catch (error) {
       signal.throwIfAborted()
-      if (!hasCode(error, 'git-changed') && !hasCode(error, 'release-in-progress')) {
+      if (!RACE_CODES.some((code) => hasCode(error, code))) {
         this.#postponed.add(branch.name)
         result = toFailure(source, error)
       }

@@ -45,6 +45,7 @@ import {
   withStoredDrivers,
   withStoredNames,
   type TaskNetworks,
+  stopGraceMs,
 } from './container-request.ts'
 import type { StartProgress, TaskController, TaskCounters, TaskFacts, TaskLogEntry, ContainerRuns } from './contract.ts'
 import { HealthWatch } from './health-watch.ts'
@@ -108,7 +109,6 @@ export interface ControllerComponents {
   peers(reference: string): readonly BlobSource[]
 }
 
-const DEFAULT_GRACE_NS = 10e9
 const STOP_RETRY_MS = 2_000
 /** How often a follower of the log looks for the container's next run. */
 const NEXT_RUN_POLL_MS = 250
@@ -523,10 +523,10 @@ class ContainerController {
   /** Waits while the node cannot see the process. An error would end the task, and leave its container running. */
   async #stop(id: string): Promise<void> {
     const { engine, clock, logger } = this.#components
-    const graceNs = containerSpec(this.#task()).stopGracePeriodNs ?? DEFAULT_GRACE_NS
+    const timeoutSeconds = this.#task().stop?.timeoutSeconds ?? Math.ceil(stopGraceMs(this.#task()) / 1_000)
     for (;;) {
       try {
-        await engine.stopContainer(id, { timeoutSeconds: Math.ceil(graceNs / 1e9) })
+        await engine.stopContainer(id, { timeoutSeconds })
         return
       } catch (error) {
         if (hasClass(error, 'not-found', 'not-modified')) return

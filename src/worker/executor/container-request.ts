@@ -235,3 +235,8 @@ export function clusterAddresses(task: Task): ReadonlyMap<string, string> {
     }),
   )
 }
+
+const DEFAULT_GRACE_NS = 10e9
+
+/** Returns the time between a task's stop signal and SIGKILL. */
+export const stopGraceMs = (task: Task): number => (containerSpec(task).stopGracePeriodNs ?? DEFAULT_GRACE_NS) / 1e6

@@ -78,6 +78,8 @@ export interface TaskController {
   fetch?(signal: AbortSignal): Promise<void>
   /** Returns true if the container of another task of the same slot runs on this node. */
   hasRival?(): Promise<boolean>
+  /** Resolves when the task's volumes are on this node. Until then, `prepare` may leave out the container. */
+  untilVolumesUsable?(signal: AbortSignal): Promise<void>
   /** Prepares everything except the process: image, volumes, secrets, container. */
   prepare(signal: AbortSignal): Promise<void>
   /**

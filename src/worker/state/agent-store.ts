@@ -177,7 +177,7 @@ export class AgentStore {
         value: TaskStatus.encode(status).finish(),
       })),
       // A task that has not begun to start can repeat its steps.
-      statuses.values().some(({ state }) => state >= TaskState.STARTING),
+      statuses.values().some(({ state, localOrder }) => state >= TaskState.STARTING || localOrder !== undefined),
     )
   }
 

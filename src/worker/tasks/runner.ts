@@ -1,12 +1,20 @@
 /** Takes one task through its states, with the controller of an executor. */
-import { TaskState, type Task, type TaskLinks, type TaskStatus, ProcessStatus } from '../../../proto/gen/objects.ts'
+import {
+  TaskState,
+  type Task,
+  type TaskLinks,
+  type TaskStatus,
+  ProcessStatus,
+  ProcessPhase,
+} from '../../../proto/gen/objects.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
-import { sleep } from '../../shared/base/clock.ts'
+import { sleep, sleepUnlessAborted } from '../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
+import { Replica, type ReplicaCommands } from './replica.ts'
 import { compareStatuses } from '../../shared/service-spec/process.ts'
 import type { TaskController, ContainerRuns } from '../executor/contract.ts'
 import type { FaultGuard } from './node-faults.ts'
@@ -31,6 +39,9 @@ export interface RunnerComponents {
   readonly guard?: FaultGuard | undefined
   controller(task: () => Task): TaskController
   report(taskId: string, status: TaskStatus): void
+  /** Resolves when the status is on the node's disk. */
+  store(taskId: string, status: TaskStatus): Promise<void>
+  hasManager(): boolean
   /** Resolves when a task may start. See `StartGate`. */
   mayStart(signal: AbortSignal): Promise<void>
 }
@@ -47,6 +58,9 @@ const HELD_BACK_RETRY_MS = 500
 /** An inspection can fail for a moment, for example while the node has no file descriptors left. */
 const CONFIRM_RETRY_MS = 2_000
 
+/** A process that does not exit even after SIGKILL may wait for a device, which can recover. */
+const HALT_RETRY_MS = 2_000
+
 export class TaskRunner {
   readonly #components: RunnerComponents
   readonly #controller: TaskController
@@ -56,6 +70,13 @@ export class TaskRunner {
    */
   readonly #abandoned = new AbortController()
   readonly #reports: ReportLimit
+  readonly #replica: Replica
+  /** The id of the stop that is being carried out or is complete. Undefined while the replica may run. */
+  #haltedId: string | undefined
+  /** The container of a stopped replica may be missing: its volumes were still moving, or a user has removed it. */
+  #mustCheckContainer = false
+  /** This essaimd has seen the task's process, so the machine has not been off since. */
+  #hasSeenProcess = false
   #task: Task
   #status: TaskStatus
   #step: TaskStep['kind'] = 'idle'
@@ -71,6 +92,19 @@ export class TaskRunner {
     this.#status = newest(task.status, kept)
     this.#controller = components.controller(() => this.#task)
     this.#reports = new ReportLimit(components.clock, () => components.report(task.id, this.#status))
+    this.#replica = new Replica({
+      clock: components.clock,
+      closed: this.#closed.signal,
+      task: () => this.#task,
+      status: () => this.#status,
+      hasManager: () => components.hasManager(),
+      reconsider: () => this.#reconsider(),
+      publish: (localOrder) => {
+        this.#publish({ ...this.#status, localOrder, process: this.#status.process ?? ProcessStatus.create() })
+        this.#reports.flush()
+        return components.store(task.id, this.#status)
+      },
+    })
   }
 
   get task(): Task {
@@ -85,6 +119,11 @@ export class TaskRunner {
     return this.#controller
   }
 
+  /** Undefined unless the task can be stopped and started now. */
+  get replica(): ReplicaCommands | undefined {
+    return this.#replica.acceptsCommands ? this.#replica : undefined
+  }
+
   start(): void {
     this.#loop ??= this.#run()
     void this.#maybeConfirm()
@@ -94,12 +133,28 @@ export class TaskRunner {
   update(task: Task): void {
     const becomesSupervised = this.#task.supervision === undefined && task.supervision !== undefined
     this.#task = task
-    if (isOutdated(task.status, this.#status)) this.#publish(this.#status)
+    // A cluster that is restored from a backup must not get the order a second time.
+    const isOrderRecorded = this.#status.localOrder !== undefined && this.#replica.pendingOrder === undefined
+    if (isOrderRecorded) this.#publish({ ...this.#status, localOrder: undefined })
+    else if (isOutdated(task.status, this.#status)) this.#publish(this.#status)
     if (becomesSupervised && (this.#step === 'start' || this.#step === 'wait'))
       this.#operation?.abort(new Error('a supervisor takes over'))
-    if (interrupts(this.#step, task.desiredState)) this.#operation?.abort(new Error('the desired state has changed'))
-    this.#wake?.()
+    this.#reconsider()
     void this.#maybeConfirm()
+  }
+
+  /** Interrupts the current step if another one is due. */
+  #reconsider(): void {
+    // A second stop repeats the signal only if it has its own timeout.
+    const mayHalt = this.#step !== 'halt' || this.#task.stop?.timeoutSeconds !== undefined
+    if (interrupts(this.#step, this.#task.desiredState) || (this.#mustHalt && mayHalt))
+      this.#operation?.abort(new Error('the desired state has changed'))
+    this.#replica.changed()
+    this.#wake?.()
+  }
+
+  get #mustHalt(): boolean {
+    return this.#replica.isStopped && this.#haltedId !== (this.#task.stop?.id ?? '')
   }
 
   /** Tells a release that the task is alive. The release waits for that, or for the report of the task's end. */
@@ -180,7 +235,7 @@ export class TaskRunner {
     const closed = this.#closed.signal
     if (this.#status.state >= TaskState.COMPLETE) await this.#stopIfRunning()
     while (!closed.aborted) {
-      const step = nextStep(this.#status.state, this.#task.desiredState)
+      const step = this.#takeNextStep()
       this.#step = step.kind
       if (step.kind === 'idle') {
         await new Promise<void>((resolve) => {
@@ -188,8 +243,55 @@ export class TaskRunner {
         })
         this.#wake = undefined
       } else if (step.kind === 'advance') this.#advance({ state: step.state, message: step.message, error: '' })
+      else if (step.kind === 'halt') await this.#halt()
       else await this.#operate(step.kind)
     }
+  }
+
+  #takeNextStep(): TaskStep {
+    if (this.#mustHalt) return { kind: 'halt' }
+    const { isStopped, desiredState } = this.#replica
+    if (!isStopped && this.#haltedId !== undefined) {
+      this.#haltedId = undefined
+      this.#mustCheckContainer = true
+    }
+    if (this.#mustCheckContainer && this.#status.state === TaskState.READY && desiredState <= TaskState.RUNNING) {
+      this.#mustCheckContainer = false
+      return { kind: 'prepare' }
+    }
+    return nextStep(this.#status.state, desiredState)
+  }
+
+  /** Ends the process of a stopped replica, and confirms the stop. An error must not end the task, so this retries. */
+  async #halt(): Promise<void> {
+    const { clock, logger } = this.#components
+    const stopId = this.#task.stop?.id ?? ''
+    this.#haltedId = stopId
+    this.#operation = new AbortController()
+    const { signal } = this.#operation
+    try {
+      await untilAborted(this.#replica.untilClientsDone(), signal)
+      await untilAborted(this.#endProcess(signal), signal)
+      const facts = await this.#controller.facts()
+      this.#mustCheckContainer = facts.container === undefined
+      if (stopId !== '') this.#status = { ...this.#status, confirmedStopId: stopId }
+      const state = this.#status.state < TaskState.READY ? this.#status.state : TaskState.READY
+      const process = { phase: ProcessPhase.DOWN, runId: '', hasKeptFiles: undefined }
+      this.#advance({ state, message: 'stopped', error: '', process }, facts)
+    } catch (error) {
+      this.#haltedId = undefined
+      if (!signal.aborted) logger.warn({ taskId: this.#task.id, error: messageOf(error) }, 'cannot stop a replica yet')
+      await sleepUnlessAborted(clock, HALT_RETRY_MS, signal)
+    } finally {
+      this.#operation = undefined
+    }
+  }
+
+  async #endProcess(signal: AbortSignal): Promise<void> {
+    const { runs } = this.#controller
+    // The process has ended by itself just before. The next start must not apply the restart policy to that exit.
+    if ((await runs?.read(signal))?.state === 'exited') await runs?.expectRestart(this.#status.process?.restarts ?? 0)
+    await this.#controller.shutdown(signal)
   }
 
   async #operate(kind: 'prepare' | 'start' | 'wait' | 'shutdown'): Promise<void> {
@@ -198,6 +300,8 @@ export class TaskRunner {
     let outcome: Outcome
     const runs = this.#task.supervision && this.#controller.runs
     try {
+      const isRepeated = kind === 'prepare' && this.#status.state === TaskState.READY
+      if (isRepeated) await this.#controller.untilVolumesUsable?.(operation.signal)
       if (runs && (kind === 'start' || kind === 'wait')) outcome = await this.#supervise(runs, operation.signal)
       else if (kind === 'wait') outcome = afterExit(await this.#controller.wait(operation.signal))
       else {
@@ -234,14 +338,17 @@ export class TaskRunner {
       controller: this.#controller,
       runs,
       task: () => ({ ...this.#task, status: this.#status }),
-      start: (starting, needsManager) => this.#runGuarded('start', starting, needsManager),
+      start: (starting, needsManager) => this.#runGuarded('start', starting, needsManager && !this.#hasSeenProcess),
+      exited: () => this.#replica.exited(),
       attribute: (outcome) => this.#attribute(outcome),
       report: async (outcome) => {
         await this.#advanceWithFacts(outcome)
         if (outcome.state === TaskState.RUNNING) void this.#maybeConfirm()
       },
     })
-    const outcome = await supervisor.run(signal)
+    const outcome = await supervisor.run(signal).finally(() => {
+      this.#hasSeenProcess ||= supervisor.hasSeenProcess
+    })
     // If a guard has refused the last restart, the engine still shows the container as restarting.
     await this.#stopIfRunning()
     return outcome
@@ -317,6 +424,8 @@ export class TaskRunner {
       container: facts.container ?? this.#status.container,
       ports: facts.ports,
       ...(this.#status.links && { links: this.#status.links }),
+      ...(this.#status.localOrder && { localOrder: this.#status.localOrder }),
+      ...(this.#status.confirmedStopId && { confirmedStopId: this.#status.confirmedStopId }),
       appliedBy: this.#components.nodeId,
       appliedAtMs: nowMs,
       ...(process && { process }),
@@ -329,6 +438,7 @@ export class TaskRunner {
       ? { ...status, process: { ...status.process, revision: this.#nextRevision() } }
       : status
     this.#reports.request()
+    this.#replica.changed()
     // A successor or a user may be waiting for any other state.
     if (status.state !== TaskState.STARTING && status.state !== TaskState.RUNNING) this.#reports.flush()
   }

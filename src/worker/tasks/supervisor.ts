@@ -28,6 +28,8 @@ export interface SupervisorComponents {
    * @param needsManager also wait until a manager has confirmed the node's assignments
    */
   start(signal: AbortSignal, needsManager: boolean): Promise<void>
+  /** Called when a run has ended. It may abort the supervisor, and the exit then counts for nothing. */
+  exited(): void
   /** Blames the node for a failure, if it has a fault. */
   attribute(outcome: Outcome): Promise<Outcome>
   report(outcome: Outcome): Promise<void>
@@ -54,6 +56,10 @@ export class Supervisor {
     this.#components = components
   }
 
+  get hasSeenProcess(): boolean {
+    return this.#hasSeenProcess
+  }
+
   get #process(): ProcessStatus {
     return this.#components.task().status?.process ?? ProcessStatus.create()
   }
@@ -66,6 +72,8 @@ export class Supervisor {
     const { clock, runs } = this.#components
     for (;;) {
       const end = (await this.#ensureStarted(signal)) ?? (await this.#untilEnd(signal))
+      this.#components.exited()
+      signal.throwIfAborted()
       if (end === 'stopped') continue
       const outcome = await this.#components.attribute(end.outcome)
       const { state } = await runs.read(signal)

@@ -21,6 +21,8 @@ export type TaskStep =
   | { readonly kind: 'prepare' }
   | { readonly kind: 'start' }
   | { readonly kind: 'wait' }
+  /** Ends the process of a stopped replica. The task returns to READY. */
+  | { readonly kind: 'halt' }
   | { readonly kind: 'shutdown' }
 
 export interface Outcome {

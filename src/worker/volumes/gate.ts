@@ -41,6 +41,7 @@ export function withGate(executor: Executor, access: VolumeAccess, clock: Clock)
       }
       return {
         ...controller,
+        untilVolumesUsable: (signal) => untilUsable(task, access, signal),
         prepare: (signal) => prepare(controller, task, access, signal),
         async start(signal, progress) {
           if (!exclusive) return start(controller, task, access, signal, progress)

@@ -1,8 +1,9 @@
 /** One project on one side: carries out its steps, and reports what its user sees afterwards. */
 import assert from 'node:assert/strict'
+import { setTimeout as delay } from 'node:timers/promises'
 import { eventually, type TestCluster } from '../cluster.ts'
 import { Checkout, listPaths } from './checkout.ts'
-import { hasData, LAYER_PATH, type Project, type Server, type Step } from './generate.ts'
+import { hasData, LAYER_PATH, type Project, type Server, type Step, type StopStep } from './generate.ts'
 import type { Internet } from './internet.ts'
 import type { Side } from './sides.ts'
 
@@ -15,6 +16,8 @@ export type Facts = Readonly<Record<string, string>>
 export type View = Readonly<Record<string, Facts>>
 
 const SETTLE_TIMEOUT_MS = 180_000
+/** Longer than a cluster would need to restart or replace a container. */
+const STOPPED_MS = 4_000
 
 const quote = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`
 const listAllPaths = ({ storage }: Server): readonly string[] => [LAYER_PATH, ...storage.flatMap(listPaths)]
@@ -64,6 +67,10 @@ export class Deployment {
         // The delay lets the response leave first.
         await this.#run(step.server, '(sleep 0.2; kill -9 $(cat /dev/shm/server)) >/dev/null 2>&1 &')
         return this.#recover([step.server])
+      case 'stop':
+      case 'kill':
+      case 'restart':
+        return this.#stopAndStart(step)
       case 'reboot':
         return this.#recover(project.servers.map(({ name }) => name))
       case 'drain':
@@ -91,6 +98,19 @@ export class Deployment {
 
   async #deploy(directory = this.#checkout.directory): Promise<void> {
     this.#questions = await this.#side.deploy(this.#project, directory)
+  }
+
+  async #stopAndStart(step: StopStep): Promise<void> {
+    const { directory } = this.#checkout
+    await this.#side.command(this.#project, directory, step.kind, step.target)
+    if (step.kind === 'restart') return
+    await delay(STOPPED_MS)
+    await assert.rejects(
+      this.#run(this.#project.servers[0].name, 'true'),
+      `a stopped server responds with ${this.#side.name}`,
+    )
+    if (step.end === 'deployment') await this.#deploy()
+    else await this.#side.command(this.#project, directory, 'start', step.target)
   }
 
   async #recover(servers: readonly string[]): Promise<void> {

@@ -106,6 +106,10 @@ export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean
     situation.server?.user !== 'root' &&
     isOnlyInEssaim(situation) &&
     isStoredIn(situation, 'missing directory', 'nested directory', 'home directory', 'host directory'),
+  'A stopped project is started': ({ fact, step, compose, essaim }) =>
+    fact === 'runs' && 'target' in step && step.target === 'project' && compose === '1' && essaim === '0',
+  'A stopped project is deployed': ({ fact, step, essaim = '' }) =>
+    fact === 'questions' && step.kind === 'stop' && essaim.includes('would start'),
   'A one-shot service has already run': ({ service, fact, step, compose, essaim, hasReplacedTasks }) =>
     fact === 'runs' &&
     step.kind === 'edit' &&

@@ -73,11 +73,27 @@ export const EDITS = [
 ] as const
 export type Edit = (typeof EDITS)[number]
 
+/** The user stops or restarts the whole project or the container of its first server, and then brings it back. */
+export type StopStep =
+  | { readonly kind: 'stop'; readonly target: 'project'; readonly end: 'start' | 'deployment' }
+  | { readonly kind: 'stop' | 'kill'; readonly target: 'container'; readonly end: 'start' }
+  | { readonly kind: 'restart'; readonly target: 'project' | 'container' }
+
+const STOP_STEPS: readonly StopStep[] = [
+  { kind: 'stop', target: 'project', end: 'start' },
+  { kind: 'stop', target: 'project', end: 'deployment' },
+  { kind: 'stop', target: 'container', end: 'start' },
+  { kind: 'kill', target: 'container', end: 'start' },
+  { kind: 'restart', target: 'project' },
+  { kind: 'restart', target: 'container' },
+]
+
 export type ProjectStep =
   | { readonly kind: 'first deployment' | 'redeployment' }
   /** With `isFromFreshClone`, a colleague deploys the edit, who has none of the untracked files. */
   | { readonly kind: 'edit'; readonly what: Edit; readonly isFromFreshClone: boolean }
   | { readonly kind: 'crash'; readonly server: string }
+  | StopStep
 /** The first drain of a round adds a node. Nothing happens to Compose in a drain. */
 export type MachineStep = { readonly kind: 'reboot' } | { readonly kind: 'drain' }
 export type Step = ProjectStep | MachineStep
@@ -102,6 +118,8 @@ export function generateRound(seed: number, histories: number): Round {
     projects.map((project) => generateStep(random, project)),
   )
   for (const kind of pick(random, MACHINE_STEPS)) steps.splice(random.below(steps.length + 1), 0, { kind })
+  const stops = projects.map(() => pick(random, STOP_STEPS))
+  steps.splice(random.below(steps.length + 1), 0, stops)
   return { projects, steps: [projects.map(() => ({ kind: 'first deployment' })), ...steps] }
 }
 

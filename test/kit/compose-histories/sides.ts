@@ -8,8 +8,10 @@ import { eventually, PRODUCT, runCommand, type CommandResult, type TestCluster, 
 import { COMPOSE } from '../docker-compose.ts'
 import { startDockerd } from '../docker-hosts.ts'
 import { essaim } from '../volumes.ts'
-import type { Project } from './generate.ts'
+import type { Project, StopStep } from './generate.ts'
 import { REGISTRY } from './internet.ts'
+
+type Verb = StopStep['kind'] | 'start'
 
 export interface Side {
   readonly name: 'compose' | 'essaim'
@@ -23,6 +25,8 @@ export interface Side {
    */
   deploy(project: Project, directory: string): Promise<readonly string[]>
   remove(project: Project, directory: string): Promise<void>
+  /** Runs a command on the whole project, or on the container of its first server. */
+  command(project: Project, directory: string, verb: Verb, target: StopStep['target']): Promise<void>
   /** Does what the user has to do to get servers back that have stopped unexpectedly. */
   recover(project: Project, directory: string, servers: readonly string[]): Promise<void>
   /** Cuts the power of all machines, and starts them again. */
@@ -81,6 +85,13 @@ export class ComposeSide implements Side {
 
   remove(_project: Project, directory: string): Promise<void> {
     return this.#compose(directory, 'down')
+  }
+
+  async command(project: Project, directory: string, verb: Verb, target: StopStep['target']): Promise<void> {
+    const [{ name, containerName = `${project.name}-${name}-1` }] = project.servers
+    if (target === 'container') await this.#engine.docker(verb, containerName)
+    else await this.#compose(directory, verb)
+    for (const oneShot of project.oneShots) await this.#call(`${project.name}-${oneShot}-1`, 'wait')
   }
 
   /** Without `restart`, a container stays stopped. `compose start` would also run the migration. */
@@ -159,6 +170,11 @@ export class EssaimSide implements Side {
 
   async remove(project: Project): Promise<void> {
     await essaim(this.#manager, 'stack', 'rm', '--detach=false', project.name)
+  }
+
+  async command({ name, servers }: Project, _directory: string, verb: Verb, target: StopStep['target']): Promise<void> {
+    if (target === 'container') await this.#manager.docker(verb, `${name}_${servers[0].name}.1`)
+    else await essaim(this.#manager, 'stack', verb, name)
   }
 
   async recover(): Promise<void> {

@@ -23,6 +23,8 @@ async function runFrom(state: TaskState): Promise<readonly unknown[]> {
       controller: () => controller as TaskController,
       report: (_, status) => events.push(status.state),
       mayStart: () => Promise.resolve(),
+      store: () => Promise.resolve(),
+      hasManager: () => true,
     },
     Task.fromPartial({ desiredState: TaskState.RUNNING, status: { state } }),
     undefined,

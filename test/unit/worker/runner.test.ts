@@ -27,6 +27,8 @@ function setUp(
       logger: silentLogger,
       nodeId: 'w1',
       mayStart: () => Promise.resolve(),
+      store: () => Promise.resolve(),
+      hasManager: () => true,
       report: (id, status) => void reported.push({ id, status }),
       attachments: new AttachmentTasks(),
       networkSettled: () => Promise.resolve(),
@@ -140,6 +142,8 @@ test('unassigned containers are removed once, after the first complete set', asy
     {
       clock: new ManualClock(),
       mayStart: () => Promise.resolve(),
+      store: () => Promise.resolve(),
+      hasManager: () => true,
       logger: silentLogger,
       nodeId: 'w1',
       report: () => undefined,

@@ -37,9 +37,10 @@ interface Row {
 const formatKnown = (amount: number | undefined, format: (amount: number) => string): string =>
   amount === undefined ? '–' : format(amount)
 
-function showState({ task: { Status, DesiredState }, isNodeDown }: Row) {
+function showState({ task: { Status, DesiredState, Stopped }, isNodeDown }: Row) {
   // The last report of a node that is down says nothing about the present.
   if (isNodeDown) return <State tone="warning">Unknown</State>
+  if (Stopped === true) return <State tone="idle">Stopped</State>
   if (DesiredState === 'shutdown' || DesiredState === 'remove') return <State tone="busy">Stopping</State>
   return Status.State === 'running' ? <State tone="ok">Running</State> : <State tone="busy">Starting</State>
 }

@@ -23,7 +23,9 @@ export interface MapFacts {
 export function toCells({ nodes, services, tasks, problems }: MapFacts): ReadonlyMap<string, readonly Cell[]> {
   const down = new Set(nodes.filter(({ Status }) => Status.State === 'down').map(({ ID }) => ID))
   const stacks = listStacks(services)
-  const shown = tasks.filter((task) => !hasEnded(task) && (task.NodeID ?? task.Status.Err) !== undefined)
+  const shown = tasks.filter(
+    (task) => !hasEnded(task) && !task.Stopped && (task.NodeID ?? task.Status.Err) !== undefined,
+  )
   const ofService = Map.groupBy(shown, ({ ServiceID }) => ServiceID)
   const cells = new Map<string, Cell[]>()
   for (const service of services.toSorted((a, b) => compareNames(serviceNameOf(a), serviceNameOf(b)))) {

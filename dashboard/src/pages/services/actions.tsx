@@ -15,6 +15,7 @@ import {
   serviceStackOf,
 } from '../../ui/index.ts'
 import { FieldChanges } from '../history/list.tsx'
+import { StopButtons, StopDialog } from '../stacks/stops.tsx'
 import { ReleaseDialogs } from '../stacks/releases.tsx'
 import { ResourcesDialog } from './resources.tsx'
 import { ShellDialog } from './shell.tsx'
@@ -29,6 +30,7 @@ export function ServiceButtons({ service }: Props) {
   const actions = { scale: 'Scale', image: 'Change image', restart: 'Restart', rollback: 'Roll back', shell: 'Shell' }
   return (
     <>
+      {serviceStackOf(service) !== '' && <StopButtons services={[service]} />}
       {Object.entries(actions)
         .filter(([action]) => action !== 'scale' || service.Spec.Mode?.Replicated)
         .map(([action, title]) => (
@@ -47,6 +49,8 @@ export function ServiceDialogs({ service }: Props) {
   if (action === 'image') return <ImageDialog service={service} />
   if (action === 'resources') return <ResourcesDialog service={service} />
   if (action === 'restart') return <RestartDialog service={service} />
+  if (action === 'stop' || action === 'start')
+    return <StopDialog action={action} stack={serviceStackOf(service)} service={serviceNameOf(service)} />
   if (action === 'shell') return <ShellDialog service={service} />
   if (followsReleases) return <ReleaseDialogs stack={serviceStackOf(service)} />
   return action === 'rollback' && followsReleases === false ? <RollbackDialog service={service} /> : null

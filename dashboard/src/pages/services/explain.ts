@@ -49,6 +49,7 @@ export function describeTask(task: Task, service: Service): Description & { read
   if (state === 'rejected') return { tone: 'danger', text: 'Could not start', reason }
   if (hasEnded(task)) return { tone: 'idle', text: state === 'complete' ? 'Completed' : 'Stopped', reason }
   if (task.DesiredState === 'shutdown') return { tone: 'busy', text: 'Stopping', reason }
+  if (task.Stopped === true) return { tone: 'idle', text: state === 'running' ? 'Stopping' : 'Stopped', reason }
   if (state === 'pending')
     return { tone: Err ? 'warning' : 'busy', text: 'Waiting', reason: formatSentence(Err || Message) }
   const restarts = formatRestarts(task.Status)

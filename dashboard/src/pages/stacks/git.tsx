@@ -8,6 +8,7 @@ import { parseWords, toFlags, useForm } from '../settings/form.ts'
 
 const STATES: Readonly<Record<FollowedBranch['State'], ui.Description>> = {
   pending: { tone: 'busy', text: 'Is next' },
+  stopped: { tone: 'idle', text: 'Waits for stopped services' },
   running: { tone: 'busy', text: 'Being deployed' },
   complete: { tone: 'ok', text: 'Deployed' },
   unchanged: { tone: 'ok', text: 'Changes nothing' },

@@ -7,6 +7,8 @@ import { href, useParam, useRoute } from '../../app/router.ts'
 import { useServices, useStatus } from '../../data/cluster.ts'
 import type { Live } from '../../data/live.ts'
 import { useMay } from '../../data/user.ts'
+import { StopButtons, StopDialog } from './stops.tsx'
+import { STACK_ACTIONS } from '../../../../src/shared/api-types/stops.ts'
 import {
   ActionButton,
   compareNames,
@@ -123,6 +125,16 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
   const summary = services.length > 0 && (
     <State tone={tone}>{`${text} · ${formatCount(services.length, 'service')}`}</State>
   )
+  const [action] = useParam('action')
+  const stackAction = STACK_ACTIONS.find((each) => each === action)
+  const actions = services.length > 0 && (
+    <>
+      <StopButtons services={services} />
+      <ActionButton action="restart" role="deployer">
+        Restart
+      </ActionButton>
+    </>
+  )
   const showHome = () =>
     services.length === 0 ? (
       <Empty title="This stack has no services" command={['essaim', 'stack', 'deploy', name]}>
@@ -132,7 +144,7 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
       <Home stack={name} services={services} problems={problems} />
     )
   return (
-    <Page title={name} stack={name} parents={PARENTS} summary={summary}>
+    <Page title={name} stack={name} parents={PARENTS} summary={summary} actions={actions}>
       <Problems problems={problems.filter(({ Stack }) => Stack === name)} />
       {!showsReleases && <ReleaseNotice stack={name} />}
       <Tabs
@@ -146,6 +158,7 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
       />
       {showsReleases && <Releases stack={name} />}
       <ReleaseDialogs stack={name} />
+      {stackAction && <StopDialog action={stackAction} stack={name} />}
       {deploys && <LazyDeploy name={name} />}
       {tab === 'git' && <Repository stack={name} />}
       {tab === 'variables' && <Variables stack={name} />}

@@ -25,9 +25,12 @@ export function describeStack(services: readonly Service[], problems?: readonly 
   const all = services.map((service) => ({ ...describeService(service, problems), name: serviceNameOf(service) }))
   const [worst] = WORST_FIRST.flatMap((tone) => all.filter((each) => each.tone === tone))
   if (worst) return { tone: worst.tone, text: `${worst.name}: ${worst.text.toLowerCase()}` }
-  return all.some(({ tone }) => tone === 'ok')
-    ? { tone: 'ok', text: 'Running' }
-    : { tone: 'idle', text: 'Nothing runs' }
+  const isAnyRunning = all.some(({ tone }) => tone === 'ok')
+  if (services.some(({ StopStatus }) => StopStatus !== undefined)) {
+    const hasTasks = services.some(({ ServiceStatus }) => (ServiceStatus?.RunningTasks ?? 0) > 0)
+    return { tone: 'idle', text: hasTasks ? 'Partly stopped' : 'Stopped' }
+  }
+  return isAnyRunning ? { tone: 'ok', text: 'Running' } : { tone: 'idle', text: 'Nothing runs' }
 }
 
 export const useNewestReleases = (): readonly NewestRelease[] =>

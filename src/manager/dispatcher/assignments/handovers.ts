@@ -1,6 +1,7 @@
 /** Follows the services that routes need, from the planned stop of a task until they serve again. */
 import type { HttpService_Need as Need } from '../../../../proto/gen/dispatcher.ts'
 import { HandoverPhase, TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { staysStopped } from '../../../shared/service-spec/stops.ts'
 import type { ReadView } from '../../store/contract.ts'
 
 const runs = ({ status }: Task): boolean => status?.state === TaskState.RUNNING
@@ -23,7 +24,8 @@ export class Handovers {
     for (const [serviceId, routeIds] of this.#routes) {
       const need = toNeed(view, serviceId)
       const hasEnded = need.isServing && need.finishingTaskIds.length === 0
-      if (hasEnded || view.get('service', serviceId) === undefined) this.#routes.delete(serviceId)
+      const service = view.get('service', serviceId)
+      if (hasEnded || service === undefined || staysStopped(service)) this.#routes.delete(serviceId)
       else for (const id of routeIds) byRoute.set(id, [...(byRoute.get(id) ?? []), need])
     }
     return byRoute

@@ -96,6 +96,8 @@ export function concernsAgent(before: Task, after: Task): boolean {
     before.annotations?.name !== after.annotations?.name ||
     before.draining !== after.draining ||
     before.addressesWithheld !== after.addressesWithheld ||
+    before.stop?.id !== after.stop?.id ||
+    before.recordedOrder !== after.recordedOrder ||
     before.isMoveCandidate !== after.isMoveCandidate ||
     before.needsConfirmation !== after.needsConfirmation ||
     !isDeepStrictEqual(before.supervision, after.supervision) ||
@@ -144,7 +146,9 @@ export function toEndpoint(
   const attachment = task.networks.find((candidate) => candidate.networkId === networkId)
   const address = attachment?.addresses[0]
   if (attachment === undefined || address === undefined) return undefined
-  const shouldRun = task.desiredState === TaskState.RUNNING || task.desiredState === TaskState.COMPLETE
+  const mayStart = task.desiredState === TaskState.RUNNING || task.desiredState === TaskState.COMPLETE
+  const shouldRun = mayStart && task.stop === undefined
+  const isReplaced = task.stop?.isRestart ?? (task.draining && task.drainTo === TaskState.SHUTDOWN)
   // The requests that are still running may have to open connections to it.
   const isStillNeeded = !ingress && task.handover?.phase === HandoverPhase.PAUSING
   const takesTraffic = hasProcess(task.status) && shouldRun && (!task.draining || isStillNeeded)
@@ -159,7 +163,7 @@ export function toEndpoint(
     aliases: attachment.aliases,
     serving: takesTraffic && isReady,
     ...(takesTraffic && !isReady && { isRunning: true }),
-    ...(ingress && task.draining && task.drainTo === TaskState.SHUTDOWN && { isReplaced: true }),
+    ...(ingress && isReplaced && { isReplaced }),
     ...(ingress && { version: toVersion(task) }),
     ...(!ingress && isIdle(task) && { isIdle: true }),
     hostnames: hostnamesOf(task, node),

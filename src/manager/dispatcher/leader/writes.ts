@@ -10,6 +10,7 @@ import {
   type ProcessStatus,
 } from '../../../../proto/gen/objects.ts'
 import { compareStatuses } from '../../../shared/service-spec/process.ts'
+import { recordLocalOrder } from '../../task-rules/stops.ts'
 import type { WriteView } from '../../store/contract.ts'
 import { hasFinishedLate, mayFinish, provesServer } from '../../task-rules/setup.ts'
 
@@ -58,6 +59,7 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
     ...(isFinishedSetup && { isFinishedSetup }),
     status: { ...status, ...(links && { links }), ...(process && { process }), appliedBy: nodeId, appliedAtMs: nowMs },
   })
+  if (status.localOrder !== undefined) recordLocalOrder(view, task.id, status.localOrder)
   if (isFinishedSetup && service && hasFinishedLate(view, service))
     view.update('service', { ...service, setup: { isDone: true } })
   return 'written'
@@ -83,6 +85,8 @@ function isNewStatus(current: TaskStatus, reported: TaskStatus): boolean {
     reported.state !== current.state ||
     (reported.process?.restarts ?? 0) !== (current.process?.restarts ?? 0) ||
     reported.message !== current.message ||
+    reported.confirmedStopId !== current.confirmedStopId ||
+    reported.localOrder?.number !== current.localOrder?.number ||
     reported.error !== current.error ||
     reported.container?.containerId !== current.container?.containerId ||
     reported.container?.pid !== current.container?.pid ||

@@ -71,7 +71,8 @@ function stateOf(view: ReadView, source: GitSource, branch: GitBranch): Followed
   const outcome = branch.outcome as CommitOutcome
   if (removing) return 'removing'
   if (stack === '') return head === commit ? 'expired' : 'waiting'
-  if (head !== commit && (outcome !== 'running' || commit === '')) return 'pending'
+  if (head !== commit && (outcome !== 'running' || commit === ''))
+    return listServices(view, stack).some(({ stop }) => stop !== undefined) ? 'stopped' : 'pending'
   const isGood = outcome === 'complete' || outcome === 'unchanged'
   return isGood && isPreviewBranch(source, branch) && isAsleep(listServices(view, stack)) ? 'sleeping' : outcome
 }

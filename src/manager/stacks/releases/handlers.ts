@@ -220,6 +220,7 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
     actorOf(writerOf(view))
     requireNoRelease(view, stack)
     if (request.git) parts.recordRelease?.(view, request.git, Release.create(), [])
+    if (request.git) requireNoStop(view, stack)
   })
   const planned = plan(parts, request, call)
   requireConsent(planned.shown, request)
@@ -237,6 +238,12 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   }
   // Use a single transaction, so that a refused release changes nothing.
   return await store.update(write, undefined, LARGE_TRANSACTION)
+}
+
+/** A commit waits for the start. Its question would otherwise refuse it permanently. */
+function requireNoStop(view: ReadView, stack: string): void {
+  if (listServices(view, stack).some(({ stop }) => stop !== undefined))
+    throw conflict('stack-stopped', `${stack} has stopped services`)
 }
 
 /** Throws if the leader is executing a release of the stack. A release that it only watches does not count. */

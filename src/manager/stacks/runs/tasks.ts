@@ -6,6 +6,7 @@ import { conflict } from '../../../shared/base/errors.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { withAnonymousVolumes } from '../../../shared/service-spec/slot-volumes.ts'
 import { containerOf } from '../../service-state.ts'
+import { isFullyStopped } from '../../task-rules/stops.ts'
 import type { ReadView } from '../../store/index.ts'
 import { shouldRun, mayRun, newestFirst } from '../../task-rules/task-life.ts'
 import { GLOBAL_SLOT, trackedMounts } from '../../volumes/mounts.ts'
@@ -122,11 +123,11 @@ function protectDatabase(
     .map(({ source }) => source)
     .filter((source) => container.mounts.some((mount) => mount.source === source))
   const hasServer = [...view.tasks({ serviceId: service.id })].some((task) => shouldRun(task) || mayRun(task))
-  if (guarded.length === 0 || !hasServer) return container
+  if (guarded.length === 0 || !hasServer || isFullyStopped(view, service)) return container
 
   const named = findServiceDatabase({ ...spec.task, runtime: { $case: 'container', value: container } })
   if (!hasOwnCommand(request) || (named !== undefined && container.command.length === 0)) {
-    const advice = `name another command, or first stop the service with "essaim service scale ${nameOf(service)}=0"`
+    const advice = `name another command, or first stop the service with "essaim stack stop ${request.stack} ${request.service}"`
     throw conflict('database-in-use', `a second server would corrupt the database in ${guarded.join(', ')}; ${advice}`)
   }
   const mounts = container.mounts.map((mount) =>

@@ -60,8 +60,11 @@ export const FollowedBranch = z.object({
   Name: TEXT,
   /** Empty while it has no preview. */
   Stack: TEXT,
-  /** `pending`: a commit waits for its turn. `waiting`: the branch waits for a place among the previews. */
-  State: z.enum([...CommitOutcome.options, 'pending', 'waiting', 'sleeping', 'removing', 'expired']),
+  /**
+   * `pending`: a commit waits for its turn. `stopped`: it waits until the stack's stopped services are started.
+   * `waiting`: the branch waits for a place among the previews.
+   */
+  State: z.enum([...CommitOutcome.options, 'pending', 'stopped', 'waiting', 'sleeping', 'removing', 'expired']),
   /** The last commit that was handled. */
   Commit: z.optional(TEXT),
   Subject: z.optional(TEXT),

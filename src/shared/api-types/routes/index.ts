@@ -22,6 +22,7 @@ import { RUN_ROUTES } from './runs.ts'
 import { STACK_EXPORT_ROUTES } from './stack-export.ts'
 import { STACK_VARIABLE_ROUTES } from './stack-variables.ts'
 import { STATUS_ROUTES } from './status.ts'
+import { STOP_ROUTES } from './stops.ts'
 import { USER_ROUTES } from './users.ts'
 import { VOLUME_HISTORY_ROUTES } from './volume-history.ts'
 import { VOLUME_ROUTES } from './volumes.ts'
@@ -44,6 +45,7 @@ export const OWN_ROUTES = {
   ...STACK_EXPORT_ROUTES,
   ...STACK_VARIABLE_ROUTES,
   ...STATUS_ROUTES,
+  ...STOP_ROUTES,
   ...USER_ROUTES,
   ...VOLUME_HISTORY_ROUTES,
   ...VOLUME_ROUTES,

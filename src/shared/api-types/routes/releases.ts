@@ -80,6 +80,8 @@ export const ReleaseDependency = z.object({
   ),
   /** When false, the release continues if the dependency fails. */
   Required: z._default(FLAG, true),
+  /** The service restarts when this dependency is restarted, or when a release replaces its tasks. */
+  Restart: z.optional(FLAG),
 })
 export type ReleaseDependency = Infer<typeof ReleaseDependency>
 

@@ -9,7 +9,7 @@ export const ExportedService = z.object({
   /** False for a job, a setup service, and a service that was deployed without replicas. */
   IsServer: FLAG,
   /** From the running release. `Healthy` is true if it has waited for the other service's health check. */
-  DependsOn: z.array(z.object({ Service: TEXT, Healthy: FLAG })),
+  DependsOn: z.array(z.object({ Service: TEXT, Healthy: FLAG, Restart: z.optional(FLAG) })),
   /** The ids of the volumes of its first replica, by the targets of their mounts. */
   Volumes: TEXT_MAP,
   /** Describes each place where it keeps data that cannot be exported, such as `the host directory /srv`. */

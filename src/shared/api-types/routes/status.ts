@@ -88,6 +88,14 @@ export const Problem = z.object({
 })
 export type Problem = Infer<typeof Problem>
 
+export const StoppedService = z.object({
+  Name: TEXT,
+  Stack: TEXT,
+  /** The stopped replicas, such as `shop_web.2`. Absent if all are stopped. */
+  Replicas: z.optional(z.array(TEXT)),
+})
+export type StoppedService = Infer<typeof StoppedService>
+
 /** A viewer or deployer gets the problems of nodes and of its own stacks. */
 export const ClusterStatus = z.object({
   /** Critical ones first. */
@@ -100,6 +108,8 @@ export const ClusterStatus = z.object({
   Maintenance: z.optional(TEXT),
   /** Sentences about a due reboot and an old build, which are no problems. Only for admins. */
   Reminder: z.optional(TEXT),
+  /** The services that users have stopped, which are no problems either. */
+  Stopped: z.optional(z.array(StoppedService)),
 })
 export type ClusterStatus = Infer<typeof ClusterStatus>
 

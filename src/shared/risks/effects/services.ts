@@ -1,5 +1,5 @@
 /** Effects on a stack's services and their tasks, and on the objects that its file no longer has. */
-import { SKIP_TRAFFIC_CHECK } from '../../releases/choices.ts'
+import { SKIP_TRAFFIC_CHECK, START_STOPPED } from '../../releases/choices.ts'
 import { defineEffect, defineQuotedEffect } from '../definition.ts'
 
 export const SERVICE_EFFECTS = {
@@ -8,6 +8,13 @@ export const SERVICE_EFFECTS = {
     when: '`--prune` removes a server that an unchanged service uses',
     id: ({ service }) => `used-service:${service}`,
     describe: ({ service, client }) => `${service} would be removed, but ${client} connects to it, and does not change`,
+  }),
+
+  'start-stopped': defineEffect<{ services: readonly string[] }>({
+    risk: 'unwanted-start',
+    when: 'a service has [stopped replicas](stop.md)',
+    standingConsent: () => START_STOPPED,
+    describe: ({ services }) => `the release would start the stopped replicas of ${services.join(', ')}`,
   }),
 
   leftover: defineEffect<{ type: string; name: string }>({

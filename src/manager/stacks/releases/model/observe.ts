@@ -296,6 +296,7 @@ export function formatProgress(
   showsQuotes = false,
 ): string {
   const counted = `${Math.min(ready, desired)} of ${desired} tasks ${service.jobStatus ? 'have completed' : 'run'}`
+  if (service.stop !== undefined) return `${counted}; a replica is stopped, and "docker start" starts it`
   const tasks = slots.flatMap(([newest]) => newest ?? [])
   const lost = tasks.find((task) => mayRun(task) && isLost(view.get('node', task.nodeId)))
   if (lost !== undefined) return `${counted}; ${formatLostNode(view, lost)}`

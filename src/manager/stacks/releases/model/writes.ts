@@ -56,6 +56,11 @@ export function becomesJob(before: ServiceSpec | undefined, spec: ServiceSpec): 
   return before?.mode?.mode?.$case === 'replicated' && runsOnce(spec)
 }
 
+/** Returns the `forceUpdate` of a service's new spec. A higher number than the current one replaces its tasks. */
+export function chooseForceUpdate(current: Service | undefined, { followsRestart }: ReleaseService): number {
+  return (current?.spec?.task?.forceUpdate ?? 0) + (followsRestart === true ? 1 : 0)
+}
+
 /**
  * Creates or updates a service, with all checks of the control API.
  * @param images the images to which the user has proven access. Defaults to the spec's images, because the plan has
@@ -90,6 +95,7 @@ export function deployService(
   const startsFirst = current !== undefined && !entry.hasOrder && !entry.lacksMemory && mayStartFirst(view, stored)
   const service = amend(view, id, ({ specVersion }) => ({
     startFirstVersion: startsFirst ? specVersion : undefined,
+    ...(entry.endsStop && { stop: undefined }),
     acceptedPorts: entry.acceptedPorts,
   }))
   return { service, warnings }

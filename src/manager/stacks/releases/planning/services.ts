@@ -15,6 +15,7 @@ import { isPaused, isStartFirst } from '../../../task-rules/update-status.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { formatRun, isAwaited, listMissingRuns, listStackVolumes, runsDatabase } from '../../../volumes/index.ts'
+import { askAboutStopped, planStart } from './stops.ts'
 import { listServices } from '../../../stack-index.ts'
 import { isDeployment } from '../model/data-history.ts'
 import type { Draft } from './draft.ts'
@@ -27,7 +28,7 @@ import { askAboutUsedServices } from './prunes.ts'
 import { planSlotVolumes } from './slot-volumes.ts'
 import { findService, listReleases, newStep, releaseId } from '../model/records.ts'
 import { isScheduled, listFieldChanges, listSecretValues, replicasOf, runsOnce } from '../model/specs.ts'
-import { becomesJob, deployService, dropService, readTraits } from '../model/writes.ts'
+import { becomesJob, deployService, dropService, readTraits, chooseForceUpdate } from '../model/writes.ts'
 import { planOrder, sortServices, type DesiredService, type Movers, type ServiceOrder } from './service-order.ts'
 import { checkPlacement, listChangedVolumes, listIgnoredPasswords, warnOfFailures } from './service-effects.ts'
 
@@ -67,6 +68,10 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
   const outcomes = tryAll(draft, sortServices(all, order.needs), builds, files)
   const written = chooseWritten(draft, desired, outcomes)
   checkMovingJobs(draft, written, order.movers)
+  askAboutStopped(
+    draft,
+    written.map(({ entry }) => entry),
+  )
   draft.changes.push(...written.flatMap(({ change }) => change ?? []))
 
   const restarted = written.filter(({ startsTasks }) => startsTasks).map(({ entry }) => entry.name)
@@ -164,11 +169,13 @@ function tryAll(
   const { view, stack, number } = draft.writer
   // The user needs no proof of access to images that the cluster builds from the stack's files.
   const images = [...draft.images, ...provenImages(view, releaseId(stack, number)), ...builds.map(({ name }) => name)]
+  const replaced = new Set<string>()
   return collectGrants(draft.writer, all, (entry) => {
     const spec = withFiles(withImages(entry.spec, builds), files)
     // In a rollback, the entry still has `lacksMemory` from the earlier release.
     const sent = planSlotVolumes(draft, { ...entry, spec, lacksMemory: undefined })
-    const outcome = naming(`service ${entry.name}`, () => tryOne(draft, sent, images))
+    const outcome = naming(`service ${entry.name}`, () => tryOne(draft, planStart(draft, sent, replaced), images))
+    if (outcome.replacesTasks) replaced.add(entry.name)
     return checkMemory(draft, outcome)
   })
 }
@@ -189,7 +196,7 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
   const current = findService(view, stack, sent.name)
   const task = sent.spec.task && {
     ...withoutNeedlessUserns(draft.writer, sent.spec.task, current),
-    forceUpdate: current?.spec?.task?.forceUpdate ?? 0,
+    forceUpdate: chooseForceUpdate(current, sent),
   }
   if (draft.untouched.has(sent.name) && current?.spec)
     return { ...UNCHANGED, current, entry: { ...sent, ...readTraits(current), spec: current.spec } }
@@ -227,9 +234,11 @@ function toOutcome(draft: Draft, entry: DesiredService, current: Service | undef
   const { Effect, ...impact } = findImpact(view, current, service)
   const hasNewLogin = containerOf(current.spec)?.registryAuth !== containerOf(entry.spec)?.registryAuth
   const isSame = isSameService(current.spec, entry.spec)
-  const isShown = Kind === 'job' || impact.startsTasks || (!isSame && Fields.length > 0)
-  const change = isShown ? { ...about, Effect, Fields } : undefined
-  return { entry, current, differs: !isSame || hasNewLogin || impact.startsTasks, ...impact, change }
+  const starts = impact.startsTasks || entry.endsStop === true
+  const isShown = Kind === 'job' || starts || (!isSame && Fields.length > 0)
+  const reason = entry.followsRestart === true ? ', as "restart: true" in its depends_on asks' : ''
+  const change = isShown ? { ...about, Effect: Effect + reason, Fields } : undefined
+  return { entry, current, differs: !isSame || hasNewLogin || starts, ...impact, change }
 }
 
 const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }
@@ -254,7 +263,7 @@ function findImpact(view: ReadView, current: Service, next: Service): TaskImpact
 
   if (next.spec && becomesJob(current.spec, next.spec)) return replacing('replaces the service by a job')
   if (runsOnce(next.spec)) return needsNewTasks ? replacing('runs the job again') : keeping('runs the job again')
-  if (isScheduled(next)) return keeping('applies from its next run')
+  if (isScheduled(next)) return keeping(current.stop ? 'resumes its schedule' : 'applies from its next run')
   if (next.setup?.isDone === true) return keeping('it is done, and does not run again')
   if (isSetup(current) && !isSetup(next)) return replacing('runs as a server')
 
@@ -263,6 +272,7 @@ function findImpact(view: ReadView, current: Service, next: Service): TaskImpact
   const joinsIngress = hasRoutes(next, view) && current.endpoint?.routed !== true && !isInMesh
   if (needsNewTasks || joinsIngress) return replacing('replaces its tasks')
   if (isPaused(current) || observe(view, current).outdated > 0) return replacing('continues its unfinished update')
+  if (current.stop !== undefined) return starting('starts its stopped tasks')
   if (!isSameTask(before, desired)) return starting('moves the tasks that no longer fit their nodes')
 
   const addedReplicas = countReplicas(next) - countReplicas(current)
@@ -306,11 +316,12 @@ function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: reado
   return written
 }
 
-const toWrite = ({ entry: { name }, current, startsTasks }: Outcome) => ({
-  name,
-  exists: current !== undefined,
-  startsTasks,
-})
+function toWrite({ entry, current, startsTasks, replacesTasks }: Outcome) {
+  // A migration may need a stopped service without saying so. So that starts as early as a new one, unless it has new
+  // code that must wait for the migration.
+  const startsEarly = entry.endsStop === true && (!replacesTasks || entry.wasDatabase)
+  return { name: entry.name, exists: current !== undefined && !startsEarly, startsTasks }
+}
 
 function toEntry({ entry, current }: Outcome, isWritten: boolean): readonly ReleaseService[] {
   if (isWritten) return [{ ...entry, before: entry.preStartOf === '' ? current?.spec : undefined }]

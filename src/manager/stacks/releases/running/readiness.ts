@@ -64,8 +64,8 @@ export function startWhenReady(run: Run, step: ReleaseStep, start: () => StepRes
   return start()
 }
 
-function sleepsWithStack({ spec, scaling }: Service): boolean {
-  return scaling?.replicas === 0 && parsePolicies(spec).scale?.withStack === true
+function sleepsWithStack({ spec, scaling, stop }: Service): boolean {
+  return stop === undefined && scaling?.replicas === 0 && parsePolicies(spec).scale?.withStack === true
 }
 
 function checkDependency(run: Run, { service: name, condition }: ReleaseDependency): Readiness {

@@ -30,6 +30,7 @@ import type { ReadView } from '../../../store/index.ts'
 import { findRollbackCause } from './interference.ts'
 import { CRASHES_AT_FIRST_START, isProven, verifyStart, verifyStep } from '../verifying/verify.ts'
 import { isSettled, observe } from '../model/observe.ts'
+import { staysStopped } from '../../../../shared/service-spec/stops.ts'
 import { awaitsNodes } from '../verifying/outages.ts'
 import { listNetworks } from '../planning/plan.ts'
 import { describeProgress } from './progress.ts'
@@ -251,6 +252,8 @@ function checkStep(run: Run, step: ReleaseStep): WatchedStep {
     return { step, cause: verifyStart(run, step, census, CRASHES_AT_FIRST_START), hasStarted, isProven: true }
   }
   const cause = verifyStep(run, step, census)
+  // Stopped replicas get the change at their start, which may be weeks away.
+  if (staysStopped(service)) return { step, cause, hasStarted: true, isProven: true }
   return { step, cause, hasStarted: isSettled(census), isProven: isProven(run, step, census) }
 }
 

@@ -22,7 +22,7 @@ import { allowFinish, maybeMarkDone } from '../model/setup-steps.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from '../step-result.ts'
 import { noteFewRequests, noteUnseenResponses, awaitsEvidence, verifyTraffic } from '../verifying/traffic.ts'
 import { awaitUpgrade, commitUpgrade } from './upgrades.ts'
-import { awaitNode, awaitPorts, deployService, dropService, stopJob } from '../model/writes.ts'
+import { awaitNode, awaitPorts, deployService, dropService, stopJob, chooseForceUpdate } from '../model/writes.ts'
 
 /** The number of attempts for a job whose restart policy sets no limit. */
 const JOB_ATTEMPTS = 3
@@ -135,7 +135,7 @@ function write(run: Run, step: ReleaseStep): StepResult {
   const upgrading = awaitUpgrade(run, step)
   if (upgrading !== undefined) return upgrading
 
-  const forceUpdate = run.serviceOf(step.name)?.spec?.task?.forceUpdate ?? 0
+  const forceUpdate = chooseForceUpdate(run.serviceOf(step.name), entry)
   const task = spec.task && { ...spec.task, forceUpdate }
   return attempt(step, () => {
     const { service } = deployService(run.writer, { ...entry, spec: { ...spec, task } })

@@ -1,0 +1,30 @@
+/** The routes that stop, start and restart the services of a stack (Essaim only). */
+import { nameOf } from '../../shared/access/index.ts'
+import { STACK_ACTIONS } from '../../shared/api-types/stops.ts'
+import type { ControlClient } from '../control-client.ts'
+import { ownRoute } from '../own-route.ts'
+import type { ApiRoute } from '../route.ts'
+import { checkStackName, readReply } from './releases.ts'
+
+export function stopRoutes({ control }: { readonly control: ControlClient }): readonly ApiRoute[] {
+  return [
+    ownRoute('GET /stacks/{name}/state', ({ params, signal }) => {
+      checkStackName(params.name)
+      return readReply(control.getStackState({ reference: params.name }, signal))
+    }),
+    ...STACK_ACTIONS.map((action) =>
+      ownRoute(`POST /stacks/{name}/${action}`, async ({ params, body, user, signal }) => {
+        checkStackName(params.name)
+        const request = {
+          stack: params.name,
+          services: body.Services ?? [],
+          timeoutSeconds: body.Timeout,
+          skipsDependencies: body.NoDeps === true,
+          user: user ? nameOf(user) : '',
+        }
+        const { services } = await control[`${action}Stack`](request, signal)
+        return { Services: services }
+      }),
+    ),
+  ]
+}

@@ -1,0 +1,65 @@
+/** Passes `docker stop`, `start`, `restart` and `kill` to the worker if the container belongs to a replica. */
+import type { ContainerCommands } from '../../api/routes/containers.ts'
+import type { ContainerEngine } from '../../engine/contract.ts'
+import { signalNumber } from '../../runtime/container/index.ts'
+import { unavailable, hasClass } from '../../shared/base/errors.ts'
+import type { NodeWorker, ReplicaCommands } from '../../worker/index.ts'
+
+const notReady = (consequence: string): Error =>
+  unavailable('worker-not-ready', `the node has not loaded its tasks yet, so ${consequence}; try again in a moment`)
+
+/** A stop must work even while the worker cannot start, but it must not look as if it would last. */
+const WITHOUT_WORKER: ReplicaCommands = {
+  async stop(stopProcess) {
+    await stopProcess().catch((error: unknown) => {
+      if (!hasClass(error, 'not-modified')) throw error
+    })
+    throw notReady('the container has stopped, but may start again')
+  },
+  start: () => Promise.reject(notReady('it cannot start a replica')),
+  restart: () => Promise.reject(notReady('it cannot restart a replica')),
+  signal: (sendSignal) => sendSignal(),
+}
+
+/** @param findWorker returns undefined outside a swarm, and while the worker starts */
+export function createContainerCommands(
+  engine: ContainerEngine,
+  findWorker: () => NodeWorker | undefined,
+): ContainerCommands {
+  /** @throws invalid-argument for an unknown signal, before anything is recorded */
+  async function findReplica(reference: string, signal?: string) {
+    const { taskId, keepsFiles, State } = await engine.inspectBriefly(reference)
+    if (taskId === undefined) return {}
+    if (signal !== undefined) signalNumber(signal)
+    const worker = findWorker()
+    const replica = worker === undefined && keepsFiles === true ? WITHOUT_WORKER : worker?.replica(taskId)
+    return { replica, isRunning: State.Running }
+  }
+
+  return {
+    async startContainer(reference) {
+      const { replica } = await findReplica(reference)
+      await (replica ? replica.start() : engine.startContainer(reference))
+    },
+
+    async stopContainer(reference, options) {
+      const { replica } = await findReplica(reference, options.signal)
+      const stop = (): Promise<void> => engine.stopContainer(reference, options)
+      await (replica ? replica.stop(stop) : stop())
+    },
+
+    async restartContainer(reference, options) {
+      const { replica } = await findReplica(reference, options.signal)
+      if (replica === undefined) await engine.restartContainer(reference, options)
+      else await replica.restart(() => engine.stopContainer(reference, options))
+    },
+
+    async kill(reference, signal) {
+      const { replica, isRunning } = await findReplica(reference, signal)
+      const send = (): Promise<void> => engine.kill(reference, signal)
+      if (replica === undefined || !isRunning) await send()
+      else if (signalNumber(signal) === signalNumber('SIGKILL')) await replica.stop(send)
+      else await replica.signal(send)
+    },
+  }
+}

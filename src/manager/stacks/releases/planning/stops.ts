@@ -1,0 +1,35 @@
+/** Plans which services a release starts or restarts although their specs may be unchanged. */
+import type { ReleaseService } from '../../../../../proto/gen/objects.ts'
+import { REPLICAS_LEVEL } from '../../../../shared/base/feature-level.ts'
+import { findService } from '../model/records.ts'
+import { runsOnce } from '../model/specs.ts'
+import type { Draft } from './draft.ts'
+
+/**
+ * Sets `endsStop` and `followsRestart`. In a rollback, the entry still has the values of the earlier release.
+ * @param replaced the services whose tasks the release replaces. It must be complete for this service's dependencies
+ */
+export function planStart<Entry extends ReleaseService>(
+  draft: Draft,
+  entry: Entry,
+  replaced: ReadonlySet<string>,
+): Entry {
+  const { view, stack } = draft.writer
+  if ((view.cluster()?.featureLevel ?? 0) < REPLICAS_LEVEL)
+    return { ...entry, dependsOn: entry.dependsOn.map((need) => ({ ...need, restart: undefined })) }
+  const current = findService(view, stack, entry.name)
+  const keepsRunning = current !== undefined && current.jobStatus === undefined && current.setup?.isDone !== true
+  const hasReplacedDependency = entry.dependsOn.some(
+    ({ service, restart }) => restart === true && replaced.has(service),
+  )
+  const followsRestart = keepsRunning && hasReplacedDependency && !runsOnce(entry.spec)
+  const endsStop = current?.stop !== undefined
+  if (endsStop || followsRestart) draft.untouched.delete(entry.name)
+  return { ...entry, endsStop: endsStop || undefined, followsRestart: followsRestart || undefined }
+}
+
+/** Asks before stopped services start. Somebody may be restoring their files. */
+export function askAboutStopped(draft: Draft, entries: readonly ReleaseService[]): void {
+  const services = entries.filter(({ endsStop }) => endsStop).map(({ name }) => name)
+  if (services.length > 0) draft.report({ kind: 'start-stopped', services: services.sort() })
+}

@@ -1,0 +1,89 @@
+/** Plans a stop, a start or a restart of several services, and records it in each of them. Pure. */
+import { ServiceStop, type Service, type StopOrder } from '../../../../proto/gen/objects.ts'
+import type { StackActionRequest } from '../../../../proto/gen/stops.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import type { StackAction } from '../../../shared/api-types/stops.ts'
+import { failedPrecondition } from '../../../shared/base/errors.ts'
+import { staysStopped } from '../../../shared/service-spec/stops.ts'
+import { listServices } from '../../stack-index.ts'
+import type { ReadView, WriteView } from '../../store/index.ts'
+import { findLiveTask } from '../releases/model/observe.ts'
+import { runsOnce } from '../releases/model/specs.ts'
+import { findNamedServices, readDependencies, withRelatedServices, type Dependencies } from './selection.ts'
+import { hasFinished, listEndedTasks } from './state.ts'
+
+export interface StackCommand {
+  readonly action: StackAction
+  readonly order: StopOrder
+  readonly user: string
+  /** The full names of the services to which it applies. */
+  readonly names: readonly string[]
+  readonly dependencies: Dependencies
+}
+
+/** @throws failed-precondition `job-not-startable`; the errors of `findNamedServices` */
+export function planCommand(
+  view: ReadView,
+  action: StackAction,
+  request: StackActionRequest,
+  id: string,
+): StackCommand {
+  const { stack, user, timeoutSeconds, skipsDependencies } = request
+  const requested = findNamedServices(view, request)
+  const named = request.services.length > 0 ? requested : []
+  const job = named.find(({ spec }) => runsOnce(spec))
+  if (job !== undefined && action !== 'stop') {
+    const advice = `run it with "essaim stack run ${stack} ${nameOf(job).replace(`${stack}_`, '')}"`
+    throw failedPrecondition('job-not-startable', `${nameOf(job)} is a job, which a release runs; ${advice}`)
+  }
+
+  const dependencies = readDependencies(view, stack)
+  const selected = withRelatedServices(action, requested.map(nameOf), skipsDependencies ? new Map() : dependencies)
+  const applies = (service: Service): boolean => {
+    if (runsOnce(service.spec)) return action === 'stop' && findLiveTask(view, service.id, true) !== undefined
+    // An import or a migration must not run again only because its stack starts.
+    if (service.stop === undefined && hasFinished(view, service)) return action !== 'stop' && named.includes(service)
+    // `restart: true` starts nothing that is stopped.
+    return action !== 'restart' || requested.includes(service) || !staysStopped(service)
+  }
+  const services = listServices(view, stack).filter((service) => selected.has(nameOf(service)) && applies(service))
+  const order = { id, timeoutSeconds, isRestart: action === 'restart' }
+  return { action, order, user, names: services.map(nameOf).sort(), dependencies }
+}
+
+/** Records the command in one of its services. */
+export function recordCommand(view: WriteView, command: StackCommand, service: Service): void {
+  const stop = command.action === 'start' ? planStart(view, command, service) : planStop(command, service)
+  if (stop === undefined) return
+  // The current run of a job ends. Only a schedule would begin another, so only a scheduled job stays stopped.
+  const jobStatus = service.jobStatus && { ...service.jobStatus, stopped: true }
+  view.update('service', { ...service, jobStatus, stop: runsOnce(service.spec) ? undefined : stop })
+}
+
+function planStop(command: StackCommand, service: Service): ServiceStop {
+  const { action, order, user, names, dependencies } = command
+  const isDependent = (name: string): boolean =>
+    (dependencies.get(name) ?? []).some((need) => need.service === nameOf(service))
+  return {
+    order,
+    user,
+    isWhole: true,
+    slots: [],
+    specVersion: service.specVersion,
+    stopsAfter: names.filter(isDependent),
+    start: action === 'restart' ? toStart(command, service) : undefined,
+  }
+}
+
+/** Returns undefined if all replicas are already meant to run. */
+function planStart(view: ReadView, command: StackCommand, service: Service): ServiceStop | undefined {
+  if (service.stop === undefined && listEndedTasks(view, service).length === 0) return undefined
+  // Replicas that have ended by themselves wait for their dependencies too. This record stops no slot meanwhile.
+  const stop = service.stop ?? ServiceStop.create({ order: {}, specVersion: service.specVersion })
+  return { ...stop, start: toStart(command, service) }
+}
+
+function toStart({ names, dependencies, user }: StackCommand, service: Service): ServiceStop['start'] {
+  const declared = dependencies.get(nameOf(service)) ?? []
+  return { user, needs: declared.filter((need) => names.includes(need.service)) }
+}

@@ -1,0 +1,64 @@
+/** The calls that stop, start and restart services, and the call with which a client follows them. */
+import type { GetRequest } from '../../../../proto/gen/control.ts'
+import type { ReleaseReply } from '../../../../proto/gen/releases.ts'
+import type { StackActionReply, StackActionRequest } from '../../../../proto/gen/stops.ts'
+import { requireEntryPermissions } from '../../../shared/access/index.ts'
+import type { StackAction } from '../../../shared/api-types/stops.ts'
+import { notFound } from '../../../shared/base/errors.ts'
+import { REPLICAS_LEVEL, requireLevel } from '../../../shared/base/feature-level.ts'
+import { newClusterObjectId } from '../../../shared/base/ids.ts'
+import type { Random } from '../../../shared/base/random.ts'
+import { actAs, callerIdOf } from '../../control/as-user.ts'
+import { isStackVisible, requireChangeable } from '../../control/containment.ts'
+import type { CallContext } from '../../rpc/contract.ts'
+import type { Store, WriteView } from '../../store/index.ts'
+import { findService } from '../releases/model/records.ts'
+import { planCommand, recordCommand } from './commands.ts'
+import { describeStack } from './state.ts'
+
+export function stopHandlers({ store, random }: { readonly store: Store; readonly random: Random }) {
+  /** @throws the errors of `requireAllowed` and `planCommand` */
+  async function record(
+    action: StackAction,
+    request: StackActionRequest,
+    call: CallContext,
+  ): Promise<StackActionReply> {
+    const { stack } = request
+    const command = await store.update((view) => {
+      requireAllowed(view, stack, call)
+      return planCommand(view, action, request, newClusterObjectId(random))
+    })
+    // One transaction for a large stack would exceed the store's limits. All are queued before any later change.
+    const writes = command.names.map((name) =>
+      store.update((view) => {
+        requireAllowed(view, stack, call)
+        const service = findService(view, stack, name)
+        if (service !== undefined) recordCommand(view, command, service)
+      }),
+    )
+    await Promise.all(writes)
+    return { services: command.names }
+  }
+
+  return {
+    stopStack: (request: StackActionRequest, call: CallContext) => record('stop', request, call),
+    startStack: (request: StackActionRequest, call: CallContext) => record('start', request, call),
+    restartStack: (request: StackActionRequest, call: CallContext) => record('restart', request, call),
+
+    /** @throws not-found `stack` if the user may not see the stack */
+    async getStackState({ reference: stack }: GetRequest, call: CallContext): Promise<ReleaseReply> {
+      return store.view((view) => {
+        if (!isStackVisible(view, stack, call)) throw notFound('stack', `nothing found in stack: ${stack}`)
+        return { json: JSON.stringify(describeStack(view, stack)) }
+      })
+    },
+  }
+}
+
+/** @throws permission-denied `not-granted`; failed-precondition `feature-level`; conflict `release-in-progress` */
+function requireAllowed(view: WriteView, stack: string, call: CallContext): void {
+  const { user } = actAs(view, callerIdOf(call), [])
+  if (user !== undefined) requireEntryPermissions({ user, facts: view, images: [] }, stack, 'stop or start')
+  requireLevel(view.cluster()?.featureLevel ?? 0, REPLICAS_LEVEL, 'services can be stopped and started')
+  requireChangeable(view, stack)
+}

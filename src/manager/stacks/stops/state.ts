@@ -1,0 +1,148 @@
+/** Finds out how far a service has got with a stop or a start, and what it waits for. Pure. */
+import { DependencyCondition, ProcessPhase, TaskState } from '../../../../proto/gen/objects.ts'
+import type { Service, Task } from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import type { ServiceState, StackState } from '../../../shared/api-types/stops.ts'
+import { findTaskError, formatTaskError, toPublicError } from '../../../shared/causes/task-sentences.ts'
+import { hasProcess } from '../../../shared/service-spec/process.ts'
+import { staysStopped, toSlotKey } from '../../../shared/service-spec/stops.ts'
+import { effectiveMode } from '../../service-state.ts'
+import { listServices } from '../../stack-index.ts'
+import type { ReadView } from '../../store/index.ts'
+import { eligibility } from '../../task-rules/eligibility.ts'
+import { shouldRestart } from '../../task-rules/restart.ts'
+import { listStoppingTasks } from '../../task-rules/stops.ts'
+import { isDead, isLost, mayRun, newestFirst, shouldRun, stateOf } from '../../task-rules/task-life.ts'
+import { formatLostNode } from '../releases/model/observe.ts'
+import { findService, stackOfSpec } from '../releases/model/records.ts'
+import { runsOnce } from '../releases/model/specs.ts'
+import { readDependencies } from './selection.ts'
+
+interface Replica {
+  /** The task that is meant to run, or else the slot's last one. */
+  readonly task: Task
+  /** The task has ended, and gets no replacement. */
+  readonly hasEnded: boolean
+  /** The task before it, if its node could not start that. */
+  readonly rejected: Task | undefined
+}
+
+function listReplicas(view: ReadView, service: Service): readonly Replica[] {
+  if (service.jobStatus !== undefined) return []
+  const isGlobal = effectiveMode(service)?.$case === 'global'
+  const hasSlot = ({ desiredState, nodeId }: Task): boolean =>
+    isGlobal ? eligibility(service, view.get('node', nodeId)) === 'takes' : desiredState !== TaskState.REMOVE
+  const tasks = [...view.tasks({ serviceId: service.id })].filter(hasSlot).sort(newestFirst)
+  return [...Map.groupBy(tasks, toSlotKey).values()].flatMap((slot) => {
+    const task = slot.find(shouldRun) ?? slot[0]
+    if (task === undefined) return []
+    const previous = slot[slot.indexOf(task) + 1]
+    const isRetry = previous?.specVersion === task.specVersion && stateOf(task) < TaskState.READY
+    const rejected = isRetry && stateOf(previous) === TaskState.REJECTED ? previous : undefined
+    return { task, hasEnded: isDead(task) && !shouldRestart(task, slot), rejected }
+  })
+}
+
+const isComplete = ({ task, hasEnded }: Replica): boolean => hasEnded && stateOf(task) === TaskState.COMPLETE
+
+const isReady = (replica: Replica): boolean => isComplete(replica) || stateOf(replica.task) === TaskState.RUNNING
+
+/** As in Compose, a start has succeeded even if the process has exited since. */
+function wasStarted({ task, hasEnded }: Replica): boolean {
+  const { status } = task
+  if (hasEnded) return stateOf(task) !== TaskState.REJECTED
+  if (stateOf(task) !== TaskState.STARTING) return hasProcess(status)
+  return status?.process?.phase !== ProcessPhase.DOWN || status.cause?.code === 'exited'
+}
+
+const isOnLostNode = (view: ReadView, task: Task): boolean => mayRun(task) && isLost(view.get('node', task.nodeId))
+
+/** Returns the last task of each replica that has ended, and that its restart policy leaves down. */
+export const listEndedTasks = (view: ReadView, service: Service): readonly Task[] =>
+  listReplicas(view, service).flatMap(({ task, hasEnded }) => (hasEnded ? task : []))
+
+/** Returns true for a one-shot service whose replicas have all exited with 0. */
+export function hasFinished(view: ReadView, service: Service): boolean {
+  const replicas = listReplicas(view, service)
+  return replicas.length > 0 && replicas.every(isComplete)
+}
+
+/** A job without a schedule has no recorded stop: only its current run is ended. */
+const isStoppedJob = ({ spec, jobStatus }: Service): boolean => runsOnce(spec) && jobStatus?.stopped === true
+
+function listUnstoppedTasks(view: ReadView, service: Service): readonly Task[] {
+  if (isStoppedJob(service)) return [...view.tasks({ serviceId: service.id })].filter(mayRun)
+  return service.stop === undefined ? [] : listStoppingTasks(view, service)
+}
+
+/** Returns true until the service's stop has taken effect. A node that is down holds nothing up. */
+export function isStopping(view: ReadView, service: Service): boolean {
+  const isQueued = (service.stop?.stopsAfter.length ?? 0) > 0
+  return isQueued || listUnstoppedTasks(view, service).some((task) => !isOnLostNode(view, task))
+}
+
+/** Returns the services that have yet to stop before this one does. */
+export function listAwaitedDependents(view: ReadView, { spec, stop }: Service): readonly Service[] {
+  const dependents = (stop?.stopsAfter ?? []).flatMap((name) => findService(view, stackOfSpec(spec), name) ?? [])
+  return dependents.filter((dependent) => isStopping(view, dependent))
+}
+
+/** Returns the services that have yet to fulfil their condition before this one starts. */
+export function listAwaitedDependencies(view: ReadView, { spec, stop }: Service): readonly Service[] {
+  return (stop?.start?.needs ?? []).flatMap(({ service: name, condition, optional }) => {
+    const dependency = findService(view, stackOfSpec(spec), name)
+    if (dependency === undefined) return []
+    const state = findState(view, dependency)
+    if (state === 'ready' || (state === 'started' && condition !== DependencyCondition.HEALTHY)) return []
+    const isGivenUp = optional && (staysStopped(dependency) || findOwnObstacle(view, dependency) !== undefined)
+    return isGivenUp ? [] : dependency
+  })
+}
+
+function findState(view: ReadView, service: Service): ServiceState['State'] {
+  if (staysStopped(service) || isStoppedJob(service))
+    return listUnstoppedTasks(view, service).length > 0 ? 'stopping' : 'stopped'
+  const replicas = listReplicas(view, service)
+  if (service.stop !== undefined || replicas.some(({ task }) => isOnLostNode(view, task))) return 'starting'
+  if (replicas.every(isReady)) return 'ready'
+  return replicas.every(wasStarted) ? 'started' : 'starting'
+}
+
+/** Returns why the service's own tasks cannot stop or become ready. Viewers may read the text. */
+function findOwnObstacle(view: ReadView, service: Service): string | undefined {
+  if (staysStopped(service) || isStoppedJob(service)) {
+    const [unreachable] = isStopping(view, service) ? [] : listUnstoppedTasks(view, service)
+    return unreachable && formatLostNode(view, unreachable)
+  }
+  if (service.stop !== undefined) return undefined
+  for (const { task, hasEnded, rejected } of listReplicas(view, service)) {
+    if (isOnLostNode(view, task) && task.volumeIds.length > 0) return 'the node that has its data is down'
+    const isAboutToRunAgain = task.runsAgain === true && !hasEnded
+    const error = isAboutToRunAgain ? undefined : findTaskError((rejected ?? task).status)
+    // A program may need minutes to open its port.
+    if (error !== undefined && error.cause.code !== 'port-closed') return formatTaskError(toPublicError(error))
+  }
+  return undefined
+}
+
+/** Describes each service of a stack, sorted by name. */
+export function describeStack(view: ReadView, stack: string): StackState {
+  const dependencies = readDependencies(view, stack)
+  const described = new Map<string, ServiceState>()
+  const describe = (service: Service): ServiceState => {
+    const Name = nameOf(service)
+    const known = described.get(Name)
+    if (known !== undefined) return known
+    const DependsOn = (dependencies.get(Name) ?? []).map((need) => need.service)
+    const own = { Name, State: findState(view, service), DependsOn, Obstacle: findOwnObstacle(view, service) }
+    // This entry ends the recursion if two commands, from before and after a release, wait for each other.
+    described.set(Name, own)
+    const awaited = listAwaitedDependencies(view, service).map(describe)
+    const blocker = awaited.find(({ State, Obstacle }) => State === 'stopped' || Obstacle !== undefined)
+    const state = blocker ? { ...own, Obstacle: `it waits for ${blocker.Name}` } : own
+    described.set(Name, state)
+    return state
+  }
+  const services = listServices(view, stack).map(describe)
+  return { Services: services.sort((left, right) => (left.Name < right.Name ? -1 : 1)) }
+}

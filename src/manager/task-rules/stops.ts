@@ -1,0 +1,85 @@
+/** Decides when a stop has taken effect, and records the stops of single replicas. See docs/design/stops.md. Pure. */
+import { ServiceStop, TaskState, type LocalOrder, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
+import type { ReadView, WriteView } from '../store/index.ts'
+import { isDead, mayRun, shouldRun, stateOf } from './task-life.ts'
+
+/**
+ * Returns true unless it is certain that the task has no process. The state READY alone does not prove that, because
+ * the node may have begun a start that it has not reported yet.
+ */
+function mayHaveProcess(task: Task, orderId: string): boolean {
+  if (!mayRun(task)) return false
+  if (!isStoppedTask(task) || stateOf(task) > TaskState.READY) return true
+  // Without supervision, only a task that has never been allowed to start can be a stopped one.
+  return task.supervision !== undefined && orderId !== '' && task.status?.confirmedStopId !== orderId
+}
+
+/** Returns the tasks of stopped slots that may still have a process, also on nodes that are down. */
+export function listStoppingTasks(view: ReadView, service: Service): readonly Task[] {
+  return [...view.tasks({ serviceId: service.id })].filter((task) => {
+    const order = findStopOrder(service, toSlotKey(task))
+    return order !== undefined && mayHaveProcess(task, order.id)
+  })
+}
+
+/** Returns true if no replica of the service has a process, and none is about to get one. */
+export function isFullyStopped(view: ReadView, service: Service): boolean {
+  if (!staysStopped(service) || listStoppingTasks(view, service).length > 0) return false
+  return [...view.tasks({ serviceId: service.id })]
+    .filter((task) => shouldRun(task) || mayRun(task))
+    .every((task) => findStopOrder(service, toSlotKey(task)) !== undefined)
+}
+
+/** Returns the stop without the slots that no longer exist, or undefined if it applies to no slot any more. */
+export function pruneStop(view: ReadView, serviceId: string, stop: ServiceStop): ServiceStop | undefined {
+  if (stop.isWhole && stop.slots.length === 0) return stop
+  const hasSlot = (task: Task): boolean =>
+    task.slot > 0 ? task.desiredState !== TaskState.REMOVE : view.get('node', task.nodeId) !== undefined
+  const existing = new Set([...view.tasks({ serviceId })].filter(hasSlot).map(toSlotKey))
+  if (!existing.values().some((key) => findStopOrder({ stop }, key) !== undefined)) return undefined
+  const slots = stop.slots.filter((key) => existing.has(key))
+  return slots.length === stop.slots.length ? stop : { ...stop, slots }
+}
+
+/**
+ * Records a `docker stop` or `docker start` that a node has reported for one of its tasks. The task also acknowledges
+ * an order that is outdated, so that the node follows the cluster again.
+ */
+export function recordLocalOrder(view: WriteView, taskId: string, order: LocalOrder): void {
+  const task = view.get('task', taskId)
+  const service = task && view.get('service', task.serviceId)
+  if (task?.supervision === undefined || service === undefined || order.number <= (task.recordedOrder ?? 0)) return
+  const acknowledged = { ...task, recordedOrder: order.number }
+  if (!isValid(order, task, service)) {
+    view.update('task', acknowledged)
+    return
+  }
+
+  const stop = pruneStop(view, service.id, withSlot(service, toSlotKey(task), order.isStop))
+  view.update('service', { ...service, stop })
+  if (order.isStop) view.update('task', { ...withStopOrder(acknowledged, stop?.order), desiredState: TaskState.READY })
+  else view.update('task', { ...acknowledged, stop: undefined, desiredState: TaskState.RUNNING })
+}
+
+function isValid({ isStop }: LocalOrder, task: Task, { stop }: Service): boolean {
+  // The task no longer speaks for its slot. For example, it was replaced while its node was cut off.
+  if (!shouldRun(task) || isDead(task)) return false
+  if (isStop) return true
+  if (task.stop === undefined) return false
+  // A start must not end a later `stack stop`, which the node had not heard of.
+  const orderId = stop?.order?.id ?? ''
+  return orderId === '' || task.status?.confirmedStopId === orderId
+}
+
+function withSlot({ stop: stored, specVersion }: Service, key: string, isStopped: boolean): ServiceStop {
+  const stop = stored ?? ServiceStop.create({ order: {}, specVersion })
+  const others = stop.slots.filter((each) => each !== key)
+  const isListed = stop.isWhole ? !isStopped : isStopped
+  return { ...stop, slots: isListed ? [...others, key] : others }
+}
+
+/** Returns the task with an order to stop, and without the marks that concerned only its last process. */
+export function withStopOrder(task: Task, stop: Task['stop']): Task {
+  return { ...task, stop, needsConfirmation: undefined }
+}

@@ -1,0 +1,71 @@
+/** A stack that users stop and start. After a stop, none of its containers may run until the next start. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { PRODUCT, runCommand } from '../kit/cluster.ts'
+import type { Machine } from './machine.ts'
+import { containersOf } from './view.ts'
+import type { World } from './world.ts'
+
+const STACK = 'shop'
+const SERVICE = `${STACK}_app`
+const REPLICAS = 2
+const COMMAND_TIMEOUT_MS = 30_000
+
+export class StoppedStack {
+  /** How often a machine was found without a container while the stack was stopped. */
+  checks = 0
+  readonly #world: World
+  readonly #network: string
+  /** A new object for each stop that has succeeded. Undefined while the stack may run. */
+  #stop: object | undefined
+
+  constructor(world: World, network: string) {
+    this.#network = network
+    this.#world = world
+  }
+
+  /** Deploys the stack, and stops it. Call this while there are no faults. */
+  async create(manager: Machine): Promise<void> {
+    this.#stop = undefined
+    const deploy = { replicas: REPLICAS, update_config: { monitor: '1ms' } }
+    const app = { image: this.#world.pinnedImage, networks: [this.#network], dns_opt: ['timeout:3'], deploy }
+    const file = JSON.stringify({ services: { app }, networks: { [this.#network]: { external: true } } })
+    await this.#world.ledger.change(`service ${SERVICE}`, String(REPLICAS), () =>
+      this.#run(manager, ['deploy', '--confirm=start-stopped', '--compose-file=-'], file),
+    )
+    await this.toggle(manager)
+    assert(this.#stop, `${STACK} was not stopped`)
+  }
+
+  /** Starts the stack if it is known to be stopped, and otherwise stops it. */
+  async toggle(manager: Machine): Promise<void> {
+    if (this.#stop === undefined) {
+      if (await this.#run(manager, ['stop'])) this.#stop = {}
+      return
+    }
+    this.#stop = undefined
+    await this.#run(manager, ['start', '--detach'])
+  }
+
+  /** @throws if a container of the stopped stack runs on the machine */
+  async check(machine: Machine): Promise<void> {
+    const stop = this.#stop
+    const containers = stop && (await containersOf(machine).catch(() => undefined))
+    if (containers === undefined || stop !== this.#stop) return
+    const running = containers.find(
+      ({ State, Labels }) => State === 'running' && Labels['com.docker.swarm.service.name'] === SERVICE,
+    )
+    assert(running === undefined, `${machine.name} runs a container of ${SERVICE}, which was stopped`)
+    this.checks += 1
+  }
+
+  async #run(manager: Machine, args: readonly string[], input = ''): Promise<boolean> {
+    const options = { env: { DOCKER_HOST: `unix://${manager.socket}` }, input, timeoutMs: COMMAND_TIMEOUT_MS }
+    const { status, stderr } = await runCommand(join(PRODUCT, 'bin/essaim'), ['stack', ...args, STACK], options).catch(
+      (error: unknown) => ({ status: 1, stderr: String(error) }),
+    )
+    const outcome = status === 0 ? '' : ` (failed: ${stderr.trim().replaceAll('\n', ' ').slice(0, 160)})`
+    this.#world.say(`  ${manager.name}$ essaim stack ${args.join(' ')} ${STACK}${outcome}`)
+    return status === 0
+  }
+}

@@ -1,0 +1,260 @@
+/** Stops, starts and restarts on a simulated cluster. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ControlService } from '../../../../proto/gen/control.ts'
+import { NodeAvailability } from '../../../../proto/gen/objects.ts'
+import { StackActionRequest } from '../../../../proto/gen/stops.ts'
+import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
+import { describeStack } from '../../../../src/manager/stacks/stops/state.ts'
+import type { StackAction } from '../../../../src/shared/api-types/stops.ts'
+import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../sim/release-scene.ts'
+
+const shop = (web: ServiceSketch = {}, db: ServiceSketch = {}): StackSketch => ({
+  services: { db, web: { needs: { db: 'HEALTHY' }, ...web } },
+})
+
+async function deploy(stack: StackSketch): Promise<ReleaseScene> {
+  const scene = await ReleaseScene.start()
+  assert.equal((await scene.deploy(stack)).State, 'complete')
+  return scene
+}
+
+async function act(scene: ReleaseScene, action: StackAction, ...services: readonly string[]): Promise<void> {
+  await scene.ask(ControlService[`${action}Stack`], StackActionRequest.create({ stack: 'shop', services }))
+  await scene.run(3_000)
+}
+
+const listTaskIds = (scene: ReleaseScene): readonly string[] => scene.running().map(({ taskId }) => taskId)
+const stateOf = (scene: ReleaseScene, name: string) =>
+  describeStack(scene.view, 'shop').Services.find(({ Name }) => Name === name)
+
+/** Returns Docker's commands for the first running replica of a service. */
+function findReplica(scene: ReleaseScene, service: string) {
+  const { worker, taskId } = scene.running(service)[0]!
+  const task = scene.view.get('task', taskId)!
+  const commands = () => worker.worker!.replica(taskId)!
+  const stop = () => scene.cluster.drive(commands().stop(() => worker.stopContainer(task)))
+  return { worker, taskId, commands, stop, start: () => scene.cluster.drive(commands().start()) }
+}
+
+test('a service stops after those that depend on it, also through a migration, which does not run again', async () => {
+  const migrate: ServiceSketch = { replicas: 'job', needs: { db: 'HEALTHY' } }
+  const scene = await deploy({ services: { db: {}, migrate, web: { needs: { migrate: 'COMPLETED' } } } })
+  const before = listTaskIds(scene)
+  for (const worker of scene.cluster.workers) worker.stopMs = 2_000
+  await act(scene, 'stop')
+  assert.deepEqual(scene.listRunning(), ['shop_db app:1'])
+  assert.equal(stateOf(scene, 'shop_db')?.State, 'stopping')
+  await scene.run(3_000)
+  assert.deepEqual(scene.listRunning(), [])
+  await act(scene, 'start', 'web')
+  assert.deepEqual(listTaskIds(scene), before)
+  assert.equal(scene.starts.filter(({ service }) => service === 'shop_migrate').length, 1)
+  await assert.rejects(act(scene, 'start', 'migrate'), { code: 'job-not-startable' })
+  await assert.rejects(act(scene, 'stop', 'wbe'), /has no service wbe; it has db, migrate, web/)
+})
+
+test('a start waits for service_healthy, and says so while the check fails', async () => {
+  const scene = await ReleaseScene.start()
+  const release = await scene.begin(shop({}, { hasCheck: true }))
+  await scene.run(3_000)
+  const { worker, taskId } = findReplica(scene, 'shop_db')
+  worker.containers.setHealth(taskId, 'healthy')
+  await scene.end(release)
+  await act(scene, 'restart')
+  worker.containers.setHealth(taskId, 'unhealthy')
+  await scene.run(1_000)
+  assert.equal(stateOf(scene, 'shop_web')?.Obstacle, 'it waits for shop_db')
+  assert.deepEqual(scene.running('shop_web'), [])
+  worker.containers.setHealth(taskId, 'healthy')
+  await scene.run(3_000)
+  assert.equal(stateOf(scene, 'shop_web')?.State, 'ready')
+})
+
+test('a server with restart: "no" starts again after a stop and a drain, and after a failure', async () => {
+  const scene = await deploy(shop({ lacksPolicy: true, keys: { neverRestarts: true }, port: 80 }))
+  const first = findReplica(scene, 'shop_web')
+  await act(scene, 'stop')
+  await scene.cluster.respecify(first.worker.nodeId, { availability: NodeAvailability.DRAIN })
+  await scene.run(3_000)
+  await act(scene, 'start')
+  const { worker, taskId } = findReplica(scene, 'shop_web')
+  worker.containers.exit(taskId, { exitCode: 1, error: '' })
+  await scene.run(3_000)
+  assert.deepEqual(scene.running('shop_web'), [])
+  await act(scene, 'start')
+  assert.equal(scene.running('shop_web').length, 1)
+})
+
+test("a service with Swarm's meaning stays stopped too, and starts in a new task", async () => {
+  const scene = await deploy(shop())
+  const { spec } = scene.service('shop_db')!
+  await scene.ask(ControlService.createService, {
+    spec: { ...spec, annotations: { ...spec?.annotations, name: 'shop_old' } },
+  })
+  await scene.run(10_000)
+  const { taskId } = findReplica(scene, 'shop_old')
+  await act(scene, 'stop', 'old')
+  assert.deepEqual([stateOf(scene, 'shop_old')?.State, scene.running('shop_old')], ['stopped', []])
+  await act(scene, 'start')
+  assert.notEqual(findReplica(scene, 'shop_old').taskId, taskId)
+})
+
+test('a stopped replica keeps its task through a power cut, and gets a stopped one in a drain', async () => {
+  const scene = await deploy(shop({ replicas: 'global' }))
+  const before = listTaskIds(scene)
+  const { worker } = scene.running('shop_db')[0]!
+  await act(scene, 'stop')
+  worker.crash(true)
+  await scene.run(30_000)
+  await scene.cluster.drive(worker.start())
+  await scene.run(5_000)
+  assert.deepEqual(scene.listRunning(), [])
+  await act(scene, 'start')
+  assert.deepEqual(listTaskIds(scene), before)
+
+  await act(scene, 'stop')
+  await scene.cluster.respecify(worker.nodeId, { availability: NodeAvailability.DRAIN })
+  await scene.run(5_000)
+  assert.deepEqual(scene.listRunning(), [])
+  assert.deepEqual(
+    scene.tasks('shop_db').map(({ nodeId }) => nodeId === worker.nodeId),
+    [false],
+  )
+})
+
+test('a stop is incomplete while the node of a replica is down, and takes effect when it returns', async () => {
+  const scene = await deploy(shop())
+  const { worker } = scene.running('shop_web')[0]!
+  worker.crash(false)
+  await act(scene, 'stop', 'web')
+  await scene.run(30_000)
+  assert.match(stateOf(scene, 'shop_web')?.Obstacle ?? '', /may still run on the node/)
+  await scene.cluster.drive(worker.start())
+  await scene.run(5_000)
+  assert.equal(stateOf(scene, 'shop_web')?.State, 'stopped')
+  assert.deepEqual(scene.running('shop_web'), [])
+})
+
+test('an update waits for the start, and the old version does not run again', async () => {
+  const scene = await deploy(shop())
+  const { worker, taskId } = findReplica(scene, 'shop_web')
+  await act(scene, 'stop', 'web')
+  await scene.update('shop_web', (spec) => withContainer(spec, { image: 'app:2' }))
+  await scene.run(10_000)
+  assert.equal((await scene.history())[0]?.State, 'complete')
+  assert.deepEqual(
+    scene.tasks('shop_web').map(({ id }) => id),
+    [taskId],
+  )
+  await act(scene, 'start')
+  assert.deepEqual(scene.listRunning(), ['shop_db app:1', 'shop_web app:2'])
+  assert.equal(worker.containers.calls.filter((call) => call === `start ${taskId}`).length, 1)
+})
+
+test('a deployment and a rollback ask before they start a stopped service, and a stop is refused meanwhile', async () => {
+  const scene = await deploy(shop())
+  const { taskId } = findReplica(scene, 'shop_db')
+  for (const [request, image] of [
+    [shop({ image: 'app:2' }), 'app:2'],
+    [toRollback(1), 'app:1'],
+  ] as const) {
+    await act(scene, 'stop')
+    await assert.rejects(scene.begin(request), { code: 'not-confirmed' })
+    const release = await scene.begin(await scene.accept(request, 'start-stopped'))
+    await assert.rejects(act(scene, 'stop'), { code: 'release-in-progress' })
+    assert.equal((await scene.end(release)).State, 'complete')
+    assert.deepEqual(scene.listRunning(), ['shop_db app:1', `shop_web ${image}`])
+    assert.equal(findReplica(scene, 'shop_db').taskId, taskId)
+  }
+})
+
+test('a release does not start a replica that was stopped after its plan', async () => {
+  const scene = await deploy(shop())
+  const release = await scene.begin(shop({ image: 'app:2', preStart: [{ runsMs: 5_000 }] }))
+  const replica = findReplica(scene, 'shop_web')
+  assert(await replica.stop())
+  await scene.run(20_000)
+  assert.deepEqual(scene.running('shop_web'), [])
+  assert(await replica.start())
+  assert.equal((await scene.end(release)).State, 'complete')
+})
+
+test('with restart: true, a release replaces the dependent once, together with its dependency', async () => {
+  const scene = await deploy(shop({ followsRestarts: true }))
+  const { taskId } = findReplica(scene, 'shop_web')
+  const next = shop({ followsRestarts: true }, { image: 'app:2' })
+  assert.equal((await scene.deploy(next)).State, 'complete')
+  assert.notEqual(findReplica(scene, 'shop_web').taskId, taskId)
+  assert.deepEqual((await scene.plan(next)).Changes, [])
+  await act(scene, 'stop', 'web')
+  await act(scene, 'restart', 'db')
+  assert.deepEqual(scene.listRunning(), ['shop_db app:2'])
+})
+
+test('a schedule starts nothing that is stopped, and continues after the start', async () => {
+  const labels = { 'essaim.schedule': '* * * * *' }
+  const scene = await deploy({ services: { report: { replicas: 'job', labels } } })
+  await act(scene, 'stop')
+  const runs = scene.starts.length
+  await scene.run(65_000)
+  assert.equal(scene.starts.length, runs)
+  await act(scene, 'start')
+  await scene.run(60_000)
+  assert(scene.starts.length > runs)
+})
+
+test('a one-shot service that has finished runs again only if the start names it', async () => {
+  const scene = await deploy({ services: { seed: { lacksPolicy: true, exits: 0 }, web: {} } })
+  const countRuns = (): number => scene.starts.filter(({ service }) => service === 'shop_seed').length
+  await act(scene, 'restart')
+  assert.equal(countRuns(), 1)
+  await act(scene, 'start', 'seed')
+  await scene.run(10_000)
+  assert.equal(countRuns(), 2)
+  assert.equal(scene.service('shop_seed')?.setup?.isDone, true)
+})
+
+test('docker stop records one slot, and the record ends with that slot', async () => {
+  const scene = await deploy(shop({ replicas: 2 }))
+  assert(await findReplica(scene, 'shop_web').stop())
+  assert.equal(scene.service('shop_web')?.stop?.slots.length, 1)
+  await scene.run(5_000)
+  assert.equal(scene.running('shop_web').length, 1)
+  await scene.update('shop_web', (spec) => ({
+    ...spec,
+    mode: { mode: { $case: 'replicated', value: { replicas: 0 } } },
+  }))
+  await scene.run(3_000)
+  assert.equal(scene.service('shop_web')?.stop, undefined)
+})
+
+test('a docker start that arrives late does not end a newer stop', async () => {
+  const scene = await deploy(shop())
+  const replica = findReplica(scene, 'shop_web')
+  assert(await replica.stop())
+  replica.worker.worker!.delayNextSession(10_000)
+  replica.worker.worker!.reconnect('the test cuts the node off')
+  await scene.run(500)
+  assert(await replica.start())
+  await act(scene, 'stop', 'web')
+  assert.equal(stateOf(scene, 'shop_web')?.State, 'stopping')
+  await scene.run(20_000)
+  assert.equal(stateOf(scene, 'shop_web')?.State, 'stopped')
+  assert.deepEqual(scene.running('shop_web'), [])
+})
+
+test('a signal is a stop only if the process exits within its grace period', async () => {
+  const scene = await deploy(shop())
+  const { worker, taskId, commands } = findReplica(scene, 'shop_web')
+  for (const [exitsAfterMs, running] of [
+    [15_000, 1],
+    [1_000, 0],
+  ] as const) {
+    await commands().signal(() => Promise.resolve())
+    await scene.run(exitsAfterMs)
+    worker.containers.exit(taskId, { exitCode: 1, error: '' })
+    await scene.run(3_000)
+    assert.equal(scene.running('shop_web').length, running)
+  }
+})
