@@ -90,7 +90,7 @@ export class ServiceSlots {
     const config = this.#service.spec?.task?.networks.find(({ target }) => target === networkId)
     const spec = this.#view.get('network', networkId)?.spec
     if (config === undefined || spec === undefined || config.addresses.length > 0) return false
-    return spec.globalPlugin !== true && ipamPluginOf(spec.ipam?.driver?.name) === undefined
+    return !spec.globalPlugin && ipamPluginOf(spec.ipam?.driver?.name) === undefined
   }
 
   #isOfRemovedNode(key: string): boolean {
