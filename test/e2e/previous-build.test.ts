@@ -56,7 +56,7 @@ const SERVICES = ['web', 'db', 'files', 'shop_site', 'blog_web']
 const tasks = (manager: TestHost): Promise<string> =>
   manager.docker('service', 'ps', '--format', '{{.ID}} {{.Node}} {{.DesiredState}}', ...SERVICES)
 
-const useNewFeature = (): Promise<string> => essaim(m1, 'http', 'enable', '--trusted-proxy', 'cloudflare')
+const useNewFeature = (): Promise<string> => essaim(m1, 'stack', 'grant', 'reports', '--volume', 'db:ro')
 
 async function upgrade(host: TestHost): Promise<void> {
   await host.killDaemon('SIGTERM')
@@ -191,8 +191,7 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
     // Here the coordinator and the workers have different builds.
     if (name === 'm1') await essaim(m1, 'backup', 'now', 'db', 'files')
     // The second refusal is that of a leader with the previous build.
-    if (name === 'm2')
-      await assert.rejects(useNewFeature(), /once every manager of the swarm runs|must be IP addresses/)
+    if (name === 'm2') await assert.rejects(useNewFeature(), /once every manager of the swarm runs|db:ro/)
   }
   await eventually('the new feature level', useNewFeature)
   const { responses, failures, losses } = await load.stop()

@@ -5,7 +5,7 @@ import { join, resolve } from 'node:path'
 import { resolvePath } from '../../shared/base/clean-path.ts'
 import { EssaimError, failedPrecondition, unlessErrno } from '../../shared/base/errors.ts'
 import { runProgram, type ProgramResult } from '../../shared/base/program.ts'
-import type { Repository } from '../../shared/compose/conversion.ts'
+import type { GitRepository } from '../../shared/compose/conversion.ts'
 import { dirname, type ComposeDirectory } from '../../shared/compose/files.ts'
 import { isBelow } from '../../shared/compose/project-mounts.ts'
 import { toComposePath, toLocalPath } from './directory.ts'
@@ -80,7 +80,7 @@ export class TrackedFiles {
   }
 
   /** See `Conversion`. */
-  readonly findRepository = (path: string): Repository | undefined => {
+  readonly findRepository = (path: string): GitRepository | undefined => {
     const top = findTop(path)
     if (top === undefined) return undefined
     return { top, excludes: this.#excludes.get(top) ?? '', submodules: this.#submodules }

@@ -8,7 +8,7 @@ import type { Follower } from './follow.ts'
 import { allocateNetwork, isAllocated } from './networks.ts'
 import { allocateNode } from './nodes.ts'
 import { allocateService } from './services.ts'
-import { ServiceSlots } from './slots.ts'
+import { SlotAllocator } from './slots.ts'
 import { allocateTask } from './tasks.ts'
 
 /** Addresses that a transaction has taken. They are freed if the transaction fails. */
@@ -77,9 +77,9 @@ export function writeServices(view: WriteView, ids: readonly string[], follower:
 const hasSlots = (view: ReadView, service: Service): boolean =>
   service.identities !== undefined || keepsIdentity(view, service)
 
-function openSlots(view: WriteView, serviceId: string, follower: Follower, taken: Taken): ServiceSlots | undefined {
+function openSlots(view: WriteView, serviceId: string, follower: Follower, taken: Taken): SlotAllocator | undefined {
   const service = view.get('service', serviceId)
-  return service && hasSlots(view, service) ? new ServiceSlots(view, service, follower.allocations, taken) : undefined
+  return service && hasSlots(view, service) ? new SlotAllocator(view, service, follower.allocations, taken) : undefined
 }
 
 /** Records the addresses of these services' replicas with data, and passes them on to the tasks that wait for them. */

@@ -20,7 +20,7 @@ import { isEnded } from './tasks.ts'
 const MAX_RETIRED = 16
 
 /** Changes the slots of one service within a transaction. Its methods write nothing if all is in order. */
-export class ServiceSlots {
+export class SlotAllocator {
   /** Why a successor still waits for new addresses, if it does. */
   failure: string | undefined
   readonly #view: WriteView

@@ -17,7 +17,7 @@ export interface UntrackedFiles {
 }
 
 /** A git repository, with absolute paths. */
-export interface Repository {
+export interface GitRepository {
   readonly top: string
   /** The patterns that apply besides those of `.gitignore` files, in the same format. */
   readonly excludes: string
@@ -45,7 +45,7 @@ export interface Conversion {
    */
   readonly isTracked: (path: string) => boolean
   /** Returns the repository around an absolute path, if there is one. */
-  readonly findRepository: (path: string) => Repository | undefined
+  readonly findRepository: (path: string) => GitRepository | undefined
   readonly untracked: {
     /** The choice that the user has made in this deployment for all directories that are not named. */
     readonly otherwise: UntrackedChoice | undefined

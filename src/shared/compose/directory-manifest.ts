@@ -2,7 +2,7 @@
 import { GitIgnore, listIgnorePatterns, type IgnoreFile } from '../api-types/gitignore.ts'
 import type { SeedManifest } from '../api-types/seeds.ts'
 import { resolvePath } from '../base/clean-path.ts'
-import type { Conversion, Repository } from './conversion.ts'
+import type { Conversion, GitRepository } from './conversion.ts'
 import { walkFiles, type DirectoryFile, type DirectorySource } from './directory-files.ts'
 import { readText, type ComposeDirectory } from './files.ts'
 import { isBelow } from './project-mounts.ts'
@@ -67,7 +67,7 @@ export function describeDirectory(
 /** Returns '' for the directory itself, and for a path above it. */
 const pathBelow = (directory: string, path: string): string => path.slice(directory.replace(/\/?$/, '/').length)
 
-function readPatterns(files: ComposeDirectory, { top, excludes }: Repository, directory: string): readonly string[] {
+function readPatterns(files: ComposeDirectory, { top, excludes }: GitRepository, directory: string): readonly string[] {
   const path = resolvePath(top, `${directory}.gitignore`)
   const text = files.inspect?.(path)?.kind === 'file' ? readText(files, path) : ''
   return listIgnorePatterns(directory === '' ? `${excludes}\n${text}` : text)

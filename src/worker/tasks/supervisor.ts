@@ -16,7 +16,7 @@ import type { ContainerRun, ContainerRuns, TaskController } from '../executor/co
 import { isCrashLoop, mayRestart, NO_BACKOFF, planRestart, type RunEnd } from './restart-plan.ts'
 import { afterExit, afterFailure, afterSuccess, type Exit, type Outcome } from './transitions.ts'
 
-export interface SupervisorComponents {
+export interface TaskSupervisorComponents {
   readonly clock: Clock
   readonly logger: Logger
   readonly controller: TaskController
@@ -45,14 +45,14 @@ const STARTING: Outcome = { state: TaskState.STARTING, message: 'starting', erro
 const RESTARTING: Outcome = { ...STARTING, message: 'restarting' }
 
 export class Supervisor {
-  readonly #components: SupervisorComponents
+  readonly #components: TaskSupervisorComponents
   #backoff = NO_BACKOFF
   /** Until the container has run under this essaimd, the machine may have been off, and the task may have moved. */
   #hasSeenProcess = false
   /** When the output of the health check was last reported, and how long that report stands. */
   #quote = { atMs: 0, intervalMs: 0 }
 
-  constructor(components: SupervisorComponents) {
+  constructor(components: TaskSupervisorComponents) {
     this.#components = components
   }
 
