@@ -1,13 +1,13 @@
 /**
  * Corrects the number of an address's downloads (limits.ts).
  *
- * The headers of a response do not tell a download from an idle stream, so HAProxy counts both. When an address has
+ * A response without a size may be a download or an idle stream, so HAProxy counts both. When an address has
  * many, this replaces the count by the number of stalled responses: those whose data waits for the client. Without
  * essaimd, the higher count stays. Source: HAProxy 2.6 management guide, section 9.3 (`show sess`, `set table`).
  */
 import type { Clock } from '../../shared/base/clock.ts'
 import { formatAddress6, parseAddress, parseAddress6 } from '../../shared/ipam/index.ts'
-import { DOWNLOAD_BYTES, DOWNLOADS_TABLE } from './limits.ts'
+import { DOWNLOAD_BYTES, STREAMS_TABLE } from './limits.ts'
 import type { RuntimeApi } from './runtime-api.ts'
 
 interface Stream {
@@ -30,12 +30,16 @@ const RESPONSE_BYTES = /^ +res=.* total=(\d+)/m
 const RECOUNTED_SHARE = 0.25
 /** HAProxy pauses its threads while it lists streams. So a pause follows, this many times as long as the recount. */
 const PAUSE_FACTOR = 5
+/** A download looks idle until its first data arrives, so a burst can exceed the limit. It has this long to finish. */
+const SURPLUS_GRACE_MS = 10_000
 
 export class DownloadCounter {
   readonly #api: RuntimeApi
   readonly #clock: Clock
   readonly #limit: number
   #dueMs = 0
+  /** By the key of each address that exceeds the limit. */
+  #exceededSinceMs = new Map<string, number>()
 
   /** @param limit the downloads that one address may have */
   constructor(api: RuntimeApi, clock: Clock, limit: number) {
@@ -58,9 +62,11 @@ export class DownloadCounter {
   }
 
   async #recountBusyAddresses(): Promise<void> {
-    const table = await this.#api.ask(`show table ${DOWNLOADS_TABLE}`)
+    const table = await this.#api.ask(`show table ${STREAMS_TABLE}`)
     const entries = [...table.matchAll(TABLE_ENTRY)].map(([, key = '', open]) => ({ key, open: Number(open) }))
     const busy = entries.filter(({ open }) => open >= this.#limit * RECOUNTED_SHARE)
+    const exceededBefore = this.#exceededSinceMs
+    this.#exceededSinceMs = new Map()
     if (busy.length === 0) return
 
     const streams = parseStreams(await this.#api.ask('show sess'))
@@ -73,8 +79,12 @@ export class DownloadCounter {
       // With the PROXY protocol, the list names the balancer. Any of its streams may belong to this address.
       const unlisted = Math.max(0, open - own.length)
       const downloads = Math.min(open, stalled.length + Math.min(unlisted, stalledOfOtherPeers))
-      await this.#api.ask(`set table ${DOWNLOADS_TABLE} key ${key} data.conn_cur ${downloads}`)
-      if (downloads > this.#limit) await this.#closeSurplus(stalled)
+      await this.#api.ask(`set table ${STREAMS_TABLE} key ${key} data.conn_cur ${downloads}`)
+      if (downloads <= this.#limit) continue
+      const nowMs = this.#clock.monotonicMs()
+      const sinceMs = exceededBefore.get(key) ?? nowMs
+      this.#exceededSinceMs.set(key, sinceMs)
+      if (nowMs - sinceMs >= SURPLUS_GRACE_MS) await this.#closeSurplus(stalled)
     }
   }
 

@@ -33,7 +33,10 @@ export const toReachedVariable = (name: AddressLimit): string => `proc.reached_$
 
 const recordReached = (name: AddressLimit): string => `set-var-fmt(${toReachedVariable(name)}) %[date]/%[src]`
 
-export const DOWNLOADS_TABLE = 'downloads-by-address'
+/** Counts the responses that announce a large size. */
+const DOWNLOADS_TABLE = 'downloads-by-address'
+/** Counts the responses without a size, which may be idle. They have the same limit. */
+export const STREAMS_TABLE = 'streams-by-address'
 
 /** The log line with which the script says that requests wait for their address's downloads. */
 export const DELAYED_LINE = 'delayed'
@@ -66,7 +69,7 @@ export function toLimits(nodeBytes: number): Limits {
 export const globalLimit = ({ connections }: Limits): string => `fd-hard-limit ${2 * connections}`
 
 /** An entry does not expire while it is in use. */
-export const LIMIT_TABLES = ADDRESS_LIMITS.flatMap((name) => [
+export const LIMIT_TABLES = [...ADDRESS_LIMITS, 'streams'].flatMap((name) => [
   `backend ${name}-by-address`,
   'stick-table type ipv6 size 100k expire 1s store conn_cur',
 ])
@@ -113,6 +116,7 @@ const HAS_TURN = 'txn.has_turn'
 /** Path and query, before any middleware. */
 const TARGET = 'txn.target'
 
+const HAS_SIZE = '{ res.hdr(content-length) -m found }'
 const IS_DOWNLOAD = [
   '{ method GET } { status 200:203 206 400:599 }',
   `!{ res.hdr_val(content-length) le ${DOWNLOAD_BYTES} }`,
@@ -121,7 +125,10 @@ const IS_DOWNLOAD = [
 
 /** Returns the rules for a request. They follow `matchingRules`. */
 export function requestLimits({ perAddress: { requests, downloads } }: Limits): readonly string[] {
-  const openDownloads = `var(${LIMITED}),table_conn_cur(${DOWNLOADS_TABLE})`
+  const hasDownloads = (comparison: string): string =>
+    [DOWNLOADS_TABLE, STREAMS_TABLE]
+      .map((table) => `{ var(${LIMITED}),table_conn_cur(${table}) ${comparison} } { method GET }`)
+      .join(' || ')
   const hasTooManyRequests = `{ sc_conn_cur(0) gt ${requests} }`
   // The other half is for the requests that are already on their way.
   const unhindered = Math.round(downloads / 2)
@@ -133,12 +140,13 @@ export function requestLimits({ perAddress: { requests, downloads } }: Limits): 
     `http-request ${recordReached('requests')} if ${hasTooManyRequests}`,
     // This closes the connection. A response would hold a buffer for as long as the client does not read it.
     `http-request reject if ${hasTooManyRequests}`,
-    `http-request lua.wait_for_downloads ${unhindered} if { ${openDownloads} ge ${unhindered} } { method GET }`,
+    `http-request lua.wait_for_downloads ${unhindered} if ${hasDownloads(`ge ${unhindered}`)}`,
     `http-request set-var(${TARGET}) pathq if { method GET }`,
     `http-response lua.return_turn if ${isSet(HAS_TURN)}`,
     `http-response allow unless ${IS_DOWNLOAD} ${isSet(LIMITED)}`,
-    `http-response track-sc1 var(${LIMITED}) table ${DOWNLOADS_TABLE}`,
-    `http-response return ${tryAgain} hdr essaim-limit ${word(reason)} if { ${openDownloads} gt ${downloads} }`,
+    `http-response track-sc1 var(${LIMITED}) table ${DOWNLOADS_TABLE} if ${HAS_SIZE}`,
+    `http-response track-sc1 var(${LIMITED}) table ${STREAMS_TABLE} unless ${HAS_SIZE}`,
+    `http-response return ${tryAgain} hdr essaim-limit ${word(reason)} if ${hasDownloads(`gt ${downloads}`)}`,
   ]
 }
 
@@ -151,7 +159,8 @@ local TURN_LIMIT_MS = 3000 -- Long polls and aborted requests do not return thei
 
 local function take_turn(txn, address, limit)
   -- HAProxy converts an IPv4 address to the table's type, but not its text.
-  local downloads = txn.c:table_conn_cur(address:find(":") and address or "::ffff:" .. address, "${DOWNLOADS_TABLE}") or 0
+  local key = address:find(":") and address or "::ffff:" .. address
+  local downloads = math.max(txn.c:table_conn_cur(key, "${DOWNLOADS_TABLE}") or 0, txn.c:table_conn_cur(key, "${STREAMS_TABLE}") or 0)
   if downloads >= limit then return false end
   local now = now_ms()
   for other, turns in pairs(turns_by_address) do

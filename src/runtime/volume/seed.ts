@@ -88,7 +88,7 @@ async function updateFiles(
   if (record.pending === undefined && current.image === (source?.image ?? '')) return { files: earlierFiles }
 
   using image = source && sealTree(source.directory, 'read')
-  const next = image && source ? await readVersion(source.image, image.fd) : NO_VERSION
+  const next = image ? await readVersion(source.image, image.fd) : NO_VERSION
   const files = new Map([...earlierFiles, ...next.files])
   // A database refuses to initialise a directory that has a record.
   if (files.size === 0 && record.versions.length === 0) return { files }

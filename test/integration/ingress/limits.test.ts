@@ -124,32 +124,35 @@ for (const address of [GREEDY, '::1'])
     await eventually('the surplus to be closed', async () => unfinished.size === perAddress.downloads)
   })
 
-test('an office gets all its images, beside many open event streams', async (t) => {
-  await startProxy(t)
-  const events = openStreams(t, GREEDY, 3, '/?stream&type=text/event-stream')
-  assert.deepEqual(new Set(await Promise.all(events.map(statusOf))), new Set([200]))
+for (const [kind, query] of Object.entries({ images: '', 'images without a size': '&chunked' }))
+  test(`an office gets all its ${kind}, beside many open event streams`, async (t) => {
+    await startProxy(t)
+    const events = openStreams(t, GREEDY, 3, '/?stream&type=text/event-stream')
+    assert.deepEqual(new Set(await Promise.all(events.map(statusOf))), new Set([200]))
 
-  // Three browsers open a gallery at the same moment, and the office's link is busy for a second.
-  const path = '//images/1?bytes=300000'
-  let redirects = 0
-  const loadImage = async (session: ClientHttp2Session): Promise<number> => {
-    const stream = session.request({ ':path': path })
-    const [{ location }] = (await once(stream, 'response')) as [{ location?: string }]
-    if (location === undefined) {
-      await delay(1_000)
-      return (await buffer(stream)).length
+    // Three browsers open a gallery at the same moment, and the office's link is busy for a second.
+    const path = `//images/1?bytes=300000${query}`
+    let redirects = 0
+    const loadImage = async (session: ClientHttp2Session): Promise<number> => {
+      const stream = session.request({ ':path': path })
+      const [{ location }] = (await once(stream, 'response')) as [{ location?: string }]
+      if (location === undefined) {
+        await delay(1_000)
+        return (await buffer(stream)).length
+      }
+      stream.resume()
+      assert.equal(new URL(location, 'https://app.test/').href, `https://app.test${path}`)
+      redirects += 1
+      return loadImage(session)
     }
-    stream.resume()
-    assert.equal(new URL(location, 'https://app.test/').href, `https://app.test${path}`)
-    redirects += 1
-    return loadImage(session)
-  }
-  const browsers = [1, 2, 3].map(() => openSession(t, GREEDY))
-  await Promise.all(browsers.map((session) => once(session, 'remoteSettings')))
-  const sizes = await Promise.all(browsers.flatMap((session) => Array.from({ length: 100 }, () => loadImage(session))))
-  assert.deepEqual(new Set(sizes), new Set([300_000]))
-  assert.ok(redirects < sizes.length, `${redirects} redirects: the repeated requests have not waited`)
-})
+    const browsers = [1, 2, 3].map(() => openSession(t, GREEDY))
+    await Promise.all(browsers.map((session) => once(session, 'remoteSettings')))
+    const sizes = await Promise.all(
+      browsers.flatMap((session) => Array.from({ length: 100 }, () => loadImage(session))),
+    )
+    assert.deepEqual(new Set(sizes), new Set([300_000]))
+    assert.ok(redirects < sizes.length, `${redirects} redirects: the repeated requests have not waited`)
+  })
 
 test('one address cannot open more than its share of requests', async (t) => {
   const node = await startProxy(t)
