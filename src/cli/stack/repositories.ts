@@ -1,5 +1,5 @@
 /** Asks git about the files of a project. A failure of git is never taken for the answer that a file is untracked. */
-import { existsSync, readFileSync, realpathSync } from 'node:fs'
+import { existsSync, lstatSync, readFileSync, realpathSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { resolvePath } from '../../shared/base/clean-path.ts'
@@ -21,8 +21,6 @@ const SAFE_OPTIONS = [
   '--no-optional-locks',
   '--literal-pathspecs',
 ]
-/** In `git ls-files --stage`, this mode marks a submodule that is not checked out. */
-const SUBMODULE_MODE = '160000'
 
 /** A git that is missing, or does not end, has the exit code -1. */
 export async function runGit(directory: string, ...args: readonly string[]): Promise<ProgramResult> {
@@ -87,15 +85,17 @@ export class TrackedFiles {
   }
 
   async #list(directory: string): Promise<void> {
-    const listing = await runGit(directory, 'ls-files', '-z', '--stage', '--recurse-submodules')
+    const listing = await runGit(directory, 'ls-files', '-z', '--recurse-submodules')
     if (listing.exitCode !== 0) {
       const isInRepository = findTop(toComposePath(realpathSync(toLocalPath(directory)))) !== undefined
       if (isInRepository) this.#failures.set(directory, toGitFailure(directory, 'which files it tracks', listing))
       return
     }
-    for (const [, mode, name = ''] of listing.stdout.matchAll(/(\d+) [^\t]*\t([^\0]*)\0/g)) {
+    for (const name of listing.stdout.split('\0').filter(Boolean)) {
       const file = resolvePath(directory, name)
-      if (mode === SUBMODULE_MODE) this.#submodules.push(file)
+      // git lists a directory only for a submodule that is not checked out.
+      const stats = unlessErrno(['ENOENT', 'ENOTDIR', 'EACCES'], () => lstatSync(toLocalPath(file)))
+      if (stats?.isDirectory() === true) this.#submodules.push(file)
       for (let path = file.normalize(); path !== '/' && !this.#tracked.has(path); path = dirname(path))
         this.#tracked.add(path)
     }

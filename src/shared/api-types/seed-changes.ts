@@ -23,7 +23,7 @@ export interface SeedEffects {
   readonly replaced: readonly string[]
 }
 
-/** Limits the time for a manifest's patterns to a fraction of a second. The files that are left then stay. */
+/** Limits the time for a manifest's patterns to about a second. The files that are left then stay. */
 const MAX_COMPARISONS = 20_000_000
 
 export const NO_VERSION: SeedVersion = { image: '', files: [] }
