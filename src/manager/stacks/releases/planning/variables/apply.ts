@@ -16,7 +16,7 @@ import { contentOf, listReleases } from '../../model/records.ts'
 import { describeProject, withNetworkNames } from '../rollback.ts'
 import { withContainer } from '../../model/specs.ts'
 import { listServices } from '../../../../stack-index.ts'
-import { VariableChange } from './change.ts'
+import { parseEnvName, VariableChange } from './change.ts'
 import { listFiles, planPayloads, withKeptFiles, withPayloads } from './payloads.ts'
 import {
   findRunningContent,
@@ -62,11 +62,13 @@ export function planApplication(draft: Draft, target: VariablesTarget): DesiredS
   const specs = subjects.map(({ entry }) => entry.spec)
   const payloads = planPayloads(draft, record, change, specs)
   const services = subjects.map((subject) => {
-    const spec = chooseSpec(draft, subject, withPayloads(change.withEnvironment(subject.entry.spec), payloads))
+    const withNewValues = withPayloads(change.withEnvironment(subject.entry.spec), payloads)
+    const spec = chooseSpec(draft, subject, withNewValues)
     return { ...subject.entry, spec: withNetworkNames(draft, content, spec) }
   })
-  const all = [...services, ...listSteps(sent, services)]
-  const written = all.filter(({ name }) => !draft.untouched.has(name))
+  const servicesAndSteps = [...services, ...listSteps(sent, services)]
+  const changesAnyService = servicesAndSteps.some(({ name }) => !draft.untouched.has(name))
+  // The user need not prove access to the images that already run.
   draft.images.push(...subjects.flatMap(({ current }) => imagesIn(current.task)))
 
   draft.variables = {
@@ -76,8 +78,8 @@ export function planApplication(draft: Draft, target: VariablesTarget): DesiredS
     undone: {},
   }
   warnOfUnused(draft, record, services)
-  askAboutFixedUses(draft, record, written.length > 0)
-  return { ...describeStack(draft, sent, listFiles(specs, payloads)), services: all }
+  askAboutFixedUses(draft, record, changesAnyService)
+  return { ...describeStack(draft, sent, listFiles(specs, payloads)), services: servicesAndSteps }
 }
 
 /** Returns the request without its services. */
@@ -87,12 +89,13 @@ function describeStack(
   files: Partial<DesiredStack>,
 ): DesiredStack {
   const { networks, externalNetworks, keptSecrets, keptConfigs } = sent
-  const ofProject = listReleases(view, stack).find(
+  // The code does not change, so the new release shows the same files and commit as the one before it.
+  const previous = listReleases(view, stack).find(
     ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
   )
   return {
     ...DesiredStack.create({ networks, externalNetworks, keptSecrets, keptConfigs }),
-    ...(ofProject && describeProject(ofProject, contentOf(view, ofProject))),
+    ...(previous && describeProject(previous, contentOf(view, previous))),
     ...files,
     externalSecrets: [...(files.externalSecrets ?? []), ...sent.externalSecrets],
     externalConfigs: [...(files.externalConfigs ?? []), ...sent.externalConfigs],
@@ -116,10 +119,17 @@ function planSettings(draft: Draft, record: VariableRecord, target: VariablesTar
   return change
 }
 
+/** Returns the variables that a setting uses without a default, and that would lose their value. */
 function listEmptied(change: SettingsChange | undefined): readonly string[] {
-  return change?.settings.Required.filter((name) => change.before.get(name) && !change.after.has(name)) ?? []
+  if (change === undefined) return []
+  const { settings, before, after } = change
+  return settings.Required.filter((name) => before.get(name) && !after.has(name))
 }
 
+/**
+ * Returns all running services, each with the new settings that the client has sent for it.
+ * @param sent has only the services whose settings change
+ */
 function listSubjects(
   draft: Draft,
   content: ReleaseContent,
@@ -127,27 +137,31 @@ function listSubjects(
   sent: DesiredStack,
 ): readonly Subject[] {
   const { view, stack } = draft.writer
-  const running = new Map(listServices(view, stack).flatMap(({ spec }) => (spec ? [[nameOf({ spec }), spec]] : [])))
+  const runningSpecs = listServices(view, stack).flatMap(({ spec }) => spec ?? [])
+  const running = new Map(runningSpecs.map((spec) => [nameOf({ spec }), spec]))
   const unknown = sent.services.find(({ name, preStartOf }) => !running.has(preStartOf || name))
   if (unknown) throw invalidArgument('bad-release', `ApplyVariables cannot add the service ${unknown.name}`)
-  const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume))
-  const undone = new Set([...newerJobs, ...missing.map(({ name }) => name)])
+
+  const runsUndoneByRestore = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume))
+  const undoneJobs = new Set([...newerJobs, ...runsUndoneByRestore.map(({ name }) => name)])
+
   return [...running].map(([name, current]) => {
-    const known = content.services.find((each) => each.name === name) ?? ReleaseService.create({ hasOrder: true })
+    const recorded = content.services.find((each) => each.name === name) ?? ReleaseService.create({ hasOrder: true })
     const changed = sent.services.find((each) => each.name === name)
-    const spec = changed?.spec
-      ? withComposeKeys(withKeptFiles(draft, sent, changed.spec), current.composeKeys)
-      : current
-    // If the client copied a config from the running spec, it cannot tell which values the file set explicitly. The
-    // stored entry has that information.
-    const chooseEntry = (config: 'update' | 'rollback'): ReleaseService =>
-      changed === undefined || isDeepStrictEqual(spec[config], current[config]) ? known : changed
-    const { hasOrder, hasFailureAction } = chooseEntry('update')
-    const { hasRollbackOrder } = chooseEntry('rollback')
-    const dependsOn = (changed ?? known).dependsOn.filter(({ service }) => running.has(service))
+    const sentSpec = changed?.spec && withKeptFiles(draft, sent, changed.spec)
+    const spec = sentSpec ? withComposeKeys(sentSpec, current.composeKeys) : current
+
+    // Flags such as `hasOrder` say that the Compose file sets a value itself. If the client has only copied
+    // `update_config` or `rollback_config` from the running spec, it cannot know that, so the recorded flags apply.
+    const chooseFlags = (config: 'update' | 'rollback'): ReleaseService =>
+      changed === undefined || isDeepStrictEqual(spec[config], current[config]) ? recorded : changed
+    const { hasOrder, hasFailureAction } = chooseFlags('update')
+    const { hasRollbackOrder } = chooseFlags('rollback')
+
+    const dependsOn = (changed ?? recorded).dependsOn.filter(({ service }) => running.has(service))
     const fields = { name, hasOrder, hasRollbackOrder, hasFailureAction, dependsOn }
     const entry = { ...ReleaseService.create(fields), spec }
-    return { current, entry, hasNewSettings: changed !== undefined, isUndone: undone.has(name) }
+    return { current, entry, hasNewSettings: changed !== undefined, isUndone: undoneJobs.has(name) }
   })
 }
 
@@ -158,7 +172,8 @@ function listSubjects(
 function chooseSpec(draft: Draft, subject: Subject, next: ServiceSpec): ServiceSpec {
   const { current, entry, hasNewSettings, isUndone } = subject
   if (hasNewSettings) {
-    if (isUndone && imageOf(next) === imageOf(current)) draft.report({ kind: 'undone-job', job: entry.name })
+    const repeatsUndoneCode = isUndone && imageOf(next) === imageOf(current)
+    if (repeatsUndoneCode) draft.report({ kind: 'undone-job', job: entry.name })
     return next
   }
   const differs = !isDeepStrictEqual(next, current)
@@ -178,12 +193,17 @@ function listSteps(sent: DesiredStack, services: readonly Entry[]): readonly Ent
     const inherited = containerOf(service && withAnonymousVolumes(service))
     if (spec?.task === undefined || inherited === undefined) return []
     const { mounts, secrets, configs } = inherited
-    const entries = [...inherited.env, ...(containerOf(spec)?.env ?? [])]
-    const env = [...new Map(entries.map((entry) => [entry.replace(/=.*/s, ''), entry])).values()].sort()
+    const env = mergeEnv(inherited.env, containerOf(spec)?.env ?? [])
     const constraints = service?.task?.placement?.constraints ?? []
     const task = { ...spec.task, placement: Placement.create({ ...spec.task.placement, constraints }) }
     return { ...step, spec: withContainer({ ...spec, task }, { env, mounts, secrets, configs }) }
   })
+}
+
+/** Returns the sorted entries of both environments. If both have a name, `own` wins. */
+function mergeEnv(inherited: readonly string[], own: readonly string[]): readonly string[] {
+  const entriesByName = new Map([...inherited, ...own].map((entry) => [parseEnvName(entry), entry]))
+  return [...entriesByName.values()].sort()
 }
 
 function needsDeployment({ writer: { view, stack } }: Draft, why: string): Error {

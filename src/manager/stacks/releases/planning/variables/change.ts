@@ -34,6 +34,9 @@ export function createExpansion(): Expansion {
   return { spend: (length) => allowance.spend(LINE_CHARACTERS + length) }
 }
 
+/** Returns the name of an entry `NAME=value` in a container's environment. */
+export const parseEnvName = (entry: string): string => entry.replace(/=.*/s, '')
+
 /** Applies new variable values to the specs of one release. */
 export class VariableChange {
   readonly #draft: Draft
@@ -68,11 +71,9 @@ export class VariableChange {
     const templates = this.#findTemplates(spec)
     if (templates === undefined) return spec
     return naming(`service ${templates.Name}`, () => {
-      const env = this.#toEnv(templates, spec)
-      return templates.Commands.reduce(
-        (each, command) => this.#withCommand(each, command),
-        withContainer(spec, { env }),
-      )
+      let updated = withContainer(spec, { env: this.#toEnv(templates, spec) })
+      for (const command of templates.Commands) updated = this.#withCommand(updated, command)
+      return updated
     })
   }
 
@@ -80,13 +81,19 @@ export class VariableChange {
     const env = containerOf(spec)?.env ?? []
     const before = this.#before.expandEnvironment(templates)
     const after = this.after.expandEnvironment(templates)
-    const names = new Set([...before.keys(), ...after.keys()].filter((name) => before.get(name) !== after.get(name)))
-    const entries = new Set(env)
-    for (const [name, value] of runsOnce(spec) ? after : []) if (!entries.has(formatEntry(name, value))) names.add(name)
-    if (names.size === 0) return env
-    for (const name of names) this.changed.add(name)
-    const kept = env.filter((entry) => !names.has(entry.replace(/=.*/s, '')))
-    const added = [...after].filter(([name]) => names.has(name)).map(([name, value]) => formatEntry(name, value))
+    const allNames = [...before.keys(), ...after.keys()]
+    const outdated = new Set(allNames.filter((name) => before.get(name) !== after.get(name)))
+    if (runsOnce(spec)) {
+      const entries = new Set(env)
+      for (const [name, value] of after) {
+        if (!entries.has(formatEntry(name, value))) outdated.add(name)
+      }
+    }
+    if (outdated.size === 0) return env
+
+    for (const name of outdated) this.changed.add(name)
+    const kept = env.filter((entry) => !outdated.has(parseEnvName(entry)))
+    const added = [...after].filter(([name]) => outdated.has(name)).map(([name, value]) => formatEntry(name, value))
     return [...kept, ...added].sort()
   }
 
@@ -102,10 +109,10 @@ export class VariableChange {
 
   /**
    * Returns the record with the new values, and asks about required variables that have lost their value.
-   * @param emptied additional variables that have lost their value
+   * @param emptiedInSettings the variables that have lost their value in settings, which have no templates
    * @throws invalid-argument `compose-file`, `release-too-large`
    */
-  finish(emptied: readonly string[] = []): VariableRecord {
+  finish(emptiedInSettings: readonly string[] = []): VariableRecord {
     const { Filled, Sources } = this.#record
     const lines = listTemplateLines(this.#record)
     const required = new Set(
@@ -113,12 +120,13 @@ export class VariableChange {
     )
     const isGone = (name: string): boolean =>
       Boolean(this.#before.lookup(name)) && this.after.lookup(name) === undefined
-    askAboutEmptyValues(this.#draft, [...new Set([...emptied, ...[...required].filter(isGone)])])
-    const gone = new Set(emptied)
-    const filled = new Set([
-      ...Filled.filter((name) => !isGone(name) && !gone.has(name)),
-      ...Sources.Usage.Mentioned.filter(this.after.lookup),
-    ])
+    const emptiedInTemplates = [...required].filter(isGone)
+    const emptied = new Set([...emptiedInSettings, ...emptiedInTemplates])
+    askAboutEmptyValues(this.#draft, [...emptied])
+
+    const stillFilled = Filled.filter((name) => !isGone(name) && !emptied.has(name))
+    const filledNow = Sources.Usage.Mentioned.filter(this.after.lookup)
+    const filled = new Set([...stillFilled, ...filledNow])
     return { ...this.#record, Sources: this.#sources, Filled: [...filled] }
   }
 }

@@ -4,14 +4,14 @@
  */
 import type { Release, ReleaseService, ServiceSpec } from '../../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../../shared/access/index.ts'
-import { type VariableFile, type VariableSources } from '../../../../../shared/api-types/stack-variables.ts'
+import { namesOf, type VariableFile, type VariableSources, type VariableUsage } from '../../../../../shared/api-types/stack-variables.ts'
 import { containerOf } from '../../../../service-state.ts'
 import { isSameTask } from '../../../../task-rules/same-spec.ts'
 import type { Draft } from '../draft.ts'
 import { contentOf, findService } from '../../model/records.ts'
 import { runsOnce, withContainer } from '../../model/specs.ts'
 import { listServices } from '../../../../stack-index.ts'
-import { VariableChange } from './change.ts'
+import { parseEnvName, VariableChange } from './change.ts'
 import { listCurrent, NO_PAYLOADS, planPayloads, withKeptFiles, withPayloads, type NewPayloads } from './payloads.ts'
 import { findRunningContent, hashValue, readRecord, type VariableRecord } from '../../model/variable-record.ts'
 import { findSettingsChange } from './settings.ts'
@@ -19,7 +19,7 @@ import { planOldValues } from './undo.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
-interface Kept {
+interface RollbackValues {
   readonly entries: readonly Entry[]
   readonly payloads: NewPayloads
 }
@@ -35,7 +35,7 @@ export function planRollbackValues(
   target: Release,
   entries: readonly Entry[],
   oldVariables: boolean,
-): Kept {
+): RollbackValues {
   const { view, stack } = draft.writer
   const record = readRecord(contentOf(view, target))
   if (record === undefined) {
@@ -47,20 +47,31 @@ export function planRollbackValues(
   const change = oldVariables
     ? new VariableChange(draft, record, record.Sources)
     : new VariableChange(draft, { ...record, Local: running.Local }, withRunningValues(record, running.Sources))
+
+  // A rollback runs no jobs, so they need no new values.
   const specs = entries.map(({ spec }) => spec).filter((spec) => !runsOnce(spec))
-  // A secret in use is current, also if it now has another source. A renamed one would return with its old value.
-  const payloads = new Map(
-    [...planPayloads(draft, record, change, specs)].filter(
-      ([id, { kind }]) => oldVariables || kind === 'config' || [...view.servicesUsing(kind, id)].length === 0,
-    ),
-  )
-  const current = listCurrent(draft, payloads)
-  const withValues = (spec: ServiceSpec): ServiceSpec =>
-    withKeptFiles(draft, current, withPayloads(change.withEnvironment(spec), payloads))
-  const kept = entries.map((entry) => (runsOnce(entry.spec) ? entry : { ...entry, spec: withValues(entry.spec) }))
+  const regenerated = planPayloads(draft, record, change, specs)
+  const payloads = oldVariables ? regenerated : withoutSecretsInUse(draft, regenerated)
+  const reusableFiles = listCurrent(draft, payloads)
+  const updated = entries.map((entry) => {
+    if (runsOnce(entry.spec)) return entry
+    const withNewValues = withPayloads(change.withEnvironment(entry.spec), payloads)
+    return { ...entry, spec: withKeptFiles(draft, reusableFiles, withNewValues) }
+  })
+
   draft.variables = withRollback(draft, target, change.finish())
-  if (!oldVariables) warnOfKeptValues(draft, target, [...change.changed, ...[...payloads.values()].map(nameOf)])
-  return { entries: kept, payloads }
+  const payloadNames = [...payloads.values()].map(nameOf)
+  if (!oldVariables) warnOfKeptValues(draft, target, [...change.changed, ...payloadNames])
+  return { entries: updated, payloads }
+}
+
+/**
+ * A secret that a service still uses has the current value, even if that no longer comes from the earlier template. So
+ * only the other secrets are regenerated, such as one that was renamed since and would return with its old value.
+ */
+function withoutSecretsInUse({ writer: { view } }: Draft, payloads: NewPayloads): NewPayloads {
+  const isInUse = (secretId: string): boolean => [...view.servicesUsing('secret', secretId)].length > 0
+  return new Map([...payloads].filter(([id, { kind }]) => kind === 'config' || !isInUse(id)))
 }
 
 function warnOfKeptValues(draft: Draft, { number }: Release, names: readonly string[]): void {
@@ -77,16 +88,21 @@ function withRollback(draft: Draft, target: Release, record: VariableRecord): Va
   const { view, stack } = draft.writer
   const { names = [], after } = findSettingsChange(view, stack, record) ?? {}
   if (names.length > 0) draft.report({ kind: 'returning-settings', stack, release: target.number, names })
-  const earlier = new Map(contentOf(view, target).services.map(({ name, spec }) => [name, spec]))
-  const codeOf = (spec: ServiceSpec | undefined) => spec && withContainer(spec, { env: [], secrets: [] }).task
-  const newerJobs = listServices(view, stack)
-    .filter((job) => runsOnce(job.spec) && !isSameTask(codeOf(job.spec), codeOf(earlier.get(nameOf(job)))))
-    .map(nameOf)
+  const newerJobs = listNewerJobs(draft, target)
   return {
     ...record,
-    newerJobs: [...new Set([...(record.newerJobs ?? []), ...newerJobs])],
+    newerJobs: union(record.newerJobs, newerJobs),
     undone: Object.fromEntries(names.map((name) => [name, hashValue(after?.get(name) ?? '')])),
   }
+}
+
+/** Returns the jobs that the earlier release lacks, or that differ from it in more than environment and secrets. */
+function listNewerJobs({ writer: { view, stack } }: Draft, target: Release): readonly string[] {
+  const earlierSpecs = new Map(contentOf(view, target).services.map(({ name, spec }) => [name, spec]))
+  const withoutValues = (spec: ServiceSpec | undefined) => spec && withContainer(spec, { env: [], secrets: [] }).task
+  const jobs = listServices(view, stack).filter(({ spec }) => runsOnce(spec))
+  const newer = jobs.filter((job) => !isSameTask(withoutValues(job.spec), withoutValues(earlierSpecs.get(nameOf(job)))))
+  return newer.map(nameOf)
 }
 
 const toFilesByName = ({ EnvFiles }: VariableSources) => new Map(EnvFiles.map((file) => [file.Name, file]))
@@ -99,34 +115,49 @@ const isTracked = ({ State }: VariableFile): boolean => State === 'tracked'
  * not use, and shell variables that name an image.
  */
 function withRunningValues({ Sources: earlier, InImages }: VariableRecord, running: VariableSources): VariableSources {
-  const known = new Set(running.Usage.Mentioned)
-  const EnvFiles = mergeFiles(earlier, running)
-  const runningNames = new Map(Object.entries(running.Usage.EnvFiles))
-  const names = Object.entries(earlier.Usage.EnvFiles).map(
-    ([file, own]) => [file, [...new Set([...own, ...(runningNames.get(file) ?? [])])]] as const,
-  )
-  const Defaults = withoutHiddenLines([
-    ...running.Defaults.filter((file) => !isTracked(file)),
-    ...earlier.Defaults.map((file) =>
-      isTracked(file) ? file : { ...file, Lines: file.Lines.filter(({ Name }) => !known.has(Name)) },
-    ),
-    ...running.Defaults.filter(isTracked),
-  ])
-  const ofImages = new Set(InImages)
-  const returning = Object.entries(earlier.Shell).filter(([name]) => !known.has(name) || ofImages.has(name))
+  const stillUsed = new Set(running.Usage.Mentioned)
+  const inImages = new Set(InImages)
+  const returningShell = Object.entries(earlier.Shell).filter(([name]) => !stillUsed.has(name) || inImages.has(name))
   return {
     ...earlier,
-    // A value that the running release gives to one service must not leak into another service's env file.
-    Usage: {
-      Mentioned: [...new Set([...earlier.Usage.Mentioned, ...known])],
-      EnvFiles: Object.fromEntries(names),
-      Ambiguous: [...new Set([...(earlier.Usage.Ambiguous ?? []), ...(running.Usage.Ambiguous ?? [])])],
-      Inherited: { ...earlier.Usage.Inherited, ...running.Usage.Inherited },
-    },
-    Shell: { ...running.Shell, ...Object.fromEntries(returning) },
-    Defaults,
-    EnvFiles,
+    Usage: mergeUsage(earlier.Usage, running.Usage),
+    Shell: { ...running.Shell, ...Object.fromEntries(returningShell) },
+    Defaults: mergeDefaults(earlier, running),
+    EnvFiles: mergeFiles(earlier, running),
   }
+}
+
+const union = (first: readonly string[] = [], second: readonly string[] = []): readonly string[] => [
+  ...new Set([...first, ...second]),
+]
+
+/**
+ * Adds the names that the running release knows. Otherwise a variable that was since added to one service's env file
+ * would count as unlisted, and leak to the services that read `.env`.
+ */
+function mergeUsage(earlier: VariableUsage, running: VariableUsage): VariableUsage {
+  const namesByFile = Object.entries(earlier.EnvFiles).map(
+    ([file, names]) => [file, union(names, namesOf(running.EnvFiles, file))] as const,
+  )
+  return {
+    Mentioned: union(earlier.Mentioned, running.Mentioned),
+    EnvFiles: Object.fromEntries(namesByFile),
+    Ambiguous: union(earlier.Ambiguous, running.Ambiguous),
+    Inherited: { ...earlier.Inherited, ...running.Inherited },
+  }
+}
+
+/** Returns the files that supply `${NAME}` after a rollback. The first file that has a name wins. */
+function mergeDefaults(earlier: VariableSources, running: VariableSources): readonly VariableFile[] {
+  const stillUsed = new Set(running.Usage.Mentioned)
+  const runningLocal = running.Defaults.filter((file) => !isTracked(file))
+  const runningTracked = running.Defaults.filter(isTracked)
+  // An earlier local file may have an old password, so it supplies only the names that the running release lacks.
+  const returning = earlier.Defaults.map((file) => {
+    if (isTracked(file)) return file
+    return { ...file, Lines: file.Lines.filter(({ Name }) => !stillUsed.has(Name)) }
+  })
+  return withoutHiddenLines([...runningLocal, ...returning, ...runningTracked])
 }
 
 /**
@@ -141,10 +172,14 @@ function mergeFiles(earlier: VariableSources, running: VariableSources): readonl
   const successor = gone.length === 1 && added.length === 1 ? added[0] : undefined
   return [...earlierFiles.values()].map((file) => {
     const current = runningFiles.get(file.Name)
-    if (isTracked(file) && isTracked(current ?? file)) return file
-    const lines = new Map((current ?? successor)?.Lines.map((line) => [line.Name, line]))
-    if (current === undefined) return { ...file, Lines: file.Lines.map((line) => lines.get(line.Name) ?? line) }
-    return { ...current, Lines: [...current.Lines, ...file.Lines.filter(({ Name }) => !lines.has(Name))] }
+    const rollsBackWithCode = isTracked(file) && (current === undefined || isTracked(current))
+    if (rollsBackWithCode) return file
+
+    const currentLines = new Map((current ?? successor)?.Lines.map((line) => [line.Name, line]))
+    // A rename is only a guess, so the successor updates the lines that the file had, and adds none.
+    if (current === undefined) return { ...file, Lines: file.Lines.map((line) => currentLines.get(line.Name) ?? line) }
+    const droppedLines = file.Lines.filter(({ Name }) => !currentLines.has(Name))
+    return { ...current, Lines: [...current.Lines, ...droppedLines] }
   })
 }
 
@@ -158,12 +193,13 @@ function withoutHiddenLines(files: readonly VariableFile[]): readonly VariableFi
   })
 }
 
+/** Without a record, the earlier specs return exactly as they were. This names the variables that change. */
 function warnOfOldValues(draft: Draft, target: Release, entries: readonly Entry[]): void {
   const { view, stack } = draft.writer
   const returning = entries.flatMap(({ name, spec }) => {
     const current = new Set(containerOf(findService(view, stack, name)?.spec)?.env)
     return (containerOf(spec)?.env ?? []).filter((entry) => !current.has(entry))
   })
-  const names = [...new Set(returning.map((entry) => entry.replace(/=.*/s, '')))]
+  const names = [...new Set(returning.map(parseEnvName))]
   if (names.length > 0) draft.report({ kind: 'returning-variables', release: target.number, names })
 }

@@ -28,18 +28,25 @@ const listFields = ({ Name, Fields = [] }: ReleaseChange): readonly string[] =>
 export function askAboutManualChanges(draft: Draft, existing: readonly Service[]): void {
   const { view, stack } = draft.writer
   const baselines = listBaselines(view, stack)
-  const findBaseline = (field: string) => baselines.find(({ fields }) => fields?.has(field) ?? true) ?? baselines.at(-1)
-  const manual = draft.changes.flatMap((change) => {
+  const overwritten = draft.changes.flatMap((change) => {
     const current = existing.find((service) => nameOf(service) === change.Name)?.spec
-    return [...Map.groupBy(listFields(change), findBaseline)].flatMap(([baseline, fields]) => {
+    const fieldsByBaseline = Map.groupBy(listFields(change), (field) => findBaseline(baselines, field))
+    return [...fieldsByBaseline].flatMap(([baseline, plannedFields]) => {
       const released = baseline?.specs.get(change.Name)
-      if (current === undefined || released === undefined) return fields
-      const Fields = listFieldChanges(view, withoutDigest(released), withoutDigest(current), [])
-      const differing = new Set(listFields({ ...change, Fields }))
-      return fields.filter((field) => differing.has(field))
+      // With nothing to compare, any of the fields may have been set by hand.
+      if (current === undefined || released === undefined) return plannedFields
+      const changesSinceRelease = listFieldChanges(view, withoutDigest(released), withoutDigest(current), [])
+      const manualFields = new Set(listFields({ ...change, Fields: changesSinceRelease }))
+      return plannedFields.filter((field) => manualFields.has(field))
     })
   })
-  if (manual.length > 0) draft.report({ kind: 'manual-changes', fields: manual })
+  if (overwritten.length > 0) draft.report({ kind: 'manual-changes', fields: overwritten })
+}
+
+/** Returns the newest release that has set a field. If that has left the history, the oldest one stands in for it. */
+function findBaseline(baselines: readonly Baseline[], field: string): Baseline | undefined {
+  const lastWriter = baselines.find(({ fields }) => fields === undefined || fields.has(field))
+  return lastWriter ?? baselines.at(-1)
 }
 
 /** An automatic image update changes only the digest. */

@@ -9,8 +9,13 @@ import { withContainer } from '../../model/specs.ts'
 import type { VariableChange } from './change.ts'
 import type { VariableRecord } from '../../model/variable-record.ts'
 
+interface NewPayload {
+  readonly kind: PayloadKind
+  readonly spec: SecretSpec
+}
+
 /** The new content of secrets and configs, by the id of the version that it replaces. */
-export type NewPayloads = ReadonlyMap<string, { readonly kind: PayloadKind; readonly spec: SecretSpec }>
+export type NewPayloads = ReadonlyMap<string, NewPayload>
 
 export const NO_PAYLOADS: NewPayloads = new Map()
 
@@ -24,20 +29,23 @@ export function planPayloads(
   change: VariableChange,
   specs: readonly ServiceSpec[],
 ): NewPayloads {
-  const entries = FILE_KINDS.flatMap((kind) => {
-    const ids = new Set(specs.flatMap((spec) => referencesOf(kind, spec).map(({ objectId }) => objectId)))
-    const own = [...ids].flatMap((id) => view.get(kind, id) ?? []).filter(({ spec }) => stackOfSpec(spec) === stack)
-    return own.flatMap((file) => {
+  const payloads = new Map<string, NewPayload>()
+  for (const kind of FILE_KINDS) {
+    const references = specs.flatMap((spec) => referencesOf(kind, spec))
+    for (const id of new Set(references.map(({ objectId }) => objectId))) {
+      const file = view.get(kind, id)
+      if (file?.spec === undefined || stackOfSpec(file.spec) !== stack) continue
       const name = baseNameOf(file)
       const template = Payloads.find(({ Kind, Name }) => Kind === kind && Name === name)
-      if (template === undefined || file.spec === undefined) return []
+      if (template === undefined) continue
+
       const data = Buffer.from(change.after.expandLine(template.Content) ?? '')
-      if (data.equals(file.spec.data)) return []
+      if (data.equals(file.spec.data)) continue
       const spec = SecretSpec.fromPartial({ ...file.spec, annotations: { ...file.spec.annotations, name }, data })
-      return [[file.id, { kind, spec }] as const]
-    })
-  })
-  return new Map(entries)
+      payloads.set(id, { kind, spec })
+    }
+  }
+  return payloads
 }
 
 /**
@@ -60,11 +68,12 @@ export function withKeptFiles(
 
 /** Returns the names of the files whose current version has the new content already. */
 export function listCurrent(draft: Draft, payloads: NewPayloads): Pick<DesiredStack, 'keptSecrets' | 'keptConfigs'> {
+  const isCurrent = (payload: NewPayload): boolean => {
+    const current = findCurrentVersion(draft, payload.kind, nameOf(payload))?.spec
+    return current !== undefined && Buffer.compare(current.data, payload.spec.data) === 0
+  }
   const list = (kind: PayloadKind): readonly string[] =>
-    [...payloads.values()].flatMap((each) => {
-      const current = each.kind === kind ? findCurrentVersion(draft, kind, nameOf(each))?.spec : undefined
-      return current && Buffer.compare(current.data, each.spec.data) === 0 ? nameOf(each) : []
-    })
+    [...payloads.values()].filter((payload) => payload.kind === kind && isCurrent(payload)).map(nameOf)
   return { keptSecrets: list('secret'), keptConfigs: list('config') }
 }
 

@@ -1,4 +1,7 @@
-/** Records the variables of a deployment, and asks about them. */
+/**
+ * Records the variables of a deployment, and asks about them. See docs/design/variables.md for the terms that this
+ * directory uses, and for the purpose of each file.
+ */
 import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
 import {
   DOT_ENV,
@@ -31,14 +34,24 @@ const MAX_COMPARISONS = 500_000
 /** The maximum number of variables that a stack can store. */
 const STORED_NAMES = 1_000
 
-/** The client has these without anybody's choice. */
+/** These are set automatically, so a different value is no sign of a mistake. */
 const SHELL_DEFAULTS = ['COMPOSE_PROJECT_NAME', 'PWD']
 
 function isTooComplex({ Sources: { Usage, Stack, EnvFiles } }: ReleaseVariables): boolean {
-  const lists = Object.values(Usage.EnvFiles)
-  const listed = [...lists, ...Object.values(Usage.Inherited ?? {}), Usage.Ambiguous ?? []].flat()
-  const names = STORED_NAMES + Object.keys(Stack).length + Usage.Mentioned.length + listed.length
-  return Math.max(lists.length, EnvFiles.length) * names > MAX_COMPARISONS
+  const namesOfEachFile = Object.values(Usage.EnvFiles)
+  const namesInFiles = [...namesOfEachFile, ...Object.values(Usage.Inherited ?? {}), Usage.Ambiguous ?? []].flat()
+  const nameCount = STORED_NAMES + Object.keys(Stack).length + Usage.Mentioned.length + namesInFiles.length
+  const fileCount = Math.max(namesOfEachFile.length, EnvFiles.length)
+  return fileCount * nameCount > MAX_COMPARISONS
+}
+
+/** Hashes the values that later releases only compare, so that the cluster does not store a build's secret. */
+function withHashedValues(sent: ReleaseVariables): VariableRecord {
+  return {
+    ...sent,
+    Local: Object.fromEntries(Object.entries(sent.Local).map(([key, value]) => [key, hashValue(value)])),
+    Fixed: sent.Fixed.map((use) => (use.Value === undefined ? use : { ...use, Value: hashValue(use.Value) })),
+  }
 }
 
 /** Adds a deployment's variable record to the draft, and asks about values that depend on the user's machine. */
@@ -50,11 +63,7 @@ export function planVariables(draft: Draft, { variablesJson }: DesiredStack): vo
     draft.report({ kind: 'unrecorded-variables' })
     return
   }
-  const record = {
-    ...sent,
-    Local: Object.fromEntries(Object.entries(sent.Local).map(([key, value]) => [key, hashValue(value)])),
-    Fixed: sent.Fixed.map((use) => (use.Value === undefined ? use : { ...use, Value: hashValue(use.Value) })),
-  }
+  const record = withHashedValues(sent)
   const running = readRecord(findRunningContent(view, stack))
   askAboutLocalValues(draft, record, running)
   if (running !== undefined) {
@@ -64,34 +73,50 @@ export function planVariables(draft: Draft, { variablesJson }: DesiredStack): vo
   draft.variables = record
 }
 
+/** Reports the values from the user's shell and local files that differ from those of the running release. */
 function askAboutLocalValues(draft: Draft, record: VariableRecord, running: VariableRecord | undefined): void {
   const { view, stack } = draft.writer
-  const { Local } = record
   const stored = readStored(view, stack)
   const hasVariables = Object.keys(stored).length > 0
-  const inShell = running && hasVariables ? compareShells(record, running, stored) : { set: [], dropped: [] }
-  const set = [...Object.keys(Local).filter((key) => Local[key] !== running?.Local[key]), ...inShell.set]
-  const dropped = [...(running ? listDroppedLines(record.Sources, running.Sources, stored) : []), ...inShell.dropped]
-  if (set.length + dropped.length === 0) return
-  const facts = { stack, changedKeys: set, missingKeys: dropped, hasRunningRecord: running !== undefined }
+
+  const changedKeys = Object.keys(record.Local).filter((key) => record.Local[key] !== running?.Local[key])
+  const missingKeys = running ? listDroppedLines(record.Sources, running.Sources, stored) : []
+  const inShell = running && hasVariables ? compareShells(record, running, stored) : NO_DIFFERENCES
+  const facts = {
+    stack,
+    changedKeys: [...changedKeys, ...inShell.changedKeys],
+    missingKeys: [...missingKeys, ...inShell.missingKeys],
+    hasRunningRecord: running !== undefined,
+  }
+  if (facts.changedKeys.length === 0 && facts.missingKeys.length === 0) return
+
   // Without a record, the leader cannot tell which of these values the running services already have.
   const isComparable = running !== undefined || listServices(view, stack).length === 0
   if (isComparable && hasVariables) draft.report({ kind: 'local-variables', ...facts })
   else draft.report({ kind: 'expected-local-variables', ...facts })
 }
 
-/** Returns the keys of the shell's values that differ from the running release's, except for the names of images. */
-function compareShells(next: VariableRecord, running: VariableRecord, stored: StoredValues) {
+/** The keys have the form `shell:NAME`. */
+interface ShellDifferences {
+  readonly changedKeys: readonly string[]
+  readonly missingKeys: readonly string[]
+}
+
+const NO_DIFFERENCES: ShellDifferences = { changedKeys: [], missingKeys: [] }
+
+/** Compares the user's shell with the shell from which the running release was deployed. */
+function compareShells(next: VariableRecord, running: VariableRecord, stored: StoredValues): ShellDifferences {
   const now = readShell(next)
   const before = readShell(running)
+  const stillUsed = new Set(next.Sources.Usage.Mentioned)
+  const changed = now.keys().filter((name) => now.get(name) !== before.get(name))
+  const missing = before.keys().filter((name) => !now.has(name) && stillUsed.has(name))
+
+  // An image's tag is meant to change, an empty value has its own question, and a stored value overrides the shell.
   const ignored = new Set([...SHELL_DEFAULTS, ...next.InImages, ...next.Empty, ...Object.keys(stored)])
-  const used = new Set(next.Sources.Usage.Mentioned)
   const toKeys = (names: Iterable<string>): readonly string[] =>
     [...names].filter((name) => !ignored.has(name)).map((name) => toFileKey('shell', name))
-  return {
-    set: toKeys(now.keys().filter((name) => now.get(name) !== before.get(name))),
-    dropped: toKeys(before.keys().filter((name) => !now.has(name) && used.has(name))),
-  }
+  return { changedKeys: toKeys(changed), missingKeys: toKeys(missing) }
 }
 
 const readShell = ({ Sources, Settings }: VariableRecord): ReadonlyMap<string, string> =>
@@ -107,24 +132,38 @@ function askAboutMovedValues(draft: Draft, next: VariableSources, running: Varia
   if (orphans.length > 0) draft.report({ kind: 'orphaned-variables', stack, names: orphans })
 }
 
-/** Returns the keys of the lines that the stack's variables have replaced in the running release, but no longer do. */
+/**
+ * Returns the keys of the lines that a stored variable overrides in the running release, but not in the next one.
+ *
+ * For example, the stack stores `API_KEY`, which `mailer.env` lists. Now `billing.env` gets an `API_KEY` with another
+ * value. That makes the name ambiguous, so the mailer would fall back to the line in its file.
+ */
 function listReplaced(next: VariableSources, running: VariableSources, stored: readonly string[]): readonly string[] {
-  const used = stored.filter((key) => Object.hasOwn(running.Stack, key))
+  const storedAndUsed = new Set(stored.filter((key) => Object.hasOwn(running.Stack, key)))
   const keys = next.EnvFiles.flatMap(({ Name: file, Lines }) => {
-    const before = new Set(namesOf(running.Usage.EnvFiles, file)).intersection(new Set(used))
-    const lost = before.difference(listStoredNames(next.Usage, file, stored))
-    return Lines.filter(({ Name }) => lost.has(Name)).map(({ Name }) => toFileKey(file, Name))
+    const overriddenBefore = new Set(namesOf(running.Usage.EnvFiles, file)).intersection(storedAndUsed)
+    const overriddenNow = listStoredNames(next.Usage, file, stored)
+    const uncovered = Lines.filter(({ Name }) => overriddenBefore.has(Name) && !overriddenNow.has(Name))
+    return uncovered.map(({ Name }) => toFileKey(file, Name))
   })
   return [...new Set(keys)]
 }
 
-/** Returns the variables that were only for other env files in the running release, and that `.env` gets unasked. */
+/**
+ * Returns the stored variables that would move from another env file to `.env`.
+ *
+ * `.env` gets every stored variable that no file lists. So when `mailer.env` is removed from the project, its
+ * `SMTP_PASSWORD` would reach all services that read `.env`.
+ */
 function listOrphans(next: VariableSources, running: VariableSources, stored: readonly string[]): readonly string[] {
   if (!Object.hasOwn(next.Usage.EnvFiles, DOT_ENV)) return []
-  const ofOthers = listNamesInFiles(running.Usage).difference(listStoredNames(running.Usage, DOT_ENV, stored))
-  return [...ofOthers.difference(listNamesInFiles(next.Usage)).intersection(new Set(stored))]
+  const alreadyInDotEnv = listStoredNames(running.Usage, DOT_ENV, stored)
+  const onlyInOtherFiles = listNamesInFiles(running.Usage).difference(alreadyInDotEnv)
+  const noLongerListed = onlyInOtherFiles.difference(listNamesInFiles(next.Usage))
+  return [...noLongerListed.intersection(new Set(stored))]
 }
 
+/** Returns the names under which an env file gets the stored variables with these keys. */
 const listStoredNames = (usage: VariableUsage, file: string, keys: readonly string[]): ReadonlySet<string> =>
   new Set(selectKeys(usage, file, keys).map((key) => parseKey(key).name))
 
@@ -134,13 +173,16 @@ const listStoredNames = (usage: VariableUsage, file: string, keys: readonly stri
  */
 function listDroppedLines(next: VariableSources, running: VariableSources, stored: StoredValues): readonly string[] {
   const earlierFiles = new Map(running.EnvFiles.map((file) => [file.Name, file]))
+  const nextFiles = new Map(next.EnvFiles.map((file) => [file.Name, file]))
   const stillStored = Object.keys(running.Stack).filter((key) => Object.hasOwn(stored, key))
-  return [...new Map(next.EnvFiles.map((file) => [file.Name, file])).values()].flatMap((file) => {
+  return [...nextFiles.values()].flatMap((file) => {
     const earlier = earlierFiles.get(file.Name)
     if (file.State !== 'local' || earlier === undefined) return []
-    const present = listNames(next.Usage, file, Object.keys(next.Stack))
-    const listed = new Set(namesOf(next.Usage.EnvFiles, file.Name))
-    const dropped = listNames(running.Usage, earlier, stillStored).difference(present.union(listed))
+    const namesBefore = listNames(running.Usage, earlier, stillStored)
+    const namesNow = listNames(next.Usage, file, Object.keys(next.Stack))
+    // A record omits the lines that no service uses, but `Usage` still has their names.
+    const stillListed = new Set(namesOf(next.Usage.EnvFiles, file.Name))
+    const dropped = namesBefore.difference(namesNow).difference(stillListed)
     return [...dropped].map((name) => toFileKey(file.Name, name))
   })
 }
@@ -152,12 +194,16 @@ function listNames(usage: VariableUsage, file: VariableFile, keys: readonly stri
 
 /** Returns the variables that would lose their value, including those from an env file that this user lacks. */
 function listEmptied({ Empty, Sources }: VariableRecord, running: VariableRecord): readonly string[] {
-  const earlier = Map.groupBy(Object.keys(running.Local).map(parseKey), ({ file }) => file)
-  const lost = Sources.EnvFiles.filter(({ State }) => State === 'missing').flatMap((file) => {
-    const stored = listNames(Sources.Usage, file, Object.keys(Sources.Stack))
-    return (earlier.get(file.Name) ?? []).map(({ name }) => name).filter((name) => !stored.has(name))
+  const emptiedReferences = new Set(Empty).intersection(new Set(running.Filled))
+
+  const runningLinesByFile = Map.groupBy(Object.keys(running.Local).map(parseKey), ({ file }) => file)
+  const missingFiles = Sources.EnvFiles.filter(({ State }) => State === 'missing')
+  const lostWithFiles = missingFiles.flatMap((file) => {
+    const runningLines = runningLinesByFile.get(file.Name) ?? []
+    const suppliedByStack = listNames(Sources.Usage, file, Object.keys(Sources.Stack))
+    return runningLines.map(({ name }) => name).filter((name) => !suppliedByStack.has(name))
   })
-  return [...new Set(Empty).intersection(new Set(running.Filled)).union(new Set(lost))]
+  return [...new Set([...emptiedReferences, ...lostWithFiles])]
 }
 
 export function askAboutEmptyValues(draft: Draft, names: readonly string[]): void {

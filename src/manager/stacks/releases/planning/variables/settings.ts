@@ -35,7 +35,9 @@ export function findSettingsChange(view: ReadView, stack: string, record: Variab
     const { name } = parseKey(key)
     return mentioned.has(name) && !fixed.has(name)
   })
-  const settings = { ...record.Settings, Sources: { ...Sources, Stack: Object.fromEntries([...kept, ...current]) } }
+  const newValues = Object.fromEntries([...kept, ...current])
+  const settings = { ...record.Settings, Sources: { ...Sources, Stack: newValues } }
+
   const before = readValues(record.Settings)
   const after = readValues(settings)
   const names = Names.filter((name) => before.get(name) !== after.get(name))

@@ -1,4 +1,5 @@
 /** Returns the stack's variables to the values of an earlier release, for `rollback --old-variables`. */
+import assert from 'node:assert/strict'
 import type { Release } from '../../../../../../proto/gen/objects.ts'
 import { DOT_ENV, namesOf, parseKey } from '../../../../../shared/api-types/stack-variables.ts'
 import { selectKeys, selectUsed } from '../../../../../shared/api-types/stack-variables.ts'
@@ -24,17 +25,22 @@ interface ValueChanges {
 export function planOldValues(draft: Draft, record: VariableRecord): void {
   const { view, stack } = draft.writer
   const stored = readStored(view, stack)
-  const kept = listRecords(view, stack)
-  const { set, remove } = findValueChanges(record, stored, listRequested(kept))
+  const history = listRecords(view, stack)
+  const { set, remove } = findValueChanges(record, stored, listRequested(history))
   const keys = [...Object.keys(set), ...remove].sort()
+  assert.equal(new Set(keys).size, keys.length, 'a variable is either set or removed')
   for (const Name of keys)
     draft.changes.push({ Action: Object.hasOwn(set, Name) ? 'update' : 'remove', Kind: 'variable', Name })
   if (keys.length > 0) draft.prepare('variables', (actor) => writeVariables(actor.view, { stack, set, remove }))
 
-  const released = kept.map(readValues)
-  const lost = keys.filter((key) => Object.hasOwn(stored, key) && released.every((each) => each[key] !== stored[key]))
+  const releasedValues = history.map(readValues)
+  const isRecoverable = (key: string): boolean => releasedValues.some((values) => values[key] === stored[key])
+  const lost = keys.filter((key) => Object.hasOwn(stored, key) && !isRecoverable(key))
   if (lost.length > 0) draft.report({ kind: 'lost-variables', keys: lost })
-  const unknown = listChangedUses(record, readStored(view, stack)).map(({ Name }) => Name)
+
+  // For a use such as a build argument, the record may have only a hash, from which no value can be restored.
+  const restored = readStored(view, stack)
+  const unknown = listChangedUses(record, restored).map(({ Name }) => Name)
   if (unknown.length > 0) draft.report({ kind: 'unknown-old-variables', stack, names: unknown })
 }
 
@@ -52,43 +58,54 @@ export function createValueCheck(view: ReadView, stack: string): (release: Relea
 const listRecords = (view: ReadView, stack: string): readonly VariableRecord[] =>
   listReleases(view, stack).flatMap((release) => readRecord(contentOf(view, release)) ?? [])
 
-/** Returns the names that these releases ask for. `.env` gets further ones without asking. */
+/**
+ * Returns the names that these releases ask for: with `${NAME}`, or with a line in an env file. `.env` does not count,
+ * because it also gets variables for which it has no line.
+ */
 function listRequested(records: readonly VariableRecord[]): ReadonlySet<string> {
-  return new Set(
-    records.flatMap(({ Sources: { Usage } }) => [
-      ...Usage.Mentioned,
-      ...Object.entries(Usage.EnvFiles).flatMap(([file, names]) => (file === DOT_ENV ? [] : names)),
-    ]),
-  )
+  const names = records.flatMap(({ Sources: { Usage } }) => {
+    const otherFiles = Object.keys(Usage.EnvFiles).filter((file) => file !== DOT_ENV)
+    return [...Usage.Mentioned, ...otherFiles.flatMap((file) => namesOf(Usage.EnvFiles, file))]
+  })
+  return new Set(names)
 }
 
-/** @param requested the names that any kept release asks for */
+/**
+ * Returns the changes to the stored variables after which a release would get its values again.
+ * @param requested the names that any release in the history asks for
+ */
 function findValueChanges(record: VariableRecord, stored: StoredValues, requested: ReadonlySet<string>): ValueChanges {
-  const values = readValues(record)
-  const set = Object.fromEntries(Object.entries(values).filter(([key, value]) => stored[key] !== value))
+  const oldValues = readValues(record)
+  const changed = Object.entries(oldValues).filter(([key, value]) => stored[key] !== value)
+  const addedSince = listEffectiveKeys(record, stored).filter((key) => !Object.hasOwn(oldValues, key))
   // A variable that only other releases ask for may be the password for a volume that stays.
-  const ofOthers = requested.difference(listRequested([record]))
-  const remove = listAdded(record, stored).filter(
-    (key) => !Object.hasOwn(values, key) && !ofOthers.has(parseKey(key).name),
-  )
-  return { set, remove }
+  const onlyForOtherReleases = requested.difference(listRequested([record]))
+  const remove = addedSince.filter((key) => !onlyForOtherReleases.has(parseKey(key).name))
+  return { set: Object.fromEntries(changed), remove }
 }
 
-/** Returns the stack's variables that a release ran with. After a rollback, its settings may have had older values. */
+/**
+ * Returns the stored variables that a release ran with.
+ *
+ * A record has them twice: for its templates, and for its settings. After a rollback these can differ, for example with
+ * `TAG=2` in the environment and `TAG=1` in the image. The value of the settings then counts.
+ */
 function readValues({ Sources: { Stack }, Settings }: VariableRecord): StoredValues {
   if (Settings === undefined) return Stack
-  const usage = { Mentioned: Settings.Sources.Usage.Mentioned, EnvFiles: {} }
-  const inSettings = selectUsed(usage, Stack)
-  const templates = readGeneralTemplates(Settings.Sources)
-  // Settings are not recorded again for a stored value that they already had from the shell or `.env`.
-  const others = Object.entries(Stack).filter(
-    ([key, value]) => !Object.hasOwn(inSettings, key) || templates.get(parseKey(key).name) === escapeDollars(value),
-  )
-  return { ...Object.fromEntries(others), ...selectUsed(usage, Settings.Sources.Stack) }
+  const settingsUsage = { Mentioned: Settings.Sources.Usage.Mentioned, EnvFiles: {} }
+  const usedBySettings = selectUsed(settingsUsage, Stack)
+  const fromShellOrDotEnv = readGeneralTemplates(Settings.Sources)
+  const valuesOfTemplates = Object.entries(Stack).filter(([key, value]) => {
+    if (!Object.hasOwn(usedBySettings, key)) return true
+    // If a user stores the value that a setting already had from the shell or `.env`, only the templates record that.
+    return fromShellOrDotEnv.get(parseKey(key).name) === escapeDollars(value)
+  })
+  const valuesOfSettings = selectUsed(settingsUsage, Settings.Sources.Stack)
+  return { ...Object.fromEntries(valuesOfTemplates), ...valuesOfSettings }
 }
 
 /** Returns the stored keys that would affect a release, unless it had the same value from a file or a shell. */
-function listAdded(record: VariableRecord, stored: StoredValues): readonly string[] {
+function listEffectiveKeys(record: VariableRecord, stored: StoredValues): readonly string[] {
   const { Sources, Settings, Fixed } = record
   const lines = [...listTemplateLines(record), ...Sources.Defaults.flatMap(({ Lines }) => Lines)]
   // Version 0.3 recorded only the values for templates and settings, so another name may have been stored even then.
@@ -99,16 +116,17 @@ function listAdded(record: VariableRecord, stored: StoredValues): readonly strin
   ]
   const used = selectUsed({ ...Sources.Usage, Mentioned }, stored)
   const keys = Object.keys(used)
-  const replaced = [...listReplacedLines(Sources, keys), ...listReplacedReferences(record, new Set(Mentioned), keys)]
-  const byKey = Map.groupBy(replaced, ({ key }) => key)
-  const isNeutral = (key: string, value: string): boolean =>
-    byKey.get(key)?.every(({ template }) => template === escapeDollars(value)) === true
+  const inEnvFiles = listReplacedLines(Sources, keys)
+  const inReferences = listReplacedReferences(record, new Set(Mentioned), keys)
+  const replacementsByKey = Map.groupBy([...inEnvFiles, ...inReferences], ({ key }) => key)
+  const changesNothing = (key: string, value: string): boolean =>
+    replacementsByKey.get(key)?.every(({ template }) => template === escapeDollars(value)) === true
   return Object.entries(used)
-    .filter(([key, value]) => !isNeutral(key, value))
+    .filter(([key, value]) => !changesNothing(key, value))
     .map(([key]) => key)
 }
 
-/** A place where a stored key would win. */
+/** A line of an env file, or a `${NAME}`, that a stored variable would override. */
 interface Replacement {
   readonly key: string
   /** What the release had there; undefined for nothing. */
