@@ -3,11 +3,13 @@ import { posix } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import type { ApplyRequest } from '../../shared/api-types/releases.ts'
 import type { StackVariablesBody, StackVariablesUpdate } from '../../shared/api-types/stack-variables.ts'
-import { describeUnused, findKey, parseKey, toFileKey } from '../../shared/api-types/stack-variables.ts'
+import { findKey, parseKey, toFileKey } from '../../shared/api-types/stack-variables.ts'
 import { PREVIEW_HOST, PREVIEW_VARIABLES, stackOfVariables } from '../../shared/api-types/git.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { parseEnvFile } from '../../shared/compose/env-file.ts'
 import { readText } from '../../shared/compose/files.ts'
+import { listUnusedEffects } from '../../shared/compose/variables/unused.ts'
+import { describeEffect } from '../../shared/risks/index.ts'
 import { valueOf } from '../../shared/compose/interpolate.ts'
 import { toChoiceFlags } from '../../shared/releases/choices.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
@@ -36,7 +38,7 @@ async function update(cli: Cli, id: string, body: StackVariablesUpdate, options:
     return await applyVariables({ ...cli, argv: toApplyCommand(cli, stack, options) }, stack, options)
   }
   // The change is made, so a failure of this request is no failure of the command.
-  cli.stderr.write(toLines(await describeEffect(cli, id, keys).catch(() => [])))
+  cli.stderr.write(toLines(await describeNextStep(cli, id, keys).catch(() => [])))
   return 0
 }
 
@@ -50,7 +52,7 @@ function toApplyCommand({ argv }: Cli, stack: string, options: OptionValues): re
   return words
 }
 
-async function describeEffect(cli: Cli, id: string, keys: readonly string[]): Promise<readonly string[]> {
+async function describeNextStep(cli: Cli, id: string, keys: readonly string[]): Promise<readonly string[]> {
   const stack = stackOfVariables(id)
   const { Specs, VariableUsage } = await cli.client().call('GET /stacks/{name}', { params: stackParams(stack) })
   // The name may be misspelled.
@@ -60,7 +62,7 @@ async function describeEffect(cli: Cli, id: string, keys: readonly string[]): Pr
       `The change takes effect with "essaim stack env apply --previews ${stack}", or the next commit of each preview.`,
     ]
   if (VariableUsage === undefined) return [`The change takes effect with the next deployment of ${stack}.`]
-  const unused = describeUnused(VariableUsage, keys, stack)
+  const unused = listUnusedEffects(VariableUsage, keys, stack).map(describeEffect)
   if (unused.length > 0 && keys.length === 1) return unused
   return [...unused, `The change takes effect with "essaim stack env apply ${stack}", or the next deployment.`]
 }

@@ -158,13 +158,21 @@ function meetsConstraints(view: ReadView, volumes: readonly Volume[], tasks: rea
   return tasks.every(({ serviceId }) => belongsOn(view.get('service', serviceId)?.spec?.task, node))
 }
 
+interface LostReplicas {
+  /** The hostnames of the nodes that have a replica, and no longer meet the constraints. */
+  readonly excludedNodes: readonly string[]
+  /** How many replicas the volume can still have. */
+  readonly remaining: number
+  readonly desired: number
+}
+
 /**
- * Returns a warning if new constraints leave too few nodes for the replicas of a volume.
+ * Returns what a volume loses if new constraints leave too few nodes for its replicas, or else undefined.
  *
  * @param view has the volume's services after the change
  * @param before the earlier spec of one of them
  */
-export function describeLostReplicas(view: ReadView, volume: Volume, before: ServiceSpec): string | undefined {
+export function findLostReplicas(view: ReadView, volume: Volume, before: ServiceSpec): LostReplicas | undefined {
   if (!isReplicated(volume)) return undefined
   const services = servicesUsing(view, volume)
   const fits = (node: Node): boolean => services.every(({ spec }) => belongsOn(spec?.task, node))
@@ -174,8 +182,7 @@ export function describeLostReplicas(view: ReadView, volume: Volume, before: Ser
   const remaining = nodes.filter(fits).length
   const { copies } = readOptions(volume)
   if (lost.length === 0 || remaining >= copies) return undefined
-  const hostnames = lost.map((node) => nameOfNode(node).hostname).join(' and ')
-  return `volume ${volume.name} loses protection: the constraints exclude ${hostnames}, and leave nodes for ${remaining} of its ${copies} replicas`
+  return { excludedNodes: lost.map((node) => nameOfNode(node).hostname), remaining, desired: copies }
 }
 
 const NO_MAJORITY = 'the managers have no majority without its node'

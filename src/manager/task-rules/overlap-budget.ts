@@ -1,7 +1,5 @@
 /** Finds the services whose new task cannot run beside the old one, because no node has the memory. */
 import type { Service, Task } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
-import { formatSize } from '../../shared/base/units.ts'
 import { computeBalance, ESTIMATE_MARGIN, findFootprint, refusalOn, type SamplesByNode } from '../placement/index.ts'
 import { isOfPreview } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -24,9 +22,9 @@ export class OverlapBudget {
 
   /**
    * Takes the memory for the second tasks of a start-first update, based on the current use of the running tasks, or
-   * else on their estimate. Returns a sentence for the plan, and takes nothing, if there is not enough.
+   * else on their estimate. If there is not enough, it takes nothing, and returns what a node would need.
    */
-  claim(service: Service): string | undefined {
+  claim(service: Service): { readonly neededBytes: number } | undefined {
     const tasks = [...this.#view.tasks({ serviceId: service.id })].filter((task) => shouldRun(task) && mayRun(task))
     const byNode = Map.groupBy(tasks, ({ nodeId }) => nodeId)
     const isForPreview = tasks.some((task) => isOfPreview(this.#view, task))
@@ -44,7 +42,7 @@ export class OverlapBudget {
       const nodeId = this.#listTargets(service, own, byNode).find(
         (id) => this.#availableOn(id, isForPreview) >= total(id),
       )
-      if (nodeId === undefined) return formatShortage(service, bytes)
+      if (nodeId === undefined) return { neededBytes: bytes }
       claims.set(nodeId, total(nodeId))
     }
     for (const [nodeId, bytes] of claims) this.#available.set(nodeId, this.#availableOn(nodeId, isForPreview) - bytes)
@@ -91,7 +89,3 @@ export class OverlapBudget {
     return bytes
   }
 }
-
-const formatShortage = (service: Service, bytes: number): string =>
-  `${nameOf(service)} stops each task before it starts the new one, because no suitable node has ` +
-  `${formatSize(bytes)} of memory for a second task; requests through a route wait meanwhile`

@@ -65,17 +65,7 @@ export function selectUsed(usage: VariableUsage, values: Variables): Variables {
   return Object.fromEntries(Object.entries(values).filter(([key]) => !unused.has(key)))
 }
 
-/** Returns a warning if some of the keys have no effect. @param variablesOf such as `shop` or `--previews shop` */
-export function describeUnused(usage: VariableUsage, keys: readonly string[], variablesOf: string): readonly string[] {
-  const unused = listUnused(usage, keys)
-  if (unused.length === 0) return []
-  const files = Object.keys(usage.EnvFiles)
-  const advice =
-    files.length === 0
-      ? ''
-      : `; "essaim stack env set ${variablesOf} --for FILE NAME=value" adds a variable to ${files.join(' or ')}`
-  return [`no service uses these variables of the stack: ${formatNames(unused)}${advice}`]
-}
+
 
 /**
  * Returns the key that a user means by a name. If the stack has that name only for one env file, it is that variable.

@@ -21,7 +21,7 @@ export interface ServiceImage {
  * `build`.
  */
 export function findImage(conversion: Conversion, name: string, service: ComposeService): ServiceImage {
-  const { stack, file, running, refuse, warn } = conversion
+  const { stack, file, running, refuse, report } = conversion
   const image = service.image || undefined
   const [builder] = service.build ? [name] : listBuilders(conversion, image ?? '')
   if (builder === undefined) return { image }
@@ -43,7 +43,7 @@ export function findImage(conversion: Conversion, name: string, service: Compose
       ? `the directory ${context} does not exist`
       : 'a build needs the files of the project; deploy it with essaim stack deploy'
   if (image === undefined || (current !== undefined && !isPulled)) refuse(place, problem)
-  else warn(place, `the image ${image} is used: ${problem}`)
+  else report({ kind: 'skipped-build', image, reason: problem }, place)
   return { image: image ?? builtName }
 }
 
@@ -83,9 +83,6 @@ export function warnOfPrivateFiles(
         !upload.without?.includes(resolvePath(upload.path, each)),
     )
     if (copied.length > 0)
-      conversion.warn(
-        `services.${name}.build`,
-        `the Dockerfile copies ${copied.join(' and ')} into the image; add ${copied.length > 1 ? 'them' : 'it'} to .dockerignore`,
-      )
+      conversion.report({ kind: 'private-files-in-image', files: copied }, `services.${name}.build`)
   }
 }

@@ -60,11 +60,15 @@ export interface Conversion {
   readonly wholeContexts: readonly string[] | undefined
   /** Records why the project cannot be deployed, and the edit that helps. The user gets all reasons together. */
   readonly refuse: (place: string, text: string) => void
+  /** Records a remark about how a key is written. For what happens to files, data or services, use `report`. */
   readonly warn: (place: string, text: string) => void
   /** Records what becomes of a path of the project. All paths with the same text share one line of the warnings. */
   readonly notePath: (text: string, path: string) => void
   /** Records a check that only the nodes can perform. */
   readonly check: (place: string, kind: DataCheck['Kind'], name: string) => void
-  /** Records an effect on the running stack that only the client can see. The table of risks decides about it. */
-  readonly report: (effect: ReleaseEffect) => void
+  /**
+   * Records an effect that only the client can see. The table of risks decides about it.
+   * @param place gives a warning its file and line. A question has none, because its token must fit every checkout.
+   */
+  readonly report: (effect: ReleaseEffect, place?: string) => void
 }

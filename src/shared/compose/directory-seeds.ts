@@ -88,7 +88,7 @@ function planUploads(subject: Subject, exists: boolean, chosen: SeedChoice): rea
   if (refusal !== undefined) conversion.refuse(first.place, refusal)
   else if (!exists) conversion.notePath(describeNewVolumes(files), volume.name)
   else if (files.copied.length > 0)
-    conversion.warn(first.place, `${volume.name} is copied only if the volume ${volume.volume} is still empty`)
+    conversion.report({ kind: 'conditional-copy', directory: volume.name, volume: volume.volume }, first.place)
 
   const { manifest, unsent } = describeDirectory(conversion, source, files.shipped)
   const copied = new Set(files.copied)
@@ -114,13 +114,11 @@ function planUploads(subject: Subject, exists: boolean, chosen: SeedChoice): rea
 function warnOfUnsent({ conversion, volume, first }: Subject, unsent: readonly DirectoryFile[]): void {
   const databases = unsent.filter(({ isOfDatabase }) => isOfDatabase)
   const others = unsent.filter(({ isOfDatabase, path }) => !isOfDatabase && path !== '')
-  const start = `these files of ${volume.name} are not sent`
+  const directory = volume.name
   if (databases.length > 0)
-    conversion.warn(first.place, `${start}, because a release never replaces a database: ${formatExamples(databases)}`)
-  if (others.length > 0) {
-    const advice = `To send them, add them to git, or use --untracked ${volume.name}=ship`
-    conversion.warn(first.place, `${start}, because git does not track them: ${formatExamples(others)}. ${advice}`)
-  }
+    conversion.report({ kind: 'unsent-databases', directory, files: formatExamples(databases) }, first.place)
+  if (others.length > 0)
+    conversion.report({ kind: 'unsent-files', directory, files: formatExamples(others) }, first.place)
 }
 
 function formatExamples(files: readonly DirectoryFile[]): string {

@@ -89,7 +89,7 @@ export function toClusterNetworks(
   conversion: Conversion,
   existing: RunningStack['networks'],
 ): ComposeProject['networks'] {
-  const { file, services, stack, refuse, warn } = conversion
+  const { file, services, stack, refuse, report, warn } = conversion
   const used = new Set(listContainers(services).flatMap((service) => [...networksOf(service).keys()]))
   const convert = (network: ComposeNetwork, key: string): ComposeNetwork => {
     const place = `networks.${key}`
@@ -99,7 +99,7 @@ export function toClusterNetworks(
     if (network.ipam?.options) warn(`${place}.ipam.options`, 'has no effect in a cluster')
     const current = existing.find(({ Name }) => Name === name)
     if (current?.Driver === 'bridge' && network.driver === 'bridge') {
-      warn(place, 'stays a bridge, which connects only tasks on the same node; give it another name to get an overlay')
+      report({ kind: 'kept-bridge' }, place)
       return network
     }
     if ((network.driver ?? 'bridge') !== 'bridge') return network

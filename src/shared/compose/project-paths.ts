@@ -72,10 +72,7 @@ export class ProjectPaths {
     const isShippable = found?.kind === 'directory' && mount.isReadOnly && this.#volumes.mayShip(mount)
     const canTravel = found?.kind === 'file' || isShippable
     if (bind !== undefined && (bind === mount.path || !canTravel)) {
-      conversion.warn(
-        mount.place,
-        `stays the path ${bind} of the node, as the stack runs with it; write that path here`,
-      )
+      conversion.report({ kind: 'kept-host-path', hostPath: bind }, mount.place)
       return { volumes: [{ ...mount.entry, source: bind }] }
     }
     if (bind !== undefined) conversion.report({ kind: 'replaced-host-path', service, source, hostPath: bind })

@@ -193,9 +193,9 @@ function createConversion(
     warn: (place, text) => void warnings.add(sentence(place, text)),
     notePath: (text, path) => void paths.set(text, new Set(paths.get(text)).add(path)),
     check: (place, Kind, Name) => void checks.set(Name, { Kind, Name, Place: `${locate(file, place)}: ${place}` }),
-    report(effect) {
+    report(effect, place) {
       const assessment = assessEffects([effect])
-      for (const warning of assessment.warnings) warnings.add(warning)
+      for (const text of assessment.warnings) warnings.add(place === undefined ? text : sentence(place, text))
       if (input.isPreview === true) return
       const unasked = assessment.questions.filter(({ Text }) => questions.every((each) => each.Text !== Text))
       questions.push(...unasked.map(toApiQuestion))
@@ -276,17 +276,15 @@ function convert(
   }
   const specs = new Map(converted.map(([name, { Spec }]) => [name, Spec]))
   const { record, localValues } = recordVariables({ ...conversion, envFiles, isLocal, specs, request })
+  if (!keepsMissingFiles) reportKeptSecrets(conversion, stack)
+  for (const effect of envFiles.listEffects(variablesOf ?? namespace)) conversion.report(effect)
   const hostPaths = listCreatedHostPaths(conversion)
   return {
     request: { ...request, Variables: record, ...(hostPaths.length > 0 && { NewHostDirectories: hostPaths }) },
     localValues,
     untracked: describeUntracked(conversion, { uploads, isLocal, running: running.untracked }),
     uploads: [...new Map(uploads.map((each) => [each.id, each])).values()],
-    warnings: [
-      ...stack.warnings,
-      ...(keepsMissingFiles ? [] : warnOfKeptSecrets(stack)),
-      ...envFiles.listWarnings(variablesOf ?? namespace),
-    ],
+    warnings: stack.warnings,
   }
 }
 
@@ -378,9 +376,9 @@ function toService(conversion: Conversion, stack: Stack, prepared: Prepared): Re
   }
 }
 
-function warnOfKeptSecrets({ secrets }: Pick<Stack, 'secrets'>): readonly string[] {
+function reportKeptSecrets({ report }: Conversion, { secrets }: Stack): void {
   const kept = secrets.filter(({ external, data }) => !external && data === undefined)
-  return kept.map(({ name }) => `the secret ${name} keeps its content, because its file is missing here`)
+  for (const { name } of kept) report({ kind: 'kept-secret', secret: name })
 }
 
 function toFile({ name, external, labels, data, templating, driver }: StackFile): ReleaseFile {

@@ -52,7 +52,9 @@ export interface RiskAssessment {
 const definitionOf = ({ kind }: ReleaseEffect) => EFFECTS[kind] as EffectDefinition<ReleaseEffect>
 
 const responseTo = (effect: ReleaseEffect) => RISKS[definitionOf(effect).risk].response
-const describe = (effect: ReleaseEffect): string => definitionOf(effect).describe(effect)
+
+/** Returns the sentence of an effect, for output that is not part of a plan. */
+export const describeEffect = (effect: ReleaseEffect): string => definitionOf(effect).describe(effect)
 
 /** @param effect one that is refused or asked about */
 function toQuestion(effect: ReleaseEffect): RiskQuestion {
@@ -60,7 +62,7 @@ function toQuestion(effect: ReleaseEffect): RiskQuestion {
   return {
     ID: id?.(effect) ?? effect.kind,
     Risk: risk,
-    Text: describe(effect),
+    Text: describeEffect(effect),
     facts: consentCovers?.(effect),
     standingConsent: standingConsent?.(effect),
   }
@@ -88,7 +90,7 @@ export function requireAllowed(effect: ReleaseEffect): void {
 export function assessEffects(effects: readonly ReleaseEffect[]): RiskAssessment {
   effects.forEach(requireAllowed)
   const { ask = [], warn = [], record = [] } = Object.groupBy(effects, responseTo)
-  const notes = record.map(describe)
-  const warnings = new Set([...warn.map(describe), ...notes])
+  const notes = record.map(describeEffect)
+  const warnings = new Set([...warn.map(describeEffect), ...notes])
   return { questions: ask.map(toQuestion), warnings: [...warnings], notes }
 }

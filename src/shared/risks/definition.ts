@@ -39,8 +39,8 @@ export type EffectDefinition<Facts> = Shown<Facts> | BlockingDefinition<Facts>
 export const defineEffect = <Facts>(definition: EffectDefinition<Facts>): EffectDefinition<Facts> => definition
 
 /**
- * Defines an effect whose sentence comes from code that also serves other commands, such as the warnings of
- * `service update`.
+ * Defines an effect that reaches the planner as a finished sentence: one of the `Warnings` of Docker's API, or a text
+ * from another node. It can never stop a release. Use `defineEffect` for anything that a planner finds itself.
  */
 export function defineQuotedEffect(risk: RiskWith<'warn' | 'record'>): EffectDefinition<{ text: string }> {
   return { risk, describe: ({ text }) => text }

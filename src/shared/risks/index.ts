@@ -6,6 +6,7 @@
  */
 export {
   assessEffects,
+  describeEffect,
   EFFECTS,
   requireAllowed,
   toApiQuestion,

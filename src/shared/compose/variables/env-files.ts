@@ -2,9 +2,10 @@
  * Reads the env files of a project's services, and divides the stack's variables among them. See
  * docs/design/variables.md.
  */
-import { describeUnused, DOT_ENV, findInherited, formatNames, namesOf } from '../../api-types/stack-variables.ts'
+import { DOT_ENV, findInherited, namesOf } from '../../api-types/stack-variables.ts'
 import type { VariableUsage } from '../../api-types/stack-variables.ts'
 import { resolvePath } from '../../base/clean-path.ts'
+import type { ReleaseEffect } from '../../risks/index.ts'
 import { parseEnvFile as parseRawEnvFile } from '../../syntax/entries.ts'
 import { listReferences, parseEnvLines, type EnvLine } from '../env-file.ts'
 import { errorAt } from '../errors.ts'
@@ -16,6 +17,7 @@ import type { RunningService } from '../running.ts'
 import { listContainers, type ComposeService, type EnvFileEntry } from '../schema.ts'
 import { mergeEnvFiles, selectStored, type FilledEnvFile, type ServiceEnvironment } from './expand.ts'
 import { findReferences, withIndirectNames, type Reference } from './references.ts'
+import { listUnusedEffects } from './unused.ts'
 
 export interface EnvFile {
   /** The path from the project's directory. */
@@ -150,15 +152,15 @@ export class EnvFiles {
   }
 
   /** Names the stack's variables that reach no service, or fewer than their author may expect. */
-  listWarnings(variablesOf: string): readonly string[] {
+  listEffects(variablesOf: string): readonly ReleaseEffect[] {
     const keys = Object.keys(this.#project.stackVariables)
-    const ofFiles = this.all.flatMap((file) => {
+    const ofFiles = this.all.flatMap((file): readonly ReleaseEffect[] => {
       const { stored } = this.fill(file)
       const withheld = keys.filter((key) => !stored.has(key) && file.lines.some(({ Name }) => Name === key))
       if (withheld.length === 0) return []
-      return `${file.name} does not get the stack's ${formatNames(withheld)}, which may be meant for another service; if it should, use "essaim stack env set ${variablesOf} --for ${file.name} NAME=value"`
+      return [{ kind: 'withheld-variables', variablesOf, envFile: file.name, names: withheld }]
     })
-    return [...ofFiles, ...describeUnused(this.usage, keys, variablesOf)]
+    return [...ofFiles, ...listUnusedEffects(this.usage, keys, variablesOf)]
   }
 }
 

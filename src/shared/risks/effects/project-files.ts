@@ -70,6 +70,40 @@ export const PROJECT_FILE_EFFECTS = {
       `production keeps these files of ${directory}, which this release lacks: ${files}`,
   }),
 
+  'kept-secret': defineEffect<{ secret: string }>({
+    risk: 'not-applied',
+    describe: ({ secret }) => `the secret ${secret} keeps its content, because its file is missing here`,
+  }),
+
+  /** The text follows the mount's place in the Compose file. */
+  'kept-host-path': defineEffect<{ hostPath: string }>({
+    risk: 'not-applied',
+    describe: ({ hostPath }) => `stays the path ${hostPath} of the node, as the stack runs with it; write that path here`,
+  }),
+
+  'unsent-files': defineEffect<{ directory: string; files: string }>({
+    risk: 'not-applied',
+    describe: ({ directory, files }) =>
+      `these files of ${directory} are not sent, because git does not track them: ${files}. ` +
+      `To send them, add them to git, or use --untracked ${directory}=ship`,
+  }),
+
+  'unsent-databases': defineEffect<{ directory: string; files: string }>({
+    risk: 'not-applied',
+    describe: ({ directory, files }) =>
+      `these files of ${directory} are not sent, because a release never replaces a database: ${files}`,
+  }),
+
+  'conditional-copy': defineEffect<{ directory: string; volume: string }>({
+    risk: 'not-applied',
+    describe: ({ directory, volume }) => `${directory} is copied only if the volume ${volume} is still empty`,
+  }),
+
+  'skipped-build': defineEffect<{ image: string; reason: string }>({
+    risk: 'not-applied',
+    describe: ({ image, reason }) => `the image ${image} is used: ${reason}`,
+  }),
+
   'unchecked-files': defineEffect<{ volume: string; directory: string }>({
     risk: 'weaker-protection',
     describe: ({ volume, directory }) =>
@@ -99,6 +133,14 @@ export const PROJECT_FILE_EFFECTS = {
     describe: ({ service, source, volume }) =>
       `services.${service}.volumes: the running service would get the files in ${source}, ` +
       `instead of the volume ${volume}`,
+  }),
+
+  'private-files-in-image': defineEffect<{ files: readonly string[] }>({
+    risk: 'side-effect',
+    describe: ({ files }) => {
+      const them = files.length > 1 ? 'them' : 'it'
+      return `the Dockerfile copies ${files.join(' and ')} into the image; add ${them} to .dockerignore`
+    },
   }),
 
   'env-files-in-build': defineEffect<{ files: readonly string[]; ignoreFile: string }>({

@@ -79,6 +79,12 @@ export const ROUTE_EFFECTS = {
     describe: ({ network }) => `network ${network} stays, because a service uses it`,
   }),
 
+  /** The text follows the network's place in the Compose file. */
+  'kept-bridge': defineEffect<object>({
+    risk: 'not-applied',
+    describe: () => 'stays a bridge, which connects only tasks on the same node; give it another name to get an overlay',
+  }),
+
   'kept-network-labels': defineEffect<{ network: string; differences: readonly string[] }>({
     risk: 'not-applied',
     describe: ({ network, differences }) => `network ${network} keeps its labels: ${differences.join('; ')}`,

@@ -1,4 +1,5 @@
 /** Effects on a stack's services and their tasks, and on the objects that its file no longer has. */
+import { formatSize } from '../../base/units.ts'
 import { SKIP_TRAFFIC_CHECK, START_STOPPED } from '../../releases/choices.ts'
 import { defineEffect, defineQuotedEffect } from '../definition.ts'
 
@@ -49,7 +50,12 @@ export const SERVICE_EFFECTS = {
   }),
 
   /** No node has the memory to run the old and the new task side by side. */
-  'memory-shortage': defineQuotedEffect('less-careful-update'),
+  'memory-shortage': defineEffect<{ service: string; neededBytes: number }>({
+    risk: 'less-careful-update',
+    describe: ({ service, neededBytes }) =>
+      `${service} stops each task before it starts the new one, because no suitable node has ` +
+      `${formatSize(neededBytes)} of memory for a second task; requests through a route wait meanwhile`,
+  }),
 
   /** A warning that `service create` or `service update` would give for the same spec. */
   'service-warning': defineQuotedEffect('side-effect'),

@@ -1,6 +1,6 @@
 /** Effects on variables. They have only names, never values. A key is a name with its env file: see `toFileKey`. */
 import { DOT_ENV, formatFileKeys, formatNames } from '../../api-types/stack-variables.ts'
-import { defineEffect, defineQuotedEffect } from '../definition.ts'
+import { defineEffect } from '../definition.ts'
 
 /** How the values from the user's machine differ from those of the running release. */
 interface LocalValues {
@@ -108,7 +108,22 @@ export const VARIABLE_EFFECTS = {
   }),
 
   /** The stack stores variables that reach no service. */
-  'unused-variables': defineQuotedEffect('not-applied'),
+  'unused-variables': defineEffect<{ variablesOf: string; keys: readonly string[]; envFiles: readonly string[] }>({
+    risk: 'not-applied',
+    describe: ({ variablesOf, keys, envFiles }) => {
+      const problem = `no service uses these variables of the stack: ${formatNames(keys)}`
+      if (envFiles.length === 0) return problem
+      const command = `essaim stack env set ${variablesOf} --for FILE NAME=value`
+      return `${problem}; "${command}" adds a variable to ${envFiles.join(' or ')}`
+    },
+  }),
+
+  'withheld-variables': defineEffect<{ variablesOf: string; envFile: string; names: readonly string[] }>({
+    risk: 'not-applied',
+    describe: ({ variablesOf, envFile, names }) =>
+      `${envFile} does not get the stack's ${formatNames(names)}, which may be meant for another service; ` +
+      `if it should, use "essaim stack env set ${variablesOf} --for ${envFile} NAME=value"`,
+  }),
 
   'kept-variables': defineEffect<{ release: number; names: readonly string[] }>({
     risk: 'not-applied',

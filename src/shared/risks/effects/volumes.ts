@@ -1,5 +1,5 @@
 /** Effects on volumes, their copies and their restore points. */
-import { defineEffect, defineQuotedEffect } from '../definition.ts'
+import { defineEffect } from '../definition.ts'
 
 /** The ways in which one change separates a service from its data. At least one applies. */
 export interface DataSeparation {
@@ -104,7 +104,12 @@ export const VOLUME_EFFECTS = {
   }),
 
   /** New constraints exclude nodes that have replicas of a volume. */
-  'lost-replicas': defineQuotedEffect('weaker-protection'),
+  'lost-replicas': defineEffect<{ volume: string; excludedNodes: readonly string[]; remaining: number; desired: number }>({
+    risk: 'weaker-protection',
+    describe: ({ volume, excludedNodes, remaining, desired }) =>
+      `volume ${volume} loses protection: the constraints exclude ${excludedNodes.join(' and ')}, ` +
+      `and leave nodes for ${remaining} of its ${desired} replicas`,
+  }),
 
   'kept-driver-options': defineEffect<{ volume: string }>({
     risk: 'not-applied',
@@ -167,5 +172,37 @@ export const VOLUME_EFFECTS = {
   }),
 
   /** A rollback leaves data that another version of the code has migrated. */
-  'remaining-migration': defineQuotedEffect('remaining-data'),
+  'remaining-migration': defineEffect<{ run: string; completed: boolean }>({
+    risk: 'remaining-data',
+    describe: ({ run, completed }) =>
+      completed
+        ? `the migration ${run} stays in place`
+        : `the migration ${run} has not completed, but may have written; that stays in place`,
+  }),
+
+  'missing-migration': defineEffect<{ run: string }>({
+    risk: 'remaining-data',
+    describe: ({ run }) => `the restored data lacks the migration ${run}, which a rollback does not run`,
+  }),
+
+  'remaining-writes': defineEffect<{ failedRelease: number }>({
+    risk: 'remaining-data',
+    describe: ({ failedRelease }) => `what the failed release ${failedRelease} has written stays in place`,
+  }),
+
+  /** The data stays, although restore points could return it to its state before the release `undone`. */
+  'restorable-data': defineEffect<{ stack: string; target: number; undone: number }>({
+    risk: 'remaining-data',
+    describe: ({ stack, target, undone }) =>
+      `only if the data is damaged: "essaim stack rollback --data ${stack} ${target}" takes it back ` +
+      `to before release ${undone}, and discards all that your users have written since`,
+  }),
+
+  /** The same for the writes of earlier failed releases. `target` is the last complete release before them. */
+  'restorable-earlier-data': defineEffect<{ stack: string; target: number }>({
+    risk: 'remaining-data',
+    describe: ({ stack, target }) =>
+      `only if that has done damage too: "essaim stack rollback --data ${stack} ${target}" goes further back, ` +
+      'and also drops all that was written since',
+  }),
 }

@@ -298,7 +298,7 @@ test('a release that no node accepts keeps start-first, so that the old task is 
   await deploy(cluster, { web: 700 })
   const budget = new OverlapBudget(cluster.view, cluster.usage.samples())
   assert.equal(budget.claim({ ...cluster.service('web'), spec: ServiceSpec.fromPartial(on('typo')) }), undefined)
-  assert.match(budget.claim(cluster.service('web')) ?? '', /stops each task before/)
+  assert.ok(budget.claim(cluster.service('web'))!.neededBytes >= 700 * MIB)
 })
 
 test("tasks that use their host's address or files stay, while another one moves", async () => {

@@ -1,6 +1,7 @@
 /** Determines how a stack's releases have changed its data, and which restore points can undo that. Pure. */
 import { ReleaseOrigin, ReleaseState, StepKind, StepState } from '../../../../../proto/gen/objects.ts'
 import type { Release, ReleasePoint, ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { isLost } from '../../../task-rules/task-life.ts'
 import { formatRun, isUndone, listMigrationRuns, listMissingRuns } from '../../../volumes/index.ts'
@@ -117,8 +118,8 @@ function findFirstDeployment(view: ReadView, release: Release): Release {
   return earlier === undefined ? release : findFirstDeployment(view, earlier)
 }
 
-/** Returns a note for each migration by which the current data differs from the schema that `target` expects. */
-export function describeSchemaDifferences(view: ReadView, target: Release): readonly string[] {
+/** Returns the migrations by which the current data differs from the schema that `target` expects. */
+export function listSchemaDifferences(view: ReadView, target: Release): readonly ReleaseEffect[] {
   const volumes = listStackVolumes(view, target.stack)
   // If the migration can write to none of the stack's volumes, its database is external, so its changes remain.
   const stays = (run: MigrationRun): boolean => {
@@ -132,18 +133,15 @@ export function describeSchemaDifferences(view: ReadView, target: Release): read
   // The code of `target` has run until the next complete release.
   const next = migrating.find(({ number, state }) => number > target.number && state === ReleaseState.COMPLETE)
   const undone = next ?? migrating.at(-1)
-  return [
-    ...left.map(describeLeftRun),
-    ...(undone && hasAllPoints(view, undone) ? [adviseDataRollback(view, findStateFor(view, target, undone))] : []),
-    ...new Set(
-      missing.map((run) => `the restored data lacks the migration ${formatRun(run)}, which a rollback does not run`),
-    ),
-  ]
+
+  const effects = left.map(toRemainingMigration)
+  if (undone && hasAllPoints(view, undone)) effects.push(adviseDataRollback(view, findStateFor(view, target, undone)))
+  for (const run of new Set(missing.map(formatRun))) effects.push({ kind: 'missing-migration', run })
+  return effects
 }
 
-export function describeLeftRun(run: MigrationRun): string {
-  if (run.completed) return `the migration ${formatRun(run)} stays in place`
-  return `the migration ${formatRun(run)} has not completed, but may have written; that stays in place`
+export function toRemainingMigration(run: MigrationRun): ReleaseEffect {
+  return { kind: 'remaining-migration', run: formatRun(run), completed: run.completed }
 }
 
 /** Returns true if the release changed data, and all of that data has restore points on nodes that are not lost. */
@@ -155,21 +153,19 @@ export function hasAllPoints(view: ReadView, release: Release): boolean {
 }
 
 /** Names the command that returns to the data of `target`, and what it costs. */
-export function adviseDataRollback(view: ReadView, target: Release): string {
+export function adviseDataRollback(view: ReadView, target: Release): ReleaseEffect {
   const { stack, number } = target
   const undone = listLaterReleases(view, target).find((release) => hasChangedData(view, release))?.number ?? number + 1
-  return (
-    `only if the data is damaged: "essaim stack rollback --data ${stack} ${number}" takes it back to before release ${undone}, ` +
-    'and discards all that your users have written since'
-  )
+  return { kind: 'restorable-data', stack, target: number, undone }
 }
 
 /**
  * Returns advice on how to undo the data changes of earlier failed releases too. The argument is the last complete
  * release before those failures.
  */
-export const adviseFurtherBack = ({ stack, number }: Release): string =>
-  `only if that has done damage too: "essaim stack rollback --data ${stack} ${number}" goes further back, and also drops all that was written since`
+export function adviseFurtherBack({ stack, number }: Release): ReleaseEffect {
+  return { kind: 'restorable-earlier-data', stack, target: number }
+}
 
 /** Returns advice on how to recover the data that a `rollback --data` has replaced. */
 export function adviseUndo(view: ReadView, rollback: Release): string {

@@ -11,6 +11,7 @@ import type { Release, ReleaseStep, RestorePoint, Volume } from '../../../../../
 import { nameOf } from '../../../../shared/access/index.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import { formatRfc3339 } from '../../../../shared/base/units.ts'
+import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import { findServiceDatabase } from '../../../../shared/service-spec/databases.ts'
 import { startRestore } from '../../../backup/restores.ts'
 import type { ReadView } from '../../../store/index.ts'
@@ -19,7 +20,7 @@ import { mayBeUnsaved, UNSAVED } from '../../../volumes/writers.ts'
 import { listServices } from '../../../stack-index.ts'
 import { choosePoints, OTHER_SOURCES, refuse } from './choose-points.ts'
 import {
-  describeLeftRun,
+  toRemainingMigration,
   findCodeAfter,
   findLastDeployment,
   findStateBefore,
@@ -109,7 +110,7 @@ export function planDataRollback(draft: Draft, target: Release, keep: readonly s
     for (const { source } of listUnmanagedData(entry.spec))
       draft.report({ kind: 'unrestored-data', source, reason: undefined })
   }
-  for (const text of describeEarlierAttempts(view, target, code)) draft.report({ kind: 'remaining-migration', text })
+  draft.report(...listEarlierAttempts(view, target, code))
   return code
 }
 
@@ -117,14 +118,14 @@ export function planDataRollback(draft: Draft, target: Release, keep: readonly s
  * Returns notes about earlier failed releases whose writes remain. A migration that failed twice may have corrupted the
  * data in its first attempt.
  */
-function describeEarlierAttempts(view: ReadView, target: Release, code: Release): readonly string[] {
+function listEarlierAttempts(view: ReadView, target: Release, code: Release): readonly ReleaseEffect[] {
   const failed = listLaterReleases(view, code).filter(({ number }) => number <= target.number)
   const runs = failed.flatMap((release) => listMigrationRuns(view, release))
   const starts = failed
     .filter(mayHaveMigratedAtStart)
-    .map(({ number }) => `what the failed release ${number} has written stays in place`)
+    .map(({ number }): ReleaseEffect => ({ kind: 'remaining-writes', failedRelease: number }))
   if (runs.length + starts.length === 0) return []
-  return [...runs.map(describeLeftRun), ...starts, adviseFurtherBack(code)]
+  return [...runs.map(toRemainingMigration), ...starts, adviseFurtherBack(code)]
 }
 
 const listCurrentEntries = ({ view, stack }: Writer): readonly ReleaseService[] =>

@@ -1,7 +1,7 @@
 /** The parts of a plan about data on nodes that the constraints of a service exclude. */
 import { Service, type ReleaseService, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { ADMIN } from '../../../../shared/access/index.ts'
-import { describeLostReplicas } from '../../../replication/groups.ts'
+import { findLostReplicas } from '../../../replication/groups.ts'
 import { volumeKeys, type ReadView } from '../../../store/index.ts'
 import { listUntrustedVolumes } from '../../../volumes/binding.ts'
 import { toUser, trackedMounts } from '../../../volumes/mounts.ts'
@@ -23,8 +23,8 @@ export function planExcludedNodes(draft: Draft, services: readonly ReleaseServic
     if (!spec?.task?.placement?.constraints.length) continue
     for (const untrusted of listUntrusted(view, name, spec)) askAboutVolume(draft, name, untrusted)
     for (const volume of view.byName('volume', volumeKeys.service(name))) {
-      const warning = before && describeLostReplicas(view, volume, before)
-      if (warning !== undefined) draft.report({ kind: 'lost-replicas', text: warning })
+      const lost = before && findLostReplicas(view, volume, before)
+      if (lost !== undefined) draft.report({ kind: 'lost-replicas', volume: volume.name, ...lost })
     }
   }
 }

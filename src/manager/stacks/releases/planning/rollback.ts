@@ -17,7 +17,7 @@ import { describeLostDatabase, runsDatabase } from '../../../volumes/index.ts'
 import { hasImageBackup } from '../../../backup/index.ts'
 import { isDeletedForSpace } from '../../images/index.ts'
 import { listServices } from '../../../stack-index.ts'
-import { describeSchemaDifferences } from '../model/data-history.ts'
+import { listSchemaDifferences } from '../model/data-history.ts'
 import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from '../model/databases.ts'
 import type { Draft } from './draft.ts'
 import { observe } from '../model/observe.ts'
@@ -53,7 +53,7 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const chosen = chooseTarget(draft, number, oldVariables)
   const target = request.data ? planDataRollback(draft, chosen, request.keep) : chosen
   if (!request.data)
-    for (const text of describeSchemaDifferences(view, target)) draft.report({ kind: 'remaining-migration', text })
+    draft.report(...listSchemaDifferences(view, target))
 
   const earlier = listRestored(draft, target)
   const { entries: restored, payloads } = planRollbackValues(draft, target, earlier, oldVariables)

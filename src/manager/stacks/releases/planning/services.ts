@@ -187,7 +187,7 @@ function checkMemory(draft: Draft, outcome: Outcome): Outcome {
   if (!replacesTasks || service === undefined || !isStartFirst(service)) return outcome
   const shortage = draft.memory.claim(service)
   if (shortage === undefined || entry.hasOrder) return outcome
-  draft.report({ kind: 'memory-shortage', text: shortage })
+  draft.report({ kind: 'memory-shortage', service: entry.name, ...shortage })
   return { ...outcome, entry: { ...entry, lacksMemory: true } }
 }
 

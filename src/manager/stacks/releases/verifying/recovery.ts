@@ -5,6 +5,7 @@ import { findTaskCause } from '../../../../shared/causes/tasks.ts'
 import { findPhase } from '../../../release-stages.ts'
 import { createdAtMs, stateOf } from '../../../task-rules/task-life.ts'
 import { isWorse, MIN_REQUESTS, sumResponses } from './responses.ts'
+import { describeEffect } from '../../../../shared/risks/index.ts'
 import { adviseDataRollback, adviseFurtherBack, findCodeAfter, findStateBefore } from '../model/data-history.ts'
 import { hasAllPoints, mayHaveMigratedAtStart } from '../model/data-history.ts'
 import { isWrite } from '../model/records.ts'
@@ -75,10 +76,11 @@ export function noteDataRollback(run: Run): void {
   if (before === undefined || !hasAllPoints(view, release)) return
   const written = release.steps.filter((step) => isWrite(step) && step.startedAtMs > 0)
   if (mayHaveMigratedAtStart(release) && written.every((step) => hasNeverRun(run, step))) return
-  run.note(adviseDataRollback(view, before))
+  run.note(describeEffect(adviseDataRollback(view, before)))
   const code = findCodeAfter(view, before)
-  if (code !== undefined && code.number !== before.number && hasAllPoints(view, before))
-    run.note(`that rollback keeps what the failed release ${before.number} has written; ${adviseFurtherBack(code)}`)
+  if (code === undefined || code.number === before.number || !hasAllPoints(view, before)) return
+  const advice = describeEffect(adviseFurtherBack(code))
+  run.note(`that rollback keeps what the failed release ${before.number} has written; ${advice}`)
 }
 
 /** Returns true if the step's tasks could not start in any slot. Without tasks, nothing is known. */

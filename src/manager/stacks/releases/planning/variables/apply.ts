@@ -4,8 +4,9 @@ import { Placement, ReleaseOrigin, ReleaseService, ReleaseState } from '../../..
 import type { ReleaseContent, ServiceSpec } from '../../../../../../proto/gen/objects.ts'
 import { DesiredStack, type VariablesTarget } from '../../../../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../../../../shared/access/index.ts'
-import { describeUnused, formatNames } from '../../../../../shared/api-types/stack-variables.ts'
+import { formatNames } from '../../../../../shared/api-types/stack-variables.ts'
 import { conflict, failedPrecondition, invalidArgument } from '../../../../../shared/base/errors.ts'
+import { listUnusedEffects } from '../../../../../shared/compose/variables/unused.ts'
 import { withAnonymousVolumes } from '../../../../../shared/service-spec/slot-volumes.ts'
 import { isPreview } from '../../../../previews.ts'
 import { containerOf, withComposeKeys } from '../../../../service-state.ts'
@@ -230,6 +231,5 @@ function warnOfUnused(draft: Draft, record: VariableRecord, services: readonly E
   for (const { name } of services.filter((each) => !deployed.has(each.name)))
     draft.report({ kind: 'undeployed-service', service: name })
   const storedKeys = Object.keys(readStored(view, stack))
-  for (const text of describeUnused(record.Sources.Usage, storedKeys, stack))
-    draft.report({ kind: 'unused-variables', text })
+  draft.report(...listUnusedEffects(record.Sources.Usage, storedKeys, stack))
 }
