@@ -11,14 +11,13 @@ import { formatLocalTime } from './history.ts'
 import type { Fields } from './listing.ts'
 import { NO_PAINT, type Paint } from './style.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
-import { groupByRisk } from '../../shared/risks/group.ts'
+import { formatRiskLines } from '../../shared/risks/group.ts'
 
 export const toLines = (lines: readonly string[]): string => lines.map((line) => `${toPlainText(line)}\n`).join('')
 
 /** Returns a heading for each risk, followed by a list of what would happen. */
 export function formatQuestions(questions: readonly ReleaseQuestion[]): string {
-  const lines = groupByRisk(questions).flatMap(({ title, texts }) => [`${title}:`, ...texts.map((text) => `- ${text}`)])
-  return toLines(lines)
+  return toLines(formatRiskLines(questions))
 }
 
 const SIGNS = { create: '+', update: '~', remove: '-', run: '>' }

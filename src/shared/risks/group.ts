@@ -16,3 +16,8 @@ export function groupByRisk(questions: readonly ReleaseQuestion[]): readonly Que
   const byTitle = Map.groupBy(questions, ({ Risk = '' }) => titles.get(Risk) ?? GENERAL_TITLE)
   return [...byTitle].map(([title, members]) => ({ title, texts: members.map(({ Text }) => Text) }))
 }
+
+/** Returns a heading for each risk, followed by a list of what would happen. */
+export function formatRiskLines(questions: readonly ReleaseQuestion[]): readonly string[] {
+  return groupByRisk(questions).flatMap(({ title, texts }) => [`${title}:`, ...texts.map((text) => `- ${text}`)])
+}

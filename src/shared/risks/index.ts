@@ -13,5 +13,5 @@ export {
   type ReleaseEffect,
   type RiskQuestion,
 } from './assess.ts'
-export { groupByRisk } from './group.ts'
+export { formatRiskLines, groupByRisk } from './group.ts'
 export { RISKS, type RiskResponse } from './table.ts'

@@ -4,7 +4,7 @@ import type { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import type { ReleasePlan, ReleaseQuestion } from '../../../../shared/api-types/releases.ts'
 import { describeInvalidConsent, toConsentToken } from '../../../../shared/releases/consent.ts'
 import { conflict, failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
-import type { RiskQuestion } from '../../../../shared/risks/index.ts'
+import { formatRiskLines, type RiskQuestion } from '../../../../shared/risks/index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { listReleases } from '../model/records.ts'
 
@@ -81,11 +81,11 @@ export function requireConsent(
 }
 
 /**
- * Creates the error `not-confirmed`, which lists one risk per line after the first line. If the list is too long, the
+ * Creates the error `not-confirmed`, which lists the risks after its first line. If the list is too long, the
  * error omits both the risks and the fact `token`.
  */
 function toRefusal(token: string, questions: readonly ReleaseQuestion[]): Error {
-  const risks = questions.map(({ Text }) => Text).join('\n')
+  const risks = formatRiskLines(questions).join('\n')
   if (Buffer.byteLength(risks) > MAX_LISTED_BYTES)
     return failedPrecondition('not-confirmed', 'nothing was changed, because the risks in the plan need its token')
   return failedPrecondition(

@@ -29,6 +29,13 @@ test('a token fits only its own stack and its own risks, at any time', async () 
   )
 })
 
+test('a refusal, which is all that a stack from git shows, lists the effects under the heading of their risk', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(toSite(HOSTS))
+  const message = /--confirm \w+:\nSomething that works now would stop working:\n- .*b\.shop\n- .*c\.shop$/
+  await assert.rejects(scene.begin(toSite(['a'])), { ...REFUSAL, message })
+})
+
 test('a token that is left in a script does not accept the same risk again', async () => {
   const scene = await ReleaseScene.start()
   await scene.deploy(toSite(['a', 'b']))

@@ -417,7 +417,7 @@ test('a lost domain and a renamed service are asked about together, and a pruned
   const team = await Team.start()
   await deploy(team, { services: { web: route('shop.test'), api: route('api.test') } })
   const mistaken = toDeployment(team, { services: { app: route('shop.test'), api: {} } })
-  await assert.rejects(team.scene.begin(mistaken), /route for api.test\nshop_web is not in the file/)
+  await assert.rejects(team.scene.begin(mistaken), /route for api.test\n.*:\n- shop_web is not in the file/)
   const renamed = toDeployment(team, { services: { app: route('shop.test'), api: route('api.test') } }, { Prune: true })
   assert.deepEqual(await listQuestions(team, renamed), [])
 })
