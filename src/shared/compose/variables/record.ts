@@ -14,7 +14,7 @@ import { listReferences, type EnvLine } from '../env-file.ts'
 import { formatPlace, listNames, listRequiredNames, valueOf } from '../interpolate.ts'
 import type { ComposeFile, Variables } from '../load.ts'
 import { nameOf } from '../names.ts'
-import type { TemplatedProject } from '../schema.ts'
+import { listContainers, type TemplatedProject } from '../schema.ts'
 import { toFileName, type EnvFile, type EnvFiles } from './env-files.ts'
 import { Expander, toGeneralVariables } from './expand.ts'
 import {
@@ -93,7 +93,8 @@ export function recordVariables(recording: Recording): RecordedVariables {
  */
 function listUsedReferences({ file, envFiles, services }: Recording): readonly Reference[] {
   const used = new Set([...services.keys(), ...file.origins.flatMap(({ extended }) => extended?.name ?? [])])
-  const usedSecrets = new Set([...services.values()].flatMap(({ secrets = [] }) => secrets.map(({ source }) => source)))
+  const mountedSecrets = listContainers(services).flatMap(({ secrets = [] }) => secrets)
+  const usedSecrets = new Set(mountedSecrets.map(({ source }) => source))
   const isOfUnusedSecret = ({ path: [kind, name, key] }: Reference): boolean =>
     kind === 'secrets' && key === 'content' && !usedSecrets.has(String(name))
   return envFiles.references

@@ -112,3 +112,9 @@ test('without a deployment, a step runs with its entrypoint and its files, or no
   for (const text of [withStep('entrypoint: $PASSWORD', 'command: a'), withStep('user: me', 'volumes: ["data:/d"]')])
     assert.throws(() => applyNewTag(text), { code: 'needs-deployment' })
 })
+
+test('the variables of a secret that only a step uses are recorded, so that a release can ask about them', () => {
+  const secrets = '\nsecrets: { key: { content: "${MISSING}" } }'
+  assert.deepEqual(convert(withStep('user: me', 'secrets: [key]') + secrets).Variables?.Empty, ['MISSING'])
+  assert.deepEqual(convert(withStep('user: me', 'user: root') + secrets).Variables?.Empty, [])
+})
