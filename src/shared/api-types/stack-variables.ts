@@ -65,8 +65,6 @@ export function selectUsed(usage: VariableUsage, values: Variables): Variables {
   return Object.fromEntries(Object.entries(values).filter(([key]) => !unused.has(key)))
 }
 
-
-
 /**
  * Returns the key that a user means by a name. If the stack has that name only for one env file, it is that variable.
  *

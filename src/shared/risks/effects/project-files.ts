@@ -78,7 +78,8 @@ export const PROJECT_FILE_EFFECTS = {
   /** The text follows the mount's place in the Compose file. */
   'kept-host-path': defineEffect<{ hostPath: string }>({
     risk: 'not-applied',
-    describe: ({ hostPath }) => `stays the path ${hostPath} of the node, as the stack runs with it; write that path here`,
+    describe: ({ hostPath }) =>
+      `stays the path ${hostPath} of the node, as the stack runs with it; write that path here`,
   }),
 
   'unsent-files': defineEffect<{ directory: string; files: string }>({

@@ -82,7 +82,8 @@ export const ROUTE_EFFECTS = {
   /** The text follows the network's place in the Compose file. */
   'kept-bridge': defineEffect<object>({
     risk: 'not-applied',
-    describe: () => 'stays a bridge, which connects only tasks on the same node; give it another name to get an overlay',
+    describe: () =>
+      'stays a bridge, which connects only tasks on the same node; give it another name to get an overlay',
   }),
 
   'kept-network-labels': defineEffect<{ network: string; differences: readonly string[] }>({

@@ -104,7 +104,12 @@ export const VOLUME_EFFECTS = {
   }),
 
   /** New constraints exclude nodes that have replicas of a volume. */
-  'lost-replicas': defineEffect<{ volume: string; excludedNodes: readonly string[]; remaining: number; desired: number }>({
+  'lost-replicas': defineEffect<{
+    volume: string
+    excludedNodes: readonly string[]
+    remaining: number
+    desired: number
+  }>({
     risk: 'weaker-protection',
     describe: ({ volume, excludedNodes, remaining, desired }) =>
       `volume ${volume} loses protection: the constraints exclude ${excludedNodes.join(' and ')}, ` +

@@ -52,8 +52,7 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const oldVariables = request.oldVariables === true
   const chosen = chooseTarget(draft, number, oldVariables)
   const target = request.data ? planDataRollback(draft, chosen, request.keep) : chosen
-  if (!request.data)
-    draft.report(...listSchemaDifferences(view, target))
+  if (!request.data) draft.report(...listSchemaDifferences(view, target))
 
   const earlier = listRestored(draft, target)
   const { entries: restored, payloads } = planRollbackValues(draft, target, earlier, oldVariables)

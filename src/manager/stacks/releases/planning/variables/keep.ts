@@ -4,7 +4,12 @@
  */
 import type { Release, ReleaseService, ServiceSpec } from '../../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../../shared/access/index.ts'
-import { namesOf, type VariableFile, type VariableSources, type VariableUsage } from '../../../../../shared/api-types/stack-variables.ts'
+import {
+  namesOf,
+  type VariableFile,
+  type VariableSources,
+  type VariableUsage,
+} from '../../../../../shared/api-types/stack-variables.ts'
 import { containerOf } from '../../../../service-state.ts'
 import { isSameTask } from '../../../../task-rules/same-spec.ts'
 import type { Draft } from '../draft.ts'
