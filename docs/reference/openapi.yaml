@@ -3840,6 +3840,9 @@ components:
         IsServer:
           type: boolean
           description: False for a job, a setup service, and a service that was deployed without replicas.
+        NeverRestarts:
+          description: 'Its file says `restart: "no"`, which `Spec` does not show.'
+          type: boolean
         DependsOn:
           type: array
           items:

@@ -1057,7 +1057,7 @@ export interface Service {
 }
 
 export interface Service_Setup {
-  /** Until the service has finished for the first time: its release. */
+  /** Until the service has finished for the first time: its release, or "" if it was migrated. */
   readonly releaseId?:
     | string
     | undefined;

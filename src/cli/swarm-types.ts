@@ -1,6 +1,6 @@
 /** The fields of the Engine API's swarm objects that the client reads. An older engine may omit any of them. */
 import type { Node } from '../shared/api-types/cluster.ts'
-import type { ServiceAutomation, TaskProcess } from '../shared/api-types/swarm.ts'
+import type { ServiceAutomation, TaskProcess, ComposeKeys } from '../shared/api-types/swarm.ts'
 import type { PortConfigObject } from '../shared/syntax/ports.ts'
 import type { Replies } from '../shared/api-types/calls.ts'
 
@@ -106,6 +106,7 @@ export interface ServiceSpecObject {
 export interface ServiceObject extends Versioned, ServiceAutomation {
   readonly Spec: ServiceSpecObject
   readonly PreviousSpec?: ServiceSpecObject
+  readonly ComposeKeys?: ComposeKeys
   readonly Endpoint?: {
     readonly Ports?: readonly PortConfigObject[]
     readonly VirtualIPs?: readonly { readonly NetworkID: string; readonly Addr: string }[]

@@ -15,8 +15,8 @@ import { generateRound } from '../kit/compose-histories/generate.ts'
 import { PREFIX, REGISTRY } from '../kit/compose-histories/internet.ts'
 import { runRound } from '../kit/compose-histories/round.ts'
 
-/** The default has a crash, a reboot, a drain, and a fresh clone of each project, but no slow start. */
-const FIRST_SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 17475)
+/** The default has a crash, failed checks, a reboot, a drain, and a fresh clone of each project, but no slow start. */
+const FIRST_SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 2761)
 const ROUNDS = Number(process.env['ROUNDS'] ?? 1)
 /** At most 25, because dockerd has no more subnets. */
 const HISTORIES = Number(process.env['HISTORIES'] ?? 3)

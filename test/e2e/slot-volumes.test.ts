@@ -69,11 +69,11 @@ test('the plan says which volumes are data, and what that costs', async () => {
   await users.run('dev', 'essaim stack diff --exit-code shop')
 })
 
-test('data survives a release, a crash, a rollback and a drain, and scratch space does not', async () => {
+test('data survives a release, a removed container, a rollback and a drain, and scratch space does not', async () => {
   await shell('shop_web', WRITE)
   await replacing('shop_web', () => deploy(toCompose(2)))
   assert.equal(await shell('shop_web', READ), '/uploads /notes')
-  await replacing('shop_web', (host, container) => host.docker('kill', container))
+  await replacing('shop_web', (host, container) => host.docker('rm', '--force', container))
   await replacing('shop_web', () => users.run('dev', 'essaim stack rollback shop'))
   await replacing('shop_web', (host) => m1.docker('node', 'update', '--availability', 'drain', host.name))
   assert.equal(await shell('shop_web', READ), '/uploads /notes')

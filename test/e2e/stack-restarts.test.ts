@@ -103,6 +103,24 @@ test('a crash loop with a stale pid file gets a new container, unless that would
   await sh.run('essaim stack rm loop')
 })
 
+test('an export keeps the meaning of the restart keys, and a change of them replaces no task', async () => {
+  const services = {
+    always: toService('sleep 1000', { restart: 'always' }),
+    never: toService('sleep 1000', { restart: 'no' }),
+    policy: toService('sleep 1000', {}, { restart_policy: { condition: 'any' }, replicas: 1 }),
+  }
+  await deploy('keys', { services })
+  assert.match(
+    await sh.run('essaim stack export keys >out.yaml; essaim stack deploy -c out.yaml keys'),
+    /Nothing to change/,
+  )
+  const container = await findContainer('keys_never')
+  assert.match(await deploy('keys', { services: { ...services, never: services.always } }), /keys_never.*restart/s)
+  await crashContainer(w1, container)
+  await waitForOutput('essaim service ps keys_never', /Running .*\(1 restart\)/)
+  await sh.run('essaim stack rm keys')
+})
+
 test('a container outlives a crash without a manager, and a power cut, with its files, address and secret', async () => {
   const script = 'echo $$(busybox hostname; busybox hostname -i; cat /run/secrets/token) >>/starts; sleep 1000'
   const app = toService(script, { secrets: ['token'], volumes: ['data:/data'] })

@@ -136,7 +136,10 @@ test('a refused connection is named by the status, and by the failure of a comma
   const base = { image: 'demo:1', stop_grace_period: '10ms' }
   const failures = {
     exits: { ...base, entrypoint: database },
-    unhealthy: { ...base, healthcheck: { test: database, interval: '200ms', retries: 1, start_period: '1ms' } },
+    unhealthy: {
+      ...base,
+      healthcheck: { test: `busybox mkdir /checked || ${database}`, interval: '200ms', retries: 1 },
+    },
     build: { build: { context: 'site', dockerfile_inline: `FROM demo:1\nRUN ${database}` } },
   }
   for (const [stack, app] of Object.entries(failures)) {

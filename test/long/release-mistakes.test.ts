@@ -68,8 +68,8 @@ for (const [mistake, web, cause] of [
   ['a misspelt command', { command: 'htpd' }, /htpd.*not found/],
   [
     'a failing health check',
-    { healthcheck: { test: 'echo no page; false', interval: '1s', retries: 1, start_period: '1s' } },
-    /its health check failed/,
+    { healthcheck: { test: 'busybox mkdir /checked', interval: '300ms', retries: 1 } },
+    /its health check fail/,
   ],
   ['too little memory', { mem_limit: '8m', command: ['sh', '-c', 'a=a; while :; do a=$$a$$a; done'] }, /memory/],
 ] as const)

@@ -98,10 +98,10 @@ test('a rollback with data to the release of the previous build restores the ado
   await assertData('before')
 })
 
-test('the data survives a crash and a drain', async () => {
+test('the data survives the loss of its containers and a drain', async () => {
   await write('crash')
   await replacingAll(async () => {
-    for (const { host, container } of await listTasks()) await host.docker('kill', container)
+    for (const { host, container } of await listTasks()) await host.docker('rm', '--force', container)
   })
   await assertData('crash')
   for (const { name } of cluster.hosts) {

@@ -11,6 +11,7 @@ import type {
   Service as ServiceJson,
   ServiceAutomation,
   ServiceSpec as SpecJson,
+  ComposeKeys,
 } from '../../shared/api-types/swarm.ts'
 import { toDate } from '../../shared/base/dates.ts'
 import { fieldError } from '../../shared/service-spec/codec.ts'
@@ -81,6 +82,7 @@ export function serviceToJson(service: Service, counts?: ServiceList_TaskCounts)
     ...metaToJson(service),
     Spec: spec ? { ...serviceSpecToJson(spec), ...scaled } : {},
     ...(previousSpec && { PreviousSpec: serviceSpecToJson(previousSpec) }),
+    ...(service.behavesAsInCompose === true && !jobStatus && { ComposeKeys: composeKeysToJson(service) }),
     Endpoint: endpointToJson(endpoint),
     ...(updateStatus &&
       updateStatus.state !== UpdateState.UNKNOWN && { UpdateStatus: updateStatusToJson(updateStatus, service) }),
@@ -95,6 +97,11 @@ export function serviceToJson(service: Service, counts?: ServiceList_TaskCounts)
     }),
     ...automationToJson(service),
   }
+}
+
+function composeKeysToJson({ spec }: Service): ComposeKeys {
+  const { neverRestarts = false, hasRestartPolicy = false, hasReplicas = false } = spec?.composeKeys ?? {}
+  return { NeverRestarts: neverRestarts, HasRestartPolicy: hasRestartPolicy, HasReplicas: hasReplicas }
 }
 
 function automationToJson({ meta, stop, scaling, schedule, imageUpdate }: Service): ServiceAutomation {

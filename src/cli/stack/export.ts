@@ -1,5 +1,6 @@
 /** The command `essaim stack export`. */
 import { notFound } from '../../shared/base/errors.ts'
+import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { CommandSpec } from '../command.ts'
 import { stackParams } from './options.ts'
 
@@ -19,13 +20,15 @@ export const stackExportCommand: CommandSpec = {
       await exportToDirectory(cli, stack, output)
       return 0
     }
-    const [{ Specs }, networks, { formatStack }] = await Promise.all([
+    const [{ Specs }, services, networks, { formatStack }] = await Promise.all([
       cli.client().call('GET /stacks/{name}', { params: stackParams(stack) }),
+      cli.client().call('GET /services', { query: { filters: { label: [`${STACK_LABEL}=${stack}`] } } }),
       cli.client().call('GET /networks'),
       import('../../shared/compose/export.ts'),
     ])
     if (Specs.length === 0) throw notFound('stack', `nothing found in stack: ${stack}`)
-    cli.stdout.write(formatStack(stack, Specs, networks))
+    const keysByName = new Map(services.map(({ Spec, ComposeKeys }) => [Spec.Name ?? '', ComposeKeys]))
+    cli.stdout.write(formatStack(stack, Specs, networks, keysByName))
     return 0
   },
 }

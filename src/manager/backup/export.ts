@@ -91,6 +91,7 @@ function describeService(
     Name: nameOf(service),
     Spec: spec ? (SERVICE.write({ ...spec, task }) as Record<string, unknown>) : {},
     IsServer: !isJobMode(spec) && !isSetup(service) && !isOff,
+    ...(spec?.composeKeys?.neverRestarts === true && { NeverRestarts: true }),
     DependsOn: (inRelease?.dependsOn ?? []).map(({ service: Service, condition, optional, restart }) => ({
       Service,
       Healthy: condition === DependencyCondition.HEALTHY && !optional,

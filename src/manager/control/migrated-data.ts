@@ -24,9 +24,11 @@ interface KeptAdditions {
 }
 
 /** Returns the traits of a new service if it was a service of a Compose project. */
-export function findMigratedTraits(view: ReadView, spec: ServiceSpec): Pick<Service, 'behavesAsInCompose'> {
+export function findMigratedTraits(view: ReadView, spec: ServiceSpec): Pick<Service, 'behavesAsInCompose' | 'setup'> {
   const isFromCompose = spec.annotations?.labels[HOSTNAMES_LABEL] !== undefined
-  return isFromCompose && (view.cluster()?.featureLevel ?? 0) >= REPLICAS_LEVEL ? { behavesAsInCompose: true } : {}
+  if (!isFromCompose || (view.cluster()?.featureLevel ?? 0) < REPLICAS_LEVEL) return {}
+  // Like a new service of a release, it is no server until a fact says so.
+  return { behavesAsInCompose: true, setup: { releaseId: '', isDone: false, mayFinish: true } }
 }
 
 /** Returns `next` with the additions of `current` that it would drop unknowingly. */

@@ -249,8 +249,19 @@ export interface ServiceAutomation {
   readonly ImageUpdateStatus?: { readonly Message: string }
 }
 
+/** What a Compose file says about restarts, and a spec cannot tell from a default. */
+export interface ComposeKeys {
+  /** `restart: "no"`. */
+  readonly NeverRestarts: boolean
+  /** `deploy.restart_policy`, rather than `restart`. */
+  readonly HasRestartPolicy: boolean
+  readonly HasReplicas: boolean
+}
+
 export interface Service extends ObjectMeta, ServiceAutomation {
   readonly Spec: ServiceSpec
+  /** Only in Essaim, for a service whose nodes restart its containers. */
+  readonly ComposeKeys?: ComposeKeys
   readonly PreviousSpec?: ServiceSpec
   readonly Endpoint: {
     readonly Spec: EndpointSpec

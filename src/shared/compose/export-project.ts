@@ -186,7 +186,9 @@ function toService({ keys, source }: Member, members: readonly Member[], { image
     labels: compact({ ...keys.labels, ...Object.fromEntries(routingOf(labels)) }),
     deploy: compact({ resources }),
     depends_on: compact(Object.fromEntries(needed)),
-    restart: source.IsServer ? (RESTARTS[String(policy?.condition)] ?? 'unless-stopped') : undefined,
+    restart: source.IsServer
+      ? (RESTARTS[String(policy?.condition)] ?? (source.NeverRestarts ? 'no' : 'unless-stopped'))
+      : undefined,
     profiles: source.IsServer ? undefined : [PROFILE],
   })
 }

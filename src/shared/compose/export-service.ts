@@ -10,6 +10,7 @@ import type {
   ServiceMode,
   ServiceSpec,
   UpdateConfig,
+  ComposeKeys,
 } from '../api-types/swarm.ts'
 import { ENDPOINT_MODE_LABEL } from '../base/stack-labels.ts'
 import { formatDuration } from '../base/units.ts'
@@ -30,7 +31,7 @@ import type { ServicePort } from './short-syntax.ts'
 import { containerOf } from './specs.ts'
 import { escapeTemplate } from './variables/expand.ts'
 import { SERVICE_LABEL } from './unsupported.ts'
-import { compact } from './values.ts'
+import { compact, given } from './values.ts'
 
 /** A section as it is written in a file. It has the keys of the parsed section, but its values may have any form. */
 export type Written<Section> = { readonly [Key in keyof NonNullable<Section>]?: unknown }
@@ -331,4 +332,22 @@ function toUpdate(config: Nullable<UpdateConfig>): Written<ComposeDeploy['update
     max_failure_ratio: unless(0, config.MaxFailureRatio),
     order: config.Order,
   })
+}
+
+/** Writes the restart keys as the deployed file had them, because keys with the same spec differ in their meaning. */
+export function withComposeKeys(service: WrittenService, spec: ServiceSpec, keys: ComposeKeys): WrittenService {
+  const policy = spec.TaskTemplate?.RestartPolicy
+  const { Condition = 'any', MaxAttempts, Delay, Window } = policy ?? {}
+  const fitsRestart = Condition === 'on-failure' || (Condition === 'any' && !MaxAttempts)
+  const needsPolicy = keys.HasRestartPolicy || !fitsRestart || Delay !== undefined || Window !== undefined
+  const deploy = compact({
+    ...service.deploy,
+    ...(keys.HasReplicas && { replicas: spec.Mode?.Replicated?.Replicas }),
+    restart_policy: needsPolicy ? { ...service.deploy?.restart_policy, condition: Condition } : undefined,
+  })
+  if (needsPolicy) return given<WrittenService>({ ...service, deploy })
+  const onFailure = MaxAttempts ? `on-failure:${MaxAttempts}` : 'on-failure'
+  const ofPolicy = Condition === 'any' ? 'always' : onFailure
+  const withoutPolicy = keys.NeverRestarts ? 'no' : undefined
+  return given<WrittenService>({ ...service, deploy, restart: policy ? ofPolicy : withoutPolicy })
 }

@@ -6,7 +6,7 @@ import { Document, visit } from 'yaml'
 import type { Mount } from '../api-types/containers.ts'
 import type { NetworkCreateRequest, NetworkResource } from '../api-types/networks.ts'
 import { toSlotVolumeSource } from '../api-types/slot-volumes.ts'
-import type { ServiceSpec } from '../api-types/swarm.ts'
+import type { ServiceSpec, ComposeKeys } from '../api-types/swarm.ts'
 import { BUILT_PREFIX } from '../releases/built-images.ts'
 import {
   ownLabels,
@@ -14,6 +14,7 @@ import {
   type ExportDeclarations,
   type Written,
   type WrittenService,
+  withComposeKeys,
 } from './export-service.ts'
 import { interpolateTree } from './interpolate.ts'
 import { toComposeFile } from './load.ts'
@@ -67,11 +68,15 @@ export function convertStack(stack: string, specs: readonly ServiceSpec[], netwo
   return { top, services }
 }
 
-/** Returns the text of the file. The parameters are those of `convertStack`. */
+/**
+ * Returns the text of the file. The first parameters are those of `convertStack`.
+ * @param keysByName of the services that have them
+ */
 export function formatStack(
   stack: string,
   specs: readonly ServiceSpec[],
   networks: readonly NetworkResource[],
+  keysByName: ReadonlyMap<string, ComposeKeys | undefined> = new Map(),
 ): string {
   const { top, services } = convertStack(stack, specs, networks)
   const entries = services.map(({ key, spec, service }) => {
@@ -84,7 +89,11 @@ export function formatStack(
     const file = toComposeFile({ ...project, services: routed })
     const patch = findPatch(spec, toStack(file, { namespace: stack }).services[0], toComparable)
     const profiles = runsOnce(spec) ? [JOB_PROFILE] : undefined
-    return [key, given<WrittenService>({ ...service, profiles, [PATCH_KEY]: patch })] as const
+    const keys = keysByName.get(spec.Name ?? '')
+    // `spec` has lost its defaults, and so a policy that always restarts.
+    const stored = specs.find(({ Name }) => Name === spec.Name) ?? spec
+    const written = keys ? withComposeKeys(service, stored, keys) : service
+    return [key, given<WrittenService>({ ...written, profiles, [PATCH_KEY]: patch })] as const
   })
   const notes = [`The stack ${stack}, as it runs. Its variables may contain passwords.`, ...listNotes(entries, top)]
   return formatComposeFile({ services: Object.fromEntries(entries), ...compact(top) }, notes)

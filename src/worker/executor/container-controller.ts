@@ -28,7 +28,7 @@ import { parseReference } from '../../runtime/image/reference.ts'
 import { joinedLines } from '../../runtime/log/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import { MAX_MOUNTED_VOLUMES } from '../../shared/volumes/volume-limits.ts'
-import { formatRestriction, type RestrictionFacts } from '../../shared/causes/restrictions.ts'
+import { formatRestriction, type RestrictionFacts, withRestriction } from '../../shared/causes/restrictions.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
 import { toExitError, type Exit } from '../tasks/transitions.ts'
 import {
@@ -47,7 +47,15 @@ import {
   type TaskNetworks,
   stopGraceMs,
 } from './container-request.ts'
-import type { StartProgress, TaskController, TaskCounters, TaskFacts, TaskLogEntry, ContainerRuns } from './contract.ts'
+import type {
+  StartProgress,
+  TaskController,
+  TaskCounters,
+  TaskFacts,
+  TaskLogEntry,
+  ContainerRuns,
+  ContainerRun,
+} from './contract.ts'
 import { HealthWatch } from './health-watch.ts'
 import { memoryFiles } from './memory-files.ts'
 import { countReachableSockets } from './reachable-sockets.ts'
@@ -328,11 +336,19 @@ class ContainerController {
     }
   }
 
+  async #readRun(signal: AbortSignal): Promise<ContainerRun> {
+    const container = await this.#findForCertain(signal)
+    const run = toRun(container)
+    if (container === undefined || run.state !== 'running' || run.health !== 'unhealthy') return run
+    const refused = await this.#findRestriction(container.Id)
+    return { ...run, checkOutput: withRestriction(run.checkOutput, refused ?? {}) }
+  }
+
   runs(): ContainerRuns {
     const { engine } = this.#components
     const findId = async (): Promise<string> => (await this.#existing()).Id
     return {
-      read: async (signal) => toRun(await this.#findForCertain(signal)),
+      read: (signal) => this.#readRun(signal),
       onChange: (listener) =>
         engine.events(({ Type, Actor, Action }) => {
           if (Type === 'container' && Actor.ID === this.#id && RUN_EVENTS.has(Action)) listener()

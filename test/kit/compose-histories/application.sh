@@ -5,6 +5,11 @@ case $1 in
     sleep "$START_SECONDS"
     exec wget -q -O /dev/null "$RUN_URL"
     ;;
+  check)
+    # While this file exists, each check fails, and is counted.
+    [ -e /dev/shm/sick ] && echo failed >>/dev/shm/failed-checks && exit 1
+    exec wget -q -O /dev/null "http://$2:8080/"
+    ;;
   serve)
     trap 'exit 0' TERM
     # /dev/shm is empty after each start, also in a container that is restarted.

@@ -4,7 +4,15 @@ import { dirname, join } from 'node:path'
 import assert from 'node:assert/strict'
 import { stringify } from 'yaml'
 import { runCommand } from '../cluster.ts'
-import { STORAGE_PATHS, type Edit, type OneShot, type Project, type Server, type Storage } from './generate.ts'
+import {
+  STORAGE_PATHS,
+  type Edit,
+  type OneShot,
+  type Project,
+  type Server,
+  type Storage,
+  isCheckedOften,
+} from './generate.ts'
 import { UNTRACKED_FILE } from './generate.ts'
 import { REGISTRY, REPOSITORY, toRunUrl, type ImageSettings } from './internet.ts'
 
@@ -154,9 +162,10 @@ export class Checkout {
     const project = this.#project
     const isFirst = server === project.servers[0]
     const checkedHost = health === 'own name' ? name : '127.0.0.1'
-    // Frequent checks would take most of the test's CPU time.
-    const timing = health === 'slow' ? { interval: '5s', retries: 1 } : { interval: '1h', start_period: '5m' }
-    const healthcheck = { test: `wget -q -O /dev/null http://${checkedHost}:8080/`, timeout: '1m', ...timing }
+    const timing = isCheckedOften(server)
+      ? { interval: '3s', retries: 1, start_period: '1s' }
+      : { interval: '1h', start_period: '5m' }
+    const healthcheck = { test: `/application check ${checkedHost}`, timeout: '1m', ...timing }
     const waitsForMigration = isFirst && project.oneShots.includes('migration')
     return {
       ...(server.isBuilt ? { build: `./src/${name}` } : { image: toImage(project, name) }),

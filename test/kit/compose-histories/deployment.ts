@@ -71,6 +71,11 @@ export class Deployment {
       case 'kill':
       case 'restart':
         return this.#stopAndStart(step)
+      case 'clean exit':
+        await this.#run(step.server, '(sleep 0.2; kill 1) >/dev/null 2>&1 &')
+        return this.#recover([step.server])
+      case 'failed checks':
+        return this.#failChecks(step.server)
       case 'reboot':
         return this.#recover(project.servers.map(({ name }) => name))
       case 'drain':
@@ -117,6 +122,15 @@ export class Deployment {
     await this.#side.recover(this.#project, this.#checkout.directory, servers)
     for (const name of servers)
       await this.#waitFor(name, async () => (await this.#run(name, 'cat /dev/shm/start')) !== this.#starts.get(name))
+  }
+
+  /** The server must stay reachable while it is unhealthy. A restart would empty /dev/shm, and so lose the count. */
+  async #failChecks(server: string): Promise<void> {
+    await this.#run(server, ': >/dev/shm/failed-checks; : >/dev/shm/sick')
+    await this.#waitFor(server, async () =>
+      (await this.#run(server, 'cat /dev/shm/failed-checks')).includes('failed\nfailed'),
+    )
+    await this.#run(server, 'busybox rm /dev/shm/sick')
   }
 
   /** A write that fails shows as a missing file. */

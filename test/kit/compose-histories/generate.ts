@@ -36,9 +36,9 @@ export interface Server {
   readonly user: 'root' | 'image' | 'file'
   readonly storage: readonly Storage[]
   readonly variable: 'none' | 'environment' | 'env_file'
-  /** With `slow`, the server fails more checks than allowed before it listens for the first time. */
-  readonly health: 'none' | 'localhost' | 'own name' | 'slow'
-  readonly restart: 'always' | 'unless-stopped' | undefined
+  /** With `slow`, the server outlasts its start period and its retries before it listens. */
+  readonly health: 'none' | 'localhost' | 'own name' | 'frequent' | 'slow'
+  readonly restart: 'always' | 'unless-stopped' | 'on-failure' | 'no' | undefined
   readonly containerName: string | undefined
 }
 
@@ -92,8 +92,8 @@ export type ProjectStep =
   | { readonly kind: 'first deployment' | 'redeployment' }
   /** With `isFromFreshClone`, a colleague deploys the edit, who has none of the untracked files. */
   | { readonly kind: 'edit'; readonly what: Edit; readonly isFromFreshClone: boolean }
-  | { readonly kind: 'crash'; readonly server: string }
   | StopStep
+  | { readonly kind: 'crash' | 'clean exit' | 'failed checks'; readonly server: string }
 /** The first drain of a round adds a node. Nothing happens to Compose in a drain. */
 export type MachineStep = { readonly kind: 'reboot' } | { readonly kind: 'drain' }
 export type Step = ProjectStep | MachineStep
@@ -145,8 +145,8 @@ function generateServer(random: Random, project: string, name: string): Server {
     user: pick(random, ['root', 'root', 'image', 'file']),
     storage,
     variable: pick(random, ['none', 'environment', 'environment', 'env_file']),
-    health: oneIn(random, 12) ? 'slow' : pick(random, ['none', 'none', 'localhost', 'own name']),
-    restart: pick(random, ['always', 'unless-stopped', undefined]),
+    health: oneIn(random, 12) ? 'slow' : pick(random, ['none', 'none', 'localhost', 'own name', 'frequent']),
+    restart: pick(random, ['always', 'unless-stopped', 'on-failure', 'no', undefined, undefined]),
     containerName: oneIn(random, 4) ? `${project}-the-${name}` : undefined,
   }
 }
@@ -165,5 +165,19 @@ function generateStep(random: Random, { servers }: Project): ProjectStep {
   const edits = EDITS.filter(isRelevant).map(
     (what) => ({ kind: 'edit', what, isFromFreshClone: isByColleague && what !== 'untracked files' }) as const,
   )
-  return pick<ProjectStep>(random, [...edits, crash, crash, { kind: 'redeployment' }])
+  return pick<ProjectStep>(random, [...edits, crash, ...listTroubles(servers), { kind: 'redeployment' }])
+}
+
+/** Frequent checks in all servers would take most of the test's CPU time. */
+export const isCheckedOften = ({ health }: Server): boolean => health === 'frequent' || health === 'slow'
+
+/** Returns what can happen to the servers, besides a crash. */
+function listTroubles(servers: readonly Server[]): readonly ProjectStep[] {
+  const restarted = servers.filter(({ restart }) => restart !== 'no' && restart !== 'on-failure')
+  const exits = restarted.map(({ name }) => ({ kind: 'clean exit', server: name }) as const)
+  const failedChecks = servers
+    .filter(isCheckedOften)
+    .map(({ name }) => ({ kind: 'failed checks', server: name }) as const)
+  // Few servers are checked often enough, so theirs come up twice as often.
+  return [...exits, ...failedChecks, ...failedChecks]
 }

@@ -97,7 +97,7 @@ export class ComposeSide implements Side {
   /** Without `restart`, a container stays stopped. `compose start` would also run the migration. */
   async recover(project: Project, _directory: string, servers: readonly string[]): Promise<void> {
     for (const { name, restart, containerName } of project.servers) {
-      if (restart !== undefined || !servers.includes(name)) continue
+      if ((restart ?? 'no') !== 'no' || !servers.includes(name)) continue
       const container = containerName ?? `${project.name}-${name}-1`
       await this.#call(container, 'wait')
       await this.#call(container, 'start')
@@ -177,8 +177,14 @@ export class EssaimSide implements Side {
     else await essaim(this.#manager, 'stack', verb, name)
   }
 
-  async recover(): Promise<void> {
-    // Every server is restarted.
+  /** Only `restart: "no"` keeps a server down. */
+  async recover(project: Project, _directory: string, servers: readonly string[]): Promise<void> {
+    for (const { name, restart } of project.servers) {
+      if (restart !== 'no' || !servers.includes(name)) continue
+      const service = `${project.name}_${name}`
+      await this.#waitUntilIdle(service, 'failed')
+      await essaim(this.#manager, 'stack', 'start', project.name, name)
+    }
   }
 
   async reboot(): Promise<void> {
@@ -199,11 +205,11 @@ export class EssaimSide implements Side {
     await this.#manager.docker('node', 'update', '--availability', 'active', name)
   }
 
-  async #waitUntilIdle(service: string): Promise<void> {
+  async #waitUntilIdle(service: string, end = 'complete'): Promise<void> {
     const filters = encodeURIComponent(JSON.stringify({ service: [service] }))
     await eventually(`the end of ${service}`, async () => {
       const tasks = (await this.#manager.api('GET', `/tasks?filters=${filters}`)).body as readonly TaskObject[]
-      return tasks.every(({ Status }) => ['complete', 'shutdown'].includes(Status.State))
+      return tasks.every(({ Status }) => [end, 'shutdown'].includes(Status.State))
     })
   }
 

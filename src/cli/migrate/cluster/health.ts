@@ -96,7 +96,8 @@ function assessService(
     const reason = `${spec.Name} fails in the new cluster: ${error ?? UpdateStatus?.Message}`
     return { kind: 'failed', reason, task: lastFailed }
   }
-  const up = tasks.filter(isUp)
+  const hasFinished = ({ Status }: Task): boolean => Status.State === 'complete' && Status.Process?.Phase === 'final'
+  const up = tasks.filter((task) => isUp(task) || hasFinished(task))
   const isTiedToNodes = nodes.length > 0 && !spec.Mode?.Global
   if (isTiedToNodes && up.some(({ NodeID = '' }) => !nodes.includes(NodeID)))
     return { kind: 'failed', reason: `${spec.Name} has started on a node without its data` }

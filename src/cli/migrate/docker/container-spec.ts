@@ -8,6 +8,7 @@ import type {
   HostConfig,
   Mount,
   MountPoint,
+  RestartPolicy,
 } from '../../../shared/api-types/containers.ts'
 import type { ImageConfig, ImageInspect } from '../../../shared/api-types/images.ts'
 import type {
@@ -44,13 +45,12 @@ const DEFAULT_CPU_PERIOD_US = 100_000
 export function toServiceSpec(identity: Identity, container: ContainerInspect, image: ImageInspect): ServiceSpec {
   const { Config, HostConfig: host } = container
   const stack = { [STACK_LABEL]: identity.project }
-  const { Name: policy, MaximumRetryCount: attempts } = host.RestartPolicy
   const { Type: logDriver, Config: logOptions } = host.LogConfig
   const hasDefaultLog = logDriver === 'json-file' && Object.keys(logOptions ?? {}).length === 0
   const task: TaskSpec = {
     ContainerSpec: compact({ ...toProcess(container, image.Config ?? {}, stack), ...toConfinement(container, stack) }),
     Resources: toResources(host),
-    RestartPolicy: policy === 'on-failure' ? { Condition: policy, MaxAttempts: attempts } : undefined,
+    RestartPolicy: toRestartPolicy(host.RestartPolicy),
     LogDriver: hasDefaultLog ? undefined : { Name: logDriver, Options: logOptions },
     Networks: toNetworks(identity, container),
   }
@@ -188,4 +188,10 @@ function toNetworks(
     names.delete(name)
     return { Target, Aliases: [...names].sort() }
   })
+}
+
+/** A container does not show whether its file says `restart: "no"` or nothing, so both get the cluster's default. */
+function toRestartPolicy({ Name, MaximumRetryCount }: RestartPolicy) {
+  if (Name === 'on-failure') return { Condition: Name, MaxAttempts: MaximumRetryCount }
+  return Name === 'always' || Name === 'unless-stopped' ? { Condition: 'any' } : undefined
 }

@@ -18,6 +18,7 @@ import { containIfNew } from '../../stack-settings.ts'
 import { LARGE_TRANSACTION, type ReadView, type Store, type WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { listServices } from '../../stack-index.ts'
+import { containerOf } from '../../service-state.ts'
 import { requireConsent } from './planning/consent.ts'
 import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
 import { rollBack, stopWaiting } from './running/ending.ts'
@@ -314,11 +315,12 @@ function start(
   return number
 }
 
-/** Returns the total `delay` and `monitor` time that the services' `update_config` adds to the release. */
+/** Returns the time that the services add to the release, with their `delay`, `monitor` and `start_period`. */
 function sumPausesMs({ content }: PlannedRelease): number {
   return content.services.reduce((sum, { spec, before }) => {
     const { delayNs = 0, monitorNs = 0, parallelism = 0 } = (before && spec?.update) ?? {}
     const batches = parallelism === 0 ? 1 : Math.ceil((replicasOf(spec) ?? 1) / parallelism)
-    return Math.min(MAX_TIMEOUT_MS, sum + Math.ceil(nsToMs(delayNs * batches + monitorNs)))
+    const startPeriodNs = containerOf(spec)?.healthCheck?.startPeriodNs ?? 0
+    return Math.min(MAX_TIMEOUT_MS, sum + Math.ceil(nsToMs((delayNs + startPeriodNs) * batches + monitorNs)))
   }, 0)
 }

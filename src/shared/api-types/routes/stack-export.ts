@@ -8,6 +8,8 @@ export const ExportedService = z.object({
   Spec: JSON_OBJECT,
   /** False for a job, a setup service, and a service that was deployed without replicas. */
   IsServer: FLAG,
+  /** Its file says `restart: "no"`, which `Spec` does not show. */
+  NeverRestarts: z.optional(FLAG),
   /** From the running release. `Healthy` is true if it has waited for the other service's health check. */
   DependsOn: z.array(z.object({ Service: TEXT, Healthy: FLAG, Restart: z.optional(FLAG) })),
   /** The ids of the volumes of its first replica, by the targets of their mounts. */

@@ -26,7 +26,7 @@ const MIN_SECRET_LENGTH = 8
 
 /** The fields whose values viewers may see, as they do in a service. Commands and labels may contain passwords. */
 export const PUBLIC_FIELD =
-  /^(image$|deploy\.(replicas|resources|placement|restart_policy|update_config|rollback_config)|ports)/
+  /^(image$|restart$|deploy\.(replicas|resources|placement|restart_policy|update_config|rollback_config)|ports)/
 
 export function withContainer(spec: ServiceSpec, fields: Partial<ContainerSpec>): ServiceSpec {
   const container = containerOf(spec)
@@ -96,13 +96,24 @@ export function listFieldChanges(
     networks,
   )
   // The image comes first, because it is what most readers look for.
-  const sorted = fields.toSorted((a, b) => Number(b.field === 'image') - Number(a.field === 'image'))
+  const sorted = [...fields, ...listKeyChanges(before, after)].toSorted(
+    (a, b) => Number(b.field === 'image') - Number(a.field === 'image'),
+  )
   const mayHaveSecret = createSecretCheck(sorted.length === 0 ? [] : secrets)
   return sorted.slice(0, MAX_FIELDS).map((field) => {
     const change = toFieldChange(field, mayHaveSecret)
     // The difference is in a part that is not shown, such as a password.
     return change.Before === change.After ? { ...change, Before: '(old value)', After: '(new value)' } : change
   })
+}
+
+/** Returns the changes of the keys that decide on restarts, but that the JSON of a spec does not show. */
+function listKeyChanges(before: ServiceSpec, after: ServiceSpec): readonly SpecDifference[] {
+  const toKeys = ({ composeKeys }: ServiceSpec) => ({
+    ...(composeKeys?.neverRestarts && { restart: 'no' }),
+    ...(composeKeys?.hasRestartPolicy && { 'deploy.restart_policy': 'also applies to failed health checks' }),
+  })
+  return compareSpecs(toKeys(before), toKeys(after), new Map())
 }
 
 /**
