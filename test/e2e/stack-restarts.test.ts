@@ -110,10 +110,7 @@ test('an export keeps the meaning of the restart keys, and a change of them repl
     policy: toService('sleep 1000', {}, { restart_policy: { condition: 'any' }, replicas: 1 }),
   }
   await deploy('keys', { services })
-  assert.match(
-    await sh.run('essaim stack export keys >out.yaml; essaim stack deploy -c out.yaml keys'),
-    /Nothing to change/,
-  )
+  await sh.run('essaim stack export keys >out.yaml && essaim stack diff --exit-code -c out.yaml keys')
   const container = await findContainer('keys_never')
   assert.match(await deploy('keys', { services: { ...services, never: services.always } }), /keys_never.*restart/s)
   await crashContainer(w1, container)

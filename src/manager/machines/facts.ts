@@ -54,7 +54,8 @@ const listRunning = (view: ReadView, serviceId: string): readonly Task[] =>
 
 /** Returns the tasks that may have processes on the node. */
 function groupTasks(view: ReadView, nodeId: string): ReadonlyMap<Service, readonly Task[]> {
-  const active = [...view.tasks({ nodeId })].filter((task) => mayRun(task) && !isStoppedTask(task))
+  const hasStopped = (task: Task): boolean => isStoppedTask(task) && stateOf(task) <= TaskState.READY
+  const active = [...view.tasks({ nodeId })].filter((task) => mayRun(task) && !hasStopped(task))
   const groups = Map.groupBy(active, ({ serviceId }) => serviceId)
   return new Map(
     [...groups].flatMap(([id, tasks]) => {

@@ -75,18 +75,17 @@ function isIdle(usage: ClusterUsage, task: Task, nowMs: number): boolean {
 
 function findDeadlineMs(task: Task): number {
   const { draining, drainingSinceMs, handover, status } = task
-  if (isHalting(task)) return drainingSinceMs + DRAIN_LIMIT_MS
-  if (!draining) return (status?.appliedAtMs ?? 0) + DRAIN_LIMIT_MS
+  if (!draining && !isHalting(task)) return (status?.appliedAtMs ?? 0) + DRAIN_LIMIT_MS
   const awaitsRequests = handover !== undefined && handover.phase !== HandoverPhase.LEAVING
   return drainingSinceMs + DRAIN_LIMIT_MS + (awaitsRequests ? FINISH_TIMEOUT_MS : 0)
 }
 
 function toNextStep(task: Task): StoreStep {
   const { id: taskId, draining, drainTo, handover } = task
-  if (isHalting(task)) return { type: 'desire', taskId, state: TaskState.READY }
-  if (!draining) return { type: 'handover', taskId, handover: undefined }
+  if (!draining && !isHalting(task)) return { type: 'handover', taskId, handover: undefined }
   if (handover?.phase === HandoverPhase.LEAVING)
     return { type: 'handover', taskId, handover: { ...handover, phase: HandoverPhase.FINISHING } }
+  if (isHalting(task)) return { type: 'desire', taskId, state: TaskState.READY }
   return { type: 'desire', taskId, state: drainTo > TaskState.COMPLETE ? drainTo : TaskState.SHUTDOWN }
 }
 

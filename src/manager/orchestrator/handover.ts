@@ -24,7 +24,7 @@ function findDemand(view: ReadView, service: Service | undefined): Demand {
   return demand
 }
 
-/** Returns a new task as it must be stored. */
+/** Returns a task that is about to start, as it must be stored. */
 export function withJoining(view: ReadView, task: Task): Task {
   const service = view.get('service', task.serviceId)
   const { routeServiceIds, sockets } = findDemand(view, service)
@@ -43,6 +43,7 @@ export function planLeaving(view: ReadView, task: Task, to: TaskState): Handover
   if (routeServiceIds.length === 0) return undefined
   const stays = (other: Task): boolean =>
     other.id !== task.id &&
+    other.stop === undefined &&
     stateOf(other) === TaskState.RUNNING &&
     isServing(other) &&
     shouldRun(other) &&

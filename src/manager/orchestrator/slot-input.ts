@@ -1,5 +1,5 @@
 /** Collects the facts about one slot from the store, for `decideSlot` and the jobs. */
-import type { Task } from '../../../proto/gen/objects.ts'
+import type { Task, Service } from '../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { refusalOn } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
@@ -13,10 +13,25 @@ import type { SlotKey } from './update.ts'
 import { isStartFirst, isPaused } from '../task-rules/update-status.ts'
 import { needsFreshContainer } from '../task-rules/supervision.ts'
 import { isBeingReleased } from '../service-state.ts'
+import { awaitsReboot, isDead, isDrained, shouldRun } from '../task-rules/task-life.ts'
 
 export function slotInput(context: ModeContext, key: SlotKey): SlotInput {
   const { view, service } = context
-  return toInput(context, key, slotTasks(view, service.id, key), (task) => view.get('node', task.nodeId))
+  const input = toInput(context, key, slotTasks(view, service.id, key), (task) => view.get('node', task.nodeId))
+  return input.stop === undefined && staysForReboot(service, input) ? { ...input, stop: REBOOT_STOP } : input
+}
+
+const REBOOT_STOP: SlotInput['stop'] = { order: { id: 'reboot', isRestart: true }, isDue: true }
+
+/** Returns true if the task can only wait for its node's reboot. A replacement would wait too, without its files. */
+function staysForReboot({ spec, specVersion }: Service, input: SlotInput): boolean {
+  const [task, ...others] = input.tasks.filter(shouldRun)
+  if (task?.supervision === undefined || others.length > 0 || isDead(task)) return false
+  const node = input.nodeOf(task)
+  if (!awaitsReboot(task, node) || isDrained(node) || input.isDirty(task)) return false
+  // The service may have got other constraints since the task was created.
+  const replacement = { ...task, spec: spec?.task, specVersion }
+  return ['free', 'anchored'].includes(input.standingOf(task)) && !input.fitsElsewhere(replacement)
 }
 
 /** For global services, whose slots are nodes. */

@@ -56,14 +56,18 @@ const EXECUTORS: Executors = {
   desire(view, { taskId, state }) {
     changeTask(view, taskId, (task) => {
       if (task.desiredState === state) return task
-      const endsStop = task.stop !== undefined && state === TaskState.RUNNING
-      return { ...task, desiredState: state, ...(endsStop && { stop: undefined }) }
+      const changed = { ...task, desiredState: state }
+      if (task.stop === undefined) return changed
+      if (state === TaskState.RUNNING) return withJoining(view, { ...changed, stop: undefined })
+      return { ...changed, handover: undefined }
     })
   },
   halt(view, { taskId, order, nowMs }) {
     changeTask(view, taskId, (task) => ({
       ...withStopOrder(task, order),
       ...(isServing(task) ? { drainingSinceMs: nowMs } : { desiredState: TaskState.READY }),
+      // The routes that need the task hold their requests, as they do while it is replaced.
+      handover: order.isRestart && isServing(task) ? planLeaving(view, task, TaskState.SHUTDOWN) : undefined,
     }))
   },
   displace(view, { taskId }) {

@@ -147,11 +147,11 @@ export function toEndpoint(
   const address = attachment?.addresses[0]
   if (attachment === undefined || address === undefined) return undefined
   const mayStart = task.desiredState === TaskState.RUNNING || task.desiredState === TaskState.COMPLETE
-  const shouldRun = mayStart && task.stop === undefined
+  const isLeaving = task.draining || task.stop !== undefined
   const isReplaced = task.stop?.isRestart ?? (task.draining && task.drainTo === TaskState.SHUTDOWN)
   // The requests that are still running may have to open connections to it.
   const isStillNeeded = !ingress && task.handover?.phase === HandoverPhase.PAUSING
-  const takesTraffic = hasProcess(task.status) && shouldRun && (!task.draining || isStillNeeded)
+  const takesTraffic = hasProcess(task.status) && mayStart && (!isLeaving || isStillNeeded)
   const isReady = stateOf(task) === TaskState.RUNNING
   return {
     taskId: task.id,

@@ -65,6 +65,10 @@ test('a failed release stores its cause, the cause of its task, and which task h
   assert.equal(Error, 'a task of shop_web has failed: it exited with status 3')
   const update = scene.service('shop_web')?.updateStatus
   assert.equal(findFailedTaskId(update), FailedTask)
-  const stored = [Cause?.Code, scene.view.get('task', FailedTask)?.status?.cause?.code, update?.failedTaskId]
+  const stored = [
+    Cause?.Code,
+    scene.view.get('task', FailedTask)?.status?.process?.exits[0]?.cause?.code,
+    update?.failedTaskId,
+  ]
   assert.deepEqual(stored, ['task-failed', 'exited', FailedTask])
 })

@@ -1,7 +1,13 @@
 /** Restarts and health of a release's tasks, on a simulated cluster with the real workers. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { NodeAvailability, RestartCondition, TaskState, type Task } from '../../../../../proto/gen/objects.ts'
+import {
+  NodeAvailability,
+  RestartCondition,
+  TaskState,
+  type Task,
+  type Node,
+} from '../../../../../proto/gen/objects.ts'
 import { formatProgress, observe } from '../../../../../src/manager/stacks/releases/model/observe.ts'
 import { ReleaseScene, type ServiceSketch, type TaskStart } from '../../../../sim/release-scene.ts'
 
@@ -69,6 +75,24 @@ test('a task that already runs is restarted in place once the cluster has reache
   assert.equal(newestTask(scene).status?.appliedAtMs, before.status?.appliedAtMs)
   await crash(scene)
   assert.deepEqual([newestTask(scene).id, scene.listRunning()], [before.id, ['shop_web app:2']])
+})
+
+test('a task that fits on no other node stops for a planned reboot, and keeps its container', async () => {
+  const scene = await withWeb()
+  const { id, nodeId } = newestTask(scene)
+  await scene.deploy({ services: { web: { constraint: `node.id == ${nodeId}` } } })
+  const evict = async (eviction: Node['eviction']): Promise<void> => {
+    await scene.write((view) => view.update('node', { ...view.get('node', nodeId)!, eviction }))
+    await scene.run(4_000)
+  }
+  await evict({ taskIds: [id], global: false })
+  assert.deepEqual(scene.listRunning(), [])
+  const { worker } = lastStart(scene)
+  worker.crash(true)
+  await scene.run(20_000)
+  await scene.cluster.drive(worker.start())
+  await evict(undefined)
+  assert.deepEqual([scene.listRunning(), countTasks(scene)], [['shop_web app:1'], 1])
 })
 
 test('the delay, the attempts and the window of a restart policy apply', async () => {
