@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import type { CurrentUsage } from '../../src/shared/api-types/routes/metrics.ts'
+import type { TaskObject } from '../../src/cli/swarm-types.ts'
 import { backupsOf } from '../kit/backup-cluster.ts'
 import { PRODUCT, runCommand, TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
 import { GitScene, siteFiles } from '../kit/git.ts'
@@ -16,6 +17,7 @@ import { protectedVolume, replicated } from '../kit/replicated.ts'
 import { startLoad } from '../kit/steady-load.ts'
 import type { TestUsers } from '../kit/users.ts'
 import { essaim, runningTask, volumesNamed } from '../kit/volumes.ts'
+import { crashContainer } from '../kit/crashes.ts'
 
 const IMAGE = 'upgrade:1'
 const BLOG_HOST = 'blog.example.org'
@@ -201,6 +203,18 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
   assert.ok(responses > 100, `only ${responses} requests got a response`)
   assert.deepEqual({ containers: await containers(), tasks: await tasks(m1) }, atStart)
   assert.equal((await m1.docker('config', 'ls', '--quiet')).split('\n').length, ORDER.length)
+})
+
+test('a container that the previous build has started is restarted in place', async () => {
+  const { id, host, container } = await runningTask(cluster, m1, 'blog_web')
+  const waitForRestarts = (count: number) =>
+    eventually(`${count} restarts`, async () => {
+      const { Status } = (await m1.api('GET', `/tasks/${id}`)).body as TaskObject
+      return Status.State === 'running' && Status.Process?.Restarts === count
+    })
+  await waitForRestarts(0)
+  await crashContainer(host, container)
+  await waitForRestarts(1)
 })
 
 test('a stack that follows git deploys its next commit without a question', async () => {
