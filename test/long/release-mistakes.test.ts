@@ -68,15 +68,16 @@ for (const [mistake, web, cause] of [
   ['a misspelt command', { command: 'htpd' }, /htpd.*not found/],
   [
     'a failing health check',
-    { healthcheck: { test: 'busybox mkdir /checked', interval: '300ms', retries: 1 } },
-    /its health check fail/,
+    { healthcheck: { test: 'echo no page; false', interval: '1s', retries: 1 } },
+    /its health check has not passed/,
   ],
   ['too little memory', { mem_limit: '8m', command: ['sh', '-c', 'a=a; while :; do a=$$a$$a; done'] }, /memory/],
 ] as const)
   test(`a release with ${mistake} names the cause, and leaves the old task alone`, async () => {
     const task = await findTask()
     writeProject(web)
-    const { status, stdout, stderr } = await users.try('local', 'essaim stack deploy shop')
+    // Without the timeout, the release would wait five minutes for a first passed check.
+    const { status, stdout, stderr } = await users.try('local', 'essaim stack deploy --timeout 40s shop')
     assert.equal(status, 1, stdout + stderr)
     assert.match(stderr.slice(stderr.indexOf('has failed')), cause)
     assert.equal(await findTask(), task)
