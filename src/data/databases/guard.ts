@@ -39,30 +39,40 @@ export function withDataGuard(executor: Executor, components: GuardComponents): 
   return {
     leftovers: () => executor.leftovers(),
     removeLeftover: (taskId) => executor.removeLeftover(taskId),
-    controller: (task) => withReports(withCheck(executor.controller(task), task(), components), task(), components),
+    controller: (task) => withReports(withCheck(executor.controller(task), task, components), task(), components),
   }
 }
 
-function withCheck(controller: TaskController, task: Task, components: GuardComponents): TaskController {
-  const { earlierDatabase: earlier } = task
-  if (earlier === undefined) return controller
-  const findData = () => components.engine.findData(containerName(task))
+/** Checks before each start, because a disk may be missing after a reboot, and a restore by hand may have failed. */
+function withCheck(controller: TaskController, currentTask: () => Task, components: GuardComponents): TaskController {
+  const findData = () => components.engine.findData(containerName(currentTask()))
   let hasPassed = false
+  let hasStarted = false
+  // A failed preparation would end the task, so only `start` checks a container that has run or was stopped.
+  const isNew = (): boolean => !hasStarted && currentTask().status?.process === undefined
   return {
     ...controller,
     async prepare(signal) {
       await controller.prepare(signal)
+      const task = currentTask()
+      const { earlierDatabase: earlier } = task
+      if (earlier === undefined || hasPassed || !isNew()) return
       // A plugin may provide its volume only after the old task has stopped. In that case, `start` does the check.
       // eslint-disable-next-line essaim/no-discarded-errors -- `start` repeats the check, and throws
-      const data = hasPassed ? undefined : await findData().catch(() => undefined)
+      const data = await findData().catch(() => undefined)
       if (data === undefined) return
       await checkDatabase(components, { task, earlier, data }, signal)
       hasPassed = true
     },
     async start(signal, progress) {
-      if (!hasPassed) await checkDatabase(components, { task, earlier, data: await findData() }, signal)
+      const task = currentTask()
+      const { earlierDatabase: earlier } = task
+      const isChecked = hasPassed && isNew()
+      if (earlier !== undefined && !isChecked)
+        await checkDatabase(components, { task, earlier, data: await findData() }, signal)
       hasPassed = true
       await controller.start(signal, progress)
+      hasStarted = true
     },
   }
 }

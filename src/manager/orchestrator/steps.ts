@@ -5,7 +5,6 @@ import {
   type Handover,
   type Service,
   type Task,
-  type Supervision,
   type StopOrder,
 } from '../../../proto/gen/objects.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
@@ -15,6 +14,9 @@ import { withStopOrder } from '../task-rules/stops.ts'
 import { writeService } from '../service-versions.ts'
 import { findSupervision } from '../task-rules/supervision.ts'
 import { planLeaving, withJoining } from './handover.ts'
+
+/** What a node must know to restart a task without a manager. */
+export type RestartRules = Pick<Task, 'supervision' | 'earlierDatabase'>
 
 export type StoreStep =
   | { readonly type: 'create'; readonly task: Task }
@@ -28,7 +30,7 @@ export type StoreStep =
   | { readonly type: 'halt'; readonly taskId: string; readonly order: StopOrder; readonly nowMs: number }
   /** Begins the next phase of the task's handover, or ends it. */
   | { readonly type: 'handover'; readonly taskId: string; readonly handover: Handover | undefined }
-  | { readonly type: 'supervise'; readonly taskId: string; readonly supervision: Supervision }
+  | { readonly type: 'supervise'; readonly taskId: string; readonly rules: RestartRules }
   /** Sets a state that only managers set: REJECTED or ORPHANED. */
   | {
       readonly type: 'declare'
@@ -50,8 +52,8 @@ const EXECUTORS: Executors = {
     const supervision = findSupervision(view, view.get('service', task.serviceId))
     view.create('task', withJoining(view, supervision ? { ...task, supervision } : task))
   },
-  supervise(view, { taskId, supervision }) {
-    changeTask(view, taskId, (task) => ({ ...task, supervision }))
+  supervise(view, { taskId, rules }) {
+    changeTask(view, taskId, (task) => ({ ...task, ...rules }))
   },
   desire(view, { taskId, state }) {
     changeTask(view, taskId, (task) => {

@@ -1,7 +1,9 @@
 /**
  * Keeps `Task.supervision` up to date in tasks that already exist. It changes without a new task when the cluster
- * reaches its feature level, or when a service gets a route or another restart key.
+ * reaches its feature level, or when a service gets a route or another restart key. The loop does the same for
+ * `Task.earlier_database`, because the first task of a slot creates its database only after it was assigned.
  */
+import { isDeepStrictEqual } from 'node:util'
 import type { Supervision, Task } from '../../../proto/gen/objects.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
@@ -10,6 +12,8 @@ import { isDead, shouldRun } from '../task-rules/task-life.ts'
 import { createKeyedLoop } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import type { StoreStep } from './steps.ts'
+import { mayHaveRun } from '../../shared/service-spec/process.ts'
+import { findEarlierDatabase } from '../volumes/index.ts'
 
 export function createSupervisionLoop(components: LoopComponents): LeaderLoop {
   return createKeyedLoop(components, {
@@ -39,7 +43,9 @@ function listConcerned(change: Change, view: ReadView): readonly string[] {
   if (change.kind !== 'task') return []
   const { object: task, previous } = change as Change<'task'>
   const hasFoundDatabase = task.status?.container?.database !== previous?.status?.container?.database
-  return task.supervision !== undefined && hasFoundDatabase ? [task.serviceId] : []
+  // The report of its database may have overtaken its status.
+  const hasStartedDatabase = Boolean(task.status?.container?.database) && !mayHaveRun(previous?.status)
+  return task.supervision !== undefined && (hasFoundDatabase || hasStartedDatabase) ? [task.serviceId] : []
 }
 
 function decideSupervision(view: ReadView, serviceId: string): readonly StoreStep[] {
@@ -49,8 +55,14 @@ function decideSupervision(view: ReadView, serviceId: string): readonly StoreSte
   // A task of an older spec keeps the rules that it has, until the update replaces it.
   const isCurrent = (task: Task): boolean => !isTaskDirty(service, task, view.get('node', task.nodeId))
   return [...view.tasks({ serviceId })]
-    .filter((task) => shouldRun(task) && !isDead(task) && !isSame(task.supervision, supervision) && isCurrent(task))
-    .map(({ id }) => ({ type: 'supervise', taskId: id, supervision }))
+    .filter((task) => shouldRun(task) && !isDead(task))
+    .flatMap((task): readonly StoreStep[] => {
+      // A task that has yet to start keeps its permission to start empty.
+      const earlierDatabase = mayHaveRun(task.status) ? findEarlierDatabase(view, task) : task.earlierDatabase
+      const isUpToDate = isSame(task.supervision, supervision) && isDeepStrictEqual(task.earlierDatabase, earlierDatabase)
+      if (isUpToDate || !isCurrent(task)) return []
+      return [{ type: 'supervise', taskId: task.id, rules: { supervision, earlierDatabase } }]
+    })
 }
 
 function isSame(stored: Supervision | undefined, desired: Supervision): boolean {

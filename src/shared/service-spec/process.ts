@@ -13,6 +13,11 @@ export function hasProcess(status: TaskStatus | undefined): boolean {
   return phase === ProcessPhase.STARTING || phase === ProcessPhase.UNHEALTHY
 }
 
+/** Returns true if the task may have run, and so have files and a log. A stop takes such a task back to READY. */
+export function mayHaveRun(status: TaskStatus | undefined): boolean {
+  return status !== undefined && (status.state >= TaskState.STARTING || status.process !== undefined)
+}
+
 /** Returns true if the task's process has been healthy, and keeps running although it now fails its check. */
 export function isUnhealthy(status: TaskStatus | undefined): boolean {
   return status?.state === TaskState.STARTING && status.process?.phase === ProcessPhase.UNHEALTHY

@@ -33,7 +33,7 @@ export function withGate(executor: Executor, access: VolumeAccess, clock: Clock)
       const controller = executor.controller(task)
       const { exclusive, volumeIds, isPreview } = task()
       // A preview must not start while disk space is short.
-      if (!exclusive && volumeIds.length === 0 && isPreview !== true) return controller
+      if (!exclusive && volumeIds.length === 0 && isPreview !== true) return withLaterGate(controller, task, access)
       const startAlone = async (signal: AbortSignal, progress?: StartProgress): Promise<void> => {
         signal.throwIfAborted()
         while ((await controller.hasRival?.()) === true) await sleep(clock, RIVAL_POLL_MS, signal)
@@ -59,6 +59,15 @@ export function withGate(executor: Executor, access: VolumeAccess, clock: Clock)
         },
       }
     },
+  }
+}
+
+/** A running task gets volumes when its anonymous ones are adopted. Its restarts must then wait for them too. */
+function withLaterGate(controller: TaskController, task: () => Task, access: VolumeAccess): TaskController {
+  return {
+    ...controller,
+    start: (signal, progress) =>
+      task().volumeIds.length > 0 ? start(controller, task, access, signal, progress) : controller.start(signal, progress),
   }
 }
 

@@ -101,6 +101,7 @@ export function concernsAgent(before: Task, after: Task): boolean {
     before.isMoveCandidate !== after.isMoveCandidate ||
     before.needsConfirmation !== after.needsConfirmation ||
     !isDeepStrictEqual(before.supervision, after.supervision) ||
+    !isDeepStrictEqual(before.earlierDatabase, after.earlierDatabase) ||
     before.volumeIds.length !== after.volumeIds.length ||
     before.specVersion !== after.specVersion ||
     before.networks.length !== after.networks.length ||
