@@ -908,6 +908,8 @@ export interface ServiceStop {
 export interface ServiceStop_Start {
   readonly needs: readonly ReleaseDependency[];
   readonly user: string;
+  /** The slots that `docker stop` has stopped since. They stay stopped. */
+  readonly exceptSlots: readonly string[];
 }
 
 export interface StopOrder {
@@ -1863,7 +1865,10 @@ export interface Task {
   readonly addressesWithheld?:
     | boolean
     | undefined;
-  /** The database that its slot has had. Written when it is assigned. Its node rejects a server that would not find one. */
+  /**
+   * The database that its slot has had. Its node starts no server that would not find one. Written when it is assigned,
+   * and kept up to date for the restarts of a supervised task.
+   */
   readonly earlierDatabase?:
     | DataPlace
     | undefined;
@@ -7780,7 +7785,7 @@ export const ServiceStop = {
 };
 
 function createBaseServiceStop_Start(): ServiceStop_Start {
-  return { needs: [], user: "" };
+  return { needs: [], user: "", exceptSlots: [] };
 }
 
 export const ServiceStop_Start = {
@@ -7790,6 +7795,9 @@ export const ServiceStop_Start = {
     }
     if (message.user !== "") {
       writer.uint32(18).string(message.user);
+    }
+    for (const v of message.exceptSlots) {
+      writer.uint32(26).string(v!);
     }
     return writer;
   },
@@ -7815,6 +7823,13 @@ export const ServiceStop_Start = {
 
           message.user = reader.string();
           continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.exceptSlots.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7831,6 +7846,7 @@ export const ServiceStop_Start = {
     const message = createBaseServiceStop_Start() as any;
     message.needs = object.needs?.map((e) => ReleaseDependency.fromPartial(e)) || [];
     message.user = object.user ?? "";
+    message.exceptSlots = object.exceptSlots?.map((e) => e) || [];
     return message;
   },
 };

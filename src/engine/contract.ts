@@ -210,6 +210,8 @@ export type BriefInspect = Pick<ContainerInspect, 'Id' | 'State' | 'Config'> & {
   /** As in `TaskExtras`. Unlike a label, a client cannot set them. */
   readonly taskId?: string | undefined
   readonly keepsFiles?: boolean | undefined
+  /** It is the current container of a replica, even if that is stopped. */
+  readonly isReplica?: boolean | undefined
 }
 
 /** See `Strain` in proto/status.proto. */

@@ -48,6 +48,8 @@ export class SimWorker {
   worker: NodeWorker | undefined
   /** How long a container takes to stop. */
   stopMs = 0
+  /** The shortest time that the preparation of a task takes. */
+  prepareMs = 20
   /** How long it takes to notice that a task has ended. */
   exitReportMs = 0
   /** How many of the next inspections of a container fail. */
@@ -153,7 +155,9 @@ export class SimWorker {
           ...base,
           ...(runs && { runs: { ...runs, read: (signal) => guard(() => runs.read(signal)) } }),
           prepare: (signal) =>
-            guard(() => sleep(clock, 20 + random.below(400), signal).then(() => guard(() => base.prepare(signal)))),
+            guard(() =>
+              sleep(clock, this.prepareMs + random.below(400), signal).then(() => guard(() => base.prepare(signal))),
+            ),
           start: (signal) =>
             guard(() =>
               sleep(clock, 10 + random.below(100), signal).then(() =>

@@ -326,7 +326,7 @@ const ALL_TASKS = { all: true, size: false, filters: new Map([['label', [TASK_LA
  * are several, prefers a running one, then the lowest slot, then the newest. Returns undefined when there is none.
  */
 async function findOwnTask(
-  engine: Pick<ContainerEngine, 'list'>,
+  engine: Pick<ContainerEngine, 'inspectBriefly' | 'list'>,
   reference: string,
 ): Promise<ContainerSummary | undefined> {
   const containers = (await engine.list(ALL_TASKS)).filter(({ Labels }) => {
@@ -338,13 +338,26 @@ async function findOwnTask(
       [slot, Labels['com.docker.swarm.service.name'], Labels['com.docker.swarm.service.id']].includes(reference)
     )
   })
-  const [best] = containers.sort(
+  const ranked = containers.toSorted(
     (left, right) =>
       Number(isRunning(right)) - Number(isRunning(left)) ||
       slotOf(left) - slotOf(right) ||
       right.Created - left.Created,
   )
+  const [best] = ranked
+  if (best === undefined || isRunning(best)) return best
+  // A release that was rolled back leaves a newer container than that of the stopped replica.
+  for (const container of ranked) if (await isReplica(engine, container)) return container
   return best
+}
+
+async function isReplica(engine: Pick<ContainerEngine, 'inspectBriefly'>, { Id }: ContainerSummary): Promise<boolean> {
+  try {
+    return (await engine.inspectBriefly(Id)).isReplica === true
+  } catch (error) {
+    if (hasClass(error, 'not-found')) return false
+    throw error
+  }
 }
 
 function isRunning({ State }: ContainerSummary): boolean {

@@ -2,7 +2,7 @@
 import type { ContainerCommands } from '../../api/routes/containers.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import { signalNumber } from '../../runtime/container/index.ts'
-import { unavailable, hasClass } from '../../shared/base/errors.ts'
+import { conflict, hasClass, unavailable } from '../../shared/base/errors.ts'
 import type { NodeWorker, ReplicaCommands } from '../../worker/index.ts'
 
 const notReady = (consequence: string): Error =>
@@ -33,12 +33,23 @@ export function createContainerCommands(
     if (signal !== undefined) signalNumber(signal)
     const worker = findWorker()
     const replica = worker === undefined && keepsFiles === true ? WITHOUT_WORKER : worker?.replica(taskId)
-    return { replica, isRunning: State.Running }
+    return { replica, keepsFiles, isRunning: State.Running }
+  }
+
+  /**
+   * A prepared or rejected task has a container with the address and the volumes of the task that runs.
+   * @throws conflict `not-a-replica` for such a container, and for that of a task that has ended
+   */
+  async function findStartableReplica(reference: string, signal?: string): Promise<ReplicaCommands | undefined> {
+    const { replica, keepsFiles, isRunning } = await findReplica(reference, signal)
+    if (replica !== undefined || keepsFiles !== true || isRunning) return replica
+    const reason = 'its task has ended, or waits to replace another one'
+    throw conflict('not-a-replica', `cannot start ${reference}: ${reason}; use "essaim stack start STACK SERVICE"`)
   }
 
   return {
     async startContainer(reference) {
-      const { replica } = await findReplica(reference)
+      const replica = await findStartableReplica(reference)
       await (replica ? replica.start() : engine.startContainer(reference))
     },
 
@@ -49,7 +60,7 @@ export function createContainerCommands(
     },
 
     async restartContainer(reference, options) {
-      const { replica } = await findReplica(reference, options.signal)
+      const replica = await findStartableReplica(reference, options.signal)
       if (replica === undefined) await engine.restartContainer(reference, options)
       else await replica.restart(() => engine.stopContainer(reference, options))
     },

@@ -78,6 +78,7 @@ export function briefInspect({ options }: EngineContext, container: Container): 
     Id: id,
     State: toState(container),
     Config: facts.config,
+    isReplica: facts.task && options.mayTaskRunAgain?.(facts.task.taskId),
     taskId: facts.task?.taskId,
     keepsFiles: facts.task?.keepsFiles,
     addresses: facts.task?.addresses,

@@ -27,6 +27,8 @@ const MAX_LINKS = 100
 const MAX_DESCRIPTION_BYTES = 640 * 1024
 /** The end of the year 9999. Clients cannot read a list of tasks with a later time. */
 const LATEST_MS = 253_402_300_799_999
+/** The leader sets a timer for this time, and a timer of more than 24 days would fire immediately. */
+const MAX_CHECK_TIME_MS = 7 * 24 * 3_600_000
 const STATES: ReadonlySet<number> = new Set(Object.values(TaskState))
 
 /** Returns the updates that concern the node's own tasks and have a valid state, cut to a limited size. */
@@ -81,6 +83,7 @@ function boundProcess(process: ProcessStatus, task: Task): ProcessStatus {
   return {
     ...process,
     runId: cut(process.runId, MAX_NAME_LENGTH),
+    checkTimeMs: Math.min(process.checkTimeMs, MAX_CHECK_TIME_MS),
     exits: exits.map((exit) => ({ ...exit, ...boundError(exit, task, MAX_TEXT_LENGTH / KEPT_EXITS) })),
   }
 }

@@ -7,6 +7,7 @@ import { mayHoldData } from '../../shared/volumes/host-directories.ts'
 import type { ReadView } from '../store/index.ts'
 import { mayRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
 import { needsStopFirst } from '../volumes/index.ts'
+import { mayHaveRun } from '../../shared/service-spec/process.ts'
 
 /**
  * Further slots of a service keep only a derived hostname. Their addresses would make the service's object large, and
@@ -58,7 +59,7 @@ export function listSlotTasks(view: ReadView, { serviceId, slot, nodeId }: Task)
  */
 export function findLastRun(tasks: readonly Task[]): Task | undefined {
   const hasStarted = (task: Task): boolean =>
-    stateOf(task) >= TaskState.STARTING && stateOf(task) !== TaskState.REJECTED && task.status?.container !== undefined
+    mayHaveRun(task.status) && stateOf(task) !== TaskState.REJECTED && task.status?.container !== undefined
   const runs = tasks.filter((task) => hasStarted(task) && writesData(task.spec))
   // After a cancelled update, the newest task has been shut down without ever running.
   return runs.find((task) => mayRun(task) && task.desiredState <= TaskState.RUNNING) ?? runs[0]

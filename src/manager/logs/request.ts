@@ -1,13 +1,14 @@
 /** One request for logs: asks all managers, merges the lines, and reports which logs are missing. */
 import type { LogsReply, LogsRequest } from '../../../proto/gen/control.ts'
 import type { LogBatch, LogLine, LogOptions, LogSubscription } from '../../../proto/gen/dispatcher.ts'
-import { TaskState, type Task } from '../../../proto/gen/objects.ts'
+import type { Task } from '../../../proto/gen/objects.ts'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { Channel } from '../dispatcher/channel.ts'
 import type { Change, ReadView, Store } from '../store/contract.ts'
 import { bytesOfLine, HOLD_MS, LineOrder, RepeatFilter } from './line-order.ts'
+import { mayHaveRun } from '../../shared/service-spec/process.ts'
 
 export interface LogManagers {
   /** Opens a stream to every manager, including this one. */
@@ -230,7 +231,7 @@ export class LogRequest {
   }
 }
 
-const hasLog = ({ nodeId, status }: Task): boolean => nodeId !== '' && (status?.state ?? 0) >= TaskState.STARTING
+const hasLog = ({ nodeId, status }: Task): boolean => nodeId !== '' && mayHaveRun(status)
 
 function countBytes(reply: LogsReply): number {
   let bytes = 0

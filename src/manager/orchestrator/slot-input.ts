@@ -14,6 +14,7 @@ import { isStartFirst, isPaused } from '../task-rules/update-status.ts'
 import { needsFreshContainer } from '../task-rules/supervision.ts'
 import { isBeingReleased } from '../service-state.ts'
 import { awaitsReboot, isDead, isDrained, shouldRun } from '../task-rules/task-life.ts'
+import { canHalt } from '../task-rules/stops.ts'
 
 export function slotInput(context: ModeContext, key: SlotKey): SlotInput {
   const { view, service } = context
@@ -26,9 +27,9 @@ const REBOOT_STOP: SlotInput['stop'] = { order: { id: 'reboot', isRestart: true 
 /** Returns true if the task can only wait for its node's reboot. A replacement would wait too, without its files. */
 function staysForReboot({ spec, specVersion }: Service, input: SlotInput): boolean {
   const [task, ...others] = input.tasks.filter(shouldRun)
-  if (task?.supervision === undefined || others.length > 0 || isDead(task)) return false
+  if (task === undefined || others.length > 0 || isDead(task)) return false
   const node = input.nodeOf(task)
-  if (!awaitsReboot(task, node) || isDrained(node) || input.isDirty(task)) return false
+  if (!awaitsReboot(task, node) || !canHalt(task, node) || isDrained(node) || input.isDirty(task)) return false
   // The service may have got other constraints since the task was created.
   const replacement = { ...task, spec: spec?.task, specVersion }
   return ['free', 'anchored'].includes(input.standingOf(task)) && !input.fitsElsewhere(replacement)

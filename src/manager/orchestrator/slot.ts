@@ -50,6 +50,8 @@ import {
   isBlockedByNode,
 } from '../task-rules/task-life.ts'
 import { countKills, findPredecessor } from '../task-rules/predecessor.ts'
+import { canHalt } from '../task-rules/stops.ts'
+import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 
 export interface SlotInput {
   /** All tasks of the slot. */
@@ -224,8 +226,8 @@ function isNeedless({ desiredState, predecessor }: Task, fit: readonly Task[], {
 
 function classOf(task: Task, { stop, nodeOf, standingOf, needsFreshContainer, nowMs }: SlotInput): TaskClass {
   if (isDead(task)) return task.startAfterMs > nowMs ? 'held' : 'failed'
-  // A task without supervision cannot outlive its process. Its replacement waits for the start instead.
-  if (stop?.isDue === true && task.supervision === undefined && task.desiredState > TaskState.READY) return 'evicted'
+  // If the task cannot outlive its process, its replacement waits for the start instead.
+  if (stop?.isDue === true && !canHalt(task, nodeOf(task)) && task.desiredState > TaskState.READY) return 'evicted'
   if (task.nodeId === '') return 'fit'
   const node = nodeOf(task)
   const standing = standingOf(task)
@@ -284,15 +286,25 @@ function decideKept(input: SlotInput, classes: Classes, kept: Task, stops: reado
     .filter((task) => mayRetire(task, kept, input))
     .map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
   const { step, wakeAtMs } = decideStart(input, kept)
+  const keptWaits = kept.desiredState === TaskState.READY && step.length === 0
+  const needsOldTask = retirements.length === 0 && (keptWaits || startsFirst(kept, input))
+  const resumptions = needsOldTask ? outgoing.flatMap((old) => decideResumption(input, old, kept)) : []
   const isBlocked = input.startFirst && isStuck(kept) && retirements.length < outgoing.length
   return {
-    steps: [...stops, ...retirements, ...step],
+    steps: [...stops, ...retirements, ...resumptions, ...step],
     occupied: true,
     outdated: input.isDirty(kept),
     incomingId: isIncoming(input, kept) ? kept.id : undefined,
     place: placeOf(classes, kept),
     wakeAtMs: wakeAtMs ?? (isBlocked || awaitsNode ? input.nowMs + OBSTACLE_RECHECK_MS : undefined),
   }
+}
+
+/** Starts an old task whose stop has ended. Its replacement may wait for hours, while their volumes are copied. */
+function decideResumption(input: SlotInput, old: Task, kept: Task): readonly StoreStep[] {
+  if (!isStoppedTask(old) || !mayStart(old, input)) return []
+  const hasRival = input.tasks.some((task) => task !== old && task !== kept && isInTheWay(task, input))
+  return hasRival ? [] : [{ type: 'desire', taskId: old.id, state: TaskState.RUNNING }]
 }
 
 /** Returns true if a task that its node cannot start should go to another one. */

@@ -59,7 +59,8 @@ function decideSupervision(view: ReadView, serviceId: string): readonly StoreSte
     .flatMap((task): readonly StoreStep[] => {
       // A task that has yet to start keeps its permission to start empty.
       const earlierDatabase = mayHaveRun(task.status) ? findEarlierDatabase(view, task) : task.earlierDatabase
-      const isUpToDate = isSame(task.supervision, supervision) && isDeepStrictEqual(task.earlierDatabase, earlierDatabase)
+      const isUpToDate =
+        isSame(task.supervision, supervision) && isDeepStrictEqual(task.earlierDatabase, earlierDatabase)
       if (isUpToDate || !isCurrent(task)) return []
       return [{ type: 'supervise', taskId: task.id, rules: { supervision, earlierDatabase } }]
     })

@@ -22,15 +22,17 @@ export function shouldRestart(task: Task, history: readonly Task[], job = false)
   // The task of a stopped replica has not finished its work, whatever has ended it.
   if (task.runsAgain === true || (task.stop !== undefined && stateOf(task) !== TaskState.COMPLETE)) return true
   const policy = task.spec?.restart
-  // The node has applied the policy itself. A task that it has rejected has not run at all.
-  if (task.status?.process?.phase === ProcessPhase.FINAL) return false
-  if (task.supervision !== undefined && policy === undefined && stateOf(task) === TaskState.REJECTED) return true
   const configured = findRestartCondition(task)
+  const maxAttempts = policy?.maxAttempts ?? 0
+  // The node has applied the policy itself. It is believed only if that policy can end at all.
+  const isEndless = configured === RestartCondition.ANY && maxAttempts === 0
+  if (task.status?.process?.phase === ProcessPhase.FINAL && !isEndless) return false
+  // A task that its node has rejected has not run at all.
+  if (task.supervision !== undefined && policy === undefined && stateOf(task) === TaskState.REJECTED) return true
   const condition = job && configured === RestartCondition.ANY ? RestartCondition.ON_FAILURE : configured
   if (condition === RestartCondition.NONE || task.isFinishedSetup === true) return false
   if (condition === RestartCondition.ON_FAILURE && stateOf(task) === TaskState.COMPLETE) return false
   if (isExcused(task, job) || hasNodeFault(task)) return true
-  const maxAttempts = policy?.maxAttempts ?? 0
   return maxAttempts === 0 || restartsSoFar(task, history, job, nsToMs(policy?.windowNs ?? 0)) < maxAttempts
 }
 

@@ -1,25 +1,39 @@
 /** Decides when a stop has taken effect, and records the stops of single replicas. See docs/design/stops.md. Pure. */
-import { ServiceStop, TaskState, type LocalOrder, type Service, type Task } from '../../../proto/gen/objects.ts'
+import {
+  ServiceStop,
+  TaskState,
+  type LocalOrder,
+  type Service,
+  type Task,
+  type Node,
+} from '../../../proto/gen/objects.ts'
 import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { isDead, mayRun, shouldRun, stateOf } from './task-life.ts'
+import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
+
+/** Returns true if the node can stop the task's process and keep the task. Workers may be older than the cluster. */
+export function canHalt({ supervision }: Task, node: Node | undefined): boolean {
+  return supervision !== undefined && (node?.description?.featureLevel ?? REPLICAS_LEVEL) >= REPLICAS_LEVEL
+}
 
 /**
  * Returns true unless it is certain that the task has no process. The state READY alone does not prove that, because
  * the node may have begun a start that it has not reported yet.
  */
-function mayHaveProcess(task: Task, orderId: string): boolean {
+function mayHaveProcess(view: ReadView, task: Task, orderId: string): boolean {
   if (!mayRun(task)) return false
   if (!isStoppedTask(task) || stateOf(task) > TaskState.READY) return true
-  // Without supervision, only a task that has never been allowed to start can be a stopped one.
-  return task.supervision !== undefined && orderId !== '' && task.status?.confirmedStopId !== orderId
+  // Such a task can be a stopped one only if it has never been allowed to start.
+  if (!canHalt(task, view.get('node', task.nodeId))) return false
+  return orderId !== '' && task.status?.confirmedStopId !== orderId
 }
 
 /** Returns the tasks of stopped slots that may still have a process, also on nodes that are down. */
 export function listStoppingTasks(view: ReadView, service: Service): readonly Task[] {
   return [...view.tasks({ serviceId: service.id })].filter((task) => {
     const order = findStopOrder(service, toSlotKey(task))
-    return order !== undefined && mayHaveProcess(task, order.id)
+    return order !== undefined && mayHaveProcess(view, task, order.id)
   })
 }
 
@@ -74,9 +88,14 @@ function isValid({ isStop }: LocalOrder, task: Task, { stop }: Service): boolean
 
 function withSlot({ stop: stored, specVersion }: Service, key: string, isStopped: boolean): ServiceStop {
   const stop = stored ?? ServiceStop.create({ order: {}, specVersion })
-  const others = stop.slots.filter((each) => each !== key)
-  const isListed = stop.isWhole ? !isStopped : isStopped
-  return { ...stop, slots: isListed ? [...others, key] : others }
+  const slots = withKey(stop.slots, key, stop.isWhole ? !isStopped : isStopped)
+  const start = stop.start && { ...stop.start, exceptSlots: withKey(stop.start.exceptSlots, key, isStopped) }
+  return { ...stop, slots, start }
+}
+
+function withKey(keys: readonly string[], key: string, isListed: boolean): readonly string[] {
+  const others = keys.filter((each) => each !== key)
+  return isListed ? [...others, key] : others
 }
 
 /** Returns the task with an order to stop, and without the marks that concerned only its last process. */

@@ -308,7 +308,8 @@ function authorizeRunningVolumes(deployer: Deployer, serviceName: string, { moun
   if (sources.size === 0) return
   const service = [...facts.list('service')].find((each) => nameOf(each) === serviceName)
   for (const task of service ? facts.tasks({ serviceId: service.id }) : []) {
-    if (task.desiredState > TaskState.COMPLETE || !hasProcess(task.status)) continue
+    const mayRunAgain = task.status?.process !== undefined && task.status.state < TaskState.RUNNING
+    if (task.desiredState > TaskState.COMPLETE || !(hasProcess(task.status) || mayRunAgain)) continue
     const kept = containerIn(task.spec)?.mounts.filter(({ source }) => sources.has(source))
     authorizeMountedVolumes(deployer, task, kept ?? [])
   }

@@ -109,7 +109,8 @@ export class Replica implements ReplicaCommands {
 
   async stop(stopProcess: () => Promise<void>): Promise<void> {
     const stopping = this.#track(stopProcess)
-    const stored = this.#isStoppedByOrder ? Promise.resolve() : this.#order(true)
+    // A stopped replica needs the order too, because it may only be waiting for a restart or a reboot.
+    const stored = this.#order(true)
     void whenSettled(stored)
     const isRecorded = await this.#untilRecorded()
     if (!isRecorded) await stored

@@ -67,7 +67,9 @@ function withLaterGate(controller: TaskController, task: () => Task, access: Vol
   return {
     ...controller,
     start: (signal, progress) =>
-      task().volumeIds.length > 0 ? start(controller, task, access, signal, progress) : controller.start(signal, progress),
+      task().volumeIds.length > 0
+        ? start(controller, task, access, signal, progress)
+        : controller.start(signal, progress),
   }
 }
 

@@ -85,5 +85,5 @@ function planStart(view: ReadView, command: StackCommand, service: Service): Ser
 
 function toStart({ names, dependencies, user }: StackCommand, service: Service): ServiceStop['start'] {
   const declared = dependencies.get(nameOf(service)) ?? []
-  return { user, needs: declared.filter((need) => names.includes(need.service)) }
+  return { user, exceptSlots: [], needs: declared.filter((need) => names.includes(need.service)) }
 }

@@ -1,5 +1,5 @@
 /** Lets each service stop after its dependents, and start after its dependencies. */
-import type { Service, Task } from '../../../../proto/gen/objects.ts'
+import { ServiceStop, type Service, type Task } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
@@ -77,5 +77,7 @@ function start(view: WriteView, service: Service): void {
   const ended = listEndedTasks(view, service)
   for (const task of ended.slice(0, TASKS_PER_ROUND)) view.update('task', { ...task, runsAgain: true })
   if (ended.length > TASKS_PER_ROUND) return
-  view.update('service', { ...service, stop: undefined, setup: service.setup && { ...service.setup, isDone: false } })
+  const slots = service.stop?.start?.exceptSlots ?? []
+  const stop = slots.length > 0 ? ServiceStop.create({ order: {}, slots, specVersion: service.specVersion }) : undefined
+  view.update('service', { ...service, stop, setup: service.setup && { ...service.setup, isDone: false } })
 }

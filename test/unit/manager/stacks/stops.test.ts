@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { NodeAvailability } from '../../../../proto/gen/objects.ts'
+import { NodeAvailability, ProcessPhase } from '../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../proto/gen/stops.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { describeStack } from '../../../../src/manager/stacks/stops/state.ts'
@@ -257,4 +257,66 @@ test('a signal is a stop only if the process exits within its grace period', asy
     await scene.run(3_000)
     assert.equal(scene.running('shop_web').length, running)
   }
+})
+
+test('a start that still waits for a dependency does not end a later docker stop', async () => {
+  const scene = await ReleaseScene.start()
+  const release = await scene.begin(shop({ replicas: 2 }, { hasCheck: true }))
+  await scene.run(3_000)
+  const db = findReplica(scene, 'shop_db')
+  db.worker.containers.setHealth(db.taskId, 'healthy')
+  await scene.end(release)
+  const web = findReplica(scene, 'shop_web')
+  await act(scene, 'restart')
+  assert(await web.stop())
+  db.worker.containers.setHealth(db.taskId, 'healthy')
+  await scene.run(3_000)
+  assert.equal(scene.running('shop_web').length, 1)
+  assert(await web.start())
+  assert.equal(scene.running('shop_web').length, 2)
+})
+
+test('a database keeps its new version if a user stops it, and then cancels its release', async () => {
+  const scene = await deploy(shop({}, { image: 'postgres:16', directory: '/srv/db' }))
+  const release = await scene.begin(shop({}, { image: 'postgres:17', directory: '/srv/db', hasCheck: true }))
+  await scene.run(5_000)
+  assert(await findReplica(scene, 'shop_db').stop())
+  await scene.end(await scene.cancel(release))
+  assert.equal(scene.imageOf('shop_db'), 'postgres:17')
+})
+
+test('a replica starts again while its replacement cannot take over yet', async () => {
+  const scene = await deploy(shop())
+  const { worker, taskId } = findReplica(scene, 'shop_web')
+  for (const other of scene.cluster.workers) if (other !== worker) other.prepareMs = 60_000
+  await scene.cluster.respecify(worker.nodeId, { availability: NodeAvailability.DRAIN })
+  await scene.run(1_000)
+  await act(scene, 'restart', 'web')
+  assert(worker.containers.isRunning(taskId))
+})
+
+test('on a worker of version 0.4.0, a stop ends the task, and prepares the next one', async () => {
+  const scene = await deploy(shop())
+  const { worker, taskId } = findReplica(scene, 'shop_web')
+  await scene.write((view) => {
+    const node = view.get('node', worker.nodeId)!
+    view.update('node', { ...node, description: { ...node.description!, featureLevel: 10 } })
+  })
+  await act(scene, 'stop', 'web')
+  assert.deepEqual([stateOf(scene, 'shop_web')?.State, scene.running('shop_web')], ['stopped', []])
+  await act(scene, 'start')
+  assert.notEqual(findReplica(scene, 'shop_web').taskId, taskId)
+})
+
+test('a worker cannot keep a server down by calling its run the final one', async () => {
+  const scene = await deploy(shop())
+  const { worker, taskId } = findReplica(scene, 'shop_web')
+  worker.crash(true)
+  await scene.write((view) => {
+    const task = view.get('task', taskId)!
+    const process = { ...task.status!.process!, phase: ProcessPhase.FINAL }
+    view.update('task', { ...task, status: { ...task.status!, process } })
+  })
+  await scene.run(30_000)
+  assert.equal(scene.running('shop_web').length, 1)
 })

@@ -4,7 +4,7 @@
  * One transaction gives the mounts to the service and its tasks, and lets each slot claim a new volume. The node
  * creates that volume by renaming the anonymous one. A later task of the slot waits for it, as for any volume.
  */
-import { ServiceSpec, TaskState, type Node, type Service, type Task } from '../../../../../proto/gen/objects.ts'
+import { ServiceSpec, type Node, type Service, type Task } from '../../../../../proto/gen/objects.ts'
 import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { SLOT_PLACEHOLDER, toSlotVolumeSource } from '../../../../shared/api-types/slot-volumes.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../../shared/base/feature-level.ts'
@@ -13,12 +13,13 @@ import { listAnonymousPaths, toImageVolumes, withSlotVolumes } from '../../../..
 import { nextSpecVersion } from '../../../service-state.ts'
 import { writeService } from '../../../service-versions.ts'
 import type { ReadView } from '../../../store/index.ts'
-import { isDead, newestFirst, shouldRun, stateOf } from '../../../task-rules/task-life.ts'
+import { isDead, newestFirst, shouldRun } from '../../../task-rules/task-life.ts'
 import { claimVolumes, hostnameOf } from '../../../volumes/index.ts'
 import { choosePaths } from './data-paths.ts'
 import { imageOf } from './databases.ts'
 import { findCurrentVolumes } from './image-volumes.ts'
 import type { Writer } from './writes.ts'
+import { mayHaveRun } from '../../../../shared/service-spec/process.ts'
 
 /** Each task and each of its volumes is one change. This leaves room for a release in a large transaction. */
 const MAX_CHANGES = 500
@@ -75,7 +76,7 @@ export const listLiveTasks = (view: ReadView, { id }: Service): readonly Task[] 
 /** Returns for each slot the live task whose volumes have its data. Beside its successor, that is the older task. */
 export function listAdoptableTasks(view: ReadView, service: Service): readonly Task[] {
   const started = listLiveTasks(view, service).filter(
-    (task) => stateOf(task) >= TaskState.STARTING && Boolean(task.status?.container?.containerId),
+    (task) => mayHaveRun(task.status) && Boolean(task.status?.container?.containerId),
   )
   return [...new Map(started.sort(newestFirst).map((task) => [task.slot || task.nodeId, task])).values()]
 }

@@ -273,9 +273,9 @@ export function blameTask(service: Service, task: Task): ReleaseCause {
 export function findLiveTask(view: ReadView, serviceId: string, alsoLost: boolean): Task | undefined {
   // A step without a service has the empty id, which would match the network attachments of all containers.
   if (serviceId === '') return undefined
+  const isWaiting = (task: Task): boolean => task.desiredState === TaskState.READY && stateOf(task) <= TaskState.READY
   return [...view.tasks({ serviceId })].find(
-    (task) =>
-      mayRun(task) && task.desiredState !== TaskState.READY && (alsoLost || !isLost(view.get('node', task.nodeId))),
+    (task) => mayRun(task) && !isWaiting(task) && (alsoLost || !isLost(view.get('node', task.nodeId))),
   )
 }
 

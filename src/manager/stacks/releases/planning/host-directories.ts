@@ -3,7 +3,7 @@ import { MountType, type Node, type ReleaseService, type ServiceSpec } from '../
 import type { DesiredStack, HostPath } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { HOST_DIRECTORIES_LABEL } from '../../../../shared/volumes/host-directories.ts'
-import { hasProcess } from '../../../../shared/service-spec/process.ts'
+import { mayHaveRun } from '../../../../shared/service-spec/process.ts'
 import { belongsOn, takesTasks } from '../../../placement/index.ts'
 import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
@@ -172,7 +172,7 @@ class HomePlanner {
       )
     if (tied.length > 0) return tied.filter((node) => takesTasks(node) || !hasLostAll(node))
     const tasks = [...view.tasks({ serviceId: service.id })]
-    const running = tasks.filter((task) => hasProcess(task.status))
+    const running = tasks.filter((task) => mayRun(task) && mayHaveRun(task.status))
     const users = running.length > 0 ? running : listPlaces(view, service)
     return subject.nodes.filter(({ id }) => users.some(({ nodeId }) => nodeId === id))
   }

@@ -164,7 +164,7 @@ function mayHaveStarted(run: Run, { serviceId, startedAtMs }: ReleaseStep): bool
   return [...run.view.tasks({ serviceId })].some(
     (task) =>
       createdAtMs(task) >= startedAtMs &&
-      task.desiredState > TaskState.READY &&
+      (task.desiredState > TaskState.READY || task.stop !== undefined) &&
       stateOf(task) >= TaskState.ASSIGNED &&
       stateOf(task) !== TaskState.REJECTED,
   )

@@ -10,6 +10,7 @@ import {
   UpdateOrder,
   type Volume,
 } from '../../../../../proto/gen/objects.ts'
+import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { adoptVolumes } from '../../../../../src/manager/stacks/releases/model/adoption.ts'
 import { containerOf } from '../../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
@@ -107,6 +108,16 @@ test('a release asks before it takes a slot volume with files away', async () =>
   await scene.accept(web({ anonymous: ['/notes'], image: 'unreadable:1' }))
   const { Questions } = await scene.plan({ services: { www: { imageVolumes: VOLUMES } }, prune: true })
   assert.match(Questions[0]?.Text ?? '', /mount a volume at \/uploads that has the key "name: shop_web\.uploads\./)
+})
+
+test('a release adopts the anonymous volume of a stopped replica', async () => {
+  const scene = await start()
+  await deploy(scene, web({ labels: SCRATCH }))
+  const [taskId] = taskIds(scene)
+  await scene.ask(ControlService.stopStack, StackActionRequest.create({ stack: 'shop' }))
+  await scene.run(3_000)
+  await deploy(scene, await scene.accept(web({ image: 'app:2', imageVolumes: VOLUMES }), 'start-stopped'))
+  assert.deepEqual(listAdopted(scene), [`c-${taskId}`])
 })
 
 test('the end of an upgrade adopts the volumes of running tasks, without a restart or a release', async () => {
