@@ -172,6 +172,21 @@ test('a change of one env file takes no variable of the stack from another, and 
   assert.deepEqual(envOf(team, 'web') ?? [], [])
 })
 
+test('a rollback that removes an env file does not give its variables to the services that read .env', async () => {
+  const team = await Team.start()
+  const web = { env_file: '.env' }
+  await team.setVariables('admin', { MOVED: 'm' })
+  await deploy(team, { services: { web }, files: { '.env': '' } })
+  await team.setVariables('admin', { SMTP_PASSWORD: 'p' })
+  const files = { '.env': '', 'mailer.env': 'SMTP_PASSWORD=\nMOVED=' }
+  await deploy(team, { services: { web, mailer: { env_file: 'mailer.env' } }, files })
+  await team.scene.deploy(toRollback(1))
+  assert.deepEqual(envOf(team, 'web'), ['MOVED=m'])
+  await team.setVariables('admin', { MOVED: 'n' })
+  await apply(team)
+  assert.deepEqual(envOf(team, 'web'), ['MOVED=n'])
+})
+
 test('each env file gets its own variables of the stack, also for a colleague who lacks it', async () => {
   const team = await Team.start()
   const services = { web: { env_file: 'web.env' }, db: { env_file: 'db.env' } }

@@ -125,7 +125,7 @@ function withRunningValues({ Sources: earlier, InImages }: VariableRecord, runni
   const returningShell = Object.entries(earlier.Shell).filter(([name]) => !stillUsed.has(name) || inImages.has(name))
   return {
     ...earlier,
-    Usage: mergeUsage(earlier.Usage, running.Usage),
+    Usage: mergeUsage(earlier, running.Usage),
     Shell: { ...running.Shell, ...Object.fromEntries(returningShell) },
     Defaults: mergeDefaults(earlier, running),
     EnvFiles: mergeFiles(earlier, running),
@@ -140,14 +140,19 @@ const union = (first: readonly string[] = [], second: readonly string[] = []): r
  * Adds the names that the running release knows. Otherwise a variable that was since added to one service's env file
  * would count as unlisted, and leak to the services that read `.env`.
  */
-function mergeUsage(earlier: VariableUsage, running: VariableUsage): VariableUsage {
+function mergeUsage({ Usage: earlier, Stack: usedEarlier }: VariableSources, running: VariableUsage): VariableUsage {
   const namesByFile = Object.entries(earlier.EnvFiles).map(
     ([file, names]) => [file, union(names, namesOf(running.EnvFiles, file))] as const,
   )
+  // The rollback removes these files. `.env` gets one of their variables only if the earlier release has used it.
+  const ofNewerFiles = Object.entries(running.EnvFiles)
+    .filter(([file]) => !Object.hasOwn(earlier.EnvFiles, file))
+    .flatMap(([, names]) => names)
+    .filter((name) => !Object.hasOwn(usedEarlier, name))
   return {
     Mentioned: union(earlier.Mentioned, running.Mentioned),
     EnvFiles: Object.fromEntries(namesByFile),
-    Ambiguous: union(earlier.Ambiguous, running.Ambiguous),
+    Ambiguous: union(union(earlier.Ambiguous, running.Ambiguous), ofNewerFiles),
     Inherited: { ...earlier.Inherited, ...running.Inherited },
   }
 }
