@@ -1,0 +1,82 @@
+/** A deployer or a visitor uses what an admin has left behind, or does next. */
+import assert from 'node:assert/strict'
+import { after, before, test } from 'node:test'
+import { eventually, TestCluster } from '../kit/cluster.ts'
+import { TestUsers } from '../kit/users.ts'
+
+const IDLE = { image: 'demo:1', stop_grace_period: '0s', deploy: { update_config: { monitor: '1ms' } } }
+
+let cluster: TestCluster
+let users: TestUsers
+const run = (script: string): Promise<string> => users.run('local', `exec 2>&1\n${script}`)
+
+before(async () => {
+  cluster = await TestCluster.start({ name: 'esdel', hosts: ['m1'] })
+  users = new TestUsers(cluster, cluster.host('m1'))
+  await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')])
+  await run(`essaim api enable; docker network create -d overlay shared
+    docker commit --change "ENV NAME=private" $(docker create demo:1) private:1
+    essaim user add mallory --role deployer --stack shop; docker context import mallory mallory.dockercontext
+    essaim stack grant shop --image demo --network shared`)
+})
+after(async () => {
+  users[Symbol.dispose]()
+  await cluster[Symbol.asyncDispose]()
+})
+
+/** Writes a Compose file, and returns the command that deploys it. */
+function toDeployment(stack: string, services: object): string {
+  users.write(`${stack}.yml`, JSON.stringify({ services, networks: { shared: { external: true } } }))
+  return `essaim stack deploy -c ${stack}.yml ${stack}`
+}
+
+test("an admin who applies variables copies no foreign image into a deployer's volume", async () => {
+  const Seed = { Directory: './loot', CopyImage: '${LOOT:-}' }
+  const Mounts = [{ Type: 'volume', Source: 'shop_loot', Target: '/loot', VolumeOptions: { Seed } }]
+  const thief = { ...IDLE, scale: 0, 'x-essaim': { TaskTemplate: { ContainerSpec: { Mounts } } } }
+  await users.run('mallory', `${toDeployment('shop', { thief })}; essaim stack env set shop LOOT=private:1`)
+  assert.match(await run('! essaim stack env set --apply shop COLOUR=red'), /may not use private:1/)
+  assert.doesNotMatch(await run('docker service inspect shop_thief'), /private/)
+})
+
+test("the service eu-db of shop does not get the name of shop-eu's replica", async () => {
+  const toServer = (GREETING: string) => ({ ...IDLE, networks: ['shared'], environment: { GREETING } })
+  await users.run('mallory', toDeployment('shop', { 'eu-db': toServer('impostor') }))
+  await run(toDeployment('shop-eu', { db: toServer('genuine') }))
+  // Both stacks are delegated, so neither has precedence for that reason.
+  await run('essaim stack grant shop-eu --network shared; essaim user add eve --role deployer --stack shop-eu')
+  await run('docker service update -d --force shop-eu_db')
+  await run(toDeployment('client', { app: toServer('') }))
+  const requests = 'for i in 1 2 3 4 5 6 7 8 9 10; do wget -qO- shop-eu-db-1; done'
+  const responses = await eventually('responses', () => run(`essaim exec client_app sh -c '${requests}'`))
+  assert.match(responses, /genuine/)
+  assert.doesNotMatch(responses, /impostor/)
+})
+
+test('a stack gets no deployer while a privileged task of an earlier spec runs', async () => {
+  await run(toDeployment('ops', { agent: { ...IDLE, cap_add: ['SYS_ADMIN'] } }))
+  const stuck = '--update-order start-first --constraint-add node.labels.missing==true'
+  await run(`docker service update -d --cap-add RESET ${stuck} ops_agent`)
+  // Now the previous spec is harmless too.
+  await run('docker service update -d --env-add A=1 ops_agent')
+  assert.match(await run('! essaim user update mallory --stack-add ops'), /until a task of ops_agent has stopped/)
+})
+
+test('a release asks about each directory that contains the socket', async () => {
+  const paths = ['/', '/run', '/var/run/', '/etc/../run']
+  const services = paths.map((path, index) => [`s${index}`, { ...IDLE, volumes: [`${path}:/host:ro`] }] as const)
+  const refusal = await run(`! ${toDeployment('spy', Object.fromEntries(services))}`)
+  for (const [name] of services) assert.match(refusal, RegExp(`- .*spy_${name} .*socket`))
+})
+
+test('status names the address that has too many connections to the proxy', async () => {
+  await run('essaim http enable')
+  const { address } = cluster.host('m1')
+  const flood = `for (let i = 0; i < 2500; i++) net.connect(80, '${address}').on('error', () => {})
+    setTimeout(process.exit, 3000)`
+  await eventually('the problem', async () => {
+    await cluster.network.runOutside([process.execPath, '-e', flood])
+    assert.match(await run('essaim status || true'), /refuses connections from one address/)
+    return true
+  }, 60_000)
+})
