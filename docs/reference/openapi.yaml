@@ -5469,8 +5469,6 @@ components:
             type: boolean
         VariableUsage:
           $ref: "#/components/schemas/VariableUsage"
-        Untracked:
-          $ref: "#/components/schemas/UntrackedSources"
       required:
         - Sources
         - Specs
@@ -6298,6 +6296,41 @@ components:
         - Changes
         - RollbackChanges
       description: Scaling and restarts do not make a version. A rollback makes a new one.
+    ShippedListing:
+      type: object
+      properties:
+        Name:
+          type: string
+          description: The path in the project, such as `./keys`.
+        Untracked:
+          maxItems: 2500
+          type: array
+          items:
+            type: array
+            items:
+              type: string
+          description: The files that git does not track, as pairs like those of `SeedFiles`.
+        Tracked:
+          maxItems: 2500
+          type: array
+          items:
+            type: array
+            items:
+              type: string
+          description: The other files. If the lists are too long, these are left out first.
+        IsComplete:
+          type: boolean
+          description: Whether the two lists have all files.
+        UntrackedDigest:
+          type: string
+          description: Covers all untracked files, including those that are left out.
+      required:
+        - Name
+        - Untracked
+        - Tracked
+        - IsComplete
+        - UntrackedDigest
+      description: The files of a read-only mount. A plan compares them with those that run.
     ShippedPath:
       type: object
       properties:
@@ -6317,6 +6350,9 @@ components:
           enum:
             - Image
             - CopyImage
+        Listing:
+          description: Only without `Seed`. Version 0.4.0 neither sends nor accepts it.
+          $ref: "#/components/schemas/ShippedListing"
       required:
         - Context
         - Subpath
@@ -6639,9 +6675,6 @@ components:
         Commit:
           description: That of the newest complete release that has one.
           type: string
-        Untracked:
-          description: That of the newest complete release from a project's directory.
-          $ref: "#/components/schemas/UntrackedSources"
       required:
         - Specs
         - EarlierSpecs
@@ -6889,26 +6922,14 @@ components:
           type: array
           items:
             type: string
-          description: The names of secrets, without the suffix of a version.
-        Directories:
+        Configs:
           type: array
           items:
-            type: object
-            properties:
-              Name:
-                type: string
-              Files:
-                type: array
-                items:
-                  type: string
-            required:
-              - Name
-              - Files
-          description: Read-only directories, such as `./keys`, each with the first of these files.
+            type: string
       required:
         - Secrets
-        - Directories
-      description: What a release has taken from files that git does not track, apart from those that volumes get.
+        - Configs
+      description: The secrets and configs whose files git does not track. The names lack the suffix of a version.
     UploadedContext:
       type: object
       properties:

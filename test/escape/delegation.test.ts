@@ -74,9 +74,13 @@ test('status names the address that has too many connections to the proxy', asyn
   const { address } = cluster.host('m1')
   const flood = `for (let i = 0; i < 2500; i++) net.connect(80, '${address}').on('error', () => {})
     setTimeout(process.exit, 3000)`
-  await eventually('the problem', async () => {
-    await cluster.network.runOutside([process.execPath, '-e', flood])
-    assert.match(await run('essaim status || true'), /refuses connections from one address/)
-    return true
-  }, 60_000)
+  await eventually(
+    'the problem',
+    async () => {
+      await cluster.network.runOutside([process.execPath, '-e', flood])
+      assert.match(await run('essaim status || true'), /refuses connections from one address/)
+      return true
+    },
+    60_000,
+  )
 })

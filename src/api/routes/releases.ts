@@ -85,7 +85,6 @@ export async function readSpecs(
     ),
   )
   const { VariableUsage } = contents[kept.findIndex(({ State }) => State === 'complete')] ?? {}
-  const Untracked = findUntracked(kept, contents)
   const { Commit } = kept.find((each) => each.State === 'complete' && each.Commit !== undefined) ?? {}
   const names = [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))]
   const completed = contents
@@ -100,21 +99,11 @@ export async function readSpecs(
     WholeContexts: listWholeContexts(ownContents),
     ...(VariableUsage && { VariableUsage }),
     ...(Commit !== undefined && { Commit }),
-    ...(Untracked && { Untracked }),
     Volumes: names,
     FilledVolumes: names.filter((name) => used.has(name)),
     FeatureLevel: releases.featureLevel ?? 0,
     Networks: networks.map(({ Id, Name, Driver }) => ({ Id, Name, Driver })),
   }
-}
-
-/** Releases from the dashboard and changes of single services record nothing, and keep the files that they find. */
-function findUntracked(releases: readonly Release[], contents: readonly ReleaseContent[]): StackSpecs['Untracked'] {
-  const index = releases.findIndex(({ State, Origin, Commit }, at) => {
-    const isFromGit = Origin === 'deploy' && Commit !== undefined
-    return State === 'complete' && (isFromGit || contents[at]?.Untracked !== undefined)
-  })
-  return contents[index]?.Untracked
 }
 
 function listMountSources(spec: object): readonly unknown[] {

@@ -1,10 +1,13 @@
 /** Says what the project's directory is, so that the cluster can notice the wrong one. It also works without git. */
+import { existsSync, realpathSync } from 'node:fs'
 import type { ReleaseProject, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { basename, dirname } from '../../shared/compose/files.ts'
 import type { ComposeFile } from '../../shared/compose/load.ts'
+import { listMountedFiles } from '../../shared/compose/project-mounts.ts'
 import { routingOf } from '../../shared/compose/routes.ts'
-import { listSecretPaths } from '../../shared/compose/untracked-sources.ts'
+import { listPayloadPaths } from '../../shared/compose/untracked-sources.ts'
 import { listEnvPaths } from '../../shared/compose/variables/env-files.ts'
+import { toComposePath, toLocalPath } from './directory.ts'
 import { findTop, runGit, toGitFailure } from './repositories.ts'
 
 /** So many newer commits are searched for a rewritten one. */
@@ -21,14 +24,19 @@ async function askGit(directory: string, ...args: readonly string[]): Promise<st
 }
 
 /**
- * Returns the paths of the project's env files and secrets that are not in git. If git fails, that is all of them, so
- * the release asks before any of them changes a value.
+ * Returns the paths of the project's env files, secrets, configs and single mounted files that are not in git. If git
+ * fails, that is all of them, so the release asks before any of them changes.
  */
 export async function findLocalFiles(file: ComposeFile): Promise<ReadonlySet<string>> {
+  const payloads = [...listPayloadPaths(file, 'secrets').values(), ...listPayloadPaths(file, 'configs').values()]
   const local = new Set<string>()
-  for (const path of [...listEnvPaths(file), ...listSecretPaths(file).values()]) {
-    const tracked = await askGit(dirname(path), 'ls-files', '--', basename(path))
-    if (!tracked) local.add(path)
+  for (const path of new Set([...listEnvPaths(file), ...payloads, ...listMountedFiles(file)])) {
+    // A tracked link may lead to a file that each checkout has for itself.
+    const target = existsSync(toLocalPath(path)) ? toComposePath(realpathSync(toLocalPath(path))) : path
+    for (const each of new Set([path, target])) {
+      const tracked = await askGit(dirname(each), 'ls-files', '--', basename(each))
+      if (!tracked) local.add(path)
+    }
   }
   return local
 }

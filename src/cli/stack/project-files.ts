@@ -4,6 +4,7 @@ import { ATTRIBUTES_FILE, type CopyAttributes } from '../../shared/api-types/cop
 import type { ReleaseBuild, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { COPY_ATTRIBUTES_LEVEL, FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
 import { collectCopyAttributes } from '../../stacks/file-trees/copy-attributes.ts'
+import { withListings, type ListedProject } from '../../stacks/file-trees/listings.ts'
 import { LocalTrees, type Visitor } from '../../stacks/file-trees/local.ts'
 import { addProjectPath, withSeedFiles, type ProjectPath } from '../../stacks/file-trees/project.ts'
 import { sendTree } from '../../stacks/file-trees/transfer.ts'
@@ -72,6 +73,11 @@ export class ProjectFiles {
   /** Lists the files that the request's volumes get. Their uploads must have been added. */
   withSeedFiles(request: ReleaseRequest): ReleaseRequest {
     return withSeedFiles(request, this.#local)
+  }
+
+  /** Lists the files of the request's read-only mounts. Their uploads must have been added. */
+  withListings(request: ReleaseRequest, project: Omit<ListedProject, 'featureLevel'>): ReleaseRequest {
+    return withListings(request, this.#local, { ...project, featureLevel: this.#featureLevel })
   }
 
   /** Sends all trees that were added. @param options `onProgress` gets the number of bytes sent so far */

@@ -85,7 +85,8 @@ export async function readProject(
   const files = new ProjectFiles(known.running.featureLevel)
   const { digests, warnings } = await files.addAll(uploads)
   cli.stderr.write(toLines(warnings))
-  const filled = files.withSeedFiles(withContexts(request, (id) => digests.get(id) ?? ''))
+  const listed = files.withListings(request, { ...known, workingDir: file.directory.workingDir, uploads, digests })
+  const filled = files.withSeedFiles(withContexts(listed, (id) => digests.get(id) ?? ''))
   cli.stderr.write(toLines(files.describeCopies(filled)))
   return {
     request: {

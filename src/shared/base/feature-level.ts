@@ -37,6 +37,9 @@ export const SLOT_VOLUMES_LEVEL = 10
 /** Needed for a seed that has only a manifest. An earlier build would delete all its files without a question. */
 export const SEED_MANIFEST_LEVEL = 11
 
+/** From this level on, a release records the files of its read-only mounts. Earlier managers refuse that field. */
+export const SHIPPED_LISTING_LEVEL = 11
+
 /** Needed for the attributes of a copied directory. An earlier build would leave their file in the volume. */
 export const COPY_ATTRIBUTES_LEVEL = 11
 

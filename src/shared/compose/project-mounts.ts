@@ -67,6 +67,12 @@ export function listMountedDirectories(file: ComposeFile): readonly string[] {
   return [...new Set(directories)]
 }
 
+/** Returns the absolute paths of the single files that the project mounts. */
+export function listMountedFiles(file: ComposeFile): readonly string[] {
+  const mounts = listProjectMounts({ file, services: file.project.services, running: new Map() })
+  return mounts.filter(({ found }) => found?.kind === 'file').map(({ path }) => path)
+}
+
 type Project = Pick<Conversion, 'file' | 'services' | 'running'>
 
 export function listProjectMounts(conversion: Project): readonly ProjectMount[] {

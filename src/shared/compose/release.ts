@@ -40,7 +40,7 @@ import { PATCH_KEY, withPatch } from './spec-patch.ts'
 import { selectEnabled } from './profiles.ts'
 import { toStack, type Stack } from './stack.ts'
 import { checkService } from './unsupported.ts'
-import { describeUntracked } from './untracked-sources.ts'
+import { checkStoredMounts, describeUntracked } from './untracked-sources.ts'
 import { given, isSame, type Tree } from './values.ts'
 import { EnvFiles } from './variables/env-files.ts'
 import { recordVariables, type RecordedVariables } from './variables/record.ts'
@@ -70,7 +70,7 @@ export interface ReleaseInput {
   readonly keepsMissingFiles?: boolean
   /** With `keepsMissingFiles`: returns the Dockerfile with which a service, such as `shop_web`, was last built. */
   readonly findEarlierDockerfile?: Conversion['findEarlierDockerfile']
-  /** Says whether the env file or secret at an absolute path is not in git. By default, all are in git. */
+  /** Says whether the env file, secret or config at an absolute path is not in git. By default, all are in git. */
   readonly isLocal?: (path: string) => boolean
   /** See `Conversion`. By default, git tracks all files. */
   readonly isTracked?: Conversion['isTracked']
@@ -232,8 +232,8 @@ function toSwarmProject(conversion: Conversion, prepared: readonly Prepared[], r
   return {
     ...project,
     services: new Map([...project.services, ...rewritten]),
-    secrets: selectSecrets(conversion),
-    configs: selectConfigs(conversion),
+    secrets: selectPayloads(conversion, 'secrets'),
+    configs: selectPayloads(conversion, 'configs'),
     networks: toClusterNetworks(conversion, running.networks),
     volumes: new Map([...newVolumes, ...project.volumes]),
   }
@@ -261,6 +261,7 @@ function convert(
     ...ofBuild,
     ...shipped.map(([, each]) => each),
   ])
+  checkStoredMounts(conversion, uploads)
   const sorted = prepared.toSorted((a, b) => (a.name < b.name ? -1 : 1))
   const converted = sorted.map((each) => [each.name, toService(conversion, stack, each)] as const)
   const request = {
@@ -282,7 +283,7 @@ function convert(
   return {
     request: { ...request, Variables: record, ...(hostPaths.length > 0 && { NewHostDirectories: hostPaths }) },
     localValues,
-    untracked: describeUntracked(conversion, { uploads, isLocal, running: running.untracked }),
+    untracked: describeUntracked(conversion, isLocal),
     uploads: [...new Map(uploads.map((each) => [each.id, each])).values()],
     warnings: stack.warnings,
   }
@@ -308,27 +309,22 @@ function checkCycles({ stack: namespace, refuse }: Conversion, { dependencies }:
 }
 
 /**
- * Returns the secrets that the enabled services use. Any other stays on the client, as in Compose. It may be meant for
- * a build or for development, and the stack's deployers could mount it.
+ * Returns the secrets or configs that the enabled services use. Any other stays on the client, as in Compose. It may be
+ * meant for a build or for development, and the stack's deployers could mount it.
  */
-function selectSecrets({ file, services, warn }: Conversion): ReadonlyMap<string, ComposePayload> {
-  const ofBuilds = listBuildSecrets(file).map(({ source }) => source)
-  const mentioned = [...listUsedKeys(file.project.services, 'secrets'), ...ofBuilds]
-  for (const [key, secret] of file.project.secrets) {
-    if (mentioned.includes(key) || lacksContent(file, secret)) continue
-    warn(`secrets.${key}`, 'is not sent, because no service uses it; for another stack, use "essaim secret create"')
+function selectPayloads(
+  { file, services, warn }: Conversion,
+  kind: 'secrets' | 'configs',
+): ReadonlyMap<string, ComposePayload> {
+  const ofBuilds = kind === 'secrets' ? listBuildSecrets(file).map(({ source }) => source) : []
+  const mentioned = [...listUsedKeys(file.project.services, kind), ...ofBuilds]
+  const command = kind === 'secrets' ? 'essaim secret create' : 'essaim config create'
+  for (const [key, payload] of file.project[kind]) {
+    if (mentioned.includes(key) || lacksContent(file, payload)) continue
+    warn(`${kind}.${key}`, `is not sent, because no service uses it; for another stack, use "${command}"`)
   }
-  const used = listUsedKeys(services, 'secrets')
-  return new Map([...file.project.secrets].filter(([key]) => used.includes(key)))
-}
-
-/**
- * Returns the configs to create. As in Swarm, that includes those that no service uses, because another stack may. But
- * as in Compose, their content may be missing.
- */
-function selectConfigs({ file, services }: Conversion): ReadonlyMap<string, ComposePayload> {
-  const used = listUsedKeys(services, 'configs')
-  return new Map([...file.project.configs].filter(([key, config]) => used.includes(key) || !lacksContent(file, config)))
+  const used = listUsedKeys(services, kind)
+  return new Map([...file.project[kind]].filter(([key]) => used.includes(key)))
 }
 
 const listUsedKeys = (services: Conversion['services'], kind: 'secrets' | 'configs'): readonly string[] =>

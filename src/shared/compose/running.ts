@@ -21,8 +21,6 @@ export interface RunningStack {
   readonly wholeContexts?: readonly string[] | undefined
   /** All networks that the user sees. */
   readonly networks: readonly { readonly Id: string; readonly Name: string; readonly Driver: string }[]
-  /** See `StackSpecs.Untracked`. */
-  readonly untracked?: StackSpecs['Untracked']
   readonly variableUsage?: VariableUsage | undefined
 }
 
@@ -35,7 +33,6 @@ export const toRunningStack = ({
   Networks,
   WholeContexts,
   VariableUsage,
-  Untracked,
 }: StackSpecs): RunningStack => ({
   specs: Specs,
   earlierSpecs: EarlierSpecs,
@@ -45,7 +42,6 @@ export const toRunningStack = ({
   networks: Networks,
   wholeContexts: WholeContexts,
   variableUsage: VariableUsage,
-  untracked: Untracked,
 })
 
 export const NOTHING_RUNS: RunningStack = {

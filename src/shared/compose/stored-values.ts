@@ -103,6 +103,7 @@ function findUse(path: Path, value: string, expected: string, repositories: read
   if (isPayload && key === 'environment') return 'one of your variables'
   if (section !== 'services') return undefined
   if (key === 'secrets' || key === 'secrets.source') return 'one of your secrets'
+  if (key === 'configs' || key === 'configs.source') return 'one of your configs'
   if (key === 'profiles') return 'one of your services'
   if (RETENTION_LABEL.test(key) || RETENTION_LABEL.test(value)) return 'how long backups are kept'
   if (FILE_KEY.test(key) || isProjectMount(key, value)) return 'one of your files'

@@ -107,7 +107,8 @@ export function withSeedFiles(request: ReleaseRequest, local: LocalTrees): Relea
   return SeedFiles.length === 0 ? request : { ...request, SeedFiles }
 }
 
-function listFiles(local: LocalTrees, tree: string, prefix: string): [string, string][] {
+/** Returns the entries of a `FileList` for a tree. Each path starts with the prefix. */
+export function listFiles(local: LocalTrees, tree: string, prefix: string): [string, string][] {
   return local.listDirectory(tree).flatMap((member): [string, string][] => {
     const path = prefix + member.Name
     if (member.Type === 'link') return [[path, toLinkEntry(hash('sha256', member.Target))]]

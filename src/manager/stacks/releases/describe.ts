@@ -114,12 +114,10 @@ export function toContentJson(content: ReleaseContent): Json.ReleaseContent {
     return [SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Record<string, unknown>]
   })
   const Inputs = JSON.parse(inputsJson || '{}') as Json.ReleaseInputs
-  const { Untracked } = JSON.parse(content.projectJson ?? '{}') as Partial<Json.ReleaseProject>
   return {
     Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })),
     Specs,
     Inputs,
-    ...(Untracked && { Untracked }),
     ...(VariableUsage && { VariableUsage }),
   }
 }

@@ -7,18 +7,17 @@ import { ReleaseVariables, VariableUsage } from './stack-variables.ts'
 /** The inputs of all builds of a release are one entry of the Raft log. */
 const MAX_DOCKERFILE_LENGTH = 128 << 10
 const MAX_SHIPPED_PATHS = 100
+const MAX_LISTED_FILES = 2_500
 /** They must fit into one call to a node. */
 const MAX_DATA_CHECKS = 200
 
 const TREE = TEXT.check(z.regex(/^sha256:[a-f0-9]{64}$/, 'must be the digest of an uploaded tree of files'))
 const RELEASE_PARAMS = z.object({ number: INTEGER.check(z.minimum(0)) })
 
-/** What a release has taken from files that git does not track, apart from those that volumes get. */
+/** The secrets and configs whose files git does not track. The names lack the suffix of a version. */
 export const UntrackedSources = z.object({
-  /** The names of secrets, without the suffix of a version. */
   Secrets: TEXTS,
-  /** Read-only directories, such as `./keys`, each with the first of these files. */
-  Directories: z.array(z.object({ Name: TEXT, Files: TEXTS })),
+  Configs: TEXTS,
 })
 export type UntrackedSources = Infer<typeof UntrackedSources>
 
@@ -42,8 +41,6 @@ export const StackSpecs = z.object({
   VariableUsage: z.optional(VariableUsage),
   /** That of the newest complete release that has one. */
   Commit: z.optional(TEXT),
-  /** That of the newest complete release from a project's directory. */
-  Untracked: z.optional(UntrackedSources),
 })
 export type StackSpecs = Infer<typeof StackSpecs>
 
@@ -140,6 +137,21 @@ export const ReleaseBuild = z.strictObject({
 })
 export type ReleaseBuild = Infer<typeof ReleaseBuild>
 
+/** The files of a read-only mount. A plan compares them with those that run. */
+export const ShippedListing = z.object({
+  /** The path in the project, such as `./keys`. */
+  Name: TEXT,
+  /** The files that git does not track, as pairs like those of `SeedFiles`. */
+  Untracked: z.array(TEXTS).check(z.maxLength(MAX_LISTED_FILES)),
+  /** The other files. If the lists are too long, these are left out first. */
+  Tracked: z.array(TEXTS).check(z.maxLength(MAX_LISTED_FILES)),
+  /** Whether the two lists have all files. */
+  IsComplete: FLAG,
+  /** Covers all untracked files, including those that are left out. */
+  UntrackedDigest: TEXT,
+})
+export type ShippedListing = Infer<typeof ShippedListing>
+
 export const ShippedPath = z.strictObject({
   /** As `ReleaseBuild.Context`. */
   Context: TREE,
@@ -149,6 +161,8 @@ export const ShippedPath = z.strictObject({
   Target: TEXT,
   /** The files are no mount of their own. Their image becomes this field of the `Seed` of the volume at `Target`. */
   Seed: z.optional(z.enum(['Image', 'CopyImage'])),
+  /** Only without `Seed`. Version 0.4.0 neither sends nor accepts it. */
+  Listing: z.optional(ShippedListing),
 })
 export type ShippedPath = Infer<typeof ShippedPath>
 
@@ -438,7 +452,6 @@ export const ReleaseContent = z.object({
   /** By service: whether its builds need their whole contexts. One whose build has not ended is missing. */
   NeedsWholeContext: z.optional(z.record(TEXT, FLAG)),
   VariableUsage: z.optional(VariableUsage),
-  Untracked: z.optional(UntrackedSources),
 })
 export type ReleaseContent = Infer<typeof ReleaseContent>
 export type ReleaseInputs = ReleaseContent['Inputs']

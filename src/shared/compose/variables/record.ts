@@ -88,17 +88,18 @@ export function recordVariables(recording: Recording): RecordedVariables {
 }
 
 /**
- * Leaves out references that only an unused secret or a disabled service has. The build of such a service may be the
- * base of another, and another may extend it.
+ * Leaves out references that only an unused secret or config, or a disabled service has. The build of such a service
+ * may be the base of another, and another may extend it.
  */
 function listUsedReferences({ file, envFiles, services }: Recording): readonly Reference[] {
   const used = new Set([...services.keys(), ...file.origins.flatMap(({ extended }) => extended?.name ?? [])])
-  const mountedSecrets = listContainers(services).flatMap(({ secrets = [] }) => secrets)
-  const usedSecrets = new Set(mountedSecrets.map(({ source }) => source))
-  const isOfUnusedSecret = ({ path: [kind, name, key] }: Reference): boolean =>
-    kind === 'secrets' && key === 'content' && !usedSecrets.has(String(name))
+  const containers = listContainers(services)
+  const isOfUnusedPayload = ({ path: [kind, name, key] }: Reference): boolean => {
+    if ((kind !== 'secrets' && kind !== 'configs') || key !== 'content') return false
+    return !containers.some((container) => container[kind]?.some(({ source }) => source === name))
+  }
   return envFiles.references
-    .filter((reference) => !isOfUnusedSecret(reference))
+    .filter((reference) => !isOfUnusedPayload(reference))
     .filter(
       ({ path: [kind, name, key] }) =>
         kind !== 'services' || used.has(String(name)) || ['build', 'extends', 'profiles'].includes(String(key)),

@@ -55,13 +55,43 @@ export const PROJECT_FILE_EFFECTS = {
       `its file. A script that generates it can always pass --confirm local-secret=${secret}`,
   }),
 
-  'lost-read-only-files': defineEffect<{ directory: string; files: readonly string[] }>({
+  'replaced-config': defineEffect<{ config: string }>({
+    risk: 'data-loss',
+    when: 'a config whose file git does not track gets other content',
+    id: ({ config }) => `replaced-config:${config}`,
+    standingConsent: ({ config }) => `local-config=${config}`,
+    describe: ({ config }) =>
+      `the config ${config}, which git does not track, would get other content. ` +
+      `A script that generates it can always pass --confirm local-config=${config}`,
+  }),
+
+  'replaced-read-only-files': defineEffect<{ path: string; files: string; isCertain: boolean }>({
+    risk: 'data-loss',
+    when: 'a read-only mount loses a file that git does not track, or gets another version of it',
+    id: ({ path }) => `replaced-read-only-files:${path}`,
+    standingConsent: ({ path }) => `local-files=${path}`,
+    describe: ({ path, files, isCertain }) =>
+      `this release replaces ${path}, so production ${isCertain ? 'would' : 'may'} lose its versions of files that ` +
+      `git does not track${files && `: ${files}`}. A script that generates them can always pass --confirm local-files=${path}`,
+  }),
+
+  'unlisted-read-only-files': defineEffect<{ path: string }>({
+    risk: 'data-loss',
+    when: 'a read-only mount changes, and no release has recorded its files',
+    id: ({ path }) => `unlisted-read-only-files:${path}`,
+    standingConsent: ({ path }) => `local-files=${path}`,
+    describe: ({ path }) =>
+      `this release replaces ${path}, whose files an earlier version of Essaim has not recorded. ` +
+      'If git does not track some of them, such as a key, check that this checkout has the same ones',
+  }),
+
+  'lost-read-only-files': defineEffect<{ directory: string; files: string }>({
     risk: 'data-loss',
     when: 'a read-only directory loses all its files that git does not track',
     id: ({ directory }) => `lost-read-only-files:${directory}`,
     describe: ({ directory, files }) =>
       `${directory} is read-only, so it becomes an exact copy of yours, and would lose all its files that git does not ` +
-      `track, such as ${files.join(', ')}. Get them from the checkout that has deployed them`,
+      `track, such as ${files}. Get them from the checkout that has deployed them`,
   }),
 
   'kept-files': defineEffect<{ directory: string; files: string }>({

@@ -8,6 +8,7 @@ import { findNeededOverride } from '../../../shared/compose/override.ts'
 import { toRelease, withContexts } from '../../../shared/compose/release.ts'
 import { toRunningStack } from '../../../shared/compose/running.ts'
 import { LocalTrees, type LocalObjects } from '../../file-trees/local.ts'
+import { withListings } from '../../file-trees/listings.ts'
 import { addProjectPath, withSeedFiles } from '../../file-trees/project.ts'
 import { resolveWithin } from '../../../runtime/layers/resolve.ts'
 import { WORK_TREE, type ProjectOrder, type ReadProject } from './contract.ts'
@@ -74,8 +75,16 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
     const visit = unfetched.createVisitor(upload)
     trees.set(upload.id, await addProjectPath(local, upload, (path) => toRealPath(root, path), visit))
   }
+  const listed = withListings(request, local, {
+    workingDir: file.directory.workingDir,
+    uploads,
+    digests: trees,
+    isTracked: () => true,
+    isLocal: () => false,
+    featureLevel: order.specs.FeatureLevel ?? 0,
+  })
   const filled = withSeedFiles(
-    withContexts(request, (id) => trees.get(id) ?? ''),
+    withContexts(listed, (id) => trees.get(id) ?? ''),
     local,
   )
   const services = [...file.project.services.keys()].map((name) => `${stack}_${name}`)

@@ -50,6 +50,7 @@ const ATTACKS: Readonly<Record<string, readonly [project: object, value: string]
   'a base image': [built('BASE'), 'ann/private'],
   'a tag of a base image that copies all files': [built('TAG'), 'onbuild'],
   'an unused secret': [web({ secrets: ['${X:-a}'] }, { secrets: { a: { content: 'a' }, b: { file: KEY } } }), 'b'],
+  'an unused config': [web({ configs: ['${X:-a}'] }, { configs: { a: { content: 'a' }, b: { file: KEY } } }), 'b'],
   'a copied file': [built('FILE'), '.env'],
 }
 

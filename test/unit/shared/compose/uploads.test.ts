@@ -26,14 +26,14 @@ function inspect(path: string): DirectoryEntry | undefined {
 }
 
 /** The user answers each question about untracked files with `skip`. */
-function convert(project: object, running: RunningStack): ProjectRelease {
+function convert(project: object, running: RunningStack, stackVariables = {}): ProjectRelease {
   const files = new Map(FILES.map((path) => [path, CONTENT]))
   files.set('/project/compose.yaml', Buffer.from(JSON.stringify(project)))
-  files.set('/project/.env', Buffer.from('TOKEN=sesame'))
+  files.set('/project/.env', Buffer.from('TOKEN=sesame\nCOMPOSE_PROFILES=live'))
   const file = loadComposeFiles(['compose.yaml'], {
     directory: { workingDir: '/project', home: '/home/ann', read: (path) => files.get(path), inspect },
     environment: {},
-    stackVariables: {},
+    stackVariables,
     delegation: { repositories: [] },
   })
   const isTracked = (path: string): boolean => !IGNORED.includes(path)
@@ -119,3 +119,25 @@ test('a secret that no enabled service uses is not sent, even if a running servi
   assert.doesNotMatch(JSON.stringify(request), /sesame/)
   assert.match(warnings.join(), /secrets.key: is not sent, because no service uses it/)
 })
+
+test('a config that no enabled service uses is not sent', () => {
+  const configs = { key: { file: '.env.prod' }, token: { environment: 'TOKEN' }, inline: { content: '$TOKEN' } }
+  const { request } = convert({ services: { web: { image: 'app' } }, configs }, NOTHING_RUNS)
+  assert.deepEqual(request.Configs, [])
+  assert.doesNotMatch(JSON.stringify(request), /sesame/)
+})
+
+for (const [how, writer, variables] of [
+  ['a host path', { volumes: ['${X:-./www}:/files'] }, { X: '/srv' }],
+  ['a named volume', { volumes: ['${X:-./www}:/files'] }, { X: 'data' }],
+  ['the long form', { volumes: [{ type: 'bind', source: '${X:-./www}', target: '/files' }] }, { X: '/srv' }],
+  ['another mount at its target', { volumes: ['./www:/files', 'data:${X:-/data}'] }, { X: '/files' }],
+  ['a profile', { volumes: ['./www:/files'], profiles: ['live'] }, { COMPOSE_PROFILES: 'none' }],
+] as const)
+  test(`a stored variable cannot get a directory shipped whole by removing its writer through ${how}`, () => {
+    const web = { image: 'app', ...writer }
+    const written = { services: { web, proxy: { image: 'app', volumes: ['./www:/files:ro'] } }, volumes: { data: {} } }
+    assert.deepEqual(listSent(written, NOTHING_RUNS), [])
+    assert.throws(() => convert(written, NOTHING_RUNS, variables), /whether its untracked files are sent/)
+    convert({ ...written, services: { web, proxy: { image: 'app' } } }, NOTHING_RUNS, variables)
+  })

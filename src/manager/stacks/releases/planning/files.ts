@@ -177,7 +177,7 @@ function findNextVersion(draft: Draft, kind: PayloadKind, base: string, versions
   return number
 }
 
-export function hasData({ spec }: Config, { data, templating }: SecretSpec): boolean {
+export function hasData({ spec }: Config, { data, templating }: Pick<SecretSpec, 'data' | 'templating'>): boolean {
   if (spec === undefined || (spec.templating?.name ?? '') !== (templating?.name ?? '')) return false
   return timingSafeEqual(hash('sha256', spec.data, 'buffer'), hash('sha256', data, 'buffer'))
 }

@@ -34,9 +34,10 @@ import { planHostDirectories, withHomes } from './host-directories.ts'
 import { planNetworks, planUnusedNetworks } from './networks.ts'
 import { planPoints, withPointStep } from './points.ts'
 import { planPorts } from './ports.ts'
+import { planReadOnlyFiles } from './read-only-files.ts'
 import { watchRoutes } from './routes.ts'
 import { keepRunningSeeds, planSeeds } from './seeds.ts'
-import { askAboutUntrackedSecrets } from './untracked.ts'
+import { askAboutUntrackedPayloads } from './untracked.ts'
 import { planServices, type ServicePlan } from './services.ts'
 import { planAdoptions } from './slot-volumes.ts'
 import { askAboutSocket, planSocket } from './socket.ts'
@@ -142,7 +143,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   if (deployerId === ADMIN) planTakeovers(draft, desired)
   const listRouteEffects = watchRoutes(draft.writer)
   planNetworks(draft, desired)
-  if (draft.kind === 'desired') askAboutUntrackedSecrets(draft, desired)
+  if (draft.kind === 'desired') askAboutUntrackedPayloads(draft, desired)
   const files = planFiles(draft, desired)
   planAdoptions(draft, desired)
   if (draft.kind !== 'rollback') askAboutSocket(draft, desired)
@@ -166,6 +167,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
 
   // The steps are complete. The rest compares the stack before and after them.
   planSeeds(draft, desired, request.seedChanges, { services, existing })
+  planReadOnlyFiles(draft, desired, { services, existing })
   if (draft.kind === 'variables') askAboutManualChanges(draft, existing)
   askAboutStrandedVolumes(draft, services)
   planExcludedNodes(draft, services)

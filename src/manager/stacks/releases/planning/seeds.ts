@@ -12,6 +12,7 @@ import type {
 import type { DesiredStack, SeedChange } from '../../../../../proto/gen/releases.ts'
 import { imagesIn } from '../../../../shared/access/index.ts'
 import type { ReleaseFieldChange } from '../../../../shared/api-types/releases.ts'
+import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { isPlaceholder, isShippedPlaceholder } from '../../../../shared/releases/built-images.ts'
 import { isPreview } from '../../../previews.ts'
 import { containerOf } from '../../../service-state.ts'
@@ -19,7 +20,7 @@ import { listServices } from '../../../stack-index.ts'
 import { isDeletedForSpace, seemsLost } from '../../images/index.ts'
 import { withContainer } from '../model/specs.ts'
 import type { Draft } from './draft.ts'
-import { protectsUntracked } from './untracked.ts'
+import { isFromOldClient, protectsUntracked } from './untracked.ts'
 
 /** A volume that gets another version of the project's files. */
 interface ChangedVolume {
@@ -29,7 +30,7 @@ interface ChangedVolume {
   readonly reports: readonly SeedChange[]
 }
 
-interface PlannedServices {
+export interface PlannedServices {
   readonly services: readonly ReleaseService[]
   /** The stack's services before the release. */
   readonly existing: readonly Service[]
@@ -86,7 +87,10 @@ function findEquivalentImage({ writer }: Draft, { volume, seed, reports }: Chang
   return users.length === 0 || isLost ? undefined : image
 }
 
-/** Names the files that the release writes and deletes, and asks before production loses one of its own. */
+/**
+ * Names the files that the release writes and deletes, and asks before production loses one of its own.
+ * @throws failed-precondition `client-too-old`
+ */
 export function planSeeds(
   draft: Draft,
   desired: DesiredStack,
@@ -105,6 +109,7 @@ export function planSeeds(
     for (const service of released) nameFiles(draft, service, changed)
     // The data of a preview is disposable.
     if (isPreview(view, stack)) continue
+    if (isFromOldClient(draft, desired)) requireNoDeletions(changed)
     askAboutFiles(draft, changed)
     if (protectsUntracked(draft, desired)) askAboutUntrackedFiles(draft, changed)
     reportKeptFiles(draft, changed)
@@ -145,6 +150,14 @@ function toFileFields({ seed, reports }: ChangedVolume): readonly ReleaseFieldCh
     ...(written === '' ? [] : [{ Field, After: written }]),
     ...(deleted === '' ? [] : [{ Field, Before: deleted }]),
   ]
+}
+
+/** A node takes a version without a manifest for a rollback, so it cannot tell `git rm --cached` from `git rm`. */
+function requireNoDeletions({ seed, reports }: ChangedVolume): void {
+  if (reports.every(({ isExact, deletedCount }) => isExact && deletedCount === 0)) return
+  const files = formatPaths(reports, 'deleted') || 'files'
+  const problem = `this client does not say what git ignores, so it could delete ${files} from ${seed.directory} by mistake`
+  throw failedPrecondition('client-too-old', `${problem}; deploy again with the cluster's version of essaim`)
 }
 
 function askAboutFiles(draft: Draft, { volume, seed: { directory }, reports }: ChangedVolume): void {
