@@ -107,7 +107,7 @@ const SIBLINGS = {
     compose: ['base', 'api-types', 'dockerfile', 'releases', 'risks', 'syntax'],
     'service-spec': ['base', 'api-types', 'causes', 'syntax'],
     access: ['base', 'api-types', 'causes', 'http-routes', 'releases', 'service-spec', 'syntax', 'volumes'],
-    problems: ['base', 'api-types', 'causes', 'ipam', 'releases', 'service-spec/databases.ts', 'volumes'],
+    problems: ['base', 'api-types', 'causes', 'ipam', 'releases', 'service-spec', 'volumes'],
   },
   // Loops never import each other: they communicate through the store.
   manager: {

@@ -27,7 +27,7 @@ export const stackExportCommand: CommandSpec = {
       import('../../shared/compose/export.ts'),
     ])
     if (Specs.length === 0) throw notFound('stack', `nothing found in stack: ${stack}`)
-    const keysByName = new Map(services.map(({ Spec, ComposeKeys }) => [Spec.Name ?? '', ComposeKeys]))
+    const keysByName = new Map(services.map(({ Spec, ComposeKeys }) => [Spec.Name, ComposeKeys]))
     cli.stdout.write(formatStack(stack, Specs, networks, keysByName))
     return 0
   },
