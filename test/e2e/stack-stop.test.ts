@@ -4,11 +4,12 @@ import { after, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { ContainerInspect } from '../../src/shared/api-types/containers.ts'
 import { eventually, type TestHost } from '../kit/cluster.ts'
+import { crashContainer } from '../kit/crashes.ts'
 import { GitScene } from '../kit/git.ts'
 
-/** Counts its starts in a file outside the volumes, and survives SIGHUP. */
+/** Counts its starts in a file outside the volumes, and survives SIGHUP and SIGINT. */
 const SERVER =
-  'trap "exit 0" TERM; trap : HUP; echo start >>/starts; httpd -h /www; while :; do sleep 1000 & wait; done'
+  'trap "exit 0" TERM; trap : HUP INT; echo start >>/starts; httpd -h /www; while :; do sleep 1000 & wait; done'
 const QUICK = { image: 'base:1', command: ['sh', '-c', SERVER], deploy: { update_config: { monitor: '1ms' } } }
 const SHOP = {
   services: {
@@ -102,6 +103,18 @@ test('docker stop, start, restart and kill act on a replica of another node as o
   assert.equal(await countStarts('shop_web.1'), starts + 1)
   assert.partialDeepStrictEqual(await inspect('shop_web.1'), { Id, RestartCount: 0 })
   assert.match(await run('essaim history shop_web'), /shop_web\.1 was stopped/)
+})
+
+test('a crash is no stop after a signal to reload, or after a signal to an earlier process', async () => {
+  for (const command of ['HUP shop_web.1', 'INT shop_web.1; essaim stack restart shop web']) {
+    await run(`docker kill --signal ${command}`)
+    const { RestartCount } = await inspect('shop_web.1')
+    await crashContainer(w1, 'shop_web.1')
+    await eventually(`a restart after ${command}`, async () => {
+      const container = await inspect('shop_web.1')
+      return container.State.Running && container.RestartCount > RestartCount
+    })
+  }
 })
 
 test('a stop without a manager survives a power cut, and is recorded later', async () => {

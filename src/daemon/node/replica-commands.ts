@@ -21,6 +21,11 @@ const WITHOUT_WORKER: ReplicaCommands = {
   signal: (sendSignal) => sendSignal(),
 }
 
+/** Other signals, such as SIGHUP, ask a server to reload. If it exits after one of those, it has crashed. */
+function asksToExit(signal: string, stopSignal = 'SIGTERM'): boolean {
+  return [stopSignal, 'SIGTERM', 'SIGINT', 'SIGQUIT'].some((each) => signalNumber(each) === signalNumber(signal))
+}
+
 /** @param findWorker returns undefined outside a swarm, and while the worker starts */
 export function createContainerCommands(
   engine: ContainerEngine,
@@ -28,12 +33,12 @@ export function createContainerCommands(
 ): ContainerCommands {
   /** @throws invalid-argument for an unknown signal, before anything is recorded */
   async function findReplica(reference: string, signal?: string) {
-    const { taskId, keepsFiles, State } = await engine.inspectBriefly(reference)
+    const { taskId, keepsFiles, State, Config } = await engine.inspectBriefly(reference)
     if (taskId === undefined) return {}
     if (signal !== undefined) signalNumber(signal)
     const worker = findWorker()
     const replica = worker === undefined && keepsFiles === true ? WITHOUT_WORKER : worker?.replica(taskId)
-    return { replica, keepsFiles, isRunning: State.Running }
+    return { replica, keepsFiles, isRunning: State.Running, stopSignal: Config.StopSignal }
   }
 
   /**
@@ -66,11 +71,12 @@ export function createContainerCommands(
     },
 
     async kill(reference, signal) {
-      const { replica, isRunning } = await findReplica(reference, signal)
+      const { replica, isRunning, stopSignal } = await findReplica(reference, signal)
       const send = (): Promise<void> => engine.kill(reference, signal)
       if (replica === undefined || !isRunning) await send()
       else if (signalNumber(signal) === signalNumber('SIGKILL')) await replica.stop(send)
-      else await replica.signal(send)
+      else if (asksToExit(signal, stopSignal)) await replica.signal(send)
+      else await send()
     },
   }
 }

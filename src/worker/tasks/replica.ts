@@ -29,7 +29,7 @@ export interface ReplicaCommands {
   start(): Promise<void>
   /** @throws as `start` */
   restart(stopProcess: () => Promise<void>): Promise<void>
-  /** The signal counts as a stop if the process exits within its grace period. */
+  /** For a signal that asks the process to exit. It counts as a stop if the process exits within its grace period. */
   signal(sendSignal: () => Promise<void>): Promise<void>
 }
 
@@ -92,6 +92,8 @@ export class Replica implements ReplicaCommands {
 
   /** Call this after each change of the task or its status. */
   changed(): void {
+    // A signal says nothing about the exit of the next process.
+    if (this.isStopped) this.#signalledUntilMs = -Infinity
     this.#waiters.notify()
   }
 
