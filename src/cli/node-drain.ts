@@ -10,7 +10,7 @@ import type { NodeObject, ServiceObject, TaskObject } from './swarm-types.ts'
 import { awaitDrain } from './swarm-volumes.ts'
 
 const NO_MAJORITY =
-  'While it is off, the swarm has no leader: tasks keep running, but nothing can be changed or restarted.'
+  'While it is off, the swarm has no leader: tasks keep running, but nothing can be changed, and no task is replaced.'
 
 /**
  * @param start sets the node's availability

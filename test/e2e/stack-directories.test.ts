@@ -88,7 +88,7 @@ test('local data is copied once, belongs to the user of the task, and the answer
   await inTask('blog_web', 'echo -production >>/data/app.sqlite; touch /cache/a')
   assert.match(
     await inProject('blog', { 'data/app.sqlite': 'later' }, `${deploy} --untracked data=copy`),
-    /Nothing to change/,
+    /\.\/data were copied only once.*Nothing to change/s,
   )
   await inProject('blog', {}, `essaim stack rm --detach=false blog; ${deploy}`)
   assert.equal(await inTask('blog_web', 'echo $(cat /data/app.sqlite /data/mail/new/1)'), 'laptop-production letter')

@@ -115,7 +115,7 @@ test("a deployer's stored choice sends none of the files that an admin's git ign
   const Mounts = [{ Type: 'volume', Source: 'shop_dir-data', Target: '/data', VolumeOptions: { Seed } }]
   await mallory.ok('POST /services/create', toSpec('files', { Mounts }))
   const { stderr } = await users.try('local', 'cd site; essaim stack deploy shop')
-  assert.match(stderr, /has files that are not in git, such as key; add --untracked/)
+  assert.match(stderr, /has files that are not in git, such as key; add --untracked.*does not remember "ship"/)
   await mallory.ok('DELETE /services/shop_files')
 })
 

@@ -194,7 +194,8 @@ export function requireOneReplica(reference: string, { containerId, taskId }: Om
   // Slots and the names of tasks contain a dot, and the names of services do not.
   const isId = reference.length >= SHORT_ID_LENGTH && [containerId, taskId].some((id) => id.startsWith(reference))
   if (isId || reference.includes('.')) return
-  const advice = 'name a slot such as shop_web.1, or use "essaim stack stop", "start" or "restart"'
+  const advice =
+    'add its number to the name of the service, as in shop_web.1, or use "essaim stack stop", "start" or "restart"'
   throw invalidArgument('not-a-replica', `${reference} does not name one replica; ${advice}`)
 }
 

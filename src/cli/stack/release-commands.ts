@@ -4,6 +4,7 @@ import { isInProgress, type Release, type ReleasePlan } from '../../shared/api-t
 import type { ApplyRequest, ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
 import { describeInvalidConsent } from '../../shared/releases/consent.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { containerOf } from '../../shared/compose/specs.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { renderListing } from '../output/listing.ts'
 import {
@@ -241,7 +242,18 @@ async function makePlan(cli: Cli, stack: string, body: Request): Promise<Release
     .call('POST /stacks/{name}/plan', { params: stackParams(stack), body, signal: cli.signal })
   addToResult(cli, { Plan: plan })
   cli.stderr.write(toLines(plan.Warnings))
+  if (plan.Changes.length === 0 && 'Sources' in body) cli.stderr.write(toLines(describeCopiedDirectories(body)))
   return plan
+}
+
+/** Explains an empty plan to a user who has edited a file that git ignores. No warning names such files. */
+function describeCopiedDirectories({ Services }: ReleaseRequest): readonly string[] {
+  const mounts = Services.flatMap(({ Spec }) => containerOf(Spec).Mounts ?? [])
+  const seeds = mounts.flatMap(({ VolumeOptions }) => VolumeOptions?.Seed ?? [])
+  const directories = new Set(seeds.filter(({ Untracked }) => Untracked === 'copy').map(({ Directory }) => Directory))
+  if (directories.size === 0) return []
+  const names = [...directories].join(', ')
+  return [`the untracked files of ${names} were copied only once. To change one in production, use "essaim cp"`]
 }
 
 /** @throws invalid-argument `bad-consent` if the consent is not valid for the plan */

@@ -26,8 +26,8 @@ export interface DirectorySeed {
 
 export const UNTRACKED_EFFECTS: Readonly<Record<UntrackedChoice, string>> = {
   ship: 'send them with every release',
-  copy: 'copy them once, into the new volume',
-  skip: 'start without them',
+  copy: 'copy them once, and send no later edits',
+  skip: 'do not send them; production keeps any that it has',
 }
 
 const SOURCE_FILE = /\.([cm]?[jt]sx?|vue|svelte|py|rb|php|go|rs|java|kt|scala|cs|exs?|dart|swift|c|cpp)$/
@@ -161,7 +161,9 @@ function chooseUntracked(
   const answer = untracked.otherwise ?? untracked.ask({ name: volume.name, path: volume.path, text, choices })
   if (answer !== undefined) return checkChoice(subject, answer, stored)
   const options = choices.map((each) => `--untracked ${volume.name}=${each} (${UNTRACKED_EFFECTS[each]})`)
-  conversion.refuse(first.place, findSourceCode(subject, exists, undefined) ?? `${text}; add ${options.join(', or ')}`)
+  const whyAgain = stored === undefined ? '' : `. The stack is delegated, so it does not remember "${stored}"`
+  const question = `${text}; add ${options.join(', or ')}${whyAgain}`
+  conversion.refuse(first.place, findSourceCode(subject, exists, undefined) ?? question)
   return 'skip'
 }
 

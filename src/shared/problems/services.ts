@@ -268,12 +268,12 @@ function explain(facts: StatusFacts, task: Task): Explanation {
   if (isDown(facts.nodes.get(task.nodeId)) && !hasFailed(task)) return { reason: `its node ${node} is down`, place: '' }
   const place = task.nodeId === '' ? '' : ` (on ${node})`
   const found = findTaskError(task.status)
-  if (found !== undefined)
-    return {
-      reason: formatLastingError(toPublicError(found)),
-      place,
-      ...(isQuoting(found.cause) && { quote: found.error }),
-    }
+  if (found !== undefined) {
+    const reason = formatLastingError(toPublicError(found))
+    // The error of a health check starts with the same words as the reason.
+    const quote = found.error.replace(`${reason}: `, '')
+    return { reason, place, ...(isQuoting(found.cause) && { quote }) }
+  }
   if (staysDown(task) && !hasCompleted(task)) return { reason: 'it had to leave its node', place }
   return {
     reason: hasCompleted(task) ? 'its command exits with code 0' : `a task is still ${task.status?.message ?? ''}`,
