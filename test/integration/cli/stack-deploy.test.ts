@@ -29,6 +29,7 @@ const AS_IN_COMPOSE = [
   'what has no effect',
   'the network of the host',
   'a virtual address',
+  'no restarts of a plain file',
 ]
 
 let api: ManagerApi

@@ -96,7 +96,7 @@ export function listFieldChanges(
     networks,
   )
   // The image comes first, because it is what most readers look for.
-  const sorted = [...fields, ...listKeyChanges(before, after)].toSorted(
+  const sorted = [...fields, ...listKeyChanges(view, before, after)].toSorted(
     (a, b) => Number(b.field === 'image') - Number(a.field === 'image'),
   )
   const mayHaveSecret = createSecretCheck(sorted.length === 0 ? [] : secrets)
@@ -108,10 +108,14 @@ export function listFieldChanges(
 }
 
 /** Returns the changes of the keys that decide on restarts, but that the JSON of a spec does not show. */
-function listKeyChanges(before: ServiceSpec, after: ServiceSpec): readonly SpecDifference[] {
+function listKeyChanges(view: ReadView, before: ServiceSpec, after: ServiceSpec): readonly SpecDifference[] {
+  // A service of Docker's client already replaces its unhealthy tasks, so its policy gains no meaning.
+  const [service] = view.byName('service', before.annotations?.name ?? '')
+  const isAsInCompose = service?.behavesAsInCompose === true
   const toKeys = ({ composeKeys }: ServiceSpec) => ({
     ...(composeKeys?.neverRestarts && { restart: 'no' }),
-    ...(composeKeys?.hasRestartPolicy && { 'deploy.restart_policy': 'also applies to failed health checks' }),
+    ...(isAsInCompose &&
+      composeKeys?.hasRestartPolicy && { 'deploy.restart_policy': 'also applies to failed health checks' }),
   })
   return compareSpecs(toKeys(before), toKeys(after), new Map())
 }
