@@ -12,7 +12,7 @@ import { ipamPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import { findLastRun, findSlot, hasIdentity, hasOneDataReplica, inheritHostname } from '../identity/index.ts'
 import { keepsIdentity, listKeptAddresses, listSlotTasks, MAX_SLOTS, toSlotKey } from '../identity/index.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
-import { isDead, isUnplaced, shouldRun, stateOf } from '../task-rules/task-life.ts'
+import { isDead, isUnplaced, shouldRun, stateOf, predatesReplicas } from '../task-rules/task-life.ts'
 import { holdingsOf, includesHolding, type Allocations, type Holding } from './allocations.ts'
 import { isEnded } from './tasks.ts'
 
@@ -191,7 +191,10 @@ export class SlotAllocator {
     const { addresses = [], wasNamed = false } = findSlot(this.#service, task) ?? {}
     this.#changeSlot(task, { addresses: addresses.filter((holding) => !includesHolding(shared, holding)) })
     if (wasNamed) this.#write({ retired: [...this.#identities.retired, ...shared].slice(-MAX_RETIRED) })
-    return { ...withAddresses(task, fresh), addressesWithheld: undefined }
+    const renewed = { ...withAddresses(task, fresh), addressesWithheld: undefined }
+    // Version 0.4.0 would start its prepared container with the old addresses. So the slot needs a new task.
+    const isOnOldWorker = predatesReplicas(this.#view.get('node', task.nodeId))
+    return isOnOldWorker ? { ...renewed, desiredState: TaskState.SHUTDOWN, isDisplaced: true } : renewed
   }
 }
 

@@ -9,12 +9,11 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
-import { isDead, mayRun, shouldRun, stateOf } from './task-life.ts'
-import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
+import { isDead, mayRun, shouldRun, stateOf, predatesReplicas } from './task-life.ts'
 
-/** Returns true if the node can stop the task's process and keep the task. Workers may be older than the cluster. */
+/** Returns true if the node can stop the task's process and keep the task. */
 export function canHalt({ supervision }: Task, node: Node | undefined): boolean {
-  return supervision !== undefined && (node?.description?.featureLevel ?? REPLICAS_LEVEL) >= REPLICAS_LEVEL
+  return supervision !== undefined && !predatesReplicas(node)
 }
 
 /**

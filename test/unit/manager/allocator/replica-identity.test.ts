@@ -126,6 +126,22 @@ describe('the identity of a replica', () => {
     ])
   })
 
+  it('takes a new task to change the address on a worker of version 0.4.0', async () => {
+    await write((view) => {
+      const node = view.get('node', 'n2')!
+      view.update('node', { ...node, description: { ...node.description!, featureLevel: REPLICAS_LEVEL - 1 } })
+    })
+    await createService()
+    const old = await addTask('n1')
+    await write((view) => view.update('task', { ...read(old), desiredState: TaskState.SHUTDOWN }))
+    const prepared = await addTask('n2')
+    assert.equal(prepared.desiredState, TaskState.SHUTDOWN)
+    await report(prepared, TaskState.SHUTDOWN)
+    const successor = await addTask('n2')
+    assert.ok(mayStart(successor))
+    assert.notEqual(addressOf(successor), addressOf(old))
+  })
+
   for (const [what, fenced] of [
     ['keeps its address when the old node has locked the data, but not reported the stop', false],
     ['gets a new address when the data is replaced without the old node', true],

@@ -7,7 +7,13 @@ import { StackActionRequest } from '../../../../proto/gen/stops.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { describeStack } from '../../../../src/manager/stacks/stops/state.ts'
 import type { StackAction } from '../../../../src/shared/api-types/stops.ts'
-import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../sim/release-scene.ts'
+import {
+  ReleaseScene,
+  toRollback,
+  type ServiceSketch,
+  type StackSketch,
+  toRequest,
+} from '../../../sim/release-scene.ts'
 
 const shop = (web: ServiceSketch = {}, db: ServiceSketch = {}): StackSketch => ({
   services: { db, web: { needs: { db: 'HEALTHY' }, ...web } },
@@ -319,4 +325,18 @@ test('a worker cannot keep a server down by calling its run the final one', asyn
   })
   await scene.run(30_000)
   assert.equal(scene.running('shop_web').length, 1)
+})
+
+test("docker stop holds for a service of Docker's client, even if its first release has not changed it", async () => {
+  const scene = await ReleaseScene.start()
+  const { target } = toRequest(shop())
+  assert.equal(target?.$case, 'desired')
+  await scene.ask(ControlService.createNetwork, { spec: target.value.networks[0] })
+  await scene.ask(ControlService.createService, { spec: target.value.services[0]?.spec })
+  await scene.run(10_000)
+  const db = findReplica(scene, 'shop_db')
+  assert.equal((await scene.deploy(shop())).State, 'complete')
+  assert(await db.stop())
+  await scene.run(10_000)
+  assert.deepEqual(scene.running('shop_db'), [])
 })

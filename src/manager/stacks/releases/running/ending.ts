@@ -30,6 +30,7 @@ import { noteSkippableCheck } from '../verifying/traffic.ts'
 import { compareFiles, listProofs } from '../verifying/unchanged-files.ts'
 import { restoreService, stopJob } from '../model/writes.ts'
 import { endCopies } from './copies.ts'
+import { convertUnchangedService } from './unchanged-services.ts'
 
 /** The timeout of a rollback. The release then ends, and the orchestrator keeps applying the restored specs. */
 const ROLLBACK_TIMEOUT_MS = 10 * 60_000
@@ -329,6 +330,7 @@ export function finish(run: Run): void {
     return
   }
   const hasFailed = release.state === ReleaseState.REVERTING
+  if (!hasFailed && convertUnchangedService(run)) return
   // Cleaning up the copies needs its own transaction.
   if (hasFailed && endCopies(run)) return
   if (hasFailed) noteDataRollback(run)
