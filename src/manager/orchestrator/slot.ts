@@ -219,12 +219,22 @@ function classify(input: SlotInput): Classes {
 }
 
 /** A move replaces a task that is fit, so its new task is never needless. */
-function isNeedless({ desiredState, predecessor }: Task, fit: readonly Task[], { isDirty }: SlotInput): boolean {
+function isNeedless({ desiredState, predecessor }: Task, fit: readonly Task[], input: SlotInput): boolean {
   if (desiredState !== TaskState.READY || predecessor === undefined || predecessor.isMove) return false
-  return fit.some((task) => task.id === predecessor.taskId && !isDirty(task))
+  return fit.some((task) => task.id === predecessor.taskId && !input.isDirty(task) && !isSuperseded(task, input))
 }
 
-function classOf(task: Task, { stop, nodeOf, standingOf, needsFreshContainer, nowMs }: SlotInput): TaskClass {
+/**
+ * Returns true if the task's replacement has been placed on another node. That is final, because the placement may have
+ * given the slot other volumes, and used up a permission to leave the old ones.
+ */
+function isSuperseded(task: Task, { tasks, standingOf }: SlotInput): boolean {
+  const replacements = tasks.filter((each) => each.predecessor?.taskId === task.id && shouldRun(each) && mayRun(each))
+  return replacements.some((each) => each.nodeId !== task.nodeId && standingOf(each) !== 'evicted')
+}
+
+function classOf(task: Task, input: SlotInput): TaskClass {
+  const { stop, nodeOf, standingOf, needsFreshContainer, nowMs } = input
   if (isDead(task)) return task.startAfterMs > nowMs ? 'held' : 'failed'
   // If the task cannot outlive its process, its replacement waits for the start instead.
   if (stop?.isDue === true && !canHalt(task, nodeOf(task)) && task.desiredState > TaskState.READY) return 'evicted'
@@ -233,6 +243,7 @@ function classOf(task: Task, { stop, nodeOf, standingOf, needsFreshContainer, no
   const standing = standingOf(task)
   if (standing === 'evicted') return 'evicted'
   if (standing === 'moving' || standing === 'stranded') return 'leaving'
+  if (isLost(node) && isSuperseded(task, input)) return 'lost'
   // A stopped replica does not need its node to be up, and would lose its files on another one.
   if (stop !== undefined && node !== undefined && !isDrained(node)) return 'fit'
   // Its replacement could run only on the same node. If the node was only cut off, the task needs no restart.

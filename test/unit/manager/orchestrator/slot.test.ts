@@ -39,6 +39,8 @@ const SMALL_NODE: Node = {
 /** A replacement that the scheduler refuses. */
 const refused = (error: string, more: DeepPartial<Task> = {}): Task =>
   task('b', PENDING, { nodeId: '', status: { error }, ...newer, ...more })
+const placedReplacement = (nodeId: string): Task =>
+  task('b', TaskState.ASSIGNED, { nodeId, desiredState: READY, predecessor: { taskId: 'a' }, ...newer })
 
 interface Case {
   readonly name: string
@@ -163,6 +165,18 @@ const cases: readonly Case[] = [
     tasks: [task('a', RUNNING, { lostNodes: 3, meta: { createdAtMs: NOW_MS - 600_000 } })],
     nodes: [node('n1', { down: true })],
     steps: ['new READY'],
+  },
+  {
+    name: 'a task that was allowed to leave its data is given up when its replacement has another node',
+    tasks: [task('a', RUNNING), placedReplacement('n2')],
+    nodes: [node('n1', { down: true }), node('n2')],
+    standings: { a: 'anchored', b: 'anchored' },
+    steps: ['a → SHUTDOWN', 'b → RUNNING'],
+  },
+  {
+    name: 'a replacement that was placed on the node that has returned is withdrawn',
+    tasks: [task('a', RUNNING), placedReplacement('n1')],
+    steps: ['b → REMOVE'],
   },
   { name: 'an empty slot is free', tasks: [], steps: [], occupied: false },
   { name: 'a running task is left alone', tasks: [task('a', RUNNING)], steps: [] },
