@@ -7,6 +7,8 @@ import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { staysStopped } from '../../../shared/service-spec/stops.ts'
 import { listServices } from '../../stack-index.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
+import { canHalt } from '../../task-rules/stops.ts'
+import { listAdoptablePaths, listLiveTasks } from '../releases/model/adoption.ts'
 import { findLiveTask } from '../releases/model/observe.ts'
 import { runsOnce } from '../releases/model/specs.ts'
 import { findNamedServices, readDependencies, withRelatedServices, type Dependencies } from './selection.ts'
@@ -21,7 +23,7 @@ export interface StackCommand {
   readonly dependencies: Dependencies
 }
 
-/** @throws failed-precondition `job-not-startable`; the errors of `findNamedServices` */
+/** @throws failed-precondition `job-not-startable` and `anonymous-data`; the errors of `findNamedServices` */
 export function planCommand(
   view: ReadView,
   action: StackAction,
@@ -47,8 +49,23 @@ export function planCommand(
     return action !== 'restart' || requested.includes(service) || !staysStopped(service)
   }
   const services = listServices(view, stack).filter((service) => selected.has(nameOf(service)) && applies(service))
+  if (action !== 'start') for (const service of services) requireLastingData(view, service)
   const order = { id, timeoutSeconds, isRestart: action === 'restart' }
   return { action, order, user, names: services.map(nameOf).sort(), dependencies }
+}
+
+/**
+ * A task with Swarm's meaning ends with its process, and takes its anonymous volumes with it.
+ * @throws failed-precondition `anonymous-data`
+ */
+function requireLastingData(view: ReadView, service: Service): void {
+  const keepsContainers = listLiveTasks(view, service).every((task) => canHalt(task, view.get('node', task.nodeId)))
+  if (keepsContainers || service.spec === undefined) return
+  const paths = listAdoptablePaths(view, service, service.spec)
+  if (paths.length === 0) return
+  const loss = `stopping ${nameOf(service)} would delete its files in ${paths.join(' and ')}, which no named volume holds`
+  const advice = 'deploy the stack once with "essaim stack deploy", which keeps them, or name only the other services'
+  throw failedPrecondition('anonymous-data', `${loss}; ${advice}`)
 }
 
 /** Records the command in one of its services. */

@@ -106,6 +106,17 @@ test("a service with Swarm's meaning stays stopped too, and starts in a new task
   assert.notEqual(findReplica(scene, 'shop_old').taskId, taskId)
 })
 
+test("a stop is refused if it would delete the anonymous volume of a service with Swarm's meaning", async () => {
+  const scene = await ReleaseScene.start()
+  const { target } = toRequest(shop({}, { anonymous: ['/data'] }))
+  assert.equal(target?.$case, 'desired')
+  await scene.ask(ControlService.createNetwork, { spec: target.value.networks[0] })
+  await scene.ask(ControlService.createService, { spec: target.value.services[0]?.spec })
+  await scene.run(10_000)
+  for (const action of ['stop', 'restart'] as const) await assert.rejects(act(scene, action), { code: 'anonymous-data' })
+  assert.equal(scene.service('shop_db')?.stop, undefined)
+})
+
 test('a stopped replica keeps its task through a power cut, and gets a stopped one in a drain', async () => {
   const scene = await deploy(shop({ replicas: 'global' }))
   const before = listTaskIds(scene)
