@@ -309,6 +309,8 @@ export interface ContainerControl {
     reference: string,
     options: { readonly signal?: string; readonly timeoutSeconds?: number },
   ): Promise<void>
+  /** Publishes the event `restart` for a task's container, which its worker has stopped and started for a client. */
+  announceRestart(reference: string): void
   kill(reference: string, signal: string): Promise<void>
   pause(reference: string): Promise<void>
   unpause(reference: string): Promise<void>

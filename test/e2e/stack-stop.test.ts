@@ -102,6 +102,9 @@ test('docker stop, start, restart and kill act on a replica of another node as o
   assert.deepEqual(await listRunning(), ['shop_db', 'shop_web'])
   assert.equal(await countStarts('shop_web.1'), starts + 1)
   assert.partialDeepStrictEqual(await inspect('shop_web.1'), { Id, RestartCount: 0 })
+  const listRestarts = ['events', '--since=1h', '--until=0s', '--filter=event=restart', '--format={{.Actor.ID}}']
+  const restarted = await Promise.all([m1, w1].map((host) => host.docker(...listRestarts)))
+  assert.ok(restarted.includes(Id), 'docker restart has its event')
   assert.match(await run('essaim history shop_web'), /shop_web\.1 was stopped/)
 })
 

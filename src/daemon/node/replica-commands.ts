@@ -66,8 +66,9 @@ export function createContainerCommands(
 
     async restartContainer(reference, options) {
       const replica = await findStartableReplica(reference, options.signal)
-      if (replica === undefined) await engine.restartContainer(reference, options)
-      else await replica.restart(() => engine.stopContainer(reference, options))
+      if (replica === undefined) return engine.restartContainer(reference, options)
+      await replica.restart(() => engine.stopContainer(reference, options))
+      engine.announceRestart(reference)
     },
 
     async kill(reference, signal) {

@@ -20,6 +20,7 @@ export function createContainerControl({ context, lifecycle, ending, memory, get
       changeDurably(context, get(reference), (container) => ending.stop(container, options)),
     restartContainer: async (reference, options) =>
       changeDurably(context, get(reference), (container) => ending.restart(container, options)),
+    announceRestart: (reference) => context.events.container(get(reference), 'restart'),
     kill: async (reference, signal) =>
       changeDurably(context, get(reference), (container) => ending.kill(container, reference, signal)),
     pause: async (reference) => pause(context, get(reference)),
