@@ -197,7 +197,7 @@ const ON_TOP = ['engine/build', 'engine/plugins', 'api/dashboard']
  */
 const IN_CLIENT = {
   'api/dashboard': ['shared/base', 'shared/api-types', 'api/status.ts', 'api/web-socket.ts'],
-  'stacks/file-trees': ['shared/base', 'shared/api-types', 'shared/dockerfile'],
+  'stacks/file-trees': ['shared/base', 'shared/api-types', 'shared/compose', 'shared/dockerfile'],
   'machines/preflight': ['shared/base'],
 }
 

@@ -48,7 +48,7 @@ test('the refusal of a body names the field, and what it allows', () => {
     [{ RegistryAuth: { web: 1 } }, 'RegistryAuth.web must be a string'],
     [
       { Services: [{ Shipped: [{ To: '/' }] }] },
-      'Services[0].Shipped[0].To is unknown; use Context, Subpath, Target or Seed',
+      'Services[0].Shipped[0].To is unknown; use Context, Subpath, Target, Seed or Listing',
     ],
     [{ DataChecks: Array(201).fill({ Kind: 'volume', Name: 'a' }) }, 'DataChecks must have at most 200 entries'],
   ] as const

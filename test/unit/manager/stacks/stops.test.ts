@@ -113,7 +113,8 @@ test("a stop is refused if it would delete the anonymous volume of a service wit
   await scene.ask(ControlService.createNetwork, { spec: target.value.networks[0] })
   await scene.ask(ControlService.createService, { spec: target.value.services[0]?.spec })
   await scene.run(10_000)
-  for (const action of ['stop', 'restart'] as const) await assert.rejects(act(scene, action), { code: 'anonymous-data' })
+  for (const action of ['stop', 'restart'] as const)
+    await assert.rejects(act(scene, action), { code: 'anonymous-data' })
   assert.equal(scene.service('shop_db')?.stop, undefined)
 })
 
