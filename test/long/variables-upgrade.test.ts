@@ -33,7 +33,9 @@ before(async () => {
     ['tuned', '${HOST:-one}'],
   ] as const) {
     writeProject(stack, hostname)
-    await run(`${OLD} stack env set ${stack} KEY=k1 PASSWORD=p1; ${deploy(OLD, stack)}`)
+    await run(`${OLD} stack env set --for app.env ${stack} KEY=k1`)
+    await run(`${OLD} stack env set ${stack} PASSWORD=p1; ${deploy(OLD, stack)}`)
+    assert.equal(await read(stack), 'one [KEY=k1 URL=db://p1]')
   }
   writeProject('early', 'one')
   await run(`${NEW} stack env set early PASSWORD=p1; ${deploy(NEW, 'early')}`)
@@ -46,7 +48,8 @@ before(async () => {
 after(() => cluster[Symbol.asyncDispose]())
 
 test('its variables are applied without a deployment, and a rollback keeps them or undoes them', async () => {
-  await run(`${OLD} stack env set --apply tuned HOST=two KEY=k2 PASSWORD=p2`)
+  await run(`${OLD} stack env set --for app.env tuned KEY=k2`)
+  await run(`${OLD} stack env set --apply tuned HOST=two PASSWORD=p2`)
   assert.equal(await read('tuned'), 'two [KEY=k2 URL=db://p2]')
   await run(`${OLD} stack rollback tuned`)
   assert.equal(await read('tuned'), 'one [KEY=k2 URL=db://p2]')
@@ -54,8 +57,8 @@ test('its variables are applied without a deployment, and a rollback keeps them 
   assert.equal(await read('tuned'), 'one [KEY=k1 URL=db://p1]')
 })
 
-test('its only env file keeps the variables that no line names', async () => {
-  await run(`${NEW} stack env set plain KEY=k2 PASSWORD=p2`)
+test('its env file keeps the variables that were set for it', async () => {
+  await run(`${NEW} stack env set --for app.env plain KEY=k2; ${NEW} stack env set plain PASSWORD=p2`)
   for (const hostname of ['two', 'three']) {
     writeProject('plain', hostname)
     await run(deploy(NEW, 'plain'))
