@@ -1,5 +1,6 @@
 /** What one address may take of the proxy, on a node with 1 GB. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import type { ServerResponse } from 'node:http'
 import { connect as connectHttp2, type ClientHttp2Session, type ClientHttp2Stream } from 'node:http2'
@@ -16,6 +17,8 @@ import { startSite } from './site.ts'
 const memoryBytes = 2 ** 30
 const { perAddress } = toLimits(memoryBytes)
 const GREEDY = '127.0.0.8'
+/** Not ::1, which HAProxy 3 counts as the IPv4 address 0.0.0.1. No visitor has such an address. */
+const GREEDY_IPV6 = 'fd00:e55a::8'
 const PROXY = '127.0.0.9'
 
 const site = await startSite()
@@ -56,7 +59,7 @@ const statusFrom = (localAddress: string): Promise<number | string> =>
 
 function openSession(t: TestContext, localAddress: string): ClientHttp2Session {
   const options = { rejectUnauthorized: false, ALPNProtocols: ['h2'] }
-  const host = localAddress === '::1' ? '::1' : '127.0.0.1'
+  const host = localAddress === GREEDY_IPV6 ? GREEDY_IPV6 : '127.0.0.1'
   const createConnection = () => connectTls({ socket: connect({ host, port: 443, localAddress }), ...options })
   const session = connectHttp2('https://app.test', { createConnection }).on('error', () => undefined)
   t.after(() => session.destroy())
@@ -106,8 +109,9 @@ test('the downloads that one address does not read are limited, and other addres
   assert.ok(statuses.filter((status) => status === 200).length <= perAddress.downloads)
 })
 
-for (const address of [GREEDY, '::1'])
+for (const address of [GREEDY, GREEDY_IPV6])
   test(`idle streams of ${address} delay no other request, and are limited if they stall later`, async (t) => {
+    if (address === GREEDY_IPV6) execFileSync('ip', ['address', 'replace', address, 'dev', 'lo', 'nodad'])
     const node = await startProxy(t)
     for (let round = 0; round < 3; round += 1) {
       const session = openSession(t, address)
