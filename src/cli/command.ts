@@ -80,6 +80,8 @@ export interface GroupSpec {
   readonly name: string
   readonly help: string
   readonly commands: readonly (CommandSpec | GroupSpec)[]
+  /** Flags that stand between the group's name and the command's. The command gets their values with its own. */
+  readonly options?: readonly OptionSpec[]
   /** The name of the command that runs if the command line names none. Without it, the group shows its help. */
   readonly defaultCommand?: string
   readonly aliases?: readonly string[]

@@ -5,7 +5,7 @@ import type { Cli } from './command.ts'
 import { contextInUse, DEFAULT_CONTEXT } from './context/store.ts'
 
 /** Returns the context and its address: `prod (tcp://192.0.2.11:2376)`. */
-function describeCluster(cli: Cli): string {
+export function describeCluster(cli: Cli): string {
   const context = contextInUse(cli.configDir, cli.env, cli.context)
   const { url } = cli.client().endpoint
   return context === DEFAULT_CONTEXT ? url : `${context} (${url})`

@@ -103,7 +103,7 @@ async function race(own: EngineEndpoint, { endpoints, clusterId }: KnownManagers
 
 /** Their objects belong to the cluster, so every manager gives the same result. */
 const CLUSTER_COMMANDS =
-  /^(alert|api|audit|backup|config|dashboard|history|http|key|node|port-forward|secret|service|stack|status|user|version|whoami)( |$)|^swarm (ca|join-token|unlock-key|update|upgrade)( |$)|^volume (history|restore)( |$)|^exec \S+\.\d+( |$)/
+  /^(alert|api|audit|backup|compose|config|dashboard|history|http|key|node|port-forward|secret|service|stack|status|user|version|whoami)( |$)|^swarm (ca|join-token|unlock-key|update|upgrade)( |$)|^volume (history|restore)( |$)|^exec \S+\.\d+( |$)/
 
 /** @param words the command's names and arguments, without its options */
 export const worksOnAnyManager = (words: readonly string[]): boolean =>

@@ -23,6 +23,7 @@ const secret: Loader = async () => (await import('./commands/secret.ts')).defaul
 const plugin: Loader = async () => (await import('./commands/plugin.ts')).default
 const volume: Loader = async () => (await import('./commands/volume.ts')).default
 const stack: Loader = async () => (await import('./commands/stack.ts')).default
+const compose: Loader = async () => (await import('./commands/compose.ts')).default
 const service: Loader = async () => (await import('./commands/service.ts')).default
 const container: Loader = async (words) => (await import('./commands/container.ts')).default(words)
 const inspect: Loader = async () => (await import('./commands/inspect.ts')).default
@@ -43,6 +44,7 @@ const SWARM = [
   'api',
   'audit',
   'backup',
+  'compose',
   'config',
   'dashboard',
   'history',
@@ -97,6 +99,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['dashboard', dashboard],
   ['service', service],
   ['stack', stack],
+  ['compose', compose],
   ['secret', secret],
   ['config', secret],
   ['network', network],
@@ -118,7 +121,6 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
 /** Docker's commands that Essaim does not support, each with the message that is shown. */
 export const UNSUPPORTED: ReadonlyMap<string, string> = new Map([
   ['checkpoint', 'containers cannot be checkpointed and restored'],
-  ['compose', "run docker-compose, with DOCKER_HOST set to the engine's socket; on a cluster, use essaim stack deploy"],
   ['manifest', 'create manifest lists with skopeo or buildah; pulling multi-platform images works'],
   ['trust', 'there is no content trust; services are pinned to the digest of their image'],
 ])

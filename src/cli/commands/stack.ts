@@ -1,5 +1,4 @@
 /** The commands `essaim stack …`. */
-import { text as readText } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import { describeUnfinishedStack } from '../../shared/api-types/release-texts.ts'
 import { isUnfinished, type NewestRelease } from '../../shared/api-types/releases.ts'
@@ -12,7 +11,7 @@ import { LIST_FORMAT } from '../shared-options.ts'
 import { stackContain } from '../stack/contain.ts'
 import { stackEnvCommands } from '../stack/env.ts'
 import { stackExportCommand } from '../stack/export.ts'
-import { currentDirectory, toComposePath } from '../stack/directory.ts'
+import { readSource } from '../stack/source.ts'
 import { disconnect, stackGit, stackUpdate } from '../stack/git.ts'
 import { stackRestart, stackStart, stackStop, stopDependents } from '../stack/stops.ts'
 import { mergeComposeFiles, parseMergedFiles } from '../../shared/compose/load.ts'
@@ -35,10 +34,6 @@ const ofStack = (
   ...more,
   label: [...(more['label'] ?? []), `${NAMESPACE_LABEL}=${namespace}`],
 })
-
-async function readStdin(cli: Cli, files: readonly string[]): Promise<string> {
-  return files.includes('-') ? await readText(cli.stdin) : ''
-}
 
 /** Returns the newest releases that are in progress or have failed. Docker has none. */
 async function listUnfinished(cli: Cli): Promise<readonly NewestRelease[]> {
@@ -226,16 +221,11 @@ const config: CommandSpec = {
   options: [COMPOSE_FILE, { flags: '--skip-interpolation', help: 'Skip interpolation and output only merged config' }],
   async run(cli, _args, options) {
     const { formatLongForm, formatYaml } = await import('../../shared/compose/long-form.ts')
-    const files = (options['composeFile'] as string[] | undefined) ?? []
-    const merged = mergeComposeFiles(
-      files.map((path) => toComposePath(path)),
-      {
-        directory: currentDirectory(),
-        environment: cli.env,
-        stdin: await readStdin(cli, files),
-        skipInterpolation: options['skipInterpolation'] === true,
-      },
-    )
+    const source = await readSource(cli, options['composeFile'] as string[] | undefined)
+    const merged = mergeComposeFiles(source.paths, {
+      ...source,
+      skipInterpolation: options['skipInterpolation'] === true,
+    })
     cli.stdout.write(
       options['skipInterpolation'] === true
         ? formatYaml(withJobsApart(merged.tree))

@@ -13,6 +13,8 @@ export interface Located {
   readonly path: string
   readonly spec: Spec
   readonly rest: readonly string[]
+  /** The values of `GroupSpec.options`. */
+  readonly groupOptions?: OptionValues
 }
 
 export type Reading =
@@ -40,8 +42,14 @@ export function locate(program: string, specs: readonly Spec[], words: readonly 
     const spec = level.find((each) => named(each, words[at]))
     if (spec === undefined) return found
     at += 1
-    found = { path: `${found?.path ?? program} ${spec.name}`, spec, rest: words.slice(at) }
+    found = { ...found, path: `${found?.path ?? program} ${spec.name}`, spec, rest: words.slice(at) }
     if (!isGroup(spec)) return found
+    if (spec.options !== undefined) {
+      const parsed = parseFlags(spec.options, found.rest, false)
+      if (parsed.is !== 'parsed') return found
+      found = { ...found, groupOptions: parsed.options }
+      at = words.length - parsed.args.length
+    }
     level = spec.commands
     const implied = level.find((each) => named(each, spec.defaultCommand))
     if (implied !== undefined && /^(-(?!h$|-help$)|$)/.test(words[at] ?? ''))
@@ -51,7 +59,7 @@ export function locate(program: string, specs: readonly Spec[], words: readonly 
 
 export function readCommandLine(program: string, located: Located, columns?: number): Reading {
   const { path, spec, rest } = located
-  if (isGroup(spec)) return readGroup(program, located)
+  if (isGroup(spec)) return readGroup(program, located, columns)
   const parsed = parseFlags(spec.options ?? [], rest, spec.passThrough !== true)
   if (parsed.is === 'help') return { is: 'help', text: formatHelp(program, located, columns), asked: true }
   if (parsed.is === 'error')
@@ -65,7 +73,7 @@ export function readCommandLine(program: string, located: Located, columns?: num
     }
   if (spec.needsFlags === true && Object.keys(parsed.options).length === 0)
     return { is: 'help', text: formatHelp(program, located, columns), asked: true }
-  return { is: 'command', command: spec, options: parsed.options, args: parsed.args }
+  return { is: 'command', command: spec, options: { ...located.groupOptions, ...parsed.options }, args: parsed.args }
 }
 
 /** Returns the usage line and a hint to `--help`. */
@@ -74,7 +82,7 @@ export function usageHint({ path, spec }: Located, see: 'See' | 'Run' = 'Run'): 
 }
 
 export function formatHelp(program: string, { path, spec }: Located, columns?: number): string {
-  if (isGroup(spec)) return groupHelp(path, spec)
+  if (isGroup(spec)) return groupHelp(path, spec, columns)
   const parent = path.slice(0, path.lastIndexOf(' '))
   const names =
     spec.knownAs ?? [spec.name, ...(spec.aliases ?? [])].map((name) => `${parent} ${name}`.slice(program.length + 1))
@@ -86,19 +94,14 @@ export function formatHelp(program: string, { path, spec }: Located, columns?: n
   )
 }
 
-function readGroup(program: string, located: Located): Reading {
-  const [word] = located.rest
+function readGroup(program: string, located: Located, columns?: number): Reading {
+  const parsed = parseFlags(located.spec.options ?? [], located.rest, false)
+  if (parsed.is === 'help') return { is: 'help', text: formatHelp(program, located, columns), asked: true }
+  if (parsed.is === 'error')
+    return { is: 'error', status: FLAG_STATUS, text: `${parsed.message}\n\n${usageHint(located)}` }
+  const [word] = parsed.args
   // A group without a command shows its help on standard error, because the command line is incomplete.
-  if (word === undefined || word === '--help' || word === '-h')
-    return { is: 'help', text: formatHelp(program, located), asked: word !== undefined }
-  if (word.startsWith('-')) {
-    const parsed = parseFlags([], [word], true)
-    return {
-      is: 'error',
-      status: FLAG_STATUS,
-      text: `${parsed.is === 'error' ? parsed.message : `unknown flag: ${word}`}\n\n${usageHint(located)}`,
-    }
-  }
+  if (word === undefined) return { is: 'help', text: formatHelp(program, located, columns), asked: false }
   return {
     is: 'error',
     status: 1,

@@ -10,7 +10,7 @@ const MIN_HELP_COLUMNS = 24
 
 /** Returns a usage line such as `essaim run [OPTIONS] IMAGE [COMMAND] [ARG...]`. */
 export function usageLine(path: string, spec: CommandSpec | GroupSpec): string {
-  if ('commands' in spec) return `${path} COMMAND`
+  if ('commands' in spec) return spec.options ? `${path} [OPTIONS] COMMAND` : `${path} COMMAND`
   const words = spec.usage ?? argumentWords(spec.arguments)
   return [
     path,
@@ -50,13 +50,15 @@ export function commandHelp(
   ].join('\n')
 }
 
-export function groupHelp(path: string, spec: GroupSpec): string {
+export function groupHelp(path: string, spec: GroupSpec, columns = DEFAULT_COLUMNS): string {
+  const options = (spec.options ?? []).filter((option) => option.hidden !== true)
   const commands = spec.commands.filter((each) => !('hidden' in each) || !each.hidden)
   return [
     `Usage:  ${usageLine(path, spec)}`,
     '',
     spec.help,
     ...exampleLines(path),
+    ...(options.length > 0 ? ['', 'Options:', optionTable(options, columns)] : []),
     '',
     'Commands:',
     commandTable(commands),

@@ -1,11 +1,10 @@
 /** Reads the Compose project on this machine, and turns it into the request for a release. */
-import { text as readText } from 'node:stream/consumers'
 import type { ApplyRequest, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { formatFileKeys, warnOfLocalhost, type PendingSettings } from '../../shared/api-types/stack-variables.ts'
 import { listImages } from '../../shared/compose/specs.ts'
 import { LOCAL_VARIABLES } from '../../shared/releases/consent.ts'
 import { formatSize } from '../../shared/base/units.ts'
-import { loadComposeFiles, withMemory, type Variables } from '../../shared/compose/load.ts'
+import { loadComposeFiles, type Variables } from '../../shared/compose/load.ts'
 import { findNeededOverride, type NeededOverride } from '../../shared/compose/override.ts'
 import { listMountedDirectories } from '../../shared/compose/project-mounts.ts'
 import { toRelease, withContexts, type ProjectRelease } from '../../shared/compose/release.ts'
@@ -19,10 +18,10 @@ import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { describeCheckout, findLocalFiles } from './checkout.ts'
 import { formatCommand } from './consent.ts'
-import { currentDirectory, toComposePath } from './directory.ts'
 import { baseImageLogins, ProjectFiles } from './project-files.ts'
 import { stackParams } from './options.ts'
 import { TrackedFiles } from './repositories.ts'
+import { readSource, type ProjectSource } from './source.ts'
 import { chooseUntracked } from './untracked.ts'
 import { readStackVariables } from './variables.ts'
 
@@ -41,6 +40,7 @@ const UPLOAD_REPORT_MS = 2_000
 
 /**
  * @param asks whether it may offer to store the values of local files
+ * @param source by default, the files of the option `composeFile`
  * @throws invalid-argument `compose-file`
  */
 export async function readProject(
@@ -48,17 +48,15 @@ export async function readProject(
   stack: string,
   options: OptionValues,
   asks: boolean,
+  source?: ProjectSource,
 ): Promise<LocalProject> {
-  const named = (options['composeFile'] as string[] | undefined) ?? []
-  const [specs, { Variables: stackVariables, Delegated }, stdin] = await Promise.all([
+  const [specs, { Variables: stackVariables, Delegated }, { paths, ...local }] = await Promise.all([
     cli.client().call('GET /stacks/{name}', { params: stackParams(stack) }),
     readStackVariables(cli, stack),
-    named.includes('-') ? readText(cli.stdin) : '',
+    source ?? readSource(cli, options['composeFile'] as string[] | undefined),
   ])
-  const paths = named.map((path) => toComposePath(path))
-  const directory = withMemory(currentDirectory())
   const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
-  const loading = { directory, environment: cli.env, stdin, stackVariables, stack, delegation }
+  const loading = { ...local, stackVariables, stack, delegation }
   const loaded = loadComposeFiles(paths, loading)
   if (typeof options['dataFrom'] === 'string') await warnOfVariables(cli, options['dataFrom'], stack, stackVariables)
   const [checkout, localFiles] = await Promise.all([describeCheckout(loaded, specs.Commit), findLocalFiles(loaded)])
@@ -100,7 +98,7 @@ export async function readProject(
       ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
     },
     newVariables,
-    finalNote: named.length === 0 ? adviseOnOverride(cli, findNeededOverride(loaded, loading)) : '',
+    finalNote: paths.length === 0 ? adviseOnOverride(cli, findNeededOverride(loaded, loading)) : '',
     upload: () => files.upload(cli.client(), stack, { signal: cli.signal, onProgress: reportUpload(cli, options) }),
   }
 }

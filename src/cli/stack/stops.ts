@@ -106,9 +106,12 @@ export async function stopDependents(cli: Cli, stack: string): Promise<void> {
 }
 
 const DETACH: OptionSpec = { flags: '-d, --detach [bool]', bool: true, help: 'Exit when the cluster has the command' }
-const NO_DEPS: OptionSpec = { flags: '--no-deps', help: 'Act only on the named services' }
-const TIMEOUT: OptionSpec = { flags: '-t, --timeout <seconds>', help: 'Seconds to wait before killing a container' }
-const WAIT: OptionSpec = { flags: '--wait', help: 'Wait until the services are healthy' }
+export const NO_DEPS: OptionSpec = { flags: '--no-deps', help: 'Act only on the named services' }
+export const TIMEOUT: OptionSpec = {
+  flags: '-t, --timeout <seconds>',
+  help: 'Seconds to wait before killing a container',
+}
+export const WAIT: OptionSpec = { flags: '--wait', help: 'Wait until the services are healthy' }
 
 function toCommand(action: StackAction, help: string, options: readonly OptionSpec[]): CommandSpec {
   return {
@@ -130,7 +133,8 @@ function toCommand(action: StackAction, help: string, options: readonly OptionSp
   }
 }
 
-function parseSeconds(text: string): number {
+/** Parses the value of `TIMEOUT`. @throws invalid-argument `flag` */
+export function parseSeconds(text: string): number {
   if (/^\d+$/.test(text)) return Number(text)
   throw invalidArgument('flag', `--timeout must be a whole number of seconds, not "${text}"`)
 }

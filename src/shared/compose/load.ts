@@ -6,11 +6,11 @@
  */
 import { resolvePath } from '../base/clean-path.ts'
 import { EssaimError, invalidArgument } from '../base/errors.ts'
-import { readDocument, type ComposeDocument, type DocumentOptions } from './document.ts'
+import { readDocument, type ComposeDocument } from './document.ts'
 import { withoutDottedNames } from './dotted-names.ts'
 import { expandLines, parseEnvLines, type EnvLine } from './env-file.ts'
 import { dirname, isAbsolute, isRemote, readText, relative, type ComposeDirectory } from './files.ts'
-import { findComposeFiles } from './find.ts'
+import { findComposeFiles, locateProject, type SearchOptions } from './find.ts'
 import { valueOf, type Environment, type Path } from './interpolate.ts'
 import { hasTriggers, toServicePath, withJobsApart, withJobsAsServices } from './job-section.ts'
 import { mergeTrees, withoutDuplicates, withoutPath, type Tree, buildOf, parsePairs } from './merge.ts'
@@ -54,7 +54,7 @@ export interface ComposeFile extends MergedFiles {
 
 export type Variables = Readonly<Record<string, string>>
 
-export interface ComposeLoadOptions extends DocumentOptions {
+export interface ComposeLoadOptions extends SearchOptions {
   /** The variables that the cluster keeps for the stack. Nothing overrides them. */
   readonly stackVariables?: Variables
   /** The name of the stack, which is the default of `COMPOSE_PROJECT_NAME`. */
@@ -93,19 +93,18 @@ export function parseMergedFiles(merged: MergedFiles): ComposeFile {
  */
 export function mergeComposeFiles(named: readonly string[], options: ComposeLoadOptions): MergedFiles {
   const { files, notes } = named.length > 0 ? { files: named, notes: [] } : findComposeFiles(options)
-  const [first = '-'] = files
-  const { stackVariables = {} } = options
+  const { stackVariables = {}, fileFlag = '-c' } = options
   const directory = withMemory(options.directory)
-  const workingDir = first === '-' ? directory.workingDir : dirname(resolvePath(directory.workingDir, first))
+  const { workingDir, envFiles } = locateProject(files, { ...options, directory })
   const defaults = new Map<string, readonly EnvLine[]>()
-  const shell = withProjectName({ ...options, directory }, workingDir)
+  const shell = withProjectName({ ...options, directory }, envFiles)
   const outer = { ...shell, ...toGeneralVariables(stackVariables) }
-  const environment = withEnvFiles({ directory, defaults, environment: outer }, workingDir)
+  const environment = withEnvFiles({ directory, defaults, environment: outer }, workingDir, envFiles)
   const origins: Origin[] = []
   // A variable of the stack names a directory of the nodes on purpose.
   const projectDir = Object.hasOwn(stackVariables, 'PWD') ? undefined : workingDir
   const storedValues = new Set<string>()
-  const limits = { own: toOwnEnvironment({ ...options, directory, own: shell }, workingDir), storedValues }
+  const limits = { own: toOwnEnvironment({ ...options, directory, own: shell }, workingDir, envFiles), storedValues }
   const loading = { ...options, ...limits, directory, defaults, environment, workingDir, projectDir, depth: 0, origins }
   const whole = withoutDottedNames(withoutIncludes(loadTogether(files, loading)))
   checkJobsStayApart(whole, origins)
@@ -119,7 +118,7 @@ export function mergeComposeFiles(named: readonly string[], options: ComposeLoad
   }
   const isPassedOver = named.length === 0 && !options.environment['COMPOSE_FILE'] && environment['COMPOSE_FILE']
   const passedOver = isPassedOver
-    ? ["only the shell's COMPOSE_FILE is used, and not that of .env or the stack; name those files with -c"]
+    ? [`only the shell's COMPOSE_FILE is used, and not that of .env or the stack; name those files with ${fileFlag}`]
     : []
   const warnings = [...notes, ...passedOver, ...listVariableWarnings(origins, options)]
   return {
@@ -140,9 +139,11 @@ export function mergeComposeFiles(named: readonly string[], options: ComposeLoad
  * Returns the shell's variables, with `COMPOSE_PROJECT_NAME` unless the shell or `.env` sets it. As a variable of the
  * shell, it is recorded with the release.
  */
-function withProjectName({ directory, environment, stack }: ComposeLoadOptions, workingDir: string): Environment {
-  const path = resolvePath(workingDir, '.env')
-  const lines = directory.read(path) === undefined ? [] : parseEnvLines(readText(directory, path), path)
+function withProjectName(
+  { directory, environment, stack }: ComposeLoadOptions,
+  envFiles: readonly string[],
+): Environment {
+  const lines = envFiles.flatMap((path) => parseEnvLines(readText(directory, path), path))
   if (stack === undefined || lines.some(({ Name }) => Name === 'COMPOSE_PROJECT_NAME')) return environment
   return { COMPOSE_PROJECT_NAME: stack, ...environment }
 }
@@ -190,7 +191,7 @@ function listVariableWarnings(origins: readonly Origin[], options: ComposeLoadOp
  *
  * @param paths by default `.env` in `workingDir`, if it exists
  */
-function withEnvFiles(
+export function withEnvFiles(
   { directory, environment, defaults }: Pick<Loading, 'directory' | 'environment' | 'defaults'>,
   workingDir: string,
   paths?: readonly string[],

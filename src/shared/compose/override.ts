@@ -28,7 +28,7 @@ export function findNeededOverride(file: ComposeFile, options: ComposeLoadOption
     throw error
   }
   const problem = `the stack cannot be reached, because only ${override} has ports or routes`
-  return { problem, flags: all.flatMap((name) => ['-c', name]) }
+  return { problem, flags: all.flatMap((name) => [options.fileFlag ?? '-c', name]) }
 }
 
 function isReachable({ project, environment }: ComposeFile): boolean {

@@ -1,0 +1,80 @@
+/** Finds the project of an `essaim compose` command, and the stack that runs it. */
+import { loadComposeFiles, type ComposeFile } from '../../shared/compose/load.ts'
+import { withoutDots } from '../../shared/compose/names.ts'
+import { findProjectName } from '../../shared/compose/project-name.ts'
+import type { Cli, OptionSpec, OptionValues } from '../command.ts'
+import { describeCluster } from '../confirm.ts'
+import { toComposePath } from '../stack/directory.ts'
+import { checkName } from '../stack/options.ts'
+import { readSource, type ProjectSource } from '../stack/source.ts'
+import { readStackVariables } from '../stack/variables.ts'
+
+/** The flags before the command's name. */
+export const PROJECT_FLAGS: readonly OptionSpec[] = [
+  { flags: '--env-file <file>', list: true, help: 'Read variables from this file instead of .env' },
+  { flags: '-f, --file <file>', list: true, help: 'Path to a Compose file, or "-" to read from stdin' },
+  { flags: '--profile <name>', list: true, help: 'Enable the services of a profile' },
+  { flags: '--project-directory <path>', help: 'Where relative paths start (default: at the first Compose file)' },
+  { flags: '-p, --project-name <stack>', help: 'Name of the project, which is the name of its stack' },
+]
+
+export interface Project {
+  /** The name of the project and of its stack. The stack may not exist yet. */
+  readonly stack: string
+  readonly source: ProjectSource
+}
+
+/**
+ * What a command does to the stack. `use` reads it or works in it, `interrupt` stops processes, and `release` may
+ * create the stack.
+ */
+export type Intent = 'use' | 'interrupt' | 'release'
+
+/**
+ * Finds the project, and makes sure that its stack is the one that the user means.
+ * @throws invalid-argument `compose-file`, `project-name`, `stack-name`
+ */
+export async function openProject(cli: Cli, options: OptionValues, intent: Intent): Promise<Project> {
+  const project = await findProject(cli, options)
+  if (intent === 'interrupt') cli.stderr.write(`Stack ${project.stack} on ${describeCluster(cli)}\n`)
+  return project
+}
+
+/**
+ * Finds the project without asking the cluster.
+ * @throws invalid-argument `compose-file`, `project-name`, `stack-name`
+ */
+export async function findProject(cli: Cli, options: OptionValues): Promise<Project> {
+  const name = options['projectName'] as string | undefined
+  const profiles = options['profile'] as string[] | undefined
+  const directory = options['projectDirectory'] as string | undefined
+  const envFilesOfShell = cli.env['COMPOSE_ENV_FILES'] || undefined
+  const envFiles = (options['envFile'] as string[] | undefined) ?? envFilesOfShell?.split(',')
+  const source: ProjectSource = {
+    ...(await readSource(cli, options['file'] as string[] | undefined)),
+    environment: {
+      ...cli.env,
+      ...(name && { COMPOSE_PROJECT_NAME: name }),
+      ...(profiles && { COMPOSE_PROFILES: profiles.join(',') }),
+    },
+    envFiles: envFiles?.map((path) => toComposePath(path)),
+    projectDirectory: directory && toComposePath(directory),
+    fileFlag: '-f',
+  }
+  // `-p` accepts the name of any stack, even one that Compose would refuse.
+  const stack = name || findProjectName(source.paths, source)
+  checkName(stack)
+  return { stack, source }
+}
+
+/**
+ * Loads the Compose files with the stack's variables, to look at them. A release needs `readProject` instead.
+ * @throws invalid-argument `compose-file`
+ */
+export async function loadProject(cli: Cli, { stack, source }: Project): Promise<ComposeFile> {
+  const { Variables: stackVariables } = await readStackVariables(cli, stack)
+  return loadComposeFiles(source.paths, { ...source, stack, stackVariables })
+}
+
+/** Converts the name of a service in the Compose file to its name in the cluster: `db` becomes `shop_db`. */
+export const toServiceName = ({ stack }: Project, service: string): string => `${stack}_${withoutDots(service)}`

@@ -1,0 +1,46 @@
+/** Finds the name of a project as Docker Compose does. Follows compose-spec, 04-version-and-name.md. */
+import { invalidArgument } from '../base/errors.ts'
+import { readDocument } from './document.ts'
+import { basename } from './files.ts'
+import { findComposeFiles, locateProject, type SearchOptions } from './find.ts'
+import type { Path } from './interpolate.ts'
+import { withEnvFiles } from './load.ts'
+import { parseText } from './values.ts'
+
+/**
+ * Returns `COMPOSE_PROJECT_NAME` of the shell or the env files, or else the last `name` of the Compose files, or else
+ * the name of the project's directory.
+ *
+ * @param named the Compose files. If empty, the project's file is searched
+ * @throws invalid-argument `compose-file`, `project-name`
+ */
+export function findProjectName(named: readonly string[], options: SearchOptions): string {
+  const ofShell = options.environment['COMPOSE_PROJECT_NAME']
+  if (ofShell) return checkProjectName(ofShell)
+
+  const files = named.length > 0 ? named : findComposeFiles(options).files
+  const { workingDir, envFiles } = locateProject(files, options)
+  const environment = withEnvFiles({ ...options, defaults: new Map() }, workingDir, envFiles)
+  const ofEnvFiles = environment['COMPOSE_PROJECT_NAME']
+  if (ofEnvFiles) return checkProjectName(ofEnvFiles)
+
+  // The other keys may need variables that the cluster keeps under this very name.
+  const keepsTemplate = ([key]: Path): boolean => key !== 'name'
+  const documents = files.map((file) => readDocument(file, { ...options, environment, keepsTemplate }))
+  const written = documents.map(({ tree }) => parseText(tree['name'])).findLast(Boolean)
+  const name = normalize(written ?? '') || normalize(basename(workingDir))
+  if (name !== '') return name
+  throw invalidArgument('project-name', `the directory ${workingDir} gives no project name; choose one with -p`)
+}
+
+/** Returns a name that the user has chosen. @throws invalid-argument `project-name` if Compose would refuse it */
+export function checkProjectName(name: string): string {
+  if (name === normalize(name)) return name
+  const rule = 'use only lowercase letters, digits, hyphens and underscores, and start with a letter or digit'
+  throw invalidArgument('project-name', `invalid project name "${name}": ${rule}`)
+}
+
+function normalize(name: string): string {
+  const allowed = name.toLowerCase().replaceAll(/[^a-z\d_-]/g, '')
+  return allowed.replace(/^[_-]+/, '')
+}
