@@ -201,7 +201,9 @@ export class MemoryWatch {
   #survey(readsAll: boolean, vanishingBytes = 0): void {
     const all = [...this.#watched.values()]
     for (const watched of all) {
-      if (readsAll || watched.blame) this.#kills.noticeKernel(watched)
+      // A burst that the kernel ends between two checks leaves the free memory unchanged. The rest of a build or
+      // preview must go nevertheless, or it may wait for the killed process forever.
+      if (readsAll || watched.blame || isExpendable(this.#context, watched.container)) this.#kills.noticeKernel(watched)
       watched.refresh(readsAll || !watched.history.isSettled ? 0 : MAX_READING_AGE_MS)
     }
     this.#recordServices()
