@@ -4689,6 +4689,7 @@ components:
             - rollback
             - services
             - variables
+            - build
           description: "`services` stands for changes of single services, as the stock `docker stack deploy` makes them."
         State:
           $ref: "#/components/schemas/ReleaseState"
@@ -5248,7 +5249,13 @@ components:
             - rollback
             - services
             - variables
+            - build
           description: "`services` stands for changes of single services, as the stock `docker stack deploy` makes them."
+        Selected:
+          description: "For a partial release: the services that it was asked to deploy or build."
+          type: array
+          items:
+            type: string
         RollbackTo:
           description: For a rollback, the release whose content it has.
           type: integer
@@ -5421,6 +5428,7 @@ components:
             - volume
             - restore point
             - variable
+            - image
         Name:
           type: string
         Effect:
@@ -5693,6 +5701,9 @@ components:
           type: boolean
         HasReplicas:
           description: The file has `deploy.replicas`, so a service without a restart policy is always restarted.
+          type: boolean
+        Recreate:
+          description: Its tasks are replaced even if nothing has changed. Their volumes stay.
           type: boolean
         Shipped:
           description: Files and directories of the project, which the tasks get as read-only mounts.
@@ -6011,6 +6022,35 @@ components:
           description: Needed if `GET /stacks/{name}/pending/variables` has `Settings`. `Services` then has only those that these
             change.
           type: string
+        Unselected:
+          description: "Makes the release partial: the names of the project's other services. The release neither changes, starts,
+            awaits nor prunes them."
+          type: array
+          items:
+            type: string
+        Inactive:
+          description: The services whose profiles are not enabled. They are left alone too, but the release counts as a whole one.
+          type: array
+          items:
+            type: string
+        Rebuild:
+          description: "When an image is built. `changed`, the default: if any input has changed. `changed-files`: the same, but
+            the `BuildArgs` of an earlier build are no change. `missing`: only if the stack has no image for the
+            service. `never`: the release is refused in that case."
+          type: string
+          enum:
+            - changed
+            - changed-files
+            - missing
+            - never
+        BuildOnly:
+          description: The release only builds the images of `Services`, for a later release. It changes no service.
+          type: boolean
+        BuildArgs:
+          description: "With `BuildOnly`: arguments that override those of each build."
+          type: object
+          additionalProperties:
+            type: string
         Sources:
           type: array
           items:
@@ -6166,6 +6206,9 @@ components:
             - starting
             - started
             - ready
+        IsDown:
+          description: It was stopped with `Down`, so the next release discards its containers.
+          type: boolean
         DependsOn:
           type: array
           items:
@@ -6384,6 +6427,10 @@ components:
           format: int64
         NoDeps:
           description: Act only on the named services, whatever `depends_on` says.
+          type: boolean
+        Down:
+          description: Only for a stop, which then includes the services that depend on the named ones. The next release gives
+            them new containers. If it fails, it starts their earlier versions.
           type: boolean
       additionalProperties: false
     StackContainment:

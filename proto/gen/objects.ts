@@ -126,6 +126,8 @@ export const ReleaseOrigin = {
   SERVICES: 2,
   /** VARIABLES - What ran before, with the stack's current variables. */
   VARIABLES: 3,
+  /** BUILD - It only builds images, which a later release takes. From feature level 11. */
+  BUILD: 4,
 } as const;
 
 export type ReleaseOrigin = typeof ReleaseOrigin[keyof typeof ReleaseOrigin];
@@ -135,6 +137,7 @@ export namespace ReleaseOrigin {
   export type ROLLBACK = typeof ReleaseOrigin.ROLLBACK;
   export type SERVICES = typeof ReleaseOrigin.SERVICES;
   export type VARIABLES = typeof ReleaseOrigin.VARIABLES;
+  export type BUILD = typeof ReleaseOrigin.BUILD;
 }
 
 export const StepKind = {
@@ -903,6 +906,8 @@ export interface ServiceStop {
   readonly user: string;
   /** The version of the service's spec when it was stopped. */
   readonly specVersion: number;
+  /** Set by `compose down`. The next release replaces the tasks, or starts them again if it fails. */
+  readonly isDown?: boolean | undefined;
 }
 
 export interface ServiceStop_Start {
@@ -1191,7 +1196,15 @@ export interface Release {
     | boolean
     | undefined;
   /** From this release on, the stack's volumes get periodic restore points with any driver. */
-  readonly periodicPoints?: boolean | undefined;
+  readonly periodicPoints?:
+    | boolean
+    | undefined;
+  /** Set for a partial release: its files and its commit apply only to these services. From feature level 11. */
+  readonly selection?: Release_Selection | undefined;
+}
+
+export interface Release_Selection {
+  readonly services: readonly string[];
 }
 
 /** The data of one volume before a release. It is open while it has neither `point` nor `failure`. */
@@ -1346,6 +1359,14 @@ export interface ReleaseService {
     | undefined;
   /** Its tasks are replaced because those of a dependency with `restart: true` are. */
   readonly followsRestart?:
+    | boolean
+    | undefined;
+  /** Its tasks are replaced even if its spec is unchanged. From feature level 11. */
+  readonly isRecreated?:
+    | boolean
+    | undefined;
+  /** `ServiceStop.is_down` before the release. */
+  readonly wasDown?:
     | boolean
     | undefined;
   /** The volume whose database is upgraded before the service is written. */
@@ -1508,7 +1529,11 @@ export interface ImageBuild {
     | boolean
     | undefined;
   /** The volumes that the image declares. Absent until it is built, and before feature level 10. */
-  readonly volumes?: ContainerPaths | undefined;
+  readonly volumes?:
+    | ContainerPaths
+    | undefined;
+  /** Set if `compose build --build-arg` has made it: the key that it would have without those arguments. */
+  readonly fileKey?: string | undefined;
 }
 
 export interface ImageBuild_BasesEntry {
@@ -7670,7 +7695,16 @@ export const UpdateStatus = {
 };
 
 function createBaseServiceStop(): ServiceStop {
-  return { order: undefined, isWhole: false, slots: [], stopsAfter: [], start: undefined, user: "", specVersion: 0 };
+  return {
+    order: undefined,
+    isWhole: false,
+    slots: [],
+    stopsAfter: [],
+    start: undefined,
+    user: "",
+    specVersion: 0,
+    isDown: undefined,
+  };
 }
 
 export const ServiceStop = {
@@ -7695,6 +7729,9 @@ export const ServiceStop = {
     }
     if (message.specVersion !== 0) {
       writer.uint32(56).int64(message.specVersion);
+    }
+    if (message.isDown !== undefined) {
+      writer.uint32(3440).bool(message.isDown);
     }
     return writer;
   },
@@ -7755,6 +7792,13 @@ export const ServiceStop = {
 
           message.specVersion = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 430:
+          if (tag !== 3440) {
+            break;
+          }
+
+          message.isDown = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7780,6 +7824,7 @@ export const ServiceStop = {
       : undefined;
     message.user = object.user ?? "";
     message.specVersion = object.specVersion ?? 0;
+    message.isDown = object.isDown ?? undefined;
     return message;
   },
 };
@@ -9334,6 +9379,7 @@ function createBaseRelease(): Release {
     acceptedRisks: [],
     skipsTrafficCheck: undefined,
     periodicPoints: undefined,
+    selection: undefined,
   };
 }
 
@@ -9425,6 +9471,9 @@ export const Release = {
     }
     if (message.periodicPoints !== undefined) {
       writer.uint32(1240).bool(message.periodicPoints);
+    }
+    if (message.selection !== undefined) {
+      Release_Selection.encode(message.selection, writer.uint32(3442).fork()).ldelim();
     }
     return writer;
   },
@@ -9639,6 +9688,13 @@ export const Release = {
 
           message.periodicPoints = reader.bool();
           continue;
+        case 430:
+          if (tag !== 3442) {
+            break;
+          }
+
+          message.selection = Release_Selection.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9682,6 +9738,54 @@ export const Release = {
     message.acceptedRisks = object.acceptedRisks?.map((e) => e) || [];
     message.skipsTrafficCheck = object.skipsTrafficCheck ?? undefined;
     message.periodicPoints = object.periodicPoints ?? undefined;
+    message.selection = (object.selection !== undefined && object.selection !== null)
+      ? Release_Selection.fromPartial(object.selection)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseRelease_Selection(): Release_Selection {
+  return { services: [] };
+}
+
+export const Release_Selection = {
+  encode(message: Release_Selection, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.services) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Release_Selection {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRelease_Selection() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.services.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Release_Selection>): Release_Selection {
+    return Release_Selection.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Release_Selection>): Release_Selection {
+    const message = createBaseRelease_Selection() as any;
+    message.services = object.services?.map((e) => e) || [];
     return message;
   },
 };
@@ -10579,6 +10683,8 @@ function createBaseReleaseService(): ReleaseService {
     leavesData: undefined,
     endsStop: undefined,
     followsRestart: undefined,
+    isRecreated: undefined,
+    wasDown: undefined,
     upgradedVolumeId: undefined,
     lacksMemory: undefined,
     wasSetup: undefined,
@@ -10634,6 +10740,12 @@ export const ReleaseService = {
     }
     if (message.followsRestart !== undefined) {
       writer.uint32(3048).bool(message.followsRestart);
+    }
+    if (message.isRecreated !== undefined) {
+      writer.uint32(3440).bool(message.isRecreated);
+    }
+    if (message.wasDown !== undefined) {
+      writer.uint32(3448).bool(message.wasDown);
     }
     if (message.upgradedVolumeId !== undefined) {
       writer.uint32(650).string(message.upgradedVolumeId);
@@ -10768,6 +10880,20 @@ export const ReleaseService = {
 
           message.followsRestart = reader.bool();
           continue;
+        case 430:
+          if (tag !== 3440) {
+            break;
+          }
+
+          message.isRecreated = reader.bool();
+          continue;
+        case 431:
+          if (tag !== 3448) {
+            break;
+          }
+
+          message.wasDown = reader.bool();
+          continue;
         case 81:
           if (tag !== 650) {
             break;
@@ -10843,6 +10969,8 @@ export const ReleaseService = {
     message.leavesData = object.leavesData ?? undefined;
     message.endsStop = object.endsStop ?? undefined;
     message.followsRestart = object.followsRestart ?? undefined;
+    message.isRecreated = object.isRecreated ?? undefined;
+    message.wasDown = object.wasDown ?? undefined;
     message.upgradedVolumeId = object.upgradedVolumeId ?? undefined;
     message.lacksMemory = object.lacksMemory ?? undefined;
     message.wasSetup = object.wasSetup ?? undefined;
@@ -11844,6 +11972,7 @@ function createBaseImageBuild(): ImageBuild {
     parents: [],
     hasTriggers: undefined,
     volumes: undefined,
+    fileKey: undefined,
   };
 }
 
@@ -11887,6 +12016,9 @@ export const ImageBuild = {
     }
     if (message.volumes !== undefined) {
       ContainerPaths.encode(message.volumes, writer.uint32(1682).fork()).ldelim();
+    }
+    if (message.fileKey !== undefined) {
+      writer.uint32(3442).string(message.fileKey);
     }
     return writer;
   },
@@ -11992,6 +12124,13 @@ export const ImageBuild = {
 
           message.volumes = ContainerPaths.decode(reader, reader.uint32());
           continue;
+        case 430:
+          if (tag !== 3442) {
+            break;
+          }
+
+          message.fileKey = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12026,6 +12165,7 @@ export const ImageBuild = {
     message.volumes = (object.volumes !== undefined && object.volumes !== null)
       ? ContainerPaths.fromPartial(object.volumes)
       : undefined;
+    message.fileKey = object.fileKey ?? undefined;
     return message;
   },
 };

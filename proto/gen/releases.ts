@@ -20,6 +20,18 @@ export const protobufPackage = "essaim.v1";
 
 /** Plans and starts the releases of stacks. See src/manager/stacks/releases and src/shared/api-types/releases.ts. */
 
+/** See `Rebuild` of the Engine API's request. */
+export const RebuildPolicy = { CHANGED: 0, CHANGED_FILES: 1, MISSING: 2, NEVER: 3 } as const;
+
+export type RebuildPolicy = typeof RebuildPolicy[keyof typeof RebuildPolicy];
+
+export namespace RebuildPolicy {
+  export type CHANGED = typeof RebuildPolicy.CHANGED;
+  export type CHANGED_FILES = typeof RebuildPolicy.CHANGED_FILES;
+  export type MISSING = typeof RebuildPolicy.MISSING;
+  export type NEVER = typeof RebuildPolicy.NEVER;
+}
+
 export interface ReleaseRequest {
   readonly stack: string;
   readonly target?:
@@ -150,8 +162,22 @@ export interface DesiredStack {
   readonly commitAuthor?:
     | string
     | undefined;
+  /** The user has chosen some services, so the request is not the whole stack. */
+  readonly isPartial: boolean;
+  /** The services of the Compose files that the release leaves alone: `Unselected` and `Inactive` of the request. */
+  readonly omittedServices: readonly string[];
+  readonly rebuild: RebuildPolicy;
+  /** The release only runs `builds`. */
+  readonly onlyBuilds: boolean;
+  /** With `only_builds`: arguments that override those of each build. */
+  readonly buildArgs: { [key: string]: string };
   /** The risks that the client has found in the Compose files. */
   readonly questions: readonly DesiredStack_Question[];
+}
+
+export interface DesiredStack_BuildArgsEntry {
+  readonly key: string;
+  readonly value: string;
 }
 
 export interface DesiredStack_Question {
@@ -1076,6 +1102,11 @@ function createBaseDesiredStack(): DesiredStack {
     projectJson: undefined,
     commitSubject: undefined,
     commitAuthor: undefined,
+    isPartial: false,
+    omittedServices: [],
+    rebuild: 0,
+    onlyBuilds: false,
+    buildArgs: {},
     questions: [],
   };
 }
@@ -1142,6 +1173,21 @@ export const DesiredStack = {
     if (message.commitAuthor !== undefined) {
       writer.uint32(906).string(message.commitAuthor);
     }
+    if (message.isPartial !== false) {
+      writer.uint32(3440).bool(message.isPartial);
+    }
+    for (const v of message.omittedServices) {
+      writer.uint32(3450).string(v!);
+    }
+    if (message.rebuild !== 0) {
+      writer.uint32(3456).int32(message.rebuild);
+    }
+    if (message.onlyBuilds !== false) {
+      writer.uint32(3464).bool(message.onlyBuilds);
+    }
+    Object.entries(message.buildArgs).forEach(([key, value]) => {
+      DesiredStack_BuildArgsEntry.encode({ key: key as any, value }, writer.uint32(3474).fork()).ldelim();
+    });
     for (const v of message.questions) {
       DesiredStack_Question.encode(v!, writer.uint32(1282).fork()).ldelim();
     }
@@ -1295,6 +1341,44 @@ export const DesiredStack = {
 
           message.commitAuthor = reader.string();
           continue;
+        case 430:
+          if (tag !== 3440) {
+            break;
+          }
+
+          message.isPartial = reader.bool();
+          continue;
+        case 431:
+          if (tag !== 3450) {
+            break;
+          }
+
+          message.omittedServices.push(reader.string());
+          continue;
+        case 432:
+          if (tag !== 3456) {
+            break;
+          }
+
+          message.rebuild = reader.int32() as any;
+          continue;
+        case 433:
+          if (tag !== 3464) {
+            break;
+          }
+
+          message.onlyBuilds = reader.bool();
+          continue;
+        case 434:
+          if (tag !== 3474) {
+            break;
+          }
+
+          const entry434 = DesiredStack_BuildArgsEntry.decode(reader, reader.uint32());
+          if (entry434.value !== undefined) {
+            message.buildArgs[entry434.key] = entry434.value;
+          }
+          continue;
         case 160:
           if (tag !== 1282) {
             break;
@@ -1336,7 +1420,76 @@ export const DesiredStack = {
     message.projectJson = object.projectJson ?? undefined;
     message.commitSubject = object.commitSubject ?? undefined;
     message.commitAuthor = object.commitAuthor ?? undefined;
+    message.isPartial = object.isPartial ?? false;
+    message.omittedServices = object.omittedServices?.map((e) => e) || [];
+    message.rebuild = object.rebuild ?? 0;
+    message.onlyBuilds = object.onlyBuilds ?? false;
+    message.buildArgs = Object.entries(object.buildArgs ?? {}).reduce<{ [key: string]: string }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
     message.questions = object.questions?.map((e) => DesiredStack_Question.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseDesiredStack_BuildArgsEntry(): DesiredStack_BuildArgsEntry {
+  return { key: "", value: "" };
+}
+
+export const DesiredStack_BuildArgsEntry = {
+  encode(message: DesiredStack_BuildArgsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): DesiredStack_BuildArgsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseDesiredStack_BuildArgsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<DesiredStack_BuildArgsEntry>): DesiredStack_BuildArgsEntry {
+    return DesiredStack_BuildArgsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<DesiredStack_BuildArgsEntry>): DesiredStack_BuildArgsEntry {
+    const message = createBaseDesiredStack_BuildArgsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
     return message;
   },
 };

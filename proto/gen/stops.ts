@@ -23,6 +23,8 @@ export interface StackActionRequest {
   readonly skipsDependencies: boolean;
   /** "" for the local socket. */
   readonly user: string;
+  /** See `Down` of the Engine API's request. */
+  readonly isDown: boolean;
 }
 
 export interface StackActionReply {
@@ -31,7 +33,7 @@ export interface StackActionReply {
 }
 
 function createBaseStackActionRequest(): StackActionRequest {
-  return { stack: "", services: [], timeoutSeconds: undefined, skipsDependencies: false, user: "" };
+  return { stack: "", services: [], timeoutSeconds: undefined, skipsDependencies: false, user: "", isDown: false };
 }
 
 export const StackActionRequest = {
@@ -50,6 +52,9 @@ export const StackActionRequest = {
     }
     if (message.user !== "") {
       writer.uint32(42).string(message.user);
+    }
+    if (message.isDown !== false) {
+      writer.uint32(3440).bool(message.isDown);
     }
     return writer;
   },
@@ -96,6 +101,13 @@ export const StackActionRequest = {
 
           message.user = reader.string();
           continue;
+        case 430:
+          if (tag !== 3440) {
+            break;
+          }
+
+          message.isDown = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -115,6 +127,7 @@ export const StackActionRequest = {
     message.timeoutSeconds = object.timeoutSeconds ?? undefined;
     message.skipsDependencies = object.skipsDependencies ?? false;
     message.user = object.user ?? "";
+    message.isDown = object.isDown ?? false;
     return message;
   },
 };

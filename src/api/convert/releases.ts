@@ -1,6 +1,6 @@
 /** Converts the request for a release to the leader's call. */
 import { DependencyCondition, ReleaseService, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { DesiredStack } from '../../../proto/gen/releases.ts'
+import { DesiredStack, RebuildPolicy } from '../../../proto/gen/releases.ts'
 import type * as Json from '../../shared/api-types/releases.ts'
 import { MAX_RELEASE_SERVICES } from '../../shared/api-types/releases.ts'
 import { invalidArgument, naming } from '../../shared/base/errors.ts'
@@ -15,6 +15,12 @@ const CONDITIONS: Readonly<Record<Json.ReleaseDependency['Condition'], Dependenc
   service_healthy: DependencyCondition.HEALTHY,
   service_completed_successfully: DependencyCondition.COMPLETED,
 }
+const REBUILD_POLICIES = {
+  changed: RebuildPolicy.CHANGED,
+  'changed-files': RebuildPolicy.CHANGED_FILES,
+  missing: RebuildPolicy.MISSING,
+  never: RebuildPolicy.NEVER,
+} as const
 const MAX_COMMIT_LENGTH = 100
 /** The planner compares each with all builds. */
 const MAX_SHIPPED_MOUNTS = 1_000
@@ -37,13 +43,20 @@ export function desiredStackFromJson(stack: string, sent: Json.SentRelease, vers
     throw badRelease('Commit', `must be one line of at most ${MAX_COMMIT_LENGTH} characters`)
   requireFewServices(Services)
   const { services, builds, inputs } = toBuilds(stack, Services)
+  if (sent.BuildArgs !== undefined && sent.BuildOnly !== true) throw badRelease('BuildArgs', 'needs BuildOnly')
+  const deployed = sent.BuildOnly === true ? [] : services
   const namesOf = (objects: readonly { readonly Name: string }[]): string[] => objects.map(({ Name }) => Name)
   const isKept = ({ External, Data }: Json.ReleaseFile): boolean => !External && Data === undefined
   const hasData = (file: Json.ReleaseFile): boolean => !file.External && !isKept(file)
   return {
     ...DesiredStack.create({ commit: Commit, prune: sent.Prune === true, dataFrom: sent.DataFrom ?? '' }),
-    services: services.flatMap((service) => toServices(service, sent.RegistryAuth ?? {}, version)),
+    services: deployed.flatMap((service) => toServices(service, sent.RegistryAuth ?? {}, version)),
     builds,
+    isPartial: sent.Unselected !== undefined,
+    omittedServices: [...(sent.Unselected ?? []), ...(sent.Inactive ?? [])],
+    rebuild: REBUILD_POLICIES[sent.Rebuild ?? 'changed'],
+    onlyBuilds: sent.BuildOnly === true,
+    buildArgs: sent.BuildArgs ?? {},
     inputsFrom: sent.InputsFrom,
     variablesJson: sent.Variables && JSON.stringify(sent.Variables),
     projectJson: sent.Project && JSON.stringify(sent.Project),
@@ -84,6 +97,7 @@ function toServices(
     MayExit = false,
     HasRestartPolicy = false,
     HasReplicas = false,
+    Recreate = false,
   }: Json.ReleaseService,
   logins: Readonly<Record<string, string>>,
   version: number,
@@ -105,7 +119,7 @@ function toServices(
     optional: !Required,
     ...(Restart && { restart: true }),
   }))
-  const entry = toEntry(Spec)
+  const entry = { ...toEntry(Spec), ...(Recreate && { isRecreated: true }) }
   const composeKeys = { neverRestarts: MayExit, hasRestartPolicy: HasRestartPolicy, hasReplicas: HasReplicas }
   // The keys decide how a node restarts containers, which it never does for a job.
   const hasKeys = Object.values(composeKeys).includes(true) && entry.spec?.mode?.mode?.$case.endsWith('Job') !== true

@@ -1,6 +1,7 @@
 /** The routes that stop, start and restart the services of a stack (Essaim only). */
 import { nameOf } from '../../shared/access/index.ts'
 import { STACK_ACTIONS } from '../../shared/api-types/stops.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
 import { ownRoute } from '../own-route.ts'
 import type { ApiRoute } from '../route.ts'
@@ -15,11 +16,14 @@ export function stopRoutes({ control }: { readonly control: ControlClient }): re
     ...STACK_ACTIONS.map((action) =>
       ownRoute(`POST /stacks/{name}/${action}`, async ({ params, body, user, signal }) => {
         checkStackName(params.name)
+        if (body.Down === true && action !== 'stop')
+          throw invalidArgument('bad-action', 'Down applies only to a stop', { facts: { field: 'Down' } })
         const request = {
           stack: params.name,
           services: body.Services ?? [],
           timeoutSeconds: body.Timeout,
           skipsDependencies: body.NoDeps === true,
+          isDown: body.Down === true,
           user: user ? nameOf(user) : '',
         }
         const { services } = await control[`${action}Stack`](request, signal)

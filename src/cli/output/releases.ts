@@ -67,6 +67,7 @@ export function formatRelease(release: Release): string {
     `Release ${Number} of ${Stack}: ${State}`,
     `Created:  ${formatLocalTime(CreatedAt)}${User && ` by ${User}`}`,
     ...(Commit === undefined ? [] : [`Commit:   ${Commit} ${formatSubject(release)}`.trimEnd()]),
+    ...(release.Selected === undefined ? [] : [`Only:     ${release.Selected.join(', ')}`]),
     ...(RollbackTo === undefined ? [] : [`Rollback: to release ${RollbackTo}`]),
     ...(Error === undefined ? [] : [`Error:    ${Error}`]),
     ...(release.LostImages ?? []).map((image) => `Lost:     no node and no backup has ${image}`),

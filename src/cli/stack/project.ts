@@ -4,11 +4,13 @@ import { formatFileKeys, warnOfLocalhost, type PendingSettings } from '../../sha
 import { listImages } from '../../shared/compose/specs.ts'
 import { LOCAL_VARIABLES } from '../../shared/releases/consent.ts'
 import { formatSize } from '../../shared/base/units.ts'
-import { loadComposeFiles, type Variables } from '../../shared/compose/load.ts'
+import { loadComposeFiles, type ComposeFile, type Variables } from '../../shared/compose/load.ts'
 import { findNeededOverride, type NeededOverride } from '../../shared/compose/override.ts'
 import { listMountedDirectories } from '../../shared/compose/project-mounts.ts'
-import { toRelease, withContexts, type ProjectRelease } from '../../shared/compose/release.ts'
+import { toRelease, withContexts, type ProjectRelease, type ReleaseInput } from '../../shared/compose/release.ts'
 import { toRunningStack } from '../../shared/compose/running.ts'
+import { enableServices, selectServices, type Selection } from '../../shared/compose/selection.ts'
+import { needsPartialReleases, requirePartialReleases } from '../../shared/releases/partial.ts'
 import { toDelegation } from '../../shared/compose/stored-values.ts'
 import { toApplication } from '../../shared/compose/variables/settings.ts'
 import { assessEffects } from '../../shared/risks/index.ts'
@@ -35,6 +37,14 @@ export interface LocalProject {
   readonly finalNote: string
 }
 
+/** The part of a project that a command of `essaim compose` deploys, and the changes that its flags make. */
+export interface ProjectScope extends Selection {
+  /** Changes the project before it is converted. */
+  readonly edit?: (file: ComposeFile) => ComposeFile
+  /** Changes the release of the selected services, before their files are read. */
+  readonly adjust?: (release: ProjectRelease, file: ComposeFile) => ProjectRelease
+}
+
 /** A long upload prints a line at this interval. */
 const UPLOAD_REPORT_MS = 2_000
 
@@ -49,6 +59,7 @@ export async function readProject(
   options: OptionValues,
   asks: boolean,
   source?: ProjectSource,
+  scope?: ProjectScope,
 ): Promise<LocalProject> {
   const [specs, { Variables: stackVariables, Delegated }, { paths, ...local }] = await Promise.all([
     cli.client().call('GET /stacks/{name}', { params: stackParams(stack) }),
@@ -57,7 +68,7 @@ export async function readProject(
   ])
   const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
   const loading = { ...local, stackVariables, stack, delegation }
-  const loaded = loadComposeFiles(paths, loading)
+  const loaded = editProject(loadComposeFiles(paths, loading), scope)
   if (typeof options['dataFrom'] === 'string') await warnOfVariables(cli, options['dataFrom'], stack, stackVariables)
   const [checkout, localFiles] = await Promise.all([describeCheckout(loaded, specs.Commit), findLocalFiles(loaded)])
   const given = (options['confirm'] as string[] | undefined) ?? []
@@ -76,9 +87,12 @@ export async function readProject(
   const mayStore = mayOffer || options['storeVariables'] === true
   const newVariables = mayStore ? await chooseNewVariables(cli, toRelease(loaded, input), options) : {}
   const file = mayStore
-    ? loadComposeFiles(paths, { ...loading, stackVariables: { ...stackVariables, ...newVariables } })
+    ? editProject(
+        loadComposeFiles(paths, { ...loading, stackVariables: { ...stackVariables, ...newVariables } }),
+        scope,
+      )
     : loaded
-  const { request, uploads, checks, untracked, warnings: fileWarnings } = toRelease(file, input)
+  const { request, uploads, checks, untracked, warnings: fileWarnings } = toScopedRelease(file, input, scope)
   cli.stderr.write(toLines(fileWarnings))
   const files = new ProjectFiles(known.running.featureLevel)
   const { digests, warnings } = await files.addAll(uploads)
@@ -101,6 +115,20 @@ export async function readProject(
     finalNote: paths.length === 0 ? adviseOnOverride(cli, findNeededOverride(loaded, loading)) : '',
     upload: () => files.upload(cli.client(), stack, { signal: cli.signal, onProgress: reportUpload(cli, options) }),
   }
+}
+
+function editProject(file: ComposeFile, scope: ProjectScope | undefined): ComposeFile {
+  const enabled = scope ? enableServices(file, scope.services) : file
+  return scope?.edit?.(enabled) ?? enabled
+}
+
+function toScopedRelease(file: ComposeFile, input: ReleaseInput, scope: ProjectScope | undefined): ProjectRelease {
+  const whole = toRelease(file, input)
+  if (scope === undefined) return whole
+  const selected = selectServices(whole, file, input.stack, scope)
+  const release = scope.adjust?.(selected, file) ?? selected
+  if (needsPartialReleases(release.request)) requirePartialReleases(input.running.featureLevel)
+  return release
 }
 
 function adviseOnOverride(cli: Cli, needed: NeededOverride | undefined): string {

@@ -52,7 +52,7 @@ export const formatSubject = ({
 const NAMED_CHANGES = 4
 
 /** Names what a release changes, without the stack's prefix: `web, worker, -cache`. */
-export function summarizeChanges({ Stack, Changes, RollbackTo, Origin }: Release): string {
+export function summarizeChanges({ Stack, Changes, RollbackTo, Origin, Selected }: Release): string {
   const ofServices = Changes.filter(({ Kind }) => Kind === 'service' || Kind === 'job')
   const names = (ofServices.length > 0 ? ofServices : Changes).map(({ Action, Name }) => {
     const sign = Action === 'create' ? '+' : Action === 'remove' ? '-' : ''
@@ -60,7 +60,8 @@ export function summarizeChanges({ Stack, Changes, RollbackTo, Origin }: Release
   })
   const shown = names.length > NAMED_CHANGES + 1 ? names.slice(0, NAMED_CHANGES) : names
   const list = shown.join(', ') + (shown === names ? '' : ` and ${names.length - NAMED_CHANGES} more`)
-  if (Origin === 'variables') return `variables: ${list}`
+  if (Origin === 'variables' || Origin === 'build') return `${Origin}: ${list}`
+  if (Selected !== undefined) return `partial: ${list}`
   return RollbackTo === undefined
     ? list
     : `back to ${RollbackTo}${restoresData({ Changes }) ? ' with data' : ''}: ${list}`

@@ -28,6 +28,9 @@ export const DELEGATION_LEVEL = 10
 /** Needed to grant a volume read-only or a port on one address, and to store which grants need a review. */
 export const NARROW_GRANTS_LEVEL = 11
 
+/** Needed for releases of some services, or only of images. An earlier build would take them for the whole stack. */
+export const PARTIAL_RELEASES_LEVEL = 11
+
 /** A service may have a `Umask`. Older managers would drop it. */
 export const UMASK_LEVEL = 11
 

@@ -21,4 +21,5 @@ export {
   withImages,
   type ImagesState,
 } from './images.ts'
+export { findPresentBuild } from './present.ts'
 export { planBuilds, seemsLost } from './reuse.ts'

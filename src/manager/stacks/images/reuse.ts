@@ -2,12 +2,16 @@
 import { hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { ImageBuild, TaskState, type BuildSpec, type ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { RebuildPolicy, type DesiredStack } from '../../../../proto/gen/releases.ts'
 import { ADMIN, imagesIn } from '../../../shared/access/index.ts'
+import { failedPrecondition } from '../../../shared/base/errors.ts'
+import { isShippedPlaceholder } from '../../../shared/releases/built-images.ts'
 import { shouldRun, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { belongsOn } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { imagesOfStack, listParents } from './images.ts'
 import { architectureOf } from './nodes.ts'
+import { findPresentBuild } from './present.ts'
 
 interface BuildContext {
   readonly view: ReadView
@@ -16,24 +20,33 @@ interface BuildContext {
   readonly deployerId: string
 }
 
+type BuildChoices = Pick<DesiredStack, 'rebuild' | 'buildArgs'>
+
+const DEFAULT_CHOICES: BuildChoices = { rebuild: RebuildPolicy.CHANGED, buildArgs: {} }
+
 /**
  * Returns a reused or a new build for each spec. Only new builds have an empty `image`.
  * @param specs sorted so that each build follows the builds that it depends on
  * @param services the release's service specs, with image placeholders
+ * @throws failed-precondition `not-built`
  */
 export function planBuilds(
   context: BuildContext,
   specs: readonly BuildSpec[],
   services: readonly ServiceSpec[],
+  choices = DEFAULT_CHOICES,
 ): ImageBuild[] {
   const plan = (mayReuse: (build: ImageBuild) => boolean): ImageBuild[] => {
     const builds: ImageBuild[] = []
     for (const spec of specs) {
       const users = services.filter(({ task }) => imagesIn(task).includes(spec.name))
-      const earlier = findReusable(context, spec, users)
       const parents = listParents(spec, builds).map(({ image }) => image)
-      const fits = earlier !== undefined && mayReuse(earlier) && isDeepStrictEqual(earlier.parents, parents)
-      builds.push(fits ? { ...earlier, service: spec.service } : createBuild(context, spec))
+      const withArgs = { ...spec, args: { ...spec.args, ...choices.buildArgs } }
+      const earlier = findEarlier(context, withArgs, { users, parents, rebuild: choices.rebuild })
+      const build = earlier !== undefined && mayReuse(earlier) ? earlier : createBuild(context, withArgs)
+      const hasOwnArgs = Object.keys(choices.buildArgs).length > 0
+      const fileKey = hasOwnArgs ? computeKey(spec, context.deployerId !== ADMIN) : build.fileKey
+      builds.push({ ...build, service: spec.service, fileKey })
     }
     return builds
   }
@@ -51,14 +64,40 @@ function createBuild({ deployerId }: BuildContext, spec: BuildSpec): ImageBuild 
   return ImageBuild.fromPartial({ name: spec.name, service: spec.service, spec, key, uploaderId: deployerId })
 }
 
+interface BuildUse extends Pick<BuildChoices, 'rebuild'> {
+  /** The services that get the image. */
+  readonly users: readonly ServiceSpec[]
+  /** The images of the release's other builds from which it is made. */
+  readonly parents: readonly string[]
+}
+
 /**
- * Returns an earlier build whose image can be reused, if there is one.
- * @param users the services that get the image
+ * Returns the earlier build that the release takes, or undefined if it must build.
+ * @throws failed-precondition `not-built`
  */
-function findReusable(context: BuildContext, spec: BuildSpec, users: readonly ServiceSpec[]): ImageBuild | undefined {
+function findEarlier(context: BuildContext, spec: BuildSpec, use: BuildUse): ImageBuild | undefined {
+  const avoidsBuilds = use.rebuild === RebuildPolicy.MISSING || use.rebuild === RebuildPolicy.NEVER
+  // Mounted files are always the current ones, as with a bind mount.
+  if (!avoidsBuilds || isShippedPlaceholder(spec.name)) return findReusable(context, spec, use)
+  const present = findPresentBuild(context, spec)
+  if (present !== undefined) return present.uploaderId === context.deployerId ? present : toForeignBuild(present, spec)
+  if (use.rebuild === RebuildPolicy.MISSING) return undefined
+  throw failedPrecondition(
+    'not-built',
+    `${spec.service} has no image yet; run "essaim compose build", or omit --no-build`,
+  )
+}
+
+/** Returns an earlier build with the same inputs whose image can be reused, if there is one. */
+function findReusable(
+  context: BuildContext,
+  spec: BuildSpec,
+  { users, parents, rebuild }: BuildUse,
+): ImageBuild | undefined {
   if (spec.noCache || spec.pull) return undefined
-  const build = findNewest(context, spec)
+  const build = findNewest(context, spec, rebuild)
   if (build === undefined || build.lost || seemsLost(context.view, build, users)) return undefined
+  if (!isDeepStrictEqual(build.parents, parents)) return undefined
   return fitsNodes(context.view, spec, build, users) ? build : undefined
 }
 
@@ -72,26 +111,34 @@ function computeKey(spec: BuildSpec, isOfDeployer: boolean): string {
 }
 
 /** Returns the newest build that has the same inputs. */
-function findNewest(context: BuildContext, spec: BuildSpec): ImageBuild | undefined {
+function findNewest(context: BuildContext, spec: BuildSpec, rebuild: RebuildPolicy): ImageBuild | undefined {
   const { view, stack, deployerId } = context
   const adminsKey = computeKey(spec, false)
   const deployersKey = computeKey(spec, true)
+  const isSameKey = (key: string | undefined): boolean => key === adminsKey || key === deployersKey
+  const hasSameInputs = ({ key, fileKey }: ImageBuild): boolean =>
+    isSameKey(key) || (rebuild === RebuildPolicy.CHANGED_FILES && isSameKey(fileKey))
   for (const { id, builds, error } of imagesOfStack(view, stack)) {
-    const build = builds.find(({ key, image }) => image !== '' && (key === adminsKey || key === deployersKey))
+    const build = builds.find((each) => each.image !== '' && hasSameInputs(each))
     if (build === undefined) continue
     // An old build records only whether its user was an admin.
     const uploaderId = build.uploaderId ?? (build.key === adminsKey ? ADMIN : undefined)
     // A release that has failed to deliver its images may have lost them.
     if (error !== '' && builds.every(({ image }) => image !== '')) return undefined
-    // A user's later builds start from the base images that its releases record. So another user's base images are
-    // dropped: users must not obtain or choose each other's base images.
     const isOwnRelease = view.get('release', id)?.deployerId === deployerId
-    if (isOwnRelease) return { ...build, uploaderId }
-    // Nor may the ONBUILD instructions of those images make this user's client send more files than it does now.
-    const sendsWholeContext = spec.part === undefined
-    return { ...build, uploaderId, bases: {}, ...(!sendsWholeContext && { hasTriggers: false }) }
+    return { ...(isOwnRelease ? build : toForeignBuild(build, spec)), uploaderId }
   }
   return undefined
+}
+
+/**
+ * A user's later builds start from the base images that its releases record. So another user's base images are dropped:
+ * users must not obtain or choose each other's base images.
+ */
+function toForeignBuild(build: ImageBuild, spec: BuildSpec): ImageBuild {
+  // Nor may the ONBUILD instructions of those images make this user's client send more files than it does now.
+  const sendsWholeContext = spec.part === undefined
+  return { ...build, bases: {}, ...(!sendsWholeContext && { hasTriggers: false }) }
 }
 
 /**

@@ -15,7 +15,7 @@ import { readRecord } from './model/variable-record.ts'
 
 // These lists are indexed by the stored enum values.
 const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const
-const ORIGINS = ['deploy', 'rollback', 'services', 'variables'] as const
+const ORIGINS = ['deploy', 'rollback', 'services', 'variables', 'build'] as const
 const STEP_KINDS = [
   { Kind: 'build' },
   { Kind: 'distribute' },
@@ -56,6 +56,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
   return {
     ...toSummary(release),
     ...(origin === ReleaseOrigin.ROLLBACK && { RollbackTo: release.rollbackTo }),
+    ...(release.selection && { Selected: release.selection.services }),
     User: release.user,
     ...(commit !== '' && { Commit: commit }),
     ...(release.commitSubject && { CommitSubject: release.commitSubject }),

@@ -49,6 +49,11 @@ const MAX_TIMEOUT_MS = 24 * 3_600_000
 
 const ORIGINS = { desired: ReleaseOrigin.DEPLOY, rollback: ReleaseOrigin.ROLLBACK, variables: ReleaseOrigin.VARIABLES }
 
+function findOrigin({ target }: ReleaseRequest): ReleaseOrigin {
+  if (target?.$case === 'desired' && target.value.onlyBuilds) return ReleaseOrigin.BUILD
+  return ORIGINS[target?.$case ?? 'desired']
+}
+
 const reply = (value: unknown): ReleaseReply => ({ json: JSON.stringify(value) })
 
 export function releaseHandlers(parts: ReleaseHandlerParts) {
@@ -226,7 +231,7 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   const planned = plan(parts, request, call)
   requireConsent(planned.shown, request)
   if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) {
-    await store.update((view) => renewVariables(view, stack, planned))
+    if (planned.selection === undefined) await store.update((view) => renewVariables(view, stack, planned))
     return planned.number - 1
   }
   const write = (view: WriteView): number => {
@@ -270,10 +275,14 @@ function renewVariables(view: WriteView, stack: string, { number, content: { var
 function isRepetition(view: ReadView, stack: string, planned: PlannedRelease): boolean {
   const { steps, shown, commit, content, preparations } = planned
   const [newest] = listReleases(view, stack)
-  if (newest?.state !== ReleaseState.COMPLETE || newest.commit !== commit) return false
   const hasWork =
     steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length + preparations.length > 0
-  return !hasWork && isDeepStrictEqual(contentOf(view, newest).sources, content.sources)
+  if (newest === undefined || hasWork) return false
+  // The files and the commit of a partial release say nothing about the whole stack, so they are not worth a record.
+  if (planned.selection !== undefined) return true
+  const isWhole = newest.selection === undefined || newest.origin !== ReleaseOrigin.DEPLOY
+  if (newest.state !== ReleaseState.COMPLETE || newest.commit !== commit || !isWhole) return false
+  return isDeepStrictEqual(contentOf(view, newest).sources, content.sources)
 }
 
 function start(
@@ -292,12 +301,13 @@ function start(
     run.save()
   }
   const number = (newest?.number ?? 0) + 1
-  const origin = ORIGINS[request.target?.$case ?? 'desired']
+  const origin = findOrigin(request)
   const release = {
     ...Release.create({ id: releaseId(stack, number), stack, number, origin, rollbackTo, user, deployerId, commit }),
     commitSubject: planned.commitSubject,
     commitAuthor: planned.commitAuthor,
     acceptedRisks: planned.acceptedRisks,
+    selection: planned.selection,
     createdAtMs: readDate(parts.clock).latestMs,
     deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
     steps,
@@ -307,7 +317,7 @@ function start(
     periodicPoints: true,
     notes: notes.slice(-MAX_NOTES / 2),
   }
-  if (origin === ReleaseOrigin.DEPLOY) containIfNew(view, stack)
+  if (request.target?.$case === 'desired') containIfNew(view, stack)
   if (deployerId !== '') markDelegated(view, stack)
   addRelease(view, release, content)
   if (request.git) parts.recordRelease?.(view, request.git, release, planned.shown.Warnings)

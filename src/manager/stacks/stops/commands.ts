@@ -17,6 +17,7 @@ import { hasFinished, listEndedTasks } from './state.ts'
 export interface StackCommand {
   readonly action: StackAction
   readonly order: StopOrder
+  readonly isDown: boolean
   readonly user: string
   /** The full names of the services to which it applies. */
   readonly names: readonly string[]
@@ -30,7 +31,7 @@ export function planCommand(
   request: StackActionRequest,
   id: string,
 ): StackCommand {
-  const { stack, user, timeoutSeconds, skipsDependencies } = request
+  const { stack, user, timeoutSeconds, skipsDependencies, isDown } = request
   const requested = findNamedServices(view, request)
   const named = request.services.length > 0 ? requested : []
   const job = named.find(({ spec }) => runsOnce(spec))
@@ -40,7 +41,11 @@ export function planCommand(
   }
 
   const dependencies = readDependencies(view, stack)
-  const selected = withRelatedServices(action, requested.map(nameOf), skipsDependencies ? new Map() : dependencies)
+  const selected = withRelatedServices(
+    isDown ? 'down' : action,
+    requested.map(nameOf),
+    skipsDependencies ? new Map() : dependencies,
+  )
   const applies = (service: Service): boolean => {
     if (runsOnce(service.spec)) return action === 'stop' && findLiveTask(view, service.id, true) !== undefined
     // An import or a migration must not run again only because its stack starts.
@@ -51,7 +56,7 @@ export function planCommand(
   const services = listServices(view, stack).filter((service) => selected.has(nameOf(service)) && applies(service))
   if (action !== 'start') for (const service of services) requireLastingData(view, service)
   const order = { id, timeoutSeconds, isRestart: action === 'restart' }
-  return { action, order, user, names: services.map(nameOf).sort(), dependencies }
+  return { action, isDown, order, user, names: services.map(nameOf).sort(), dependencies }
 }
 
 /**
@@ -85,6 +90,7 @@ function planStop(command: StackCommand, service: Service): ServiceStop {
     order,
     user,
     isWhole: true,
+    isDown: command.isDown || service.stop?.isDown,
     slots: [],
     specVersion: service.specVersion,
     stopsAfter: names.filter(isDependent),

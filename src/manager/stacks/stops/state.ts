@@ -134,7 +134,14 @@ export function describeStack(view: ReadView, stack: string): StackState {
     const known = described.get(Name)
     if (known !== undefined) return known
     const DependsOn = (dependencies.get(Name) ?? []).map((need) => need.service)
-    const own = { Name, State: findState(view, service), DependsOn, Obstacle: findOwnObstacle(view, service) }
+    const isDown = service.stop?.isDown === true && staysStopped(service)
+    const own = {
+      Name,
+      State: findState(view, service),
+      ...(isDown && { IsDown: true }),
+      DependsOn,
+      Obstacle: findOwnObstacle(view, service),
+    }
     // This entry ends the recursion if two commands, from before and after a release, wait for each other.
     described.set(Name, own)
     const awaited = listAwaitedDependencies(view, service).map(describe)

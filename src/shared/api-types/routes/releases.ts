@@ -188,6 +188,8 @@ export const ReleaseService = z.object({
   HasRestartPolicy: z.optional(z.boolean()),
   /** The file has `deploy.replicas`, so a service without a restart policy is always restarted. */
   HasReplicas: z.optional(z.boolean()),
+  /** Its tasks are replaced even if nothing has changed. Their volumes stay. */
+  Recreate: z.optional(FLAG),
   /** Files and directories of the project, which the tasks get as read-only mounts. */
   Shipped: z.optional(z.array(ShippedPath).check(z.maxLength(MAX_SHIPPED_PATHS))),
 })
@@ -249,6 +251,23 @@ export type ReleaseProject = Infer<typeof ReleaseProject>
 export const ReleaseRequest = z.object({
   ...ReleaseOptions.shape,
   Services: z.array(ReleaseService),
+  /**
+   * Makes the release partial: the names of the project's other services. The release neither changes, starts, awaits
+   * nor prunes them.
+   */
+  Unselected: z.optional(TEXTS),
+  /** The services whose profiles are not enabled. They are left alone too, but the release counts as a whole one. */
+  Inactive: z.optional(TEXTS),
+  /**
+   * When an image is built. `changed`, the default: if any input has changed. `changed-files`: the same, but the
+   * `BuildArgs` of an earlier build are no change. `missing`: only if the stack has no image for the service. `never`:
+   * the release is refused in that case.
+   */
+  Rebuild: z.optional(z.enum(['changed', 'changed-files', 'missing', 'never'])),
+  /** The release only builds the images of `Services`, for a later release. It changes no service. */
+  BuildOnly: z.optional(FLAG),
+  /** With `BuildOnly`: arguments that override those of each build. */
+  BuildArgs: z.optional(TEXT_MAP),
   Networks: z.array(ReleaseNetwork),
   Secrets: z.array(ReleaseFile),
   Configs: z.array(ReleaseFile),
@@ -350,7 +369,7 @@ export type ReleaseFieldChange = Infer<typeof ReleaseFieldChange>
 
 export const ReleaseChange = z.object({
   Action: z.enum(['create', 'update', 'remove', 'run']),
-  Kind: z.enum(['service', 'job', 'network', 'secret', 'config', 'volume', 'restore point', 'variable']),
+  Kind: z.enum(['service', 'job', 'network', 'secret', 'config', 'volume', 'restore point', 'variable', 'image']),
   Name: TEXT,
   /** What it means for the running stack, such as `replaces its tasks`. */
   Effect: z.optional(TEXT),
@@ -405,7 +424,9 @@ export const Release = z.object({
   /** Counts from 1 for each stack. */
   Number: INTEGER,
   /** `services` stands for changes of single services, as the stock `docker stack deploy` makes them. */
-  Origin: z.enum(['deploy', 'rollback', 'services', 'variables']),
+  Origin: z.enum(['deploy', 'rollback', 'services', 'variables', 'build']),
+  /** For a partial release: the services that it was asked to deploy or build. */
+  Selected: z.optional(TEXTS),
   /** For a rollback, the release whose content it has. */
   RollbackTo: z.optional(INTEGER),
   /** Empty for the local socket. */

@@ -16,6 +16,8 @@ export const ServiceState = z.object({
     // All replicas are ready, or have finished.
     'ready',
   ]),
+  /** It was stopped with `Down`, so the next release discards its containers. */
+  IsDown: z.optional(FLAG),
   /** The services in its `depends_on`. */
   DependsOn: TEXTS,
   /** Why it cannot reach the next state now. The cluster keeps trying. */
@@ -33,6 +35,11 @@ export const StackActionRequest = z.strictObject({
   Timeout: z.optional(between(0, 86_400)),
   /** Act only on the named services, whatever `depends_on` says. */
   NoDeps: z.optional(FLAG),
+  /**
+   * Only for a stop, which then includes the services that depend on the named ones. The next release gives them new
+   * containers. If it fails, it starts their earlier versions.
+   */
+  Down: z.optional(FLAG),
 })
 export type StackActionRequest = Infer<typeof StackActionRequest>
 

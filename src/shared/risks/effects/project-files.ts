@@ -144,7 +144,7 @@ export const PROJECT_FILE_EFFECTS = {
   'returning-files': defineEffect<{ service: string; directory: string }>({
     risk: 'side-effect',
     describe: ({ service, directory }) =>
-      `each start of ${service} brings the earlier files of ${directory} back; --prune removes it`,
+      `each start of ${service} brings the earlier files of ${directory} back; deploy it too, or remove it with --prune`,
   }),
 
   /** `service` is the key in the Compose file. The text omits that file's path, which differs between machines. */

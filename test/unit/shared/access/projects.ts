@@ -14,6 +14,7 @@ import type { PendingSettings } from '../../../../src/shared/api-types/stack-var
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
 import { toRelease } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS } from '../../../../src/shared/compose/running.ts'
+import { enableServices, selectServices } from '../../../../src/shared/compose/selection.ts'
 import { toApplication } from '../../../../src/shared/compose/variables/settings.ts'
 import { toRequest } from '../../../sim/release-scene.ts'
 import { type Team, desiredStackOf } from './team.ts'
@@ -27,6 +28,8 @@ export interface Project {
   /** Only `tracked.env` is in git. */
   readonly files?: Texts
   readonly shell?: Texts
+  /** Makes the release partial. */
+  readonly only?: readonly string[]
 }
 
 export const APPLY = ReleaseRequest.create({ stack: 'shop', target: { $case: 'variables', value: {} } })
@@ -37,7 +40,7 @@ export const toUndo = (number = 0): ReleaseRequest =>
 
 export function convert(
   { scene }: Team,
-  { services, secrets, configs, files, shell = {} }: Project,
+  { services, secrets, configs, files, shell = {}, only = [] }: Project,
   stackVariables = readStored(scene.view, 'shop'),
   specs: readonly object[] = [],
 ) {
@@ -57,7 +60,9 @@ export function convert(
     specs,
     variableUsage: readRecord(findRunningContent(scene.view, 'shop'))?.Sources.Usage,
   }
-  return toRelease(file, { stack: 'shop', running, isLocal: (path) => path !== '/tracked.env' })
+  const enabled = enableServices(file, only)
+  const release = toRelease(enabled, { stack: 'shop', running, isLocal: (path) => path !== '/tracked.env' })
+  return selectServices(release, enabled, 'shop', { services: only, withDependencies: true })
 }
 
 export function toDeployment(team: Team, project: Project, more: SentRelease = {}): ReleaseRequest {

@@ -30,6 +30,10 @@ export const isInProgress = ({ state }: Release): boolean =>
 export const isDrivenByLeader = (release: Release): boolean =>
   isInProgress(release) && release.origin !== ReleaseOrigin.SERVICES
 
+/** Returns true for a complete release, unless it has only built images and so says nothing about the services. */
+export const isVerified = ({ state, origin }: Release): boolean =>
+  state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.BUILD
+
 export const hasEnded = ({ state }: ReleaseStep): boolean => state !== StepState.PENDING && state !== StepState.RUNNING
 
 /** Returns true for a step that creates or updates a service. */
@@ -84,7 +88,7 @@ export function specLeftBy(
 /** Stores a new release, and removes the oldest ones. The newest complete release always stays. */
 export function addRelease(view: WriteView, release: Release, content: ReleaseContent): void {
   const earlier = listReleases(view, release.stack)
-  const good = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
+  const good = earlier.find(isVerified)
   const others = earlier.filter((each) => each !== good)
   for (const old of others.slice(KEPT_RELEASES - (good ? 2 : 1))) removeRelease(view, old)
   view.create('release', release)

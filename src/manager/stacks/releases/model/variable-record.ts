@@ -19,7 +19,12 @@ export interface VariableRecord extends ReleaseVariables {
   readonly newerJobs?: readonly string[]
   /** Hashes of the stack's values that a rollback replaced with earlier values in the settings, by variable name. */
   readonly undone?: Readonly<Record<string, string>>
+  /** For the services that a partial release has omitted: what the releases that have deployed them had recorded. */
+  readonly earlier?: readonly TemplateGroup[]
 }
+
+/** Services that one release has deployed, with the values from which it has expanded their templates. */
+export type TemplateGroup = Pick<ReleaseVariables, 'Sources' | 'Services' | 'Payloads'>
 
 export const hashValue = (value: string): string => hash('sha256', value, 'base64url')
 
@@ -47,7 +52,7 @@ export function listChangedUses({ Fixed }: VariableRecord, stored: StoredValues)
 }
 
 /** Returns the lines that the leader expands for services, secrets and configs. */
-export function listTemplateLines({ Services, Payloads, Sources }: VariableRecord): readonly VariableLine[] {
+export function listTemplateLines({ Services, Payloads, Sources }: TemplateGroup): readonly VariableLine[] {
   return [
     ...Services.flatMap(listEnvironmentLines),
     ...Payloads.map(({ Content }) => Content),

@@ -57,8 +57,11 @@ export function becomesJob(before: ServiceSpec | undefined, spec: ServiceSpec): 
 }
 
 /** Returns the `forceUpdate` of a service's new spec. A higher number than the current one replaces its tasks. */
-export function chooseForceUpdate(current: Service | undefined, { followsRestart }: ReleaseService): number {
-  return (current?.spec?.task?.forceUpdate ?? 0) + (followsRestart === true ? 1 : 0)
+export function chooseForceUpdate(
+  current: Service | undefined,
+  { followsRestart, isRecreated }: ReleaseService,
+): number {
+  return (current?.spec?.task?.forceUpdate ?? 0) + (followsRestart === true || isRecreated === true ? 1 : 0)
 }
 
 /**

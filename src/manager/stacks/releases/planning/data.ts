@@ -45,6 +45,7 @@ export function planData(
   services: readonly ReleaseService[],
 ): readonly ReleaseService[] {
   const wantsUpgrade = !draft.isRollback && facts.confirmed.includes(UPGRADE_DATABASE)
+  const withoutOmitted = services.filter(({ name }) => !draft.omitted.has(name))
   const planned = services.map((stored) => {
     // A rollback reuses an earlier release's entries. That release's consent and upgrade must not carry over.
     const { leavesData: _consent, upgradedVolumeId: _upgrade, ...entry } = stored
@@ -55,7 +56,7 @@ export function planData(
     const upgradedVolumeId = wantsUpgrade && current ? planUpgrade(draft, current, spec) : undefined
     const change = { name, spec, isUpgrade: upgradedVolumeId !== undefined }
     if (!draft.isRollback) askAboutImage(draft, services, change)
-    const old = current ?? findPredecessor(facts, services, spec)
+    const old = current ?? findPredecessor(facts, withoutOmitted, spec)
     const asked = old && askAboutSeparation(draft, facts, old, change)
     const hasPlaces = draft.writer.view.byName('service', name)[0]?.data !== undefined
     // Consent to leave another mount, such as a directory of dumps, must not let the database start empty.

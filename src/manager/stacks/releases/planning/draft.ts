@@ -30,6 +30,10 @@ export class Draft {
   dataFrom = ''
   /** The services that the release leaves unchanged. The user needs no permission to deploy their specs. */
   readonly untouched = new Set<string>()
+  /** True if the user has chosen some services of the Compose files. */
+  isPartial = false
+  /** The services that the Compose files have, but the request does not. They stay exactly as they are. */
+  omitted: ReadonlySet<string> = new Set()
   /** The restore points that `rollback --data` restores. */
   readonly restored: RestorePoint[] = []
   readonly changes: ReleaseChange[] = []

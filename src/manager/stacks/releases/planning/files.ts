@@ -204,6 +204,8 @@ export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolea
       if (stackOfSpec(file.spec) !== stack || chosen.has(file.id)) continue
       const Name = nameOf(file)
       const isOldVersion = files[kind].has(baseNameOf(file))
+      // The services that a partial release omits may need the other files.
+      if (!isOldVersion && draft.isPartial) continue
       if (!isOldVersion && !prunes) draft.reportLeftover(kind, Name)
       else if (!isFileNeeded(view, stack, { kind, id: file.id })) {
         draft.obsolete.push({ kind, id: file.id })

@@ -125,7 +125,7 @@ function askAboutOldServices(
   before: readonly Route[],
   after: readonly Route[],
 ): void {
-  const inFile = new Set(desired.services.map(({ name }) => name))
+  const inFile = new Set([...desired.services.map(({ name }) => name), ...draft.omitted])
   const known = new Set(before.map(({ service, key }) => `${service} ${key}`))
   const added = after.filter(({ service, key }) => !known.has(`${service} ${key}`))
   const successors = new Map(added.map(({ service, key }) => [key, service]))

@@ -46,13 +46,16 @@ import { planRollback } from './rollback.ts'
 import { planTakeovers } from './takeovers.ts'
 import { planApplication } from './variables/apply.ts'
 import { askAboutManualChanges } from './variables/manual-changes.ts'
+import { keepOmittedVariables } from './variables/partial.ts'
 import { planVariables } from './variables/plan.ts'
 import { actorOf, type Writer } from '../model/writes.ts'
 import { validateStack } from './validate.ts'
+import { planBuildSteps, toBuildGoal } from './build-only.ts'
+import { planScope } from './partial.ts'
 
 export interface PlannedRelease extends Pick<
   Release,
-  'points' | 'restored' | 'notes' | 'commitSubject' | 'commitAuthor' | 'acceptedRisks'
+  'points' | 'restored' | 'notes' | 'commitSubject' | 'commitAuthor' | 'acceptedRisks' | 'selection'
 > {
   readonly number: number
   readonly rollbackTo: number
@@ -91,7 +94,7 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
 
   const goal = findGoal(draft, target, request)
   validateStack(writer, goal.desired, { isFromClient: draft.kind === 'desired' })
-  const changes = planChanges(draft, request, goal.desired)
+  const changes = goal.desired.onlyBuilds ? planImages(draft, goal.desired) : planChanges(draft, request, goal.desired)
   return finishPlan(draft, request, goal, changes)
 }
 
@@ -110,10 +113,12 @@ function findGoal(
 ): Goal {
   switch (target.$case) {
     case 'desired': {
-      const sent = keepRunningSeeds(draft, target.value, seedChanges)
       containIfNew(draft.writer.view, draft.writer.stack)
+      if (target.value.onlyBuilds) return { desired: toBuildGoal(draft, target.value), rollbackTo: 0 }
+      const sent = planScope(draft, keepRunningSeeds(draft, target.value, seedChanges))
       draft.dataFrom = sent.dataFrom
       planVariables(draft, sent)
+      keepOmittedVariables(draft, sent)
       const homes = planHostDirectories(draft, sent, hostPaths)
       const withSocket = planSocket(draft, sent, [...homes.values()])
       return { desired: withHomes(withSocket, homes), rollbackTo: 0 }
@@ -134,6 +139,12 @@ function findGoal(
 }
 
 type StackPlan = ServicePlan & Pick<Release, 'points'>
+
+function planImages(draft: Draft, desired: DesiredStack): StackPlan {
+  const planned = planBuildSteps(draft, desired)
+  requireNoCopiedBuilds(draft, desired, planned.builds)
+  return { ...planned, points: [] }
+}
 
 /** Makes all changes on the draft, and reports their effects. Each planner sees the writes of the earlier ones. */
 function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStack): StackPlan {
@@ -162,7 +173,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   const { steps, points } = planDataSteps(draft, desired, planned)
   if (draft.kind === 'desired') {
     planUnusedFiles(draft, files, desired.prune)
-    planUnusedNetworks(draft, desired)
+    if (!draft.isPartial) planUnusedNetworks(draft, desired)
   }
 
   // The steps are complete. The rest compares the stack before and after them.
@@ -215,6 +226,7 @@ function finishPlan(
       ...(draft.hostDirectories.length > 0 && { NewHostDirectories: draft.hostDirectories }),
     },
     acceptedRisks: consent.acceptedRisks,
+    selection: draft.isPartial ? { services: listSelected(desired) } : undefined,
     preparations: draft.preparations,
     builds: plan.builds,
     content,
@@ -223,6 +235,11 @@ function finishPlan(
     restored: draft.restored,
     notes: assessment.notes,
   }
+}
+
+function listSelected({ onlyBuilds, builds, services }: DesiredStack): readonly string[] {
+  if (onlyBuilds) return [...new Set(builds.map(({ service }) => service))]
+  return services.filter(({ preStartOf }) => preStartOf === '').map(({ name }) => name)
 }
 
 /** @throws invalid-argument `release-too-large` */

@@ -25,7 +25,7 @@ import { findDataTarget, getsItsFiles, planDataRollback } from './data-rollback.
 import { baseNameOf, findCurrentVersion, referencesOf } from './files.ts'
 import { withCurrentSlotVolumes } from './slot-volumes.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases } from '../model/records.ts'
-import { specLeftBy, stackOfSpec } from '../model/records.ts'
+import { isVerified, specLeftBy, stackOfSpec } from '../model/records.ts'
 import { isSetupAfter } from '../model/setup-steps.ts'
 import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from '../model/specs.ts'
 import { planRollbackValues } from './variables/keep.ts'
@@ -148,7 +148,7 @@ function askAboutIncomplete(draft: Draft, { number, state }: Release): void {
  */
 function askAboutSecondStep(draft: Draft, target: Release): void {
   const { view, stack } = draft.writer
-  const [newest, ...earlier] = listReleases(view, stack)
+  const [newest, ...earlier] = listReleases(view, stack).filter(({ origin }) => origin !== ReleaseOrigin.BUILD)
   const running = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
   const hasRolledBack = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
   const hasOnlyNewValues = newest?.origin === ReleaseOrigin.VARIABLES
@@ -170,7 +170,7 @@ function chooseTarget(draft: Draft, number: number, oldVariables: boolean): Rele
   const hasOtherValues = oldVariables ? createValueCheck(view, stack) : () => false
   const isOther = (release: Release): boolean => differs(draft, listRestored(draft, release)) || hasOtherValues(release)
   const found = releases.find((release) =>
-    number === 0 ? release.state === ReleaseState.COMPLETE && isOther(release) : release.number === number,
+    number === 0 ? isVerified(release) && isOther(release) : release.number === number,
   )
   if (found !== undefined && listRestored(draft, found).length === 0) throw refuse(found, 'it has no services')
   if (found !== undefined) return found

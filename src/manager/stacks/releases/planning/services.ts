@@ -26,11 +26,12 @@ import { withFiles, type ChosenFiles } from './files.ts'
 import { collectGrants } from './grants.ts'
 import { askAboutUsedServices } from './prunes.ts'
 import { planSlotVolumes } from './slot-volumes.ts'
-import { findService, listReleases, newStep, releaseId } from '../model/records.ts'
+import { findService, isSameVersion, listReleases, newStep, releaseId } from '../model/records.ts'
 import { isScheduled, listFieldChanges, listSecretValues, replicasOf, runsOnce } from '../model/specs.ts'
 import { becomesJob, deployService, dropService, readTraits, chooseForceUpdate } from '../model/writes.ts'
 import { planOrder, sortServices, type DesiredService, type Movers, type ServiceOrder } from './service-order.ts'
 import { checkPlacement, listChangedVolumes, listIgnoredPasswords, warnOfFailures } from './service-effects.ts'
+import { toOmittedEntry } from './partial.ts'
 
 /** A service as the release would write it. */
 interface Outcome {
@@ -57,14 +58,16 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
   const { view, stack } = draft.writer
   const all = desired.services.flatMap(({ spec, ...rest }): DesiredService[] => (spec ? [{ ...rest, spec }] : []))
   const existing = listServices(view, stack)
-  const notInFile = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
+  const unrequested = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
+  const omitted = unrequested.filter((service) => draft.omitted.has(nameOf(service)))
+  const notInFile = unrequested.filter((service) => !omitted.includes(service))
   const pruned = desired.prune ? notInFile : []
-  const order = planOrder(view, all, existing, pruned)
+  const order = planOrder(view, withoutOmittedNeeds(draft, all), existing, pruned)
 
   // The draft changes in the same order as the cluster will, so that it finds the same conflicts.
   for (const service of order.predecessors) remove(draft, service)
   const specs = all.map(({ spec }) => withFiles(spec, files))
-  const builds = planBuilds(draft.writer, desired.builds, specs)
+  const builds = planBuilds(draft.writer, desired.builds, specs, desired)
   const outcomes = tryAll(draft, sortServices(all, order.needs), builds, files)
   const written = chooseWritten(draft, desired, outcomes)
   checkMovingJobs(draft, written, order.movers)
@@ -86,6 +89,7 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
     builds,
     services: [
       ...outcomes.flatMap((outcome) => toEntry(outcome, written.includes(outcome))),
+      ...omitted.map((service) => toOmittedEntry(draft, service)),
       ...notInFile.map((service) => toDroppedEntry(service, desired.prune)),
     ],
     steps: [
@@ -94,6 +98,11 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
       ...toFinalSteps(written, order, hadRoutes),
     ],
   }
+}
+
+/** No step waits for an omitted service. The stored entries keep such dependencies, for stops and rollbacks. */
+function withoutOmittedNeeds({ omitted }: Draft, all: readonly DesiredService[]): readonly DesiredService[] {
+  return all.map((entry) => ({ ...entry, dependsOn: entry.dependsOn.filter(({ service }) => !omitted.has(service)) }))
 }
 
 /** Returns the steps that build the missing images, and bring all images to the nodes. */
@@ -317,9 +326,10 @@ function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: reado
 }
 
 function toWrite({ entry, current, startsTasks, replacesTasks }: Outcome) {
+  const hasNewCode = replacesTasks && !isSameVersion(entry.spec, current?.spec)
   // A migration may need a stopped service without saying so. So that starts as early as a new one, unless it has new
   // code that must wait for the migration.
-  const startsEarly = entry.endsStop === true && (!replacesTasks || entry.wasDatabase)
+  const startsEarly = entry.endsStop === true && (!hasNewCode || entry.wasDatabase)
   return { name: entry.name, exists: current !== undefined && !startsEarly, startsTasks }
 }
 

@@ -6,7 +6,8 @@ import { runsOnce } from '../model/specs.ts'
 import type { Draft } from './draft.ts'
 
 /**
- * Sets `endsStop` and `followsRestart`. In a rollback, the entry still has the values of the earlier release.
+ * Sets `endsStop`, `wasDown`, `isRecreated` and `followsRestart`. In a rollback, the entry still has the values of the
+ * earlier release.
  * @param replaced the services whose tasks the release replaces. It must be complete for this service's dependencies
  */
 export function planStart<Entry extends ReleaseService>(
@@ -25,7 +26,15 @@ export function planStart<Entry extends ReleaseService>(
   const followsRestart = keepsRunning && hasReplacedDependency && !runsOnce(entry.spec)
   const endsStop = current?.stop !== undefined
   if (endsStop || followsRestart) draft.untouched.delete(entry.name)
-  return { ...entry, endsStop: endsStop || undefined, followsRestart: followsRestart || undefined }
+  const wasDown = current?.stop?.isDown === true
+  const isRecreated = current !== undefined && (wasDown || (draft.kind === 'desired' && entry.isRecreated === true))
+  return {
+    ...entry,
+    endsStop: endsStop || undefined,
+    wasDown: wasDown || undefined,
+    isRecreated: isRecreated || undefined,
+    followsRestart: followsRestart || undefined,
+  }
 }
 
 /** Asks before stopped services start. Somebody may be restoring their files. */

@@ -29,6 +29,7 @@ import { CONTINUE, WROTE, type ReleaseVerdict } from '../step-result.ts'
 import { noteSkippableCheck } from '../verifying/traffic.ts'
 import { compareFiles, listProofs } from '../verifying/unchanged-files.ts'
 import { restoreService, stopJob } from '../model/writes.ts'
+import { listStartSteps, recordStart, waitsInVain } from './down.ts'
 import { endCopies } from './copies.ts'
 import { convertUnchangedService } from './unchanged-services.ts'
 
@@ -66,7 +67,7 @@ export function rollBack(run: Run, verdict: ReleaseVerdict): void {
     state: ReleaseState.REVERTING,
     deadlineMs: run.nowMs + ROLLBACK_TIMEOUT_MS,
     cancelled: isCancellation(cause),
-    steps: [...steps.map(toEnded), ...reverts.reverse()],
+    steps: [...steps.map(toEnded), ...reverts.reverse(), ...listStartSteps(run)],
   })
 }
 
@@ -178,6 +179,12 @@ export function revert(run: Run): void {
     if (step.state !== StepState.PENDING) follow(run, step, isLate)
     else if (undo(run, step, isLate).kind === 'wrote') return
   }
+  const starts = run.release.steps.filter((step) => step.kind === StepKind.START && !hasEnded(step))
+  for (const step of starts.filter(({ state }) => state === StepState.PENDING)) if (recordStart(run, step)) return
+  for (const step of starts.filter(({ state }) => state === StepState.RUNNING)) {
+    if (waitsInVain(run, step)) fail(run, step, 'it starts when the services that it depends on are ready')
+    else follow(run, step, isLate)
+  }
   if (run.release.steps.every(hasEnded) && !awaitsRecovery(run) && !awaitsLog(run)) finish(run)
 }
 
@@ -254,7 +261,9 @@ function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLa
     return CONTINUE
   try {
     const spec = withManualScaling(entry.before, entry.spec, service?.spec)
-    const restored = restoreService(run.writer, entry, spec)
+    // After `down`, no old task serves. An unchanged service, such as the database, need not restart a second time.
+    const forceUpdate = (entry.wasDown === true ? service?.spec : spec)?.task?.forceUpdate ?? 0
+    const restored = restoreService(run.writer, entry, { ...spec, task: spec.task && { ...spec.task, forceUpdate } })
     run.start(step, restored.id)
     return WROTE
   } catch (error) {

@@ -12,7 +12,8 @@ import type { Run } from '../run.ts'
 /** Converts one service, without a restart. Returns false if none is left. Call it when the release has succeeded. */
 export function convertUnchangedService(run: Run): boolean {
   if ((run.view.cluster()?.featureLevel ?? 0) < REPLICAS_LEVEL) return false
-  const services = run.content.services.flatMap(({ name, spec }) => (spec && run.serviceOf(name)) ?? [])
+  const deployed = run.content.services.filter(({ isLeftover }) => !isLeftover)
+  const services = deployed.flatMap(({ name, spec }) => (spec && run.serviceOf(name)) ?? [])
   const service = services.find(mayConvert)
   if (service === undefined) return false
   amend(run.view, service.id, () => ({ behavesAsInCompose: true }))

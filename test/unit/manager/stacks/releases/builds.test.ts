@@ -7,10 +7,10 @@ import { test } from 'node:test'
 import type { ImageWork } from '../../../../../proto/gen/builds.ts'
 import { ControlService } from '../../../../../proto/gen/control.ts'
 import { ApiSettings, BuildSpec, StoredUser, type ImageBuild } from '../../../../../proto/gen/objects.ts'
-import type { DesiredStack, ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import { RebuildPolicy, type DesiredStack, type ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../../proto/gen/status.ts'
 import type { WriteView } from '../../../../../src/manager/store/index.ts'
-import { ReleaseScene, toRequest, type ServiceSketch } from '../../../../sim/release-scene.ts'
+import { ReleaseScene, toRequest, toRollback, type ServiceSketch } from '../../../../sim/release-scene.ts'
 import { grant } from '../../../shared/access/team.ts'
 
 const NAME = 'build.invalid/shop/web'
@@ -141,4 +141,34 @@ test("an admin's dashboard does not build the Dockerfile that a deployer's relea
   const builds = [BuildSpec.fromPartial({ name: NAME, service: 'shop_web', dockerfile: 'FROM node', noCache: true })]
   for (const inputsFrom of [1, 2])
     await assert.rejects(scene.plan(project({}, { inputsFrom, builds })), { code: 'deployer-inputs' })
+})
+
+const ONLY_BUILD = { onlyBuilds: true, services: [] }
+const withContext = (context: string) => ({
+  builds: [BuildSpec.fromPartial({ name: NAME, service: 'shop_web', context })],
+})
+
+test('a build changes no service, and only "compose up" takes the image of its own arguments', async () => {
+  const scene = await ReleaseScene.start()
+  const plain = await deploy(scene, ADMIN, project({}, { commit: 'first' }))
+  const special = await deploy(scene, ADMIN, project({}, { ...ONLY_BUILD, commit: 'second', buildArgs: { UID: '7' } }))
+  const [{ Origin, Commit } = assert.fail()] = await scene.history()
+  assert.deepEqual([Origin, Commit, scene.imageOf('shop_web')], ['build', 'first', plain.image])
+  assert.deepEqual((await scene.plan(project())).Changes, [])
+  await deploy(scene, ADMIN, project({}, { rebuild: RebuildPolicy.CHANGED_FILES }))
+  assert.equal(scene.imageOf('shop_web'), special.image)
+  assert.notEqual(special.image, plain.image)
+})
+
+test('without a build, a release takes the image that was built, deployed or rolled back to last', async () => {
+  const scene = await ReleaseScene.start()
+  const noBuild = project({}, { ...withContext('unfinished'), rebuild: RebuildPolicy.NEVER })
+  await assert.rejects(scene.plan(noBuild), { code: 'not-built' })
+  for (const context of ['one', 'two']) {
+    const { image } = await deploy(scene, ADMIN, project({}, { ...ONLY_BUILD, ...withContext(context) }))
+    await deploy(scene, ADMIN, noBuild)
+    assert.equal(scene.imageOf('shop_web'), image)
+  }
+  assert.equal((await scene.deploy(toRollback(0))).RollbackTo, 2)
+  assert.deepEqual((await scene.plan(noBuild)).Changes, [])
 })

@@ -1,6 +1,6 @@
 /** Builds the request for a release that applies the stack's current variables to its running services. */
 import { isDeepStrictEqual } from 'node:util'
-import { Placement, ReleaseOrigin, ReleaseService, ReleaseState } from '../../../../../../proto/gen/objects.ts'
+import { Placement, ReleaseService } from '../../../../../../proto/gen/objects.ts'
 import type { ReleaseContent, ServiceSpec } from '../../../../../../proto/gen/objects.ts'
 import { DesiredStack, type VariablesTarget } from '../../../../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../../../../shared/access/index.ts'
@@ -13,7 +13,7 @@ import { containerOf, withComposeKeys } from '../../../../service-state.ts'
 import { listMissingRuns, listStackVolumes } from '../../../../volumes/index.ts'
 import { imageOf } from '../../model/databases.ts'
 import type { Draft } from '../draft.ts'
-import { contentOf, listReleases } from '../../model/records.ts'
+import { findLastFromFiles } from '../partial.ts'
 import { describeProject, withNetworkNames } from '../rollback.ts'
 import { withContainer } from '../../model/specs.ts'
 import { listServices } from '../../../../stack-index.ts'
@@ -59,9 +59,9 @@ export function planApplication(draft: Draft, target: VariablesTarget): DesiredS
   const settings = planSettings(draft, record, target)
   const subjects = listSubjects(draft, content, record, sent)
 
-  const change = new VariableChange(draft, record, record.Sources)
+  const change = new VariableChange(draft, record)
   const specs = subjects.map(({ entry }) => entry.spec)
-  const payloads = planPayloads(draft, record, change, specs)
+  const payloads = planPayloads(draft, change, specs)
   const services = subjects.map((subject) => {
     const withNewValues = withPayloads(change.withEnvironment(subject.entry.spec), payloads)
     const spec = chooseSpec(draft, subject, withNewValues)
@@ -84,19 +84,13 @@ export function planApplication(draft: Draft, target: VariablesTarget): DesiredS
 }
 
 /** Returns the request without its services. */
-function describeStack(
-  { writer: { view, stack } }: Draft,
-  sent: DesiredStack,
-  files: Partial<DesiredStack>,
-): DesiredStack {
+function describeStack({ writer }: Draft, sent: DesiredStack, files: Partial<DesiredStack>): DesiredStack {
   const { networks, externalNetworks, keptSecrets, keptConfigs } = sent
   // The code does not change, so the new release shows the same files and commit as the one before it.
-  const previous = listReleases(view, stack).find(
-    ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
-  )
+  const previous = findLastFromFiles(writer)
   return {
     ...DesiredStack.create({ networks, externalNetworks, keptSecrets, keptConfigs }),
-    ...(previous && describeProject(previous, contentOf(view, previous))),
+    ...(previous && describeProject(previous.release, previous.content)),
     ...files,
     externalSecrets: [...(files.externalSecrets ?? []), ...sent.externalSecrets],
     externalConfigs: [...(files.externalConfigs ?? []), ...sent.externalConfigs],
@@ -220,14 +214,15 @@ function needsDeployment({ writer: { view, stack } }: Draft, why: string): Error
 function askAboutFixedUses(draft: Draft, record: VariableRecord, hasOtherChanges: boolean): void {
   const changed = listChangedUses(record, readStored(draft.writer.view, draft.writer.stack))
   if (changed.length === 0) return
-  const uses = changed.map(({ Name, Place }) => `${Name} in ${Place}`)
+  const uses = [...new Set(changed.map(({ Name, Place }) => `${Name} in ${Place}`))]
   if (!hasOtherChanges) throw needsDeployment(draft, `only a deployment can change ${formatNames(uses)}`)
   draft.report({ kind: 'partial-variables', uses })
 }
 
 function warnOfUnused(draft: Draft, record: VariableRecord, services: readonly Entry[]): void {
   const { view, stack } = draft.writer
-  const deployed = new Set(record.Services.map(({ Name }) => Name))
+  const templates = [record, ...(record.earlier ?? [])].flatMap(({ Services }) => Services)
+  const deployed = new Set(templates.map(({ Name }) => Name))
   for (const { name } of services.filter((each) => !deployed.has(each.name)))
     draft.report({ kind: 'undeployed-service', service: name })
   const storedKeys = Object.keys(readStored(view, stack))

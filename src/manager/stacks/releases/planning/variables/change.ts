@@ -16,7 +16,7 @@ import { containerOf } from '../../../../service-state.ts'
 import type { Draft } from '../draft.ts'
 import { runsOnce, withContainer } from '../../model/specs.ts'
 import { askAboutEmptyValues } from './plan.ts'
-import { listTemplateLines, readStored, type VariableRecord } from '../../model/variable-record.ts'
+import { listTemplateLines, readStored, type TemplateGroup, type VariableRecord } from '../../model/variable-record.ts'
 
 /**
  * Limits the expanded text, because a few lines that refer to each other can expand to any length. The limit is several
@@ -37,29 +37,54 @@ export function createExpansion(): Expansion {
 /** Returns the name of an entry `NAME=value` in a container's environment. */
 export const parseEnvName = (entry: string): string => entry.replace(/=.*/s, '')
 
+/** A group of templates with its new `Sources`, and the means to expand it with the recorded and the new values. */
+interface ChangedGroup extends TemplateGroup {
+  readonly before: Expander
+  readonly after: Expander
+}
+
 /** Applies new variable values to the specs of one release. */
 export class VariableChange {
   readonly #draft: Draft
   readonly #record: VariableRecord
-  readonly #sources: VariableSources
-  readonly #before: Expander
-  readonly after: Expander
+  /** The release's own group, followed by those of `VariableRecord.earlier`. */
+  readonly #groups: readonly [ChangedGroup, ...ChangedGroup[]]
   /** The environment variables and commands that have changed so far. */
   readonly changed = new Set<string>()
 
-  /** @param sources the new values from all sources except the stack's variables, which are read from the store */
-  constructor(draft: Draft, record: VariableRecord, sources: VariableSources) {
+  /** @param renew returns the new values from all sources except the stack's variables, which come from the store */
+  constructor(draft: Draft, record: VariableRecord, renew = (recorded: VariableSources) => recorded) {
     const stored = readStored(draft.writer.view, draft.writer.stack)
     const expansion = createExpansion()
+    const toChanged = ({ Sources: recorded, Services, Payloads }: TemplateGroup): ChangedGroup => {
+      const renewed = renew(recorded)
+      const Sources = { ...renewed, Stack: selectUsed(renewed.Usage, stored) }
+      return {
+        Sources,
+        Services,
+        Payloads,
+        before: new Expander(recorded, expansion),
+        after: new Expander(Sources, expansion),
+      }
+    }
     this.#draft = draft
     this.#record = record
-    this.#sources = { ...sources, Stack: selectUsed(sources.Usage, stored) }
-    this.#before = new Expander(record.Sources, expansion)
-    this.after = new Expander(this.#sources, expansion)
+    this.#groups = [toChanged(record), ...(record.earlier ?? []).map(toChanged)]
   }
 
-  #findTemplates(spec: ServiceSpec): ServiceTemplates | undefined {
-    return this.#record.Services.find(({ Name }) => Name === nameOf({ spec }))
+  #findGroup(spec: ServiceSpec): ChangedGroup {
+    const name = nameOf({ spec })
+    return this.#groups.find(({ Services }) => Services.some(({ Name }) => Name === name)) ?? this.#groups[0]
+  }
+
+  /**
+   * Returns the new content of a service's secret or config, or undefined if that has no template.
+   * @throws invalid-argument `compose-file`, `release-too-large`
+   */
+  expandPayload(spec: ServiceSpec, kind: 'secret' | 'config', name: string): string | undefined {
+    const { Payloads, after } = this.#findGroup(spec)
+    const template = Payloads.find(({ Kind, Name }) => Kind === kind && Name === name)
+    return template && (after.expandLine(template.Content) ?? '')
   }
 
   /**
@@ -68,19 +93,20 @@ export class VariableChange {
    * @throws invalid-argument `compose-file`, `release-too-large`
    */
   withEnvironment(spec: ServiceSpec): ServiceSpec {
-    const templates = this.#findTemplates(spec)
+    const group = this.#findGroup(spec)
+    const templates = group.Services.find(({ Name }) => Name === nameOf({ spec }))
     if (templates === undefined) return spec
     return naming(`service ${templates.Name}`, () => {
-      let updated = withContainer(spec, { env: this.#toEnv(templates, spec) })
-      for (const command of templates.Commands) updated = this.#withCommand(updated, command)
+      let updated = withContainer(spec, { env: this.#toEnv(group, templates, spec) })
+      for (const command of templates.Commands) updated = this.#withCommand(group, updated, command)
       return updated
     })
   }
 
-  #toEnv(templates: ServiceTemplates, spec: ServiceSpec): readonly string[] {
+  #toEnv(group: ChangedGroup, templates: ServiceTemplates, spec: ServiceSpec): readonly string[] {
     const env = containerOf(spec)?.env ?? []
-    const before = this.#before.expandEnvironment(templates)
-    const after = this.after.expandEnvironment(templates)
+    const before = group.before.expandEnvironment(templates)
+    const after = group.after.expandEnvironment(templates)
     const allNames = [...before.keys(), ...after.keys()]
     const outdated = new Set(allNames.filter((name) => before.get(name) !== after.get(name)))
     if (runsOnce(spec)) {
@@ -97,9 +123,9 @@ export class VariableChange {
     return [...kept, ...added].sort()
   }
 
-  #withCommand(spec: ServiceSpec, command: ServiceTemplates['Commands'][number]): ServiceSpec {
-    const words = this.after.expandCommand(command)
-    if (!runsOnce(spec) && isDeepStrictEqual(words, this.#before.expandCommand(command))) return spec
+  #withCommand(group: ChangedGroup, spec: ServiceSpec, command: ServiceTemplates['Commands'][number]): ServiceSpec {
+    const words = group.after.expandCommand(command)
+    if (!runsOnce(spec) && isDeepStrictEqual(words, group.before.expandCommand(command))) return spec
     this.changed.add(`the ${command.Field === 'Test' ? 'health check' : 'command'} of ${nameOf({ spec })}`)
     if (command.Field === 'Command') return withContainer(spec, { command: words })
     if (command.Field === 'Args') return withContainer(spec, { args: words })
@@ -114,19 +140,24 @@ export class VariableChange {
    */
   finish(emptiedInSettings: readonly string[] = []): VariableRecord {
     const { Filled, Sources } = this.#record
-    const lines = listTemplateLines(this.#record)
-    const required = new Set(
-      lines.flatMap(({ Name, Template }) => (Template === undefined ? Name : listRequiredNames(Template))),
-    )
-    const isGone = (name: string): boolean =>
-      Boolean(this.#before.lookup(name)) && this.after.lookup(name) === undefined
-    const emptiedInTemplates = [...required].filter(isGone)
-    const emptied = new Set([...emptiedInSettings, ...emptiedInTemplates])
+    const [own, ...others] = this.#groups
+    const emptied = new Set([...emptiedInSettings, ...this.#groups.flatMap(listEmptied)])
     askAboutEmptyValues(this.#draft, [...emptied])
 
-    const stillFilled = Filled.filter((name) => !isGone(name) && !emptied.has(name))
-    const filledNow = Sources.Usage.Mentioned.filter(this.after.lookup)
+    const stillFilled = Filled.filter((name) => !isGone(own, name) && !emptied.has(name))
+    const filledNow = Sources.Usage.Mentioned.filter(own.after.lookup)
     const filled = new Set([...stillFilled, ...filledNow])
-    return { ...this.#record, Sources: this.#sources, Filled: [...filled] }
+    const earlier = others.map(({ before: _before, after: _after, ...group }) => group)
+    return { ...this.#record, Sources: own.Sources, Filled: [...filled], ...(earlier.length > 0 && { earlier }) }
   }
+}
+
+const isGone = ({ before, after }: ChangedGroup, name: string): boolean =>
+  Boolean(before.lookup(name)) && after.lookup(name) === undefined
+
+/** Returns the variables that the templates use without a default, and that lose their value. */
+function listEmptied(group: ChangedGroup): readonly string[] {
+  return listTemplateLines(group)
+    .flatMap(({ Name, Template }) => (Template === undefined ? Name : listRequiredNames(Template)))
+    .filter((name) => isGone(group, name))
 }

@@ -50,12 +50,14 @@ export function planRollbackValues(
   if (oldVariables) planOldValues(draft, record)
   const running = readRecord(findRunningContent(view, stack)) ?? record
   const change = oldVariables
-    ? new VariableChange(draft, record, record.Sources)
-    : new VariableChange(draft, { ...record, Local: running.Local }, withRunningValues(record, running.Sources))
+    ? new VariableChange(draft, record)
+    : new VariableChange(draft, { ...record, Local: running.Local }, (Sources) =>
+        withRunningValues({ ...record, Sources }, running.Sources),
+      )
 
   // A rollback runs no jobs, so they need no new values.
   const specs = entries.map(({ spec }) => spec).filter((spec) => !runsOnce(spec))
-  const regenerated = planPayloads(draft, record, change, specs)
+  const regenerated = planPayloads(draft, change, specs)
   const payloads = oldVariables ? regenerated : withoutSecretsInUse(draft, regenerated)
   const reusableFiles = listCurrent(draft, payloads)
   const updated = entries.map((entry) => {

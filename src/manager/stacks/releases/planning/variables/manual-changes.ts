@@ -12,7 +12,7 @@ import { listFieldChanges, withContainer } from '../../model/specs.ts'
 interface Baseline {
   /** By the names of the services. */
   readonly specs: ReadonlyMap<string, ServiceSpec | undefined>
-  /** The fields that it has set, as `formatField` names them. Undefined for a deployment, which sets all. */
+  /** The fields that it has set, as `formatField` names them. Undefined for a whole deployment, which sets all. */
   readonly fields: ReadonlySet<string> | undefined
 }
 
@@ -60,9 +60,10 @@ function listBaselines(view: ReadView, stack: string): readonly Baseline[] {
     .map((release) => {
       const { services, changesJson } = contentOf(view, release)
       const changes = JSON.parse(changesJson || '[]') as readonly ReleaseChange[]
+      const isWholeDeployment = release.origin === ReleaseOrigin.DEPLOY && release.selection === undefined
       return {
         specs: new Map(services.map(({ name, spec }) => [name, spec])),
-        fields: release.origin === ReleaseOrigin.DEPLOY ? undefined : new Set(changes.flatMap(listFields)),
+        fields: isWholeDeployment ? undefined : new Set(changes.flatMap(listFields)),
       }
     })
 }

@@ -7,7 +7,6 @@ import { baseNameOf, FILE_KINDS, findCurrentVersion, referencesOf, type PayloadK
 import { stackOfSpec } from '../../model/records.ts'
 import { withContainer } from '../../model/specs.ts'
 import type { VariableChange } from './change.ts'
-import type { VariableRecord } from '../../model/variable-record.ts'
 
 interface NewPayload {
   readonly kind: PayloadKind
@@ -25,21 +24,20 @@ export const NO_PAYLOADS: NewPayloads = new Map()
  */
 export function planPayloads(
   { writer: { view, stack } }: Draft,
-  { Payloads }: VariableRecord,
   change: VariableChange,
   specs: readonly ServiceSpec[],
 ): NewPayloads {
   const payloads = new Map<string, NewPayload>()
   for (const kind of FILE_KINDS) {
-    const references = specs.flatMap((spec) => referencesOf(kind, spec))
-    for (const id of new Set(references.map(({ objectId }) => objectId))) {
+    const uses = specs.flatMap((spec) => referencesOf(kind, spec).map(({ objectId }) => [objectId, spec] as const))
+    for (const [id, user] of new Map(uses)) {
       const file = view.get(kind, id)
       if (file?.spec === undefined || stackOfSpec(file.spec) !== stack) continue
       const name = baseNameOf(file)
-      const template = Payloads.find(({ Kind, Name }) => Kind === kind && Name === name)
-      if (template === undefined) continue
+      const content = change.expandPayload(user, kind, name)
+      if (content === undefined) continue
 
-      const data = Buffer.from(change.after.expandLine(template.Content) ?? '')
+      const data = Buffer.from(content)
       if (data.equals(file.spec.data)) continue
       const spec = SecretSpec.fromPartial({ ...file.spec, annotations: { ...file.spec.annotations, name }, data })
       payloads.set(id, { kind, spec })

@@ -38,13 +38,14 @@ export function findSettingsChange(view: ReadView, stack: string, record: Variab
   const newValues = Object.fromEntries([...kept, ...current])
   const settings = { ...record.Settings, Sources: { ...Sources, Stack: newValues } }
 
-  const before = readValues(record.Settings)
-  const after = readValues(settings)
+  const before = readSettingValues(record.Settings)
+  const after = readSettingValues(settings)
   const names = Names.filter((name) => before.get(name) !== after.get(name))
   return names.length === 0 ? undefined : { names, before, after, settings }
 }
 
-function readValues({ Names, Sources }: RecordedSettings): ReadonlyMap<string, string> {
+/** @throws invalid-argument `compose-file`, `release-too-large` */
+export function readSettingValues({ Names, Sources }: RecordedSettings): ReadonlyMap<string, string> {
   const expander = new Expander({ ...Sources, EnvFiles: [] }, createExpansion())
   const values = new Map<string, string>()
   for (const name of Names) {

@@ -1,0 +1,43 @@
+/** Plans the release of `essaim compose build`, which makes images for later releases and changes no service. */
+import { StepKind } from '../../../../../proto/gen/objects.ts'
+import { DesiredStack } from '../../../../../proto/gen/releases.ts'
+import { listServices } from '../../../stack-index.ts'
+import { findPresentBuild, planBuilds } from '../../images/index.ts'
+import { newStep } from '../model/records.ts'
+import { findRunningContent, readRecord } from '../model/variable-record.ts'
+import type { Draft } from './draft.ts'
+import { findLastFromFiles, toOmittedEntry } from './partial.ts'
+import { describeProject } from './rollback.ts'
+import type { ServicePlan } from './services.ts'
+
+/** Returns the builds of the request, together with the files, the commit and the variables of the code that runs. */
+export function toBuildGoal(draft: Draft, sent: DesiredStack): DesiredStack {
+  const { view, stack } = draft.writer
+  const { builds, buildArgs, inputsFrom } = sent
+  const last = findLastFromFiles(draft.writer)
+  draft.isPartial = true
+  draft.variables = readRecord(findRunningContent(view, stack))
+  return {
+    ...DesiredStack.create({ onlyBuilds: true, buildArgs, inputsFrom }),
+    ...(last && describeProject(last.release, last.content)),
+    projectJson: last ? last.content.projectJson : sent.projectJson,
+    builds,
+  }
+}
+
+/**
+ * Gives a step to each service that gets another image. That may be an old image, if the user has undone an edit.
+ * @throws the errors of `planBuilds`
+ */
+export function planBuildSteps(draft: Draft, desired: DesiredStack): ServicePlan {
+  const { view, stack } = draft.writer
+  const builds = planBuilds(draft.writer, desired.builds, [], desired)
+  const changed = builds.filter((build) => build.image !== findPresentBuild(draft.writer, build)?.image)
+  const names = [...new Set(changed.map(({ service }) => service))]
+  for (const Name of names) draft.changes.push({ Action: 'create', Kind: 'image', Name })
+  return {
+    builds,
+    services: listServices(view, stack).map((service) => toOmittedEntry(draft, service)),
+    steps: [...names.map((name) => newStep(StepKind.BUILD, name)), newStep(StepKind.DISTRIBUTE)],
+  }
+}

@@ -1,0 +1,59 @@
+/**
+ * Completes a release that has only some of a project's services. Its content must still describe the whole stack,
+ * because rollbacks, stops and `stack env apply` read only one release. See docs/design/releases.md#partial-releases.
+ */
+import { ReleaseOrigin, ReleaseService, ReleaseState, type Service } from '../../../../../proto/gen/objects.ts'
+import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
+import { nameOf } from '../../../../shared/access/index.ts'
+import type { ReleaseInputs } from '../../../../shared/api-types/releases.ts'
+import { listServices } from '../../../stack-index.ts'
+import { contentOf, listReleases } from '../model/records.ts'
+import { readTraits, type Writer } from '../model/writes.ts'
+import type { Draft } from './draft.ts'
+
+/** Returns the newest complete release that has files, or undefined if only Docker's client has deployed the stack. */
+export function findLastFromFiles({ view, stack }: Pick<Writer, 'view' | 'stack'>) {
+  const release = listReleases(view, stack).find(
+    ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
+  )
+  return release && { release, content: contentOf(view, release) }
+}
+
+/** Returns the names of the omitted services that exist. */
+export function listOmittedServices({ writer: { view, stack }, omitted }: Draft): readonly string[] {
+  return listServices(view, stack)
+    .map(nameOf)
+    .filter((name) => omitted.has(name))
+}
+
+/** Tells the draft which services the request omits, and returns the request with their build inputs. */
+export function planScope(draft: Draft, desired: DesiredStack): DesiredStack {
+  const requested = new Set(desired.services.map(({ name }) => name))
+  draft.isPartial = desired.isPartial
+  draft.omitted = new Set(desired.omittedServices).difference(requested)
+  if (draft.omitted.size === 0) return desired
+
+  const earlier = parseInputs(findLastFromFiles(draft.writer)?.content.inputsJson ?? '')
+  const kept = Object.entries(earlier).filter(([name]) => draft.omitted.has(name))
+  if (kept.length === 0) return desired
+  return { ...desired, inputsJson: JSON.stringify({ ...Object.fromEntries(kept), ...parseInputs(desired.inputsJson) }) }
+}
+
+const parseInputs = (json: string) => JSON.parse(json || '{}') as ReleaseInputs
+
+/** Returns the entry of an omitted service: its current spec, and what its last release knew about it. */
+export function toOmittedEntry({ writer }: Draft, service: Service): ReleaseService {
+  const name = nameOf(service)
+  const earlier = findLastFromFiles(writer)?.content.services.find((entry) => entry.name === name)
+  const { dependsOn, hasOrder, hasRollbackOrder, hasFailureAction, wasDatabase, imageVolumes, dockerfile } =
+    earlier ?? ReleaseService.create({ hasOrder: true })
+  const declared = { dependsOn, hasOrder, hasRollbackOrder, hasFailureAction, wasDatabase, imageVolumes, dockerfile }
+  const { spec, acceptedPorts } = service
+  return {
+    ...ReleaseService.create({ name, isLeftover: true }),
+    ...declared,
+    ...readTraits(service),
+    spec,
+    acceptedPorts,
+  }
+}
