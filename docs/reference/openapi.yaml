@@ -5142,6 +5142,21 @@ components:
         - Type
         - ID
         - Name
+    ProjectTraits:
+      type: object
+      properties:
+        Folder:
+          type: string
+          description: The name of the directory.
+        Marks:
+          type: array
+          items:
+            type: string
+          description: Words that are typical of the project, such as the names of its services and files.
+      required:
+        - Folder
+        - Marks
+      description: The facts by which a project is recognised, whichever checkout it comes from.
     RebootReply:
       type: object
       properties:
@@ -5477,6 +5492,9 @@ components:
             type: boolean
         VariableUsage:
           $ref: "#/components/schemas/VariableUsage"
+        Project:
+          description: Only if the release came from a client's directory.
+          $ref: "#/components/schemas/ProjectTraits"
       required:
         - Sources
         - Specs
@@ -6722,6 +6740,9 @@ components:
         Commit:
           description: That of the newest complete release that has one.
           type: string
+        Project:
+          description: That of the newest complete release that came from a client's directory.
+          $ref: "#/components/schemas/ProjectTraits"
       required:
         - Specs
         - EarlierSpecs

@@ -8,6 +8,8 @@ export interface Cli {
   client(): EngineClient
   /** The command line, without the program's name. */
   readonly argv: readonly string[]
+  /** How many words at the end of `argv` are the arguments of a `passThrough` command. No flag can follow them. */
+  readonly passedWords?: number
   readonly env: NodeJS.ProcessEnv
   readonly configDir: string
   /** The endpoint that the command line names with `--host` or `--context`. Empty when it names none. */
@@ -49,6 +51,8 @@ export interface CommandSpec {
   readonly aliases?: readonly string[]
   readonly help: string
   readonly options?: readonly OptionSpec[]
+  /** Advice for flags that users may expect, by their spelling: `--hash`. */
+  readonly unsupported?: Readonly<Record<string, string>>
   /** The arguments as help shows them, if `arguments` does not describe them well: `IMAGE [COMMAND] [ARG...]`. */
   readonly usage?: string
   /**
@@ -82,6 +86,8 @@ export interface GroupSpec {
   readonly commands: readonly (CommandSpec | GroupSpec)[]
   /** Flags that stand between the group's name and the command's. The command gets their values with its own. */
   readonly options?: readonly OptionSpec[]
+  /** Advice for commands and flags that users may expect, by their spelling: `watch`, `--dry-run`. */
+  readonly unsupported?: Readonly<Record<string, string>>
   /** The name of the command that runs if the command line names none. Without it, the group shows its help. */
   readonly defaultCommand?: string
   readonly aliases?: readonly string[]

@@ -55,7 +55,7 @@ const GLOBAL_OPTIONS: readonly OptionSpec[] = [
 ]
 
 /** @param words the command's names and arguments; none for completion */
-function createCli(globals: GlobalOptions, signal: AbortSignal, words: readonly string[] = []): Cli {
+function createCli(globals: GlobalOptions, signal: AbortSignal, words: readonly string[] = [], passedWords = 0): Cli {
   const { env } = process
   const { host, context } = globals
   let client: EngineClient | undefined
@@ -63,6 +63,7 @@ function createCli(globals: GlobalOptions, signal: AbortSignal, words: readonly 
     client: () => (client ??= withWaitingLines(connect(globals, words), process.stderr)),
     env,
     argv: process.argv.slice(2),
+    passedWords,
     configDir: globals.config ?? defaultConfigDir(env),
     context: { ...(host !== undefined && { host }), ...(context !== undefined && { name: context }) },
     // Getters, because Node opens a stream at its first use. A command that reads nothing does not need standard input.
@@ -186,7 +187,8 @@ async function perform({ command, options, args }: Reading, globals: OptionValue
   if (fault !== undefined) process.stderr.write(`WARNING: ${fault}\n`)
   report = (error) => failed(error, interrupt.signal, located, globals['debug'] === true)
   try {
-    const cli = createCli(globals, interrupt.signal, [...located.path.split(' ').slice(1), ...args])
+    const words = [...located.path.split(' ').slice(1), ...args]
+    const cli = createCli(globals, interrupt.signal, words, command.passThrough ? args.length : 0)
     return (await command.run(cli, args, withConfiguredFormat(command, options, cli.configDir))) ?? 0
   } catch (error) {
     return report(error)

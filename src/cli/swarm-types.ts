@@ -66,7 +66,7 @@ export interface NodeObject extends Versioned {
 export interface TaskObject extends Versioned {
   readonly Name?: string
   readonly Spec: {
-    readonly ContainerSpec?: { readonly Image: string }
+    readonly ContainerSpec?: { readonly Image: string; readonly TTY?: boolean }
     readonly NetworkAttachmentSpec?: { readonly ContainerID: string }
   }
   readonly ServiceID: string

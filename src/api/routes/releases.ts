@@ -87,6 +87,7 @@ export async function readSpecs(
   )
   const { VariableUsage } = contents[kept.findIndex(({ State }) => State === 'complete')] ?? {}
   const { Commit } = kept.find((each) => each.State === 'complete' && each.Commit !== undefined) ?? {}
+  const { Project } = contents.find((content, index) => kept[index]?.State === 'complete' && content.Project) ?? {}
   const names = [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))]
   const completed = contents
     .filter((_content, index) => kept[index]?.State === 'complete')
@@ -100,6 +101,7 @@ export async function readSpecs(
     WholeContexts: listWholeContexts(ownContents),
     ...(VariableUsage && { VariableUsage }),
     ...(Commit !== undefined && { Commit }),
+    ...(Project && { Project }),
     Volumes: names,
     FilledVolumes: names.filter((name) => used.has(name)),
     FeatureLevel: releases.featureLevel ?? 0,

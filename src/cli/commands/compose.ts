@@ -1,13 +1,20 @@
 /** The commands `essaim compose …`: Docker Compose's command line, as a thin layer over `essaim stack`. */
 import type { GroupSpec } from '../command.ts'
+import { config } from '../compose/config.ts'
+import { exec } from '../compose/exec.ts'
+import { logs } from '../compose/logs.ts'
 import { PROJECT_FLAGS } from '../compose/project.ts'
-import { stop } from '../compose/stop.ts'
+import { ps } from '../compose/ps.ts'
+import { kill, restart, start, stop } from '../compose/stops.ts'
+import { UNSUPPORTED, withCommonAdvice } from '../compose/unsupported.ts'
+import { version } from '../compose/version.ts'
 
 const compose: GroupSpec = {
   name: 'compose',
   help: "Manage a project's stack with the commands of Docker Compose",
   options: PROJECT_FLAGS,
-  commands: [stop],
+  commands: [config, exec, kill, logs, ps, restart, start, stop, version].map(withCommonAdvice),
+  unsupported: UNSUPPORTED,
 }
 
 export default [compose]

@@ -45,7 +45,7 @@ const services = named('services')
 const nodes = named('nodes', ({ Description }) => Description?.Hostname)
 const networks = named('networks')
 
-const LISTERS: Readonly<Record<Exclude<NameKind, 'context'>, readonly Lister[]>> = {
+const LISTERS: Readonly<Record<Exclude<NameKind, 'context' | 'compose-service'>, readonly Lister[]>> = {
   container: [containers()],
   running: [containers('running')],
   stopped: [containers('created', 'exited')],
@@ -72,7 +72,15 @@ export async function listNames(kind: NameKind, cli: Cli): Promise<readonly stri
     const { listContexts } = await import('../context/store.ts')
     return ['default', ...listContexts(cli.configDir).map(({ Name }) => Name)]
   }
+  if (kind === 'compose-service') return listComposeServices(cli).catch(() => [])
   const signal = AbortSignal.timeout(TIMEOUT_MS)
   const found = await Promise.all(LISTERS[kind].map(async (list) => list(cli.client(), signal).catch(() => [])))
   return [...new Set(found.flat())].sort()
+}
+
+/** Lists the services of the project in the current directory. */
+async function listComposeServices(cli: Cli): Promise<readonly string[]> {
+  const { readSource } = await import('../stack/source.ts')
+  const { listServiceKeys } = await import('../compose/files.ts')
+  return listServiceKeys(await readSource(cli)).toSorted()
 }

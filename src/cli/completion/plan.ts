@@ -24,6 +24,7 @@ export type NameKind =
   | 'volume'
   | 'plugin'
   | 'service'
+  | 'compose-service'
   | 'node'
   | 'secret'
   | 'config'
@@ -85,6 +86,7 @@ const NAMING_FLAGS: Readonly<Record<string, NameKind>> = {
   'volumes-from': 'container',
   link: 'container',
   from: 'context',
+  'project-name': 'stack',
 }
 const FILE_FLAGS = new Set([
   'env-file',
@@ -93,6 +95,7 @@ const FILE_FLAGS = new Set([
   'iidfile',
   'file',
   'compose-file',
+  'project-directory',
   'input',
   'output',
   'tlscacert',
@@ -125,12 +128,20 @@ function below(specs: readonly Spec[], words: readonly string[], current: string
   const [name = '', ...rest] = words
   const spec = specs.find((each) => each.name === name || (each.aliases ?? []).includes(name))
   if (spec === undefined) return NOTHING
-  if (isGroup(spec)) return rest.length === 0 ? commandWords(spec.commands) : below(spec.commands, rest, current)
+  if (isGroup(spec)) return inGroup(spec, rest, current)
   const options = spec.options ?? []
   const { args, pending, ended } = readFlags(options, rest, spec.passThrough === true)
   if (pending !== undefined) return parseValue(pending, options)
   if (current.startsWith('-') && !ended) return flagWords(options, current)
   return argument(spec, args.length)
+}
+
+function inGroup({ name, commands, options = [] }: GroupSpec, words: readonly string[], current: string): Completion {
+  const completion = planCompletion(commands, options, [...words, current])
+  if (name !== 'compose' || completion.is !== 'names') return completion
+  // These commands name a service as the Compose file does, without the stack's prefix.
+  if (completion.kind === 'service') return { ...completion, kind: 'compose-service' }
+  return completion.kind === 'copied' ? FILES : completion
 }
 
 interface Read {

@@ -1,5 +1,6 @@
 /** Finds the project of an `essaim compose` command, and the stack that runs it. */
-import { loadComposeFiles, type ComposeFile } from '../../shared/compose/load.ts'
+import { notFound } from '../../shared/base/errors.ts'
+import type { ComposeFile } from '../../shared/compose/load.ts'
 import { withoutDots } from '../../shared/compose/names.ts'
 import { findProjectName } from '../../shared/compose/project-name.ts'
 import type { Cli, OptionSpec, OptionValues } from '../command.ts'
@@ -7,7 +8,10 @@ import { describeCluster } from '../confirm.ts'
 import { toComposePath } from '../stack/directory.ts'
 import { checkName } from '../stack/options.ts'
 import { readSource, type ProjectSource } from '../stack/source.ts'
-import { readStackVariables } from '../stack/variables.ts'
+import type { ServiceObject } from '../swarm-types.ts'
+import { listServiceKeys, loadForStack } from './files.ts'
+import { confirmOtherProject, requireNoOtherName } from './identity.ts'
+import { listReplicas, listServices, selectIndex, type Replica } from './replicas.ts'
 
 /** The flags before the command's name. */
 export const PROJECT_FLAGS: readonly OptionSpec[] = [
@@ -16,6 +20,12 @@ export const PROJECT_FLAGS: readonly OptionSpec[] = [
   { flags: '--profile <name>', list: true, help: 'Enable the services of a profile' },
   { flags: '--project-directory <path>', help: 'Where relative paths start (default: at the first Compose file)' },
   { flags: '-p, --project-name <stack>', help: 'Name of the project, which is the name of its stack' },
+  // Scripts pass these to Compose. They do not change what a command does.
+  ...['--ansi <when>', '--compatibility', '--parallel <int>', '--progress <type>'].map((flags) => ({
+    flags,
+    help: 'Has no effect',
+    hidden: true,
+  })),
 ]
 
 export interface Project {
@@ -30,14 +40,26 @@ export interface Project {
  */
 export type Intent = 'use' | 'interrupt' | 'release'
 
+export interface OpenedProject extends Project {
+  /** The services of the stack when the command began. */
+  readonly services: readonly ServiceObject[]
+}
+
 /**
- * Finds the project, and makes sure that its stack is the one that the user means.
- * @throws invalid-argument `compose-file`, `project-name`, `stack-name`
+ * Finds the project, and makes sure that its stack is the one that the user means. With `-p`, the user has said so.
+ * A release is not checked for another project's stack here, because its plan asks that question.
+ *
+ * @throws the errors of `findProject`, `requireNoOtherName` and `confirmOtherProject`
  */
-export async function openProject(cli: Cli, options: OptionValues, intent: Intent): Promise<Project> {
-  const project = await findProject(cli, options)
-  if (intent === 'interrupt') cli.stderr.write(`Stack ${project.stack} on ${describeCluster(cli)}\n`)
-  return project
+export async function openProject(cli: Cli, options: OptionValues, intent: Intent): Promise<OpenedProject> {
+  const { stack, source } = await findProject(cli, options)
+  const services = await listServices(cli, stack)
+  if (intent === 'interrupt') cli.stderr.write(`Stack ${stack} on ${describeCluster(cli)}\n`)
+  if (!options['projectName']) {
+    if (services.length === 0) await requireNoOtherName(cli, source, stack)
+    else if (intent === 'interrupt') await confirmOtherProject(cli, source, { stack, services })
+  }
+  return { stack, source, services }
 }
 
 /**
@@ -67,14 +89,43 @@ export async function findProject(cli: Cli, options: OptionValues): Promise<Proj
   return { stack, source }
 }
 
+/** Converts the name of a service in the Compose file to its name in the cluster: `db` becomes `shop_db`. */
+export const toServiceName = ({ stack }: Project, service: string): string => `${stack}_${withoutDots(service)}`
+
+/**
+ * Returns the stack's services with these names in the Compose file, or all of them if there are no names. It
+ * leaves out a service that only the file has.
+ *
+ * @throws not-found `service-not-found` if neither the stack nor the file has a name
+ */
+export function findServices(project: OpenedProject, names: readonly string[]): readonly ServiceObject[] {
+  if (names.length === 0) return project.services
+  return [...new Set(names)].flatMap((name) => {
+    const service = project.services.find(({ Spec }) => Spec.Name === toServiceName(project, name))
+    if (service !== undefined) return service
+    if (listServiceKeys(project.source).includes(withoutDots(name))) return []
+    throw notFound('service-not-found', `no such service: ${name}`)
+  })
+}
+
 /**
  * Loads the Compose files with the stack's variables, to look at them. A release needs `readProject` instead.
  * @throws invalid-argument `compose-file`
  */
 export async function loadProject(cli: Cli, { stack, source }: Project): Promise<ComposeFile> {
-  const { Variables: stackVariables } = await readStackVariables(cli, stack)
-  return loadComposeFiles(source.paths, { ...source, stack, stackVariables })
+  return (await loadForStack(cli, source, stack)).file
 }
 
-/** Converts the name of a service in the Compose file to its name in the cluster: `db` becomes `shop_db`. */
-export const toServiceName = ({ stack }: Project, service: string): string => `${stack}_${withoutDots(service)}`
+/**
+ * Returns the replica that `--index` names. Without that flag, it is the first one that runs, or else the first one.
+ * @throws not-found `service-not-found`
+ */
+export async function findReplica(
+  cli: Cli,
+  project: OpenedProject,
+  service: string,
+  options: OptionValues,
+): Promise<Replica | undefined> {
+  const replicas = selectIndex(await listReplicas(cli, findServices(project, [service])), options)
+  return replicas.find(({ state }) => state === 'running') ?? replicas[0]
+}

@@ -1,4 +1,5 @@
 /** The command `exec`. Follows docker/cli, cli/command/container/exec.go. */
+import { addAbortSignal } from 'node:stream'
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { readEnvFile } from '../service/values.ts'
 import { unavailable } from '../../shared/base/errors.ts'
@@ -67,6 +68,7 @@ export const execCommand: CommandSpec = {
     const { socket } = await client.hijack(`/exec/${Id}/start`, {
       body: given({ Detach: false, Tty: tty, ConsoleSize: size }),
     })
+    addAbortSignal(cli.signal, socket)
     const stopFollowing = tty ? followWindowSize(cli, client, `/exec/${Id}`) : undefined
     try {
       if ((await copyStreams(cli, socket, { tty, stdin, detachKeys })) === 'detached') {

@@ -18,7 +18,7 @@ export interface Flag {
 export type ParsedFlags =
   | { readonly is: 'parsed'; readonly options: OptionValues; readonly args: readonly string[] }
   | { readonly is: 'help' }
-  | { readonly is: 'error'; readonly message: string }
+  | { readonly is: 'error'; readonly message: string; readonly unknownFlag?: string }
 
 /** @throws TypeError if the declaration of an option is malformed */
 export function toFlag({ flags, bool }: OptionSpec): Flag {
@@ -36,6 +36,15 @@ const TRUE = new Set(['1', 't', 'T', 'TRUE', 'true', 'True'])
 const FALSE = new Set(['0', 'f', 'F', 'FALSE', 'false', 'False'])
 
 class FlagError extends Error {}
+class UnknownFlag extends FlagError {
+  /** With its dashes. */
+  readonly flag: string
+
+  constructor(flag: string, message: string) {
+    super(message)
+    this.flag = flag
+  }
+}
 class HelpAsked extends Error {}
 
 class Reader {
@@ -74,7 +83,7 @@ class Reader {
     if (flag === undefined) {
       if (name === 'help') throw new HelpAsked()
       if (name === '' || name.startsWith('-')) throw new FlagError(`bad flag syntax: ${word}`)
-      throw new FlagError(`unknown flag: --${name}`)
+      throw new UnknownFlag(`--${name}`, `unknown flag: --${name}`)
     }
     if (flag.kind !== 'value') this.#switch(flag, given)
     else this.#value(flag, given ?? this.#next(`--${name}`))
@@ -87,7 +96,7 @@ class Reader {
       const flag = this.#flags.find(({ short }) => short === letter)
       if (flag === undefined) {
         if (letter === 'h') throw new HelpAsked()
-        throw new FlagError(`unknown shorthand flag: '${letter}' in -${word.slice(at)}`)
+        throw new UnknownFlag(`-${letter}`, `unknown shorthand flag: '${letter}' in -${word.slice(at)}`)
       }
       const rest = word.slice(at + 1)
       if (flag.kind === 'value') {
@@ -162,6 +171,7 @@ export function parseFlags(
     return { is: 'parsed', options: parseValues(options, givenValues), args }
   } catch (error) {
     if (error instanceof HelpAsked) return { is: 'help' }
+    if (error instanceof UnknownFlag) return { is: 'error', message: error.message, unknownFlag: error.flag }
     if (error instanceof FlagError) return { is: 'error', message: error.message }
     throw error
   }

@@ -3,7 +3,7 @@
  * are wrong.
  */
 import { isGroup, type CommandSpec, type GroupSpec, type OptionValues } from '../command.ts'
-import { argumentFault, parseFlags } from './index.ts'
+import { argumentFault, parseFlags, type ParsedFlags } from './index.ts'
 import { commandHelp, groupHelp, usageLine } from './usage.ts'
 
 type Spec = CommandSpec | GroupSpec
@@ -62,8 +62,7 @@ export function readCommandLine(program: string, located: Located, columns?: num
   if (isGroup(spec)) return readGroup(program, located, columns)
   const parsed = parseFlags(spec.options ?? [], rest, spec.passThrough !== true)
   if (parsed.is === 'help') return { is: 'help', text: formatHelp(program, located, columns), asked: true }
-  if (parsed.is === 'error')
-    return { is: 'error', status: FLAG_STATUS, text: `${parsed.message}\n\n${usageHint(located)}` }
+  if (parsed.is === 'error') return refuseFlag(located, parsed)
   const fault = argumentFault(spec.arguments, parsed.args.length)
   if (fault !== undefined)
     return {
@@ -74,6 +73,16 @@ export function readCommandLine(program: string, located: Located, columns?: num
   if (spec.needsFlags === true && Object.keys(parsed.options).length === 0)
     return { is: 'help', text: formatHelp(program, located, columns), asked: true }
   return { is: 'command', command: spec, options: { ...located.groupOptions, ...parsed.options }, args: parsed.args }
+}
+
+function refuseFlag(located: Located, { message, unknownFlag = '' }: Extract<ParsedFlags, { is: 'error' }>): Reading {
+  const problem = describeUnsupported(located, unknownFlag) ?? message
+  return { is: 'error', status: FLAG_STATUS, text: `${problem}\n\n${usageHint(located)}` }
+}
+
+function describeUnsupported({ path, spec }: Located, word: string): string | undefined {
+  const advice = new Map(Object.entries(spec.unsupported ?? {})).get(word)
+  return advice && `${path} ${word} is not supported: ${advice}`
 }
 
 /** Returns the usage line and a hint to `--help`. */
@@ -97,11 +106,12 @@ export function formatHelp(program: string, { path, spec }: Located, columns?: n
 function readGroup(program: string, located: Located, columns?: number): Reading {
   const parsed = parseFlags(located.spec.options ?? [], located.rest, false)
   if (parsed.is === 'help') return { is: 'help', text: formatHelp(program, located, columns), asked: true }
-  if (parsed.is === 'error')
-    return { is: 'error', status: FLAG_STATUS, text: `${parsed.message}\n\n${usageHint(located)}` }
+  if (parsed.is === 'error') return refuseFlag(located, parsed)
   const [word] = parsed.args
   // A group without a command shows its help on standard error, because the command line is incomplete.
   if (word === undefined) return { is: 'help', text: formatHelp(program, located, columns), asked: false }
+  const refusal = describeUnsupported(located, word)
+  if (refusal !== undefined) return { is: 'error', status: 1, text: `${refusal}\n` }
   return {
     is: 'error',
     status: 1,

@@ -8,10 +8,10 @@ import { compileTemplate, formatJson } from './template.ts'
 import { renderTable } from './table.ts'
 
 /**
- * The value of a cell. JSON shows booleans and null unquoted. A function is a method that templates can call with one
- * argument; JSON omits it.
+ * The value of a cell. JSON shows numbers, booleans, lists and null unquoted. A function is a method that templates
+ * can call with one argument; JSON omits it.
  */
-export type Cell = string | boolean | null | Stringer | ((argument: string) => string)
+export type Cell = string | number | boolean | null | readonly object[] | Stringer | ((argument: string) => string)
 
 /** Maps each name that a template can use to the column's header and the cell's value. */
 export type Fields<Row> = Readonly<

@@ -1,7 +1,7 @@
 /**
  * Prints the result of `GET /logs`, for `stack logs` and for the options of `service logs` that Docker does not have.
  */
-import type { LogLineJson } from '../../shared/api-types/logs.ts'
+import type { LogLineJson, LogSearchMessage } from '../../shared/api-types/logs.ts'
 import { unavailable } from '../../shared/base/errors.ts'
 import { drained } from '../../shared/base/streams.ts'
 import type { Cli, CommandSpec, ExitStatus, OptionSpec, OptionValues } from '../command.ts'
@@ -56,14 +56,31 @@ export async function printSearch(
     tail: options['tail'] === 'all' ? undefined : new Flags(options).integer('tail'),
     follow: options['follow'] === true,
   }
+  const messages = cli.client().lines('GET /logs', { query, signal: cli.signal })
+  return printMessages(cli, messages, (line) => `${formatPrefix(line, options)}${line.Text}\n`)
+}
+
+/**
+ * Prints the messages of `GET /logs`. Returns 1 if the lines of a node are missing.
+ *
+ * @param format returns a line's text with its line feed, or '' to leave it out
+ * @param onSearched runs between the stored lines and the new ones
+ * @throws unavailable `search-failed` if the search reports an error or ends early
+ */
+export async function printMessages(
+  cli: Cli,
+  messages: AsyncIterable<LogSearchMessage & { readonly error?: string }>,
+  format: (line: LogLineJson) => string,
+  onSearched?: () => Promise<unknown>,
+): Promise<number> {
   let status = 0
   let isComplete = false
-  const messages = cli.client().lines('GET /logs', { query, signal: cli.signal })
   for await (const { Lines = [], Missing, Searched, error } of messages) {
     if (error !== undefined) throw unavailable('search-failed', error)
     // All lines go to standard output, so that a pipe gets the whole result.
-    const text = Lines.map((line) => `${formatPrefix(line, options)}${line.Text}\n`).join('')
+    const text = Lines.map(format).join('')
     if (!cli.stdout.write(toOutputText(cli.stdout, text))) await drained(cli.stdout)
+    if (Searched === true) await onSearched?.()
     isComplete ||= Searched === true
     if (Missing === undefined) continue
     cli.stderr.write(

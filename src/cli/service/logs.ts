@@ -71,7 +71,7 @@ async function printLogs(cli: Cli, target: Target, options: OptionValues): Promi
 }
 
 /** The output of tasks with a terminal has no frames. */
-async function* splitLines(chunks: AsyncIterable<Buffer>): AsyncGenerator<{ stream: 1; data: Buffer }> {
+export async function* splitLines(chunks: AsyncIterable<Buffer>): AsyncGenerator<{ stream: 1; data: Buffer }> {
   let rest: Buffer = Buffer.alloc(0)
   for await (const chunk of chunks) {
     rest = Buffer.concat([rest, chunk])

@@ -1,6 +1,6 @@
 /** Says what the project's directory is, so that the cluster can notice the wrong one. It also works without git. */
 import { existsSync, realpathSync } from 'node:fs'
-import type { ReleaseProject, ReleaseRequest } from '../../shared/api-types/releases.ts'
+import type { ProjectTraits, ReleaseProject, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { basename, dirname } from '../../shared/compose/files.ts'
 import type { ComposeFile } from '../../shared/compose/load.ts'
 import { listMountedFiles } from '../../shared/compose/project-mounts.ts'
@@ -50,7 +50,7 @@ type Checkout = Pick<ReleaseRequest, 'Commit' | 'CommitSubject' | 'CommitAuthor'
 export async function describeCheckout(file: ComposeFile, runningCommit = ''): Promise<Checkout> {
   const { workingDir } = file.directory
   const IsInGit = findTop(workingDir) !== undefined
-  const project = { Folder: basename(workingDir), Marks: listMarks(file), LacksCommit: false, IsInGit }
+  const project = { ...describeProject(file), LacksCommit: false, IsInGit }
   const head = await askGit(workingDir, 'log', '-1', '--format=%H%n%an%n%s')
   if (head === undefined && IsInGit && runningCommit !== '') await requireWorkingGit(workingDir)
   if (head === undefined) return { Project: project }
@@ -85,6 +85,11 @@ async function lacksCommit(directory: string, commit: string): Promise<boolean> 
     listTraits(`-${MAX_SEARCHED_COMMITS}`, `${commit}..HEAD`),
   ])
   return commitTraits.isDisjointFrom(newer)
+}
+
+/** Returns the facts by which a project is recognised in another checkout. */
+export function describeProject(file: ComposeFile): ProjectTraits {
+  return { Folder: basename(file.directory.workingDir), Marks: listMarks(file) }
 }
 
 /** Returns names that the same project has on every machine. */

@@ -28,7 +28,7 @@ export async function askForConsent(cli: Cli, plan: ReleasePlan, options: Option
   const tokens = token === '' ? given.filter(isConsentToken) : [token]
   const consents = [...given.filter(isStandingConsent), ...tokens]
   const command = formatCommand(
-    cli.argv,
+    cli,
     consents.flatMap((each) => ['--confirm', each]),
   )
   const advice = `Nothing was changed. ${token === '' ? 'Run' : 'To accept these risks, run'}:\n  ${command}`
@@ -50,9 +50,15 @@ async function askAtTerminal(cli: Cli, plan: ReleasePlan, asksAboutData: boolean
   return await confirmed(cli, asksAboutData ? `${formatChanges(plan.Changes)}${loss} Continue?` : 'Continue?')
 }
 
-/** Returns the user's command without its `--confirm`, and with further arguments. */
-export function formatCommand(argv: readonly string[], added: readonly string[]): string {
-  const kept = argv.filter((word, at) => !/^--(confirm(=.*)?)?$/.test(word) && argv[at - 1] !== '--confirm')
-  const words = ['essaim', ...kept, ...added]
+/** Returns the user's command without its `--confirm`, and with further flags. */
+export function formatCommand(
+  { argv, passedWords = 0 }: Pick<Cli, 'argv' | 'passedWords'>,
+  added: readonly string[],
+): string {
+  const flagsEnd = argv.length - passedWords
+  const kept = argv
+    .slice(0, flagsEnd)
+    .filter((word, at) => !/^--(confirm(=.*)?)?$/.test(word) && argv[at - 1] !== '--confirm')
+  const words = ['essaim', ...kept, ...added, ...argv.slice(flagsEnd)]
   return words.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : quoted(word))).join(' ')
 }

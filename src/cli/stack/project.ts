@@ -132,9 +132,11 @@ function toScopedRelease(file: ComposeFile, input: ReleaseInput, scope: ProjectS
 }
 
 function adviseOnOverride(cli: Cli, needed: NeededOverride | undefined): string {
-  return needed
-    ? toLines([`${needed.problem}. To include that file, run:`, `  ${formatCommand(cli.argv, needed.flags)}`])
-    : ''
+  if (needed === undefined) return ''
+  // `essaim compose` takes its files before the name of the command.
+  const passedWords = needed.flags.includes('-f') ? cli.argv.length - cli.argv.indexOf('compose') - 1 : 0
+  const command = formatCommand({ argv: cli.argv, passedWords }, needed.flags)
+  return toLines([`${needed.problem}. To include that file, run:`, `  ${command}`])
 }
 
 /** Returns the request that gives the running services these settings. @throws see `toApplication` */

@@ -66,7 +66,7 @@ const REFUSED: Readonly<Record<string, string>> = {
 
 for (const [word, message] of Object.entries(REFUSED)) {
   test(`${word} is refused`, () => {
-    assert.deepEqual(parseFlags(OPTIONS, [word], true), { is: 'error', message })
+    assert.partialDeepStrictEqual(parseFlags(OPTIONS, [word], true), { is: 'error', message })
   })
 }
 

@@ -115,7 +115,9 @@ export function toContentJson(content: ReleaseContent): Json.ReleaseContent {
     return [SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Record<string, unknown>]
   })
   const Inputs = JSON.parse(inputsJson || '{}') as Json.ReleaseInputs
+  const project = content.projectJson && (JSON.parse(content.projectJson) as Json.ReleaseProject)
   return {
+    ...(project && { Project: { Folder: project.Folder, Marks: project.Marks } }),
     Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })),
     Specs,
     Inputs,

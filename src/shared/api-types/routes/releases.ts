@@ -21,6 +21,15 @@ export const UntrackedSources = z.object({
 })
 export type UntrackedSources = Infer<typeof UntrackedSources>
 
+/** The facts by which a project is recognised, whichever checkout it comes from. */
+export const ProjectTraits = z.object({
+  /** The name of the directory. */
+  Folder: TEXT,
+  /** Words that are typical of the project, such as the names of its services and files. */
+  Marks: TEXTS,
+})
+export type ProjectTraits = Infer<typeof ProjectTraits>
+
 /** What a client has to know about a stack to turn a Compose file into a release. */
 export const StackSpecs = z.object({
   /** Those of the stack's services; none for a new stack. */
@@ -41,6 +50,8 @@ export const StackSpecs = z.object({
   VariableUsage: z.optional(VariableUsage),
   /** That of the newest complete release that has one. */
   Commit: z.optional(TEXT),
+  /** That of the newest complete release that came from a client's directory. */
+  Project: z.optional(ProjectTraits),
 })
 export type StackSpecs = Infer<typeof StackSpecs>
 
@@ -235,10 +246,7 @@ export type DataCheck = Infer<typeof DataCheck>
 
 /** What the client knows about its directory. With it, the cluster notices the wrong project, or an old checkout. */
 export const ReleaseProject = z.object({
-  /** The name of the directory. */
-  Folder: TEXT,
-  /** Words that are typical of the project, such as the names of its services and files. */
-  Marks: TEXTS,
+  ...ProjectTraits.shape,
   /** Whether the checkout lacks the `Commit` of `GET /stacks/{name}`. */
   LacksCommit: FLAG,
   /** Whether the directory is in a git repository, even if that has no commit. */
@@ -473,6 +481,8 @@ export const ReleaseContent = z.object({
   /** By service: whether its builds need their whole contexts. One whose build has not ended is missing. */
   NeedsWholeContext: z.optional(z.record(TEXT, FLAG)),
   VariableUsage: z.optional(VariableUsage),
+  /** Only if the release came from a client's directory. */
+  Project: z.optional(ProjectTraits),
 })
 export type ReleaseContent = Infer<typeof ReleaseContent>
 export type ReleaseInputs = ReleaseContent['Inputs']

@@ -4,22 +4,11 @@ import type { OpenPorts, DesiredStack } from '../../../../../proto/gen/releases.
 import { nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseProject } from '../../../../shared/api-types/releases.ts'
 import { hostsOf, listNewRoutedPorts, parseRoutes } from '../../../../shared/http-routes/index.ts'
+import { isOtherProject } from '../../../../shared/releases/projects.ts'
 import { isPreview } from '../../../previews.ts'
 import { listServices } from '../../../stack-index.ts'
 import type { Draft } from './draft.ts'
 import { contentOf, listReleases } from '../model/records.ts'
-
-/**
- * Projects in differently named directories count as the same if they share at least this fraction of their marks.
- * Marks stand for a project's services, rules, variables, volumes and top-level files.
- */
-const SAME_PROJECT_SHARE = 2 / 3
-/**
- * The threshold for directories with the same name, such as `deploy`. In that case, a project with fewer than
- * `MIN_MARKS` marks may change completely.
- */
-const SAME_DIRECTORY_SHARE = 1 / 4
-const MIN_MARKS = 5
 
 /**
  * Adds a question for each likely mistake. Call this after the new services are written to the draft.
@@ -79,17 +68,6 @@ function askAboutDirectory(draft: Draft, project: ReleaseProject): void {
   if (release === undefined || !project.LacksCommit) return
   const { commit, commitSubject: subject, commitAuthor: author = '' } = release
   draft.report({ kind: 'missing-commit', stack, commit, subject, author })
-}
-
-/**
- * Returns whether the projects have too few marks in common to be the same. The share is relative to the smaller
- * project, because one checkout often has extra files.
- */
-function isOtherProject(running: ReleaseProject, project: ReleaseProject): boolean {
-  const common = new Set(running.Marks).intersection(new Set(project.Marks))
-  const count = Math.min(running.Marks.length, project.Marks.length)
-  if (running.Folder === project.Folder) return count >= MIN_MARKS && common.size <= count * SAME_DIRECTORY_SHARE
-  return common.size < count * SAME_PROJECT_SHARE
 }
 
 /** One alternative of a router's rule. */

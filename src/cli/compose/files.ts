@@ -1,0 +1,50 @@
+/** Reads the Compose files for commands that do not deploy them. */
+import type { StackSpecs } from '../../shared/api-types/releases.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
+import { findComposeFiles } from '../../shared/compose/find.ts'
+import type { Path } from '../../shared/compose/interpolate.ts'
+import { loadComposeFiles, mergeComposeFiles, type ComposeFile } from '../../shared/compose/load.ts'
+import { toDelegation } from '../../shared/compose/stored-values.ts'
+import { tree } from '../../shared/compose/values.ts'
+import type { Cli } from '../command.ts'
+import { stackParams } from '../stack/options.ts'
+import type { ProjectSource } from '../stack/source.ts'
+import { readStackVariables } from '../stack/variables.ts'
+
+/** Returns false outside of any project. Most commands work there too, if the user names the project. */
+export function hasComposeFile(source: ProjectSource): boolean {
+  try {
+    return source.paths.length > 0 || findComposeFiles(source).files.length > 0
+  } catch (error) {
+    if (error instanceof EssaimError && error.facts['isAbsent'] === true) return false
+    throw error
+  }
+}
+
+/**
+ * Returns the names of all services in the files, with any profile. It needs no variables of the cluster.
+ * @throws invalid-argument `compose-file`
+ */
+export function listServiceKeys(source: ProjectSource): readonly string[] {
+  if (!hasComposeFile(source)) return []
+  const keepsTemplate = ([section, , key]: Path): boolean => section !== 'include' && key !== 'extends'
+  const merged = mergeComposeFiles(source.paths, { ...source, keepsTemplate })
+  return Object.keys(tree(merged.tree['services']))
+}
+
+/**
+ * Loads the files with the variables of a stack, as a release of that stack would.
+ * @throws invalid-argument `compose-file`; permission-denied for a user who may not deploy the stack
+ */
+export async function loadForStack(
+  cli: Cli,
+  source: ProjectSource,
+  stack: string,
+): Promise<{ readonly file: ComposeFile; readonly specs: StackSpecs }> {
+  const [specs, { Variables: stackVariables, Delegated }] = await Promise.all([
+    cli.client().call('GET /stacks/{name}', { params: stackParams(stack) }),
+    readStackVariables(cli, stack),
+  ])
+  const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
+  return { file: loadComposeFiles(source.paths, { ...source, stack, stackVariables, delegation }), specs }
+}

@@ -1,0 +1,184 @@
+/**
+ * `essaim compose logs`. As in Compose, it shows the logs of the present containers, so a script that waits for a line
+ * does not find that of an earlier release. `essaim stack logs` shows everything.
+ */
+import type { LogLineJson, LogQuery } from '../../shared/api-types/logs.ts'
+import { hasClass, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
+import { drained } from '../../shared/base/streams.ts'
+import type { Cli, CommandSpec, OptionValues } from '../command.ts'
+import { toLines } from '../output/releases.ts'
+import { createPaint, NO_PAINT } from '../output/style.ts'
+import { toOutputText } from '../output/terminal-text.ts'
+import { Flags } from '../parse/given-flags.ts'
+import { printMessages } from '../service/log-search.ts'
+import { splitLines } from '../service/logs.ts'
+import { demultiplex } from '../streams.ts'
+import { parseInstant } from '../values.ts'
+import { findServices, openProject, toServiceName, type OpenedProject, type Project } from './project.ts'
+import { INDEX, listReplicas, listServices, selectIndex, toContainerName, type Replica } from './replicas.ts'
+
+const COLOURS = ['cyan', 'yellow', 'green', 'magenta', 'blue'] as const
+const LINE_FEED = 0x0a
+
+export const logs: CommandSpec = {
+  name: 'logs',
+  arguments: '[service...]',
+  help: 'Show the output of the containers',
+  options: [
+    { flags: '-f, --follow', help: 'Follow log output, also through restarts and releases' },
+    INDEX,
+    { flags: '--no-color', help: 'Do not colour the names' },
+    { flags: '--no-log-prefix', help: 'Do not print the name before each line' },
+    { flags: '--since <string>', help: 'Show logs since a timestamp or a relative time (e.g. "42m")' },
+    { flags: '-n, --tail <string>', help: 'Number of lines to show from the end of each log', default: 'all' },
+    { flags: '-t, --timestamps', help: 'Show timestamps' },
+    { flags: '--until <string>', help: 'Show logs before a timestamp or a relative time' },
+  ],
+  async run(cli, names, options) {
+    if (options['index'] !== undefined && names.length !== 1)
+      throw invalidArgument('flag', '--index requires one service to be selected')
+    return printLogs(cli, await openProject(cli, options, 'use'), names, options)
+  },
+}
+
+/**
+ * Follows the logs of a project that has just been deployed, until `cli.signal` aborts.
+ *
+ * @param names as the Compose file has them. Without any, all services are followed
+ * @param options flags of `logs`, such as `since`
+ * @throws the reason of the signal; unavailable `search-failed`
+ */
+export async function followLogs(
+  cli: Cli,
+  project: Project,
+  names: readonly string[],
+  options: OptionValues,
+): Promise<number> {
+  const services = await listServices(cli, project.stack)
+  return printLogs(cli, { ...project, services }, names, { ...options, follow: true })
+}
+
+/** Returns 1 if some lines could not be read. */
+async function printLogs(
+  cli: Cli,
+  project: OpenedProject,
+  names: readonly string[],
+  options: OptionValues,
+): Promise<number> {
+  const replicas = selectIndex(await listReplicas(cli, findServices(project, names)), options)
+  if (options['index'] !== undefined && replicas.length === 0)
+    throw notFound('no-such-replica', `service "${names.join()}" has no container #${String(options['index'])}`)
+  const subject =
+    names.length > 0 ? { service: names.map((name) => toServiceName(project, name)) } : { stack: [project.stack] }
+  const window = parseWindow(options, cli.now())
+  const follow = options['follow'] === true && window.until === undefined
+  const printer = new LogPrinter(cli, project.stack, replicas, options)
+  const search = (query: LogQuery) =>
+    cli.client().lines('GET /logs', { query: { ...subject, ...query }, signal: cli.signal })
+
+  const started = replicas.filter(({ state }) => state !== 'created')
+  // A first release that has failed leaves no containers, but the nodes have archived their logs.
+  if (started.length === 0) return printMessages(cli, search({ ...window, follow }), printer.formatFoundLine)
+  const printStored = (): Promise<number> => printer.printContainers(started, window)
+  if (!follow) return printStored()
+  // The subscription begins before the containers are read, so that no line falls between the two.
+  return printMessages(cli, search({ tail: 0, follow }), printer.formatFoundLine, printStored)
+}
+
+type LogWindow = Pick<LogQuery, 'since' | 'until' | 'tail'>
+
+function parseWindow(options: OptionValues, nowMs: number): LogWindow {
+  const since = parseInstant(options['since'] as string | undefined, nowMs)
+  const until = parseInstant(options['until'] as string | undefined, nowMs, since)
+  return { since, until, tail: options['tail'] === 'all' ? undefined : new Flags(options).integer('tail') }
+}
+
+/** Prints lines in Compose's format. Both streams of a container go to standard output. */
+class LogPrinter {
+  readonly #cli: Cli
+  readonly #stack: string
+  readonly #replicas: readonly Replica[]
+  readonly #options: OptionValues
+  /** The names before the lines. Their positions choose their colours. */
+  readonly #names: string[]
+  /** By task id: the time of the newest line that was read from its container. */
+  readonly #printedUntil = new Map<string, string>()
+
+  constructor(cli: Cli, stack: string, replicas: readonly Replica[], options: OptionValues) {
+    this.#cli = cli
+    this.#stack = stack
+    this.#replicas = replicas
+    this.#options = options
+    this.#names = replicas.map((replica) => this.#toName(replica))
+  }
+
+  /** Prints one container after another. Returns 1 if a log could not be read. */
+  async printContainers(replicas: readonly Replica[], window: LogWindow): Promise<number> {
+    let status = 0
+    for (const replica of replicas) {
+      try {
+        await this.#printContainer(replica, window)
+      } catch (error) {
+        this.#cli.signal.throwIfAborted()
+        this.#cli.stderr.write(toLines([`Cannot read the log of ${toContainerName(replica)}: ${messageOf(error)}`]))
+        // A service may have turned its log off.
+        if (!hasClass(error, 'not-implemented')) status = 1
+      }
+    }
+    return status
+  }
+
+  /** Returns '' for a line that is already printed, or that `--index` excludes. */
+  readonly formatFoundLine = ({ Service, TaskID, Slot, NodeID, Node, Time, Text }: LogLineJson): string => {
+    if (Time <= (this.#printedUntil.get(TaskID) ?? '')) return ''
+    const replica = this.#replicas.find(
+      ({ service, task, index }) => service.Spec.Name === Service && (Slot ? index === Slot : task.NodeID === NodeID),
+    )
+    if (replica === undefined && this.#options['index'] !== undefined) return ''
+    const name = replica ? this.#toName(replica) : `${Service.replace(`${this.#stack}_`, '')}-${Slot || Node}`
+    return `${this.#formatName(name)}${this.#formatTime(Time)}${Text}\n`
+  }
+
+  async #printContainer(replica: Replica, window: LogWindow): Promise<void> {
+    const { task } = replica
+    const response = await this.#cli.client().raw('GET', `/containers/${task.ID}/logs`, {
+      query: { ...window, stdout: true, stderr: true, timestamps: true },
+      signal: this.#cli.signal,
+    })
+    const name = this.#formatName(this.#toName(replica))
+    // A long line arrives in parts, and each has a timestamp.
+    let isInLine = false
+    for await (const { data } of task.Spec.ContainerSpec?.TTY ? splitLines(response) : demultiplex(response)) {
+      const timeEnd = data.indexOf(' ')
+      const time = data.toString('latin1', 0, timeEnd)
+      const prefix: string = isInLine ? '' : `${name}${this.#formatTime(time)}`
+      await this.#write(Buffer.concat([Buffer.from(prefix), data.subarray(timeEnd + 1)]))
+      isInLine = data.at(-1) !== LINE_FEED
+      this.#printedUntil.set(task.ID, time)
+    }
+    if (isInLine) await this.#write(Buffer.of(LINE_FEED))
+  }
+
+  async #write(data: Buffer): Promise<void> {
+    const { stdout } = this.#cli
+    if (!stdout.write(stdout.isTTY ? toOutputText(stdout, data.toString()) : data)) await drained(stdout)
+  }
+
+  #toName(replica: Replica): string {
+    return toContainerName(replica).replace(`${this.#stack}-`, '')
+  }
+
+  #formatName(name: string): string {
+    const { logPrefix, color, ansi } = this.#options
+    if (logPrefix === false) return ''
+    if (!this.#names.includes(name)) this.#names.push(name)
+    const width = Math.max(...this.#names.map(({ length }) => length))
+    const paint = color === false || ansi === 'never' ? NO_PAINT : createPaint(this.#cli.stdout, this.#cli.env)
+    const colour = COLOURS[this.#names.indexOf(name) % COLOURS.length] ?? 'cyan'
+    return paint(colour, `${name.padEnd(width)}  | `)
+  }
+
+  #formatTime(time: string): string {
+    return this.#options['timestamps'] === true ? `${time} ` : ''
+  }
+}

@@ -1,0 +1,95 @@
+/** `essaim compose ps`. */
+import pLimit from 'p-limit'
+import type { ContainerInspect } from '../../shared/api-types/containers.ts'
+import { hasClass, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import type { Cli, CommandSpec, OptionValues } from '../command.ts'
+import { renderListing } from '../output/listing.ts'
+import { toLines } from '../output/releases.ts'
+import { toOutputText } from '../output/terminal-text.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
+import { listServiceKeys } from './files.ts'
+import { findServices, openProject, type OpenedProject } from './project.ts'
+import { containerIdOf, createFields, PS_COLUMNS, stateOf, type Row } from './ps-rows.ts'
+import { listReplicas, MAX_CONCURRENT_CALLS, toContainerName, toServiceKey, type Replica } from './replicas.ts'
+
+const ACTIVE_STATES = ['paused', 'restarting', 'running']
+const STATES = [...ACTIVE_STATES, 'created', 'dead', 'exited', 'removing']
+/** After this time, a row shows what the cluster knows without the container's node. */
+const INSPECT_TIMEOUT_MS = 10_000
+
+export const ps: CommandSpec = {
+  name: 'ps',
+  arguments: '[service...]',
+  help: 'List the containers on all nodes',
+  options: [
+    { flags: '-a, --all', help: 'Also show stopped containers, and replicas that wait for one' },
+    { flags: '--filter <string>', help: 'Filter by state, as in status=running' },
+    LIST_FORMAT,
+    { flags: '--no-trunc', help: 'Do not truncate output' },
+    { flags: '--orphans', bool: true, default: true, help: 'Include services that are not in the Compose file' },
+    { flags: '-q, --quiet', help: 'Only display container IDs' },
+    { flags: '--services', help: 'Only display the names of services' },
+    { flags: '--status <state>', list: true, choices: STATES, help: `Filter by state (${STATES.join(', ')})` },
+  ],
+  async run(cli, names, options) {
+    const states = parseStates(options)
+    const project = await openProject(cli, options, 'use')
+    const replicas = await listShownReplicas(cli, project, names, options)
+    const rows = await pLimit(MAX_CONCURRENT_CALLS).map(replicas, async (replica) => ({
+      ...replica,
+      container: await inspect(cli, replica),
+    }))
+    const shown = rows.filter((row) => states.includes(stateOf(row)))
+    cli.stdout.write(toOutputText(cli.stdout, formatRows(shown, options, cli.now())))
+    return 0
+  },
+}
+
+function parseStates({ all, filter, status = [] }: OptionValues): readonly string[] {
+  const states = [...(status as readonly string[])]
+  if (typeof filter === 'string') {
+    const [key, state = ''] = filter.split('=')
+    if (key !== 'status') throw invalidArgument('flag', `unknown filter "${filter}": use status=STATE`)
+    states.push(state)
+  }
+  const unknown = states.find((state) => !STATES.includes(state))
+  if (unknown !== undefined) throw invalidArgument('flag', `unknown status "${unknown}": use ${STATES.join(', ')}`)
+  if (states.length > 0) return states
+  return all === true ? STATES : ACTIVE_STATES
+}
+
+async function listShownReplicas(
+  cli: Cli,
+  project: OpenedProject,
+  names: readonly string[],
+  options: OptionValues,
+): Promise<readonly Replica[]> {
+  const declared = options['orphans'] === false ? listServiceKeys(project.source) : undefined
+  const services = findServices(project, names).filter((service) => declared?.includes(toServiceKey(service)) ?? true)
+  const replicas = await listReplicas(cli, services)
+  return replicas.toSorted((a, b) => toContainerName(a).localeCompare(toContainerName(b), 'en', { numeric: true }))
+}
+
+async function inspect(cli: Cli, replica: Replica): Promise<ContainerInspect | undefined> {
+  if (containerIdOf(replica) === '') return undefined
+  const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(INSPECT_TIMEOUT_MS)])
+  try {
+    const container = await cli.client().call('GET /containers/{id}/json', { params: { id: replica.task.ID }, signal })
+    // A viewer gets only a summary, which says less than the task.
+    return Object.hasOwn(container, 'Path') ? container : undefined
+  } catch (error) {
+    cli.signal.throwIfAborted()
+    if (hasClass(error, 'not-found')) return undefined
+    const reason = signal.aborted ? 'its node does not respond' : messageOf(error)
+    cli.stderr.write(toLines([`WARNING: the state of ${toContainerName(replica)} may be out of date: ${reason}`]))
+    return undefined
+  }
+}
+
+function formatRows(rows: readonly Row[], options: OptionValues, nowMs: number): string {
+  if (options['quiet'] === true) return toLines(rows.map(containerIdOf).filter((id) => id !== ''))
+  if (options['services'] === true)
+    return toLines([...new Set(rows.map(({ service }) => toServiceKey(service)))].sort())
+  const fields = createFields(nowMs, options['trunc'] === false)
+  return renderListing(rows, { fields, columns: PS_COLUMNS, format: options['format'] as string | undefined })
+}
