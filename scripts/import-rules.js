@@ -170,7 +170,14 @@ const SIBLINGS = {
       'volumes',
     ],
   },
-  'manager/stacks': { images: [], releases: ['images'], git: ['releases'], runs: ['releases'], stops: ['releases'] },
+  'manager/stacks': {
+    images: [],
+    releases: ['images'],
+    git: ['releases'],
+    runs: ['releases'],
+    stops: ['releases'],
+    tags: ['releases', 'images'],
+  },
   'manager/stacks/releases': {
     model: [],
     planning: ['model'],

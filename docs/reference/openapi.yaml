@@ -1795,6 +1795,34 @@ paths:
                 $ref: "#/components/schemas/ReleasePlan"
         default:
           $ref: "#/components/responses/Error"
+  /stacks/{name}/pull:
+    post:
+      operationId: postStacksByNamePull
+      tags:
+        - stacks
+      description: Records the newest version of each tag for the stack's next release. It changes no service.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/StackPullRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackPullReply"
+        default:
+          $ref: "#/components/responses/Error"
   /stacks/{name}/releases:
     post:
       operationId: postStacksByNameReleases
@@ -5157,6 +5185,28 @@ components:
         - Folder
         - Marks
       description: The facts by which a project is recognised, whichever checkout it comes from.
+    PulledImage:
+      type: object
+      properties:
+        Image:
+          type: string
+        State:
+          type: string
+          enum:
+            - pulled
+            - current
+            - kept
+            - local
+            - failed
+        Digest:
+          description: Only for `pulled` and `current`.
+          type: string
+        Error:
+          description: Only for `failed`.
+          type: string
+      required:
+        - Image
+        - State
     RebootReply:
       type: object
       properties:
@@ -5705,8 +5755,8 @@ components:
           description: Its result replaces the image of `Spec`, and of each step in `PreStart` that has the same image.
           $ref: "#/components/schemas/ReleaseBuild"
         PullPolicy:
-          description: With `missing`, a pulled image keeps its digest while its name is unchanged. That is the default for a
-            database, and for a service with a data volume.
+          description: With `always`, each release takes the newest version of the tag, also for its other services. Otherwise the
+            stack keeps its version until a pull. `missing` has the effect of `KeepsImages` for this service.
           type: string
           enum:
             - always
@@ -6088,6 +6138,10 @@ components:
           $ref: "#/components/schemas/ReleaseVariables"
         Prune:
           description: Whether to remove the stack's objects that the request does not have. Volumes are never removed.
+          type: boolean
+        KeepsImages:
+          description: The user does not expect newer images. Without it, a request that changes nothing is refused if the tag of
+            a service without data or `PullPolicy` has moved.
           type: boolean
         DataFrom:
           description: A stack from which the volumes of this new stack are filled.
@@ -6648,6 +6702,50 @@ components:
           type: boolean
       additionalProperties: false
       description: A field that is absent keeps its value. An empty text removes it.
+    StackPullReply:
+      type: object
+      properties:
+        Images:
+          type: array
+          items:
+            $ref: "#/components/schemas/PulledImage"
+          description: In the order of the request.
+        IsRecorded:
+          type: boolean
+          description: False if the stack keeps all its versions, because a lookup has failed.
+      required:
+        - Images
+        - IsRecorded
+    StackPullRequest:
+      type: object
+      properties:
+        Images:
+          maxItems: 300
+          type: array
+          items:
+            type: object
+            properties:
+              Service:
+                type: string
+                description: The full name of a service that uses the image. It need not exist yet.
+              Image:
+                type: string
+              RegistryAuth:
+                description: "The value of the header X-Registry-Auth. It is not stored. Default: the login that the service has."
+                type: string
+              OnlyIfMissing:
+                description: Keep the stack's version of the tag, if it has one.
+                type: boolean
+            required:
+              - Service
+              - Image
+            additionalProperties: false
+        IgnoreFailures:
+          description: Record the other images although a lookup has failed.
+          type: boolean
+      required:
+        - Images
+      additionalProperties: false
     StackRunRequest:
       type: object
       properties:

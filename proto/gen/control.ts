@@ -89,6 +89,7 @@ import { ForceTakeoverRequest, UpdateVolumeRequest } from "./replication.ts";
 import { CreateRunRequest, RunStatus } from "./runs.ts";
 import { ProblemList, ProblemsRequest, SecretValues } from "./status.ts";
 import { StackActionReply, StackActionRequest } from "./stops.ts";
+import { PullRequest, StackVersions } from "./tags.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -6996,6 +6997,24 @@ export const ControlService = {
     responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
   },
+  getStackVersions: {
+    path: "/essaim.v1.Control/GetStackVersions",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: StackVersions) => Buffer.from(StackVersions.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => StackVersions.decode(value),
+  },
+  recordPull: {
+    path: "/essaim.v1.Control/RecordPull",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: PullRequest) => Buffer.from(PullRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => PullRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
   createNetwork: {
     path: "/essaim.v1.Control/CreateNetwork",
     requestStream: false,
@@ -7648,6 +7667,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   restartStack: handleUnaryCall<StackActionRequest, StackActionReply>;
   /** `StackState` of src/shared/api-types/stops.ts. */
   getStackState: handleUnaryCall<GetRequest, ReleaseReply>;
+  getStackVersions: handleUnaryCall<GetRequest, StackVersions>;
+  recordPull: handleUnaryCall<PullRequest, Empty>;
   createNetwork: handleUnaryCall<CreateNetworkRequest, Network>;
   listNetworks: handleUnaryCall<ListRequest, NetworkList>;
   getNetwork: handleUnaryCall<GetRequest, Network>;
@@ -8514,6 +8535,33 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getStackVersions(
+    request: GetRequest,
+    callback: (error: ServiceError | null, response: StackVersions) => void,
+  ): ClientUnaryCall;
+  getStackVersions(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: StackVersions) => void,
+  ): ClientUnaryCall;
+  getStackVersions(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: StackVersions) => void,
+  ): ClientUnaryCall;
+  recordPull(request: PullRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  recordPull(
+    request: PullRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  recordPull(
+    request: PullRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
   createNetwork(
     request: CreateNetworkRequest,

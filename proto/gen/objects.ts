@@ -1541,6 +1541,40 @@ export interface ImageBuild_BasesEntry {
   readonly value: string;
 }
 
+/**
+ * The versions of registry tags that a stack's services do not show: pulls that a service has yet to get, and tags
+ * that only jobs and one-off commands use. See docs/design/tags.md.
+ */
+export interface StackTags {
+  /** The name of the stack. */
+  readonly id: string;
+  readonly meta:
+    | Meta
+    | undefined;
+  /** The most recently used last. */
+  readonly records: readonly TagRecord[];
+}
+
+export interface TagRecord {
+  readonly version:
+    | TagVersion
+    | undefined;
+  /** A service with one of these digests gets `version` in its next release. */
+  readonly replacedDigests: readonly string[];
+  /** The version to which a rollback returns. Absent if no pull has replaced one. */
+  readonly previous:
+    | TagVersion
+    | undefined;
+  /** The number of the newest complete release when `version` was recorded. */
+  readonly afterRelease: number;
+}
+
+export interface TagVersion {
+  /** "name:tag@sha256:…". */
+  readonly reference: string;
+  readonly platforms: readonly Platform[];
+}
+
 /** The variables for the Compose files of a stack. They are passwords as a rule, and no node gets them. */
 export interface StackVariables {
   /** The name of the stack. */
@@ -3266,6 +3300,7 @@ export interface StoreAction {
     | { readonly $case: "gitSource"; readonly value: GitSource }
     | { readonly $case: "stackSettings"; readonly value: StackSettings }
     | { readonly $case: "estimate"; readonly value: Estimate }
+    | { readonly $case: "stackTags"; readonly value: StackTags }
     | undefined;
   /**
    * Bits for the omitted parts of a task (src/manager/store/sharing.ts). An update copies them from the stored task. A
@@ -12222,6 +12257,211 @@ export const ImageBuild_BasesEntry = {
     const message = createBaseImageBuild_BasesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseStackTags(): StackTags {
+  return { id: "", meta: undefined, records: [] };
+}
+
+export const StackTags = {
+  encode(message: StackTags, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    for (const v of message.records) {
+      TagRecord.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StackTags {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStackTags() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.records.push(TagRecord.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StackTags>): StackTags {
+    return StackTags.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StackTags>): StackTags {
+    const message = createBaseStackTags() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.records = object.records?.map((e) => TagRecord.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseTagRecord(): TagRecord {
+  return { version: undefined, replacedDigests: [], previous: undefined, afterRelease: 0 };
+}
+
+export const TagRecord = {
+  encode(message: TagRecord, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.version !== undefined) {
+      TagVersion.encode(message.version, writer.uint32(10).fork()).ldelim();
+    }
+    for (const v of message.replacedDigests) {
+      writer.uint32(18).string(v!);
+    }
+    if (message.previous !== undefined) {
+      TagVersion.encode(message.previous, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.afterRelease !== 0) {
+      writer.uint32(32).int64(message.afterRelease);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TagRecord {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTagRecord() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.version = TagVersion.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.replacedDigests.push(reader.string());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.previous = TagVersion.decode(reader, reader.uint32());
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.afterRelease = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TagRecord>): TagRecord {
+    return TagRecord.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TagRecord>): TagRecord {
+    const message = createBaseTagRecord() as any;
+    message.version = (object.version !== undefined && object.version !== null)
+      ? TagVersion.fromPartial(object.version)
+      : undefined;
+    message.replacedDigests = object.replacedDigests?.map((e) => e) || [];
+    message.previous = (object.previous !== undefined && object.previous !== null)
+      ? TagVersion.fromPartial(object.previous)
+      : undefined;
+    message.afterRelease = object.afterRelease ?? 0;
+    return message;
+  },
+};
+
+function createBaseTagVersion(): TagVersion {
+  return { reference: "", platforms: [] };
+}
+
+export const TagVersion = {
+  encode(message: TagVersion, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.reference !== "") {
+      writer.uint32(10).string(message.reference);
+    }
+    for (const v of message.platforms) {
+      Platform.encode(v!, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TagVersion {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTagVersion() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.reference = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.platforms.push(Platform.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TagVersion>): TagVersion {
+    return TagVersion.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TagVersion>): TagVersion {
+    const message = createBaseTagVersion() as any;
+    message.reference = object.reference ?? "";
+    message.platforms = object.platforms?.map((e) => Platform.fromPartial(e)) || [];
     return message;
   },
 };
@@ -24978,6 +25218,9 @@ export const StoreAction = {
       case "estimate":
         Estimate.encode(message.target.value, writer.uint32(1362).fork()).ldelim();
         break;
+      case "stackTags":
+        StackTags.encode(message.target.value, writer.uint32(3602).fork()).ldelim();
+        break;
     }
     if (message.shared !== 0) {
       writer.uint32(72).uint32(message.shared);
@@ -25139,6 +25382,13 @@ export const StoreAction = {
 
           message.target = { $case: "estimate", value: Estimate.decode(reader, reader.uint32()) };
           continue;
+        case 450:
+          if (tag !== 3602) {
+            break;
+          }
+
+          message.target = { $case: "stackTags", value: StackTags.decode(reader, reader.uint32()) };
+          continue;
         case 9:
           if (tag !== 72) {
             break;
@@ -25234,6 +25484,9 @@ export const StoreAction = {
     }
     if (object.target?.$case === "estimate" && object.target?.value !== undefined && object.target?.value !== null) {
       message.target = { $case: "estimate", value: Estimate.fromPartial(object.target.value) };
+    }
+    if (object.target?.$case === "stackTags" && object.target?.value !== undefined && object.target?.value !== null) {
+      message.target = { $case: "stackTags", value: StackTags.fromPartial(object.target.value) };
     }
     message.shared = object.shared ?? 0;
     return message;

@@ -15,6 +15,7 @@ import {
   ReleaseService,
   SecretSpec,
 } from "./objects.ts";
+import { FoundVersion } from "./tags.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -55,6 +56,10 @@ export interface ReleaseRequest {
   readonly emptyData: readonly EmptyData[];
   readonly openPorts: readonly OpenPorts[];
   readonly failedLookups: readonly FailedLookup[];
+  /** They are recorded in the transaction that stores the release. */
+  readonly foundVersions: readonly FoundVersion[];
+  /** Clauses about newer images that the user may expect, but does not get. They refuse a release without changes. */
+  readonly missedImages: readonly string[];
   readonly seedChanges: readonly SeedChange[];
   readonly hostPaths: readonly HostPath[];
 }
@@ -240,6 +245,8 @@ function createBaseReleaseRequest(): ReleaseRequest {
     emptyData: [],
     openPorts: [],
     failedLookups: [],
+    foundVersions: [],
+    missedImages: [],
     seedChanges: [],
     hostPaths: [],
   };
@@ -287,6 +294,12 @@ export const ReleaseRequest = {
     }
     for (const v of message.failedLookups) {
       FailedLookup.encode(v!, writer.uint32(1522).fork()).ldelim();
+    }
+    for (const v of message.foundVersions) {
+      FoundVersion.encode(v!, writer.uint32(3602).fork()).ldelim();
+    }
+    for (const v of message.missedImages) {
+      writer.uint32(3610).string(v!);
     }
     for (const v of message.seedChanges) {
       SeedChange.encode(v!, writer.uint32(1122).fork()).ldelim();
@@ -395,6 +408,20 @@ export const ReleaseRequest = {
 
           message.failedLookups.push(FailedLookup.decode(reader, reader.uint32()));
           continue;
+        case 450:
+          if (tag !== 3602) {
+            break;
+          }
+
+          message.foundVersions.push(FoundVersion.decode(reader, reader.uint32()));
+          continue;
+        case 451:
+          if (tag !== 3610) {
+            break;
+          }
+
+          message.missedImages.push(reader.string());
+          continue;
         case 140:
           if (tag !== 1122) {
             break;
@@ -442,6 +469,8 @@ export const ReleaseRequest = {
     message.emptyData = object.emptyData?.map((e) => EmptyData.fromPartial(e)) || [];
     message.openPorts = object.openPorts?.map((e) => OpenPorts.fromPartial(e)) || [];
     message.failedLookups = object.failedLookups?.map((e) => FailedLookup.fromPartial(e)) || [];
+    message.foundVersions = object.foundVersions?.map((e) => FoundVersion.fromPartial(e)) || [];
+    message.missedImages = object.missedImages?.map((e) => e) || [];
     message.seedChanges = object.seedChanges?.map((e) => SeedChange.fromPartial(e)) || [];
     message.hostPaths = object.hostPaths?.map((e) => HostPath.fromPartial(e)) || [];
     return message;

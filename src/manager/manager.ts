@@ -67,6 +67,7 @@ import { createReportHandlers } from './volumes/reports.ts'
 import { runHandlers, RunLoop } from './stacks/runs/index.ts'
 import { stopHandlers, StopLoop } from './stacks/stops/index.ts'
 import { EstimateLoop } from './estimates/index.ts'
+import { tagHandlers } from './stacks/tags/index.ts'
 
 export interface ManagerComponents {
   readonly clock: Clock
@@ -213,6 +214,7 @@ class ComposedManager implements Manager {
         ...gitHandlers({ store: this.store, clock, random }),
         ...runHandlers({ store: this.store, random }),
         ...stopHandlers({ store: this.store, random }),
+        ...tagHandlers({ store: this.store }),
         watchHappenings: this.#history.watch,
         ...this.#tagQueries.handlers,
         ...this.#pageQueries.handlers,

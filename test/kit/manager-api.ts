@@ -39,6 +39,7 @@ import { makeNode } from '../unit/manager/scheduler/builders.ts'
 import { startCluster, type TestCluster } from '../unit/manager/control/cluster.ts'
 import { runHandlers } from '../../src/manager/stacks/runs/index.ts'
 import { unavailable } from '../../src/shared/base/errors.ts'
+import { tagHandlers } from '../../src/manager/stacks/tags/index.ts'
 
 /** The digest of all images whose names begin with `known`. Other images do not exist. */
 export const DIGEST = `sha256:${'a'.repeat(64)}`
@@ -82,6 +83,7 @@ export class ManagerApi implements AsyncDisposable {
       ...gitHandlers(parts),
       ...runHandlers(parts),
       ...stopHandlers(parts),
+      ...tagHandlers(parts),
       ...createBuildHandlers({ store, nodeId: '', issueTicket: () => '' }),
       ...createClusterHandlers({ store, clock: systemClock(), random: systemRandom }),
       ...createNodeHandlers({ store, clock: systemClock(), raft }),
@@ -192,5 +194,5 @@ const distribution: ApiRoute = {
 
 async function resolveImage(image: string): Promise<ImageLookup> {
   const platforms = [{ architecture: 'amd64', os: 'linux' }]
-  return image.startsWith('known') ? { pinned: { reference: `${image}@${DIGEST}`, platforms } } : {}
+  return image.startsWith('known') ? { pinned: { reference: `${image}@${DIGEST}`, platforms }, isPulled: true } : {}
 }

@@ -5,7 +5,7 @@ import { isPlaceholder } from '../../shared/releases/built-images.ts'
 import { permissionDenied } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL } from '../../shared/base/stack-labels.ts'
 import { imageArchitecture } from '../../shared/syntax/architecture.ts'
-import { isSameImage, isVersionOf, withImpliedTag } from '../../shared/syntax/image-reference.ts'
+import { isClusterImage, isSameImage, isVersionOf, withImpliedTag } from '../../shared/syntax/image-reference.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { RouteContext } from '../route.ts'
 
@@ -30,6 +30,8 @@ export interface ImageLookup {
   readonly outage?: string
   /** `pinned` comes from a registry. It was not built or loaded on a manager. */
   readonly isPulled?: boolean
+  /** The registry has not named `pinned` now, for whichever reason. A manager has it. */
+  readonly isCopy?: boolean
 }
 
 export interface PinningDeps {
@@ -46,7 +48,7 @@ export interface PinnedSpec {
   /** The service's image, if neither its registry nor a manager has shown it. */
   readonly unknownImage?: string
   /** Absent if the service's image was not looked up. */
-  readonly lookup?: Pick<ImageLookup, 'outage' | 'isPulled'>
+  readonly lookup?: ImageLookup
 }
 
 /**
@@ -86,7 +88,7 @@ export async function pinImages(
     const reference = withImpliedTag(pinned.reference)
     return { spec: withImage(spec, { ...pinned, reference }, current), warnings, lookup }
   }
-  return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [], unknownImage: image }
+  return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [], unknownImage: image, lookup }
 }
 
 function chooseVersion(
@@ -189,7 +191,9 @@ export function findRenamedImage(image: string, current: ServiceSpec | undefined
   const { runtime, placement } = current?.task ?? {}
   if (runtime?.$case !== 'container' || !isSameImage(current?.annotations?.labels[IMAGE_LABEL], image)) return undefined
   const reference = runtime.value.image
-  return /^[^/]+\.invalid\/.*@/.test(reference) ? { reference, platforms: placement?.platforms ?? [] } : undefined
+  return isClusterImage(reference) && reference.includes('@')
+    ? { reference, platforms: placement?.platforms ?? [] }
+    : undefined
 }
 
 /** Pins mounted images to their digests, so that all nodes use the same files and can fetch them from each other. */

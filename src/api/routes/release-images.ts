@@ -1,40 +1,36 @@
-/** Pins the images of a release, with the permissions of its user. See docs/design/releases.md#images. */
+/** Pins the images of a release, with the permissions of its user. See docs/design/tags.md. */
 import pLimit from 'p-limit'
-import type { BuildSpec, ReleaseService, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
-import type { DesiredStack, FailedLookup } from '../../../proto/gen/releases.ts'
-import { nameOf } from '../../shared/access/index.ts'
-import type { Release, ReleaseContent, SentRelease } from '../../shared/api-types/releases.ts'
-import { failedPrecondition, hasClass, messageOf, withSubject } from '../../shared/base/errors.ts'
-import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import { MountType } from '../../../proto/gen/objects.ts'
+import type { BuildSpec, Mount, ReleaseService, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { DesiredStack } from '../../../proto/gen/releases.ts'
+import { imagesIn, nameOf } from '../../shared/access/index.ts'
+import type { SentRelease } from '../../shared/api-types/releases.ts'
+import { failedPrecondition, withSubject } from '../../shared/base/errors.ts'
+import { IMAGE_LABEL } from '../../shared/base/stack-labels.ts'
 import { isPlaceholder, SHIPPED_DOCKERFILE } from '../../shared/releases/built-images.ts'
 import { PULL } from '../../shared/releases/choices.ts'
-import { isSameImage } from '../../shared/syntax/image-reference.ts'
+import { isSameImage, isVersionOf } from '../../shared/syntax/image-reference.ts'
 import { badRelease } from '../convert/releases.ts'
-import { serviceSpecFromJson } from '../convert/services.ts'
-import { NEWEST_API_VERSION } from '../router.ts'
-import { Query, type RouteContext } from '../route.ts'
 import type { DataCheckDeps } from './data-checks.ts'
-import { findRunningVersion, withImage, type PinnedImage, type PinnedSpec, type PinRequest } from './image-pinning.ts'
-import { findKeptVersion, imageOf, type EarlierService, type SentService } from './kept-images.ts'
+import { findRunningVersion, withImage, type PinnedImage, type PinnedSpec } from './image-pinning.ts'
 import type { FoundConfig, ImageConfigLookup } from './route-ports.ts'
-import type { ServiceRouteDeps } from './services.ts'
+import { chooseVersions, type SentService, type TagChoices, type TagMode, type TagUse } from './tag-choices.ts'
+import { createPin, imageOf, isTag, lookUp, MAX_CONCURRENT_LOOKUPS } from './tag-lookups.ts'
+import { readStackImages, toLookupSpec, type LookupDeps, type Pin, type ReleaseCaller } from './tag-lookups.ts'
 
-export interface ReleaseImageDeps extends Pick<ServiceRouteDeps, 'control' | 'pinImages'> {
+export interface ReleaseImageDeps extends LookupDeps {
   readonly peers: DataCheckDeps['peers']
   /** Returns undefined if the image cannot be read. It checks no permission, so pin the image first. */
   findImageConfig(image: string, registryAuth: string, signal: AbortSignal): Promise<FoundConfig | undefined>
 }
 
-export type ReleaseCaller = Pick<RouteContext, 'user' | 'version' | 'signal'>
-
-interface PinnedService extends PinnedSpec {
-  readonly failure?: FailedLookup
-  /** The service's tag, if that has moved and the service keeps its version. */
-  readonly outdatedImage?: string
+/** What all services of a request have in common. */
+interface Pinning {
+  readonly stack: string
+  readonly pin: Pin
+  readonly resolve: NonNullable<SentRelease['ResolveImage']>
 }
 
-/** Registries limit the requests of one client. */
-const MAX_CONCURRENT_LOOKUPS = 6
 const FIND_TIMEOUT_MS = 5_000
 
 export const rethrowFor =
@@ -54,117 +50,134 @@ export async function pinAll(
   { stack, desired }: { readonly stack: string; readonly desired: DesiredStack },
   sent: SentRelease,
 ) {
-  const { ResolveImage: resolve = 'always', Confirmed = [] } = sent
-  const pulls = Confirmed.includes(PULL)
-  if (pulls && resolve !== 'always')
+  const { ResolveImage: resolve = 'always' } = sent
+  const mode = chooseMode(sent)
+  if (mode === 'pull' && resolve !== 'always')
     throw badRelease('ResolveImage', `(--resolve-image) must be always with --pull, and not ${resolve}`)
-  const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }
-  const { services: existing } = await deps.control.listServices(ofStack, ctx.signal)
   const source = sent.ApplyVariables === true ? 'templates' : undefined
-  const earlier = pulls ? [] : existing.length > 0 ? existing : await readRemovedServices(ctx, deps, stack)
-  const all = desired.services.map((service) => toSentService(service, sent))
-  const pin = async (service: SentService): Promise<PinnedService | undefined> => {
-    const { name, spec } = service
-    const current = existing.find((each) => nameOf(each) === name)
-    const order = { current, resolve, source, kept: findKeptVersion(service, all, earlier) } as const
-    return spec && (await pinService(ctx, deps, { ...order, spec }).catch(rethrowFor(`service ${name}`)))
-  }
-  const pinned: (PinnedService | undefined)[] = []
-  for (let from = 0; from < all.length; from += MAX_CONCURRENT_LOOKUPS)
-    pinned.push(...(await Promise.all(all.slice(from, from + MAX_CONCURRENT_LOOKUPS).map(pin))))
+  const pinning = { stack, resolve, pin: createPin(ctx, deps, { resolves: resolve !== 'never', source }) }
+  const known = await readStackImages(deps, stack, ctx.signal)
+  const existing = known.services
+
+  const all = desired.services.map((service) => toSentService(service, existing, sent))
+  const limit = pLimit(MAX_CONCURRENT_LOOKUPS)
+  const unresolved = all.flatMap((service) => (service ? listUses(pinning, service) : []))
+  const uses = await limit.map(unresolved, (use) => withLookup(pinning, use).catch(rethrowForService(use.service)))
+  const choices = chooseVersions(uses, known, mode)
+  const pinned = await limit.map(all, async (service) => {
+    const own = uses.filter((use) => use.service === service)
+    return service && (await pinService(pinning, service, own, choices).catch(rethrowForService(service)))
+  })
 
   const services = desired.services.map((service, index) => ({ ...service, spec: pinned[index]?.spec }))
-  const builds = desired.builds.map((build) => (pulls ? withNewestBases(build) : build))
+  const builds = desired.builds.map((build) => (mode === 'pull' ? withNewestBases(build) : build))
   const running = existing.map(({ spec }) => imageOf(spec))
-  const outdated = new Set(pinned.flatMap((each) => each?.outdatedImage ?? []))
-  const warnings = [...pinned.flatMap((each) => each?.warnings ?? []), ...describeOutdated([...outdated])]
+  const warnings = [...pinned.flatMap((each) => each?.warnings ?? []), ...describeKeptTags(choices)]
   for (const image of new Set(pinned.flatMap((each) => each?.unknownImage ?? [])))
     warnings.push(await checkUnknownImage(ctx, deps, image, running.includes(image)))
-  const failedLookups = pinned.flatMap((each) => each?.failure ?? [])
+  const { failedLookups, foundVersions } = choices
+  const missedImages = mode === 'deploy' && sent.KeepsImages !== true ? choices.missedImages : []
   const read = await readImages(ctx, deps, { stack, existing, builds }, services)
-  return { services: read, builds, failedLookups, warnings }
+  return { services: read, builds, lookups: { failedLookups, foundVersions, missedImages }, warnings }
 }
 
-function toSentService({ name, spec, preStartOf }: ReleaseService, { Services = [] }: SentRelease): SentService {
+const rethrowForService = (service: SentService) => rethrowFor(`service ${nameOf(service.current ?? service)}`)
+
+function chooseMode({ Confirmed = [], ApplyVariables }: SentRelease): TagMode {
+  if (Confirmed.includes(PULL)) return 'pull'
+  return ApplyVariables === true ? 'apply' : 'deploy'
+}
+
+function toSentService(
+  { name, spec, preStartOf }: ReleaseService,
+  existing: readonly Service[],
+  { Services = [] }: SentRelease,
+): SentService | undefined {
   // A step of `pre_start` has the image and the login of its service, as a rule.
   const owner = preStartOf || name
-  return { name: owner, spec, policy: Services.find(({ Spec }) => Spec['Name'] === owner)?.PullPolicy }
-}
-
-/** Returns the services that a removed stack had last. Its volumes still exist. */
-async function readRemovedServices(
-  { signal }: ReleaseCaller,
-  { control }: ReleaseImageDeps,
-  stack: string,
-): Promise<readonly EarlierService[]> {
-  const selector = { stack, number: 0, user: '' }
-  const releases = JSON.parse((await control.listReleases(selector, signal)).json) as readonly Release[]
-  const options = { version: NEWEST_API_VERSION, registryAuth: '', generateName: () => '' }
-  for (const { Number: number } of releases.filter(({ State }) => State === 'complete')) {
-    const { Specs } = JSON.parse(
-      (await control.getReleaseContent({ ...selector, number }, signal)).json,
-    ) as ReleaseContent
-    if (Specs.length > 0) return Specs.map((json) => ({ spec: serviceSpecFromJson(json, options) }))
-  }
-  return []
+  const current = existing.find((each) => nameOf(each) === owner)
+  return spec && { spec, current, policy: Services.find(({ Spec }) => Spec['Name'] === owner)?.PullPolicy }
 }
 
 const withNewestBases = (build: BuildSpec): BuildSpec => ({ ...build, pull: build.dockerfile !== SHIPPED_DOCKERFILE })
 
-function describeOutdated(images: readonly string[]): readonly string[] {
-  if (images.length === 0) return []
-  const advice =
-    'to update images and base images, add --pull to "stack deploy", or to "stack update --redeploy" for git'
-  return [`newer versions are not deployed: ${images.join(', ')}; ${advice}`]
+function describeKeptTags({ outdatedTags, splitTags }: TagChoices): readonly string[] {
+  const advice = 'run "essaim compose pull" first, or add --pull to "stack deploy" or "stack update --redeploy"'
+  const warnings: string[] = []
+  if (outdatedTags.length > 0)
+    warnings.push(`newer versions are not deployed: ${outdatedTags.join(', ')}; to get them, ${advice}`)
+  if (splitTags.length > 0)
+    warnings.push(
+      `services keep different versions of ${splitTags.join(', ')}; a pull gives all of them the newest one`,
+    )
+  return warnings
 }
 
-interface ServiceToPin {
-  readonly spec: ServiceSpec
-  readonly current: Service | undefined
-  readonly source: PinRequest['source']
-  readonly resolve: NonNullable<SentRelease['ResolveImage']>
-  /** The version that the service keeps, unless a user has built or loaded another one on a manager. */
-  readonly kept: PinnedImage | undefined
+const listMounts = ({ task }: ServiceSpec): readonly Mount[] =>
+  task?.runtime?.$case === 'container' ? task.runtime.value.mounts : []
+
+/** Returns the tags of a service whose version the stack decides. */
+function listUses({ resolve }: Pinning, service: SentService): readonly TagUse[] {
+  const { spec, current } = service
+  const mounted = listMounts(spec).filter(({ type, source }) => type === MountType.IMAGE && isTag(source))
+  const ofMounts = mounted.map(({ source: image }): TagUse => {
+    const reference = imagesIn(current?.spec?.task).findLast((each) => isVersionOf(each, image))
+    return {
+      service,
+      image,
+      isMount: true,
+      running: reference === undefined ? undefined : { reference, platforms: [] },
+    }
+  })
+
+  const image = imageOf(spec)
+  const running = findRunningVersion(image, current?.spec)
+  const keepsOtherImage = resolve !== 'always' && running === undefined && findUnchangedImage(service) !== undefined
+  return isTag(image) && !keepsOtherImage ? [{ service, image, isMount: false, running }, ...ofMounts] : ofMounts
 }
 
-/** Falls back to the running version of the tag if the lookup fails. The leader may still refuse the release. */
+async function withLookup({ stack, pin, resolve }: Pinning, use: TagUse): Promise<TagUse> {
+  const { service, image, isMount, running } = use
+  if (resolve === 'never' || (resolve === 'changed' && running !== undefined)) return use
+  // A service's login is only for the registry of its own image.
+  const lookup = isMount
+    ? await lookUp(pin, toLookupSpec(stack, nameOf(service), image), undefined)
+    : await lookUp(pin, service.spec, service.current)
+  return { ...use, lookup }
+}
+
+/**
+ * Gives a service the chosen versions. `pin` then proves that the user may read them.
+ * @throws the errors of `pin`
+ */
 async function pinService(
-  { signal, version }: ReleaseCaller,
-  deps: ReleaseImageDeps,
-  { spec, current, source, resolve, kept }: ServiceToPin,
-): Promise<PinnedService> {
-  const query = new Query(new URLSearchParams(resolve === 'never' ? { resolveImage: '0' } : {}))
-  const request = { signal, version, headers: {}, query, source, params: { id: current?.id ?? '' } }
-  const pin = (sent: ServiceSpec): Promise<PinnedSpec> => deps.pinImages(request, sent, current?.spec)
-  if (resolve !== 'always') return await pin(withCurrentImage(spec, current?.spec))
-  const tag = imageOf(spec)
-  const fallback = kept ?? findRunningVersion(tag, current?.spec)
-  if (fallback === undefined) return await pin(spec)
+  { pin, resolve }: Pinning,
+  service: SentService,
+  uses: readonly TagUse[],
+  { versions }: TagChoices,
+): Promise<PinnedSpec> {
+  const own = uses.find(({ isMount }) => !isMount)
+  const unchanged = resolve === 'always' ? undefined : findUnchangedImage(service)
+  const version = own ? versions.get(own) : unchanged
+  const mounted = uses.filter(({ isMount }) => isMount)
 
-  const result = await lookUp(pin, spec)
-  if ('problem' in result) return { ...(await pin(withImage(spec, fallback))), ...(!kept && { failure: result }) }
-  const isNewer = digestOf(imageOf(result.spec)) !== digestOf(fallback.reference)
-  if (kept === undefined || !isNewer || result.lookup?.isPulled !== true) return result
-  return { ...(await pin(withImage(spec, kept))), outdatedImage: tag }
+  const { result, failure } = own?.lookup ?? {}
+  const isLookupFinal = version === undefined || (failure === undefined && imageOf(result?.spec) === version.reference)
+  if (result !== undefined && isLookupFinal && mounted.length === 0) return result
+
+  const spec = withMountedVersions(service.spec, new Map(mounted.map((use) => [use.image, versions.get(use)])))
+  return await pin(version ? withImage(spec, version) : spec, service.current)
 }
 
-async function lookUp(
-  pin: (spec: ServiceSpec) => Promise<PinnedSpec>,
-  spec: ServiceSpec,
-): Promise<PinnedSpec | FailedLookup> {
-  const service = nameOf({ spec })
-  try {
-    const pinned = await pin(spec)
-    const outage = pinned.lookup?.outage
-    if (outage === undefined) return pinned
-    return { service, problem: `cannot look up the current version of ${imageOf(spec)} (${outage})`, isRefused: false }
-  } catch (error) {
-    if (!hasClass(error, 'permission-denied')) throw error
-    return { service, problem: messageOf(error), isRefused: true }
-  }
+function withMountedVersions(spec: ServiceSpec, versions: ReadonlyMap<string, PinnedImage | undefined>): ServiceSpec {
+  const { task } = spec
+  if (task?.runtime?.$case !== 'container') return spec
+  const mounts = listMounts(spec).map((mount) => {
+    const version = mount.type === MountType.IMAGE ? versions.get(mount.source) : undefined
+    return version ? { ...mount, source: version.reference } : mount
+  })
+  return { ...spec, task: { ...task, runtime: { $case: 'container', value: { ...task.runtime.value, mounts } } } }
 }
-
-const digestOf = (image: string): string => image.replace(/.*@/, '')
 
 /** Adds what the images and Dockerfiles say: the ports of routes, and the volumes. */
 async function readImages(
@@ -210,10 +223,11 @@ async function checkUnknownImage(
   )
 }
 
-/** Keeps the digest if the file still names the same image. */
-function withCurrentImage(spec: ServiceSpec, current: ServiceSpec | undefined): ServiceSpec {
-  const [sent, running] = [spec, current].map(imageOf)
-  const written = current?.annotations?.labels[IMAGE_LABEL]
-  if (!running || isPlaceholder(sent ?? '') || !isSameImage(sent, written)) return spec
-  return withImage(spec, { reference: running, platforms: current?.task?.placement?.platforms ?? [] })
+/** Returns the image that a service runs, if the file still names the image with which it was deployed. */
+function findUnchangedImage({ spec, current }: SentService): PinnedImage | undefined {
+  const sent = imageOf(spec)
+  const running = imageOf(current?.spec)
+  const written = current?.spec?.annotations?.labels[IMAGE_LABEL]
+  if (running === '' || isPlaceholder(sent) || !isSameImage(sent, written)) return undefined
+  return { reference: running, platforms: current?.spec?.task?.placement?.platforms ?? [] }
 }

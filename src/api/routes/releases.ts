@@ -23,10 +23,11 @@ import { findEmptyData } from './empty-data.ts'
 import { readSharedNetwork, type SharedNetworkDeps } from './networks.ts'
 import { findOpenPorts } from './open-ports.ts'
 import { listPointWarnings } from './point-warnings.ts'
-import { pinAll, rethrowFor, type ReleaseCaller, type ReleaseImageDeps } from './release-images.ts'
+import { pinAll, rethrowFor, type ReleaseImageDeps } from './release-images.ts'
 import { findSeedChanges, type SeedChangeDeps } from './seed-changes.ts'
 import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
 import { needsPartialReleases, requirePartialReleases } from '../../shared/releases/partial.ts'
+import type { ReleaseCaller } from './tag-lookups.ts'
 
 export interface ReleaseRouteDeps extends ReleaseImageDeps, Pick<ServiceRouteDeps, 'localNetworkName'> {
   readonly networks: SharedNetworkDeps
@@ -185,7 +186,7 @@ export async function toReleaseRequest(
       seedChanges: await findSeedChanges(deps, stack, undefined, ctx.signal),
       openPorts: [],
       hostPaths: [],
-      failedLookups: [],
+      ...NO_LOOKUPS,
       target: { $case: 'rollback', value },
       warnings: [],
     }
@@ -229,7 +230,8 @@ async function requireScopeLevel(
   requirePartialReleases(featureLevel)
 }
 
-const NOTHING_SENT = { desired: undefined, emptyData: [], failedLookups: [], warnings: [] }
+const NO_LOOKUPS = { failedLookups: [], foundVersions: [], missedImages: [] }
+const NOTHING_SENT = { ...NO_LOOKUPS, desired: undefined, emptyData: [], warnings: [] }
 
 /** Returns the stack of a request, and what the registries and the nodes say about it. */
 async function readDesiredStack(ctx: ReleaseCaller, deps: ReleaseRouteDeps, stack: string, sent: SentRelease) {
@@ -239,13 +241,13 @@ async function readDesiredStack(ctx: ReleaseCaller, deps: ReleaseRouteDeps, stac
   if (sumLengths(desired) > MAX_REQUEST_BYTES || DesiredStack.encode(desired).finish().length > MAX_REQUEST_BYTES)
     throw badRelease('Secrets and Configs', 'may have 3.5 MiB together with the specs; put large files into an image')
   const networks = await readNetworks(ctx, deps, sent)
-  const { services, builds, failedLookups, warnings } = await pinAll(ctx, deps, { stack, desired }, sent)
+  const { services, builds, lookups, warnings } = await pinAll(ctx, deps, { stack, desired }, sent)
   const dataWarnings = await runDataChecks(ctx, deps, sent.DataChecks)
   const value = { ...desired, services, builds, networks }
   const emptyData = await findEmptyData(deps, stack, value, ctx.signal)
   const hasMounts = services.some(({ spec }) => listDataMounts(spec?.task).length > 0)
   const ofPoints = hasMounts ? await listPointWarnings(deps, stack, ctx.signal) : []
-  return { desired: value, emptyData, failedLookups, warnings: [...warnings, ...dataWarnings, ...ofPoints] }
+  return { desired: value, emptyData, ...lookups, warnings: [...warnings, ...dataWarnings, ...ofPoints] }
 }
 
 /** The newest release that has built a service decides. @param contents the newest first */

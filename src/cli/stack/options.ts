@@ -34,7 +34,7 @@ export const UPGRADE: OptionSpec = {
 
 export const PULL_IMAGES: OptionSpec = {
   flags: '--pull',
-  help: 'Also update base images, and the images of databases and of services with volumes (Essaim only)',
+  help: 'Take the newest version of every image and base image (Essaim only)',
 }
 
 export const SKIP_CHECK: OptionSpec = {

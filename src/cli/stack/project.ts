@@ -109,6 +109,7 @@ export async function readProject(
       ...(Delegated === true && { LimitsVariables: true }),
       DataChecks: checks,
       Prune: options['prune'] === true,
+      KeepsImages: options['expectsNewImages'] !== true,
       ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
     },
     newVariables,

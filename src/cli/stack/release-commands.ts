@@ -97,7 +97,8 @@ const deploy: CommandSpec = {
   async run(cli, [stack = ''], options) {
     if (Object.entries(options).some(([name, value]) => name.startsWith('git') && value !== undefined))
       return deployFromGit(cli, stack, options)
-    return deployProject(cli, stack, options)
+    // Docker's command of this name takes the newest version of every tag, and CI jobs rely on that.
+    return deployProject(cli, stack, { ...options, expectsNewImages: true })
   },
 }
 

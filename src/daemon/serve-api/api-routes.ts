@@ -33,6 +33,7 @@ import type { Buildkit } from '../../engine/build/buildkit/index.ts'
 import type { Builder } from '../../engine/build/contract.ts'
 import { createContainerCommands } from '../node/replica-commands.ts'
 import type { NodeWorker } from '../../worker/index.ts'
+import { pullRoutes } from '../../api/routes/pulls.ts'
 import { stopRoutes } from '../../api/routes/stops.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
@@ -222,6 +223,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...stackVariableRoutes({ control }),
     ...containmentRoutes({ control }),
     ...stopRoutes({ control }),
+    ...pullRoutes(services),
     ...stackGitRoutes({ control }),
     ...runRoutes(createRunDeps(parts, control)),
     ...configRoutes({ control }),

@@ -24,6 +24,10 @@ export interface ImageResolver {
     reference: string,
     options: { readonly auth: AuthConfig; readonly signal: AbortSignal },
   ): Promise<DistributionInspect>
+  /** As `distribution`, but also says whether the result is only a manager's copy. */
+  inspect(
+    ...query: Parameters<ImageResolver['distribution']>
+  ): Promise<{ readonly found: DistributionInspect } & Pick<ImageLookup, 'isCopy' | 'outage'>>
   resolve(image: string, registryAuth: string, signal: AbortSignal): Promise<ImageLookup>
   /** Finds an image on this node or another manager, without asking a registry. */
   onManagers(name: string, signal: AbortSignal): Promise<DistributionInspect | undefined>
@@ -92,14 +96,16 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
       return { found: local ? toCopy(local, reference) : await ofOtherManagers(managers, reference, signal), error }
     }
   }
+  const inspect: ImageResolver['inspect'] = async (reference, { auth, signal }) => {
+    const { found, error } = await ask(reference, auth, signal)
+    // Docker Hub also refuses names that it does not have, such as the names of images that were built here.
+    if (found === undefined || (found.Pulled && isRefusal(error))) throw error
+    const { Pulled: _pulled, ExposedPorts: _ports, Volumes: _volumes, ...shown } = found
+    return { found: shown, isCopy: error !== undefined, ...describeFailure(error) }
+  }
   return {
-    async distribution(reference, { auth, signal }) {
-      const { found, error } = await ask(reference, auth, signal)
-      // Docker Hub also refuses names that it does not have, such as the names of images that were built here.
-      if (found === undefined || (found.Pulled && isRefusal(error))) throw error
-      const { Pulled: _pulled, ExposedPorts: _ports, Volumes: _volumes, ...shown } = found
-      return shown
-    },
+    inspect,
+    distribution: async (reference, options) => (await inspect(reference, options)).found,
     async resolve(image, registryAuth, signal) {
       if (image.includes('@')) return { pinned: { reference: image, platforms: [] } }
       const { found, error } = await ask(image, parseRegistryAuth(registryAuth), signal)
@@ -108,6 +114,7 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
       const isPulled = error === undefined || found?.Pulled === true
       return {
         ...(found && { pinned: { reference: `${image}@${found.Descriptor.digest}`, platforms }, isPulled }),
+        ...(found && isPulled && error !== undefined && { isCopy: true }),
         ...((found === undefined || isPulled) && describeFailure(error)),
       }
     },

@@ -23,6 +23,7 @@ import type { ApiRoute, RouteContext } from '../../api/route.ts'
 import {
   findRenamedImage,
   withImage,
+  type ImageLookup,
   type PinnedImage,
   type PinnedSpec,
   type PinRequest,
@@ -56,8 +57,8 @@ export interface ImageCall {
   readonly proven: string[]
 }
 
-/** `isPulled` is absent if the image was not looked up. */
-type ProvenImage = PinnedImage & { readonly isPulled?: boolean }
+/** `lookup` is absent if the image was not looked up. */
+type ProvenImage = PinnedImage & { readonly lookup?: ImageLookup }
 
 type OwnImage = Omit<ImageSummary, 'RepoTags'> & { readonly RepoTags: readonly string[] }
 
@@ -118,7 +119,7 @@ export class UserImages {
     return {
       spec: pinned.reference === container.image ? { ...spec, task } : withImage({ ...spec, task }, pinned, current),
       warnings,
-      ...(pinned.isPulled !== undefined && { lookup: { isPulled: pinned.isPulled } }),
+      ...(pinned.lookup && { lookup: pinned.lookup }),
     }
   }
 
@@ -147,9 +148,10 @@ export class UserImages {
   }
 
   async #prove(user: StoredUser, image: string, login: string, signal: AbortSignal): Promise<ProvenImage> {
-    const { name, found, isPulled } = await this.#find(user, image, login, signal)
+    const { name, found, ...origin } = await this.#find(user, image, login, signal)
     const platforms = (found.Platforms ?? []).map(({ architecture, os }) => ({ architecture, os }))
-    return { reference: `${name}@${found.Descriptor.digest}`, platforms, isPulled }
+    const pinned = { reference: `${name}@${found.Descriptor.digest}`, platforms }
+    return { ...pinned, lookup: { ...origin, pinned } }
   }
 
   /** Nodes find an image by its digest alone, whatever the name. So the allowed name must resolve to the digest. */
@@ -169,9 +171,9 @@ export class UserImages {
       // The registry may have a newer version of a pulled image.
       const isPulled = this.#resolver.hasPulled(tagged)
       const shared = isPulled
-        ? await this.#resolver.distribution(tagged, options).catch(ignoreFailedRequest)
-        : await this.#resolver.onManagers(tagged, signal)
-      if (fits(shared)) return { name, found: shared, isPulled }
+        ? await this.#resolver.inspect(tagged, options).catch(ignoreFailedRequest)
+        : { found: await this.#resolver.onManagers(tagged, signal) }
+      if (fits(shared?.found)) return { ...shared, name, found: shared.found, isPulled }
     } else authorizeRegistry(user, FIELD, domain)
     const found = await this.#images.distribution(image, options).catch((error: unknown) => {
       if (!(error instanceof EssaimError)) throw error

@@ -17,6 +17,7 @@ import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
 import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
+import { pullRoutes } from '../../api/routes/pulls.ts'
 import { stopRoutes } from '../../api/routes/stops.ts'
 import { stackGitRoutes } from '../../api/routes/stack-git.ts'
 import { containmentRoutes } from '../../api/routes/containment.ts'
@@ -88,6 +89,7 @@ export class ScopedRoutes {
       ...stackVariableRoutes({ control }),
       ...containmentRoutes({ control }),
       ...stopRoutes({ control }),
+      ...pullRoutes(services),
       ...stackGitRoutes({ control }),
       ...runRoutes(createRunDeps(this.#needs.parts, control)),
       ...configRoutes({ control }),

@@ -47,6 +47,7 @@ type ReleaseHandlers =
   `${'plan' | 'create' | 'get' | 'cancel'}Release` | 'listReleases' | 'getReleaseContent' | 'getPendingVariables'
 type RunHandlers = `${'create' | 'follow' | 'start' | 'remove'}Run`
 type StopHandlers = `${'stop' | 'start' | 'restart'}Stack` | 'getStackState'
+type TagHandlers = 'getStackVersions' | 'recordPull'
 type GitHandlers = `${'get' | 'update' | 'remove'}StackGit` | 'watchGitSources' | 'recordGitResult'
 
 /** The handlers of `ControlService` that this directory implements. */
@@ -58,6 +59,7 @@ export type ControlHandlers = Omit<
   | GitHandlers
   | RunHandlers
   | StopHandlers
+  | TagHandlers
   | MaintenanceHandlers
   | keyof BuildHandlers
   | 'updateVolume'

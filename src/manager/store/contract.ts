@@ -22,6 +22,7 @@ import type {
   Service,
   ServiceVersions,
   StackSettings,
+  StackTags,
   StackVariables,
   StoreAction,
   StoredUser,
@@ -42,6 +43,7 @@ export interface ObjectKinds {
   readonly releaseImages: ReleaseImages
   readonly task: Task
   readonly stackSettings: StackSettings
+  readonly stackTags: StackTags
   readonly stackVariables: StackVariables
   readonly gitSource: GitSource
   readonly network: Network

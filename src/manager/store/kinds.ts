@@ -82,6 +82,7 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
     uniqueName: false,
   },
   stackSettings: { kind: 'stackSettings', noun: 'settings of stack', names: () => [], uniqueName: false },
+  stackTags: { kind: 'stackTags', noun: 'tags of stack', names: () => [], uniqueName: false },
   stackVariables: { kind: 'stackVariables', noun: 'variables of stack', names: () => [], uniqueName: false },
   // `byName` finds it by the name of a preview, and by the id of its webhook after a slash.
   gitSource: {

@@ -34,6 +34,9 @@ export const PARTIAL_RELEASES_LEVEL = 11
 /** A service may have a `Umask`. Older managers would drop it. */
 export const UMASK_LEVEL = 11
 
+/** Needed for the recorded versions of a stack's tags, and for the daily check of tags with its setting. */
+export const STACK_TAGS_LEVEL = 11
+
 /** Needed for slot volumes. An earlier build would create an empty volume instead of adopting the anonymous one. */
 export const SLOT_VOLUMES_LEVEL = 10
 

@@ -125,6 +125,10 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     RestartStack: forUsers(CONTROL),
     GetStackState: forUsers(reading(CONTROL)),
   },
+  tags: {
+    GetStackVersions: forUsers(reading(CONTROL)),
+    RecordPull: forUsers(CONTROL),
+  },
   networks: {
     CreateNetwork: forUsers(CONTROL),
     ListNetworks: forUsers(reading(CONTROL)),

@@ -96,3 +96,9 @@ export const isVersionOf = (pinned: string, tag: string): boolean =>
 
 /** Returns an image's name without its tag and digest. */
 export const repositoryOf = (image: string): string => image.replace(/@.*/s, '').replace(/:[^/]*$/, '')
+
+/** Returns the name and tag of an image without its digest. All spellings of a tag give the same result. */
+export const tagIn = (image: string): string => taggedImage(image.replace(/@.*/s, ''))
+
+/** Returns whether a release has built the image, or a deployer has loaded it. No registry has such a name. */
+export const isClusterImage = (image: string): boolean => /^[^/]+\.invalid\//.test(image)

@@ -151,6 +151,7 @@ function toOptions({ id, previews }: GitSource, { stack, confirmed }: GitBranch,
   const isNewPreview = stack !== id && specs.Specs.length + specs.Volumes.length === 0
   return {
     Prune: true,
+    KeepsImages: true,
     // A checkout has nothing that does not belong to the stack.
     LimitsVariables: true,
     Confirmed: confirmed,

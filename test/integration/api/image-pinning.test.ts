@@ -120,16 +120,22 @@ async function deploy(written: string, running: string) {
   await run('docker', `service update --detach --no-resolve-image --image ${running} ${stack}_web`)
   const project = loadComposeFiles([file], { directory: currentDirectory(), environment: {} })
   const release = toRelease(project, { stack, running: NOTHING_RUNS }).request
-  return async (ResolveImage: string) => {
-    const plan = (await post(`/stacks/${stack}/plan`, { ...release, ResolveImage })) as ReleasePlan
+  return async (ResolveImage: string, Confirmed: readonly string[] = []) => {
+    const plan = (await post(`/stacks/${stack}/plan`, {
+      ...release,
+      ResolveImage,
+      Confirmed,
+      KeepsImages: true,
+    })) as ReleasePlan
     return plan.Changes
   }
 }
 
 for (const written of ['known:latest', 'known', 'docker.io/library/known:latest']) {
-  test(`only --resolve-image always gives a stack a new version of ${written}`, async () => {
+  test(`only --pull gives a stack a new version of ${written}`, async () => {
     const plan = await deploy(written, `known:latest@${OLD_DIGEST}`)
-    assert.equal((await plan('always')).length, 1)
+    assert.equal((await plan('always', ['pull'])).length, 1)
+    assert.deepEqual(await plan('always'), [])
     assert.deepEqual(await plan('changed'), [])
     assert.deepEqual(await plan('never'), [])
   })

@@ -168,6 +168,7 @@ export async function propose(draft: Draft): Promise<Proposal> {
       ...(basis.release && { InputsFrom: basis.release.Number }),
       DataChecks: checks,
       Prune: draft.prunes,
+      KeepsImages: true,
       ...(draft.pulls && { Confirmed: [PULL] }),
     },
     warnings: warnings.map(withoutDirectory),

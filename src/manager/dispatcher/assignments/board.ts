@@ -191,6 +191,7 @@ export class AssignmentBoard {
       case 'releaseImages':
       case 'user':
       case 'stackSettings':
+      case 'stackTags':
       case 'stackVariables':
       case 'gitSource':
       case 'cluster':

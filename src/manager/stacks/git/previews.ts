@@ -11,6 +11,7 @@ import { listReleases, removeRelease } from '../releases/model/records.ts'
 import { removeService } from '../../service-versions.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { listOwned } from '../../stack-index.ts'
+import { forgetTags } from '../releases/model/tags.ts'
 
 const MAX_TASKS = 20
 /** Each removal takes up to three of the 200 changes that fit into a transaction. */
@@ -74,6 +75,7 @@ export function removeSome(view: WriteView, stack: string): RemovalProgress {
 
   if (view.get('stackVariables', stack) !== undefined) view.remove('stackVariables', stack)
   if (view.get('stackSettings', stack) !== undefined) view.remove('stackSettings', stack)
+  forgetTags(view, stack)
   putStackAccount(view, { ...findAccount(view, stack), spec: undefined })
   return 'gone'
 }

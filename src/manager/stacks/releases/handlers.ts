@@ -31,6 +31,7 @@ import { MAX_NOTES, Run, RunMemory } from './run.ts'
 import { replicasOf } from './model/specs.ts'
 import { describePendingSettings } from './planning/variables/settings.ts'
 import { actorOf } from './model/writes.ts'
+import { discardPulls, recordVersions } from './model/tags.ts'
 
 export interface ReleaseHandlerParts {
   /** The unfiltered store. The handlers check the user's permissions themselves. */
@@ -156,7 +157,8 @@ function findOwnRelease(view: ReadView, selector: ReleaseSelector, call: CallCon
   return release
 }
 
-function requireDeployer(view: ReadView, selector: ReleaseSelector, call: CallContext): void {
+/** @throws permission-denied `user-removed`, `not-granted` unless the caller may deploy the stack */
+export function requireDeployer(view: ReadView, selector: Pick<ReleaseSelector, 'stack'>, call: CallContext): void {
   const { user, deploys } = permissionsOf(view, selector, call)
   if (user === undefined || deploys) return
   throw refusal(user, '', `change the stack ${selector.stack}, or read its files`, ['Stacks', selector.stack])
@@ -231,7 +233,10 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   const planned = plan(parts, request, call)
   requireConsent(planned.shown, request)
   if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) {
-    if (planned.selection === undefined) await store.update((view) => renewVariables(view, stack, planned))
+    await store.update((view) => {
+      if (planned.selection === undefined) renewVariables(view, stack, planned)
+      updateTags(view, request, planned)
+    })
     return planned.number - 1
   }
   const write = (view: WriteView): number => {
@@ -244,6 +249,11 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   }
   // Use a single transaction, so that a refused release changes nothing.
   return await store.update(write, undefined, LARGE_TRANSACTION)
+}
+
+function updateTags(view: WriteView, request: ReleaseRequest, { rollbackTo }: PlannedRelease): void {
+  if (request.target?.$case === 'rollback') discardPulls(view, request.stack, rollbackTo)
+  else recordVersions(view, request.stack, request.foundVersions)
 }
 
 /** A commit waits for the start. Its question would otherwise refuse it permanently. */
@@ -319,6 +329,7 @@ function start(
   }
   if (request.target?.$case === 'desired') containIfNew(view, stack)
   if (deployerId !== '') markDelegated(view, stack)
+  updateTags(view, request, planned)
   addRelease(view, release, content)
   if (request.git) parts.recordRelease?.(view, request.git, release, planned.shown.Warnings)
   if (steps.some(({ kind }) => kind === StepKind.DISTRIBUTE)) startImages(view, release, builds)

@@ -17,6 +17,7 @@ import { KEY_ROUTES } from './keys.ts'
 import { LOG_ROUTES } from './logs.ts'
 import { MAINTENANCE_ROUTES } from './maintenance.ts'
 import { METRICS_ROUTES } from './metrics.ts'
+import { PULL_ROUTES } from './pulls.ts'
 import { RELEASE_ROUTES } from './releases.ts'
 import { RUN_ROUTES } from './runs.ts'
 import { STACK_EXPORT_ROUTES } from './stack-export.ts'
@@ -46,6 +47,7 @@ export const OWN_ROUTES = {
   ...STACK_VARIABLE_ROUTES,
   ...STATUS_ROUTES,
   ...STOP_ROUTES,
+  ...PULL_ROUTES,
   ...USER_ROUTES,
   ...VOLUME_HISTORY_ROUTES,
   ...VOLUME_ROUTES,

@@ -189,8 +189,8 @@ export const ReleaseService = z.object({
   /** Its result replaces the image of `Spec`, and of each step in `PreStart` that has the same image. */
   Build: z.optional(ReleaseBuild),
   /**
-   * With `missing`, a pulled image keeps its digest while its name is unchanged. That is the default for a database,
-   * and for a service with a data volume.
+   * With `always`, each release takes the newest version of the tag, also for its other services. Otherwise the stack
+   * keeps its version until a pull. `missing` has the effect of `KeepsImages` for this service.
    */
   PullPolicy: z.optional(z.enum(['always', 'missing'])),
   /** Compose's `restart: "no"`: without a restart policy in `Spec`, the service is never restarted. */
@@ -292,6 +292,11 @@ export const ReleaseRequest = z.object({
   Prune: z.optional(FLAG),
   /** When a tag is looked up in its registry, as for `--resolve-image`. Default: `always`. */
   ResolveImage: z.optional(z.enum(['always', 'changed', 'never'])),
+  /**
+   * The user does not expect newer images. Without it, a request that changes nothing is refused if the tag of a
+   * service without data or `PullPolicy` has moved.
+   */
+  KeepsImages: z.optional(FLAG),
   /** The value of the header X-Registry-Auth for each image that needs one. */
   RegistryAuth: z.optional(TEXT_MAP),
   /** A stack from which the volumes of this new stack are filled. */

@@ -1,4 +1,4 @@
-/** Decides whether a release continues although a tag could not be looked up. See docs/design/releases.md#images. */
+/** Decides whether a release continues although it may lack the newest version of a tag. See docs/design/tags.md. */
 import type { FailedLookup, ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import type { ReleaseChange } from '../../../../shared/api-types/releases.ts'
 import { failedPrecondition, permissionDenied } from '../../../../shared/base/errors.ts'
@@ -17,6 +17,23 @@ export function checkFailedLookups(draft: Draft, { failedLookups, confirmed }: R
     if (isOnlyForImages || (lookup.isRefused && edited.includes(lookup.service))) throw toError(lookup)
     draft.report({ kind: 'failed-lookup', service: lookup.service, problem: lookup.problem })
   }
+}
+
+/**
+ * Keeps a CI job that has pushed to a tag from passing without a deployment. Call this when the draft has the changes of
+ * the services.
+ * @throws failed-precondition `newer-images`
+ */
+export function checkMissedImages(draft: Draft, { missedImages }: ReleaseRequest): void {
+  if (missedImages.length === 0 || draft.changes.some(isEdit)) return
+  const lines = [
+    `nothing was deployed, because ${draft.writer.stack} is unchanged, and keeps its images until they are pulled:`,
+    ...missedImages.map((clause) => `  ${clause}`),
+    'To deploy the newest image of a service every time, give it "pull_policy: always".',
+    'To update all images once, including those of databases, add --pull.',
+    'To keep the present image, set "pull_policy: missing", or add --resolve-image changed.',
+  ]
+  throw failedPrecondition('newer-images', lines.join('\n'))
 }
 
 /** A job also runs without a change. */

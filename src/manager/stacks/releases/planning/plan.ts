@@ -29,7 +29,7 @@ import { toDataRollbackSteps } from './data-rollback.ts'
 import { planData } from './data.ts'
 import { planExcludedNodes } from './excluded-nodes.ts'
 import { planFiles, planUnusedFiles } from './files.ts'
-import { checkFailedLookups } from './lookups.ts'
+import { checkFailedLookups, checkMissedImages } from './lookups.ts'
 import { planHostDirectories, withHomes } from './host-directories.ts'
 import { planNetworks, planUnusedNetworks } from './networks.ts'
 import { planPoints, withPointStep } from './points.ts'
@@ -164,6 +164,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   const planned = planServices(draft, desired, files)
   const { builds } = planned
   checkFailedLookups(draft, request)
+  checkMissedImages(draft, request)
   requireNoCopiedBuilds(draft, desired, builds)
 
   // These two record in each service what the user's consent will allow.

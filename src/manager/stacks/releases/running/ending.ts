@@ -32,6 +32,7 @@ import { restoreService, stopJob } from '../model/writes.ts'
 import { listStartSteps, recordStart, waitsInVain } from './down.ts'
 import { endCopies } from './copies.ts'
 import { convertUnchangedService } from './unchanged-services.ts'
+import { discardFailedPulls } from '../model/tags.ts'
 
 /** The timeout of a rollback. The release then ends, and the orchestrator keeps applying the restored specs. */
 const ROLLBACK_TIMEOUT_MS = 10 * 60_000
@@ -265,6 +266,8 @@ function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLa
     const forceUpdate = (entry.wasDown === true ? service?.spec : spec)?.task?.forceUpdate ?? 0
     const restored = restoreService(run.writer, entry, { ...spec, task: spec.task && { ...spec.task, forceUpdate } })
     run.start(step, restored.id)
+    if (discardFailedPulls(run.view, run.release.stack, { failed: entry.spec, restored: spec }))
+      run.note('the rollback has discarded the pulled images; pull again before you retry the upgrade')
     return WROTE
   } catch (error) {
     if (!(error instanceof EssaimError)) throw error
